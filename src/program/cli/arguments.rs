@@ -1,4 +1,4 @@
-//! The command line: names, flags and defaults. What they do is elsewhere.
+//! The list of all commands. Other modules implement them.
 
 use clap::{Parser, Subcommand};
 

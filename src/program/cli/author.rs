@@ -1,4 +1,4 @@
-//! The flags that say who changes rules and why: `--author` and `--message`; and `--force`.
+//! The flags `--author`, `--message` and `--force` of commands that change rules.
 
 use clap::Args;
 use http::HeaderName;
@@ -32,14 +32,14 @@ impl NoteArguments {
         self.note_or("")
     }
 
-    /// With another message where none is given.
+    /// Builds the commit note, with `message` as the default for `--message`.
     pub(crate) fn note_or(&self, message: &str) -> CommitNote {
         let author = self.author.clone().filter(|author| !author.trim().is_empty());
         let message = if self.message.is_empty() { message } else { &self.message };
         CommitNote::new(&author.unwrap_or_else(login), message)
     }
 
-    /// The same as headers, for a write at a node.
+    /// Encodes the commit note as HTTP headers, for a write at a node.
     pub(crate) fn headers(&self) -> Vec<(HeaderName, String)> {
         headers(&self.note())
     }
@@ -50,12 +50,12 @@ impl WriteArguments {
         self.note_or("")
     }
 
-    /// With another message where none is given.
+    /// Builds the commit note, with `message` as the default for `--message`.
     pub(crate) fn note_or(&self, message: &str) -> CommitNote {
         self.note.note_or(message).forced(self.force)
     }
 
-    /// The same as headers, for a write at a node.
+    /// Encodes the commit note as HTTP headers, for a write at a node.
     pub(crate) fn headers(&self) -> Vec<(HeaderName, String)> {
         headers(&self.note())
     }
@@ -66,7 +66,7 @@ pub(super) fn headers(note: &CommitNote) -> Vec<(HeaderName, String)> {
     headers.map(|(name, value)| (HeaderName::from_static(name), value)).collect()
 }
 
-/// The user and the machine. Behind `sudo` it is the user who called it.
+/// Returns `user@host`. Under `sudo`, the user is the one who ran `sudo`.
 pub(super) fn login() -> String {
     let names = ["SUDO_USER", "LOGNAME", "USER"].into_iter();
     let user = names.filter_map(|name| std::env::var(name).ok()).find(|name| !name.is_empty());
@@ -77,6 +77,7 @@ pub(super) fn login() -> String {
         let account = accounts.find(|fields| fields.get(2) == Some(&id.as_str()));
         account.map_or_else(|| format!("uid-{id}"), |fields| fields[0].to_string())
     });
+
     let machine = rustix::system::uname();
     let machine = machine.nodename().to_string_lossy();
     format!("{user}@{}", machine.split('.').next().unwrap_or_default())

@@ -1,7 +1,8 @@
-//! Completion of command lines: the script for a shell, and the names of rules and nodes.
+//! Shell completion: the registration script, and completers for the names of rules and nodes.
 //!
 //! The script calls this program for each completion. Names come from the orchestrator that the
-//! variables name; without an answer within `PATIENCE` there are none, and nothing is printed.
+//! environment selects. If it does not answer in time, no names are offered and no error is
+//! printed.
 
 use std::ffi::OsStr;
 use std::time::Duration;
@@ -16,22 +17,23 @@ use crate::console::client::Client;
 use crate::console::failure::Failure;
 use crate::console::output::say;
 
-/// Answers the script of a shell, and ends the process, if that has called.
+/// If the completion script started this process, prints the completions and exits.
 pub(super) fn answer_shell(command: fn() -> Command) {
     CompleteEnv::with_factory(command).var(VARIABLE).complete();
 }
 
-/// `tradewind completion SHELL`.
 pub(super) fn print_script(shell: Shell) -> Result<(), Failure> {
     let shells = Shells::builtins();
     let name = shell.to_string();
     let completer = shells.completer(&name);
     let completer =
         completer.ok_or_else(|| Failure::usage(format!("{name} has no completions")))?;
+
     let mut script = Vec::new();
     completer
         .write_registration(VARIABLE, PROGRAM, PROGRAM, PROGRAM, &mut script)
         .map_err(|error| Failure::failed(format!("the script cannot be made: {error}")))?;
+
     say!("{}", String::from_utf8_lossy(&script).trim_end());
     Ok(())
 }
@@ -55,7 +57,7 @@ pub(crate) fn nodes() -> ArgValueCompleter {
     })
 }
 
-/// The names that an orchestrator gives, or none.
+/// Fetches completion candidates from an orchestrator. Returns none after an error or a timeout.
 fn ask(
     names: impl AsyncFnOnce(Client) -> Result<Vec<String>, Failure>,
 ) -> Vec<CompletionCandidate> {
@@ -65,6 +67,7 @@ fn ask(
         let client = FleetArguments::from_arg_matches(&matches).ok()?.connect().await.ok()?;
         names(client).await.ok()
     };
+
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let found = runtime.ok().and_then(|runtime| {
         runtime.block_on(async { tokio::time::timeout(PATIENCE, asked).await.ok().flatten() })
@@ -73,7 +76,7 @@ fn ask(
 }
 
 const PROGRAM: &str = "tradewind";
-/// By which the script says that it calls.
+/// The environment variable that the completion script sets when it calls this program.
 const VARIABLE: &str = "TRADEWIND_COMPLETE";
-/// The shell waits for as long.
+/// The timeout for fetching names. The shell is blocked meanwhile.
 const PATIENCE: Duration = Duration::from_secs(1);

@@ -1,6 +1,6 @@
-//! The flags that say which orchestrator or node a command talks to, and the connection.
+//! Selects the orchestrator or node that a command talks to, and connects to it.
 //!
-//! What a flag or a variable names always counts; without them, the current cluster of the user does.
+//! Flags and environment variables take precedence over the user's current cluster.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -45,7 +45,7 @@ pub(crate) struct FleetOnlyArguments {
     node: Option<String>,
 }
 
-/// For commands that talk to an orchestrator or to a node.
+/// The flags of commands that talk to either an orchestrator or a node.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientArguments {
     pub(crate) fleet: FleetArguments,
@@ -62,18 +62,18 @@ struct ClientFlags {
     node: Option<String>,
 }
 
-/// The orchestrators of a fleet, and how a command logs in there.
+/// The orchestrators of a fleet, and the credential for them.
 struct Destination {
-    /// Of a saved fleet.
+    /// The name of the fleet, if it was selected from the saved clusters.
     name: Option<String>,
     urls: Vec<String>,
     credential: Credential,
-    /// Whether it could have been another one.
+    /// Whether the user has saved other fleets, so that a write should print where it goes.
     has_choice: bool,
 }
 
 impl Destination {
-    /// The orchestrator on this machine, or the one that a token is for.
+    /// Returns the orchestrator on this machine, or the orchestrator whose address is in the token.
     fn here(given: Option<Credential>, saved: &Clusters) -> Result<Destination, Failure> {
         let token = match &given {
             Some(Credential::Named(token)) => token.clone(),
@@ -81,6 +81,7 @@ impl Destination {
         };
         let own = token.as_deref().and_then(Grant::parse);
         let url = own.map_or(ORCHESTRATOR.to_owned(), |own| format!("http://{}", own.address));
+
         let credential = given.map_or_else(|| Credential::logins(saved), Ok)?;
         let has_choice = !saved.clusters.is_empty();
         Ok(Destination { name: None, urls: vec![url], credential, has_choice })
@@ -100,7 +101,8 @@ impl Destination {
         Err(failed)
     }
 
-    /// Tries until an orchestrator answers, or until the token for one of these nodes is known.
+    /// Retries until an orchestrator answers. Returns an unconnected client instead as soon as the
+    /// token for one of `nodes` is known.
     async fn wait_for_client(&self, nodes: &[String]) -> Result<Client, Failure> {
         let mut logged = String::new();
         loop {
@@ -108,6 +110,7 @@ impl Destination {
                 Err(failure) if !failure.is_usage() => failure,
                 connected => return connected,
             };
+
             let why = failure.summary();
             for node in nodes {
                 if let Ok(token) = self.credential.at(node).await {
@@ -115,6 +118,7 @@ impl Destination {
                     return Client::unconnected(&self.urls, token.as_deref());
                 }
             }
+
             if why != logged {
                 tracing::warn!(why, next = failure.next_step(), "waiting for an orchestrator");
                 logged = why;
@@ -123,13 +127,14 @@ impl Destination {
         }
     }
 
-    /// A node that the orchestrator knows.
+    /// Returns an HTTP client for the peer port of a node.
     async fn node(&self, node: &NodeStatus) -> Result<Http, Failure> {
         let token = self.credential.at(&node.peer_address).await?;
         Ok(Http::new(&node.peer_address, token.as_deref()))
     }
 
-    /// Who has forgotten a login wonders why a command goes elsewhere.
+    /// Adds the name of the saved fleet to a failure, since the user may have forgotten which fleet
+    /// is current.
     fn explain(&self, failure: Failure) -> Failure {
         match &self.name {
             Some(name) if !failure.is_usage() => failure.next(format!(
@@ -140,7 +145,7 @@ impl Destination {
         }
     }
 
-    /// Says where a write goes, if the user knows more than one place.
+    /// Prints which fleet a write goes to, if the user knows several.
     fn announce(&self) {
         if self.has_choice {
             let name = self.name.as_ref().map_or(String::new(), |name| format!("{name}, "));
@@ -149,7 +154,7 @@ impl Destination {
     }
 }
 
-/// A flag after a space, with its value quoted for a shell.
+/// Formats a flag with a leading space, and quotes its value for a shell.
 fn flag(name: &str, value: &str) -> String {
     let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_./:@".contains(it);
     if value.chars().all(is_plain) {
@@ -159,8 +164,8 @@ fn flag(name: &str, value: &str) -> String {
 }
 
 impl FleetArguments {
-    /// The flags with which a suggested command reaches the same fleet, each after a space and quoted
-    /// for a shell.
+    /// Returns the flags that a suggested command needs to reach the same fleet. Each has a leading
+    /// space and is quoted for a shell.
     pub(crate) fn destination_flags(&self) -> String {
         let orchestrators = self.orchestrator.iter().map(|url| flag("orchestrator", url));
         let token = self.token_file.iter().map(|path| flag("token-file", &path.to_string_lossy()));
@@ -171,18 +176,19 @@ impl FleetArguments {
         self.destination()?.connect().await
     }
 
-    /// For a command that changes something.
+    /// Connects for a write, and first prints the selected fleet if the user knows several.
     pub(crate) async fn connect_to_write(&self) -> Result<Client, Failure> {
         let destination = self.destination()?;
         destination.announce();
         destination.connect().await
     }
 
-    /// For a command that keeps running: it waits for an orchestrator unless it can write at these
-    /// nodes meanwhile, and it reads `--token-file` again for each request.
+    /// Connects for a long-running command. Waits for an orchestrator, unless the command can write
+    /// at one of `nodes` meanwhile. The client rereads `--token-file` for each request.
     pub(super) async fn connect_to_follow(&self, nodes: &[String]) -> Result<Client, Failure> {
         let destination = self.destination()?;
         destination.announce();
+
         let client = destination.wait_for_client(nodes).await?;
         if let Some(file) = &self.token_file {
             client.follow_token_file(file);
@@ -194,26 +200,31 @@ impl FleetArguments {
         let saved = Clusters::read()?;
         let urls = entries(&self.orchestrator);
         let given = self.token_file.as_deref().map(Credential::read).transpose()?;
+
         let name = match &urls[..] {
             [] if given.is_some() => None,
             [] => saved.current.as_deref(),
             [name] => Some(name.as_str()).filter(|name| !name.contains("://")),
             _ => None,
         };
+
         let Some(name) = name.filter(|name| *name != HERE) else {
             if urls.is_empty() || urls == [HERE] {
                 return Destination::here(given, &saved);
             }
+
             let credential = given.map_or_else(|| Credential::logins(&saved), Ok)?;
             let is_known =
                 |url: &String| saved.clusters.values().any(|one| one.orchestrator.contains(url));
             let has_choice = saved.clusters.len() > usize::from(urls.iter().any(is_known));
             return Ok(Destination { name: None, urls, credential, has_choice });
         };
+
         let Some(cluster) = saved.clusters.get(name) else {
             let cause = format!("{name} is neither a URL such as {ORCHESTRATOR} nor a known fleet");
             return Err(Failure::usage(cause).next("tradewind cluster list"));
         };
+
         let credential = match (given, &cluster.token_file) {
             (Some(given), _) => given,
             (None, Some(file)) => Credential::read(file)?,
@@ -235,7 +246,7 @@ impl FleetArguments {
         }
     }
 
-    /// The URLs that flag or variable name, for a fleet that is added.
+    /// Returns the validated URLs of `--orchestrator`, for `cluster add`.
     pub(super) fn urls(&self) -> Result<Vec<String>, Failure> {
         let urls = entries(&self.orchestrator);
         urls.iter().try_for_each(|url| check_url(url, ORCHESTRATOR))?;
@@ -246,13 +257,15 @@ impl FleetArguments {
         }
     }
 
-    /// Whether it is the orchestrator on this machine, because nothing says otherwise.
+    /// Whether the command falls back to the orchestrator on this machine, because no other is
+    /// selected.
     fn is_default(&self) -> Result<bool, Failure> {
         let is_named = !entries(&self.orchestrator).is_empty();
         Ok(!is_named && self.destination()?.urls == [ORCHESTRATOR])
     }
 
-    /// A node, by the URL of its peer port or by its name, which the orchestrator resolves.
+    /// Returns an HTTP client for a node. `node` is the URL of its peer port, or a name that the
+    /// orchestrator resolves.
     pub(crate) async fn node_at(&self, node: &str) -> Result<Http, Failure> {
         if NodeId::parse(node).is_none() {
             let credential = match &self.token_file {
@@ -262,6 +275,7 @@ impl FleetArguments {
             let token = credential.at(node).await?;
             return Ok(Http::new(node, token.as_deref()));
         }
+
         let destination = self.destination()?;
         let client = destination.connect().await.map_err(|failure| {
             if failure.is_usage() {
@@ -269,6 +283,7 @@ impl FleetArguments {
             }
             failure.next("without an orchestrator, give the node's URL: --node http://HOST:7500")
         })?;
+
         let fleet = client.nodes().await?;
         let found = fleet.nodes.iter().find(|known| known.node == node).ok_or_else(|| {
             let known: Vec<&str> = fleet.nodes.iter().map(|node| node.node.as_str()).collect();
@@ -293,10 +308,12 @@ impl ClientArguments {
         self.fleet.connect().await
     }
 
-    /// The same for a write that any node takes, too.
+    /// Connects to the orchestrator for a write that nodes also accept. A failure suggests
+    /// `--node`.
     pub(crate) async fn connect_to_write(&self) -> Result<Client, Failure> {
         let destination = self.fleet.destination()?;
         destination.announce();
+
         destination.connect().await.map_err(|failure| match failure.next_step() {
             Some(other) if !failure.is_usage() => {
                 let next = format!(
@@ -309,7 +326,8 @@ impl ClientArguments {
         })
     }
 
-    /// The same for a command that any node can answer, too.
+    /// Connects to the orchestrator for a query that nodes also answer. A failure suggests
+    /// `--node`.
     pub(crate) async fn connect_or_name_nodes(&self, command: &str) -> Result<Client, Failure> {
         self.connect().await.map_err(|failure| match failure.is_usage() {
             true => failure,
@@ -318,35 +336,42 @@ impl ClientArguments {
         })
     }
 
-    /// The node given by `--node`; else the one on this machine, if no other orchestrator was named;
-    /// else a connected one of the orchestrator.
+    /// Chooses a node, in this order of preference:
+    ///
+    /// 1. the node given by `--node`
+    /// 2. the node on this machine, unless another orchestrator is selected
+    /// 3. a node that is connected to the orchestrator
     pub(crate) async fn any_node(&self) -> Result<Http, Failure> {
         if let Some(node) = self.node().await? {
             return Ok(node);
         }
+
         if self.fleet.is_default()? {
-            // An orchestrator may be alone on its machine, or in its container.
+            // The local orchestrator may have no node on its machine, or in its container.
             let has_node = TcpStream::connect(NODE).await.is_ok();
             if has_node || self.connect().await.is_err() {
                 return self.fleet.node_at(&format!("http://{NODE}")).await;
             }
         }
+
         let (_, node) = self.nodes(1).await?.remove(0);
         Ok(node)
     }
 
-    /// The node given by `--node`, or else those that are connected to the orchestrator, with their
-    /// names; at least one.
+    /// Returns the name and a client of the node given by `--node`, or else of up to `most`
+    /// connected nodes. Fails if there is none.
     pub(crate) async fn nodes(&self, most: usize) -> Result<Vec<(String, Http)>, Failure> {
         if let Some(node) = self.node().await? {
             return Ok(vec![(self.node.clone().unwrap_or_default(), node)]);
         }
+
         let destination = self.fleet.destination()?;
         let fleet = destination.connect().await?.nodes().await?;
         let mut nodes = Vec::new();
         for node in fleet.nodes.iter().filter(|node| node.connected).take(most) {
             nodes.push((node.node.clone(), destination.node(node).await?));
         }
+
         if nodes.is_empty() {
             let failure = Failure::failed("no node is connected to the orchestrator");
             return Err(failure.next("tradewind status"));
@@ -361,7 +386,7 @@ impl ClientArguments {
         self.node.as_deref().map(flags).unwrap_or_default()
     }
 
-    /// Whether `--node` names another node than the environment does.
+    /// Whether `--node` is given and differs from `TRADEWIND_NODE`.
     pub(crate) fn has_node_flag(&self) -> bool {
         self.node.is_some() && self.node != std::env::var("TRADEWIND_NODE").ok()
     }
@@ -374,7 +399,8 @@ impl ClientArguments {
         }
     }
 
-    /// The same for a command that changes something.
+    /// Returns the node given by `--node`, for a write. For a node name, first prints the selected
+    /// fleet if the user knows several.
     pub(crate) async fn node_to_write(&self) -> Result<Option<Http>, Failure> {
         if self.node.as_deref().is_some_and(|node| NodeId::parse(node).is_some()) {
             self.fleet.destination()?.announce();
@@ -408,11 +434,11 @@ impl Args for ClientArguments {
     }
 }
 
-/// The orchestrator of commands that name none, and are not logged in elsewhere.
+/// The default orchestrator, if no flag or login selects another.
 pub(super) const ORCHESTRATOR: &str = "http://127.0.0.1:7400";
 /// The pause between the attempts of a command that waits for an orchestrator.
 const CONNECT_INTERVAL: Duration = Duration::from_millis(500);
 /// The peer port of the node on this machine.
 const NODE: &str = "127.0.0.1:7500";
-/// The name of that orchestrator among the fleets.
+/// The reserved cluster name of the orchestrator on this machine.
 pub(super) const HERE: &str = "local";

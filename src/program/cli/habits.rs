@@ -1,4 +1,5 @@
-//! What people type because other programs take it: rewritten to our form, or answered with a pointer.
+//! Handles syntax that users know from other tools, by rewriting it or by suggesting the right
+//! command.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -7,11 +8,11 @@ use clap::Command;
 
 use crate::console::failure::Failure;
 
-/// Words for a command of `rule`, besides its own name.
+/// Synonyms for subcommands of `rule`, as `(synonym, subcommand)`.
 const RULE_SYNONYMS: [(&str, &str); 4] =
     [("ls", "list"), ("rules", "list"), ("rm", "delete"), ("remove", "delete")];
 
-/// What people type in place of a command, and the next step.
+/// Commands that users often guess, each with the hint that they get.
 const POINTERS: [(&[&str], &str); 7] = [
     (
         &["dashboard", "ui", "web"],
@@ -35,13 +36,16 @@ const POINTERS: [(&[&str], &str); 7] = [
     (&["target", "backends", "upstreams", "endpoints"], "tradewind targets"),
 ];
 
-/// The command line as the parser takes it. The first word is the program.
+/// Rewrites the command line for the parser, or fails with a hint for a commonly guessed command.
+/// The first word is the program's name.
 pub(super) fn rewrite(mut words: Vec<OsString>, root: &Command) -> Result<Vec<OsString>, Failure> {
     rewrite_help(&mut words, root);
     join_share(&mut words);
     if let Some((typed, next)) = pointer(&words) {
         return Err(Failure::usage(format!("there is no command `{typed}`")).next(next));
     }
+
+    // The user may have typed a subcommand of `rule` without `rule`.
     let typed = words.get(1).and_then(|word| word.to_str()).unwrap_or_default();
     let synonym = RULE_SYNONYMS.iter().find(|(synonym, _)| *synonym == typed);
     let meant = synonym.map_or(typed, |(_, name)| name);
@@ -49,6 +53,7 @@ pub(super) fn rewrite(mut words: Vec<OsString>, root: &Command) -> Result<Vec<Os
     if root.find_subcommand(typed).is_some() || of_rules.is_none() {
         return Ok(words);
     }
+
     let rest = words[2..].iter().map(|word| word.to_string_lossy());
     let rest = rest.skip_while(|word| ["rule", "rules", meant].contains(&&**word));
     let next = match (meant, words.get(2).and_then(|word| word.to_str())) {
@@ -62,10 +67,12 @@ pub(super) fn rewrite(mut words: Vec<OsString>, root: &Command) -> Result<Vec<Os
     Err(Failure::usage(format!("there is no command `{typed}`")).next(next))
 }
 
-/// The words that are no command, and what to run in their place.
+/// Recognises a commonly guessed command. Returns the typed words and a hint about what to run
+/// instead.
 fn pointer(words: &[OsString]) -> Option<(String, String)> {
     let words: Vec<&str> = words.iter().skip(1).map(|it| it.to_str().unwrap_or_default()).collect();
-    // Without a further name, `token create` makes a token for somebody who is called so.
+
+    // `token create` without a further word is valid: it makes a token for a holder named `create`.
     if let ["token", verb, name, ..] = words[..]
         && !name.starts_with('-')
     {
@@ -77,13 +84,15 @@ fn pointer(words: &[OsString]) -> Option<(String, String)> {
         let next = format!("tradewind {command} {}", words[2..].join(" "));
         return Some((format!("token {verb}"), next));
     }
+
     let is_typed = |habit: &&&str| words.starts_with(&Vec::from_iter(habit.split(' ')));
     POINTERS.iter().find_map(|(habits, next)| {
         Some(((*habits.iter().find(is_typed)?).to_owned(), (*next).to_owned()))
     })
 }
 
-/// `help apply` and `rule help list` become `--help`. Elsewhere `help` may be the name of a rule.
+/// Rewrites `help apply` and `rule help list` to use `--help`. In other positions, `help` may be
+/// the name of a rule.
 fn rewrite_help(words: &mut Vec<OsString>, root: &Command) {
     let mut command = root;
     let mut position = 1;
@@ -91,17 +100,19 @@ fn rewrite_help(words: &mut Vec<OsString>, root: &Command) {
         command = below;
         position += 1;
     }
+
     if command.has_subcommands() && words.get(position).is_some_and(|word| word == "help") {
         words.remove(position);
         words.push("--help".into());
     }
 }
 
-/// `--wait all` becomes `--wait=all`. The parser requires the `=`, because `--wait` may also stand
-/// before a path.
+/// Rewrites `--wait all` to `--wait=all`. The parser requires the `=`, because a bare `--wait` may
+/// be followed by a path.
 fn join_share(words: &mut Vec<OsString>) {
     let Some(flag) = words.iter().position(|word| word == "--wait") else { return };
     let Some(share) = words.get(flag + 1).and_then(|word| word.to_str()) else { return };
+
     let is_path = words[1] == "apply" && Path::new(share).exists();
     if share == "all" && words[1] == "purge" {
         // A purge always waits for all nodes.

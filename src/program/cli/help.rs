@@ -1,10 +1,10 @@
-//! The layout of `--help`: examples, and commands and flags under headings, by task.
+//! The layout of `--help`: adds examples, and groups commands and flags by task.
 
 use std::fmt::Write;
 
 use clap::Command;
 
-/// The command line with examples, and with its commands and the flags of its servers under headings.
+/// Adds examples to the help, and puts the commands and the servers' flags under headings.
 pub(super) fn grouped(command: Command) -> Command {
     let header = *command.get_styles().get_header();
     let first_steps =
@@ -21,10 +21,12 @@ pub(super) fn grouped(command: Command) -> Command {
     SERVERS.iter().fold(command, |command, server| command.mut_subcommand(server, group_flags))
 }
 
-/// clap has no headings for subcommands, so this text takes the place of its list.
+/// Renders the commands under headings. This replaces clap's list, which has no headings for
+/// subcommands.
 fn command_list(command: &Command) -> String {
     let (header, literal) = (command.get_styles().get_header(), command.get_styles().get_literal());
     let width = command.get_subcommands().map(|one| one.get_name().len()).max().unwrap_or(0);
+
     let mut sections = Vec::new();
     for (heading, names) in COMMANDS {
         let mut section = format!("{header}{heading}:{header:#}");
@@ -35,6 +37,7 @@ fn command_list(command: &Command) -> String {
         }
         sections.push(section);
     }
+
     sections.join("\n\n")
 }
 
@@ -42,10 +45,11 @@ fn group_flags(mut server: Command) -> Command {
     let flags = FLAGS
         .iter()
         .flat_map(|(heading, names)| names.split_whitespace().map(move |name| (*heading, name)));
+
     for (order, (heading, name)) in flags.enumerate() {
         let flag = server.get_arguments().find(|flag| flag.get_long() == Some(name));
         if let Some(id) = flag.map(|flag| flag.get_id().clone()) {
-            // This also moves the flag to the end, which puts the headings in order.
+            // `mut_arg` also moves the flag to the end, which puts the headings in order.
             server = server.mut_arg(id, |flag| flag.help_heading(heading).display_order(order));
         }
     }
@@ -55,7 +59,7 @@ fn group_flags(mut server: Command) -> Command {
 const TEMPLATE: &str =
     "{about-with-newline}\n{usage-heading} {usage}\n\n{before-help}Options:\n{options}";
 
-/// The examples of `tradewind --help`, each after its purpose.
+/// The examples of `tradewind --help`, as `(purpose, arguments)`.
 const FIRST_STEPS: [(&str, &str); 3] = [
     ("Try a fleet with three regions on this machine", "demo"),
     (
@@ -81,7 +85,7 @@ const EXAMPLES: [(&str, &str); 12] = [
     ("explain", "https://shop.example.com/cart --node fra1"),
 ];
 
-/// Headings with their commands.
+/// The headings of `tradewind --help`, each with its commands.
 pub(super) const COMMANDS: [(&str, &str); 7] = [
     ("Run", "demo serve orchestrator node"),
     ("Write rules", "apply diff validate schema get rule rollback rollout maintenance"),
@@ -95,7 +99,7 @@ pub(super) const COMMANDS: [(&str, &str); 7] = [
 /// The commands whose flags have headings.
 const SERVERS: [&str; 3] = ["serve", "orchestrator", "node"];
 
-/// Headings with their flags. A command has only some of them.
+/// The headings in a server's help, each with its flags. No server has all of the flags.
 const FLAGS: [(&str, &str); 13] = [
     ("Rules", "from to host-header rules rollout"),
     ("Name and data", "config data keys id region label cluster"),

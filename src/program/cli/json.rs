@@ -2,17 +2,17 @@
 
 use serde_json::Value;
 
-/// The entries of a JSON array.
+/// Returns the entries of a JSON array, or an empty slice for any other value.
 pub(super) fn list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// A text in a JSON object.
+/// Returns a string field of a JSON object, or `-` if it is missing or empty.
 pub(super) fn word(of: &Value, name: &str) -> String {
     or_dash(of[name].as_str())
 }
 
-/// A text, or `-` if it is missing or empty.
+/// Returns the text, or `-` if it is missing or empty.
 pub(super) fn or_dash(text: Option<&str>) -> String {
     text.filter(|text| !text.is_empty()).unwrap_or("-").to_owned()
 }

@@ -1,4 +1,4 @@
-//! The command line: what `tradewind …` takes and what each command does.
+//! The `tradewind` command line: parses the arguments and runs the command.
 //!
 //! Every failure names its cause, the evidence and the next step; exit codes are 0, 1, 2, 3 and 78.
 
@@ -51,8 +51,8 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// The arguments, with those of the settings file. Ends the process if they are not valid or ask for
-/// help.
+/// Parses the command line together with the settings file. Exits if the arguments are invalid or
+/// ask for help.
 fn parse(
     words: Vec<OsString>,
     variable: &dyn Fn(&str) -> Option<OsString>,
@@ -65,8 +65,9 @@ fn parse(
 }
 
 fn run(arguments: Arguments) -> Result<(), Failure> {
-    // The soft limit of open files is 1,024 on Linux and 256 on macOS, which servers and commands that ask every
-    // node exceed. If it stays, reaching it is handled where sockets are opened.
+    // The soft limit on open files (1,024 on Linux, 256 on macOS) is too low for servers and for
+    // commands that query every node. An error is ignored, because the code that opens sockets
+    // handles reaching the limit.
     let _ = rlimit::increase_nofile_limit(u64::MAX);
 
     match arguments.command {

@@ -5,13 +5,15 @@ use tradewind_rules::wire::explanation::PlaceEntry;
 use crate::cli::json::or_dash;
 use crate::console::output;
 
-/// The places of rules, as a paragraph to append; empty without any. A rule's id gets a column.
+/// Formats the places of rules as a table after an empty line, or returns an empty string if there
+/// are none. The RULE column appears only if the rules come with ids.
 pub(crate) fn table<'a>(
     rules: impl Iterator<Item = (Option<&'a str>, &'a [PlaceEntry])>,
 ) -> String {
     let all: Vec<_> =
         rules.flat_map(|(id, places)| places.iter().map(move |it| (id, it))).collect();
     let Some((first_id, _)) = all.first() else { return String::new() };
+
     let rows = all.iter().map(|(id, place)| {
         let cells = [
             place.name.clone(),
@@ -23,6 +25,7 @@ pub(crate) fn table<'a>(
         ];
         id.map(str::to_owned).into_iter().chain(cells).collect()
     });
+
     let heading = ["RULE", "PLACE", "SET", "TARGETS", "SHARE", "COST", "SERVER + NETWORK"];
     format!("\n\n{}", output::table(&heading[usize::from(first_id.is_none())..], rows.collect()))
 }

@@ -24,15 +24,15 @@ struct Section {
     rows: Vec<Row>,
 }
 
-/// An argument as an item of a list.
+/// A command-line argument, rendered as a Markdown list item.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Row {
-    /// None for a positional argument.
+    /// The long flag, or `None` for a positional argument.
     flag: Option<String>,
     text: String,
 }
 
-/// The generated part of the page.
+/// Generates the part of the manual page below `MARKER`.
 fn reference() -> String {
     let mut root = help::grouped(Arguments::command());
     root.build();
@@ -49,15 +49,17 @@ fn reference() -> String {
             names.split_whitespace().map(|name| format!("[`{name}`](#tradewind-{name})")).collect();
         page += &format!("| {heading} | {} |\n", links.join(", "));
     }
+
     page += "\n## Shared options\n\nEach command below lists which of these options it takes.\n\n";
     page.extend(shared.rows.iter().map(|row| row.text.as_str()));
+
     for (heading, names) in help::COMMANDS {
         page += &format!("\n## {heading}\n");
         for name in names.split_whitespace() {
             // `serve` runs both servers, and has most of their flags.
             let elsewhere =
                 if name == "serve" { &servers[..] } else { std::slice::from_ref(&shared) };
-            // The page about benchmarks has their commands.
+            // The subcommands of `bench` are documented on the page about benchmarks.
             let shown =
                 if name == "bench" { vec![command(name)] } else { with_subcommands(command(name)) };
             for one in shown {
@@ -65,6 +67,7 @@ fn reference() -> String {
             }
         }
     }
+
     page
 }
 
@@ -77,7 +80,7 @@ fn shared_rows(root: &Command) -> Vec<Row> {
     uses.into_keys().collect()
 }
 
-/// A command and all visible ones below it.
+/// Returns a command and all its visible subcommands, recursively.
 fn with_subcommands(command: &Command) -> Vec<&Command> {
     let visible = command.get_subcommands().filter(|below| !below.is_hide_set());
     std::iter::once(command).chain(visible.flat_map(with_subcommands)).collect()
@@ -100,6 +103,7 @@ fn command_section(command: &Command, elsewhere: &[Section]) -> String {
     let usage = command.clone().render_usage().to_string();
     let usage: Vec<&str> = usage.trim_start_matches("Usage:").lines().map(str::trim).collect();
     let (about, usage) = (about.join("\n\n"), usage.join("\n"));
+
     let mut text = format!("\n{level} {name}\n\n{about}\n");
     if usage.trim_end_matches(" [OPTIONS]").trim_end_matches(" <COMMAND>") != name {
         text += &format!("\n```text\n{usage}\n```\n");
@@ -114,6 +118,7 @@ fn command_section(command: &Command, elsewhere: &[Section]) -> String {
         own = rest;
         links += &link_to(section, &linked);
     }
+
     for group in own.chunk_by(|one, next| one.get_help_heading() == next.get_help_heading()) {
         if let Some(heading) = group[0].get_help_heading() {
             text += &format!("\n**{heading}**\n");
@@ -121,6 +126,7 @@ fn command_section(command: &Command, elsewhere: &[Section]) -> String {
         text.push('\n');
         text.extend(group.iter().map(|argument| Row::of(argument).text));
     }
+
     text + &links
 }
 
@@ -129,6 +135,7 @@ fn link_to(section: &Section, arguments: &[&Arg]) -> String {
     if arguments.is_empty() {
         return String::new();
     }
+
     let flags = arguments.iter().filter_map(|argument| argument.get_long());
     let flags: Vec<String> = flags.map(|flag| format!("`--{flag}`")).collect();
     let anchor = section.title.to_lowercase().replace(' ', "-");
@@ -141,11 +148,13 @@ impl Row {
         let variable = argument.get_env().map(|name| name.to_string_lossy().into_owned());
         let variable = variable.or_else(|| take_note(&mut help, "env"));
         let variable = variable.map(|name| format!("`{name}`"));
+
         let default = take_note(&mut help, "default").map(|text| escaped(&text));
         let default =
             default.or_else(|| default_value(argument)).map(|it| format!("default: {it}"));
         let notes = Vec::from_iter(variable.into_iter().chain(default)).join("; ");
         let notes = if notes.is_empty() { notes } else { format!(" ({notes})") };
+
         let description = sentence(&help) + &possible_values(argument);
         let flag = argument.get_long().map(str::to_owned);
         Row { flag, text: format!("* `{}`{notes}: {description}\n", syntax(argument)) }
@@ -160,7 +169,7 @@ fn take_note(help: &mut String, name: &str) -> Option<String> {
     Some(value)
 }
 
-/// `-o, --output <OUTPUT>`.
+/// Formats the syntax of an argument, such as `-o, --output <OUTPUT>`.
 fn syntax(argument: &Arg) -> String {
     let short = argument.get_short().map(|letter| format!("-{letter}, ")).unwrap_or_default();
     format!("{short}{argument}")
@@ -183,7 +192,7 @@ fn possible_values(argument: &Arg) -> String {
     argument.get_possible_values().iter().map(described).collect()
 }
 
-/// A text of the help as Markdown, with the full stop that clap removes.
+/// Converts a help text to Markdown, and restores the full stop that clap removes.
 fn sentence(text: &str) -> String {
     format!("{}.", escaped(text.trim().trim_end_matches('.')))
 }
@@ -198,6 +207,7 @@ fn escaped(text: &str) -> String {
             word.replace('*', "\\*").replace('<', "\\<")
         }
     };
+
     let parts = text.split('`').enumerate().map(|(index, part)| {
         let is_code = index % 2 == 1;
         if is_code { part.to_owned() } else { Vec::from_iter(part.split(' ').map(word)).join(" ") }
@@ -214,6 +224,7 @@ fn the_reference_of_commands_is_current() {
         std::fs::write(PAGE, [introduction, MARKER, &generated].concat()).unwrap();
         return;
     }
+
     let difference = stored.lines().zip(generated.lines()).find(|(old, new)| old != new);
     assert!(stored == generated, "UPDATE_EXPECT=1 rewrites {PAGE}, which differs: {difference:#?}");
 }

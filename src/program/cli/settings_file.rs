@@ -15,8 +15,8 @@ use tradewind_rules::schema::problems::did_you_mean;
 
 use crate::console::failure::Failure;
 
-/// The arguments, with those of the settings file after the name of the command. `is_set` reads
-/// environment variables.
+/// Inserts the settings of the file as flags after the name of the command. `is_set` reads an
+/// environment variable.
 pub(crate) fn expand(
     arguments: Vec<OsString>,
     command: &Command,
@@ -28,6 +28,7 @@ pub(crate) fn expand(
         return Ok(arguments);
     };
     let Some(path) = file(role, rest, is_set) else { return Ok(arguments) };
+
     let failure = |why: String| {
         Failure::configuration(format!("the settings file {} is not usable", path.display()))
             .evidence(why)
@@ -38,6 +39,7 @@ pub(crate) fn expand(
         let hint = file_text::copied(&text).unwrap_or_default();
         failure(format!("{error}{hint}"))
     })?;
+
     let mut reader = Reader { role, rest, is_set, added: Vec::new(), wrong: Vec::new() };
     reader.table("", &table);
     if !reader.wrong.is_empty() {
@@ -55,7 +57,9 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// `[drain] delay` is `drain-delay`, and `[label] k = "v"` one of the labels.
+    /// Converts the entries of a TOML table to flags. Nested keys are joined, so `delay` in
+    /// `[drain]` is `--drain-delay`. A table with the name of a flag, such as `[label]`, gives that
+    /// flag `KEY=VALUE` values.
     fn table(&mut self, before: &str, table: &Table) {
         for (key, value) in table {
             let name = if before.is_empty() { key.clone() } else { format!("{before}-{key}") };
@@ -71,6 +75,7 @@ impl Reader<'_> {
     fn setting(&mut self, name: &str, argument: &Arg, value: &Value) {
         let variable = argument.get_env().and_then(|name| name.to_str());
         let said = self.rest.iter().any(|word| is_flag(word, name));
+
         let values = match written(value) {
             Some(values) => values,
             None => {
@@ -83,6 +88,7 @@ impl Reader<'_> {
             self.wrong.push(format!("{name}: one value is expected, not {}", values.len()));
             return;
         }
+
         let before = self.wrong.len();
         let words: Vec<String> = match &values[..] {
             _ if argument.get_action().takes_values() => {
@@ -100,7 +106,8 @@ impl Reader<'_> {
                 self.wrong.push(format!("{name}: {why}"));
             }
         }
-        // Checked also if a flag or a variable takes precedence.
+
+        // Precedence is applied last, so that an overruled setting is still validated.
         let overruled = said || variable.is_some_and(|name| (self.is_set)(name).is_some());
         if before == self.wrong.len() && !overruled {
             self.added.extend(words.into_iter().map(OsString::from));
@@ -114,7 +121,7 @@ impl Reader<'_> {
     }
 }
 
-/// Which file, by flag or by variable.
+/// Returns the path of the settings file, from `--config` or else from its environment variable.
 fn file(
     role: &Command,
     rest: &[OsString],
@@ -130,6 +137,7 @@ fn file(
             return Some(Path::new(path).to_owned());
         }
     }
+
     is_set(argument(role, FLAG)?.get_env()?.to_str()?).map(PathBuf::from)
 }
 
@@ -142,7 +150,7 @@ fn is_flag(word: &OsString, name: &str) -> bool {
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('='))
 }
 
-/// The values as on a command line; `None` for types that a flag cannot have.
+/// Converts a TOML value to command-line values. Returns `None` for types that a flag cannot have.
 fn written(value: &Value) -> Option<Vec<String>> {
     let one = |value: &Value| match value {
         Value::String(text) => Some(text.clone()),
@@ -151,6 +159,7 @@ fn written(value: &Value) -> Option<Vec<String>> {
         Value::Boolean(yes) => Some(yes.to_string()),
         _ => None,
     };
+
     match value {
         Value::Array(list) => list.iter().map(one).collect(),
         Value::Table(table) => {
@@ -160,7 +169,7 @@ fn written(value: &Value) -> Option<Vec<String>> {
     }
 }
 
-/// Why the value is not valid for this argument.
+/// Parses one flag on its own, and returns clap's error message if the value is invalid.
 fn refused(argument: &Arg, word: &str) -> Option<String> {
     let alone = Command::new("settings").arg(argument.clone().required(false));
     let error = alone.try_get_matches_from(["settings", word]).err()?.to_string();
@@ -168,7 +177,7 @@ fn refused(argument: &Arg, word: &str) -> Option<String> {
     Some(line.trim_start_matches("error: ").to_string())
 }
 
-/// The flag that names the file.
+/// The flag that names the settings file.
 const FLAG: &str = "config";
 
 #[cfg(test)]

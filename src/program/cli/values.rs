@@ -1,4 +1,4 @@
-//! Values of flags, variables and settings in the forms in which people write them.
+//! Parsers for the values of flags, environment variables and settings.
 
 use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -18,6 +18,7 @@ pub(super) fn listener(text: &str) -> Result<SocketAddr, String> {
     if let Ok(address) = text.parse() {
         return Ok(address);
     }
+
     let example = "write it such as 127.0.0.1:8080, or :8080 for all interfaces";
     let (host, port) =
         text.rsplit_once(':').ok_or_else(|| format!("it is not ADDRESS:PORT: {example}"))?;
@@ -30,13 +31,15 @@ pub(super) fn listener(text: &str) -> Result<SocketAddr, String> {
     Ok(SocketAddr::new(ip, port))
 }
 
-/// Reads where other machines reach this one, `HOST[:PORT]`. Adds the brackets of an IPv6 address.
+/// Parses the `HOST[:PORT]` at which other machines reach this one. Puts an IPv6 address in
+/// brackets.
 pub(super) fn advertised(text: &str) -> Result<String, String> {
     let text = text.trim();
     let example = "write it such as orch.example.com or 10.0.0.1:7400";
     if let Some((_, rest)) = text.split_once("://") {
         return Err(format!("it is a URL: give only its host, {}", rest.trim_end_matches('/')));
     }
+
     let is_host = |host: &str| {
         !host.is_empty()
             && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
@@ -48,12 +51,14 @@ pub(super) fn advertised(text: &str) -> Result<String, String> {
         (_, Ok(at)) => (Some(at.ip()), at.to_string()),
         _ => (None, text.to_owned()),
     };
+
     if ip.is_some_and(|ip| ip.is_unspecified() || ip.is_multicast()) {
         return Err(format!("no other machine can connect to it: {example}"));
     }
     if text.parse::<SocketAddr>().is_ok_and(|at| at.port() == 0) {
         return Err(format!("no other machine can connect to port 0: {example}"));
     }
+
     let (host, port) = text.rsplit_once(':').unwrap_or((text, "1"));
     if ip.is_none() && !(is_host(host) && port.parse::<u16>().is_ok_and(|port| port > 0)) {
         return Err(format!("it is not HOST or HOST:PORT: {example}"));
@@ -61,32 +66,29 @@ pub(super) fn advertised(text: &str) -> Result<String, String> {
     Ok(read)
 }
 
-/// The entries of a list without the blanks around them. Empty ones count as not given, as after a
-/// last comma.
+/// Trims the entries of a list, and drops empty entries, such as the one after a trailing comma.
 pub(super) fn entries(list: &[String]) -> Vec<String> {
     let trimmed = list.iter().map(|entry| entry.trim());
     trimmed.filter(|entry| !entry.is_empty()).map(str::to_string).collect()
 }
 
-/// The same for paths.
+/// Trims the paths of a list, and drops empty paths.
 pub(super) fn paths(list: &[PathBuf]) -> Vec<PathBuf> {
     let trimmed = |path: &PathBuf| path.to_str().map_or(path.clone(), |text| text.trim().into());
     list.iter().map(trimmed).filter(|path| !path.as_os_str().is_empty()).collect()
 }
 
-/// A duration on the command line.
 pub(super) fn duration(text: &str) -> Result<std::time::Duration, Failure> {
     parse_duration(text)
         .map_err(|_| Failure::usage(format!("{text} is not a duration such as 1h or 90d")))
 }
 
-/// The id of a rule.
 pub(super) fn rule_id(text: &str) -> Result<RuleId, Failure> {
     RuleId::parse(text).ok_or_else(|| Failure::usage(format!("{text} is not a rule id")))
 }
 
-/// Makes a command ignore the variables that are empty, as `${SEED:-}` leaves them in the file of a
-/// container: their defaults apply.
+/// Makes a command ignore empty environment variables, so that the defaults apply. An expansion
+/// such as `${SEED:-}` in a container's configuration produces such variables.
 pub(super) fn ignore_empty_variables(
     command: Command,
     variable: &dyn Fn(&str) -> Option<OsString>,

@@ -61,7 +61,6 @@ struct WaitArguments {
     client: FleetArguments,
 }
 
-/// `tradewind certificate …`.
 pub(crate) async fn run(command: CertificateCommand) -> Result<(), Failure> {
     match command {
         CertificateCommand::Add(arguments) => {
@@ -70,6 +69,7 @@ pub(crate) async fn run(command: CertificateCommand) -> Result<(), Failure> {
             let patience = waiting.patience()?;
             let client = waiting.client.connect_to_write().await?;
             client.add_certificates(&names, challenge).await?;
+
             let names = names.iter().map(|name| name.trim_end_matches('.').to_ascii_lowercase());
             wait(&client, names.collect(), challenge, patience, waiting.client.output).await
         }
@@ -77,6 +77,7 @@ pub(crate) async fn run(command: CertificateCommand) -> Result<(), Failure> {
         CertificateCommand::Renew(NameArguments { name, waiting }) => {
             let patience = waiting.patience()?;
             let client = waiting.client.connect_to_write().await?;
+
             let name = name.trim_end_matches('.').to_ascii_lowercase();
             uploads::check_renewable(&client.certificates().await?, &name)?;
             client.renew_certificate(&name).await?;
@@ -100,7 +101,8 @@ impl WaitArguments {
     }
 }
 
-/// Waits until no certificate is due any more, or an attempt has failed.
+/// Waits until each name has a certificate that is not due for renewal, for at most `patience`.
+/// Fails as soon as an order has failed.
 async fn wait(
     client: &Client,
     mut names: Vec<String>,
@@ -115,6 +117,7 @@ async fn wait(
         for row in names.iter().filter_map(state) {
             check_order(row, chosen)?;
         }
+
         let is_new = |row: &&CertificateRow| row.expires_ms > 0 && row.renew_ms > 0;
         let (done, rest): (Vec<String>, Vec<String>) =
             names.into_iter().partition(|name| state(name).filter(is_new).is_some());
@@ -124,11 +127,13 @@ async fn wait(
             }
             ready.push(row_json(row));
         }
+
         names = rest;
         if !names.is_empty() {
             tokio::time::sleep(LOOK).await;
         }
     }
+
     if format != Format::Table {
         output::print(format, &json!({ "certificates": ready, "ordered": names }), String::new)?;
     } else if !names.is_empty() {
@@ -137,7 +142,8 @@ async fn wait(
     Ok(())
 }
 
-/// Fails if the last attempt for a name has failed, or if the name has lost the `chosen` challenge.
+/// Fails if the last order for a name has failed, or if the name no longer uses the `chosen`
+/// challenge.
 fn check_order(row: &CertificateRow, chosen: Option<Challenge>) -> Result<(), Failure> {
     let name = &row.name;
     if let Some(chosen) = chosen.filter(|chosen| *chosen != challenge_of(row)) {
@@ -149,9 +155,11 @@ fn check_order(row: &CertificateRow, chosen: Option<Challenge>) -> Result<(), Fa
                 "upgrade all orchestrators, then: tradewind certificate add {name} --{flag}"
             )));
     }
+
     if row.failure.is_empty() {
         return Ok(());
     }
+
     let mut next = format!("correct it, then: tradewind certificate renew {name}");
     if challenge_of(row) == Challenge::Http && row.expires_ms == 0 {
         next = format!("{next}; if its clients move later: tradewind certificate add {name} --dns");
@@ -163,6 +171,7 @@ fn check_order(row: &CertificateRow, chosen: Option<Challenge>) -> Result<(), Fa
 async fn list(client: &FleetArguments) -> Result<(), Failure> {
     let listed = client.connect().await?.certificates().await?;
     let CertificateList { certificates: rows, uploads } = &listed;
+
     let value = json!({
         "certificates": rows.iter().map(row_json).collect::<Vec<_>>(),
         "uploads": uploads.iter().map(uploads::row_json).collect::<Vec<_>>(),
@@ -172,6 +181,7 @@ async fn list(client: &FleetArguments) -> Result<(), Failure> {
             return "no names; tradewind certificate add NAME, or tradewind certificate put FILE"
                 .to_owned();
         }
+
         let time = |at: u64| if at == 0 { "-".to_owned() } else { output::time(at) };
         let cells = rows.iter().map(|row| {
             let state = match row {
@@ -189,6 +199,7 @@ async fn list(client: &FleetArguments) -> Result<(), Failure> {
                 state,
             ]
         });
+
         output::table(
             &["NAME", "FROM", "EXPIRES", "NEXT RENEWAL", "CHALLENGE", "STATE"],
             cells.chain(uploads::table_rows(&listed)).collect(),
@@ -196,7 +207,7 @@ async fn list(client: &FleetArguments) -> Result<(), Failure> {
     })
 }
 
-/// Earlier releases report none.
+/// Returns the ACME challenge of a name, or its default if an older orchestrator reports none.
 fn challenge_of(row: &CertificateRow) -> Challenge {
     Challenge::parse_or_default(&row.challenge, &row.name)
 }
@@ -216,7 +227,7 @@ fn row_json(row: &CertificateRow) -> serde_json::Value {
     })
 }
 
-/// Between two looks at an order.
+/// How often the state of an order is polled.
 const LOOK: Duration = Duration::from_millis(250);
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! `login`, `logout` and `cluster`: which clusters a user knows, and the one that commands use.
+//! `login`, `logout` and `cluster`: manage the user's saved clusters, and select the current
+//! cluster.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -52,7 +53,6 @@ pub(crate) enum ClusterCommand {
     },
 }
 
-/// `tradewind login TOKEN`.
 pub(crate) async fn log_in(arguments: LoginArguments) -> Result<(), Failure> {
     let token = match arguments.token {
         Some(token) => token,
@@ -64,6 +64,7 @@ pub(crate) async fn log_in(arguments: LoginArguments) -> Result<(), Failure> {
     if JoinToken::parse(token).is_some() {
         return Err(Failure::usage(BadToken::ForJoining.as_str()));
     }
+
     let mut saved = Clusters::read()?;
     let (name, destination) = match Grant::parse(token) {
         Some(grant) => {
@@ -79,6 +80,7 @@ pub(crate) async fn log_in(arguments: LoginArguments) -> Result<(), Failure> {
             (saved.log_in_shared(name, urls, token), destination)
         }
     };
+
     say!("logged in at {destination}; the token is in {}", saved.save()?.display());
     say!("commands now use this fleet, {name}; for another one: tradewind cluster use NAME");
     Ok(())
@@ -89,6 +91,7 @@ fn check_personal(grant: &Grant, urls: &[String]) -> Result<(), Failure> {
         let cause = format!("this token names its orchestrator itself: {}", grant.address);
         return Err(Failure::usage(cause).next("leave out --orchestrator"));
     }
+
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     if u128::from(grant.expires.0) <= now.as_millis() {
         return Err(Failure::usage(BadToken::Expired.as_str()));
@@ -96,7 +99,8 @@ fn check_personal(grant: &Grant, urls: &[String]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Any text can be the token of a fleet, so only its orchestrator can tell whether this one is.
+/// Asks the orchestrator whether it accepts a shared cluster token. Such a token has no format that
+/// could be verified locally.
 async fn check_shared(token: &str, urls: &[String]) -> Result<(), Failure> {
     // A personal token that was cut off must not be sent without encryption.
     let is_damaged = token.contains(grant::PREFIX) || token.contains(['\r', '\n']);
@@ -104,6 +108,7 @@ async fn check_shared(token: &str, urls: &[String]) -> Result<(), Failure> {
         let cause = "this is no token of `tradewind token`: copy it as a whole";
         return Err(Failure::usage(cause));
     }
+
     let checked = Client::connect_any(urls, Some(token)).await?.propagation(0, "").await;
     checked.map(drop).map_err(|failure| {
         Failure::failed(format!("{} did not accept this token", urls.join(", ")))
@@ -112,21 +117,22 @@ async fn check_shared(token: &str, urls: &[String]) -> Result<(), Failure> {
     })
 }
 
-/// `tradewind logout [NAME]`.
+/// Removes a saved cluster and its login. Without a name, removes the current cluster.
 pub(crate) fn log_out(name: Option<String>) -> Result<(), Failure> {
     let mut saved = Clusters::read()?;
     let Some(name) = name.or_else(|| saved.current.clone()) else {
         say!("you are not logged in");
         return Ok(());
     };
+
     saved.clusters.remove(&name).ok_or_else(|| unknown(&name, &saved))?;
     saved.current.take_if(|current| *current == name);
     saved.save()?;
+
     say!("removed {name} and its login; commands use {}", saved.current.as_deref().unwrap_or(HERE));
     Ok(())
 }
 
-/// `tradewind cluster …`.
 pub(crate) fn run(command: ClusterCommand) -> Result<(), Failure> {
     let mut saved = Clusters::read()?;
     match command {
@@ -135,6 +141,7 @@ pub(crate) fn run(command: ClusterCommand) -> Result<(), Failure> {
             if name != HERE && !saved.clusters.contains_key(&name) {
                 return Err(unknown(&name, &saved));
             }
+
             say!("commands use {name}");
             saved.current = Some(name).filter(|name| name != HERE);
         }
@@ -142,10 +149,12 @@ pub(crate) fn run(command: ClusterCommand) -> Result<(), Failure> {
             let (name, orchestrator) = (check_name(name)?, client.urls()?);
             let token_file = client.token_file.map(std::path::absolute).transpose();
             let token_file = token_file.map_err(|error| Failure::usage(error.to_string()))?;
+
             saved.clusters.insert(name.clone(), Cluster { orchestrator, token: None, token_file });
             say!("added {name}; to use it: tradewind cluster use {name}");
         }
     }
+
     saved.save().map(|_| ())
 }
 
@@ -159,6 +168,7 @@ fn list(saved: &Clusters, format: Format) -> Result<(), Failure> {
         (name, cluster.orchestrator.join(", "), login, name == current)
     });
     let rows: Vec<_> = rows.collect();
+
     let value = rows.iter().map(|(name, orchestrator, login, is_current)| {
         json!({
             "name": name, "orchestrator": orchestrator, "login": login, "current": is_current,
@@ -181,7 +191,8 @@ fn unknown(name: &str, saved: &Clusters) -> Failure {
         .evidence(format!("known: {}", known.collect::<Vec<_>>().join(", ")))
 }
 
-/// A name can't be taken for a URL, or for a list of them.
+/// Refuses a cluster name that is empty, is reserved, or could be mistaken for a URL or a list of
+/// URLs.
 fn check_name(name: String) -> Result<String, Failure> {
     if name.is_empty() || name == HERE || name.contains(['/', ',']) {
         return Err(Failure::usage(format!("a fleet can't have the name {name:?}")));

@@ -1,4 +1,4 @@
-//! Groups of nodes in the commands: their table in `status`, and `forget --group`.
+//! Node groups: the table of groups in `status`, and `forget --group`.
 
 use serde_json::json;
 use tradewind_control::wire::groups_proto::GroupRow;
@@ -9,7 +9,6 @@ use crate::console::client::{Client, ForgottenGroup};
 use crate::console::failure::Failure;
 use crate::console::output;
 
-/// A line for each group.
 pub(crate) fn table(groups: &[GroupRow]) -> String {
     let unless_none = |count: u32| if count == 0 { "-".to_owned() } else { count.to_string() };
     let row = |group: &GroupRow| {
@@ -23,14 +22,15 @@ pub(crate) fn table(groups: &[GroupRow]) -> String {
             expires,
         ]
     };
+
     let heading = ["GROUP", "REGION", "NODES", "LOST", "ATTENTION", "TOKEN EXPIRES"];
     output::table(&heading, groups.iter().map(row).collect())
 }
 
-/// `tradewind forget --group NAME`.
 pub(crate) async fn forget(group: &str, client: &FleetArguments) -> Result<(), Failure> {
     let ForgottenGroup { forgotten, connected } =
         client.connect_to_write().await?.forget_group(group).await?;
+
     let value = json!({ "group": group, "forgotten": forgotten, "connected": connected });
     output::print(client.output, &value, || {
         if connected == 0 {
@@ -44,10 +44,12 @@ pub(crate) async fn forget(group: &str, client: &FleetArguments) -> Result<(), F
     })
 }
 
-/// Warns that the running nodes of a group cannot use a token for this region.
+/// Warns if the group runs in a region other than `region`, because its nodes could not use the new
+/// token.
 pub(super) async fn warn_of_other_region(client: &Client, group: &str, region: &str) {
-    // A token can be made without this advice.
+    // The warning is only advice, so an error must not prevent the creation of the token.
     let Ok(fleet) = client.nodes().await else { return };
+
     let running = fleet.groups.iter().find(|known| known.name == group && known.nodes > 0);
     if let Some(known) = running.filter(|known| known.region != region) {
         eprintln!(

@@ -1,4 +1,4 @@
-//! `join-token` and `token NAME`: who may do what in a cluster with an authority.
+//! `join-token` and `token`: create tokens for nodes, people and programs.
 
 use std::io::IsTerminal;
 use std::net::SocketAddr;
@@ -90,17 +90,18 @@ pub(crate) struct TokenArguments {
     client: FleetArguments,
 }
 
-/// `tradewind join-token`.
 pub(crate) async fn join_token(arguments: JoinTokenArguments) -> Result<(), Failure> {
     let JoinTokenArguments { id, group, region, from, write, valid, replace, client } = arguments;
     if let Some(group) = group {
         let valid = duration(valid.as_deref().unwrap_or("90d"))?;
         let connected = client.connect_to_write().await?;
         groups::warn_of_other_region(&connected, &group, &region).await;
+
         let may_drain =
             write.iter().any(|prefix| prefix == "*" || DRAIN_PREFIX.starts_with(prefix.as_str()));
         let request = GroupTokenRequest { group, region, from, write, valid_ms: millis(valid) };
         let (token, expires) = connected.create_group_token(request).await?;
+
         eprintln!(
             "note: whoever has this token can join the fleet and gets the private keys of all its \
              certificates; keep it in a store for secrets, not in user data or an image"
@@ -115,6 +116,7 @@ pub(crate) async fn join_token(arguments: JoinTokenArguments) -> Result<(), Fail
         }
         return hand_out(token, expires, &client, None);
     }
+
     let valid_ms = millis(duration(valid.as_deref().unwrap_or("1h"))?);
     let (name, role, hosts) = (id.unwrap_or_default(), "node".into(), Vec::new());
     let request = TokenRequest {
@@ -130,7 +132,6 @@ pub(crate) async fn join_token(arguments: JoinTokenArguments) -> Result<(), Fail
     create(request, &client, None).await
 }
 
-/// `tradewind token`.
 pub(crate) async fn token(arguments: TokenArguments) -> Result<(), Failure> {
     let TokenArguments { name, role, prefix, host, pool, port, valid, out, show, client } =
         arguments;
@@ -139,6 +140,8 @@ pub(crate) async fn token(arguments: TokenArguments) -> Result<(), Failure> {
         let token = client.token()?.ok_or_else(missing)?;
         return output::print(client.output, &json!({ "token": token }), || token);
     }
+
+    // The user probably meant these words as subcommands, not as the name of a holder.
     if let Some(word @ ("list" | "ls" | "revoke" | "show" | "help")) = name.as_deref()
         && role.is_none()
     {
@@ -152,6 +155,7 @@ pub(crate) async fn token(arguments: TokenArguments) -> Result<(), Failure> {
         );
         return Err(Failure::usage(cause).next(next));
     }
+
     let role = role.unwrap_or_else(|| "reader".to_owned());
     match (name, out) {
         (None, Some(out)) => token::create(&out),
@@ -185,6 +189,7 @@ async fn create(
 ) -> Result<(), Failure> {
     let valid = Duration::from_millis(request.valid_ms);
     let (token, expires) = client.connect_to_write().await?.create_token(request).await?;
+
     let is_shortened = |grant: Grant| !grant.identity.issuers.is_empty() && grant.valid < valid;
     if Grant::parse(&token).is_some_and(is_shortened) {
         eprintln!("note: this token expires with yours, at {}", output::time(expires));
@@ -200,23 +205,26 @@ fn hand_out(
     out: Option<&Path>,
 ) -> Result<(), Failure> {
     warn_of_loopback(&token);
+
     if let Some(out) = out {
         return private_file::replace(out, token.as_bytes()).map_err(|error| {
             Failure::failed(format!("{} cannot be written", out.display()))
                 .evidence(error.to_string())
         });
     }
+
     let value = json!({ "token": token, "expires": output::time(expires) });
     output::print(client.output, &value, || token)
 }
 
-/// Tells a person that a new token is of no use on another machine.
+/// Warns on a terminal if a new token contains a loopback address, which other machines cannot use.
 fn warn_of_loopback(token: &str) {
     let address = match JoinToken::parse(token) {
         Some(token) => token.addresses().into_iter().next(),
         None => Grant::parse(token).map(|grant| grant.address),
     };
     let address = address.and_then(|address| address.parse::<SocketAddr>().ok());
+
     if let Some(address) = address
         && address.ip().is_loopback()
         && std::io::stderr().is_terminal()

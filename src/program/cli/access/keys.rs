@@ -1,4 +1,4 @@
-//! `tradewind keys`: the keys of a cluster, who depends on former ones, and how they are replaced.
+//! `tradewind keys`: lists, rotates and retires the keys of a cluster.
 
 use std::path::PathBuf;
 
@@ -39,7 +39,6 @@ enum KeysCommand {
     },
 }
 
-/// `tradewind keys`.
 pub(crate) async fn run(arguments: KeysArguments) -> Result<(), Failure> {
     match arguments.command {
         None => list(&arguments.client).await,
@@ -50,6 +49,7 @@ pub(crate) async fn run(arguments: KeysArguments) -> Result<(), Failure> {
 
 async fn list(client: &FleetArguments) -> Result<(), Failure> {
     let keys = client.connect().await?.list_keys().await?;
+
     let value = json!({
         "keys": keys.keys.iter().map(|key| json!({ "key": key.key, "state": key.state })).collect::<Vec<_>>(),
         "usersOfFormerKeys": keys.users_of_former_keys,
@@ -71,6 +71,7 @@ fn rotate(data: &std::path::Path) -> Result<(), Failure> {
             "run this where an orchestrator has its keys, or name their directory with --data",
         )
     })?;
+
     let data = data.display();
     say!(
         "made a new cluster key ({key}) in {data}; it is used once the orchestrator was started again"
@@ -93,6 +94,7 @@ async fn retire(client: &FleetArguments, yes: bool) -> Result<(), Failure> {
              refuse them now: tradewind keys retire --yes",
         ));
     }
+
     match connected.retire_keys().await? {
         0 => say!("there is no former key that is still valid"),
         1 => say!("retired a former key: nothing that it signed is valid any more"),

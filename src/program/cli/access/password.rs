@@ -1,4 +1,4 @@
-//! `tradewind password`: makes a line for the users of the filter `basicAuth`.
+//! `tradewind password`: hashes a password for the list of users of the `basicAuth` filter.
 
 use std::io::{IsTerminal, Write, stderr, stdin};
 
@@ -7,16 +7,18 @@ use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use crate::console::failure::Failure;
 use crate::console::output::say;
 
-/// Prints the line for this name. Asks for the password, or reads it from standard input.
+/// Prints `NAME:HASH`. Prompts for the password, or reads it from standard input.
 pub(crate) fn run(name: &str) -> Result<(), Failure> {
     if name.is_empty() || name.contains(':') || name.contains(char::is_control) {
         return Err(Failure::usage("a name has no colon: browsers could not send it"));
     }
+
     let password =
         read().map_err(|error| Failure::failed(format!("no password was read: {error}")))?;
     if password.is_empty() {
         return Err(Failure::usage("the password is empty"));
     }
+
     let hash = bcrypt::non_truncating_hash(&password, COST).map_err(|_| {
         Failure::usage("bcrypt takes passwords of at most 71 bytes").next("choose a shorter one")
     })?;
@@ -24,16 +26,18 @@ pub(crate) fn run(name: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// One line, which a terminal does not show.
+/// Reads one line from standard input, with echo turned off on a terminal.
 fn read() -> std::io::Result<String> {
     let mut line = String::new();
     if stdin().is_terminal() {
         eprint!("Password: ");
         stderr().flush()?;
+
         let before = tcgetattr(stdin())?;
         let mut hidden = before.clone();
         hidden.local_modes.remove(LocalModes::ECHO);
         tcsetattr(stdin(), OptionalActions::Now, &hidden)?;
+
         let read = stdin().read_line(&mut line);
         tcsetattr(stdin(), OptionalActions::Now, &before)?;
         eprintln!();
@@ -41,8 +45,9 @@ fn read() -> std::io::Result<String> {
     } else {
         stdin().read_line(&mut line)?;
     }
+
     Ok(line.trim_end_matches(['\r', '\n']).to_owned())
 }
 
-/// About a twentieth of a second for each check.
+/// The bcrypt cost. Checking a password takes about 50 ms.
 const COST: u32 = 10;

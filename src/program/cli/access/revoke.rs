@@ -1,4 +1,4 @@
-//! `tradewind revoke`: revokes a name or a group, and says what still has access.
+//! `tradewind revoke`: revokes a name or a group, and reports any access that remains.
 
 use clap::Args;
 use serde_json::json;
@@ -15,7 +15,7 @@ use crate::console::client::{Revoked, RevokedGroup, TokenRow};
 use crate::console::failure::Failure;
 use crate::console::output;
 
-/// The next step for nodes that may not have followed `--drain`.
+/// The advice for nodes that may not have applied `--drain`.
 const DRAIN_BY_ADDRESS: &str = "a node learns of --drain only when it reaches an orchestrator, and \
     earlier releases ignore it; to be sure: tradewind drain NODE --node http://HOST:7500";
 
@@ -43,14 +43,15 @@ pub(crate) struct RevokeArguments {
     client: FleetArguments,
 }
 
-/// `tradewind revoke`.
 pub(crate) async fn run(arguments: &RevokeArguments) -> Result<(), Failure> {
     let RevokeArguments { name, group, drain, client, .. } = arguments;
     if let Some(group) = group {
         return revoke_group(group, arguments).await;
     }
+
     let name = name.as_deref().unwrap_or_default();
     let revoked = client.connect_to_write().await?.revoke(name, *drain).await?;
+
     let value = json!({
         "name": name, "node": revoked.is_node, "unknown": revoked.is_unknown,
         "similar": revoked.similar_names, "drained": revoked.drained,
@@ -60,6 +61,7 @@ pub(crate) async fn run(arguments: &RevokeArguments) -> Result<(), Failure> {
     output::print(client.output, &value, || {
         output::lines(summary(name, &revoked)) + &made_tokens(name, &revoked.made)
     })?;
+
     for warning in warnings(name, &revoked, *drain) {
         eprintln!("warning: {warning}");
     }
@@ -74,10 +76,12 @@ fn summary(name: &str, revoked: &Revoked) -> Vec<String> {
     } else {
         format!("revoked the tokens of {name}; there is no node of this name")
     }];
+
     if revoked.drained > 0 {
         lines.push("the node reports that it is not ready, until it joins again".to_owned());
     }
     lines.extend(exposure(revoked.certificates, &revoked.uploads, "the node had"));
+
     if let Some(group) = NodeId::parse(name).as_ref().and_then(GroupName::suggested_by) {
         lines.push(format!(
             "if it joined with the token of a group, that token is still valid: tradewind revoke \
@@ -88,10 +92,11 @@ fn summary(name: &str, revoked: &Revoked) -> Vec<String> {
         let line = "each orchestrator writes a new operator.token for the commands on its machine";
         lines.push(line.to_owned());
     }
+
     lines
 }
 
-/// The lines about certificates whose private keys are exposed.
+/// Describes the certificates whose private keys are exposed.
 fn exposure(replaced: u32, uploads: &[String], cause: &str) -> Vec<String> {
     let mut lines = Vec::new();
     if replaced > 0 {
@@ -104,10 +109,12 @@ fn exposure(replaced: u32, uploads: &[String], cause: &str) -> Vec<String> {
     lines
 }
 
-/// The tables of the tokens that a revoked holder has made, each after an empty line.
+/// Formats the tokens that a revoked holder has issued: one table of revoked tokens, and one of the
+/// rest. An empty line precedes each table.
 fn made_tokens(name: &str, made: &[TokenRow]) -> String {
     let (ended, left): (Vec<_>, Vec<_>) =
         made.iter().cloned().partition(|token| token.state == TokenState::Revoked.as_str());
+
     let mut text = String::new();
     if !ended.is_empty() {
         let table = tokens::table(ended);
@@ -115,6 +122,7 @@ fn made_tokens(name: &str, made: &[TokenRow]) -> String {
             &format!("\n\nthese tokens derive from those of {name}, and are revoked too:\n{table}");
         text += "\nreleases up to 0.2.0 know no issuers: revoke tokens that they made by name";
     }
+
     if !left.is_empty() {
         let table = tokens::table(left);
         text += &format!(
@@ -122,6 +130,7 @@ fn made_tokens(name: &str, made: &[TokenRow]) -> String {
              {name} may have kept:\n{table}"
         );
     }
+
     text
 }
 
@@ -136,6 +145,7 @@ fn warnings(name: &str, revoked: &Revoked, drain: bool) -> Vec<String> {
                  expired or are of an earlier release, or the name is misspelt (see `tradewind tokens`)"
             )
         };
+
         let mut similar = revoked.similar_names.clone();
         similar.extend(revoked.similar_groups.iter().map(|group| format!("--group {group}")));
         if !similar.is_empty() {
@@ -143,6 +153,7 @@ fn warnings(name: &str, revoked: &Revoked, drain: bool) -> Vec<String> {
         }
         warnings.push(warning);
     }
+
     if !revoked.older_nodes.is_empty() {
         warnings.push(format!(
             "nodes of an earlier release ({}) still accept the tokens that {name} made: upgrade \
@@ -150,20 +161,23 @@ fn warnings(name: &str, revoked: &Revoked, drain: bool) -> Vec<String> {
             revoked.older_nodes.join(", ")
         ));
     }
+
     if drain && !revoked.is_node {
         warnings.push(format!("--drain is for nodes, and no node {name} is known"));
     } else if drain && revoked.drained == 0 {
         warnings.push(format!("{name} may still report that it is ready: {DRAIN_BY_ADDRESS}"));
     }
+
     warnings
 }
 
-/// Refuses a name that may be misspelt: its revocation would leave a leaked token valid.
+/// Refuses an unknown group. Its name may be misspelt, and the leaked token would then stay valid.
 fn check_known(group: &str, known: &[GroupRow]) -> Result<(), Failure> {
     let names: Vec<&str> = known.iter().map(|known| known.name.as_str()).collect();
     if names.contains(&group) {
         return Ok(());
     }
+
     let evidence = if names.is_empty() {
         "no group has a known node".to_owned()
     } else {
@@ -175,19 +189,20 @@ fn check_known(group: &str, known: &[GroupRow]) -> Result<(), Failure> {
         .next("correct the name, or add --force if the group has a token but no nodes"))
 }
 
-/// `tradewind revoke --group NAME`.
 async fn revoke_group(group: &str, arguments: &RevokeArguments) -> Result<(), Failure> {
     let RevokeArguments { tokens_only, force, drain, ref client, .. } = *arguments;
     let connected = client.connect_to_write().await?;
     if !force {
         check_known(group, &connected.nodes().await?.groups)?;
     }
+
     let RevokedGroup { nodes, certificates, uploads, drained } =
         connected.revoke_group(group, tokens_only, drain).await?;
     if drain && drained < nodes {
         let others = plural(nodes - drained, "node");
         eprintln!("warning: {others} may still report being ready: {DRAIN_BY_ADDRESS}");
     }
+
     let value = json!({
         "group": group, "tokensOnly": tokens_only, "nodes": nodes, "certificates": certificates,
         "uploads": uploads, "drained": drained,
@@ -209,6 +224,7 @@ async fn revoke_group(group: &str, arguments: &RevokeArguments) -> Result<(), Fa
             }
         }];
         lines.extend(exposure(certificates, &uploads, "the token gave access to"));
+
         if drained > 0 {
             lines.push(format!("drained {}, until they join again", plural(drained, "node")));
         } else if drain && nodes == 0 {
@@ -222,6 +238,7 @@ async fn revoke_group(group: &str, arguments: &RevokeArguments) -> Result<(), Fa
                  --drain --force, or replace them at once"
             ));
         }
+
         output::lines(lines)
     })
 }

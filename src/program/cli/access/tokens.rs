@@ -1,4 +1,4 @@
-//! `tradewind tokens`: which tokens exist. The orchestrator knows none of their secrets.
+//! `tradewind tokens`: lists the issued tokens. The orchestrator does not store their secrets.
 
 use serde_json::{Value, json};
 
@@ -8,7 +8,6 @@ use crate::console::client::TokenRow;
 use crate::console::failure::Failure;
 use crate::console::output;
 
-/// `tradewind tokens`.
 pub(crate) async fn list(client: &FleetArguments) -> Result<(), Failure> {
     let tokens = client.connect().await?.tokens().await?;
     output::print(client.output, &json(&tokens), || {
@@ -18,9 +17,10 @@ pub(crate) async fn list(client: &FleetArguments) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A line for each token, by holder.
+/// Formats the tokens as a table, sorted by holder.
 pub(super) fn table(mut tokens: Vec<TokenRow>) -> String {
     tokens.sort_by_key(|token| (token.holder.clone(), token.expires_ms));
+
     let row = |token: TokenRow| {
         let limits = or_dash(Some(&limits(&token)));
         let issuer = or_dash(Some(&token.issuer));
@@ -30,7 +30,6 @@ pub(super) fn table(mut tokens: Vec<TokenRow>) -> String {
     output::table(&heading, tokens.into_iter().map(row).collect())
 }
 
-/// The same for programs.
 pub(super) fn json(tokens: &[TokenRow]) -> Value {
     let value = |token: &TokenRow| {
         json!({
@@ -44,7 +43,7 @@ pub(super) fn json(tokens: &[TokenRow]) -> Value {
     tokens.iter().map(value).collect()
 }
 
-/// Such as `prefix shop-; pool prod/*`.
+/// Describes the limits of a token, such as `prefix shop-; pool prod/*`.
 fn limits(token: &TokenRow) -> String {
     let limits = [
         ("region", token.region.clone()),
@@ -54,6 +53,7 @@ fn limits(token: &TokenRow) -> String {
         ("port", token.ports.join(", ")),
         ("from", token.networks.join(", ")),
     ];
+
     let given = limits.iter().filter(|(_, values)| !values.is_empty());
     given.map(|(name, values)| format!("{name} {values}")).collect::<Vec<_>>().join("; ")
 }

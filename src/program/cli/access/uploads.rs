@@ -45,13 +45,13 @@ pub(crate) struct RemoveArguments {
     client: FleetArguments,
 }
 
-/// `tradewind certificate put`.
 pub(super) async fn put(arguments: &PutArguments) -> Result<(), Failure> {
     let pair = read(&arguments.file, arguments.key.as_deref())?;
     let mut names: Vec<String> = arguments.names.iter().map(|name| normal(name)).collect();
     if names.is_empty() {
         names.clone_from(&pair.names);
     }
+
     let client = arguments.client.connect_to_write().await?;
     let changed = client.put_certificate(&pair.chain, &pair.key, &names, MANUAL_SOURCE).await?;
     if pair.lacks_issuer() {
@@ -60,11 +60,13 @@ pub(super) async fn put(arguments: &PutArguments) -> Result<(), Failure> {
              clients will refuse the connection, so upload the full chain"
         );
     }
+
     let listed = client.certificates().await?;
     let states = States::of(&listed);
     let is_new = |row: &&UploadRow| row.source == MANUAL_SOURCE && names.contains(&row.name);
     let rows: Vec<&UploadRow> = listed.uploads.iter().filter(is_new).collect();
     let uploads: Vec<Value> = rows.iter().copied().map(row_json).collect();
+
     let value = json!({ "uploads": uploads, "changed": changed });
     output::print(arguments.client.output, &value, || {
         output::lines(rows.iter().map(|row| {
@@ -77,18 +79,19 @@ pub(super) async fn put(arguments: &PutArguments) -> Result<(), Failure> {
     })
 }
 
-/// `tradewind certificate remove`.
 pub(super) async fn remove(arguments: &RemoveArguments) -> Result<(), Failure> {
     let client = arguments.client.connect_to_write().await?;
     let listed = client.certificates().await?;
     let (name, from) = (arguments.name.as_deref().map(normal), arguments.from.as_deref());
     let uploads = chosen_uploads(&listed, name.as_deref(), from)?;
+
     for (source, names) in &uploads {
         client.remove_uploads(source, names).await?;
     }
     if let Some(name) = name.as_ref().filter(|_| uploads.is_empty()) {
         client.remove_certificate(name).await?;
     }
+
     let value = json!({ "name": arguments.name, "removed": true, "uploads": uploads });
     output::print(arguments.client.output, &value, || {
         let what = match &arguments.name {
@@ -115,6 +118,7 @@ pub(super) fn check_renewable(listed: &CertificateList, name: &str) -> Result<()
     if is_ordered || !listed.uploads.iter().any(|row| row.name == name) {
         return Ok(());
     }
+
     let cause =
         format!("the fleet cannot renew the certificate for {name}, because it was uploaded");
     Err(Failure::failed(cause).next(format!(
@@ -143,21 +147,21 @@ pub(super) fn row_json(row: &UploadRow) -> Value {
     })
 }
 
-/// The lines with which `revoke` lists the uploads whose private keys are exposed.
+/// Returns the warning of `revoke` about uploads whose private keys are exposed.
 pub(super) fn exposure_warning(uploads: &[String]) -> Vec<String> {
     if uploads.is_empty() {
         return Vec::new();
     }
+
     let heading = "the private keys of these uploaded certificates are exposed, and the fleet cannot \
                    replace them; issue them again with new keys, and revoke the old ones at their CA:";
     [heading.to_owned()].into_iter().chain(uploads.iter().map(|it| format!("  {it}"))).collect()
 }
 
-/// Describes uploads in comparison with the other certificates of their names.
+/// Derives the state of each upload by comparing it with the other certificates for its name.
 struct States<'a> {
     now: u64,
-    /// For each name, the preferred certificate of those that are valid now: whether it has an issuer,
-    /// its expiry and its source.
+    /// The preferred valid certificate of each name, as `(is not self-signed, expiry, source)`.
     best: BTreeMap<&'a str, (bool, u64, &'a str)>,
 }
 
@@ -172,6 +176,7 @@ impl<'a> States<'a> {
             .uploads
             .iter()
             .map(|it| (&it.name, it.begins_ms, it.expires_ms, !it.self_signed, &*it.source));
+
         let mut best: BTreeMap<&str, (bool, u64, &str)> = BTreeMap::new();
         for (name, begins, expires, has_issuer, source) in ordered.chain(uploads) {
             if (begins..expires).contains(&now) {
@@ -182,13 +187,15 @@ impl<'a> States<'a> {
         States { now, best }
     }
 
-    /// Empty if nothing is special.
+    /// Describes the problems of an upload, and why it is not in use. Returns an empty string if
+    /// there is nothing to report.
     fn of_row(&self, row: &UploadRow) -> String {
         let best = self.best.get(row.name.as_str());
         let longer = best.filter(|it| (it.0, it.1) > (!row.self_signed, row.expires_ms));
         let parent = row.name.split_once('.').map(|(_, parent)| parent);
         let wildcard = parent.and_then(|parent| self.best.get(format!("*.{parent}").as_str()));
         let issued = best.into_iter().chain(wildcard).find(|it| it.0 && row.self_signed);
+
         let mut parts = Vec::new();
         if row.expires_ms <= self.now {
             parts.push("expired".to_owned());
@@ -201,17 +208,20 @@ impl<'a> States<'a> {
         } else if let Some((.., source)) = longer {
             parts.push(format!("not in use, because the one from {source} lasts longer"));
         }
+
         if row.digest.is_empty() {
             parts.push("its key cannot be decrypted, so upload it again".to_owned());
         }
         if row.exposed {
             parts.push("its private key may be exposed".to_owned());
         }
+
         parts.join("; ")
     }
 }
 
-/// The names to remove, by their sources. None means that the ordered certificate of `name` is meant.
+/// Returns the names whose uploads are to be removed, grouped by source. An empty map selects the
+/// ACME certificate of `name` instead.
 fn chosen_uploads<'a>(
     listed: &'a CertificateList,
     name: Option<&str>,
@@ -226,9 +236,11 @@ fn chosen_uploads<'a>(
             uploads.entry(&row.source).or_default().push(row.name.clone());
         }
     }
+
     let ordered = listed.certificates.iter().filter(|row| Some(row.name.as_str()) == name);
     let origins = ordered.map(|row| row.origin.as_str()).filter(|origin| is_chosen(origin));
     let sources: Vec<&str> = origins.chain(uploads.keys().copied()).collect();
+
     match from {
         Some(from) if sources.is_empty() => {
             let of_name = name.map_or_else(String::new, |name| format!(" for {name}"));
@@ -246,7 +258,8 @@ fn chosen_uploads<'a>(
     }
 }
 
-/// Reads the one certificate of a file or a directory.
+/// Reads a certificate and its key from a file, or from a directory with exactly one certificate
+/// file.
 fn read(path: &Path, key: Option<&Path>) -> Result<CertificatePair, Failure> {
     let unusable = |file: UnusableFile| Failure::configuration(file.to_string());
     let found = certificate_files(path);
@@ -261,10 +274,12 @@ fn read(path: &Path, key: Option<&Path>) -> Result<CertificatePair, Failure> {
             return Err(Failure::usage(cause).next(next));
         }
     };
+
     let files = match key {
         Some(key) => CertificateFiles::read_with_key(file, key),
         None => CertificateFiles::read(file).map_err(|why| why.at(file)),
     };
+
     let pair = CertificatePair::of_files(&files.map_err(unusable)?);
     pair.and_then(CertificatePair::with_names).map_err(|why| {
         let next = match why {

@@ -20,7 +20,8 @@ use crate::console::http::read;
 use crate::console::output::{self, Format, say};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// A problem ends some time after it was last seen, but never this much later.
+/// How far back `--watch` reads the journal. This exceeds the delay between the last sighting of a
+/// problem and its end.
 const WATCHED_PERIOD: Duration = Duration::from_secs(900);
 
 #[derive(Debug, Args)]
@@ -41,11 +42,11 @@ pub(crate) struct CheckArguments {
     client: ClientArguments,
 }
 
-/// `tradewind check`.
 pub(crate) async fn run(arguments: &CheckArguments) -> Result<(), Failure> {
     let CheckArguments { since, rule, client, .. } = arguments;
     let period = since.as_deref().map(duration).transpose()?;
     let rule = rule.as_deref().map(rule_id).transpose()?;
+
     if let Some(node) = client.node().await? {
         if period.is_some() || arguments.watch {
             let cause = "--since and --watch read the journal, which only orchestrators keep";
@@ -53,9 +54,11 @@ pub(crate) async fn run(arguments: &CheckArguments) -> Result<(), Failure> {
         }
         return arguments.show_open(Fleet::of_node(read(&node.get("/v1/fleet").await?)?));
     }
+
     let orchestrator = client.connect_or_name_nodes("check").await?;
     if let Some(id) = &rule {
-        // A misspelt rule would be "all well". A deleted one still has a history.
+        // A misspelt rule must not be reported as healthy. A deleted rule passes, because it still
+        // has a history.
         orchestrator
             .require_rule(id.as_str())
             .await
@@ -77,7 +80,7 @@ impl CheckArguments {
         self.rule.as_deref().is_none_or(|id| problem.concerns_rule(id))
     }
 
-    /// The number of the problems for which the command fails.
+    /// Counts the problems that make the command fail.
     fn failures(&self, fleet: &Fleet) -> usize {
         let wholes = fleet.problems.iter().filter(|it| it.part_of.is_none());
         wholes
@@ -90,6 +93,7 @@ impl CheckArguments {
             fleet.problems.retain(|it| self.includes(it));
             fleet.notices = fleet.problems.iter().filter_map(ProblemEntry::notice).collect();
         }
+
         let format = self.client.fleet.output;
         let of = |severity: &'static str| {
             fleet
@@ -98,10 +102,13 @@ impl CheckArguments {
                 .filter(move |problem| problem.severity == severity && problem.part_of.is_none())
         };
         let errors = of("error").count();
+
         if format != Format::Table {
             output::print(format, &document(&fleet), String::new)?;
         }
-        // The worst problem is the first line, so the errors cannot wait for the end of the command.
+
+        // Errors are printed here and not with the final failure, so that the worst problem comes
+        // first.
         of("error").for_each(|problem| eprintln!("error: {}", problem_line(problem)));
         if format == Format::Table {
             of("warning").for_each(|warning| say!("warning: {}", problem_line(warning)));
@@ -125,15 +132,18 @@ impl CheckArguments {
     async fn show_period(&self, orchestrator: &Client, period: Duration) -> Result<(), Failure> {
         let mut fleet = orchestrator.nodes().await?;
         let mut problems = orchestrator.journal(period).await?;
-        // The journal does not have those of the last seconds yet.
+
+        // The open problems are added, because the journal lags by a few seconds.
         fleet.problems.retain(|new| {
             new.part_of.is_none()
                 && !problems.iter().any(|it| it.ended.is_none() && it.id == new.id)
         });
         problems.append(&mut fleet.problems);
+
         problems.retain(|it| self.includes(it));
         fleet.notices = problems.iter().filter_map(ProblemEntry::notice).collect();
         fleet.problems = problems;
+
         let since = self.since.as_deref().unwrap_or_default();
         output::print(self.client.fleet.output, &document(&fleet), || {
             if fleet.problems.is_empty() {
@@ -153,15 +163,17 @@ impl CheckArguments {
 
     /// Prints the problems of this period, and then each change until Ctrl-C.
     async fn watch(&self, mut orchestrator: Client, period: Duration) -> Result<(), Failure> {
-        // By id and not by time, because each orchestrator has times of its own.
+        // Problems are compared by id, because their times differ between orchestrators.
         let latest = |problems: Vec<ProblemEntry>| {
             BTreeMap::from_iter(problems.into_iter().map(|it| (it.id.clone(), it)))
         };
         let mut known = latest(orchestrator.journal(WATCHED_PERIOD).await?);
         known.retain(|_, problem| problem.ended.is_some());
+
         let first = orchestrator.journal(period).await?;
         first.iter().try_for_each(|problem| self.show_change(problem))?;
         known.extend(latest(first));
+
         let mut lost: Option<Instant> = None;
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -177,9 +189,11 @@ impl CheckArguments {
                     continue;
                 }
             };
+
             if lost.take().is_some() {
                 eprintln!("an orchestrator answers again");
             }
+
             let state = |it: &ProblemEntry| (it.ended.is_some(), it.is_error());
             let mut changed =
                 problems.values().filter(|it| known.get(&it.id).map(state) != Some(state(it)));
@@ -209,7 +223,7 @@ fn document(fleet: &Fleet) -> Value {
     })
 }
 
-/// `9 nodes, all well at revision 48 (1 draining, 2 shut down)`.
+/// Formats a summary such as `9 nodes, all well at revision 48 (1 draining, 2 shut down)`.
 fn summary(nodes: &[NodeStatus], revision: u64, warnings: usize) -> String {
     let apart = [("draining", "draining"), ("shut_down", "shut down")];
     let counts = apart.map(|(state, shown)| {
@@ -218,6 +232,7 @@ fn summary(nodes: &[NodeStatus], revision: u64, warnings: usize) -> String {
     });
     let counts: Vec<String> = counts.into_iter().flatten().collect();
     let apart = if counts.is_empty() { String::new() } else { format!(" ({})", counts.join(", ")) };
+
     let well = match warnings {
         0 => "all well".to_string(),
         1 => "no errors, 1 warning,".to_string(),

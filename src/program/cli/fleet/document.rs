@@ -1,4 +1,4 @@
-//! Reads the fleet document, at the node that the command names or else at an orchestrator.
+//! Reads the fleet document from the node given by `--node`, or else from an orchestrator.
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
@@ -31,7 +31,7 @@ impl DocumentSource {
         }
     }
 
-    /// The list that has only this rule, with its targets and its flows.
+    /// Fetches one rule with its targets and flows, as a list with a single entry.
     pub(super) async fn rule(&self, id: &str) -> Result<FleetList, Failure> {
         let (list, name) = ("rules".to_owned(), id.to_owned());
         let list: FleetList =

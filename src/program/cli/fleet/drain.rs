@@ -1,7 +1,8 @@
-//! `drain` and `undrain`: takes a region out of service with a rule, or passes a node on to `nodes`.
+//! `drain` and `undrain`: a region is drained by writing a rule. The module `nodes` drains single
+//! nodes.
 //!
-//! The rule makes the `ready` rules of the region answer 503. It holds for nodes that restart or join
-//! later, and can be written at a node while no orchestrator is reachable.
+//! The rule makes the `ready` rules of the region answer 503. It also applies to nodes that restart
+//! or join later, and can be written at a node while no orchestrator is reachable.
 
 use std::time::Duration;
 
@@ -26,11 +27,13 @@ use crate::console::failure::Failure;
 use crate::console::http::{Http, read};
 use crate::console::output::{Format, say};
 
-/// How long to wait until all nodes have the rule in force.
+/// How long to wait for the rule to become active on all nodes.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
-/// A node refreshes its view of the fleet once a second, and only while somebody reads it.
+/// How long to wait for a node to refresh its view of the fleet. A node does so once a second, and
+/// only while the view is being read.
 const NODE_REFRESH_TIME: Duration = Duration::from_millis(1_500);
-/// How an orchestrator without drains refuses their rule. It gives the cause only as text.
+/// Part of the error with which an older orchestrator refuses a drain rule. The cause is only
+/// available as text.
 const OLDER_RELEASE_UNKNOWN_FIELD: &str = "there is no field with the number";
 
 /// Where the rule of a drain is written.
@@ -49,13 +52,14 @@ pub(super) struct DrainStatus {
     requests_per_second: Option<f64>,
 }
 
-/// `tradewind drain`.
 pub(crate) async fn drain(arguments: &DrainArguments) -> Result<(), Failure> {
     let DrainArguments { subject, force, keep } = arguments;
     let Some(region) = &subject.region else { return subject.set_node_draining(true, *keep).await };
+
     let destination = Destination::connect(subject).await?;
     let held = destination.rules().await?;
     let regions = Regions::new(&read(&destination.fleet_document().await?)?, &drained(&held));
+
     // Without an orchestrator, a node may know only the regions of its neighbours.
     let is_at_node = matches!(destination, Destination::Node(_));
     let found = regions
@@ -71,6 +75,7 @@ pub(crate) async fn drain(arguments: &DrainArguments) -> Result<(), Failure> {
         }
         Err(unknown) => return Err(unknown),
     };
+
     if !force {
         regions.check_another_serves(region).map_err(|refused| {
             Failure::failed(refused.cause)
@@ -78,22 +83,27 @@ pub(crate) async fn drain(arguments: &DrainArguments) -> Result<(), Failure> {
                 .next("put another region in service first, or add --force")
         })?;
     }
+
     let older_nodes = destination.older_nodes_warning(region).await?;
     let mut data = json!({ "drain": { "region": region } });
     let note = subject.note.note();
     if !note.message().is_empty() {
         data["drain"]["message"] = note.message().into();
     }
+
     let written = destination.write(rule_id(region)?, Some(data), subject).await;
-    // Before the warnings: an older orchestrator shows neither `ready` rules nor what its nodes know.
+    // This check precedes the warnings, which would be wrong for an older orchestrator: it reports
+    // neither `ready` rules nor the rule formats of its nodes.
     if let Some(too_old) = written.as_ref().err().and_then(older_orchestrator) {
         return Err(too_old);
     }
+
     let has_ready_rule = warn_without_ready_rule(&held, region);
     if let Some(warning) = older_nodes {
         eprintln!("warning: {warning}");
     }
     written?;
+
     if subject.client.fleet.output == Format::Table {
         let effect = ": its ready rules answer 503, and kept connections end within a minute";
         say!("region {region} is drained{}", if has_ready_rule { effect } else { "" });
@@ -104,11 +114,11 @@ pub(crate) async fn drain(arguments: &DrainArguments) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `tradewind undrain`.
 pub(crate) async fn undrain(subject: &SubjectArguments) -> Result<(), Failure> {
     let Some(region) = &subject.region else {
         return subject.set_node_draining(false, false).await;
     };
+
     let destination = Destination::connect(subject).await?;
     let drained = drained(&destination.rules().await?);
     if !drained.iter().any(|name| name.eq_ignore_ascii_case(region)) {
@@ -116,6 +126,7 @@ pub(crate) async fn undrain(subject: &SubjectArguments) -> Result<(), Failure> {
         return Err(Failure::failed(format!("region {region} is not drained"))
             .evidence(format!("drained regions: {list}")));
     }
+
     destination.write(rule_id(region)?, None, subject).await?;
     if subject.client.fleet.output == Format::Table {
         say!("region {region} is in service");
@@ -123,11 +134,12 @@ pub(crate) async fn undrain(subject: &SubjectArguments) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The drained regions for `status -o json`, with the requests a second that still arrive in each.
+/// Returns the drained regions for `status -o json`, with the remaining request rate of each.
 pub(super) async fn status(client: &Client, fleet: &Fleet) -> Result<Vec<DrainStatus>, Failure> {
     if !fleet.problems.iter().any(|problem| problem.kind.as_deref() == Some("region_drained")) {
         return Ok(Vec::new());
     }
+
     let document: FleetDocument = read(&client.fleet_document().await?)?;
     let rows = document.regions.into_iter().filter_map(|region| {
         let requests_per_second = region.figures.requests_per_second;
@@ -150,6 +162,7 @@ impl Destination {
         if let Some(node) = subject.client.node_to_write().await? {
             return Ok(Destination::Node(Box::new(node)));
         }
+
         let client = subject.client.fleet.connect_to_write().await.map_err(|failure| {
             if failure.is_usage() {
                 return failure;
@@ -177,11 +190,12 @@ impl Destination {
         }
     }
 
-    /// Says what the rejection of the rule by nodes of earlier releases means for the drain.
+    /// Returns a warning if connected nodes are too old to accept a drain rule.
     async fn older_nodes_warning(&self, region: &str) -> Result<Option<String>, Failure> {
         let Destination::Orchestrator(client) = self else { return Ok(None) };
         let mut older = client.nodes().await?.nodes;
         older.retain(|node| node.connected && node.rule_format < READINESS_FORMAT);
+
         let inside = older.iter().filter(|node| node.region.eq_ignore_ascii_case(region));
         let inside: Vec<&str> = inside.map(|node| node.node.as_str()).collect();
         if !inside.is_empty() {
@@ -191,6 +205,7 @@ impl Destination {
                 inside.join(", ")
             )));
         }
+
         Ok((!older.is_empty()).then(|| {
             format!(
                 "older nodes in other regions reject the rule; that does not affect the drain of \
@@ -211,6 +226,7 @@ impl Destination {
             Destination::Orchestrator(client) => {
                 let rule = data.map(|data| rule_data_from_json(id.as_str(), &data)).transpose();
                 let rule = rule.map_err(|problems| Failure::configuration(problems.to_string()))?;
+
                 let wait = Some(Wait { share: 1.0, time: Some(PROPAGATION_TIMEOUT) });
                 let options = Options { format, dry_run: false, wait, staging: None };
                 commit(client, &[Write::new(id, rule.map(|rule| rule.data))], options).await
@@ -225,7 +241,8 @@ impl Destination {
     }
 }
 
-/// The advice for a write that an orchestrator has refused because it does not know the field `drain`.
+/// Returns advice to upgrade if the orchestrator refused the write because it does not know the
+/// field `drain`.
 fn older_orchestrator(failure: &Failure) -> Option<Failure> {
     failure.summary().contains(OLDER_RELEASE_UNKNOWN_FIELD).then(|| {
         Failure::failed("no region was drained: the orchestrator is of a release without drains")
@@ -240,7 +257,6 @@ fn rule_id(region: &str) -> Result<RuleId, Failure> {
     })
 }
 
-/// The names of the drained regions.
 fn drained(held: &HeldRules) -> Vec<String> {
     held.iter().filter_map(|(id, data)| Some(readiness::drain(id, data)?.region)).collect()
 }

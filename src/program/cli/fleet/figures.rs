@@ -1,4 +1,4 @@
-//! Rates, shares and latencies in tables. What is unknown is a dash.
+//! Formats rates, percentages and latencies for tables. An unknown value is shown as a dash.
 
 use tradewind_control::wire::fleet::document::traffic::PassedConnections;
 
@@ -17,7 +17,8 @@ pub(super) fn millis(value: Option<f64>) -> String {
     value.map_or("-".to_owned(), |ms| format!("{ms:.0} ms"))
 }
 
-/// A paragraph with the most numerous connections that are passed through; empty without any.
+/// Formats a table of the `limit` entries with the most open passthrough connections, after an
+/// empty line. Returns an empty string if no entry has such connections.
 pub(super) fn connection_table<'a>(
     subject: &str,
     entries: impl Iterator<Item = (&'a String, Option<PassedConnections>)>,
@@ -27,12 +28,14 @@ pub(super) fn connection_table<'a>(
     if all.is_empty() {
         return String::new();
     }
+
     all.sort_by_key(|(_, connections)| std::cmp::Reverse(connections.open));
     let rate = |bytes: f64| format!("{} kB/s", number(Some(bytes / 1e3)));
     let rows = all.into_iter().take(limit).map(|(name, it)| {
         let open = it.open.to_string();
         vec![name.clone(), open, rate(it.received_bytes_per_second), rate(it.sent_bytes_per_second)]
     });
+
     format!(
         "\n\n{}",
         output::table(&[subject, "OPEN", "FROM CLIENTS", "TO CLIENTS"], rows.collect())

@@ -1,4 +1,4 @@
-//! `latency`, `neighbours` and `healthcheck`: one node, over its peer port.
+//! `latency`, `neighbours` and `healthcheck`: query a single node over its peer port.
 
 use std::collections::BTreeMap;
 
@@ -15,10 +15,10 @@ use crate::console::http::{Http, read};
 use crate::console::output::{self, say};
 use crate::console::propagation::span;
 
-/// `tradewind latency NODE`.
 pub(crate) async fn latency(name: Option<&str>, client: &ClientArguments) -> Result<(), Failure> {
     let value = node(name, client).await?.get("/v1/latency-info?places=true").await?;
     let by_rule: BTreeMap<String, Vec<PlaceEntry>> = read(&value["places"]).unwrap_or_default();
+
     output::print(client.fleet.output, &value, || {
         let ms = |of: &Value, name: &str| {
             of[name].as_f64().map_or("-".to_string(), |ms| format!("{ms:.1} ms"))
@@ -42,18 +42,19 @@ pub(crate) async fn latency(name: Option<&str>, client: &ClientArguments) -> Res
         });
         let heading = ["TARGET", "LATENCY", "NETWORK", "SERVER", "AGE", "SOURCE"];
         let mut text = output::table(&heading, rows.collect());
+
         for (target, row) in targets {
             if let Some(why) = row["handicap"].as_str() {
                 let (target, why) = (one_line(target), one_line(why));
                 text.push_str(&format!("\n{target} costs more than its distance: {why}"));
             }
         }
+
         let of_rules = by_rule.iter().map(|(rule, places)| (Some(rule.as_str()), &places[..]));
         text + &places::table(of_rules)
     })
 }
 
-/// `tradewind neighbours NODE`.
 pub(crate) async fn neighbours(
     name: Option<&str>,
     client: &ClientArguments,
@@ -72,7 +73,7 @@ pub(crate) async fn neighbours(
     })
 }
 
-/// The node with this name, or else any.
+/// Returns a client for the named node, or for any node if there is no name.
 async fn node(name: Option<&str>, client: &ClientArguments) -> Result<Http, Failure> {
     match name {
         None => client.any_node().await,
@@ -80,17 +81,19 @@ async fn node(name: Option<&str>, client: &ClientArguments) -> Result<Http, Fail
     }
 }
 
-/// `tradewind healthcheck`: a node's readiness by default, or an orchestrator's.
+/// Checks that a node or an orchestrator is ready. Without a URL, tries the local node and then the
+/// local orchestrator.
 pub(crate) async fn healthcheck(
     node: Option<&str>,
     orchestrator: Option<&str>,
 ) -> Result<(), Failure> {
-    // `--orchestrator` is a flag, `node` may come from TRADEWIND_NODE.
+    // `--orchestrator` takes precedence, because `node` may only come from `TRADEWIND_NODE`.
     let asked: Vec<&str> = match (node, orchestrator) {
         (_, Some(orchestrator)) => vec![orchestrator],
         (Some(node), None) => vec![node],
         (None, None) => vec!["http://127.0.0.1:7500", "http://127.0.0.1:7401"],
     };
+
     let mut last = Failure::failed("no URL was given");
     for url in asked {
         match Http::new(url, None).call(Method::GET, "/readyz", None).await {

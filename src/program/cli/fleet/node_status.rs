@@ -1,4 +1,4 @@
-//! `status --node` for people: a few lines about one node, and what needs attention there.
+//! The text output of `status --node`: the state and the problems of one node.
 
 use tradewind_control::wire::peer::json::status::StatusDocument;
 use tradewind_model::text::plural::plural;
@@ -6,7 +6,6 @@ use tradewind_model::text::plural::plural;
 use crate::console::output;
 use crate::console::propagation::span;
 
-/// A line for each fact, and one for each problem.
 pub(super) fn text(status: &StatusDocument) -> String {
     let facts = [
         ("node", status.node.clone()),
@@ -18,6 +17,7 @@ pub(super) fn text(status: &StatusDocument) -> String {
         ("neighbours", status.neighbours.to_string()),
         ("requests", status.requests.to_string()),
     ];
+
     let facts = facts.iter().filter(|(_, value)| !value.is_empty());
     let facts = facts.map(|(name, value)| format!("{name:15}{value}"));
     output::lines(facts.chain(problems(status).iter().map(|it| format!("warning: {it}"))))
@@ -35,7 +35,7 @@ fn state(status: &StatusDocument) -> &'static str {
     }
 }
 
-/// Such as `12 active, revision 48, 1 override`.
+/// Summarises the rules of a node, such as `12 active, revision 48, 1 override`.
 fn rules(status: &StatusDocument) -> String {
     let mut parts = vec![format!("{} active", status.rules.active)];
     parts.extend(status.active.as_ref().map(|at| format!("revision {}", at.revision)));
@@ -47,6 +47,7 @@ fn rules(status: &StatusDocument) -> String {
             parts.push(plural(count, noun));
         }
     }
+
     parts.join(", ")
 }
 
@@ -54,6 +55,7 @@ fn problems(status: &StatusDocument) -> Vec<String> {
     let texts =
         [&status.alarm].into_iter().chain(&status.not_following).chain(&status.rules_missing);
     let mut problems: Vec<String> = texts.filter(|text| !text.is_empty()).cloned().collect();
+
     problems.extend(status.disk_trouble.iter().map(|why| format!("the disk fails: {why}")));
     problems
         .extend(status.rejected.iter().map(|it| format!("rule {} is rejected: {}", it.id, it.why)));

@@ -6,10 +6,11 @@ use crate::console::client::{NodeStatus, Report};
 use crate::console::output;
 use crate::console::propagation::{ago, span};
 
-/// Nodes report once a second.
+/// A report younger than this is shown as `now`. Nodes report once a second.
 const JUST_NOW_MS: u64 = 2_500;
 
-/// A heading, and the cell of a node with its last report.
+/// A table column: its heading, and a function that formats the cell from a node and its last
+/// report.
 type Column = (&'static str, fn(&NodeStatus, &Report) -> String);
 
 const COLUMNS: &[Column] = &[
@@ -45,6 +46,7 @@ pub(super) fn row_json(node: &NodeStatus) -> Value {
     let report = node.report.clone().unwrap_or_default();
     let rejected = report.rejected.iter();
     let rejected = rejected.map(|it| json!({ "id": it.id, "version": it.version, "why": it.why }));
+
     let mut row = json!({
         "node": node.node,
         "region": node.region,
@@ -67,6 +69,7 @@ pub(super) fn row_json(node: &NodeStatus) -> Value {
         "ruleFormat": node.rule_format,
         "relayAddress": node.relay_address,
     });
+
     if !report.ports.is_empty() {
         row["ports"] = json!(report.ports);
     }
@@ -77,15 +80,17 @@ pub(super) fn row_json(node: &NodeStatus) -> Value {
         row["fedBy"] = json!(node.fed_by);
         row["confirmed"] = json!(sighting.confirmed);
     }
+
     row
 }
 
-/// Whether it is a node of a group that is silent or gone, which is no problem by itself.
+/// Whether the node belongs to a group and is silent or gone. Such a loss is not a problem by
+/// itself.
 pub(super) fn is_lost(node: &NodeStatus) -> bool {
     !node.group.is_empty() && node.fed_by.is_empty() && matches!(&*node.state, "gone" | "silent")
 }
 
-/// Whether the line of its group says enough about it.
+/// Whether the node needs no row of its own, because the row of its group covers it.
 pub(super) fn is_summarised(node: &NodeStatus) -> bool {
     let is_well = matches!(node.state.as_str(), "live" | "draining" | "shut_down");
     !node.group.is_empty() && is_well || is_lost(node)
@@ -99,7 +104,7 @@ fn state(node: &NodeStatus) -> String {
     }
 }
 
-/// For how long a node has lacked the newest revision. That says nothing about one that does not run.
+/// Formats how long a node has lacked the newest revision. Shows a dash for a stopped node.
 fn behind(node: &NodeStatus) -> String {
     let has_stopped = matches!(node.state.as_str(), "gone" | "shut_down") && node.fed_by.is_empty();
     match node.behind_ms {

@@ -1,4 +1,4 @@
-//! `drain`, `undrain` and `forget`: single nodes, through their orchestrator.
+//! `drain`, `undrain` and `forget` for single nodes.
 
 use clap::Args;
 use http::Method;
@@ -24,7 +24,7 @@ pub(crate) struct ForgetArguments {
     pub(crate) client: FleetArguments,
 }
 
-/// `tradewind drain NODE` and `tradewind undrain NODE`.
+/// Drains or undrains a node: directly if `node` is given, and otherwise through the orchestrator.
 pub(crate) async fn drain(
     name: &str,
     client: &FleetArguments,
@@ -42,6 +42,7 @@ pub(crate) async fn drain(
             Failure::failed(cause).next("upgrade the node and the orchestrators for --keep")
         );
     }
+
     let lasting = if kept { ", also after a restart" } else { "" };
     let value = json!({ "node": name, "draining": draining, "kept": kept });
     output::print(client.output, &value, || match draining {
@@ -53,7 +54,7 @@ pub(crate) async fn drain(
     })
 }
 
-/// Tells the node itself, and returns whether it keeps the drain.
+/// Sends the drain or undrain directly to the node. Returns whether the drain survives a restart.
 async fn drain_at(node: &Http, name: &str, draining: bool, keep: bool) -> Result<bool, Failure> {
     let status: StatusDocument = read(&node.get("/v1/status").await?)?;
     if status.node != name {
@@ -61,16 +62,17 @@ async fn drain_at(node: &Http, name: &str, draining: bool, keep: bool) -> Result
         return Err(Failure::usage(cause)
             .next(format!("name the peer port of {name}, or leave out --node")));
     }
+
     let path = format!("/v1/{}?keep={keep}", if draining { "drain" } else { "undrain" });
     Ok(node.json(Method::POST, &path, None).await?["kept"] == true)
 }
 
-/// `tradewind forget NODE` and `tradewind forget --group NAME`.
 pub(crate) async fn forget(arguments: &ForgetArguments) -> Result<(), Failure> {
     let ForgetArguments { name, group, client } = arguments;
     if let Some(group) = group {
         return groups::forget(group, client).await;
     }
+
     let name = name.as_deref().unwrap_or_default();
     client.connect_to_write().await?.forget(name).await?;
     let value = json!({ "node": name, "forgotten": true });

@@ -59,7 +59,6 @@ pub(crate) enum NotifyCommand {
     Test(FleetArguments),
 }
 
-/// `tradewind silence`.
 pub(crate) async fn silence(command: &SilenceCommand) -> Result<(), Failure> {
     match command {
         SilenceCommand::Add { subject, lasts, reason, client } => {
@@ -71,6 +70,7 @@ pub(crate) async fn silence(command: &SilenceCommand) -> Result<(), Failure> {
                 .await?
                 .set_silence(subject.silence(""), Duration::ZERO)
                 .await?;
+
             let line = format!("{} {} is no longer silenced", ended.scope, ended.name);
             output::print(client.output, &json!(ended), || output::lines([line]))
         }
@@ -89,7 +89,7 @@ pub(crate) async fn silence(command: &SilenceCommand) -> Result<(), Failure> {
     }
 }
 
-/// Also shows which open problems it silences, so that a misspelt id is noticed.
+/// Adds a silence, and lists the open problems that it covers, so that a misspelt id is noticed.
 async fn add(
     subject: &Subject,
     lasts: Duration,
@@ -99,10 +99,12 @@ async fn add(
     if lasts.is_zero() {
         return Err(Failure::usage("--for is 0").next("to end a silence: tradewind silence remove"));
     }
+
     let orchestrator = client.connect_to_write().await?;
     let silence = orchestrator.set_silence(subject.silence(reason), lasts).await?;
     let Silence { scope, name, until, .. } = &silence;
     let mut lines = vec![format!("{scope} {name} is silenced until {}", output::time(*until))];
+
     let open = orchestrator.journal(Duration::ZERO).await?;
     if open.iter().flat_map(|it| &it.silence).all(|it| it.name != *name) {
         lines.push("  it applies to no problem that is open now".to_owned());
@@ -114,10 +116,10 @@ async fn add(
             _ => {}
         }
     }
+
     output::print(client.output, &json!(silence), || output::lines(lines))
 }
 
-/// `tradewind notify`.
 pub(crate) async fn notify(NotifyCommand::Test(client): &NotifyCommand) -> Result<(), Failure> {
     client.connect_to_write().await?.test_notification().await?;
     output::print(client.output, &json!({ "delivered": true }), || {
@@ -132,6 +134,7 @@ impl Subject {
             Subject { node: Some(name), .. } => (SilenceScope::Node, name.clone()),
             Subject { problem, .. } => (SilenceScope::Problem, problem.clone().unwrap_or_default()),
         };
+
         Silence {
             scope: scope.as_str().to_owned(),
             name,

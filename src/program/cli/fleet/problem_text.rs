@@ -1,11 +1,11 @@
-//! A problem as `check` and `status` print it. What nodes and rules say in it cannot add lines.
+//! Formats problems for `check` and `status`. Text from nodes and rules cannot inject line breaks.
 
 use tradewind_control::wire::fleet::document::problems::{ProblemEntry, Silence};
 
 use crate::console::escape::one_line;
 use crate::console::output::time;
 
-/// The text, and on further lines the next step and the silence.
+/// Formats a problem, with its next step and its silence on further lines.
 pub(super) fn problem_line(problem: &ProblemEntry) -> String {
     let mut text = one_line(&problem.text).into_owned();
     if let Some(first) = problem.first_seen
@@ -17,6 +17,7 @@ pub(super) fn problem_line(problem: &ProblemEntry) -> String {
             time(first)
         ));
     }
+
     if let Some(next) = &problem.next
         && problem.ended.is_none()
     {
@@ -25,14 +26,16 @@ pub(super) fn problem_line(problem: &ProblemEntry) -> String {
     if problem.is_error() && !problem.is_urgent() && problem.silence.is_none() {
         text.push_str("\n  not urgent");
     }
+
     if let Some(Silence { until, author, reason, .. }) = &problem.silence {
         let (author, reason) = (one_line(author), one_line(reason));
         text.push_str(&format!("\n  silenced until {} by {author}: {reason}", time(*until)));
     }
+
     text
 }
 
-/// The same below a line with its times, its severity and its id.
+/// Formats a problem below a heading with its times, severity and id.
 pub(super) fn journal_entry(problem: &ProblemEntry) -> String {
     let begun = problem.first_seen.or(problem.since).map_or("just now".to_owned(), time);
     let end = problem.ended.map_or("open".to_owned(), |at| format!("ended {}", time(at)));

@@ -13,7 +13,7 @@ use crate::cli::json::word;
 use crate::console::failure::Failure;
 use crate::console::output;
 
-/// The next step if the orchestrator does not take a purge.
+/// The advice for a purge that fails at the orchestrator.
 const AT_A_NODE: &str = "purge at any node instead: add --node http://HOST:7500";
 
 #[derive(Debug, Args)]
@@ -61,12 +61,14 @@ pub(crate) async fn run(arguments: &PurgeArguments) -> Result<(), Failure> {
     if arguments.list {
         return list(client).await;
     }
+
     let fields = arguments.fields()?;
     let request = fields.parse().map_err(|invalid| {
         Failure::usage(invalid.to_string()).next(
             "tradewind purge URL, or tradewind purge --host HOST with --prefix PATH, --tag TAG or --all",
         )
     })?;
+
     let answer = match client.node_to_write().await? {
         Some(node) => node.json(Method::POST, "/v1/purge", Some(&json!(fields))).await?,
         None => {
@@ -74,6 +76,7 @@ pub(crate) async fn run(arguments: &PurgeArguments) -> Result<(), Failure> {
             orchestrator.purge(fields).await.map_err(|failure| failure.or_next(AT_A_NODE))?.json()
         }
     };
+
     output::print(client.fleet.output, &answer, || summary(request.purges.len(), &answer))?;
     for tag in arguments.tag.iter().filter(|tag| tag.contains([',', ' '])) {
         eprintln!("warning: {tag:?} was purged as one tag; repeat --tag to purge several");
@@ -81,6 +84,7 @@ pub(crate) async fn run(arguments: &PurgeArguments) -> Result<(), Failure> {
     for warning in texts(&answer["warnings"]) {
         eprintln!("warning: {warning}");
     }
+
     let progress = &answer["progress"];
     if progress["complete"] == false {
         let cause = format!("{} did not confirm the purge in time", nodes(progress, "waiting"));
@@ -96,8 +100,9 @@ impl PurgeArguments {
         let timeout = self.timeout.as_deref().map(parse_duration).transpose();
         let timeout =
             timeout.map_err(|flaw| Failure::usage(format!("--timeout: {}", flaw.detail)))?;
-        // 0 stands for the default.
+        // A timeout of 0 selects the default, so an explicit timeout is at least 1 ms.
         let timeout_ms = timeout.map_or(0, |timeout| timeout.as_millis().max(1));
+
         Ok(PurgeFields {
             urls: self.urls.iter().map(|url| with_scheme(url)).collect(),
             hosts: self.host.clone(),
@@ -112,7 +117,8 @@ impl PurgeArguments {
     }
 }
 
-/// Completes `HOST/PATH`. A host alone stays invalid: it may mean one page or the whole host.
+/// Adds `http://` to `HOST/PATH`. A bare host stays invalid, because it could mean one page or the
+/// whole host.
 fn with_scheme(url: &str) -> String {
     match url.split_once('/') {
         Some((host, _)) if !host.is_empty() && !host.ends_with(':') => format!("http://{url}"),
@@ -131,6 +137,7 @@ fn summary(purges: usize, answer: &Value) -> String {
     let issued = format!("issued {}", plural(purges, "purge"));
     let progress = &answer["progress"];
     let Some(applied) = progress["applied"].as_u64() else { return issued };
+
     let mut lines = vec![format!("{issued}; applied at {}", plural(applied, "node"))];
     let count = |key: &str| progress[key].as_u64().unwrap_or_default();
     if progress["byNeighbours"] == true {
@@ -138,6 +145,7 @@ fn summary(purges: usize, answer: &Value) -> String {
         let found = plural(found, "node");
         lines.push(format!("no orchestrator took part: found {found} by following neighbours"));
     }
+
     if count("withoutCache") > 0 {
         let older = plural(count("withoutCache"), "node");
         lines.push(format!("skipped {older} of an earlier release, which has no cache"));
@@ -145,10 +153,11 @@ fn summary(purges: usize, answer: &Value) -> String {
     if count("absent") > 0 {
         lines.push(format!("not reachable, and purged on return: {}", nodes(progress, "absent")));
     }
+
     output::lines(lines)
 }
 
-/// Such as `2 nodes (fra1, sin1)`.
+/// Lists the nodes that are in `state`, such as `2 nodes (fra1, sin1)`.
 fn nodes(progress: &Value, state: &str) -> String {
     const MAX_NAMES: usize = 20;
     let count = progress[state].as_u64().unwrap_or_default();
@@ -165,6 +174,7 @@ async fn list(client: &ClientArguments) -> Result<(), Failure> {
         Some(node) => node.get("/v1/purges").await?["purges"].take(),
         None => client.connect_or_name_nodes("purge --list").await?.purges().await?,
     };
+
     output::print(client.fleet.output, &json!({ "purges": purges }), || {
         let rows = purges.as_array().into_iter().flatten().map(row);
         let rows: Vec<Vec<String>> = rows.collect();
@@ -180,6 +190,7 @@ fn row(purge: &Value) -> Vec<String> {
     let soft = if purge["soft"] == true { "soft: " } else { "" };
     let text = |key: &str| purge[key].as_str().unwrap_or_default().to_owned();
     let rules = texts(&purge["rulePrefixes"]).into_iter().map(|prefix| format!("{prefix}*"));
+
     vec![
         output::time(purge["at"].as_u64().unwrap_or_default()),
         if hosts.is_empty() { "*".to_owned() } else { hosts },

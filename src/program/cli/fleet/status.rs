@@ -30,7 +30,6 @@ pub(crate) struct StatusArguments {
     pub(crate) client: ClientArguments,
 }
 
-/// `tradewind status`.
 pub(crate) async fn status(arguments: &StatusArguments) -> Result<(), Failure> {
     let StatusArguments { name, all, client } = arguments;
     if name.is_none()
@@ -42,18 +41,20 @@ pub(crate) async fn status(arguments: &StatusArguments) -> Result<(), Failure> {
             true => None,
             false => node.get("/v1/fleet").await.and_then(|json| read(&json)).ok(),
         };
+
         return output::print(client.fleet.output, &value, || {
-            // Nobody else tells of the others.
             let known = known.map(|known| fleet_text(&Fleet::of_node(known), *all) + "\n\n");
             known.unwrap_or_default() + &node_status::text(&status)
         });
     }
+
     let orchestrator = client.connect_or_name_nodes("status").await?;
     let mut fleet = orchestrator.nodes().await?;
     let drained_regions = super::drain::status(&orchestrator, &fleet).await?;
     if let Some(name) = name {
         keep_only(&mut fleet, name)?;
     }
+
     let value = json!({
         "epoch": fleet.epoch,
         "revision": fleet.revision,
@@ -66,11 +67,12 @@ pub(crate) async fn status(arguments: &StatusArguments) -> Result<(), Failure> {
     output::print(client.fleet.output, &value, || fleet_text(&fleet, *all || name.is_some()))
 }
 
-/// Leaves out everything that is not about this node.
+/// Reduces `fleet` to one node and its problems. Fails if there is no such node.
 fn keep_only(fleet: &mut Fleet, name: &str) -> Result<(), Failure> {
     fleet.nodes.retain(|node| node.node == name);
     fleet.problems.retain(|problem| problem.node.as_deref() == Some(name));
     fleet.groups.clear();
+
     if fleet.nodes.is_empty() {
         let cause = format!("the fleet has no node {name}");
         return Err(Failure::failed(cause).next("tradewind status --all"));
@@ -78,7 +80,8 @@ fn keep_only(fleet: &mut Fleet, name: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The tables, where the fleet is, and what needs attention; with `all` every node of each group.
+/// Formats the tables of nodes and groups, the revision and the problems. With `all`, lists every
+/// node of each group.
 fn fleet_text(fleet: &Fleet, all: bool) -> String {
     let rows: Vec<_> = fleet.nodes.iter().filter(|node| all || !is_summarised(node)).collect();
     let mut tables = Vec::new();
@@ -88,6 +91,7 @@ fn fleet_text(fleet: &Fleet, all: bool) -> String {
     if !fleet.groups.is_empty() {
         tables.push(groups::table(&fleet.groups));
     }
+
     let mut text = tables.join("\n\n");
     text.push_str(&format!("\n\nthe rules are at revision {}", fleet.revision));
     if fleet.epoch > 1 {
@@ -96,13 +100,13 @@ fn fleet_text(fleet: &Fleet, all: bool) -> String {
     if !fleet.fenced.is_empty() {
         text.push_str(&format!("\nFENCED: {}", one_line(&fleet.fenced)));
     }
+
     for problem in fleet.problems.iter().filter(|it| it.part_of.is_none()) {
         text.push_str(&format!("\n{}: {}", problem.severity, problem_line(problem)));
     }
     text
 }
 
-/// `tradewind propagation [RULE]`.
 pub(crate) async fn propagation(
     rule: Option<&str>,
     client: &FleetArguments,

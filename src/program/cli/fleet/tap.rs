@@ -1,4 +1,4 @@
-//! `tradewind tap`: requests of the fleet as they pass.
+//! `tradewind tap`: shows a live sample of the fleet's requests.
 
 use clap::Args;
 use serde_json::Value;
@@ -36,6 +36,7 @@ pub(crate) struct TapArguments {
 /// Shows requests until Ctrl-C.
 pub(crate) async fn run(arguments: &TapArguments) -> Result<(), Failure> {
     let nodes = arguments.client.nodes(NODES).await?;
+
     let mut path = format!("/v1/requests?rate={}", arguments.rate.div_ceil(nodes.len()));
     let client = arguments.client_network.map(|network| network.to_string());
     let filters = [
@@ -49,6 +50,7 @@ pub(crate) async fn run(arguments: &TapArguments) -> Result<(), Failure> {
             path.push_str(&format!("&{name}={}", encode(value)));
         }
     }
+
     let (requests, mut received) = mpsc::channel(WAITING);
     let mut following = tokio::task::JoinSet::new();
     for (name, node) in nodes {
@@ -56,7 +58,7 @@ pub(crate) async fn run(arguments: &TapArguments) -> Result<(), Failure> {
         following.spawn(async move {
             let handle = |mut request: Value| {
                 request["node"] = name.clone().into();
-                // Whoever reads slowly misses some.
+                // Requests are dropped if the output cannot keep up.
                 let _ = requests.try_send(request);
             };
             let ended = node.events(&path, handle).await;
@@ -64,6 +66,7 @@ pub(crate) async fn run(arguments: &TapArguments) -> Result<(), Failure> {
         });
     }
     drop(requests);
+
     let mut last = Failure::failed("the nodes have ended");
     loop {
         tokio::select! {
@@ -84,7 +87,7 @@ fn network(text: &str) -> Result<Network, &'static str> {
         .ok_or("expected an address or a network, such as 203.0.113.7 or 10.0.0.0/8")
 }
 
-/// Prints a request, in a table as one line.
+/// Prints a request. In the table format, this is one line, cut to the width of the terminal.
 fn show(request: &Value, format: Format) -> Result<(), Failure> {
     output::print_event(format, request, || {
         let width = output::terminal().map_or(usize::MAX, |(columns, _)| columns.into());
@@ -97,30 +100,33 @@ fn line(request: &Value) -> String {
     if let Some(skipped) = request["skipped"].as_u64() {
         return one_line(&format!("{node}: {skipped} more requests")).into_owned();
     }
+
     let time = word(request, "time");
     let time = time.get(11..19).unwrap_or_default();
     let [method, host, path, rule] =
         ["method", "host", "path", "rule"].map(|name| word(request, name));
     let (status, ms) = (&request["status"], request["duration_ms"].as_f64().unwrap_or_default());
-    // Before the URL, because a terminal cuts the line at its end.
+
+    // These details precede the URL, because a long line is cut to the width of the terminal.
     let cause = refusal(request).or_else(|| failure(request)).unwrap_or_default();
     let target = target(request).unwrap_or_default();
     let cache = request["cache"].as_str().map(|it| format!("[cache {it}] ")).unwrap_or_default();
     let port = request["port"].as_str().map(|it| format!("[port {it}] ")).unwrap_or_default();
+
     let text = format!(
         "{time} {node} {status} {ms:.0} ms {rule} {port}{target}{cause}{cache}{method} {host}{path}"
     );
     one_line(&text).into_owned()
 }
 
-/// Such as `-> shop.internal:8080 (10.0.0.7) `.
+/// Formats the target and replica of a request, such as `-> shop.internal:8080 (10.0.0.7) `.
 fn target(request: &Value) -> Option<String> {
     let (_, authority) = request["target"].as_str()?.split_once("://")?;
     let replica = request["replica"].as_str().map(|it| format!("({it}) ")).unwrap_or_default();
     Some(format!("-> {authority} {replica}"))
 }
 
-/// Such as `[connection_refused] ` or `[gRPC status 15] `.
+/// Formats why a request failed, such as `[connection_refused] ` or `[gRPC status 15] `.
 fn failure(request: &Value) -> Option<String> {
     if let Some(error) = request["error"].as_str() {
         return Some(format!("[{error}] "));
@@ -129,7 +135,8 @@ fn failure(request: &Value) -> Option<String> {
     Some(format!("[gRPC status {status}] "))
 }
 
-/// Such as `[203.0.113.7 refused by basicAuth of office: wrong_password] `.
+/// Formats why a request was refused, such as `[203.0.113.7 refused by basicAuth of office:
+/// wrong_password] `.
 fn refusal(request: &Value) -> Option<String> {
     let cause = request["refusal"].as_str()?;
     let by = match (request["filter"].as_str(), request["refused_by"].as_str()) {
@@ -142,12 +149,13 @@ fn refusal(request: &Value) -> Option<String> {
         None if request["filter"].is_string() => String::new(),
         None => format!(": {cause}"),
     };
+
     Some(format!("[{} refused{by}{detail}] ", word(request, "client")))
 }
 
-/// Nodes that are watched.
+/// The maximum number of nodes to sample.
 const NODES: usize = 100;
-/// Requests that wait to be printed.
+/// The capacity of the queue of requests to print.
 const WAITING: usize = 256;
 
 #[cfg(test)]

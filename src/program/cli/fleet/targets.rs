@@ -17,7 +17,7 @@ use crate::console::http::read;
 use crate::console::output;
 use crate::console::propagation::span;
 
-/// The dashboard's words for two of the states.
+/// The dashboard's names for two target states, as `(alias, state)`.
 const STATE_ALIASES: [(&str, &str); 2] = [("healthy", "ok"), ("down", "unreachable")];
 
 #[derive(Debug, Args)]
@@ -57,6 +57,7 @@ pub(crate) async fn run(arguments: TargetsArguments) -> Result<(), Failure> {
             Failure::failed(why).next("name a rule that uses the pool, or leave out --rule")
         );
     }
+
     let selection = Selection {
         list: "targets".to_owned(),
         rule: rule.unwrap_or_default(),
@@ -68,6 +69,7 @@ pub(crate) async fn run(arguments: TargetsArguments) -> Result<(), Failure> {
     let upgrade = "servers up to 0.3.0 cannot list targets: upgrade this one, or use tradewind top";
     let list = source.read(&selection).await.and_then(|json| read(&json));
     let list: FleetList = list.map_err(|failure| failure.or_next(upgrade))?;
+
     let value = json!({ "at": list.at, "total": list.total, "targets": list.targets });
     output::print(client.fleet.output, &value, || {
         if replicas { replica_table(&list) } else { text(&list) }
@@ -78,6 +80,7 @@ fn text(list: &FleetList) -> String {
     if list.targets.is_empty() {
         return "no target matches".to_owned();
     }
+
     let heading =
         ["TARGET", "REGION", "STATE", "REPLICAS", "REQ/S", "FAILED", "P99", "RULES", "REASON"];
     let rows = list.targets.iter().map(|target| {
@@ -94,8 +97,10 @@ fn text(list: &FleetList) -> String {
         ]
     });
     let mut text = output::table(&heading, rows.collect());
+
     let connections = list.targets.iter().map(|target| (&target.url, target.connections));
     text.push_str(&connection_table("CONNECTIONS TO", connections, usize::MAX));
+
     if list.total > list.targets.len() {
         let (listed, all) = (list.targets.len(), plural(list.total, "target"));
         text.push_str(&format!("\n\n{listed} of {all}; select others with --rule or --region"));
@@ -103,7 +108,7 @@ fn text(list: &FleetList) -> String {
     text
 }
 
-/// Such as `1/4`.
+/// Formats how many of a target's replicas are in use at all nodes, such as `1/4`.
 fn replicas_in_use(target: &TargetEntry) -> String {
     let used = target.replicas.iter().filter(|it| it.unused_at.is_empty()).count();
     if target.replicas.is_empty() {
@@ -127,13 +132,14 @@ fn replica_table(list: &FleetList) -> String {
             ]);
         }
     }
+
     if rows.is_empty() {
         return "no node has reported several addresses for these targets".to_owned();
     }
     output::table(&["TARGET", "REPLICA", "STATE", "NOT USED AT"], rows)
 }
 
-/// `shop, wiki and 3 more`.
+/// Lists the rules that use a target, such as `shop, wiki and 3 more`.
 fn rules(target: &TargetEntry) -> String {
     let named: Vec<&str> = target.used_by.iter().flatten().map(|it| it.rule.as_str()).collect();
     match target.rules.saturating_sub(named.len()) {
@@ -146,7 +152,7 @@ fn reason(target: &TargetEntry, now: u64) -> String {
     let reason = target.fault.as_ref().unwrap_or(&target.detail);
     match target.since {
         Some(since) => format!("{reason}, for {}", span(now.saturating_sub(since))),
-        // Without requests, `ok` says little.
+        // The state `ok` proves little for a target that has had no requests.
         None if reason.is_empty()
             && target.failed_share.is_none()
             && target.connections.is_none() =>

@@ -1,4 +1,4 @@
-//! `tradewind top`: the traffic of the fleet, renewed each second.
+//! `tradewind top`: shows the traffic of the fleet, updated each second.
 
 use std::time::Duration;
 
@@ -27,16 +27,18 @@ pub(crate) struct TopArguments {
     client: ClientArguments,
 }
 
-/// Shows the traffic until Ctrl-C; once where the output is no terminal.
+/// Shows the traffic until Ctrl-C. Prints it only once if the output is not a terminal.
 pub(crate) async fn run(TopArguments { rule, client }: &TopArguments) -> Result<(), Failure> {
     let source = DocumentSource::connect(client, "top").await?;
     let format = client.fleet.output;
     let screen = output::terminal();
+
     loop {
         let mut json = source.read(&Selection::default()).await?;
         if let Some(id) = rule {
             json = json!(of_rule(read(&json)?, id, source.rule(id).await?));
         }
+
         if format != Format::Table {
             return output::print(format, &json, String::new);
         }
@@ -44,22 +46,26 @@ pub(crate) async fn run(TopArguments { rule, client }: &TopArguments) -> Result<
         let Some(screen) = screen else {
             return output::print(format, &json, || text(&document));
         };
-        // To the upper left corner, over what is there.
+
+        // The escape sequences move the cursor to the top left corner and clear the screen.
         print!("\x1b[H\x1b[2J");
         say!("{}", first_lines(&text(&document), output::terminal().unwrap_or(screen)));
         tokio::time::sleep(INTERVAL).await;
     }
 }
 
-/// What a document and the list with one rule say about that rule.
+/// Narrows the fleet document to the rule `id`. `list` supplies that rule's figures, targets and
+/// flows.
 fn of_rule(fleet: FleetDocument, id: &str, list: FleetList) -> FleetDocument {
     let FleetDocument { at, window_ms, detached, mut problems, mut refusals, mut cache, .. } =
         fleet;
     let FleetList { rules, targets, flows, .. } = list;
+
     let sites = rules.iter().flat_map(|rule| &rule.sites);
     let applies = |by: &Option<String>| {
         by.as_ref().is_some_and(|by| by == id || sites.clone().any(|site| site == by))
     };
+
     problems.retain(|it| {
         applies(&it.rule)
             || it.concerns_rule(id)
@@ -67,6 +73,7 @@ fn of_rule(fleet: FleetDocument, id: &str, list: FleetList) -> FleetDocument {
     });
     refusals.retain(|refusal| applies(&refusal.rule));
     cache.iter_mut().for_each(|cache| cache.rules.retain(|rule| rule.id == id));
+
     FleetDocument {
         traffic: rules.first().map(|rule| rule.figures.clone()).unwrap_or_default(),
         at,
@@ -82,7 +89,7 @@ fn of_rule(fleet: FleetDocument, id: &str, list: FleetList) -> FleetDocument {
     }
 }
 
-/// What a terminal shows of a text without moving its first lines away.
+/// Crops a text to the size of the terminal, so that its first lines do not scroll away.
 fn first_lines(text: &str, (columns, rows): (u16, u16)) -> String {
     let cut = |line: &str| line.chars().take(usize::from(columns)).collect::<String>();
     let lines = text.lines().take(usize::from(rows).saturating_sub(1).max(1));
@@ -108,6 +115,7 @@ fn text(document: &FleetDocument) -> String {
     } else {
         "no traffic figures yet".to_owned()
     };
+
     if let Some(why) = &document.detached {
         text.push_str(&format!("\nthis node and its neighbours only: {}", one_line(why)));
     }
@@ -115,6 +123,7 @@ fn text(document: &FleetDocument) -> String {
         let said = one_line(&problem.text);
         text.push_str(&format!("\n{}: {said}", problem.severity));
     }
+
     let figures = |of: &Figures| {
         if of.traffic_unknown {
             return ["unknown", "-", "-", "-", "-", "-"].map(str::to_owned).into();
@@ -128,12 +137,15 @@ fn text(document: &FleetDocument) -> String {
             percent(of.abandoned_share),
         ]
     };
+
     let regions = document.regions.iter().map(|region| {
         let nodes = [region.name.clone(), region.nodes.to_string()];
         [nodes.to_vec(), figures(&region.figures)].concat()
     });
     let heading = ["REGION", "NODES", "REQ/S", "FAILED", "REFUSED", "P50", "P99", "ABANDONED"];
     append(&mut text, &heading, regions.collect());
+
+    // Unhealthy targets come first, then the busiest.
     let mut targets: Vec<&TargetEntry> = document.targets.iter().collect();
     let rate = |of: &TargetEntry| of.requests_per_second;
     targets.sort_by(|a, b| {
@@ -144,17 +156,21 @@ fn text(document: &FleetDocument) -> String {
         vec![url.clone(), region.clone(), number(Some(rate(target))), state.clone(), detail.clone()]
     });
     append(&mut text, &["TARGET", "REGION", "REQ/S", "STATE", ""], rows.collect());
+
     let rows = document.rules.iter().take(ROWS).map(|rule| {
         let [rate, failed, refused, _, p99, abandoned]: [String; 6] =
             figures(&rule.figures).try_into().unwrap_or_default();
         vec![format!("{} v{}", rule.id, rule.version), rate, failed, refused, p99, abandoned]
     });
     append(&mut text, &["RULE", "REQ/S", "FAILED", "REFUSED", "P99", "ABANDONED"], rows.collect());
+
     let connections = document.rules.iter().map(|rule| (&rule.id, rule.connections));
     text.push_str(&connection_table("CONNECTIONS OF", connections, ROWS));
+
     append(&mut text, &["REFUSED FOR", "BY", "REQ/S"], refusal_rows(document));
     let heading = ["CACHE OF", "REQ/S", "FROM CACHE", "STALE", "NOT STORED"];
     append(&mut text, &heading, cache_rows(document));
+
     text
 }
 
@@ -175,6 +191,7 @@ fn cache_rows(document: &FleetDocument) -> Vec<Vec<String>> {
             None => "-".to_owned(),
         };
         let results = rule.figures.results.as_ref();
+
         vec![
             rule.id.clone(),
             number(Some(rule.figures.requests_per_second)),
@@ -194,7 +211,7 @@ fn append(text: &mut String, heading: &[&str], rows: Vec<Vec<String>>) {
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const PROBLEMS: usize = 5;
-/// Rows of each table except that of the regions.
+/// The maximum number of rows in a table. The table of regions has no limit.
 const ROWS: usize = 10;
 
 #[cfg(test)]

@@ -20,12 +20,12 @@ use crate::console::failure::Failure;
 use crate::console::http::Http;
 use crate::console::output::{self, Format, say};
 
-/// `tradewind validate PATH…`.
 pub(crate) fn validate(paths: &RulePaths) -> Result<(), Failure> {
     let rules = read(&paths.all()?)?;
     let written = rules.iter().map(|rule| (&rule.id, Some(&rule.data))).collect();
     check_health_checks(&written, &[], |_| None)
         .map_err(|why| Failure::configuration(why.to_string()))?;
+
     warn(&rules);
     warn_of_protected_auth_services(&rules);
     match rules.len() {
@@ -35,7 +35,6 @@ pub(crate) fn validate(paths: &RulePaths) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `tradewind apply PATH…`.
 pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
     let Parsed { rules, empty_lists, .. } = arguments.what.rules().await?;
     if rules.is_empty() {
@@ -45,42 +44,51 @@ pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
         return Err(Failure::usage("--if-version goes with exactly one rule"));
     }
     warn(&rules);
+
     let wait = arguments.wait.read()?;
     let staging = arguments.rollout.staging()?;
+
     if let Some(node) = arguments.what.client.node_to_write().await? {
         if staging.as_ref().is_some_and(|staging| !staging.by_prefix) {
             let cause = "--rollout needs an orchestrator: a node cannot compare itself with others";
             return Err(Failure::usage(cause).next("leave out --node or --rollout"));
         }
         arguments.wait.refuse_at_node()?;
+
         if !empty_lists.is_empty() {
             empty_lists::check(&empty_lists, &rules, &HeldRules::of_node(&node).await?, &[])?;
         }
         return apply_at(&node, &rules, arguments).await;
     }
+
     let client = arguments.what.client.connect_to_write().await?.with_note(arguments.note.note());
     let format = arguments.what.client.fleet.output;
     let shows_changes = arguments.dry_run && format == Format::Table;
+
     let put = |rule: &ParsedRule| Write {
         expected: arguments.if_version,
         ..Write::new(rule.id.clone(), Some(rule.data.clone()))
     };
     let mut writes: Vec<Write> = rules.iter().map(put).collect();
+
     let (mut differences, mut effects) = (Vec::new(), SiteEffects::default());
     if arguments.prune.prune || shows_changes || has_sites(&rules) || !empty_lists.is_empty() {
         let held = HeldRules::of_orchestrator(&client).await?;
         let gone = held.surplus(&rules, &arguments.prune);
         empty_lists::check(&empty_lists, &rules, &held, &gone)?;
         effects = held.site_effects(&rules, &gone);
+
         confirm_deletions(&gone, arguments)?;
         writes.extend(gone);
         if shows_changes {
             differences = held.changed_by(&rules);
         }
     }
-    // Before the commit, which may wait for a rollout.
+
+    // The effects are printed first, because the commit may wait for a rollout.
     effects.warn();
     effects.print(format);
+
     commit(&client, &writes, Options { format, dry_run: arguments.dry_run, wait, staging }).await?;
     if !arguments.dry_run {
         never_matching::check_after(&client, &rules).await?;
@@ -93,22 +101,24 @@ fn has_sites(rules: &[ParsedRule]) -> bool {
     rules.iter().any(|rule| rule.rule.action == Action::Site)
 }
 
-/// Shows which rules `--prune` deletes, and asks.
+/// Lists the rules that `--prune` would delete, and asks for confirmation.
 fn confirm_deletions(gone: &[Write], arguments: &ApplyArguments) -> Result<(), Failure> {
     if gone.is_empty() || arguments.yes || arguments.dry_run {
         return Ok(());
     }
+
     for write in gone.iter().take(DELETIONS) {
         eprintln!("{}   v{}   not in the files", write.id, write.expected.unwrap_or(0));
     }
     if gone.len() > DELETIONS {
         eprintln!("{} more; `tradewind diff --prune` lists all", gone.len() - DELETIONS);
     }
+
     let noun = if gone.len() == 1 { "rule" } else { "rules" };
     confirm(&format!("Delete {} {noun}?", gone.len()), "--yes")
 }
 
-/// Writes through a node's peer port, which responds when the rules are in force there.
+/// Writes the rules through a node's peer port. The node responds once they are active there.
 async fn apply_at(
     node: &Http,
     rules: &[ParsedRule],
@@ -121,17 +131,20 @@ async fn apply_at(
             .map_err(|problems| Failure::configuration(problems.to_string()))?;
         body.insert(rule.id.to_string(), data);
     }
+
     let query = if arguments.dry_run { "?dry_run=true" } else { "" };
     let path = format!("/v1/configuration{query}");
     let body = Value::Object(body);
     let condition = arguments.if_version.map(condition).into_iter();
     let headers = condition.chain(arguments.note.headers()).collect();
+
     let format = arguments.what.client.fleet.output;
     if has_sites(rules) {
         let effects = HeldRules::of_node(node).await?.site_effects(rules, &[]);
         effects.warn();
         effects.print(format);
     }
+
     let answer = node.json_with(Method::POST, &path, Some(&body), headers).await?;
     if format == Format::Table && arguments.dry_run {
         say!("the node would accept {}", plural(rules.len(), "rule"));
@@ -148,10 +161,11 @@ pub(crate) fn print_written(answer: &Value, format: Format) -> Result<(), Failur
         let warnings = one["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str);
         warnings.for_each(|warning| eprintln!("warning: {id}: {warning}"));
     }
+
     output::print(format, answer, || written_text(answer))
 }
 
-/// A node's response to a write, a line per rule.
+/// Formats a node's response to a write, with one line per rule.
 fn written_text(answer: &Value) -> String {
     let through = answer["through"].as_str().unwrap_or("?");
     let mut lines = Vec::new();
@@ -166,7 +180,7 @@ fn written_text(answer: &Value) -> String {
     output::lines(lines)
 }
 
-/// `--if-version` as a precondition of HTTP (RFC 9110, section 13.1).
+/// Converts `--if-version` to an HTTP precondition header (RFC 9110, section 13.1).
 pub(crate) fn condition(version: u64) -> (HeaderName, String) {
     match version {
         0 => (IF_NONE_MATCH, "*".to_string()),
@@ -174,5 +188,5 @@ pub(crate) fn condition(version: u64) -> (HeaderName, String) {
     }
 }
 
-/// Rules that are named before they are deleted.
+/// The maximum number of rules that the confirmation of `--prune` lists.
 const DELETIONS: usize = 100;

@@ -1,4 +1,4 @@
-//! One commit as commands make it: sent, awaited in the fleet, and printed.
+//! Sends a commit, waits for it to reach the nodes, and prints the result.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -31,20 +31,21 @@ pub(crate) struct Options {
     pub(crate) format: Format,
     pub(crate) dry_run: bool,
     pub(crate) wait: Option<Wait>,
-    /// In stages where this says so.
+    /// The settings for a staged rollout. With `None`, the commit applies at all nodes at once.
     pub(crate) staging: Option<Staging>,
 }
 
-/// For how many nodes to wait, and how long.
+/// How many nodes to wait for, and for how long.
 pub(crate) struct Wait {
-    /// Of the connected nodes, from 0.0 to 1.0.
+    /// The required share of the connected nodes, from 0.0 to 1.0.
     pub(crate) share: f64,
-    /// None for as long as a rollout takes, and `PATIENCE` otherwise.
+    /// The value of `--timeout`. Without one, a rollout is awaited until it ends, and other commits
+    /// have a default timeout.
     pub(crate) time: Option<Duration>,
 }
 
-/// Sends the writes, waits if asked to, and prints the result. Fails if too few nodes have it in
-/// force.
+/// Commits the writes, waits if asked to, and prints the result. The wait fails if too few nodes
+/// activate the commit.
 pub(crate) async fn commit(
     client: &Client,
     writes: &[Write],
@@ -55,10 +56,12 @@ pub(crate) async fn commit(
         Some(staging) => client.stage(writes, dry_run, staging).await?,
         None => (client.apply(writes, dry_run).await?, None),
     };
+
     print_warnings(&applied);
     if format == Format::Table {
         say_applied(&applied, dry_run);
     }
+
     let mut outcome = applied_json(&applied, dry_run);
     let mut result = Ok(());
     if let Some(Started { id, rules }) = started.filter(|_| !dry_run) {
@@ -66,6 +69,7 @@ pub(crate) async fn commit(
             say!("rollout {id} begins: {}", rules.join(", "));
         }
         outcome["rollout"] = json!({ "id": id, "rules": rules });
+
         match wait {
             Some(wait) => {
                 let (state, ended) = rollout_progress::wait(client, &id, wait.time, format).await;
@@ -82,13 +86,14 @@ pub(crate) async fn commit(
             say!("{}", propagation_text(&state));
         }
     }
+
     if format != Format::Table {
         output::print(format, &outcome, String::new)?;
     }
     result
 }
 
-/// Prints what a commit made.
+/// Prints the result of a commit, and its warnings.
 pub(super) fn print_applied(applied: &Applied, format: Format) -> Result<(), Failure> {
     print_warnings(applied);
     if format == Format::Table {
@@ -108,6 +113,7 @@ fn print_warnings(applied: &Applied) {
 fn say_applied(applied: &Applied, dry_run: bool) {
     let revision = applied.position.map_or(0, |at| at.revision.0);
     let longest = applied.rules.iter().map(|rule| rule.id.len()).max().unwrap_or(0);
+
     for rule in &applied.rules {
         let from = if rule.previous_version == 0 {
             "new".to_string()
@@ -116,6 +122,7 @@ fn say_applied(applied: &Applied, dry_run: bool) {
         };
         let (id, to) = (&rule.id, rule.version);
         let ended = if rule.ended_rollout { "; this ends its rollout" } else { "" };
+
         match rule.outcome.as_str() {
             "unchanged" => say!("{id:longest$}   v{to}   unchanged"),
             "retired" if dry_run => say!("{id:longest$}   {from} -> v{to}   would be deleted"),
@@ -128,7 +135,6 @@ fn say_applied(applied: &Applied, dry_run: bool) {
     }
 }
 
-/// The same as JSON.
 fn applied_json(applied: &Applied, dry_run: bool) -> Value {
     json!({
         "dryRun": dry_run,
@@ -139,14 +145,14 @@ fn applied_json(applied: &Applied, dry_run: bool) -> Value {
 }
 
 impl Options {
-    /// For a commit that takes effect at all nodes at once.
+    /// Returns the options for a commit that takes effect at all nodes at once.
     pub(super) fn immediate(format: Format, wait: Option<Wait>) -> Options {
         Options { format, dry_run: false, wait, staging: None }
     }
 }
 
 impl WaitArguments {
-    /// None without `--wait`.
+    /// Parses `--wait` and `--timeout`. Returns `None` without `--wait`.
     pub(super) fn read(&self) -> Result<Option<Wait>, Failure> {
         let share = self.wait.as_deref().map(read_share).transpose()?;
         let time = self.timeout.as_deref().map(parse_duration).transpose();
@@ -176,7 +182,8 @@ fn read_share(text: &str) -> Result<f64, Failure> {
 }
 
 impl Wait {
-    /// Waits until enough nodes have these rules in force or the time is over; returns the last state.
+    /// Waits until the rules are active on enough nodes, or until the timeout. Returns the last
+    /// propagation state.
     async fn for_rules(
         &self,
         client: &Client,
@@ -195,7 +202,8 @@ impl Wait {
                 return self.for_commit(client, revision).await;
             };
 
-            // One call ends before a long `--timeout` does.
+            // The orchestrator limits the duration of a call, so a long `--timeout` takes several
+            // calls.
             let state = response.propagation.unwrap_or_default();
             if self.is_over(&state, begun) {
                 for id in response.without_nodes {
@@ -208,7 +216,8 @@ impl Wait {
         }
     }
 
-    /// Polls an orchestrator of 0.5.0 or earlier, which answers only for a whole commit.
+    /// Waits by polling, for orchestrators up to 0.5.0, which only report the propagation of a
+    /// whole commit.
     async fn for_commit(&self, client: &Client, revision: u64) -> Result<Propagation, Failure> {
         let begun = Instant::now();
         loop {
@@ -221,7 +230,7 @@ impl Wait {
     }
 
     fn is_over(&self, state: &Propagation, begun: Instant) -> bool {
-        // A node that rejects the rule will not have it in force later.
+        // Waiting longer is useless once every node has either activated or rejected the rules.
         let is_settled = state.connected > 0 && state.waiting.is_empty();
         is_settled || self.has_reached(state) || begun.elapsed() >= self.patience()
     }
@@ -235,7 +244,7 @@ impl Wait {
             && f64::from(state.reached) >= (f64::from(state.connected) * self.share).ceil()
     }
 
-    /// Fails unless enough nodes have the commit in force. A node that rejects a rule does not.
+    /// Fails unless the commit is active on enough nodes. Nodes that reject a rule are not counted.
     fn enough(&self, state: &Propagation) -> Result<(), Failure> {
         if self.has_reached(state) {
             return Ok(());
@@ -244,6 +253,7 @@ impl Wait {
             let cause = "it is written, and no node is connected that could have it in force";
             return Err(Failure::not_met(cause).next("tradewind status"));
         }
+
         let refusing: BTreeSet<&str> =
             state.rejections.iter().map(|one| one.node.as_str()).collect();
         if refusing.is_empty() || !state.waiting.is_empty() {
@@ -252,6 +262,7 @@ impl Wait {
                 .evidence(format!("waiting for: {}", state.waiting.join(", ")))
                 .next("tradewind status"));
         }
+
         let names: Vec<&str> = refusing.into_iter().collect();
         let all = plural(state.connected, "node");
         Err(Failure::not_met(format!("rejected by {} of {all}", names.len()))
@@ -260,9 +271,9 @@ impl Wait {
     }
 }
 
-/// The interval between requests for the propagation.
+/// How often the propagation is polled at an older orchestrator.
 const POLL: Duration = Duration::from_millis(50);
-/// How long to wait for nodes, unless it is said.
+/// How long to wait for nodes without `--timeout`.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 #[cfg(test)]

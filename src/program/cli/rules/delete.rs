@@ -42,17 +42,20 @@ pub(super) async fn run(arguments: &DeleteArguments) -> Result<(), Failure> {
     if if_version.is_some() && ids.len() != 1 {
         return Err(Failure::usage("--if-version goes with exactly one rule"));
     }
+
     let options = Options::immediate(client.fleet.output, wait.read()?);
     if let Some(node) = client.node_to_write().await? {
         wait.refuse_at_node()?;
         return delete_at(&node, Vec::from_iter(ids), arguments).await;
     }
+
     let deletion = |id| Write { expected: *if_version, ..Write::new(id, None) };
     let writes: Vec<Write> = ids.into_iter().map(deletion).collect();
     commit(&client.connect_to_write().await?.with_note(note.note()), &writes, options).await
 }
 
-/// A node deletes one rule per request. What was deleted is printed even if a later request fails.
+/// Deletes rules at a node, with one request for each. Prints the completed deletions even if a
+/// later request fails.
 async fn delete_at(
     node: &Http,
     mut ids: Vec<RuleId>,
@@ -61,6 +64,7 @@ async fn delete_at(
     if ids.len() > 1 {
         put_protection_last(&mut ids, &HeldRules::of_node(node).await?)?;
     }
+
     let mut results = Map::new();
     let mut answer = Value::Null;
     let deleting = async {
@@ -74,6 +78,7 @@ async fn delete_at(
         Ok(())
     };
     let outcome = deleting.await;
+
     if answer.is_object() {
         answer["results"] = results.into();
         print_written(&answer, arguments.client.fleet.output)?;
@@ -81,7 +86,8 @@ async fn delete_at(
     outcome
 }
 
-/// Orders deletions so that no rule serves without its protection meanwhile. Fails for an unknown id.
+/// Sorts protecting rules and sites last, so that no rule serves unprotected between two deletions.
+/// Fails for an unknown id.
 fn put_protection_last(ids: &mut [RuleId], held: &HeldRules) -> Result<(), Failure> {
     let held: BTreeMap<_, _> = held.iter().collect();
     if let Some(unknown) = ids.iter().find(|id| !held.contains_key(id)) {
@@ -89,6 +95,7 @@ fn put_protection_last(ids: &mut [RuleId], held: &HeldRules) -> Result<(), Failu
             "the node has no rule {unknown}; nothing was deleted"
         )));
     }
+
     ids.sort_by_key(|id| (is_site(held[id]), StoredRules.protects(held[id])));
     Ok(())
 }

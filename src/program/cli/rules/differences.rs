@@ -1,4 +1,4 @@
-//! What rules from files would change: `diff`, and what `apply` shows before it writes.
+//! Compares rule files with the current rules, for `diff` and for the preview of `apply`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -59,30 +59,33 @@ pub(crate) struct HeldRules(BTreeMap<RuleId, HeldRule>);
 struct HeldRule {
     version: u64,
     data: Bytes,
-    /// When it began to live; a node does not say.
+    /// When the rule was created. Nodes do not report this time.
     created: Option<WallTime>,
 }
 
-/// `tradewind diff PATH…`.
 pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), Failure> {
     let paths = arguments.what.paths.all()?;
     let Parsed { rules, empty_lists, .. } = arguments.what.rules().await?;
     let held = HeldRules::read(&arguments.what.client, &arguments.prune).await?;
     let gone = held.surplus(&rules, &arguments.prune);
     empty_lists::check(&empty_lists, &rules, &held, &gone)?;
+
     let left = held.0.iter().filter(|(id, _)| gone.iter().all(|write| write.id != **id));
     let left = left.map(|(id, held)| (id, &held.data, held.created));
     never_matching::warn_before(&rules, left);
+
     let mut differences = held.changed_by(&rules);
     differences.extend(held.deleted(&gone));
     let effects = held.site_effects(&rules, &gone);
     effects.warn();
+
     let writes = data_by_id(&rules, &gone);
     lost_protection::warn(&held.iter().collect(), &writes);
     let claims = || held.iter().filter_map(|(id, data)| PortClaim::of(id, data)).collect();
     if let Some(conflict) = PortConflict::of_write(&writes, claims) {
         eprintln!("warning: {conflict}; {}", PortConflict::REMEDY);
     }
+
     let format = arguments.what.client.fleet.output;
     if format != Format::Table {
         differences.iter_mut().for_each(|difference| effects.add_to(difference));
@@ -93,17 +96,19 @@ pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), Failure> {
     if differences.is_empty() {
         return Ok(());
     }
+
     if format == Format::Table {
         differences.iter().for_each(|difference| print_difference(difference, NOT_IN_FILES));
         effects.print(format);
     }
+
     let prune = if gone.is_empty() { "" } else { " --prune" };
     let all = plural(rules.len() + gone.len(), "rule");
     Err(Failure::not_met(format!("differences in {} of {all}", differences.len()))
         .next(format!("tradewind apply -f {}{prune}", paths.join(" -f "))))
 }
 
-/// What is written to each rule, or none if it is deleted.
+/// Maps the id of each written rule to its new data, or to `None` if the rule is deleted.
 fn data_by_id<'w>(
     rules: &'w [ParsedRule],
     writes: &'w [Write],
@@ -113,7 +118,7 @@ fn data_by_id<'w>(
 }
 
 impl FileArguments {
-    /// The rules of the files, for a write to the orchestrator or the node.
+    /// Reads and parses the rule files, for a write to the orchestrator or the node.
     pub(super) async fn rules(&self) -> Result<Parsed, Failure> {
         let stored = async {
             let HeldRules(held) = HeldRules::read(&self.client, &PruneArguments::default()).await?;
@@ -126,7 +131,7 @@ impl FileArguments {
 }
 
 impl HeldRules {
-    /// Those of the node that is given, or else of the orchestrator.
+    /// Fetches the rules from the node given by `--node`, or else from the orchestrator.
     pub(super) async fn read(
         client: &ClientArguments,
         prune: &PruneArguments,
@@ -149,6 +154,7 @@ impl HeldRules {
 
     pub(crate) async fn of_node(node: &Http) -> Result<HeldRules, Failure> {
         let answer = node.get("/v1/configuration").await?;
+
         let mut held = BTreeMap::new();
         for (id, entry) in answer.as_object().into_iter().flatten() {
             let parsed = rule_data_from_json(id, &entry["data"]);
@@ -160,17 +166,19 @@ impl HeldRules {
         Ok(HeldRules(held))
     }
 
-    /// The id and the data of each rule.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&RuleId, &Bytes)> {
         self.0.iter().map(|(id, held)| (id, &held.data))
     }
 
-    /// The rules that no file has, as writes that delete them unless they change meanwhile. Drains stay:
-    /// a deployment must not send clients back to a region that an operator has taken out.
+    /// Returns the deletions of `--prune`: one for each rule that is not in the files, conditional
+    /// on its current version.
+    ///
+    /// Drain rules are kept, because a deployment must not send clients back to a drained region.
     pub(super) fn surplus(&self, rules: &[ParsedRule], prune: &PruneArguments) -> Vec<Write> {
         if !prune.prune {
             return Vec::new();
         }
+
         let kept: BTreeSet<&RuleId> = rules.iter().map(|rule| &rule.id).collect();
         let held = self.0.iter().filter(|(id, _)| id.as_str().starts_with(&prune.prefix));
         held.filter(|(id, _)| !kept.contains(id) && !is_drain_rule_id(id.as_str()))
@@ -181,7 +189,7 @@ impl HeldRules {
             .collect()
     }
 
-    /// A value per rule that is new or has other data.
+    /// Returns a JSON difference for each rule that is new or changed.
     pub(super) fn changed_by(&self, rules: &[ParsedRule]) -> Vec<Value> {
         let changed = rules.iter().filter_map(|rule| match self.0.get(&rule.id) {
             Some(held) if held.data == rule.data => None,
@@ -191,22 +199,24 @@ impl HeldRules {
         changed.collect()
     }
 
-    /// What the sites affect that are written or deleted.
+    /// Determines the effects of the sites that are written or deleted.
     pub(super) fn site_effects(&self, rules: &[ParsedRule], writes: &[Write]) -> SiteEffects {
         SiteEffects::of(&self.iter().collect(), &data_by_id(rules, writes))
     }
 
-    /// A value per rule that is deleted.
+    /// Returns a JSON difference for each deleted rule.
     pub(super) fn deleted(&self, gone: &[Write]) -> Vec<Value> {
         gone.iter().map(|write| self.difference(&write.id, None)).collect()
     }
 
-    /// The difference to a rule whose password hashes this token may not see.
+    /// Compares a rule without its password hashes, which this token may not see. Returns `None` if
+    /// nothing else differs.
     fn difference_without_passwords(&self, rule: &ParsedRule) -> Option<Value> {
         eprintln!(
             "note: the passwords of {} are not compared: this token may not see them",
             rule.id
         );
+
         let mut difference = self.difference(&rule.id, Some(&rule.data));
         hide_json(&mut difference);
         (difference["before"] != difference["after"]).then_some(difference)
@@ -217,7 +227,8 @@ impl HeldRules {
     }
 }
 
-/// A rule now, with its version, and afterwards.
+/// Builds the JSON difference of a rule: its current version, and its data before and after the
+/// write.
 pub(super) fn difference(id: &RuleId, held: Option<(u64, &Bytes)>, after: Option<&Bytes>) -> Value {
     let shown = |data: &Bytes| rule_data_to_json(data).unwrap_or(Value::Null);
     json!({
@@ -238,12 +249,14 @@ impl PruneArguments {
     }
 }
 
-/// A heading, and the lines that only one of the two versions has. `gone` says why a rule is deleted.
+/// Prints a heading, and the removed and added lines of a rule. `gone` is the reason shown for a
+/// deletion.
 pub(super) fn print_difference(difference: &Value, gone: &str) {
     let id = difference["id"].as_str().unwrap_or_default();
     let lines = |value: &Value| -> Vec<String> {
         to_yaml(value).unwrap_or_default().lines().map(str::to_string).collect()
     };
+
     let Some(version) = difference["version"].as_u64() else {
         say!("+ {id} (new)");
         for line in lines(&difference["after"]) {
@@ -255,6 +268,7 @@ pub(super) fn print_difference(difference: &Value, gone: &str) {
         say!("- {id} (v{version}, {gone})");
         return;
     }
+
     say!("~ {id} (v{version})");
     let (old, new) = (lines(&difference["before"]), lines(&difference["after"]));
     for line in old.iter().filter(|line| !new.contains(line)) {

@@ -1,6 +1,6 @@
-//! Refuses an empty list with which a rule tries to opt out of the list of a site.
+//! Refuses a rule that uses an empty list to opt out of a list that it inherits from a site.
 //!
-//! The command checks this, because the list is no longer visible in what it sends.
+//! The command has to check this, because an empty list is not visible in the encoded rule.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,8 @@ use super::differences::HeldRules;
 use crate::console::client::Write;
 use crate::console::failure::Failure;
 
-/// Fails if a new or changed rule has such a list, and warns of the unchanged ones. The write deletes `gone`.
+/// Fails if a new or changed rule has an empty list where one of its sites sets that list. For an
+/// unchanged rule, only warns. `gone` holds the deletions of the same write.
 pub(super) fn check(
     lists: &[EmptyList],
     rules: &[ParsedRule],
@@ -26,6 +27,8 @@ pub(super) fn check(
     if lists.is_empty() {
         return Ok(());
     }
+
+    // Index the sites as they will be after the write.
     let written: BTreeMap<_, _> = rules.iter().map(|rule| (&rule.id, rule)).collect();
     let gone: BTreeSet<_> = gone.iter().map(|write| &write.id).collect();
     let kept = held.iter().filter(|(id, _)| !written.contains_key(id) && !gone.contains(id));
@@ -35,11 +38,13 @@ pub(super) fn check(
         .filter_map(|(id, data)| Some((id, decode_rule_data(&newest(data)).ok()?)))
         .collect();
     let index = SiteIndex::new(sites.iter().map(|(id, site)| ((*id).clone(), Scope::of(site))));
+
     let mut refused = Vec::new();
     for list in lists {
         let rule = written[&list.rule];
         let mut above = sites_above(&rule.rule, &index);
         let Some(site) = above.find(|site| list.is_set_by(&sites[site])) else { continue };
+
         let message = list.message(&format!("the site {site}"));
         if held.changed_by(std::slice::from_ref(rule)).is_empty() {
             eprintln!("warning: {message}");
@@ -47,6 +52,7 @@ pub(super) fn check(
             refused.push(message);
         }
     }
+
     if refused.is_empty() {
         return Ok(());
     }

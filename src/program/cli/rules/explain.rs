@@ -1,6 +1,7 @@
 //! `tradewind explain`: asks a node about a request, and prints its answer.
 //!
-//! The node words the verdict and the steps, so that the dashboard shows the same text.
+//! The node writes the text of the verdict and the steps, so that the dashboard shows the same
+//! text.
 
 use serde_json::Value;
 use tradewind_control::wire::peer::json::RejectedJson;
@@ -21,12 +22,12 @@ use crate::console::failure::Failure;
 use crate::console::http::read;
 use crate::console::output::{self, Format};
 
-/// How many rules that do not match, or that the node rejects, are named.
+/// The maximum length of the lists of non-matching rules and of rejected rules.
 const MAX_NAMED: usize = 5;
 
-/// `tradewind explain URL`.
 pub(crate) async fn run(arguments: &ExplainArguments) -> Result<(), Failure> {
     let node = arguments.client.any_node().await?;
+
     let url = arguments
         .url
         .clone()
@@ -39,17 +40,19 @@ pub(crate) async fn run(arguments: &ExplainArguments) -> Result<(), Failure> {
     for (name, value) in [("url", &url), ("port", port), ("client", from), ("peer", peer)] {
         path.extend(value.iter().map(|value| format!("&{name}={}", encode(value))));
     }
+
     let json = node.get(&path).await?;
     let format = arguments.client.fleet.output;
     if format != Format::Table {
         return output::print(format, &json, String::new);
     }
+
     let status = read(&node.node_status().await?)?;
     let explained = read(&json)?;
     output::print(format, &json, || text(&explained, &status))
 }
 
-/// An explanation as paragraphs. `status` is that of the node.
+/// Formats an explanation as paragraphs. `status` is the status of the node that answered.
 fn text(explained: &ExplanationDocument, status: &StatusDocument) -> String {
     let mut paragraphs = Vec::new();
     let is_forwarded = if let Some(verdict) = &explained.verdict {
@@ -59,6 +62,7 @@ fn text(explained: &ExplanationDocument, status: &StatusDocument) -> String {
         paragraphs.push(earlier_release_text(explained));
         explained.rule.is_some() && explained.status.is_none()
     };
+
     let targets = explained.targets.as_deref().unwrap_or_default();
     let pool_targets = explained.pool_targets.as_deref().unwrap_or_default();
     if is_forwarded && !targets.is_empty() {
@@ -66,9 +70,11 @@ fn text(explained: &ExplanationDocument, status: &StatusDocument) -> String {
     } else if is_forwarded && !pool_targets.is_empty() {
         paragraphs.push(pools::targets_table(pool_targets));
     }
+
     let mut remarks = if is_forwarded { site_settings(explained) } else { Vec::new() };
     remarks.extend(other_remarks(explained, status));
     paragraphs.push(remarks.iter().map(|line| one_line(line)).collect::<Vec<_>>().join("\n"));
+
     paragraphs.retain(|paragraph| !paragraph.is_empty());
     paragraphs.join("\n\n")
 }
@@ -81,12 +87,14 @@ fn verdict_text(verdict: &VerdictEntry) -> String {
     }
 }
 
-/// The steps that apply. This is no `output::table`, which would cut the results off on a terminal.
+/// Formats the steps that apply as a table. Avoids `output::table`, which would truncate the
+/// results on a terminal.
 fn steps_text(steps: &[StepEntry]) -> String {
     let applying = steps.iter().filter(|step| step.result != "skipped");
     let rows = applying.map(|step| [step.phase.clone(), source(step), or_dash(Some(&step.text))]);
     let rows: Vec<[String; 3]> =
         std::iter::once(["PHASE", "FROM", "RESULT"].map(str::to_owned)).chain(rows).collect();
+
     let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
     let (first, second) = (width(0), width(1));
     let line = |[phase, from, text]: &[String; 3]| {
@@ -110,6 +118,7 @@ fn site_settings(explained: &ExplanationDocument) -> Vec<String> {
         Some(&setting.from) != explained.rule.as_ref()
             && (name.starts_with("timeouts") || name.starts_with("retry"))
     };
+
     let plain = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     let line = |setting: &Setting| {
         let shown = match &setting.value {
@@ -118,15 +127,18 @@ fn site_settings(explained: &ExplanationDocument) -> Vec<String> {
         };
         format!("site {} sets {} to {shown}", setting.from, setting.name)
     };
+
     explained.settings.iter().filter(is_shown).map(line).collect()
 }
 
-/// The filters and rules that do not apply, and what the explanation does not know.
+/// Lists the skipped filters, the rules that do not match, the node's notes, and the rules that the
+/// node rejects.
 fn other_remarks(explained: &ExplanationDocument, status: &StatusDocument) -> Vec<String> {
     let mut lines = Vec::new();
     for step in explained.steps.iter().filter(|step| step.result == "skipped") {
         lines.push(format!("not {} of {}: {}", step.phase, source(step), step.text));
     }
+
     let others = &explained.rejected;
     for other in others.iter().take(MAX_NAMED) {
         lines.push(format!("not {}: {}", other.rule, other.why));
@@ -134,6 +146,7 @@ fn other_remarks(explained: &ExplanationDocument, status: &StatusDocument) -> Ve
     if let more @ 1.. = others.len().saturating_sub(MAX_NAMED) {
         lines.push(format!("nor {more} more rules: -o json lists them"));
     }
+
     lines.extend(explained.notes.iter().map(|note| format!("note: {note}")));
     for RejectedJson { id, version, why } in status.rejected.iter().take(MAX_NAMED) {
         lines.push(format!("warning: this node rejects {id} v{version}: {why}"));
@@ -141,7 +154,7 @@ fn other_remarks(explained: &ExplanationDocument, status: &StatusDocument) -> Ve
     lines
 }
 
-/// The targets with their shares, and what is wrong with them.
+/// Formats the table of targets with their shares, followed by their problems.
 fn targets_text(explained: &ExplanationDocument, targets: &[TargetEntry]) -> String {
     let used = targets.iter().filter(|target| target.left_out.is_none());
     let has_levels = used.clone().any(|target| target.level.is_some());
@@ -171,6 +184,7 @@ fn targets_text(explained: &ExplanationDocument, targets: &[TargetEntry]) -> Str
         }
         rows
     });
+
     let mut heading = vec!["TARGET", "REGION", "SET", "SHARE", "STATE", "COST", "NETWORK"];
     if has_levels {
         heading.insert(2, "LEVEL");
@@ -178,6 +192,7 @@ fn targets_text(explained: &ExplanationDocument, targets: &[TargetEntry]) -> Str
     let mut text = output::table(&heading, rows.collect());
     text.push_str(&places::table(std::iter::once((None, &explained.places[..]))));
     text.push_str(&pools::origins_text(targets));
+
     for target in targets {
         let url = one_line(&target.url);
         if let Some(why) = &target.left_out {
@@ -196,6 +211,7 @@ fn targets_text(explained: &ExplanationDocument, targets: &[TargetEntry]) -> Str
             text.push_str(&format!("\nthe relays disagree about {url}: {}", one_line(how)));
         }
     }
+
     for problem in explained.relay_problems.iter().flatten() {
         let RelayProblemEntry { text: what, next, .. } = problem;
         text.push_str(&format!("\n{}\n  next: {}", one_line(what), one_line(&or_dash(Some(next)))));
@@ -204,23 +220,28 @@ fn targets_text(explained: &ExplanationDocument, targets: &[TargetEntry]) -> Str
         let why = "none of its targets is available, so the other sets have its share";
         text.push_str(&format!("\nset {}: {why}", one_line(set)));
     }
+
     text
 }
 
-/// For a target that only another region reaches: how long its relays wait for it, and each relay.
+/// Returns the extra rows of a target that is reached through relays: a summary with the latency
+/// behind the relays, and a row for each relay.
 fn relay_rows(target: &TargetEntry) -> Vec<Vec<String>> {
     let Some(count) = target.relays else { return Vec::new() };
+
     let row = |name: String, state: String, cost: String| {
         let [region, set, share, net] = std::array::from_fn(|_| String::new());
         vec![name, region, set, share, state, cost, net]
     };
     let state = if count == 0 { "unreachable".to_owned() } else { String::new() };
     let waited = millis(target.behind_relay_ms.flatten());
+
     let relays = target.relay_nodes.iter().flatten().map(|relay| {
         let name = RelayName { node: or_dash(Some(&relay.node)), address: relay.address.clone() };
         let fails = if relay.target_fails { ", target fails" } else { "" };
         row(format!("    {name}"), relay.state.clone() + fails, String::new())
     });
+
     std::iter::once(row(format!("  over {}", plural(count, "relay")), state, waited))
         .chain(relays)
         .collect()
@@ -230,7 +251,8 @@ fn millis(ms: Option<f64>) -> String {
     ms.map_or("-".into(), |ms| format!("{ms:.1} ms"))
 }
 
-/// The answer of a node that sends no steps: the rule, its sites, and the node's own response.
+/// Formats the answer of an older node, which sends no steps: the rule, its sites, and the node's
+/// own response.
 fn earlier_release_text(explained: &ExplanationDocument) -> String {
     let Some(rule) = &explained.rule else {
         return one_line(if explained.why.is_empty() { "no rule" } else { &explained.why })
@@ -240,25 +262,29 @@ fn earlier_release_text(explained: &ExplanationDocument) -> String {
         let why = "would protect the request, but this node rejects it and responds with 503";
         return format!("rule {} {why}", one_line(rule));
     }
+
     let version = explained.version.unwrap_or_default();
     let mut lines = vec![format!("rule {rule} v{version} takes the request")];
     lines.extend(own_response(explained));
     lines.extend(explained.sites.iter().map(|id| format!("the site {id} applies")));
     let protecting = explained.protected_by.iter();
     lines.extend(protecting.map(|id| format!("the protection of {id} applies, too")));
+
     if explained.status.is_none() {
         lines.push(format!(
             "note: this node runs an earlier release, whose explanation ignores authentication and rate \
              limits; `tradewind rule get {rule} --effective` lists them"
         ));
     }
+
     lines.iter().map(|line| one_line(line)).collect::<Vec<_>>().join("\n")
 }
 
-/// What a node of an earlier release says about its own response.
+/// Describes the response that an older node generates itself instead of forwarding the request.
 fn own_response(explained: &ExplanationDocument) -> Option<String> {
     let status = explained.status.flatten()?;
     let location = explained.location.clone().flatten().unwrap_or_default();
+
     Some(match explained.action.as_deref()? {
         "redirect" => format!("redirects to {} with status {status}", one_line(&location)),
         "access" => format!("a filter refuses the request with status {status}"),

@@ -24,7 +24,7 @@ use crate::console::confirm::{ask, can_ask};
 use crate::console::failure::Failure;
 use crate::console::output;
 
-/// `tradewind rule history RULE`.
+/// Runs `tradewind rule history RULE`, which lists the versions of one rule.
 pub(super) async fn show(
     id: &str,
     since: Option<u64>,
@@ -32,11 +32,13 @@ pub(super) async fn show(
 ) -> Result<(), Failure> {
     let mut versions = client.connect().await?.history(id).await?;
     versions.retain(|one| Some(one.changed_ms) >= since);
+
     let value: Vec<Value> = versions.iter().map(shown).collect();
     output::print(client.output, &Value::Array(value), || {
         if let Some(since) = since.filter(|_| versions.is_empty()) {
             return format!("{id} has not changed since {}", output::time(since));
         }
+
         let rows = versions.iter().map(|one| {
             let author = match (one.node.as_str(), one.author.as_str()) {
                 ("", author) => author.to_owned(),
@@ -52,25 +54,27 @@ pub(super) async fn show(
                 subject(&one.message),
             ]
         });
+
         let heading = ["VERSION", "REVISION", "KIND", "TIME", "AUTHOR", "MESSAGE"];
         output::table(&heading, rows.collect())
     })
 }
 
-/// The value of `--since`, in milliseconds since 1970.
+/// Parses `--since` into milliseconds since the Unix epoch.
 pub(super) fn since_ms(text: &str) -> Result<u64, &'static str> {
     let ago = || Some(Clock::new().wall().0.saturating_sub(millis(parse_duration(text).ok()?)));
     let at = || {
         let time: prost_types::Timestamp = text.parse().ok()?;
         Some(u64::try_from(time.seconds).ok()? * 1_000)
     };
+
     (text == "all").then_some(0).or_else(ago).or_else(at).ok_or(
         "give a duration such as 12h or 7d, a date such as 2026-05-31, a time such as \
          2026-05-31T14:00:00Z, or all",
     )
 }
 
-/// `tradewind rule history`: the commits of all rules.
+/// Runs `tradewind rule history`, which lists the commits of all rules.
 pub(super) async fn show_commits(
     since: Option<u64>,
     client: &FleetArguments,
@@ -78,10 +82,12 @@ pub(super) async fn show_commits(
     let connected = client.connect().await?;
     let mut changes = connected.changes(since).await?;
     if let (None, Ok(hour)) = (since, since_ms("1h")) {
-        // Without a time the list has one page, which is all that earlier releases know.
+        // A request without a time returns only one page, so the whole hour is requested too.
+        // Earlier releases support only the first form.
         let whole = connected.changes(Some(hour)).await.unwrap_or_default();
         changes = if whole.len() > changes.len() { whole } else { changes };
     }
+
     let mut edits: BTreeMap<&str, usize> = BTreeMap::new();
     changes.iter().flat_map(|it| &it.rules).for_each(|it| *edits.entry(&it.id).or_default() += 1);
     if let Some((id, _)) =
@@ -91,6 +97,7 @@ pub(super) async fn show_commits(
             "note: only {HISTORY} versions of a rule are stored, so earlier edits of {id} may be missing"
         );
     }
+
     output::print(client.output, &json!(changes), || {
         if changes.is_empty() {
             return match since {
@@ -98,6 +105,7 @@ pub(super) async fn show_commits(
                 None => "no rule has changed in the last hour; --since 7d goes further back".into(),
             };
         }
+
         let rows = changes.iter().map(|one| {
             vec![
                 one.revision.unwrap_or(0).to_string(),
@@ -111,7 +119,7 @@ pub(super) async fn show_commits(
     })
 }
 
-/// Such as `shop v7 -> v8, blog new, 12 more`.
+/// Summarises the changes of a commit, such as `shop v7 -> v8, blog v1 (new), 12 more`.
 fn changed_rules(one: &Changed) -> String {
     let mut parts: Vec<String> = one.rules.iter().take(NAMED).map(change).collect();
     let more = one.rules_total.saturating_sub(parts.len() as u64);
@@ -132,13 +140,13 @@ fn subject(message: &str) -> String {
     message.lines().next().unwrap_or_default().to_string()
 }
 
-/// One version of a rule, from its history.
+/// Fetches one version of a rule from its history.
 pub(super) async fn version(client: &Client, id: &str, version: u64) -> Result<Stored, Failure> {
     find(client.history(id).await?, id, |one| one.version == version)
         .map_err(|failure| failure.next(format!("tradewind rule history {id}")))
 }
 
-/// `tradewind rule rollback RULE`: the write fails if the rule changes meanwhile.
+/// Runs `tradewind rule rollback RULE`. The write fails if the rule changes meanwhile.
 pub(super) async fn roll_back(
     id: &str,
     to: Option<u64>,
@@ -149,6 +157,7 @@ pub(super) async fn roll_back(
 ) -> Result<(), Failure> {
     let rule = rule_id(id)?;
     let client = arguments.connect_to_write().await?.with_note(note.note());
+
     let versions = client.history(id).await?;
     let was_site = versions.iter().filter_map(|one| one.data.as_ref()).any(|data| is_site(data));
     let current = versions.iter().find(|one| was_in_force(one));
@@ -169,6 +178,7 @@ pub(super) async fn roll_back(
             write
         }
     };
+
     let writes = [write];
     if was_site {
         let effects = HeldRules::of_orchestrator(&client).await?.site_effects(&[], &writes);
@@ -178,7 +188,7 @@ pub(super) async fn roll_back(
     commit(&client, &writes, Options::immediate(arguments.output, wait)).await
 }
 
-/// The current version of a rule that has not changed since it was created.
+/// Returns the current version if the rule has not changed since it was created.
 fn version_of_new_rule(versions: &[Stored]) -> Option<u64> {
     let used: Vec<&Stored> = versions.iter().filter(|one| was_in_force(one)).collect();
     let (current, first) = (used.first()?, used.last()?);
@@ -186,18 +196,19 @@ fn version_of_new_rule(versions: &[Stored]) -> Option<u64> {
     (first.version == 1 && current.data.is_some() && is_unchanged).then_some(current.version)
 }
 
-/// Asks whether to delete a new rule. Without a terminal it fails, and names the command that does.
+/// Asks whether to delete a new rule. Without a terminal, fails and suggests `rule delete`.
 fn offer_deletion(id: &str, version: u64, arguments: &FleetArguments) -> Result<(), Failure> {
     let cause = format!("rule {id} is new, so it has no earlier version");
     if can_ask() {
         return ask(&format!("The {cause}. Delete it?"));
     }
+
     let flags = arguments.destination_flags();
     Err(Failure::failed(format!("{cause}; deleting it undoes the change"))
         .next(format!("tradewind rule delete {id} --if-version {version}{flags}")))
 }
 
-/// The write that brings an earlier version back. `versions` are the newest first.
+/// Builds the write that restores an earlier version. `versions` is ordered newest first.
 fn rollback(id: RuleId, versions: Vec<Stored>, to: Option<u64>) -> Result<Write, Failure> {
     let expected = expected_version(&versions);
     let data = match to {
@@ -210,29 +221,33 @@ fn rollback(id: RuleId, versions: Vec<Stored>, to: Option<u64>) -> Result<Write,
     Ok(Write { expected: Some(expected), ..Write::new(id, data) })
 }
 
-/// The write that brings back the newest edit that has lost in a conflict. Its number alone does not
-/// name it, because both sides of a partition count on from the same version.
+/// Builds the write that restores the newest edit that lost a conflict.
+///
+/// A version number cannot identify this edit, because both sides of a partition assign the same
+/// numbers.
 fn restore_conflict(id: RuleId, versions: &[Stored]) -> Result<Write, Failure> {
     let current = versions.iter().find(|one| was_in_force(one)).map(|one| &one.data);
     let since_last_write =
         versions.iter().take_while(|one| !matches!(&*one.kind, "written" | "retired"));
     let mut lost =
         since_last_write.filter(|one| one.kind == "conflict" && Some(&one.data) != current);
+
     let Some(lost) = lost.find(|one| one.data.is_some() || one.retired) else {
         let cause = format!("rule {id} has had no conflict since it was last written");
         return Err(Failure::failed(cause).next(format!("tradewind rule history {id}")));
     };
+
     Ok(Write { expected: Some(expected_version(versions)), ..Write::new(id, lost.data.clone()) })
 }
 
-/// The precondition that the rule is still as it is now; 0 for a deleted one.
+/// Returns the current version as the precondition of a write, or 0 if the rule is deleted.
 fn expected_version(versions: &[Stored]) -> u64 {
     let current = versions.iter().find(|one| was_in_force(one));
     current.filter(|one| !one.retired).map_or(0, |one| one.version)
 }
 
-/// What was in force before the present version; `None` where there was no rule. A version in a
-/// rollout was not yet in force: that is the one beside it.
+/// Returns the data that was active before the current version, or `None` if the rule did not exist
+/// then. During a rollout, returns the rollout's old version.
 fn before_current(versions: Vec<Stored>, id: &str) -> Result<Option<Bytes>, Failure> {
     let current = versions.iter().find(|one| was_in_force(one));
     let current = current.map(|one| (one.rollout.is_some(), settled(one).cloned()));
@@ -241,6 +256,7 @@ fn before_current(versions: Vec<Stored>, id: &str) -> Result<Option<Bytes>, Fail
         Some((false, data)) => data,
         None => None,
     };
+
     let before = find(versions, id, |one| was_in_force(one) && settled(one) != data.as_ref())?;
     match settled(&before).cloned() {
         None if !before.retired && before.rollout.is_none() => {
@@ -251,19 +267,20 @@ fn before_current(versions: Vec<Stored>, id: &str) -> Result<Option<Bytes>, Fail
     }
 }
 
-/// What all nodes used while this was the newest version: the old one during a rollout.
+/// Returns the data of a version, or the old data if the version was being rolled out.
 pub(super) fn settled(version: &Stored) -> Option<&Bytes> {
-    // Where there was no rule before a rollout, its new version is shown.
+    // If a rollout creates the rule, `data` holds the new version, and there is no old one.
     let is_new = |data: &&Bytes| version.rollout.as_ref().is_some_and(|it| it.next == **data);
     version.data.as_ref().filter(|data| !is_new(data))
 }
 
-/// Not an override that lost against another version, nor one that a recovery left behind.
+/// Whether a version was ever in force. This excludes overrides that lost a conflict, and versions
+/// that a recovery discarded.
 fn was_in_force(version: &Stored) -> bool {
     !matches!(version.kind.as_str(), "conflict" | "orphaned" | "archived")
 }
 
-/// The newest match; a version that was in force comes before others with its number.
+/// Returns the newest matching version, preferring versions that were in force.
 fn find(
     versions: Vec<Stored>,
     id: &str,
@@ -278,7 +295,7 @@ fn find(
     })
 }
 
-/// A rule for programs.
+/// Converts a stored rule to its JSON output.
 pub(super) fn shown(rule: &Stored) -> Value {
     let data = rule.data.as_ref().and_then(|data| rule_data_to_json(data).ok());
     let mut value = json!({
@@ -287,6 +304,7 @@ pub(super) fn shown(rule: &Stored) -> Value {
         "revision": rule.revision,
         "changedMs": rule.changed_ms,
     });
+
     if rule.retired {
         value["retired"] = Value::Bool(true);
     }
@@ -299,16 +317,18 @@ pub(super) fn shown(rule: &Stored) -> Value {
     for (name, word) in words.into_iter().filter(|(_, word)| !word.is_empty()) {
         value[name] = json!(word);
     }
+
     if let Some(data) = data {
         value["data"] = data;
     }
     if let Some(rollout) = &rule.rollout {
         value["rollout"] = rollout_json(rollout);
     }
+
     value
 }
 
-/// Rules of a commit that its row names.
+/// The maximum number of rules that are named in the row of a commit.
 const NAMED: usize = 3;
 
 #[cfg(test)]

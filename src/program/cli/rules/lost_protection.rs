@@ -1,5 +1,7 @@
-//! The warnings of `diff` about protection that a change would lift. A write gets the same ones from the
-//! server, but a reader's token may not ask for a dry run.
+//! The warnings of `diff` about protection that a change would remove.
+//!
+//! The server returns the same warnings for a write. `diff` computes them locally, because a
+//! reader's token may not request a dry run.
 
 use std::collections::BTreeMap;
 
@@ -18,6 +20,7 @@ pub(super) fn warn(held: &BTreeMap<&RuleId, &Bytes>, writes: &BTreeMap<&RuleId, 
         before: held.get(id).and_then(|data| StoredRules.outline(data)),
         after: data.and_then(|data| StoredRules.outline(data)),
     }));
+
     let sites = held.iter().filter(|(_, data)| is_site(data));
     let sites =
         Vec::from_iter(sites.filter_map(|(id, data)| Some((*id, StoredRules.outline(data)?))));

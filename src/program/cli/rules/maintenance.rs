@@ -1,4 +1,5 @@
-//! `maintenance on | off | list`: a response that all requests for a host get, whatever its rules.
+//! `maintenance on | off | list`: answers all requests for a host with a fixed response, regardless
+//! of its rules.
 //!
 //! Each host has a rule of its own with the action `maintenance`; the other rules stay as they are.
 
@@ -71,11 +72,10 @@ pub(crate) struct OnArguments {
 struct MaintenanceRule {
     rule: Stored,
     data: Value,
-    /// As in `maintenance on`.
+    /// The hosts of the rule, in the syntax of `maintenance on`.
     hosts: Vec<String>,
 }
 
-/// `tradewind maintenance …`.
 pub(crate) async fn run(command: &MaintenanceCommand) -> Result<(), Failure> {
     match command {
         MaintenanceCommand::On(arguments) => on(arguments).await,
@@ -94,18 +94,20 @@ async fn on(arguments: &OnArguments) -> Result<(), Failure> {
         })?;
         writes.push(Write::new(rule.id, Some(rule.data)));
     }
+
     let client = arguments.client.connect_to_write().await?.with_note(arguments.note.note());
     warn_of_unknown_hosts(&arguments.hosts, &client.list("").await?);
     commit(&client, &writes, everywhere(arguments.client.output)).await
 }
 
-/// Warns of hosts that no route names: the host that was meant would keep serving.
+/// Warns about hosts that no route names. After a typo, the intended host would keep serving.
 fn warn_of_unknown_hosts(hosts: &[String], rules: &[Stored]) {
     let named =
         rules.iter().filter_map(|rule| rule.data.as_ref()).flat_map(NamedHosts::of_versions);
     let routes: Vec<NamedHosts> = named.filter(|it| !it.is_site && !it.takes_precedence).collect();
     let known: Vec<_> = routes.iter().flat_map(|it| &it.patterns).map(Normal::normal).collect();
     let known: Vec<&str> = known.iter().map(|host| &**host).collect();
+
     for host in hosts {
         let Ok(pattern) = host_pattern(host) else { continue };
         let is_named = routes.iter().any(|route| {
@@ -115,6 +117,7 @@ fn warn_of_unknown_hosts(hosts: &[String], rules: &[Stored]) {
                     .iter()
                     .any(|it| matches_any(it, std::slice::from_ref(&pattern)))
         });
+
         if !is_named {
             let hint =
                 did_you_mean(host, &known).map(|hint| format!(" ({hint})")).unwrap_or_default();
@@ -126,7 +129,7 @@ fn warn_of_unknown_hosts(hosts: &[String], rules: &[Stored]) {
     }
 }
 
-/// The response as a rule has it.
+/// Builds the maintenance response in the JSON form of a rule.
 fn response(arguments: &OnArguments) -> Result<Value, Failure> {
     let mut headers = Vec::new();
     let mut body = arguments.body.clone();
@@ -137,11 +140,13 @@ fn response(arguments: &OnArguments) -> Result<Value, Failure> {
         let content_type = content_type(file);
         headers.extend(content_type.map(|value| json!({ "name": "content-type", "value": value })));
     }
+
     if let Some(text) = &arguments.retry_after {
         let wait = parse_duration(text)
             .map_err(|_| Failure::usage("--retry-after is not a duration such as 10m"))?;
         headers.push(json!({ "name": "retry-after", "value": wait.as_secs().to_string() }));
     }
+
     Ok(json!({ "status": arguments.status, "headers": headers, "body": body }))
 }
 
@@ -160,6 +165,7 @@ async fn off(
 ) -> Result<(), Failure> {
     let client = arguments.connect_to_write().await?;
     let rules = rules(&client).await?;
+
     let named = |host: &String| hosts.iter().any(|off| same_host(off, host));
     let known: Vec<&String> = rules.iter().flat_map(|rule| &rule.hosts).collect();
     if let Some(unknown) = hosts.iter().find(|off| !known.iter().any(|host| same_host(off, host))) {
@@ -168,6 +174,7 @@ async fn off(
         return Err(Failure::failed(format!("{unknown} is not in maintenance"))
             .evidence(format!("in maintenance: {list}")));
     }
+
     let mut writes = Vec::new();
     for one in rules.iter().filter(|rule| rule.hosts.iter().any(&named)) {
         let data = maintenance::without_hosts(&one.rule.id, &one.data, hosts);
@@ -175,6 +182,7 @@ async fn off(
         let id = values::rule_id(&one.rule.id)?;
         writes.push(Write { expected: Some(one.rule.version), ..Write::new(id, data) });
     }
+
     let client = client.with_note(note.note());
     commit(&client, &writes, everywhere(arguments.output)).await
 }
@@ -187,6 +195,7 @@ async fn list(arguments: &FleetArguments) -> Result<(), Failure> {
         let mut written = written.filter(|version| version.version == one.rule.version);
         let (author, message) =
             written.next().map_or_else(Default::default, |it| (it.author, it.message));
+
         rows.extend(one.hosts.iter().map(|host| {
             json!({
                 "host": host,
@@ -198,10 +207,12 @@ async fn list(arguments: &FleetArguments) -> Result<(), Failure> {
             })
         }));
     }
+
     output::print(arguments.output, &json!(rows), || {
         if rows.is_empty() {
             return "no host is in maintenance".to_string();
         }
+
         let word = |row: &Value, key: &str| row[key].as_str().unwrap_or_default().to_string();
         let cells = rows.iter().map(|row| {
             vec![
@@ -220,6 +231,7 @@ async fn rules(client: &Client) -> Result<Vec<MaintenanceRule>, Failure> {
     let rules = client.list("").await?.into_iter().filter_map(|rule| {
         let data = rule_data_to_json(rule.data.as_ref()?).ok()?;
         data.get("maintenance")?;
+
         let hosts = data["match"]["hosts"].as_array().into_iter().flatten();
         let mut hosts: Vec<String> =
             hosts.filter_map(|host| Some(host.as_str()?.to_string())).collect();
@@ -231,11 +243,11 @@ async fn rules(client: &Client) -> Result<Vec<MaintenanceRule>, Failure> {
     Ok(rules.collect())
 }
 
-/// Waits until all nodes have it in force, and names those that do not.
+/// Returns commit options that wait until the commit is active on all nodes.
 fn everywhere(format: Format) -> Options {
     let wait = Some(Wait { share: 1.0, time: Some(PATIENCE) });
     Options::immediate(format, wait)
 }
 
-/// How long to wait for the nodes.
+/// How long to wait for the commit to become active on all nodes.
 const PATIENCE: Duration = Duration::from_secs(10);

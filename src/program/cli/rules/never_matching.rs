@@ -15,17 +15,18 @@ use tradewind_rules::wire::protection::StoredRules;
 use crate::console::client::Client;
 use crate::console::failure::Failure;
 
-/// A rule that is in force: its data, and when it began to live, where that is known.
+/// The id, the data and, if known, the creation time of an existing rule.
 pub(super) type Held<'a> = (&'a RuleId, &'a Bytes, Option<WallTime>);
 
-/// After a write: asks the orchestrator about these rules. Fails if one of them was meant to protect
-/// requests that stay open.
+/// Asks the orchestrator which of the written rules never match, and warns about them. Fails if
+/// such a rule was meant to protect requests that stay unprotected.
 pub(super) async fn check_after(client: &Client, rules: &[ParsedRule]) -> Result<(), Failure> {
     let ids = rules.iter().map(|rule| rule.id.to_string()).collect();
     let mut open = Vec::new();
-    // The write has succeeded, and an orchestrator of an earlier release does not know.
+    // An error is ignored, because the write has succeeded and older orchestrators lack this call.
     for (id, by) in client.never_matching(ids).await.unwrap_or_default() {
         warn(&id, &by);
+
         let protecting = rules.iter().find(|rule| rule.id.as_str() == id && rule.rule.protects());
         let Some(rule) = protecting else { continue };
         let taker = client.get(&by).await.ok().and_then(|taker| taker.data);
@@ -36,9 +37,11 @@ pub(super) async fn check_after(client: &Client, rules: &[ParsedRule]) -> Result
             open.push(format!("  {id}: rule {by} takes its requests without {kinds}"));
         }
     }
+
     if open.is_empty() {
         return Ok(());
     }
+
     let cause = format!(
         "the rules are written, but the protection of {} does not apply",
         plural(open.len(), "rule")
@@ -46,7 +49,8 @@ pub(super) async fn check_after(client: &Client, rules: &[ParsedRule]) -> Result
     Err(Failure::not_met(cause).evidence(open.join("\n")).next(UNENFORCED_REMEDY))
 }
 
-/// Before a write: compares these rules with each other and with those in force.
+/// Warns about rules that would never match after the write, by comparing them with each other and
+/// with the existing rules.
 pub(super) fn warn_before<'a>(rules: &[ParsedRule], held: impl Iterator<Item = Held<'a>>) {
     let mut created = BTreeMap::new();
     let mut shadowing = Shadowing::default();
@@ -56,12 +60,14 @@ pub(super) fn warn_before<'a>(rules: &[ParsedRule], held: impl Iterator<Item = H
             shadowing.set(id, &rule, at.unwrap_or_default());
         }
     }
-    // A new rule is the youngest.
+
+    // A rule that does not exist yet is younger than all existing rules.
     let age = |rule: &ParsedRule| created.get(&rule.id).map_or(Some(YOUNGEST), |at| *at);
     for rule in rules {
         shadowing.set(&rule.id, &rule.rule, age(rule).unwrap_or_default());
     }
-    // Which of two old rules is older decides which of them never matches.
+
+    // Age decides which of two rules never matches, so rules of unknown age are skipped.
     for rule in rules.iter().filter(|rule| age(rule).is_some()) {
         if let Some(by) = shadowing.shadowed_by(&rule.id) {
             warn(rule.id.as_str(), by.as_str());
@@ -69,7 +75,7 @@ pub(super) fn warn_before<'a>(rules: &[ParsedRule], held: impl Iterator<Item = H
     }
 }
 
-/// Of a rule that is not written yet.
+/// The creation time that is assumed for a rule that is not written yet.
 const YOUNGEST: WallTime = WallTime(u64::MAX);
 
 fn warn(rule: &str, by: &str) {

@@ -1,4 +1,4 @@
-//! Pools in commands: their targets, each with the rule that added it.
+//! Shows the targets of pools, each with the rule that added it.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,8 @@ use crate::console::escape::one_line;
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format};
 
-/// The targets that a rule gets from its pools. For a pool rule they are those of the whole pool.
+/// Returns the targets that a rule gets from its pools. For a pool rule, returns all targets of its
+/// pool.
 pub(super) fn effective_targets(rule: &Rule, all: &[Stored]) -> Vec<PoolTarget> {
     let mut user = rule.clone();
     if let Action::Pool(own) = &rule.action {
@@ -26,6 +27,7 @@ pub(super) fn effective_targets(rule: &Rule, all: &[Stored]) -> Vec<PoolTarget> 
     if user.pools.is_none() {
         return Vec::new();
     }
+
     let mut pools = Pools::default();
     for stored in all {
         if let (Some(id), Some(data)) = (RuleId::parse(&stored.id), &stored.data) {
@@ -35,24 +37,24 @@ pub(super) fn effective_targets(rule: &Rule, all: &[Stored]) -> Vec<PoolTarget> 
     pools.join(&user, "").map(|joined| pool_targets(&joined)).unwrap_or_default()
 }
 
-/// `tradewind rule get RULE --effective` for a pool rule, to which no site applies.
+/// Prints the output of `rule get --effective` for a pool rule, to which no site applies.
 pub(super) fn show_pool(targets: &[PoolTarget], format: Format) -> Result<(), Failure> {
     let shown = json!([{ "hosts": [], "settings": [], "poolTargets": targets }]);
     output::print(format, &shown, || targets_table(targets))
 }
 
-/// Targets of pools, one in each row.
 pub(super) fn targets_table(targets: &[PoolTarget]) -> String {
     if targets.is_empty() {
         return "no rule adds a target to the pool".to_owned();
     }
+
     let rows = targets.iter().map(|it| {
         vec![it.url.clone(), or_dash(Some(&it.region)), it.pool.clone(), it.added_by.clone()]
     });
     output::table(&["TARGET", "REGION", "POOL", "ADDED BY"], rows.collect())
 }
 
-/// A line for each rule that has added some of these targets; each line begins with a line break.
+/// Lists which rules added the targets to their pools. Each line begins with a line break.
 pub(super) fn origins_text(targets: &[TargetEntry]) -> String {
     let mut urls: BTreeMap<(String, String), Vec<String>> = BTreeMap::new();
     for target in targets {
@@ -60,6 +62,7 @@ pub(super) fn origins_text(targets: &[TargetEntry]) -> String {
             urls.entry(source).or_default().push(target.url.clone());
         }
     }
+
     let line = |((pool, rule), urls): (&(String, String), &Vec<String>)| {
         let text = format!("rule {rule} adds to pool {pool}: {}", urls.join(", "));
         format!("\n{}", one_line(&text))
@@ -67,7 +70,7 @@ pub(super) fn origins_text(targets: &[TargetEntry]) -> String {
     urls.iter().map(line).collect()
 }
 
-/// An entry of `targets` in a list of rules: its URL, or its pool.
+/// Returns the URL or the pool name of a target, for `rule list`.
 pub(super) fn target_name(target: &Value) -> String {
     match target["pool"].as_str() {
         Some(pool) => format!("pool {pool}"),

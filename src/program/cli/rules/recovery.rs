@@ -1,4 +1,5 @@
-//! `orchestrator recover`, and `rule archived | restore | discard` for versions that lost in it.
+//! `orchestrator recover`, and `rule archived | restore | discard` for the versions that a recovery
+//! has replaced.
 
 use std::path::{Path, PathBuf};
 
@@ -41,11 +42,11 @@ pub(crate) struct RecoverArguments {
     pub(crate) client: FleetArguments,
 }
 
-/// `tradewind orchestrator recover`.
 pub(crate) async fn run(arguments: RecoverArguments) -> Result<(), Failure> {
     if let Some(data) = arguments.data.clone() {
         return recover_stopped(&data, arguments).await;
     }
+
     let format = arguments.client.output;
     let client = arguments.client.connect_to_write().await?;
     let request = |dry_run| RecoverRequest {
@@ -54,7 +55,8 @@ pub(crate) async fn run(arguments: RecoverArguments) -> Result<(), Failure> {
         accept_loss: arguments.yes,
         dry_run,
     };
-    // What is found is also of use if the recovery is then refused.
+
+    // A dry run comes first, because its findings are useful even if the recovery is refused.
     if format == Format::Table || arguments.dry_run {
         let found = client.recover(request(true)).await?;
         output::print(format, &recovery_json(&found), || found_text(&found))?;
@@ -62,10 +64,12 @@ pub(crate) async fn run(arguments: RecoverArguments) -> Result<(), Failure> {
             return Ok(());
         }
     }
+
     let recovery = client.recover(request(false)).await?;
     if format != Format::Table {
         return output::print(format, &recovery_json(&recovery), String::new);
     }
+
     let (Some(position), Some(branch)) = (recovery.position, recovery.branch) else {
         return Err(Failure::failed("the response has no position"));
     };
@@ -84,6 +88,7 @@ async fn recover_stopped(data: &Path, arguments: RecoverArguments) -> Result<(),
         let cause = "a stopped orchestrator has no followers: name nodes with --from URL";
         return Err(Failure::usage(cause));
     }
+
     logs::begin("error");
     let token = token::read(client.token_file.as_deref())?;
     let options = RecoverOptions { data: data.to_owned(), from, token, new_fleet, accept_loss };
@@ -96,6 +101,7 @@ async fn recover_stopped(data: &Path, arguments: RecoverArguments) -> Result<(),
             _ => why,
         }
     })?;
+
     say_recovered(report.rules as u64, report.position, report.branch);
     say_details(report.orphaned as u64, &report.failures);
     Ok(())
@@ -116,6 +122,7 @@ fn say_details(archived: u64, failures: &[(String, String)]) {
     if archived > 0 {
         say!("archived {}: tradewind rule archived", plural(archived, "conflicting version"));
     }
+
     let failures = failures.iter().map(|(node, why)| format!("no rules from {node}: {why}"));
     let failures = output::lines(failures);
     if !failures.is_empty() {
@@ -123,7 +130,7 @@ fn say_details(archived: u64, failures: &[(String, String)]) {
     }
 }
 
-/// The nodes, and the changes that their rules make.
+/// Formats the findings of a dry run: the nodes, and the rules that the recovery would change.
 fn found_text(found: &Recovery) -> String {
     let rows = found.nodes.iter().map(|node| {
         let state = match (node.lacking, node.connected) {
@@ -138,6 +145,7 @@ fn found_text(found: &Recovery) -> String {
         ]
     });
     let mut text = output::table(&["NODE", "RULES", "STATE"], rows.collect());
+
     if !found.changes.is_empty() {
         let rows = found
             .changes
@@ -157,6 +165,7 @@ fn recovery_json(found: &Recovery) -> Value {
     let at = |position: Option<Position>| {
         position.map(|at| json!({ "epoch": at.epoch.0, "revision": at.revision.0 }))
     };
+
     json!({
         "position": at(found.position),
         "branch": at(found.branch),
@@ -179,7 +188,6 @@ fn position_text(at: Position) -> String {
     format!("revision {} of epoch {}", at.revision.0, at.epoch.0)
 }
 
-/// `tradewind rule archived [RULE]`.
 pub(super) async fn archived(id: &str, client: &FleetArguments) -> Result<(), Failure> {
     let versions = client.connect().await?.archived(id).await?;
     let value = versions.iter().map(|(number, rule)| {
@@ -187,6 +195,7 @@ pub(super) async fn archived(id: &str, client: &FleetArguments) -> Result<(), Fa
         value["number"] = Value::from(*number);
         value
     });
+
     output::print(client.output, &Value::Array(value.collect()), || {
         let rows = versions.iter().map(|(number, rule)| {
             let version = format!("v{}", rule.version);
@@ -196,7 +205,6 @@ pub(super) async fn archived(id: &str, client: &FleetArguments) -> Result<(), Fa
     })
 }
 
-/// `tradewind rule restore RULE`.
 pub(super) async fn restore(
     id: &str,
     number: u64,
@@ -208,7 +216,6 @@ pub(super) async fn restore(
     print_applied(&applied, client.output)
 }
 
-/// `tradewind rule discard RULE`.
 pub(super) async fn discard(id: &str, number: u64, client: &FleetArguments) -> Result<(), Failure> {
     let discarded = client.connect_to_write().await?.discard(id, number).await?;
     output::print(client.output, &json!({ "discarded": discarded }), || {
@@ -216,5 +223,5 @@ pub(super) async fn discard(id: &str, number: u64, client: &FleetArguments) -> R
     })
 }
 
-/// Changes that are listed before a recovery.
+/// The maximum number of changes that are listed before a recovery.
 const CHANGES: usize = 20;

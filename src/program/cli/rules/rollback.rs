@@ -1,6 +1,7 @@
 //! `tradewind rollback`: undoes a commit, or returns rules to an earlier revision, as one new commit.
 //!
-//! The history says what was in force; a rollback of one rule is in `history`.
+//! The earlier versions come from the orchestrator's history. The module `history` rolls back a
+//! single rule.
 
 use std::collections::BTreeMap;
 
@@ -66,6 +67,7 @@ pub(crate) async fn run(arguments: &RollbackArguments) -> Result<(), Failure> {
     };
     let client = arguments.client.connect_to_write().await?;
     let client = client.with_note(arguments.note.note_or(&message));
+
     let (before, next_only) = match revision {
         Some(revision) => (revision - 1, true),
         None => (to.unwrap_or(0), false),
@@ -73,13 +75,15 @@ pub(crate) async fn run(arguments: &RollbackArguments) -> Result<(), Failure> {
     let mut changed = client.changed_since(before, prefix, next_only).await?;
     // A return to earlier rules neither ends a drain nor brings back a former one.
     changed.retain(|rule| next_only || !is_drain_rule_id(&rule.id));
+
     let held = client.list(prefix).await?.into_iter().map(|rule| (rule.id.clone(), rule));
     let held: BTreeMap<String, Stored> = held.collect();
-    // The targets of pools are where the servers are now, and the earlier ones may be gone.
+    // Pools are not returned to an earlier state, because their earlier targets may be gone.
     changed.retain(|rule| next_only || !is_only_a_pool(rule, held.get(&rule.id)));
     if let Some(revision) = revision {
         check_undone(&changed, *revision)?;
     }
+
     let writes = writes(&changed, &held, before)?;
     let differences = writes.iter().map(|write| {
         let held = held.get(write.id.as_str());
@@ -91,6 +95,7 @@ pub(crate) async fn run(arguments: &RollbackArguments) -> Result<(), Failure> {
     if is_text {
         differences.iter().for_each(|difference| print_difference(difference, "was not there"));
     }
+
     match writes.len() {
         0 if is_text => {
             say!("nothing to do: the rules are as they were after revision {before}");
@@ -107,31 +112,35 @@ pub(crate) async fn run(arguments: &RollbackArguments) -> Result<(), Failure> {
                 .await;
         }
     }
+
     if is_text {
         return Ok(());
     }
     output::print(arguments.client.output, &json!({ "differences": differences }), String::new)
 }
 
-/// Whether a rule is a pool now or was one then, and was no other kind of rule at either time.
+/// Whether a rule is a pool rule both now and at the earlier revision, ignoring a time at which it
+/// did not exist.
 fn is_only_a_pool(earlier: &Earlier, current: Option<&Stored>) -> bool {
     let versions = earlier.then.iter().chain(current).filter_map(|rule| rule.data.as_ref());
     let kinds: Vec<bool> = versions.map(|data| is_pool(data)).collect();
     !kinds.is_empty() && !kinds.contains(&false)
 }
 
-/// A commit can be undone while nothing was built on it.
+/// Checks that a commit can be undone, which requires that none of its rules has changed since.
 fn check_undone(changed: &[Earlier], revision: u64) -> Result<(), Failure> {
     if changed.is_empty() {
         let cause = format!("revision {revision} changed no rule whose history reaches back to it");
         return Err(Failure::failed(cause).next("tradewind rule history"));
     }
+
     let later = changed.iter().filter(|one| one.revision > revision);
     let later = later.map(|one| format!("  {}: by revision {}", one.id, one.revision));
     let later: Vec<String> = later.collect();
     if later.is_empty() {
         return Ok(());
     }
+
     let (count, all) = (later.len(), changed.len());
     let cause = format!("{count} of {all} rules have changed again since revision {revision}");
     let next = format!(
@@ -142,7 +151,8 @@ fn check_undone(changed: &[Earlier], revision: u64) -> Result<(), Failure> {
     Err(Failure::failed(cause).evidence(output::lines(later)).next(next))
 }
 
-/// What leads back; each only if the rule does not change meanwhile.
+/// Builds the writes that restore the rules as of `revision`. Each write is conditional on the
+/// current version of its rule.
 fn writes(
     changed: &[Earlier],
     held: &BTreeMap<String, Stored>,
@@ -160,6 +170,7 @@ fn writes(
         let next = "tradewind rule history ID, or leave them out with --prefix";
         return Err(Failure::failed(cause).evidence(output::lines(unknown)).next(next));
     }
+
     let mut writes = Vec::new();
     for one in changed {
         let data: Option<Bytes> = one.then.as_ref().and_then(settled).cloned();

@@ -39,7 +39,6 @@ pub(crate) struct RolloutArguments {
     client: FleetArguments,
 }
 
-/// `tradewind rollout …`.
 pub(crate) async fn run(command: &RolloutCommand) -> Result<(), Failure> {
     match command {
         RolloutCommand::Status { name, client } => status(name, client).await,
@@ -54,6 +53,7 @@ async fn control(arguments: &RolloutArguments, action: &str, done: &str) -> Resu
     let connected = client.connect_to_write().await?.with_note(note.note());
     let (revision, warnings) = connected.control_rollout(name, action).await?;
     warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+
     let value = json!({ "name": name, "outcome": done, "revision": revision });
     output::print(client.output, &value, || {
         output::lines([format!("rollout {name}   revision {revision}   {done}")])
@@ -66,6 +66,7 @@ async fn status(name: &str, arguments: &FleetArguments) -> Result<(), Failure> {
         if rollouts.is_empty() {
             return "no rollout is under way, and none ended in the last hour".to_string();
         }
+
         let rows = rollouts.iter().map(|one| {
             let nodes = one.nodes_new + one.nodes_old;
             let (stage, nodes) = match one.stages.len() {
@@ -86,6 +87,7 @@ async fn status(name: &str, arguments: &FleetArguments) -> Result<(), Failure> {
         });
         let heading = ["ROLLOUT", "RULES", "STATE", "STAGE", "NODES", "DETAIL"];
         let table = output::table(&heading, rows.collect());
+
         let compared = rollouts.iter().flat_map(|one| &one.comparisons).flat_map(figures_rows);
         let compared: Vec<Vec<String>> = compared.collect();
         if compared.is_empty() {

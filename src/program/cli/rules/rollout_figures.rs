@@ -6,7 +6,7 @@ use tradewind_model::reports::traffic::share;
 
 use crate::console::client::{RequestCounts, RolloutComparison, RolloutGroup, RolloutStatus};
 
-/// The requests of the nodes with one version, in some time.
+/// The request counts and latencies of the nodes that run one version, over one period.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Figures {
@@ -26,6 +26,7 @@ pub(super) fn rollout_json(rollout: &RolloutStatus) -> Value {
         .comparisons
         .iter()
         .map(|one| json!({ "rule": one.rule, "new": group(one.new), "old": group(one.old) }));
+
     json!({
         "id": rollout.id,
         "rules": rollout.rules,
@@ -45,7 +46,8 @@ pub(super) fn rollout_json(rollout: &RolloutStatus) -> Value {
     })
 }
 
-/// The figures of both versions, and those of the same nodes from before.
+/// Returns two table rows for each version: the current figures of its nodes, and the earlier
+/// figures of the same nodes.
 pub(super) fn figures_rows(one: &RolloutComparison) -> Vec<Vec<String>> {
     let mut rows = Vec::new();
     for (version, group) in [("new", one.new), ("old", one.old)] {

@@ -10,7 +10,8 @@ use crate::console::client::Client;
 use crate::console::failure::Failure;
 use crate::console::output::{Format, say};
 
-/// Polls until a rollout has ended; fails unless all nodes have the new version.
+/// Polls until a rollout has ended. Returns its last state as JSON, and an error unless it has
+/// completed.
 pub(super) async fn wait(
     client: &Client,
     id: &str,
@@ -20,10 +21,12 @@ pub(super) async fn wait(
     let begun = Instant::now();
     let (mut said, mut has_explained) = (String::new(), false);
     let next = format!("tradewind rollout status {id}");
+
     loop {
         let found = match client.rollouts(id).await {
             Ok(rollouts) => rollouts.into_iter().next(),
-            // An orchestrator that starts anew carries it on.
+            // Errors are retried for a while, because a restarted orchestrator continues the
+            // rollout.
             Err(failure) if begun.elapsed() >= time.unwrap_or(UNREACHABLE) => {
                 return (Value::Null, Err(failure));
             }
@@ -36,6 +39,7 @@ pub(super) async fn wait(
             let cause = format!("another write has replaced the rollout {id}");
             return (Value::Null, Err(Failure::not_met(cause).next("tradewind rule history")));
         };
+
         let value = rollout_json(&rollout);
         match rollout.state.as_str() {
             "running" | "paused" => {}
@@ -50,6 +54,7 @@ pub(super) async fn wait(
                 return (value, Err(failure.evidence(rollout.detail).next(next)));
             }
         }
+
         let state = format!("{} {}", rollout.state, rollout.stage);
         if format == Format::Table && state != said {
             let all = plural(rollout.nodes_new + rollout.nodes_old, "node");
@@ -61,6 +66,7 @@ pub(super) async fn wait(
             say!("rollout {id}   waits   {}   {}", rollout.stage, rollout.detail);
         }
         has_explained = rollout.unclear;
+
         if time.is_some_and(|time| begun.elapsed() >= time) {
             let cause = format!("the rollout {id} has not ended after {:?}", begun.elapsed());
             return (value, Err(Failure::failed(cause).evidence(rollout.detail).next(next)));
@@ -69,7 +75,7 @@ pub(super) async fn wait(
     }
 }
 
-/// The interval between requests for the state.
+/// How often the state of the rollout is polled.
 const POLL: Duration = Duration::from_millis(200);
-/// How long an orchestrator may be away.
+/// How long failed polls are retried without `--timeout`, measured from the start of the wait.
 const UNREACHABLE: Duration = Duration::from_secs(60);

@@ -24,7 +24,6 @@ use crate::console::client::{Stored, Write};
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format, say};
 
-/// `tradewind rule …`.
 pub(crate) async fn run(command: &RuleCommand) -> Result<(), Failure> {
     match command {
         RuleCommand::Get(arguments) => get(arguments).await,
@@ -33,6 +32,7 @@ pub(crate) async fn run(command: &RuleCommand) -> Result<(), Failure> {
                 let held = node.get("/v1/configuration").await?;
                 return list_at(&held, prefix, client.fleet.output);
             }
+
             let rules = client.connect().await?.list(prefix).await?;
             let value: Vec<Value> = rules.iter().map(shown).collect();
             output::print(client.fleet.output, &json!(value), || {
@@ -50,6 +50,7 @@ pub(crate) async fn run(command: &RuleCommand) -> Result<(), Failure> {
             let pairs = conflicts(&client.connect().await?.list("").await?);
             let rows: Vec<Vec<String>> =
                 pairs.iter().map(|(one, other)| vec![one.to_string(), other.to_string()]).collect();
+
             output::print(client.output, &json!(rows), || {
                 if rows.is_empty() {
                     return "no two rules match the same".to_string();
@@ -77,10 +78,11 @@ pub(crate) async fn run(command: &RuleCommand) -> Result<(), Failure> {
     }
 }
 
-/// `tradewind get RULE`.
+/// Runs `tradewind rule get` and its short form, `tradewind get`.
 pub(crate) async fn get(arguments: &GetArguments) -> Result<(), Failure> {
     let (version, effective, arguments) = (arguments.version, arguments.effective, &arguments.rule);
     let format = arguments.client.fleet.output;
+
     if let Some(node) = arguments.client.node().await? {
         if version.is_some() {
             let cause = "--version needs an orchestrator: a node has the current version only";
@@ -90,6 +92,7 @@ pub(crate) async fn get(arguments: &GetArguments) -> Result<(), Failure> {
             let cause = "--effective needs an orchestrator";
             return Err(Failure::usage(cause).next("leave out --node, or: tradewind explain URL"));
         }
+
         let entry = node.get(&format!("/v1/configuration/{}", arguments.id)).await;
         let mut entry = entry.map_err(suggest_list)?;
         entry["id"] = Value::from(arguments.id.clone());
@@ -97,16 +100,19 @@ pub(crate) async fn get(arguments: &GetArguments) -> Result<(), Failure> {
             to_yaml(&entry).unwrap_or_else(|_| entry.to_string())
         });
     }
+
     let client = arguments.client.connect().await?;
     if effective {
         return sites::show_effective(&client, &arguments.id, format).await;
     }
+
     let rule = match version {
         Some(version) => history::version(&client, &arguments.id, version).await?,
         None => client.get(&arguments.id).await.map_err(suggest_list)?,
     };
+
     output::print(format, &shown(&rule), || {
-        // A document that can be saved, edited and applied.
+        // The output is a rule document, so that it can be saved, edited and applied.
         let id = RuleId::parse(&rule.id);
         let text = id.zip(rule.data.as_ref()).map(|(id, data)| rule_to_yaml(&id, data));
         let text = text.and_then(Result::ok).unwrap_or_else(|| "(retired)\n".to_string());
@@ -120,7 +126,7 @@ fn suggest_list(failure: Failure) -> Failure {
     failure.or_next("tradewind rule list")
 }
 
-/// The rollout of a rule above its old version. Comments: what is printed can be applied.
+/// Describes the rollout of a rule in YAML comments, so that the printed rule can still be applied.
 fn rollout_comment(rule: &Stored, rollout: &Rollout) -> String {
     let stage = rollout.stage().unwrap_or_else(|| "none yet".to_string());
     let mut text = format!("rollout {}, stage {stage}: ", rollout.id);
@@ -132,12 +138,14 @@ fn rollout_comment(rule: &Stored, rollout: &Rollout) -> String {
         text.push_str("below is the old version, this is the new one:\n");
         text.push_str(&next.unwrap_or_default());
     }
+
     text.lines().map(|line| format!("# {line}\n")).collect()
 }
 
 fn list_at(held: &Value, prefix: &str, format: output::Format) -> Result<(), Failure> {
     let entries = held.as_object().into_iter().flatten();
     let entries: Vec<_> = entries.filter(|(id, _)| id.starts_with(prefix)).collect();
+
     output::print(format, held, || {
         let rows = entries.iter().map(|(id, entry)| {
             let origin = entry["origin"].as_str().unwrap_or("overlay").to_string();
@@ -148,18 +156,20 @@ fn list_at(held: &Value, prefix: &str, format: output::Format) -> Result<(), Fai
     })
 }
 
-/// Which requests a rule is for, and where they go.
+/// Returns the FOR and TARGETS cells of a rule: which requests it matches, and where they go.
 fn summary(data: &Value) -> (String, String) {
     let first = |texts: Vec<&str>| match &texts[..] {
         [] => String::new(),
         [one] => (*one).to_owned(),
         [one, rest @ ..] => format!("{one} +{}", rest.len()),
     };
+
     let hosts = list(&data["match"]["hosts"]).iter().filter_map(Value::as_str).collect();
     let path = match list(&data["match"]["any"]) {
         [one] => one["path"].as_object().and_then(|path| path.values().next()?.as_str()),
         _ => None,
     };
+
     let targets: Vec<String> = list(&data["targets"]).iter().map(pools::target_name).collect();
     let targets = targets.iter().map(String::as_str);
     let status = |action: &str| match data[action]["status"].as_u64() {
@@ -169,6 +179,7 @@ fn summary(data: &Value) -> (String, String) {
     let own = ["redirect", "respond", "maintenance", "site", "ready", "drain"]
         .into_iter()
         .find(|it| !data[it].is_null());
+
     let mut requests = match (data["pool"]["name"].as_str(), data["home"].as_str()) {
         (Some(pool), _) => format!("pool {pool}"),
         (None, Some(home)) => format!("{}{} (home {home})", first(hosts), path.unwrap_or_default()),
@@ -178,10 +189,11 @@ fn summary(data: &Value) -> (String, String) {
     if !ports.is_empty() {
         requests = format!("{requests} at port {}", first(ports)).trim_start().to_owned();
     }
+
     (requests, own.map_or_else(|| first(targets.collect()), status))
 }
 
-/// `tradewind rule rename OLD NEW`: one commit, so that no request finds neither rule.
+/// Renames a rule in a single commit, so that every request finds either the old or the new rule.
 async fn rename(
     (old, new): (&str, &str),
     note: &WriteArguments,
@@ -191,22 +203,26 @@ async fn rename(
     if old == new {
         return Err(Failure::usage("both ids are the same"));
     }
+
     let client = arguments.connect_to_write().await?;
     let held = client.get(old.as_str()).await?;
+
     let put =
         Write { expected: Some(0), renamed_from: Some(old.clone()), ..Write::new(new, held.data) };
     let delete = Write { expected: Some(held.version), ..Write::new(old.clone(), None) };
+
     let client = client.with_note(note.note_or(&format!("renamed from {old}")));
     let applied = client.apply(&[put, delete], false).await?;
     print_applied(&applied, arguments.output)
 }
 
-/// Pairs of rules that only age and id order, sorted by id. Copies of one route are no such pair.
+/// Returns the pairs of rules whose precedence depends only on age and id, sorted by id. Copies of
+/// the same route are excluded.
 fn conflicts(rules: &[Stored]) -> Vec<(RuleId, RuleId)> {
     let mut table = Table::new(rand::random());
     for stored in rules {
         let rule = stored.data.as_ref().and_then(|data| decode_rule_data(data).ok());
-        // The response has no time of creation, and conflicts do not depend on it.
+        // Conflicts do not depend on the creation time.
         let made = WallTime(0);
         let route = RuleId::parse(&stored.id)
             .zip(rule)
@@ -215,6 +231,7 @@ fn conflicts(rules: &[Stored]) -> Vec<(RuleId, RuleId)> {
             table.insert(Arc::new(route));
         }
     }
+
     let data: BTreeMap<&str, _> =
         rules.iter().filter_map(|rule| Some((rule.id.as_str(), rule.data.as_ref()?))).collect();
     let mut pairs = table.conflicts();
@@ -222,7 +239,7 @@ fn conflicts(rules: &[Stored]) -> Vec<(RuleId, RuleId)> {
     pairs
 }
 
-/// A line per change; JSON on one line each, YAML as a stream of documents.
+/// Prints each change of a rule as it happens: as a line of text or JSON, or as a YAML document.
 async fn watch(prefix: &str, client: &FleetArguments) -> Result<(), Failure> {
     let mut changes = client.connect().await?.watch().await?;
     while let Some(changed) = changes.next().await? {
@@ -240,5 +257,6 @@ async fn watch(prefix: &str, client: &FleetArguments) -> Result<(), Failure> {
             }
         }
     }
+
     Err(Failure::failed("the orchestrator ended the watch").next("tradewind rule watch"))
 }

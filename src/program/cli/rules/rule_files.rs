@@ -1,7 +1,7 @@
-//! Rules from files, from the files of directories, or from standard input.
+//! Reads rules from files, directories or standard input.
 //!
-//! Every problem of every file is reported at once. What a directory holds besides rules is passed
-//! over, and said where it could be meant.
+//! The problems of all files are reported together. In a directory, other files and subdirectories
+//! are skipped, with a warning if a subdirectory has rule files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
@@ -37,7 +37,8 @@ pub(crate) struct RulePaths {
 }
 
 impl RulePaths {
-    /// The paths on the command line, each once; without any, that of the variable.
+    /// Returns the paths on the command line without duplicates, or else the path in
+    /// `TRADEWIND_FILE`.
     pub(super) fn all(&self) -> Result<Vec<String>, Failure> {
         let mut seen = BTreeSet::new();
         let given = self.files.iter().chain(&self.paths).filter(|path| seen.insert(*path));
@@ -45,6 +46,7 @@ impl RulePaths {
         if !given.is_empty() {
             return Ok(given);
         }
+
         match std::env::var("TRADEWIND_FILE") {
             Ok(path) if !path.is_empty() => Ok(vec![path]),
             _ => Err(Failure::usage("no rules are named")
@@ -53,33 +55,38 @@ impl RulePaths {
     }
 }
 
-/// A text with rules, and where it comes from.
+/// The text of a rule file, or of standard input.
 struct Source {
     name: String,
     text: String,
-    /// Where the paths in it begin.
+    /// The base directory for relative paths in the text.
     folder: PathBuf,
 }
 
-/// Valid rules, and the problems that are tolerated in the unchanged ones.
+/// The rules of all files, with warnings about problems that are tolerated in unchanged rules.
 pub(super) struct Parsed {
     pub(super) rules: Vec<ParsedRule>,
     pub(super) empty_lists: Vec<EmptyList>,
     warnings: Vec<String>,
 }
 
-/// All rules of these files, directories or standard input (`-`).
+/// Reads all rules from files, directories or standard input (`-`), and prints their warnings.
 pub(super) fn read(paths: &[String]) -> Result<Vec<ParsedRule>, Failure> {
     parse(&all_sources(paths)?, None).map(Parsed::warned)
 }
 
-/// The same for a write, in which a rule that equals the stored one need not pass the checks of a later
-/// release. `stored` is awaited only if the result depends on it. The caller checks the empty lists.
+/// Reads rules for a write. A rule that equals its stored version need not pass checks that were
+/// added in a later release.
+///
+/// `stored` is awaited only if the result depends on it. The caller must check the empty lists.
 pub(super) async fn read_for_write(
     paths: &[String],
     stored: impl Future<Output = Result<IsStored, Failure>>,
 ) -> Result<Parsed, Failure> {
     let sources = all_sources(paths)?;
+
+    // A first pass treats all rules as stored. Only if it tolerates a problem do the stored rules
+    // matter.
     let all_stored: IsStored = Arc::new(|_, _| true);
     let is_stored = match parse(&sources, Some(&all_stored)) {
         Ok(parsed) if parsed.warnings.is_empty() => return Ok(parsed),
@@ -91,6 +98,7 @@ pub(super) async fn read_for_write(
             .ok(),
         Err(_) => None,
     };
+
     parse(&sources, is_stored.as_ref()).inspect(Parsed::warn)
 }
 
@@ -99,14 +107,15 @@ fn all_sources(paths: &[String]) -> Result<Vec<Source>, Failure> {
     for path in paths {
         all.extend(sources(path)?);
     }
-    // Among several files, as in a directory, one may have nothing but comments.
+
+    // A file with only comments is allowed if it is one of several, as in a directory.
     if paths.len() > 1 {
         all.retain(|source| !source.is_blank());
     }
     Ok(all)
 }
 
-/// The rules of a file whose content was read already.
+/// Parses the rules of a file that the caller has already read.
 pub(crate) fn read_content(
     path: &Path,
     content: std::io::Result<Vec<u8>>,
@@ -143,17 +152,20 @@ fn sources(file: &str) -> Result<Vec<Source>, Failure> {
         let read = std::io::stdin().read_to_end(&mut bytes).map(|_| bytes);
         return Ok(vec![Source::new("standard input".to_string(), Path::new(""), read)?]);
     }
+
     let path = Path::new(file);
     let open = |path: &Path| Source::of_file(path, std::fs::read(path));
     if !path.is_dir() {
         return Ok(vec![open(path)?]);
     }
+
     let content = Directory::read(path)
         .map_err(|error| Failure::failed(format!("{} cannot be read: {error}", path.display())))?;
     for skipped in content.directories.iter().filter(|path| has_rules(path)) {
         let skipped = skipped.display();
         eprintln!("warning: skipped the rules in {skipped}; to use them, name that directory");
     }
+
     let sources = content.files.iter().map(|path| open(path)).collect::<Result<Vec<_>, _>>()?;
     Ok(sources.into_iter().filter(|source| !source.is_blank()).collect())
 }
@@ -164,11 +176,13 @@ fn parse(sources: &[Source], is_stored: Option<&IsStored>) -> Result<Parsed, Fai
     let mut rules: Vec<ParsedRule> = Vec::new();
     let mut locations: BTreeMap<RuleId, &str> = BTreeMap::new();
     let mut wrong = Vec::new();
+
     for Source { name, text, folder } in sources {
         let beside = |path: &str| {
             let bytes = std::fs::read(folder.join(path)).map_err(|error| error.to_string());
             bytes.and_then(file_text::decode)
         };
+
         let mut state =
             is_stored.cloned().map_or_else(ReadState::of_new_rules, ReadState::of_write);
         match read_file(text, &beside, &mut state) {
@@ -185,6 +199,7 @@ fn parse(sources: &[Source], is_stored: Option<&IsStored>) -> Result<Parsed, Fai
                 None => wrong.extend(problems_of_file(name, text, &problems)),
             },
         }
+
         empty_lists.append(&mut state.empty_lists);
         for (id, problems) in &state.tolerated {
             warnings.extend(problems.list().iter().map(|problem| {
@@ -192,20 +207,23 @@ fn parse(sources: &[Source], is_stored: Option<&IsStored>) -> Result<Parsed, Fai
             }));
         }
     }
+
     let claims = Vec::from_iter(rules.iter().filter_map(|it| PortClaim::of(&it.id, &it.data)));
     for conflict in PortConflict::among(claims.iter()) {
         wrong.push(format!("{}: {conflict}; {}", locations[&conflict.other], PortConflict::REMEDY));
     }
+
     if wrong.is_empty() {
         return Ok(Parsed { rules, empty_lists, warnings });
     }
+
     let count = wrong.len();
     let noun = if count == 1 { "problem" } else { "problems" };
     Err(Failure::configuration(format!("{count} {noun}; nothing was changed"))
         .evidence(wrong.join("\n")))
 }
 
-/// A configuration in place of rules.
+/// Builds the error for a file that holds the configuration of another proxy instead of rules.
 pub(crate) fn of_other_proxy(name: &str, proxy: OtherProxy) -> Failure {
     let cause = format!("{name} is a configuration of {}, not a file of rules", proxy.name());
     let next = match proxy.translation() {
@@ -229,7 +247,8 @@ impl Parsed {
         }
     }
 
-    /// Also warns of all empty lists, because the fleet's sites are not known. Returns the rules.
+    /// Prints the warnings and returns the rules. Every empty list gets a warning, because the
+    /// fleet's sites are not known here.
     fn warned(self) -> Vec<ParsedRule> {
         self.warn();
         self.empty_lists.iter().for_each(|list| eprintln!("warning: {list}"));
@@ -249,20 +268,19 @@ impl Source {
         }
     }
 
-    /// Whether there are only comments and separators of documents.
+    /// Whether the text has only comments and YAML document separators.
     fn is_blank(&self) -> bool {
         let is_blank = |line: &str| matches!(line, "" | "---" | "...") || line.starts_with('#');
         self.text.lines().all(|line| is_blank(line.trim()))
     }
 }
 
-/// The parts of a directory that matter here, sorted.
+/// The rule files and the subdirectories of a directory, each sorted.
 #[derive(Debug, Default)]
 struct Directory {
-    /// Files that can hold rules.
     files: Vec<PathBuf>,
-    /// Directories in it. Hidden ones belong to programs: repositories, and the content of mounted
-    /// volumes.
+    /// The visible subdirectories. Hidden directories belong to tools, such as version control and
+    /// volume mounts.
     directories: Vec<PathBuf>,
 }
 
@@ -278,14 +296,15 @@ impl Directory {
                 found.directories.push(path);
             }
         }
+
         found.files.sort();
         found.directories.sort();
         Ok(found)
     }
 }
 
-/// Whether there are rules files in this directory or below it. What links lead to is not searched
-/// further: it may be a directory above.
+/// Whether there are rule files in this directory or below it. The subdirectories of a symbolic
+/// link are not searched, because the link may form a cycle.
 fn has_rules(path: &Path) -> bool {
     let Ok(found) = Directory::read(path) else { return false };
     let below = || !path.is_symlink() && found.directories.iter().any(|path| has_rules(path));

@@ -5,7 +5,6 @@ use tradewind_rules::wire::json_schema::json_schema;
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format};
 
-/// Prints the schema to standard output.
 pub(crate) fn print() -> Result<(), Failure> {
     output::print(Format::Json, &json_schema(), String::new)
 }

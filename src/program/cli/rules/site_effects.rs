@@ -1,4 +1,4 @@
-//! Which hosts and rules the sites of a change affect: `diff` and `apply` print it.
+//! Determines which hosts and rules a changed site affects, for the output of `diff` and `apply`.
 
 use std::collections::BTreeMap;
 
@@ -12,22 +12,22 @@ use tradewind_rules::wire::protection::{is_site, ports_of};
 
 use crate::console::output::{Format, say};
 
-/// How many hosts and rules of a site are named.
+/// The maximum number of hosts, and of rules, that are listed for a site.
 const MAX_NAMED: usize = 5;
 
-/// The sites that a change writes or deletes.
+/// The effects of the sites that a change writes or deletes, before and after the change.
 #[derive(Default)]
 pub(super) struct SiteEffects {
     before: BTreeMap<RuleId, Effect>,
     after: BTreeMap<RuleId, Effect>,
 }
 
-/// What one version of a site affects.
+/// The hosts and rules that one version of a site affects.
 struct Effect {
-    /// Empty means every host.
+    /// The hosts of the site. An empty list means every host.
     hosts: Vec<String>,
     rules: Vec<String>,
-    /// How many rules there are that a site can affect.
+    /// The total number of rules that any site could affect.
     rules_total: usize,
 }
 
@@ -48,10 +48,11 @@ impl SiteEffects {
                 changed.push(*id);
             }
         }
+
         SiteEffects { before: effects(&changed, held), after: effects(&changed, &after) }
     }
 
-    /// Prints a line for each site. With output for programs, the lines go to standard error.
+    /// Prints a line for each site. With JSON or YAML output, the lines go to standard error.
     pub(super) fn print(&self, format: Format) {
         for line in self.lines() {
             if format == Format::Table {
@@ -94,6 +95,7 @@ impl SiteEffects {
             }
             lines.push(line);
         }
+
         for (id, effect) in self.before.iter().filter(|(id, _)| !self.after.contains_key(id)) {
             lines.push(format!("site {id} no longer affects {}", effect.text()));
         }
@@ -102,7 +104,7 @@ impl SiteEffects {
 }
 
 impl Effect {
-    /// For example, `shop.example and 2 of 7 rules (api, shop)`.
+    /// Describes the effect, such as `shop.example and 2 of 7 rules (api, shop)`.
     fn text(&self) -> String {
         let hosts = match self.hosts.as_slice() {
             [] => "every host".to_owned(),
@@ -118,7 +120,7 @@ impl Effect {
     }
 }
 
-/// The effects of those rules in `ids` that are sites.
+/// Computes the effect of each site in `ids`. The ids of other rules are ignored.
 fn effects(ids: &[&RuleId], rules: &BTreeMap<&RuleId, &Bytes>) -> BTreeMap<RuleId, Effect> {
     let site = |id: &&RuleId| Some(((*id).clone(), site_scope(rules.get(id)?)?));
     let sites: Vec<(RuleId, Scope)> =
@@ -126,6 +128,7 @@ fn effects(ids: &[&RuleId], rules: &BTreeMap<&RuleId, &Bytes>) -> BTreeMap<RuleI
     if sites.is_empty() {
         return BTreeMap::new();
     }
+
     let scopes: Vec<(&RuleId, Scope)> =
         rules.iter().filter_map(|(id, data)| Some((*id, rule_scope(data)?))).collect();
     let effect = |site: &Scope| Effect {
@@ -135,6 +138,7 @@ fn effects(ids: &[&RuleId], rules: &BTreeMap<&RuleId, &Bytes>) -> BTreeMap<RuleI
     };
     let mut effects: BTreeMap<RuleId, Effect> =
         sites.iter().map(|(id, site)| (id.clone(), effect(site))).collect();
+
     let index = SiteIndex::new(sites);
     for (rule, scope) in &scopes {
         for (site, _) in index.sites_of(scope) {
@@ -148,7 +152,8 @@ fn effects(ids: &[&RuleId], rules: &BTreeMap<&RuleId, &Bytes>) -> BTreeMap<RuleI
     effects
 }
 
-/// `sync` stores its markers as sites for a host that no client requests.
+/// Whether a site is a marker of `sync`. Markers are stored as sites for a host that no client
+/// requests.
 fn is_marker(site: &Scope) -> bool {
     site.hosts.first().is_some_and(|host| host.text().ends_with(".owner.invalid"))
 }

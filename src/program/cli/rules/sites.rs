@@ -1,4 +1,4 @@
-//! Sites in commands: what applies to a rule together with its sites.
+//! `rule get --effective`: the settings of a rule, combined with those of its sites.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,6 @@ use crate::console::escape::one_line;
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format};
 
-/// `tradewind rule get RULE --effective`.
 pub(super) async fn show_effective(
     client: &Client,
     id: &str,
@@ -30,12 +29,15 @@ pub(super) async fn show_effective(
     let sites = sites(&all);
     let listed = sites.iter().map(|(id, (created, site))| (*created, id, &*site.rule));
     let summary = SiteSummary::new(listed, std::iter::empty::<(Scope, Ports)>());
+
     let own = level(&rule).ok_or_else(|| Failure::failed(format!("{id} cannot be read")))?;
     let decoded = own.rule.clone();
     let targets = pools::effective_targets(&decoded, &all);
     if let Action::Pool(_) = decoded.action {
         return pools::show_pool(&targets, format);
     }
+
+    // Hosts may have different sites. Hosts that end up with equal settings are shown together.
     let own = (decoded.action != Action::Site).then_some(own);
     let mut groups: Vec<(Vec<String>, Vec<Setting>)> = Vec::new();
     for pattern in Scope::of(&decoded).patterns() {
@@ -44,6 +46,7 @@ pub(super) async fn show_effective(
         let mut of_host = summary.sites_of(&scope, &Ports::of(&decoded));
         of_host.retain(|(id, _)| summary.has_all_hosts(id, &scope));
         of_host.sort_by_key(|(_, extent)| *extent == Extent::Protection);
+
         let of_host =
             of_host.into_iter().map(|(id, extent)| Level { extent, ..sites[id].1.clone() });
         let levels: Vec<Level> = own.iter().cloned().chain(of_host).collect();
@@ -53,6 +56,7 @@ pub(super) async fn show_effective(
             None => groups.push((vec![name], settings)),
         }
     }
+
     let mut shown: Vec<Value> = groups
         .iter()
         .map(|(hosts, settings)| json!({ "hosts": hosts, "settings": settings }))
@@ -60,6 +64,7 @@ pub(super) async fn show_effective(
     if decoded.pools.is_some() {
         shown.iter_mut().for_each(|group| group["poolTargets"] = json!(targets));
     }
+
     output::print(format, &json!(shown), || {
         let text = |(hosts, settings): &(Vec<String>, Vec<Setting>)| {
             format!("{}\n{}", hosts.join(", "), settings_table(settings))
@@ -69,11 +74,12 @@ pub(super) async fn show_effective(
     })
 }
 
-/// Settings, each with the rule or the site that says it.
+/// Formats settings as a table, each with the rule or site that it comes from.
 fn settings_table(settings: &[Setting]) -> String {
     if settings.is_empty() {
         return "all settings have their defaults".to_owned();
     }
+
     let rows = settings.iter().map(|one| {
         let value = one.value.as_str().map_or_else(|| one.value.to_string(), str::to_owned);
         vec![one.name.clone(), one_line(&value).into_owned(), one.from.clone()]

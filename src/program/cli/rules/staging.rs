@@ -1,4 +1,4 @@
-//! The flags that say how new versions take over: `--rollout`, `--stages` and others, `--now`.
+//! The flags for staged rollouts, such as `--rollout`, `--stages` and `--now`.
 
 use clap::Args;
 use tradewind_model::rule::rollout::Stage;
@@ -32,22 +32,25 @@ pub(crate) struct StagingArguments {
 }
 
 impl StagingArguments {
-    /// None for everywhere at once.
+    /// Validates the flags and returns the rollout settings. Returns `None` with `--now`.
     pub(super) fn staging(&self) -> Result<Option<Staging>, Failure> {
         if let Some(wrong) = self.stages.iter().find(|text| Stage::parse(text).is_none()) {
             let cause = format!("{wrong:?} in --stages is not a stage");
             let next = "write node, a share such as 10%, the name of a region, or regions";
             return Err(Failure::usage(cause).next(next));
         }
+
         let stage_time = self.stage_time.clone().unwrap_or_default();
         if !stage_time.is_empty() && parse_duration(&stage_time).is_err() {
             return Err(Failure::usage("--stage-time is not a duration such as 1m"));
         }
+
         let unclear = self.if_unclear.clone().unwrap_or_default();
         if !unclear.is_empty() && read_unclear(&unclear).is_none() {
             let cause = format!("{unclear:?} is not what --if-unclear can be");
             return Err(Failure::usage(cause).next("write wait, continue=30m or revert=30m"));
         }
+
         let (by_prefix, stages) = (!self.rollout, self.stages.clone());
         Ok((!self.now).then_some(Staging { by_prefix, stages, stage_time, unclear }))
     }

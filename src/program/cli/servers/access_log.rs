@@ -36,6 +36,7 @@ impl AccessLogArguments {
         let mut log = opened.map_err(|error| {
             Failure::configuration(format!("--access-log {}: {error}", self.access_log.display()))
         })?;
+
         log.selection = Selection {
             min_status: self.access_log_min_status,
             min_duration: self.access_log_min_duration,

@@ -62,7 +62,7 @@ pub(crate) struct AcmeArguments {
 }
 
 impl AcmeArguments {
-    /// None without `--acme`.
+    /// Validates the flags and returns the ACME settings. Returns `None` without `--acme`.
     pub(crate) fn settings(&self) -> Result<Option<AcmeSettings>, Failure> {
         let Some(acme) = self.acme.as_deref().filter(|acme| !acme.is_empty()) else {
             return if self.has_others() {
@@ -72,6 +72,7 @@ impl AcmeArguments {
                 Ok(None)
             };
         };
+
         let wrong = |contact: &&String| {
             let parts = contact.split_once('@');
             parts.is_none_or(|(user, host)| user.is_empty() || host.is_empty())
@@ -82,6 +83,7 @@ impl AcmeArguments {
                 "--acme-contact {contact} is no mail address"
             )));
         }
+
         let external_account = match (&self.acme_account, &self.acme_account_key_file) {
             (Some(id), Some(file)) => Some((id.clone(), read_key(file)?)),
             (None, None) => None,
@@ -91,6 +93,7 @@ impl AcmeArguments {
                 return Err(Failure::configuration(cause));
             }
         };
+
         let is_http = |url: &&String| {
             let url = url.parse::<http::Uri>().ok().filter(|url| url.host().is_some());
             url.is_some_and(|url| matches!(url.scheme_str(), Some("http" | "https")))
@@ -101,10 +104,12 @@ impl AcmeArguments {
         }
         let ask_dialer = Dialer::external(self.acme_ask_ca.as_deref())
             .map_err(|why| Failure::configuration(format!("--acme-ask-ca {why}")))?;
+
         if let Some(hook) = self.acme_dns_hook.as_deref().filter(|hook| !is_program(hook)) {
             let cause = format!("--acme-dns-hook {}: there is no such program", hook.display());
             return Err(Failure::configuration(cause).next("give its full path, and chmod +x"));
         }
+
         Ok(Some(AcmeSettings {
             contacts: self.contacts.clone(),
             authorities: self.acme_ca.clone(),
@@ -134,11 +139,12 @@ impl AcmeArguments {
     }
 }
 
-/// The URL of an authority's directory.
+/// Resolves the value of `--acme` to the URL of an ACME directory.
 fn directory(text: &str) -> Result<String, Failure> {
     if let Some((_, url)) = AUTHORITIES.iter().find(|(name, _)| *name == text) {
         return Ok((*url).to_owned());
     }
+
     let url = text.parse::<http::Uri>().ok().filter(|url| url.host().is_some());
     match url.as_ref().and_then(http::Uri::scheme_str) {
         Some("https") => Ok(text.to_owned()),
@@ -155,18 +161,20 @@ fn read_key(file: &Path) -> Result<Vec<u8>, Failure> {
     let flag = || format!("--acme-account-key-file {}", file.display());
     let text = std::fs::read_to_string(file)
         .map_err(|error| Failure::configuration(format!("{}: {error}", flag())))?;
+
     let text = text.trim().trim_end_matches('=');
     let read = URL_SAFE_NO_PAD.decode(text).or_else(|_| STANDARD_NO_PAD.decode(text));
     let read = read.ok().filter(|key| !key.is_empty());
     read.ok_or_else(|| Failure::configuration(format!("{}: this is no key in base64", flag())))
 }
 
-/// Whether there is a file that somebody may run. One without a folder is looked for in PATH.
+/// Whether `path` is an executable file. A bare name is looked up in `PATH`.
 fn is_program(path: &Path) -> bool {
     use std::os::unix::fs::PermissionsExt;
     let runs = |path: &Path| {
         std::fs::metadata(path).is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0)
     };
+
     if path.components().count() > 1 {
         return runs(path);
     }
@@ -174,7 +182,7 @@ fn is_program(path: &Path) -> bool {
     std::env::split_paths(&folders).any(|folder| runs(&folder.join(path)))
 }
 
-/// Authorities by their names.
+/// The CAs that `--acme` accepts by name, with the URLs of their ACME directories.
 const AUTHORITIES: [(&str, &str); 3] = [
     ("letsencrypt", "https://acme-v02.api.letsencrypt.org/directory"),
     ("letsencrypt-staging", "https://acme-staging-v02.api.letsencrypt.org/directory"),

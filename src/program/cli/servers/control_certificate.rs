@@ -18,12 +18,13 @@ pub(crate) struct ControlCertificateArguments {
 }
 
 impl ControlCertificateArguments {
-    /// Reads the files; `note` gets every problem.
+    /// Reads the certificate files, if any are given. Reports an error to `note`.
     pub(super) fn read(&self, note: &mut impl FnMut(String)) -> Option<Arc<Certificates>> {
         let paths = paths(&self.control_certificate);
         if paths.is_empty() {
             return None;
         }
+
         let read = Certificates::read(paths).map(Arc::new);
         read.map_err(|why| note(format!("--control-certificate {why}"))).ok()
     }

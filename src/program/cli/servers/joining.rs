@@ -1,4 +1,5 @@
-//! `tradewind node --join`: from flags to a membership, and the messages when there is none.
+//! `tradewind node --join`: establishes the node's membership of the fleet, or explains why it
+//! cannot join.
 
 use std::path::Path;
 
@@ -12,7 +13,7 @@ use crate::cli::values::entries;
 use crate::console::failure::Failure;
 use crate::console::runtime::wait_for;
 
-/// How the node starts; none in a fleet without a CA.
+/// Decides with which identity the node starts. Returns `None` in a fleet without a CA.
 pub(super) fn admission(arguments: &NodeArguments) -> Result<Option<Admission>, Failure> {
     let flags = JoinFlags {
         data: arguments.data.clone(),
@@ -21,11 +22,13 @@ pub(super) fn admission(arguments: &NodeArguments) -> Result<Option<Admission>, 
         id: arguments.id.clone(),
         region: arguments.common.region.trim().to_owned(),
     };
+
     let mut decided = None;
     wait_for(async {
         decided = admission::decide(&flags).await.map_err(failure)?;
         Ok(())
     })?;
+
     if let Some(admission) = &decided {
         let (region, certified) = (&flags.region, &admission.joined().identity.region);
         if !region.is_empty() && region != certified {
@@ -41,7 +44,8 @@ fn credential() -> Option<String> {
     Path::new(&path).exists().then_some(path)
 }
 
-/// The message and the exit code. A service manager does not restart a node after a refusal.
+/// Converts a join error to a message and an exit code. A refusal is a configuration error, so that
+/// a service manager does not restart the node.
 pub(super) fn failure(error: JoinError) -> Failure {
     match error {
         JoinError::NoToken(why) => Failure::failed(CANNOT_JOIN).evidence(why).next(ANOTHER_TOKEN),

@@ -1,4 +1,4 @@
-//! `tradewind node`: from flags to a running node, and its signals.
+//! `tradewind node`: converts the flags to options, runs the node, and handles its signals.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -41,23 +41,24 @@ use crate::console::runtime::{Command, Signals, control_runtime};
 use crate::console::token;
 use crate::lab::distances::Distances;
 
-/// `tradewind node`.
 pub(crate) fn run(arguments: NodeArguments) -> Result<(), Failure> {
-    // Before the settings are read, which warns of those that are ignored.
+    // Logging starts first, because reading the settings may log warnings.
     begin_server_log();
+
     let admission = joining::admission(&arguments)?;
     let options = node_options(&arguments, admission.as_ref().map(|it| it.joined().clone()))?;
     let pace = drain_pace(&arguments)?;
     let passed = Inherited::from_service_manager().map_err(|error| {
         Failure::configuration(format!("the sockets in LISTEN_FDS are unusable: {error}"))
     })?;
-    // One thread: see `node/blocking.rs`.
+
+    // The control tasks of a node share one thread; see `node/blocking.rs`.
     run_to_end(1, options, async move |options| {
         let mut signals = Signals::new()?;
         let joined = options.joined.clone();
         let (running, before, handover) = tokio::select! {
             biased;
-            // A process that ends before it serves does not replace the running one.
+            // A signal during startup ends this process, and the old process keeps serving.
             () = signals.ended() => return Ok(()),
             started = start(options, admission, passed, arguments.hand_over) => started?,
         };
@@ -65,6 +66,7 @@ pub(crate) fn run(arguments: NodeArguments) -> Result<(), Failure> {
             traffic = ?running.traffic_addrs(), peer = %running.peer_addr(),
             ports = running.named_ports(), "the node is up"
         );
+
         if let Some(before) = before
             && let Err(error) = before.replaced()
         {
@@ -73,6 +75,7 @@ pub(crate) fn run(arguments: NodeArguments) -> Result<(), Failure> {
         }
         let handover = handover.and_then(HandoverSocket::open);
         service::notify(&service::ready());
+
         let mut refusal = None;
         let refused = async {
             match &joined {
@@ -85,8 +88,8 @@ pub(crate) fn run(arguments: NodeArguments) -> Result<(), Failure> {
     })
 }
 
-/// Joins if necessary, takes over the sockets of the process at `path` if there is one, and starts the
-/// node. `passed` are the sockets of the service manager.
+/// Joins the fleet if necessary, takes over the sockets of any process at `path`, and starts the
+/// node. `passed` holds the sockets from the service manager.
 async fn start(
     options: NodeOptions,
     admission: Option<Admission>,
@@ -98,6 +101,7 @@ async fn start(
         options.check().map_err(|error| Failure::configuration(error.to_string()))?;
         waiting::join(&candidate, &options, &mut passed).await.map_err(joining::failure)?;
     }
+
     let taken = match &path {
         Some(path) => take_sockets(path.clone(), &options).await?,
         None => None,
@@ -105,10 +109,12 @@ async fn start(
     let (before, inherited) = taken.unzip();
     let mut inherited = inherited.unwrap_or_default();
     inherited.extend(passed);
+
     // A wrong path is reported before the node serves anything.
     let handover = path.as_deref().map(HandoverSocket::make).transpose().map_err(|error| {
         Failure::configuration(format!("cannot listen on the socket of --hand-over: {error}"))
     })?;
+
     let data = options.data.clone();
     let started = Node::start_with(options, inherited, before.as_ref(), async {}).await;
     let running = started.map_err(|error| match error {
@@ -123,7 +129,8 @@ async fn start(
     Ok((running, before, handover))
 }
 
-/// The sockets of the process at `path`; none if no process listens there.
+/// Takes over the sockets of the process that listens at `path`. Returns `None` if there is no such
+/// process.
 async fn take_sockets(
     path: PathBuf,
     options: &NodeOptions,
@@ -131,6 +138,7 @@ async fn take_sockets(
     let (rules, http3) = (options.rules.clone(), options.traffic.http3);
     let prepare = move || rules.as_deref().map_or(Ok(()), rules_file::check);
     let taken = tokio::task::spawn_blocking(move || hand_over::take(&path, http3, prepare)).await;
+
     taken.unwrap_or_else(|error| Err(TakeError::Io(error.into()))).map_err(|error| match error {
         TakeError::Unprepared(why) => {
             let file = options.rules.as_deref().unwrap_or(Path::new("")).display();
@@ -163,25 +171,31 @@ pub(super) async fn serve(
             () = signals.ended() => service::notify("STOPPING=1"),
             () = stop => service::notify("STOPPING=1"),
             () = leaving.cancelled() => {
-                // The reload of an earlier release's unit waits until this process has ended.
+                // With the systemd unit of an earlier release, a reload waits for this process to
+                // exit, so its timeout has to cover the drain.
                 let time = pace.hand_over.saturating_mul(2);
                 service::notify(&format!("EXTEND_TIMEOUT_USEC={}", time.as_micros()));
             }
         }
+
         leaving.cancel();
+
+        // A further signal cuts the drain short.
         signals.ended().await;
         hurry.cancel();
         tokio::time::sleep(LAST_MOMENT).await;
     };
+
     tokio::select! {
         () = running.serve(handover.as_ref(), pace, &leaving, &hurry) => {}
         () = signalled => {}
     }
 }
 
-/// Runs a process with a node of these options, with so many threads for control tasks. Tasks that
-/// are left when it ends are dropped, such as a name lookup or a hand-over that another process began
-/// and did not continue.
+/// Runs `work` on a control runtime with `threads` threads, and then flushes the access log.
+///
+/// Tasks that remain at the end are dropped, such as a name lookup or a hand-over that another
+/// process has abandoned.
 pub(super) fn run_to_end(
     threads: usize,
     options: NodeOptions,
@@ -193,9 +207,11 @@ pub(super) fn run_to_end(
         background::spawn(reread_on_hangup(options.access_log.clone(), certificates));
         work(options).await
     };
+
     let done = runtime.block_on(Box::pin(work) as Command<'_>);
     runtime.shutdown_background();
-    // Also after a failure: requests may have been served before it.
+
+    // The log is flushed even after a failure, because requests may have been served before it.
     if let Some(log) = log {
         log.flush();
     }
@@ -209,6 +225,7 @@ async fn reread_on_hangup(log: Option<Arc<AccessLog>>, certificates: Option<Arc<
         if let Some(log) = &log {
             log.reopen();
         }
+
         let Some(certificates) = certificates.clone() else { continue };
         match tokio::task::spawn_blocking(move || certificates.reload()).await {
             Ok(Err(why)) => {
@@ -220,8 +237,8 @@ async fn reread_on_hangup(log: Option<Arc<AccessLog>>, certificates: Option<Arc<
     }
 }
 
-/// How long the node is unready before it refuses connections, and how long requests and
-/// connections may then take to finish.
+/// Parses `--drain-delay` and `--drain-timeout`. The timeout has different defaults for a shutdown
+/// and for a hand-over.
 pub(super) fn drain_pace(arguments: &NodeArguments) -> Result<DrainPace, Failure> {
     let parse = |flag: &str, text: &str| {
         parse_duration(text).map_err(|_| {
@@ -231,6 +248,7 @@ pub(super) fn drain_pace(arguments: &NodeArguments) -> Result<DrainPace, Failure
     let timeout = |default| {
         parse("--drain-timeout", arguments.common.drain_timeout.as_deref().unwrap_or(default))
     };
+
     Ok(DrainPace {
         delay: parse("--drain-delay", &arguments.common.drain_delay)?,
         shutdown: timeout("15s")?,
@@ -248,7 +266,7 @@ fn read_relay(text: &str) -> Option<(String, SocketAddr)> {
     Some((region, address.parse().ok()?)).filter(|(region, _)| !region.is_empty())
 }
 
-/// Typed settings, or all problems of the given ones.
+/// Converts the flags to node options. The error lists all invalid flags together.
 pub(super) fn node_options(
     arguments: &NodeArguments,
     joined: Option<Joined>,
@@ -256,11 +274,13 @@ pub(super) fn node_options(
     let mut wrong = Vec::new();
     let own = joined.as_ref().map(|joined| joined.identity.clone());
     let mut note = |what: String| wrong.push(what);
+
     let id = node_id(&arguments.id, own.as_ref().map(|own| own.name.as_str()), &mut note)?;
     let labels = each(&arguments.common.labels, read_label, &mut note, |label| {
         format!("--label {label:?} is not NAME=VALUE")
     });
     let labels = with_host_label(labels, own.as_ref());
+
     let advertise = arguments.common.peer_advertise.as_deref().map(PeerAddr::parse);
     if advertise == Some(None) {
         note("--peer-advertise is not http://ADDRESS:PORT with an address literal".to_string());
@@ -272,13 +292,16 @@ pub(super) fn node_options(
     let relays = each(&arguments.relays, read_relay, &mut note, |relay| {
         format!("--relay {relay:?} is not REGION=ADDRESS:PORT, such as sin=10.2.0.5:7600")
     });
+
     let traffic = arguments.common.traffic.options(&mut note);
     let control_certificates = arguments.common.control_certificate.read(&mut note);
     let distances = arguments.simulate.as_deref().map(read_distances);
     let distances = distances.and_then(|read| read.map_err(&mut note).ok());
+
     let (Some(id), true) = (id, wrong.is_empty()) else {
         return Err(Failure::configuration(wrong.join("\n")));
     };
+
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let threads = arguments.common.traffic_threads;
     let region = own.map_or_else(|| arguments.common.region.trim().to_string(), |own| own.region);
@@ -289,6 +312,7 @@ pub(super) fn node_options(
              digits and, inside, -_./"
         );
     }
+
     let simulated_delay = distances.map(|it| it.delays_from(region.clone()));
     Ok(NodeOptions {
         release: RELEASE,
@@ -322,7 +346,8 @@ pub(super) fn node_options(
     })
 }
 
-/// The name in the certificate, or the given one.
+/// Returns the node's name from its certificate, or else from `--id`. Reports an invalid or
+/// conflicting name to `note`.
 fn node_id(
     given: &str,
     certified: Option<&str>,
@@ -332,6 +357,7 @@ fn node_id(
     if name.is_empty() {
         return Err(Failure::usage("--id is missing: give the node a name, or --join TOKEN"));
     }
+
     let id = NodeId::parse(name);
     if certified.is_some() && !given.is_empty() && given != name {
         note(format!("--id {given}: this node joins as {name}"));
@@ -342,19 +368,21 @@ fn node_id(
     Ok(id)
 }
 
-/// The default is on loopback, and on all interfaces for a node with a certificate.
+/// Returns the address of the peer port. The default is loopback, or all interfaces for a node with
+/// a certificate.
 fn peer_listen(arguments: &NodeArguments, has_joined: bool) -> SocketAddr {
     let ip = if has_joined { all_interfaces() } else { IpAddr::from([127, 0, 0, 1]) };
     arguments.peer_listen.unwrap_or(SocketAddr::from((ip, 7500)))
 }
 
-/// Those of a membership include the ones of `--orchestrator`.
+/// Returns the URLs of the orchestrators. The list of a joined node already includes
+/// `--orchestrator`.
 fn orchestrators(arguments: &NodeArguments, joined: Option<&Joined>) -> Vec<String> {
     joined.map_or_else(|| entries(&arguments.orchestrators), |it| it.orchestrators.clone())
 }
 
-/// The name of a node of a group does not show where it runs, so its label `host` does, unless the
-/// operator has set that label.
+/// Adds the label `host` for a member of a node group, because its name does not show where it
+/// runs. A label that the operator has set takes precedence.
 fn with_host_label(
     given: Vec<(String, String)>,
     own: Option<&Identity>,
@@ -377,5 +405,6 @@ fn read_distances(path: &Path) -> Result<Arc<Distances>, String> {
         .map_err(|error| format!("--simulate {}: {error}", path.display()))
 }
 
-/// From a second signal to the end of the process, whatever still runs: time to close the disk.
+/// The time from a second signal to the forced exit of the process. It lets the node close its
+/// storage.
 const LAST_MOMENT: Duration = Duration::from_secs(2);

@@ -144,7 +144,7 @@ pub(crate) struct CommonArguments {
 }
 
 impl NodeArguments {
-    /// Those of a node that is told nothing about its fleet.
+    /// Returns the arguments of a standalone node, with defaults for all fleet settings.
     pub(super) fn alone(
         id: String,
         listen: Vec<SocketAddr>,

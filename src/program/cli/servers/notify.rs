@@ -35,6 +35,7 @@ impl NotifyArguments {
         let Some(url) = self.notify.as_deref().filter(|url| !url.trim().is_empty()) else {
             return Ok(None);
         };
+
         let url = ServiceUrl::parse(url, "is not a URL such as https://chat.example.com/hooks/KEY")
             .map_err(|why| Failure::configuration(format!("--notify {why}")))?;
         let dialer = Dialer::external(self.notify_ca.as_deref())

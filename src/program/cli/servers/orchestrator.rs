@@ -1,4 +1,4 @@
-//! `tradewind orchestrator`, and `backup | keys` for its data.
+//! `tradewind orchestrator`, and the subcommands that maintain its data.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -16,35 +16,39 @@ use crate::console::output::say;
 use crate::console::runtime::{Signals, run_control, wait_for};
 use crate::console::{local_data, token};
 
-/// `tradewind orchestrator`.
 pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), Failure> {
     if let Some(command) = arguments.command {
         return run_command(command);
     }
+
     let token = token::read(arguments.token_file.as_deref())?;
     let token_keeper = token_keeper(&arguments)?;
     let store = arguments.store.as_deref().filter(|store| !store.is_empty());
     let store = store.map(|store| arguments.etcd.options(store)).transpose()?;
     let acme = arguments.acme.settings()?;
     let notify = arguments.notify.webhook()?;
+
     let mut wrong = Vec::new();
     let traces = arguments.traces.options(&mut |what| wrong.push(what));
     let control_certificates = arguments.control_certificate.read(&mut |what| wrong.push(what));
     if !wrong.is_empty() {
         return Err(Failure::configuration(wrong.join("\n")));
     }
+
     begin_server_log();
     let inherited = Inherited::from_service_manager().map_err(|error| {
         let cause =
             format!("the sockets of the service manager (LISTEN_FDS) are unusable: {error}");
         Failure::configuration(cause).next("pass stream sockets only: ListenStream=")
     })?;
+
     let loopback = IpAddr::from([127, 0, 0, 1]);
     let ip = if arguments.advertise.is_some() { all_interfaces() } else { loopback };
     let or_default =
         |given: Option<SocketAddr>, port: u16| given.unwrap_or(SocketAddr::from((ip, port)));
     let grpc_listen = or_default(arguments.grpc_listen, 7400);
     let http_listen = or_default(arguments.http_listen, 7401);
+
     run_control(async move {
         let mut signals = Signals::new()?;
         let options = OrchestratorOptions {
@@ -53,7 +57,7 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), Failure> {
             keys: arguments.keys,
             cluster: arguments.cluster,
             token,
-            // With several, nodes notice sooner that they have to go on to the next.
+            // With several orchestrators, a shorter interval lets nodes fail over sooner.
             beacon_interval: Duration::from_millis(if store.is_some() { 500 } else { 1_000 }),
             store,
             traces,
@@ -64,13 +68,15 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), Failure> {
             notify,
             ..local_orchestrator(arguments.data)
         };
+
         let running = tokio::select! {
             started = Orchestrator::start_with(options, inherited) => started,
-            // It may wait for etcd.
+            // Startup may wait for etcd, so a signal has to interrupt it.
             () = signals.ended() => return Ok(()),
         };
         let running = running
             .map_err(|error| Failure::failed(format!("the orchestrator cannot start: {error}")))?;
+
         service::notify(&service::ready());
         match token_keeper {
             Some(keeper) => tokio::select! {
@@ -79,6 +85,7 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), Failure> {
             },
             None => signals.ended().await,
         }
+
         service::notify("STOPPING=1");
         tokio::select! {
             () = running.shutdown() => {}
@@ -88,7 +95,8 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), Failure> {
     })
 }
 
-/// None without `--token-secret`.
+/// Creates the keeper that renews the tokens in Kubernetes Secrets. Returns `None` without
+/// `--token-secret`.
 fn token_keeper(arguments: &OrchestratorArguments) -> Result<Option<TokenKeeper>, Failure> {
     if arguments.token_secrets.is_empty() {
         return Ok(None);
@@ -97,10 +105,10 @@ fn token_keeper(arguments: &OrchestratorArguments) -> Result<Option<TokenKeeper>
         let cause = "--token-secret needs the address that its tokens lead to";
         return Err(Failure::usage(cause).next("add --advertise HOST"));
     }
+
     TokenKeeper::new(&arguments.data, None).map(Some)
 }
 
-/// `tradewind orchestrator move | recover | backup | keys`.
 fn run_command(command: OrchestratorCommand) -> Result<(), Failure> {
     match command {
         OrchestratorCommand::Move(arguments) => wait_for(arguments.run()),

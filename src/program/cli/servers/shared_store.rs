@@ -29,7 +29,6 @@ pub(crate) struct EtcdArguments {
 }
 
 impl EtcdArguments {
-    /// The etcd at this address.
     pub(crate) fn options(&self, address: &str) -> Result<EtcdOptions, Failure> {
         let mut options = EtcdOptions::parse(address).map_err(Failure::configuration)?;
         let has_files = self.etcd_ca.is_some() || self.etcd_certificate.is_some();
@@ -37,6 +36,7 @@ impl EtcdArguments {
             let cause = "--etcd-ca and --etcd-certificate have no effect without TLS";
             return Err(Failure::configuration(cause).next("write the address as etcds://…"));
         }
+
         let password = self.etcd_password_file.as_deref().map(token::read_password).transpose()?;
         let user = match (self.etcd_user.clone(), password) {
             (Some(name), Some(password)) => Some((name, password)),
@@ -46,6 +46,7 @@ impl EtcdArguments {
                 return Err(Failure::configuration(cause));
             }
         };
+
         (options.ca, options.certificate) = (self.etcd_ca.clone(), self.etcd_certificate.clone());
         options.user = user;
         Ok(options)
@@ -78,6 +79,7 @@ impl MoveArguments {
         let failed = |error| Failure::failed(format!("the rules were not moved: {error}"));
         let address = self.to.as_ref().or(self.from.as_ref()).map_or("", |address| address);
         let etcd = self.etcd.options(address)?;
+
         if self.to.is_some() {
             keeping::move_to_etcd(&self.data, keys, &etcd).await.map_err(failed)?;
             say!("copied the rules to {etcd}; start the orchestrator with --store {etcd}");

@@ -24,15 +24,17 @@ pub(crate) struct TraceArguments {
 }
 
 impl TraceArguments {
-    /// Typed settings, none where no traces are exported; `note` gets every problem.
+    /// Returns the trace settings, or `None` without `--otlp`. Reports each invalid flag to `note`.
     pub(crate) fn options(&self, note: &mut impl FnMut(String)) -> Option<TraceOptions> {
         if !(0.0..=1.0).contains(&self.trace_ratio) {
             note(format!("--trace-ratio {} is not from 0 to 1", self.trace_ratio));
         }
+
         let url = self.otlp.as_deref().map(str::trim).filter(|url| !url.is_empty())?;
         let collector = Collector::parse(url).map_err(|why| note(format!("--otlp {why}")));
         let dialer = Dialer::external(self.otlp_ca.as_deref());
         let dialer = dialer.map_err(|why| note(format!("--otlp-ca {why}")));
+
         Some(TraceOptions {
             collector: collector.ok()?,
             dialer: dialer.ok()?,

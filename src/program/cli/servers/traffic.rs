@@ -33,7 +33,8 @@ pub(crate) struct TrafficArguments {
     listen_tls: Vec<SocketAddr>,
     /// A port that serves only the rules with its name in match.ports, such as ssh=:2222 (repeatable).
     /// It takes HTTP and TLS, unless /http or /tls follows. spare=:20000-20063 opens spare-0 to spare-63
-    // Kubernetes sets TRADEWIND_PORT in every pod beside a Service that is called tradewind.
+    // The variable is plural because Kubernetes sets `TRADEWIND_PORT` for a Service named
+    // tradewind.
     #[arg(long = "port", env = "TRADEWIND_PORTS", value_name = "NAME=ADDRESS")]
     #[arg(value_delimiter = ',', value_parser = |text: &str| NamedPort::read(text, listener))]
     ports: Vec<NamedPort>,
@@ -173,12 +174,12 @@ pub(crate) struct TrafficArguments {
 }
 
 impl TrafficArguments {
-    /// Whether files with certificates or addresses for HTTPS are given.
+    /// Whether `--certificate` or `--listen-tls` is given.
     pub(super) fn asks_for_https(&self) -> bool {
         !self.certificates.is_empty() || !self.listen_tls.is_empty()
     }
 
-    /// The first flag that is given and that has no effect without HTTPS.
+    /// Returns the first given flag that requires HTTPS.
     pub(super) fn flag_for_https(&self) -> Option<&'static str> {
         let redirects = self.redirect_https.is_some_and(|how| how != HttpsRedirect::Off);
         let flags = [(self.http3, "--http3"), (redirects, "--redirect-https")];
@@ -193,21 +194,24 @@ impl TrafficArguments {
         self.redirect_https.get_or_insert(HttpsRedirect::On);
     }
 
-    /// The certificates of the files. Without files, the orchestrator orders them.
+    /// Reads the files of `--certificate`. Without files, a node that may serve TLS uses the
+    /// fleet's certificates.
     fn read_certificates(&self, note: &mut impl FnMut(String)) -> Option<Certificates> {
         if self.certificates.is_empty() {
             let may_use_tls = !self.listen_tls.is_empty() || !self.ports.is_empty();
             return may_use_tls.then(Certificates::of_fleet);
         }
+
         let read = Certificates::read(paths(&self.certificates));
         read.map_err(|why| note(format!("--certificate {why}"))).ok()
     }
 
-    /// Typed settings; `note` gets every problem.
+    /// Converts the flags to traffic options. Reports each invalid flag to `note`.
     pub(crate) fn options(&self, note: &mut impl FnMut(String)) -> TrafficOptions {
         let certificates = self.read_certificates(note).map(Arc::new);
         let announcers = networks("--proxy-protocol", &self.proxy_protocol, note);
         let believed = networks("--trusted-proxies", &self.trusted_proxies, note);
+
         let mut read_size = |flag: &str, size: Option<&String>| {
             let size = size?.trim();
             if size == "0" {
@@ -228,11 +232,13 @@ impl TrafficArguments {
         if cache.zip(memory).is_some_and(|(cache, memory)| cache >= memory) {
             note("--cache-memory is a part of --max-memory, so it must be smaller".to_owned());
         }
+
         let idle = parse_duration(&self.keep_alive).ok().filter(|idle| !idle.is_zero());
         if idle.is_none() {
             let what = "is not a duration such as 75s, longer than zero";
             note(format!("--keep-alive {:?} {what}", self.keep_alive));
         }
+
         let connections = self.max_connections.filter(|most| *most > 0);
         let requests = if self.max_requests == 0 { u32::MAX } else { self.max_requests };
         TrafficOptions {
@@ -292,7 +298,7 @@ fn https_redirect(text: &str) -> Result<HttpsRedirect, &'static str> {
     }
 }
 
-/// The networks given by a flag; `note` gets every value that is none.
+/// Parses the networks of a flag. Reports each invalid value to `note`.
 pub(super) fn networks(
     flag: &str,
     texts: &[String],
@@ -303,7 +309,7 @@ pub(super) fn networks(
     })
 }
 
-/// Parses each entry of a list; `note` gets a message for each that is invalid.
+/// Parses each entry of a list. For an invalid entry, passes the message from `wrong` to `note`.
 pub(super) fn each<T>(
     texts: &[String],
     read: impl Fn(&str) -> Option<T>,

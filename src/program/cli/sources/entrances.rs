@@ -1,4 +1,5 @@
-//! The flags of `import` and `sync` that say which entrances of another proxy this fleet serves.
+//! The flags of `import` and `sync` that select the entry points, ingress classes and Gateways that
+//! this fleet serves.
 
 use std::collections::BTreeMap;
 
@@ -56,7 +57,7 @@ impl TraefikEntrances {
 }
 
 impl KubernetesEntrances {
-    /// Adds these flags to other choices.
+    /// Returns `choices` with the values of these flags set.
     pub(crate) fn added_to(&self, choices: Choices) -> Result<Choices, Failure> {
         Ok(Choices {
             ingress_classes: self.ingress_class.clone(),
@@ -70,7 +71,7 @@ impl KubernetesEntrances {
     }
 }
 
-/// The values of a flag, unless two of them contradict each other.
+/// Collects the port mappings of a flag. Fails if one key is mapped to two different ports.
 pub(super) fn unambiguous<K: Clone + Ord>(
     flag: &str,
     values: &[(K, NodePort)],
@@ -79,6 +80,7 @@ pub(super) fn unambiguous<K: Clone + Ord>(
     let Some((key, port)) = values.iter().find(|(key, port)| ports[key] != *port) else {
         return Ok(ports);
     };
+
     let [one, other] = [port, &ports[key]].map(|it| it.as_deref().unwrap_or(DEFAULT_PORT));
     let cause = format!("{flag} maps the same name to both {one} and {other}");
     Err(Failure::usage(cause).next("remove one of the two values"))

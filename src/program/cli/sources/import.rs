@@ -43,7 +43,7 @@ pub(crate) struct ImportArguments {
     map_tcp_service: Vec<(u16, NodePort)>,
 }
 
-/// `tradewind import FILE…`: prints the rules, and on standard error what they leave out.
+/// Runs `tradewind import`. Prints the rules, and reports anything untranslated on standard error.
 pub(crate) fn run(arguments: &ImportArguments) -> Result<(), Failure> {
     let mut choices = arguments.kubernetes.added_to(arguments.traefik.choices()?)?;
     choices.mapped_tcp_services = unambiguous("--map-tcp-service", &arguments.map_tcp_service)?;
@@ -65,20 +65,24 @@ pub(crate) fn run(arguments: &ImportArguments) -> Result<(), Failure> {
             }
         }
     }
+
     if !wrong.is_empty() {
         let failure = Failure::configuration("not every file can be read; nothing was translated");
         return Err(failure.evidence(wrong.join("\n")));
     }
+
     let translated = documents.translate_on(&Disk).map_err(|problems| {
         Failure::configuration("not every file can be read; nothing was translated")
             .evidence(problems.to_string())
             .next("let Compose resolve the files: docker compose config | tradewind import -")
     })?;
+
     let import = translated.translation.finish(&arguments.prefix);
     report(&import);
     if import.rules.is_empty() {
         return Err(Failure::configuration("the files have nothing that becomes a rule"));
     }
+
     let text = import.to_yaml().map_err(|problems| Failure::failed(problems.to_string()))?;
     output::print(Format::Table, &Value::Null, || text)?;
     if arguments.strict && !import.summary.is_whole() {
@@ -88,13 +92,14 @@ pub(crate) fn run(arguments: &ImportArguments) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Lists what the rules leave out, and what to do about it.
+/// Prints the notes of an import: what was not translated, and what to do about it.
 pub(super) fn report(import: &Import) {
     let mut seen = BTreeSet::new();
     for (location, note) in import.all_notes() {
         if !seen.insert((location, note)) {
             continue;
         }
+
         let (location, what, instead) =
             (one_line(location), one_line(&note.what), one_line(&note.instead));
         let step = if note.is_advice { "next" } else { "instead" };
@@ -105,14 +110,13 @@ pub(super) fn report(import: &Import) {
     }
 }
 
-/// A file to import.
 struct InputFile {
     path: String,
-    /// It was found in a subdirectory, where files of other programs are common.
+    /// Whether the file was found in a subdirectory, where files of other programs are common.
     is_nested: bool,
 }
 
-/// The files that are named, and those below directories that are named.
+/// Expands the given paths to files. Directories are searched recursively.
 fn files(named: &[String]) -> Result<Vec<InputFile>, Failure> {
     let mut files = Vec::new();
     for name in named {
@@ -120,6 +124,7 @@ fn files(named: &[String]) -> Result<Vec<InputFile>, Failure> {
             files.push(InputFile { path: name.clone(), is_nested: false });
             continue;
         }
+
         let unreadable = |error| Failure::failed(format!("{name} cannot be read: {error}"));
         let inside = files_below(Path::new(name)).map_err(unreadable)?;
         files.extend(inside.iter().map(|path| InputFile {

@@ -1,4 +1,4 @@
-//! `sync docker | kubernetes`: rules that follow containers and objects of a cluster.
+//! `sync docker | kubernetes`: keeps rules in sync with containers or Kubernetes objects.
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -118,7 +118,7 @@ pub(crate) struct SyncArguments {
     client: FleetArguments,
 }
 
-/// `tradewind sync …`: runs until it is ended.
+/// Runs `tradewind sync` until it fails or receives a signal.
 pub(crate) async fn run(command: &SyncCommand) -> Result<(), Failure> {
     logs::begin("info");
     let mut signals = Signals::new()?;
@@ -139,6 +139,7 @@ pub(crate) async fn run(command: &SyncCommand) -> Result<(), Failure> {
                 docker.addressing.published_at.clone_from(published_at);
                 docker.files = TraefikFiles::read(traefik_config.as_deref(), traefik_dynamic)?;
                 docker.choices = what.added_to(entrances.choices()?);
+
                 let (mut prefix, ids) = what.prefix(docker.source().await?).await?;
                 Err(Heartbeats::new(&prefix).send_during(docker.follow(&mut prefix, &ids)).await)
             }
@@ -157,11 +158,13 @@ pub(crate) async fn run(command: &SyncCommand) -> Result<(), Failure> {
                 kubernetes.allows_external_names = ingress.external_names;
                 kubernetes.choices.has_gateway_services =
                     kubernetes.duties.gateway_services.is_some();
+
                 let (mut prefix, _) = what.prefix(kubernetes.source().await?).await?;
                 kubernetes.duties.check(&prefix)?;
                 if let Some(predecessors) = after_pods {
                     predecessors.wait(&kubernetes.api).await;
                 }
+
                 let heartbeats = Heartbeats::new(&prefix);
                 Err(heartbeats.send_during(kubernetes.follow(&mut prefix, now)).await)
             }
@@ -183,11 +186,13 @@ impl SyncArguments {
         let ids = self.prefix.clone().unwrap_or_else(|| format!("{}-", source.kind.as_str()));
         let source = source.with_timeout(self.heartbeat_timeout);
         let name = source.description();
+
         let client = self.client.connect_to_follow(&self.pools.node).await?;
         let note = self.note.note_or(&format!("sync with {name}"));
         let nodes = self.pools.node.iter().map(|url| client.node(url)).collect();
         let nodes = NodeWriter::new(nodes, headers(&note), &ids);
         let client = client.with_note(note);
+
         let claim = Claim {
             is_replica: self.replica,
             takes_over: self.take_over,
@@ -199,7 +204,7 @@ impl SyncArguments {
     }
 }
 
-/// Reads `--heartbeat-timeout`; zero stands for `off`.
+/// Parses `--heartbeat-timeout`. Returns zero for `off`.
 fn heartbeat_timeout(text: &str) -> Result<Duration, &'static str> {
     if text == "off" {
         return Ok(Duration::ZERO);

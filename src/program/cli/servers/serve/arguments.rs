@@ -80,10 +80,10 @@ pub(crate) struct ServeArguments {
     peer_listen: Option<SocketAddr>,
 }
 
-/// What the flags say.
+/// The validated settings of `tradewind serve`.
 pub(super) struct Settings {
     pub(super) orchestrator: OrchestratorOptions,
-    /// Without its membership, which needs the running orchestrator.
+    /// The options of the node. Its membership is added later, once the orchestrator runs.
     pub(super) node: NodeOptions,
     /// Whether `--id` was given.
     pub(super) is_named: bool,
@@ -95,7 +95,8 @@ pub(super) struct Settings {
 }
 
 impl ServeArguments {
-    /// Checks the flags. Creates nothing but the access log.
+    /// Validates the flags and converts them to settings. The only file that this creates is the
+    /// access log.
     pub(super) fn settings(mut self) -> Result<Settings, Failure> {
         let acme = self.acme.settings()?.map(|acme| AcmeSettings { from_rules: true, ..acme });
         self.choose_https(acme.is_some())?;
@@ -106,6 +107,7 @@ impl ServeArguments {
             self.rules,
             acme.as_ref(),
         )?;
+
         let data = self.data.or_else(local_data::of_user).ok_or_else(|| {
             Failure::usage("there is no home directory for the data").next("name one with --data")
         })?;
@@ -132,10 +134,12 @@ impl ServeArguments {
             notify: self.notify.webhook()?,
             ..local_orchestrator(data)
         };
+
         Ok(Settings { orchestrator, node, is_named, is_advertised, source, drain })
     }
 
-    /// HTTPS is served if there is a source of certificates, or a port for uploaded ones.
+    /// Enables HTTPS if there is a source of certificates, or a TLS port for uploaded certificates.
+    /// Otherwise, refuses flags that need HTTPS.
     fn choose_https(&mut self, has_acme: bool) -> Result<(), Failure> {
         let traffic = &mut self.node.traffic;
         if has_acme || traffic.asks_for_https() {
@@ -151,7 +155,7 @@ impl ServeArguments {
     }
 }
 
-/// The host in URLs at which programs on this machine reach a port that listens at this address.
+/// Returns the URL host with which local programs reach a listener on this address.
 pub(super) fn own_host(listen: IpAddr) -> String {
     match listen {
         ip if ip.is_unspecified() => LOOPBACK.to_string(),
@@ -164,10 +168,12 @@ fn machine_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-/// The first label of a machine's name, if a node can have it.
+/// Derives a node name from the first label of the host name. Falls back to `first` if that label
+/// is not usable.
 fn node_name(machine: &str) -> String {
     let label = machine.split('.').next().unwrap_or_default().to_ascii_lowercase();
-    // `tradewind revoke local` refers to the operator's token.
+    // The name `local` is reserved, because `tradewind revoke local` refers to the operator's
+    // token.
     let is_usable = NodeId::parse(&label).is_some() && label != "local";
     if is_usable { label } else { "first".to_owned() }
 }

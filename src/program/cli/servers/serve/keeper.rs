@@ -1,7 +1,8 @@
-//! Keeps the orchestrator of `tradewind serve` in line with the command line while the process runs.
+//! Keeps the rules and certificates of `tradewind serve` in sync with its flags and its rules file.
 //!
-//! What fails is logged with its cause, and is an alarm of the node, so that `tradewind check` shows
-//! it. An alarm has no details: every reader sees it, and the lines of a file may have secrets.
+//! A failure is logged with its cause, and raises an alarm on the node so that `tradewind check`
+//! shows it. The alarm has no details, because every reader sees it and a rules file may contain
+//! secrets.
 
 use std::time::Duration;
 
@@ -22,12 +23,12 @@ pub(super) struct Keeper<'o> {
     pub(super) source: RuleSource,
     pub(super) writer: RuleWriter,
     pub(super) orchestrator: &'o Orchestrator,
-    /// That of the node.
+    /// The identity of the node in this process.
     pub(super) identity: Identity,
 }
 
 impl Keeper<'_> {
-    /// Begins with these rules, and follows the changes of the rules file. Never returns.
+    /// Applies the initial rules, and then each change of the rules file. Never returns.
     pub(super) async fn run(
         mut self,
         mut rules: Vec<ParsedRule>,
@@ -36,10 +37,12 @@ impl Keeper<'_> {
     ) {
         let mut is_in_force = self.put_in_force(&rules, is_written).await;
         let mut is_loaded = true;
+
         loop {
             let problems =
                 [(!is_loaded).then_some(NOT_LOADED), (!is_in_force).then_some(NOT_WRITTEN)];
             alarm(problems.into_iter().flatten().next().map(str::to_owned)).await;
+
             let changed = tokio::select! {
                 changed = self.source.next(self.writer.is_stored()) => Some(changed),
                 () = tokio::time::sleep(RETRY_INTERVAL), if !is_in_force => None,
@@ -56,6 +59,7 @@ impl Keeper<'_> {
                 }
                 None => {}
             }
+
             is_in_force = self.put_in_force(&rules, false).await;
         }
     }
@@ -70,6 +74,7 @@ impl Keeper<'_> {
             self.orchestrator.order_certificates(self.source.certified_hosts(rules)).await
         };
         let done = done.await;
+
         if let Err(why) = &done {
             tracing::error!(why, "the rules of the command line are not in force; trying again");
         }

@@ -1,11 +1,14 @@
 //! `tradewind serve`: an orchestrator and a node in one process, for one machine.
 //!
-//! They are the same two servers as in a fleet, with certificates between them, so the data directory
-//! can become the first member of one. It is that of the orchestrator, and has the node's in `node/`.
+//! The two servers are the same as in a fleet and authenticate with certificates, so the machine
+//! can later become the first member of a fleet. The data directory is the orchestrator's, and the
+//! node uses its subdirectory `node/`.
 //!
-//! `arguments` reads the command line, `process` starts and stops the servers, `source` says which
-//! rules the command line asks for, `writer` writes them to the orchestrator, and `keeper` does so again
-//! when they change.
+//! - `arguments` reads the command line.
+//! - `process` starts and stops the servers.
+//! - `source` builds the rules that the command line asks for.
+//! - `writer` writes the rules to the orchestrator.
+//! - `keeper` writes the rules again when they change.
 
 mod arguments;
 mod keeper;

@@ -27,7 +27,6 @@ use crate::console::failure::Failure;
 use crate::console::local_data;
 use crate::console::runtime::Signals;
 
-/// `tradewind serve`.
 pub(crate) fn run(arguments: ServeArguments) -> Result<(), Failure> {
     begin_server_log();
     let Settings { orchestrator, node, is_named, is_advertised, mut source, drain } =
@@ -35,10 +34,12 @@ pub(crate) fn run(arguments: ServeArguments) -> Result<(), Failure> {
     let inherited = Inherited::from_service_manager().map_err(|error| {
         Failure::configuration(format!("the sockets in LISTEN_FDS are unusable: {error}"))
     })?;
+
     let data = orchestrator.data.clone();
     let local_targets = node.local_targets.clone();
     let writer = RuleWriter { data: data.clone(), local_targets, deletes: source.has_file() };
     writer.allow(source.resolved_targets());
+
     // One thread for the node, and one for the orchestrator.
     run_to_end(2, node, async move |node| {
         let signals = Signals::new()?;
@@ -46,14 +47,16 @@ pub(crate) fn run(arguments: ServeArguments) -> Result<(), Failure> {
         if is_advertised {
             warn_of_loopback_targets(&rules);
         }
+
         let orchestrator = start_orchestrator(orchestrator).await?;
         let served = async {
             let (options, identity) = with_membership(node, is_named, &orchestrator, &data)?;
             writer.allow_targets(&rules).await?;
+
             let mut is_written = false;
             let prepared = async {
-                // If the orchestrator takes no writes, the node serves what it has, and the keeper
-                // says why.
+                // If the orchestrator refuses the write, the node serves its stored rules, and the
+                // keeper reports the cause.
                 is_written = writer.write(&rules).await.is_ok();
                 if is_written && orchestrator.fenced().is_none() {
                     wait_for_node(&data, &identity.name).await;
@@ -62,6 +65,7 @@ pub(crate) fn run(arguments: ServeArguments) -> Result<(), Failure> {
             let node = Node::start_with(options, inherited, None, prepared).await;
             let node = node.map_err(node_failure)?;
             announce(&node, &orchestrator, &data);
+
             let keeper = Keeper { source, writer, orchestrator: &orchestrator, identity };
             let keeping = keeper.run(rules, is_written, node.alarm());
             tokio::select! {
@@ -70,6 +74,7 @@ pub(crate) fn run(arguments: ServeArguments) -> Result<(), Failure> {
             }
             Ok(())
         };
+
         let served = served.await;
         orchestrator.shutdown().await;
         served
@@ -86,8 +91,10 @@ async fn start_orchestrator(options: OrchestratorOptions) -> Result<Orchestrator
     })
 }
 
-/// The options of the node as a member of the orchestrator's fleet, and who it is there. It gets a
-/// new certificate at each start, so no rotation, revocation or long pause can lock it out.
+/// Makes the node a member of the orchestrator's fleet, and returns its options and identity.
+///
+/// The node gets a new certificate at each start, so no key rotation, revocation or long downtime
+/// can lock it out.
 fn with_membership(
     options: NodeOptions,
     is_named: bool,
@@ -106,12 +113,14 @@ fn with_membership(
         Some(known) if options.region.is_empty() => known.region,
         _ => options.region.clone(),
     };
+
     let grpc = orchestrator.grpc_addr();
     let address = format!("{}:{}", own_host(grpc.ip()), grpc.port());
     let orchestrators = vec![format!("http://{address}")];
     let certify = |key: &[u8]| orchestrator.certify_node(&id, &region, key);
     let joined = Joined::certified_by(&options.data, address, orchestrator.public_key(), certify)
         .map_err(|why| Failure::failed("the node gets no certificate").evidence(why))?;
+
     let identity = joined.identity.clone();
     let trusted = vec![orchestrator.first_key()];
     Ok((
@@ -147,24 +156,28 @@ async fn wait_for_node(data: &Path, name: &str) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
+
     if !matches!(tokio::time::timeout(FOLLOW_TIMEOUT, following).await, Ok(Ok(()))) {
         tracing::warn!("the node does not have the newest rules yet; `tradewind check` says why");
     }
 }
 
-/// Lets commands find the orchestrator, and tells the operator and the service manager that it runs.
+/// Records the data directory so that commands find the orchestrator, and reports readiness to the
+/// log and the service manager.
 fn announce(node: &Node, orchestrator: &Orchestrator, data: &Path) {
     if let Err(error) = local_data::remember(data)
         && std::env::var_os("TRADEWIND_DATA").is_none()
     {
         tracing::info!(%error, "commands need TRADEWIND_DATA={} to find the token", data.display());
     }
+
     if let Some(current) = Clusters::read().ok().and_then(|clusters| clusters.current) {
         tracing::warn!(
             "commands go to the fleet {current}, not to this one; to change that: tradewind \
              cluster use local"
         );
     }
+
     let http = orchestrator.http_addr();
     tracing::info!(
         traffic = ?node.traffic_addrs(), data = %data.display(), ports = node.named_ports(),
@@ -186,6 +199,6 @@ fn warn_of_loopback_targets(rules: &[ParsedRule]) {
 
 const OTHER_CONTROL_PORTS: &str = "stop the other orchestrator or node on this machine, or name other \
                                    ports with --grpc-listen, --http-listen and --peer-listen";
-/// The longest wait at the start for the node to get its rules.
+/// How long startup waits for the node to receive its rules.
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);

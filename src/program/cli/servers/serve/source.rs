@@ -1,5 +1,5 @@
-//! The rules that the command line of `tradewind serve` asks for, and what they need besides: their
-//! targets on the loopback have to be allowed, and their hosts need certificates.
+//! Builds the rules of `tradewind serve` from its flags and its rules file. Also finds their
+//! loopback targets, which the node has to allow, and the hosts that need certificates.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
@@ -16,11 +16,10 @@ use tradewind_rules::wire::document::{ParsedRule, rule_data_from_json};
 use crate::cli::rules::rule_files;
 use crate::console::failure::Failure;
 
-/// `--from` with `--to`, and `--rules`.
+/// The sources of the rules of `serve`: the flags `--from` and `--to`, and the file of `--rules`.
 pub(super) struct RuleSource {
     of_flags: Option<ParsedRule>,
     file: Option<(PathBuf, WatchedFile)>,
-    /// None if no certificates are ordered.
     acme: Option<AcmeSettings>,
 }
 
@@ -41,6 +40,7 @@ impl RuleSource {
             return Err(Failure::configuration(format!("--rules {directory} is a directory"))
                 .next(format!("name one file, or run `tradewind apply {directory}` afterwards")));
         }
+
         let file = file.map(|path| (path.clone(), WatchedFile::new(path)));
         Ok(RuleSource { of_flags, file, acme: acme.cloned() })
     }
@@ -49,12 +49,13 @@ impl RuleSource {
         self.file.is_some()
     }
 
-    /// The rules at the start.
+    /// Returns the initial rules.
     pub(super) async fn first(&mut self, is_stored: IsStored) -> Result<Vec<ParsedRule>, Failure> {
         if self.file.is_some() { self.next(is_stored).await } else { self.with_flags(Vec::new()) }
     }
 
-    /// The rules after the next change of the file. Without a file this never returns.
+    /// Waits for the rules file to change, and returns all rules. Never returns if there is no
+    /// file.
     pub(super) async fn next(&mut self, is_stored: IsStored) -> Result<Vec<ParsedRule>, Failure> {
         let Some((path, file)) = &mut self.file else { return std::future::pending().await };
         let rules = rule_files::read_content(path, file.next_content().await, &is_stored)?;
@@ -66,14 +67,17 @@ impl RuleSource {
             let cause = format!("--rules has a rule with the id {ID}, which is that of --to");
             return Err(Failure::configuration(cause).next("give the rule another id"));
         }
+
         rules.extend(self.of_flags.clone());
         rule_files::warn(&rules);
         Ok(rules)
     }
 
-    /// The hosts of these rules for which certificates are ordered. Logs the others.
+    /// Returns the hosts of these rules for which to order certificates. Logs the hosts that cannot
+    /// get one.
     pub(super) fn certified_hosts(&self, rules: &[ParsedRule]) -> Vec<String> {
         let Some(acme) = &self.acme else { return Vec::new() };
+
         let mut names = Vec::new();
         let hosts = rules.iter().flat_map(|rule| &rule.rule.hosts).map(|host| host.normal());
         for host in hosts.collect::<BTreeSet<_>>() {
@@ -85,8 +89,10 @@ impl RuleSource {
         names
     }
 
-    /// The addresses on the loopback to which the names of `--to` resolve. Names in a file are not
-    /// looked up: whoever controls their DNS could lead requests to other ports of this machine.
+    /// Resolves the targets of `--to`, and returns their loopback addresses.
+    ///
+    /// Names in the rules file are not resolved, because anyone who controls their DNS could direct
+    /// requests to other ports of this machine.
     pub(super) fn resolved_targets(&self) -> Vec<SocketAddr> {
         let targets = self.of_flags.iter().flat_map(|flags| flags.rule.targets());
         let resolved = targets.filter_map(|target| {
@@ -126,6 +132,7 @@ fn rule_of_flags(
              that share their targets, write lists with commas: --from A,B --to X,Y",
         ));
     }
+
     let (hosts, targets) = (entries(from), entries(to));
     if targets.is_empty() {
         if host_header.is_some() {
@@ -137,6 +144,7 @@ fn rule_of_flags(
         }
         return Err(Failure::usage("--from needs a target").next("add --to 127.0.0.1:PORT"));
     }
+
     let targets = targets.iter().map(|target| json!({ "url": target_url(target) }));
     let mut data = json!({ "targets": targets.collect::<Vec<Value>>() });
     if !hosts.is_empty() {
@@ -161,7 +169,8 @@ fn entries(lists: &[String]) -> Vec<&str> {
     entries.filter(|entry| !entry.is_empty()).collect()
 }
 
-/// A target without a scheme speaks plain HTTP, and one that is only a port is on this machine.
+/// Completes a target of `--to` to a URL. The scheme defaults to `http`, and the host to
+/// `127.0.0.1`.
 fn target_url(target: &str) -> String {
     let port = target.strip_prefix(':').unwrap_or(target);
     if port.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -179,6 +188,7 @@ fn check_hosts(hosts: &[HostPattern], acme: &AcmeSettings) -> Result<(), Failure
         return Err(Failure::usage("--acme needs the name of the site for its certificate")
             .next("add --from shop.example.com"));
     }
+
     for host in hosts {
         certified_name(&host.normal(), acme).map_err(|why| {
             Failure::configuration(format!("--from {why}"))
@@ -188,7 +198,8 @@ fn check_hosts(hosts: &[HostPattern], acme: &AcmeSettings) -> Result<(), Failure
     Ok(())
 }
 
-/// The name for which a certificate is ordered; none if those of this host are ordered on demand.
+/// Returns the name for which to order a host's certificate, or `None` for a wildcard whose
+/// certificates are ordered on demand.
 fn certified_name(host: &str, acme: &AcmeSettings) -> Result<Option<String>, String> {
     let name = certifiable_name(host)?;
     if !name.starts_with('*') || acme.dns_hook.is_some() {
@@ -200,7 +211,7 @@ fn certified_name(host: &str, acme: &AcmeSettings) -> Result<Option<String>, Str
     }
 }
 
-/// The id of the rule of `--from` and `--to`.
+/// The id of the rule that `--from` and `--to` define.
 const ID: &str = "serve";
 
 #[cfg(test)]

@@ -1,9 +1,11 @@
-//! Writes the rules of the command line of `tradewind serve` to its orchestrator.
+//! Writes the rules that `tradewind serve` is configured with to its orchestrator.
 //!
-//! Other rules are left alone, and so is a change that somebody made to one of these with a command:
-//! a restart must not remove a password that was added meanwhile. So a file in the data directory has
-//! the hash of each rule as the command line last had it, and a rule is only written when that differs.
-//! For the same reason a start without `--rules` deletes nothing: the flag may have been forgotten.
+//! Other rules are left alone. Later edits to the configured rules are kept too, because a restart
+//! must not remove a password that was added meanwhile. A file in the data directory therefore
+//! records the hash of each rule as last configured, and a rule is only rewritten when that hash
+//! changes.
+//!
+//! A start without `--rules` deletes nothing, because the flag may have been forgotten.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -29,26 +31,30 @@ pub(super) struct RuleWriter {
     pub(super) data: PathBuf,
     /// The targets on the loopback that the node allows.
     pub(super) local_targets: LocalTargets,
-    /// Whether rules that the command line no longer has are deleted.
+    /// Whether to delete rules that are no longer configured.
     pub(super) deletes: bool,
 }
 
-/// The hash of each rule as the command line last had it.
+/// The hash of each rule as it was last configured.
 type Written = BTreeMap<RuleId, blake3::Hash>;
 
 /// The version and the content of each rule that the orchestrator has.
 type Held = BTreeMap<RuleId, (u64, Bytes)>;
 
 impl RuleWriter {
-    /// Writes what has changed, and deletes or keeps the rules that the command line no longer has.
+    /// Writes the changed rules. Rules that are no longer configured are deleted if `deletes` is
+    /// set.
     pub(super) async fn write(&self, rules: &[ParsedRule]) -> Result<(), Failure> {
         self.allow(rules.iter().flat_map(|rule| loopback_targets(&rule.rule)));
+
         let client = connect(&self.data).await?;
         let (written, held) = (self.written(), held_rules(&client).await?);
+
         let wanted = rules.iter().map(|rule| (rule.id.clone(), rule.data.clone())).collect();
         let mut writes = plan(&wanted, &written, &held);
         let mut hashes: Written =
             wanted.iter().map(|(id, data)| (id.clone(), blake3::hash(data))).collect();
+
         if !self.deletes {
             for kept in writes.extract_if(.., |write| write.data.is_none()) {
                 tracing::warn!(
@@ -59,6 +65,7 @@ impl RuleWriter {
                 hashes.extend(written.get(&kept.id).map(|hash| (kept.id, *hash)));
             }
         }
+
         if !writes.is_empty() {
             let note = CommitNote::new("", "the command line of tradewind serve");
             for rule in client.with_note(note).apply(&writes, false).await?.rules {
@@ -71,15 +78,17 @@ impl RuleWriter {
             }
             tracing::info!(rules = writes.len(), "wrote the rules of the command line");
         }
+
         let lines = hashes.iter().map(|(id, hash)| format!("{id} {hash}\n"));
         deferred::write(&self.data.join(WRITTEN), lines.collect::<String>().as_bytes());
         Ok(())
     }
 
-    /// Allows the targets of these rules, and those of earlier command lines that the orchestrator still
-    /// has: the node starts with them.
+    /// Allows the loopback targets of these rules. Also allows those of previously configured rules
+    /// that the orchestrator still has, because the node starts with these rules.
     pub(super) async fn allow_targets(&self, rules: &[ParsedRule]) -> Result<(), Failure> {
         self.allow(rules.iter().flat_map(|rule| loopback_targets(&rule.rule)));
+
         let held = held_rules(&connect(&self.data).await?).await?;
         let earlier = self.written().into_iter().filter_map(|(id, hash)| {
             let (_, data) = held.get(&id).filter(|(_, data)| blake3::hash(data) == hash)?;
@@ -96,13 +105,14 @@ impl RuleWriter {
         self.local_targets.store(allowed.into());
     }
 
-    /// Recognises the rules that the command line had before.
+    /// Returns a predicate for whether a rule is unchanged since it was last configured.
     pub(super) fn is_stored(&self) -> IsStored {
         let written = self.written();
         Arc::new(move |id, data| written.get(id) == Some(&blake3::hash(data)))
     }
 
-    /// Without the file, every rule is written and none is deleted.
+    /// Reads the recorded hashes. If the file is missing, every rule is written and none is
+    /// deleted.
     fn written(&self) -> Written {
         let text = deferred::read(&self.data.join(WRITTEN)).unwrap_or_default();
         let text = String::from_utf8_lossy(&text);
@@ -114,8 +124,8 @@ impl RuleWriter {
     }
 }
 
-/// Connects to the orchestrator of a data directory as its operator. The orchestrator replaces the
-/// token each day, so it is read each time.
+/// Connects as the operator to the orchestrator of a data directory. Reads the token on each call,
+/// because the orchestrator replaces it daily.
 pub(super) async fn connect(data: &Path) -> Result<Client, Failure> {
     let token = deferred::read(&data.join(OPERATOR_TOKEN))
         .map_err(|error| Failure::failed(format!("{OPERATOR_TOKEN} cannot be read: {error}")))?;
@@ -130,14 +140,15 @@ async fn held_rules(client: &Client) -> Result<Held, Failure> {
     Ok(rules.filter_map(|it| Some((RuleId::parse(&it.id)?, (it.version, it.data?)))).collect())
 }
 
-/// The writes that bring the changes of the command line to the orchestrator, each on condition that
-/// its rule is still as `held` says.
+/// Plans the writes that apply the changes of the configured rules. Each write is conditional on
+/// the version in `held`.
 fn plan(wanted: &BTreeMap<RuleId, Bytes>, written: &Written, held: &Held) -> Vec<Write> {
     let is_as_written = |id: &RuleId, data: &Bytes| written.get(id) == Some(&blake3::hash(data));
     let write = |id: &RuleId, data: Option<&Bytes>, version: u64| Write {
         expected: Some(version),
         ..Write::new(id.clone(), data.cloned())
     };
+
     let mut writes = Vec::new();
     for (id, data) in wanted {
         match held.get(id) {
@@ -160,6 +171,8 @@ fn plan(wanted: &BTreeMap<RuleId, Bytes>, written: &Written, held: &Held) -> Vec
             }
         }
     }
+
+    // A rule that is no longer configured is deleted only if nobody has edited it.
     for (id, (version, current)) in held {
         if !wanted.contains_key(id) && is_as_written(id, current) {
             writes.push(write(id, None, *version));
@@ -168,7 +181,8 @@ fn plan(wanted: &BTreeMap<RuleId, Bytes>, written: &Written, held: &Held) -> Vec
     writes
 }
 
-/// The file with the hashes, in the data directory: a line `ID HASH` for each rule.
+/// The file in the data directory that records the configured rules, with a line `ID HASH` for
+/// each.
 const WRITTEN: &str = "serve.rules";
 
 #[cfg(test)]

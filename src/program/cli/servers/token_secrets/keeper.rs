@@ -28,17 +28,19 @@ use crate::console::token;
 use crate::sync::api::{Api, Refused};
 use crate::sync::kubernetes::access;
 
-/// How often each Secret is read. New pods cannot start while it is empty.
+/// How often each Secret is read. The interval is short, because new pods cannot start while their
+/// Secret is empty.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Keeps the tokens in some Secrets valid.
+/// Keeps the tokens in the Secrets of `--token-secret` valid.
 pub(crate) struct TokenKeeper {
     api: Api,
     operator_token: PathBuf,
 }
 
 impl TokenKeeper {
-    /// For the orchestrator with this data directory. Without a kubeconfig, it uses the pod's account.
+    /// Creates a keeper for the orchestrator with this data directory. Without a kubeconfig, it
+    /// uses the pod's service account.
     pub(crate) fn new(data: &Path, kubeconfig: Option<&Path>) -> Result<TokenKeeper, Failure> {
         let api = access::find(kubeconfig).map_err(|failure| {
             failure.next("--token-secret needs a pod with the token of a service account")
@@ -69,6 +71,7 @@ impl TokenKeeper {
                     }
                 }
             }
+
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
@@ -82,25 +85,32 @@ impl TokenKeeper {
     ) -> Result<(), Failure> {
         let TokenSecret { namespace, name, key, rights } = setting;
         check_not_revoked(&rights.holder, orchestrator)?;
+
         let path = format!("/api/v1/namespaces/{namespace}/secrets/{name}");
         let secret = self.api.get(&path).await.map_err(inaccessible)?;
         let secret = AnyObject::of_kind("Secret", secret);
         let secret = secret.as_ref().and_then(AnyObject::typed::<Secret>);
         let secret = secret.ok_or_else(|| Failure::failed("the API server has sent no Secret"))?;
         let stored = stored_tokens(&secret.spec);
-        // After the loss of its volume, an orchestrator must not take `sync` from the running nodes.
+
+        // An orchestrator that has lost its volume starts a new fleet. Replacing the token would
+        // move `sync` to that fleet, away from the running nodes.
         if stored.values().any(|token| token.cluster != orchestrator.cluster()) {
             return Err(Failure::failed("it has the token of another fleet").next(
                 "restore the orchestrator's data; for a new fleet, remove the data of the Secret \
                  and restart the pods that use it",
             ));
         }
+
         let Some(plan) = plan(setting, stored, orchestrator.public_key(), now) else {
             return Ok(());
         };
+
         let token = self.issue(plan.rights).await?;
-        // A revocation just before the token was issued would not apply to it.
+        // The check is repeated, because a revocation just before the token was issued would not
+        // cover the token.
         check_not_revoked(&rights.holder, orchestrator)?;
+
         let mut change = json!({
             "metadata": { "resourceVersion": secret.metadata.resource_version },
             "data": { key: STANDARD.encode(token) },
@@ -108,16 +118,17 @@ impl TokenKeeper {
         for removed in plan.removed_keys {
             change["data"][removed] = Value::Null;
         }
+
         match self.api.patch(&path, &change).await {
             Ok(_) => tracing::info!(secret = name, key, "wrote a new token into a Secret"),
-            // Another orchestrator was faster.
+            // Another orchestrator has updated the Secret first.
             Err(refused) if refused.status == Some(StatusCode::CONFLICT) => {}
             Err(refused) => return Err(inaccessible(refused)),
         }
         Ok(())
     }
 
-    /// A client of the own orchestrator.
+    /// Connects as the operator to the orchestrator in this process.
     pub(super) async fn client(&self) -> Result<Client, Failure> {
         let token = token::read(Some(&self.operator_token))?;
         let grant = token.as_deref().and_then(Grant::parse);

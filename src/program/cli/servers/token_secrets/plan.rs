@@ -19,10 +19,11 @@ use super::setting::{Holder, Rights, TokenSecret};
 pub(super) const TOKEN_LIFETIME: Duration = Duration::from_secs(90 * 86_400);
 /// A token is renewed when less than this remains, so it outlasts an outage of this length.
 const RENEWAL_MARGIN: Duration = Duration::from_secs(60 * 86_400);
-/// No orchestrator renews a token of which less than this remains, so its key can be removed.
+/// A token of former settings is removed when less than this remains. An orchestrator that still
+/// used those settings would have renewed it by then.
 const REMOVAL_MARGIN: Duration = Duration::from_secs(59 * 86_400);
 
-/// What a token in a Secret says.
+/// The parsed contents of a token in a Secret.
 pub(super) struct StoredToken {
     pub(super) rights: Rights,
     pub(super) cluster: ClusterId,
@@ -30,7 +31,7 @@ pub(super) struct StoredToken {
     expires: WallTime,
 }
 
-/// A change of a Secret.
+/// An update of a Secret: the token to issue, and the keys to remove.
 pub(super) struct Plan {
     /// The rights of the new token.
     pub(super) rights: Rights,
@@ -38,7 +39,7 @@ pub(super) struct Plan {
 }
 
 impl StoredToken {
-    /// None unless the text is the token of a group or of a writer.
+    /// Parses the token of a group or of a writer. Returns `None` for any other text.
     pub(super) fn parse(text: &str) -> Option<StoredToken> {
         if let Some(GroupToken { cluster, group, region, writes, .. }) = GroupToken::parse(text) {
             let holder = Holder::Group { name: group.name, region };
@@ -52,6 +53,7 @@ impl StoredToken {
                 expires: group.token_expires,
             });
         }
+
         let Grant { identity, key, expires, .. } =
             Grant::parse(text).filter(|grant| grant.identity.role == Role::Writer)?;
         let pools = identity.pools().map(str::to_owned).collect();
@@ -75,6 +77,9 @@ pub(super) fn plan(
 ) -> Option<Plan> {
     let current = stored.remove(&setting.key);
     let mut plan = Plan { rights: setting.rights.clone(), removed_keys: Vec::new() };
+
+    // The holder's tokens of former settings are either removed, or pass their rights on to a
+    // writer.
     let is_writer = matches!(setting.rights.holder, Holder::Writer { .. });
     for (key, former) in stored {
         if former.rights.holder.name() != setting.rights.holder.name() {
@@ -87,6 +92,7 @@ pub(super) fn plan(
             inherit(&mut plan.rights.pools, &former.rights.pools);
         }
     }
+
     let is_current = current.is_some_and(|token| {
         token.rights == plan.rights
             && token.signed_by == cluster_key
@@ -95,8 +101,8 @@ pub(super) fn plan(
     (!is_current).then_some(plan)
 }
 
-/// `sync` needs its former prefix and pools to remove its former rules. The first entry of a token is
-/// the one that was configured.
+/// Adds the configured prefix or pool of a former token to `rights`, so that `sync` can remove its
+/// former rules. The configured entry is the first of `former`.
 fn inherit(rights: &mut Vec<String>, former: &[String]) {
     if let Some(configured) = former.first()
         && !rights.contains(configured)

@@ -21,16 +21,17 @@ pub(crate) struct TokenSecret {
     pub(super) rights: Rights,
 }
 
-/// Who holds a token, and what they may write.
+/// The holder of a token, and the rules and pools that the token may write.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Rights {
     pub(super) holder: Holder,
-    /// Invariant: a writer has at least one, because none would allow every rule.
+    /// The prefixes of the rule ids that the token may write. Invariant: a writer has at least one,
+    /// because an empty list would allow every rule.
     pub(super) prefixes: Vec<String>,
     pub(super) pools: Vec<String>,
 }
 
-/// Neither kind of holder can issue tokens.
+/// The holder of a token: a node group or a writer. Neither can issue tokens.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Holder {
     Group { name: GroupName, region: String },
@@ -45,7 +46,7 @@ impl Holder {
         }
     }
 
-    /// The ids of the records that would revoke its tokens.
+    /// Returns the ids of the revocation records that would apply to this holder's tokens.
     pub(super) fn revocations(&self) -> Vec<RuleId> {
         match self {
             Holder::Group { name, .. } => {
@@ -70,6 +71,7 @@ impl FromStr for TokenSecret {
                 return Err(format!("give {name}= once, with a value"));
             }
         }
+
         let secret = fields.remove("secret").ok_or(FORM)?;
         let (namespace, name) = secret.split_once('/').ok_or(FORM)?;
         let setting = TokenSecret {
@@ -78,6 +80,7 @@ impl FromStr for TokenSecret {
             key: kubernetes_name(fields.remove("key").unwrap_or("token"))?,
             rights: take_rights(&mut fields, ports)?,
         };
+
         match fields.keys().next() {
             Some(field) => Err(format!("{field}= is not expected here: {FORM}")),
             None => Ok(setting),
@@ -98,11 +101,13 @@ fn take_rights(
         let region = fields.remove("region").unwrap_or_default().to_owned();
         return Ok(Rights { holder: Holder::Group { name, region }, prefixes, pools: Vec::new() });
     }
+
     let writer = fields.remove("writer").ok_or(FORM)?;
     let name = NodeId::parse(writer).ok_or("writer= takes 1 to 63 of a-z, 0-9 and -")?.to_string();
     if prefixes.is_empty() {
         return Err("writer= needs prefix=, the prefix of its rules".to_owned());
     }
+
     let pools = Vec::from_iter(fields.remove("pool").map(str::to_owned));
     if !pools.iter().all(|pool| is_pool_pattern(pool)) {
         return Err("pool= takes the name of a pool, or a pattern such as prod/*".to_owned());
@@ -110,6 +115,7 @@ fn take_rights(
     if !ports.iter().all(|port| is_port_pattern(port)) {
         return Err("port= takes the name of a port, or a pattern such as spare-*".to_owned());
     }
+
     Ok(Rights { holder: Holder::Writer { name, ports }, prefixes, pools })
 }
 
