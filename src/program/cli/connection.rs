@@ -329,10 +329,12 @@ impl ClientArguments {
     /// Connects to the orchestrator for a query that nodes also answer. A failure suggests
     /// `--node`.
     pub(crate) async fn connect_or_name_nodes(&self, command: &str) -> Result<Client, Failure> {
-        self.connect().await.map_err(|failure| match failure.is_usage() {
-            true => failure,
-            false => failure
-                .next(format!("ask any node instead: tradewind {command} --node http://HOST:7500")),
+        self.connect().await.map_err(|failure| {
+            if failure.is_usage() {
+                return failure;
+            }
+            failure
+                .next(format!("ask any node instead: tradewind {command} --node http://HOST:7500"))
         })
     }
 
@@ -415,7 +417,8 @@ impl FromArgMatches for ClientArguments {
         // `--orchestrator` on the command line wins over TRADEWIND_NODE.
         let uses_node = is_flag("node") || !is_flag("orchestrator");
         let ClientFlags { fleet, node } = ClientFlags::from_arg_matches(matches)?;
-        Ok(ClientArguments { fleet, node: node.filter(|_| uses_node) })
+        let node = if uses_node { node } else { None };
+        Ok(ClientArguments { fleet, node })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

@@ -24,14 +24,17 @@ pub(super) fn grouped(command: Command) -> Command {
 /// Renders the commands under headings. This replaces clap's list, which has no headings for
 /// subcommands.
 fn command_list(command: &Command) -> String {
-    let (header, literal) = (command.get_styles().get_header(), command.get_styles().get_literal());
+    let header = command.get_styles().get_header();
+    let literal = command.get_styles().get_literal();
     let width = command.get_subcommands().map(|one| one.get_name().len()).max().unwrap_or(0);
 
     let mut sections = Vec::new();
     for (heading, names) in COMMANDS {
         let mut section = format!("{header}{heading}:{header:#}");
-        for one in names.split_whitespace().filter_map(|name| command.find_subcommand(name)) {
-            let (name, about) = (one.get_name(), one.get_about().cloned().unwrap_or_default());
+        for subcommand in names.split_whitespace().filter_map(|name| command.find_subcommand(name))
+        {
+            let name = subcommand.get_name();
+            let about = subcommand.get_about().cloned().unwrap_or_default();
             // Writing to a string cannot fail.
             let _ = write!(section, "\n  {literal}{name:width$}{literal:#}  {about}");
         }

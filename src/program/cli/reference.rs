@@ -100,9 +100,10 @@ fn command_section(command: &Command, elsewhere: &[Section]) -> String {
     let level = "#".repeat(name.split(' ').count() + 1);
     let about = command.get_long_about().or(command.get_about()).unwrap().to_string();
     let about: Vec<String> = about.split("\n\n").map(sentence).collect();
+    let about = about.join("\n\n");
     let usage = command.clone().render_usage().to_string();
     let usage: Vec<&str> = usage.trim_start_matches("Usage:").lines().map(str::trim).collect();
-    let (about, usage) = (about.join("\n\n"), usage.join("\n"));
+    let usage = usage.join("\n");
 
     let mut text = format!("\n{level} {name}\n\n{about}\n");
     if usage.trim_end_matches(" [OPTIONS]").trim_end_matches(" <COMMAND>") != name {

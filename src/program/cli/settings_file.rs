@@ -24,7 +24,8 @@ pub(crate) fn expand(
 ) -> Result<Vec<OsString>, Failure> {
     let role = arguments.get(1).and_then(|word| word.to_str()).unwrap_or_default();
     let role = command.find_subcommand(role).filter(|role| argument(role, FLAG).is_some());
-    let (Some(role), Some((said, rest))) = (role, arguments.split_at_checked(2)) else {
+    let Some(role) = role else { return Ok(arguments) };
+    let Some((program_and_role, rest)) = arguments.split_at_checked(2) else {
         return Ok(arguments);
     };
     let Some(path) = file(role, rest, is_set) else { return Ok(arguments) };
@@ -45,7 +46,7 @@ pub(crate) fn expand(
     if !reader.wrong.is_empty() {
         return Err(failure(reader.wrong.join("\n")));
     }
-    Ok([said, &reader.added, rest].concat())
+    Ok([program_and_role, &reader.added, rest].concat())
 }
 
 struct Reader<'a> {
@@ -63,7 +64,7 @@ impl Reader<'_> {
     fn table(&mut self, before: &str, table: &Table) {
         for (key, value) in table {
             let name = if before.is_empty() { key.clone() } else { format!("{before}-{key}") };
-            let known = argument(self.role, &name).filter(|_| name != FLAG).cloned();
+            let known = if name == FLAG { None } else { argument(self.role, &name).cloned() };
             match (known, value) {
                 (Some(known), value) => self.setting(&name, &known, value),
                 (None, Value::Table(inner)) => self.table(&name, inner),
@@ -74,14 +75,11 @@ impl Reader<'_> {
 
     fn setting(&mut self, name: &str, argument: &Arg, value: &Value) {
         let variable = argument.get_env().and_then(|name| name.to_str());
-        let said = self.rest.iter().any(|word| is_flag(word, name));
+        let has_flag = self.rest.iter().any(|word| is_flag(word, name));
 
-        let values = match written(value) {
-            Some(values) => values,
-            None => {
-                self.wrong.push(format!("{name}: a text, a number or a list of them is expected"));
-                return;
-            }
+        let Some(values) = written(value) else {
+            self.wrong.push(format!("{name}: a text, a number or a list of them is expected"));
+            return;
         };
         let many = matches!(argument.get_action(), ArgAction::Append);
         if values.len() > 1 && !many {
@@ -108,7 +106,7 @@ impl Reader<'_> {
         }
 
         // Precedence is applied last, so that an overruled setting is still validated.
-        let overruled = said || variable.is_some_and(|name| (self.is_set)(name).is_some());
+        let overruled = has_flag || variable.is_some_and(|name| (self.is_set)(name).is_some());
         if before == self.wrong.len() && !overruled {
             self.added.extend(words.into_iter().map(OsString::from));
         }
@@ -127,7 +125,8 @@ fn file(
     rest: &[OsString],
     is_set: &dyn Fn(&str) -> Option<OsString>,
 ) -> Option<PathBuf> {
-    let (flag, with_value) = (format!("--{FLAG}"), format!("--{FLAG}="));
+    let flag = format!("--{FLAG}");
+    let with_value = format!("--{FLAG}=");
     for (at, word) in rest.iter().enumerate() {
         let word = word.to_str().unwrap_or_default();
         if word == flag {

@@ -110,7 +110,8 @@ async fn wait(
     patience: Duration,
     format: Format,
 ) -> Result<(), Failure> {
-    let (begun, mut ready) = (Instant::now(), Vec::new());
+    let begun = Instant::now();
+    let mut ready = Vec::new();
     while begun.elapsed() < patience && !names.is_empty() {
         let rows = client.certificates().await?.certificates;
         let state = |name: &String| rows.iter().find(|row| row.name == *name);
@@ -184,12 +185,7 @@ async fn list(client: &FleetArguments) -> Result<(), Failure> {
 
         let time = |at: u64| if at == 0 { "-".to_owned() } else { output::time(at) };
         let cells = rows.iter().map(|row| {
-            let state = match row {
-                _ if !row.ordered_by.is_empty() => format!("ordered by {}", row.ordered_by),
-                _ if !row.failure.is_empty() => row.failure.clone(),
-                _ if row.expires_ms == 0 || row.renew_ms == 0 => "waits for its order".to_owned(),
-                _ => String::new(),
-            };
+            let state = order_state(row);
             vec![
                 row.name.clone(),
                 row.origin.clone(),
@@ -205,6 +201,19 @@ async fn list(client: &FleetArguments) -> Result<(), Failure> {
             cells.chain(uploads::table_rows(&listed)).collect(),
         )
     })
+}
+
+/// Returns the text for the STATE column, which is empty if no order is due.
+fn order_state(row: &CertificateRow) -> String {
+    if !row.ordered_by.is_empty() {
+        format!("ordered by {}", row.ordered_by)
+    } else if !row.failure.is_empty() {
+        row.failure.clone()
+    } else if row.expires_ms == 0 || row.renew_ms == 0 {
+        "waits for its order".to_owned()
+    } else {
+        String::new()
+    }
 }
 
 /// Returns the ACME challenge of a name, or its default if an older orchestrator reports none.

@@ -59,7 +59,8 @@ pub(crate) async fn log_in(arguments: LoginArguments) -> Result<(), Failure> {
         None => std::io::read_to_string(std::io::stdin())
             .map_err(|error| Failure::usage(format!("standard input cannot be read: {error}")))?,
     };
-    let (token, mut urls) = (token.trim(), entries(&arguments.orchestrator));
+    let token = token.trim();
+    let mut urls = entries(&arguments.orchestrator);
     let name = arguments.name.map(check_name).transpose()?;
     if JoinToken::parse(token).is_some() {
         return Err(Failure::usage(BadToken::ForJoining.as_str()));
@@ -146,7 +147,8 @@ pub(crate) fn run(command: ClusterCommand) -> Result<(), Failure> {
             saved.current = Some(name).filter(|name| name != HERE);
         }
         ClusterCommand::Add { name, client } => {
-            let (name, orchestrator) = (check_name(name)?, client.urls()?);
+            let name = check_name(name)?;
+            let orchestrator = client.urls()?;
             let token_file = client.token_file.map(std::path::absolute).transpose();
             let token_file = token_file.map_err(|error| Failure::usage(error.to_string()))?;
 

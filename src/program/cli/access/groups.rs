@@ -39,7 +39,9 @@ pub(crate) async fn forget(group: &str, client: &FleetArguments) -> Result<(), F
                  --group {group} --force"
             );
         }
-        let (forgotten, connected) = (plural(forgotten, "lost node"), plural(connected, "node"));
+
+        let forgotten = plural(forgotten, "lost node");
+        let connected = plural(connected, "node");
         format!("forgot {forgotten} of group {group}, which still has {connected} connected")
     })
 }

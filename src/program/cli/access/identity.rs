@@ -118,13 +118,12 @@ pub(crate) async fn join_token(arguments: JoinTokenArguments) -> Result<(), Fail
     }
 
     let valid_ms = millis(duration(valid.as_deref().unwrap_or("1h"))?);
-    let (name, role, hosts) = (id.unwrap_or_default(), "node".into(), Vec::new());
     let request = TokenRequest {
-        name,
-        role,
+        name: id.unwrap_or_default(),
+        role: "node".into(),
         region,
         write,
-        hosts,
+        hosts: Vec::new(),
         valid_ms,
         replace,
         ..TokenRequest::default()

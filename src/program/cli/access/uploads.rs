@@ -82,13 +82,16 @@ pub(super) async fn put(arguments: &PutArguments) -> Result<(), Failure> {
 pub(super) async fn remove(arguments: &RemoveArguments) -> Result<(), Failure> {
     let client = arguments.client.connect_to_write().await?;
     let listed = client.certificates().await?;
-    let (name, from) = (arguments.name.as_deref().map(normal), arguments.from.as_deref());
+    let name = arguments.name.as_deref().map(normal);
+    let from = arguments.from.as_deref();
     let uploads = chosen_uploads(&listed, name.as_deref(), from)?;
 
     for (source, names) in &uploads {
         client.remove_uploads(source, names).await?;
     }
-    if let Some(name) = name.as_ref().filter(|_| uploads.is_empty()) {
+    if let Some(name) = &name
+        && uploads.is_empty()
+    {
         client.remove_certificate(name).await?;
     }
 
@@ -130,7 +133,8 @@ pub(super) fn check_renewable(listed: &CertificateList, name: &str) -> Result<()
 pub(super) fn table_rows(listed: &CertificateList) -> Vec<Vec<String>> {
     let states = States::of(listed);
     let cells = |row: &UploadRow| {
-        let (expires, none) = (output::time(row.expires_ms), "-".to_owned());
+        let expires = output::time(row.expires_ms);
+        let none = "-".to_owned();
         vec![row.name.clone(), row.source.clone(), expires, none.clone(), none, states.of_row(row)]
     };
     listed.uploads.iter().map(cells).collect()
@@ -191,10 +195,15 @@ impl<'a> States<'a> {
     /// there is nothing to report.
     fn of_row(&self, row: &UploadRow) -> String {
         let best = self.best.get(row.name.as_str());
-        let longer = best.filter(|it| (it.0, it.1) > (!row.self_signed, row.expires_ms));
+        let longer = best.filter(|&&(has_issuer, expires, _)| {
+            (has_issuer, expires) > (!row.self_signed, row.expires_ms)
+        });
         let parent = row.name.split_once('.').map(|(_, parent)| parent);
         let wildcard = parent.and_then(|parent| self.best.get(format!("*.{parent}").as_str()));
-        let issued = best.into_iter().chain(wildcard).find(|it| it.0 && row.self_signed);
+        let issued = best
+            .into_iter()
+            .chain(wildcard)
+            .find(|&&(has_issuer, ..)| has_issuer && row.self_signed);
 
         let mut parts = Vec::new();
         if row.expires_ms <= self.now {

@@ -64,15 +64,16 @@ pub(crate) async fn run(arguments: &CheckArguments) -> Result<(), Failure> {
             .await
             .map_err(|failure| failure.or_next("tradewind rule list"))?;
     }
-    match period {
-        _ if arguments.watch => arguments.watch(orchestrator, period.unwrap_or_default()).await,
-        Some(period) => arguments.show_period(&orchestrator, period).await,
-        None => arguments.show_open(
-            orchestrator
-                .nodes_with_problems_of(arguments.rule.as_deref().unwrap_or_default())
-                .await?,
-        ),
+
+    if arguments.watch {
+        return arguments.watch(orchestrator, period.unwrap_or_default()).await;
     }
+    if let Some(period) = period {
+        return arguments.show_period(&orchestrator, period).await;
+    }
+
+    let rule = arguments.rule.as_deref().unwrap_or_default();
+    arguments.show_open(orchestrator.nodes_with_problems_of(rule).await?)
 }
 
 impl CheckArguments {
@@ -109,15 +110,22 @@ impl CheckArguments {
 
         // Errors are printed here and not with the final failure, so that the worst problem comes
         // first.
-        of("error").for_each(|problem| eprintln!("error: {}", problem_line(problem)));
+        for problem in of("error") {
+            eprintln!("error: {}", problem_line(problem));
+        }
+
         if format == Format::Table {
-            of("warning").for_each(|warning| say!("warning: {}", problem_line(warning)));
+            for warning in of("warning") {
+                say!("warning: {}", problem_line(warning));
+            }
             match &self.rule {
                 _ if errors > 0 => {}
                 Some(id) => say!("rule {id} has no errors"),
                 None => say!("{}", summary(&fleet.nodes, fleet.revision, of("warning").count())),
             }
-            fleet.notices.iter().for_each(|notice| say!("notice: {}", one_line(notice)));
+            for notice in &fleet.notices {
+                say!("notice: {}", one_line(notice));
+            }
         }
 
         let failures = self.failures(&fleet);
@@ -171,7 +179,9 @@ impl CheckArguments {
         known.retain(|_, problem| problem.ended.is_some());
 
         let first = orchestrator.journal(period).await?;
-        first.iter().try_for_each(|problem| self.show_change(problem))?;
+        for problem in &first {
+            self.show_change(problem)?;
+        }
         known.extend(latest(first));
 
         let mut lost: Option<Instant> = None;
@@ -190,14 +200,17 @@ impl CheckArguments {
                 }
             };
 
-            if lost.take().is_some() {
+            if lost.is_some() {
+                lost = None;
                 eprintln!("an orchestrator answers again");
             }
 
-            let state = |it: &ProblemEntry| (it.ended.is_some(), it.is_error());
-            let mut changed =
-                problems.values().filter(|it| known.get(&it.id).map(state) != Some(state(it)));
-            changed.try_for_each(|problem| self.show_change(problem))?;
+            let state = |problem: &ProblemEntry| (problem.ended.is_some(), problem.is_error());
+            for problem in problems.values() {
+                if known.get(&problem.id).map(state) != Some(state(problem)) {
+                    self.show_change(problem)?;
+                }
+            }
             known = problems;
         }
     }

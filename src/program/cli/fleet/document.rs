@@ -33,9 +33,10 @@ impl DocumentSource {
 
     /// Fetches one rule with its targets and flows, as a list with a single entry.
     pub(super) async fn rule(&self, id: &str) -> Result<FleetList, Failure> {
-        let (list, name) = ("rules".to_owned(), id.to_owned());
-        let list: FleetList =
-            read(&self.read(&Selection { list, name, ..Default::default() }).await?)?;
+        let selection =
+            Selection { list: "rules".to_owned(), name: id.to_owned(), ..Default::default() };
+        let list: FleetList = read(&self.read(&selection).await?)?;
+
         if list.rules.first().is_none_or(|rule| rule.id != id) {
             return Err(
                 Failure::failed(format!("there is no rule {id}")).next("tradewind rule list")

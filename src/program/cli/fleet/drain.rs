@@ -234,7 +234,8 @@ impl Destination {
             Destination::Node(node) => {
                 let method = if data.is_some() { Method::POST } else { Method::DELETE };
                 let body = data.map(|data| json!({ "data": data }));
-                let (path, headers) = (format!("/v1/configuration/{id}"), subject.note.headers());
+                let path = format!("/v1/configuration/{id}");
+                let headers = subject.note.headers();
                 print_written(&node.json_with(method, &path, body.as_ref(), headers).await?, format)
             }
         }

@@ -20,32 +20,15 @@ pub(crate) async fn latency(name: Option<&str>, client: &ClientArguments) -> Res
     let by_rule: BTreeMap<String, Vec<PlaceEntry>> = read(&value["places"]).unwrap_or_default();
 
     output::print(client.fleet.output, &value, || {
-        let ms = |of: &Value, name: &str| {
-            of[name].as_f64().map_or("-".to_string(), |ms| format!("{ms:.1} ms"))
-        };
         let targets = value["targets"].as_object().into_iter().flatten();
-        let rows = targets.clone().flat_map(|(target, row)| {
-            let own = vec![
-                target.clone(),
-                ms(row, "latencyMs"),
-                ms(row, "netMs"),
-                ms(row, "svcMs"),
-                row["ageMs"].as_u64().map_or("-".to_string(), span),
-                word(row, "source"),
-            ];
-            let addresses = list(&row["addresses"]).iter().map(|one| {
-                let address = format!("  {} ({})", word(one, "address"), word(one, "state"));
-                let [net, server, age, source] = std::array::from_fn(|_| String::new());
-                vec![address, ms(one, "latencyMs"), net, server, age, source]
-            });
-            std::iter::once(own).chain(addresses).collect::<Vec<_>>()
-        });
+        let rows = targets.clone().flat_map(|(target, row)| latency_rows(target, row));
         let heading = ["TARGET", "LATENCY", "NETWORK", "SERVER", "AGE", "SOURCE"];
         let mut text = output::table(&heading, rows.collect());
 
         for (target, row) in targets {
             if let Some(why) = row["handicap"].as_str() {
-                let (target, why) = (one_line(target), one_line(why));
+                let target = one_line(target);
+                let why = one_line(why);
                 text.push_str(&format!("\n{target} costs more than its distance: {why}"));
             }
         }
@@ -53,6 +36,29 @@ pub(crate) async fn latency(name: Option<&str>, client: &ClientArguments) -> Res
         let of_rules = by_rule.iter().map(|(rule, places)| (Some(rule.as_str()), &places[..]));
         text + &places::table(of_rules)
     })
+}
+
+/// Returns the table row of a target, followed by an indented row for each of its addresses.
+fn latency_rows(target: &str, row: &Value) -> Vec<Vec<String>> {
+    let ms = |entry: &Value, name: &str| {
+        entry[name].as_f64().map_or("-".to_string(), |ms| format!("{ms:.1} ms"))
+    };
+
+    let mut rows = vec![vec![
+        target.to_owned(),
+        ms(row, "latencyMs"),
+        ms(row, "netMs"),
+        ms(row, "svcMs"),
+        row["ageMs"].as_u64().map_or("-".to_string(), span),
+        word(row, "source"),
+    ]];
+
+    for entry in list(&row["addresses"]) {
+        let address = format!("  {} ({})", word(entry, "address"), word(entry, "state"));
+        let [net, server, age, source] = std::array::from_fn(|_| String::new());
+        rows.push(vec![address, ms(entry, "latencyMs"), net, server, age, source]);
+    }
+    rows
 }
 
 pub(crate) async fn neighbours(

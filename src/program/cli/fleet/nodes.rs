@@ -45,12 +45,14 @@ pub(crate) async fn drain(
 
     let lasting = if kept { ", also after a restart" } else { "" };
     let value = json!({ "node": name, "draining": draining, "kept": kept });
-    output::print(client.output, &value, || match draining {
-        true => format!(
+    output::print(client.output, &value, || {
+        if !draining {
+            return format!("{name} is in service");
+        }
+        format!(
             "{name} is out of service{lasting}: its readiness probe fails, and it serves on; to put \
              it back: tradewind undrain {name}"
-        ),
-        false => format!("{name} is in service"),
+        )
     })
 }
 

@@ -28,7 +28,8 @@ pub(super) fn problem_line(problem: &ProblemEntry) -> String {
     }
 
     if let Some(Silence { until, author, reason, .. }) = &problem.silence {
-        let (author, reason) = (one_line(author), one_line(reason));
+        let author = one_line(author);
+        let reason = one_line(reason);
         text.push_str(&format!("\n  silenced until {} by {author}: {reason}", time(*until)));
     }
 

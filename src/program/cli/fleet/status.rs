@@ -37,9 +37,13 @@ pub(crate) async fn status(arguments: &StatusArguments) -> Result<(), Failure> {
     {
         let value = node.node_status().await?;
         let status: StatusDocument = read(&value)?;
-        let known = match status.not_following.is_none() && status.feed != "lost" {
-            true => None,
-            false => node.get("/v1/fleet").await.and_then(|json| read(&json)).ok(),
+
+        // Without an orchestrator, the node is the only source of information about the fleet.
+        let follows_orchestrator = status.not_following.is_none() && status.feed != "lost";
+        let known = if follows_orchestrator {
+            None
+        } else {
+            node.get("/v1/fleet").await.and_then(|json| read(&json)).ok()
         };
 
         return output::print(client.fleet.output, &value, || {

@@ -54,7 +54,8 @@ pub(crate) async fn run(arguments: &TapArguments) -> Result<(), Failure> {
     let (requests, mut received) = mpsc::channel(WAITING);
     let mut following = tokio::task::JoinSet::new();
     for (name, node) in nodes {
-        let (requests, path) = (requests.clone(), path.clone());
+        let requests = requests.clone();
+        let path = path.clone();
         following.spawn(async move {
             let handle = |mut request: Value| {
                 request["node"] = name.clone().into();
@@ -105,7 +106,8 @@ fn line(request: &Value) -> String {
     let time = time.get(11..19).unwrap_or_default();
     let [method, host, path, rule] =
         ["method", "host", "path", "rule"].map(|name| word(request, name));
-    let (status, ms) = (&request["status"], request["duration_ms"].as_f64().unwrap_or_default());
+    let status = &request["status"];
+    let ms = request["duration_ms"].as_f64().unwrap_or_default();
 
     // These details precede the URL, because a long line is cut to the width of the terminal.
     let cause = refusal(request).or_else(|| failure(request)).unwrap_or_default();

@@ -102,7 +102,8 @@ fn text(list: &FleetList) -> String {
     text.push_str(&connection_table("CONNECTIONS TO", connections, usize::MAX));
 
     if list.total > list.targets.len() {
-        let (listed, all) = (list.targets.len(), plural(list.total, "target"));
+        let listed = list.targets.len();
+        let all = plural(list.total, "target");
         text.push_str(&format!("\n\n{listed} of {all}; select others with --rule or --region"));
     }
     text

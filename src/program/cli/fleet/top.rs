@@ -72,7 +72,9 @@ fn of_rule(fleet: FleetDocument, id: &str, list: FleetList) -> FleetDocument {
             || targets.iter().any(|target| Some(&target.url) == it.target.as_ref())
     });
     refusals.retain(|refusal| applies(&refusal.rule));
-    cache.iter_mut().for_each(|cache| cache.rules.retain(|rule| rule.id == id));
+    if let Some(cache) = &mut cache {
+        cache.rules.retain(|rule| rule.id == id);
+    }
 
     FleetDocument {
         traffic: rules.first().map(|rule| rule.figures.clone()).unwrap_or_default(),
@@ -97,50 +99,18 @@ fn first_lines(text: &str, (columns, rows): (u16, u16)) -> String {
 }
 
 fn text(document: &FleetDocument) -> String {
-    let traffic = &document.traffic;
-    let mut text = if traffic.traffic_unknown {
-        "the traffic is unknown, because no node reports it".to_owned()
-    } else if traffic.requests_per_second.is_some() {
-        format!(
-            "{} requests/s, {} failed, {} refused, p50 {}, p99 {}{}",
-            number(traffic.requests_per_second),
-            percent(traffic.failed_share),
-            percent(traffic.refused_share),
-            millis(traffic.p50_ms),
-            millis(traffic.p99_ms),
-            traffic
-                .abandoned_share
-                .map_or(String::new(), |it| format!(", {} abandoned", percent(Some(it))))
-        )
-    } else {
-        "no traffic figures yet".to_owned()
-    };
+    let mut text = traffic_summary(&document.traffic);
 
     if let Some(why) = &document.detached {
         text.push_str(&format!("\nthis node and its neighbours only: {}", one_line(why)));
     }
     for problem in document.problems.iter().filter(|it| it.part_of.is_none()).take(PROBLEMS) {
-        let said = one_line(&problem.text);
-        text.push_str(&format!("\n{}: {said}", problem.severity));
+        text.push_str(&format!("\n{}: {}", problem.severity, one_line(&problem.text)));
     }
-
-    let figures = |of: &Figures| {
-        if of.traffic_unknown {
-            return ["unknown", "-", "-", "-", "-", "-"].map(str::to_owned).into();
-        }
-        vec![
-            number(of.requests_per_second),
-            percent(of.failed_share),
-            percent(of.refused_share),
-            millis(of.p50_ms),
-            millis(of.p99_ms),
-            percent(of.abandoned_share),
-        ]
-    };
 
     let regions = document.regions.iter().map(|region| {
         let nodes = [region.name.clone(), region.nodes.to_string()];
-        [nodes.to_vec(), figures(&region.figures)].concat()
+        [nodes.to_vec(), figure_cells(&region.figures)].concat()
     });
     let heading = ["REGION", "NODES", "REQ/S", "FAILED", "REFUSED", "P50", "P99", "ABANDONED"];
     append(&mut text, &heading, regions.collect());
@@ -159,7 +129,7 @@ fn text(document: &FleetDocument) -> String {
 
     let rows = document.rules.iter().take(ROWS).map(|rule| {
         let [rate, failed, refused, _, p99, abandoned]: [String; 6] =
-            figures(&rule.figures).try_into().unwrap_or_default();
+            figure_cells(&rule.figures).try_into().unwrap_or_default();
         vec![format!("{} v{}", rule.id, rule.version), rate, failed, refused, p99, abandoned]
     });
     append(&mut text, &["RULE", "REQ/S", "FAILED", "REFUSED", "P99", "ABANDONED"], rows.collect());
@@ -172,6 +142,43 @@ fn text(document: &FleetDocument) -> String {
     append(&mut text, &heading, cache_rows(document));
 
     text
+}
+
+fn traffic_summary(traffic: &Figures) -> String {
+    if traffic.traffic_unknown {
+        return "the traffic is unknown, because no node reports it".to_owned();
+    }
+    if traffic.requests_per_second.is_none() {
+        return "no traffic figures yet".to_owned();
+    }
+
+    let abandoned = traffic
+        .abandoned_share
+        .map_or(String::new(), |share| format!(", {} abandoned", percent(Some(share))));
+    format!(
+        "{} requests/s, {} failed, {} refused, p50 {}, p99 {}{}",
+        number(traffic.requests_per_second),
+        percent(traffic.failed_share),
+        percent(traffic.refused_share),
+        millis(traffic.p50_ms),
+        millis(traffic.p99_ms),
+        abandoned
+    )
+}
+
+fn figure_cells(figures: &Figures) -> Vec<String> {
+    if figures.traffic_unknown {
+        return ["unknown", "-", "-", "-", "-", "-"].map(str::to_owned).into();
+    }
+
+    vec![
+        number(figures.requests_per_second),
+        percent(figures.failed_share),
+        percent(figures.refused_share),
+        millis(figures.p50_ms),
+        millis(figures.p99_ms),
+        percent(figures.abandoned_share),
+    ]
 }
 
 /// The most frequent causes of refusals, each with the rule or site that decided.

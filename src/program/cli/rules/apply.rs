@@ -71,7 +71,8 @@ pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
     };
     let mut writes: Vec<Write> = rules.iter().map(put).collect();
 
-    let (mut differences, mut effects) = (Vec::new(), SiteEffects::default());
+    let mut differences = Vec::new();
+    let mut effects = SiteEffects::default();
     if arguments.prune.prune || shows_changes || has_sites(&rules) || !empty_lists.is_empty() {
         let held = HeldRules::of_orchestrator(&client).await?;
         let gone = held.surplus(&rules, &arguments.prune);
@@ -93,7 +94,9 @@ pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
     if !arguments.dry_run {
         never_matching::check_after(&client, &rules).await?;
     }
-    differences.iter().for_each(|difference| print_difference(difference, NOT_IN_FILES));
+    for difference in &differences {
+        print_difference(difference, NOT_IN_FILES);
+    }
     Ok(())
 }
 
@@ -149,7 +152,9 @@ async fn apply_at(
     if format == Format::Table && arguments.dry_run {
         say!("the node would accept {}", plural(rules.len(), "rule"));
         let differences = HeldRules::of_node(node).await?.changed_by(rules);
-        differences.iter().for_each(|difference| print_difference(difference, NOT_IN_FILES));
+        for difference in &differences {
+            print_difference(difference, NOT_IN_FILES);
+        }
         return Ok(());
     }
     print_written(&answer, format)
@@ -159,7 +164,9 @@ async fn apply_at(
 pub(crate) fn print_written(answer: &Value, format: Format) -> Result<(), Failure> {
     for (id, one) in answer["results"].as_object().into_iter().flatten() {
         let warnings = one["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str);
-        warnings.for_each(|warning| eprintln!("warning: {id}: {warning}"));
+        for warning in warnings {
+            eprintln!("warning: {id}: {warning}");
+        }
     }
 
     output::print(format, answer, || written_text(answer))

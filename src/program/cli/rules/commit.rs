@@ -64,7 +64,7 @@ pub(crate) async fn commit(
 
     let mut outcome = applied_json(&applied, dry_run);
     let mut result = Ok(());
-    if let Some(Started { id, rules }) = started.filter(|_| !dry_run) {
+    if !dry_run && let Some(Started { id, rules }) = started {
         if format == Format::Table {
             say!("rollout {id} begins: {}", rules.join(", "));
         }
@@ -73,12 +73,16 @@ pub(crate) async fn commit(
         match wait {
             Some(wait) => {
                 let (state, ended) = rollout_progress::wait(client, &id, wait.time, format).await;
-                (outcome["rollout"], result) = (state, ended);
+                outcome["rollout"] = state;
+                result = ended;
             }
             None if format == Format::Table => say!("its state: tradewind rollout status {id}"),
             None => {}
         }
-    } else if let (Some(wait), Some(position), false) = (wait, applied.position, dry_run) {
+    } else if !dry_run
+        && let Some(wait) = wait
+        && let Some(position) = applied.position
+    {
         let state = wait.for_rules(client, &applied, position.revision.0).await?;
         result = wait.enough(&state);
         outcome["propagation"] = propagation_json(&state);
@@ -105,7 +109,9 @@ pub(super) fn print_applied(applied: &Applied, format: Format) -> Result<(), Fai
 
 fn print_warnings(applied: &Applied) {
     for rule in &applied.rules {
-        rule.warnings.iter().for_each(|warning| eprintln!("warning: {}: {warning}", rule.id));
+        for warning in &rule.warnings {
+            eprintln!("warning: {}: {warning}", rule.id);
+        }
     }
 }
 
@@ -120,7 +126,8 @@ fn say_applied(applied: &Applied, dry_run: bool) {
         } else {
             format!("v{}", rule.previous_version)
         };
-        let (id, to) = (&rule.id, rule.version);
+        let id = &rule.id;
+        let to = rule.version;
         let ended = if rule.ended_rollout { "; this ends its rollout" } else { "" };
 
         match rule.outcome.as_str() {

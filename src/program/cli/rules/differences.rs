@@ -88,7 +88,9 @@ pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), Failure> {
 
     let format = arguments.what.client.fleet.output;
     if format != Format::Table {
-        differences.iter_mut().for_each(|difference| effects.add_to(difference));
+        for difference in &mut differences {
+            effects.add_to(difference);
+        }
         output::print(format, &json!({ "differences": differences }), String::new)?;
     } else if differences.is_empty() {
         say!("no differences in {}", plural(rules.len(), "rule"));
@@ -98,7 +100,9 @@ pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), Failure> {
     }
 
     if format == Format::Table {
-        differences.iter().for_each(|difference| print_difference(difference, NOT_IN_FILES));
+        for difference in &differences {
+            print_difference(difference, NOT_IN_FILES);
+        }
         effects.print(format);
     }
 
@@ -145,9 +149,10 @@ impl HeldRules {
 
     pub(crate) async fn of_orchestrator(client: &Client) -> Result<HeldRules, Failure> {
         let listed = client.list("").await?;
-        let rules = listed.into_iter().filter_map(|one| {
-            let (version, created) = (one.version, Some(WallTime(one.created_ms)));
-            Some((RuleId::parse(&one.id)?, HeldRule { version, data: one.data?, created }))
+        let rules = listed.into_iter().filter_map(|rule| {
+            let id = RuleId::parse(&rule.id)?;
+            let created = Some(WallTime(rule.created_ms));
+            Some((id, HeldRule { version: rule.version, data: rule.data?, created }))
         });
         Ok(HeldRules(rules.collect()))
     }
@@ -270,7 +275,8 @@ pub(super) fn print_difference(difference: &Value, gone: &str) {
     }
 
     say!("~ {id} (v{version})");
-    let (old, new) = (lines(&difference["before"]), lines(&difference["after"]));
+    let old = lines(&difference["before"]);
+    let new = lines(&difference["after"]);
     for line in old.iter().filter(|line| !new.contains(line)) {
         say!("  - {line}");
     }

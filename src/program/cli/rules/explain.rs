@@ -96,7 +96,8 @@ fn steps_text(steps: &[StepEntry]) -> String {
         std::iter::once(["PHASE", "FROM", "RESULT"].map(str::to_owned)).chain(rows).collect();
 
     let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
-    let (first, second) = (width(0), width(1));
+    let first = width(0);
+    let second = width(1);
     let line = |[phase, from, text]: &[String; 3]| {
         one_line(&format!(" {phase:first$}  {from:second$}  {text}")).into_owned()
     };
@@ -158,32 +159,7 @@ fn other_remarks(explained: &ExplanationDocument, status: &StatusDocument) -> Ve
 fn targets_text(explained: &ExplanationDocument, targets: &[TargetEntry]) -> String {
     let used = targets.iter().filter(|target| target.left_out.is_none());
     let has_levels = used.clone().any(|target| target.level.is_some());
-    let rows = used.flat_map(|target| {
-        let share = target.share.map_or("-".into(), |n| format!("{:.1} %", n * 1e2));
-        // Without a relay, the state of the target says nothing about the target.
-        let is_blocked = target.blocked_by_relays == Some(true);
-        let own = vec![
-            target.url.clone(),
-            or_dash(Some(&target.region)),
-            or_dash(target.set.as_deref()),
-            share,
-            if is_blocked { "no relay".to_owned() } else { target.state.clone() },
-            millis(target.cost_ms),
-            millis(target.net_ms),
-        ];
-        let addresses = target.addresses.iter().flatten().map(|one| {
-            let (address, state) = (format!("  {}", one.address), one.state.clone());
-            let [region, set, share, cost, net] = std::array::from_fn(|_| String::new());
-            vec![address, region, set, share, state, cost, net]
-        });
-        let mut rows: Vec<_> =
-            std::iter::once(own).chain(relay_rows(target)).chain(addresses).collect();
-        if has_levels {
-            rows.iter_mut().for_each(|row| row.insert(2, String::new()));
-            rows[0][2] = or_dash(target.level.as_deref());
-        }
-        rows
-    });
+    let rows = used.flat_map(|target| target_rows(target, has_levels));
 
     let mut heading = vec!["TARGET", "REGION", "SET", "SHARE", "STATE", "COST", "NETWORK"];
     if has_levels {
@@ -222,6 +198,37 @@ fn targets_text(explained: &ExplanationDocument, targets: &[TargetEntry]) -> Str
     }
 
     text
+}
+
+/// Returns the table row of a target, followed by the rows of its relays and addresses.
+fn target_rows(target: &TargetEntry, has_levels: bool) -> Vec<Vec<String>> {
+    let share = target.share.map_or("-".into(), |share| format!("{:.1} %", share * 1e2));
+    // While no relay is available, the reported state does not reflect the target's health.
+    let is_blocked = target.blocked_by_relays == Some(true);
+    let mut rows = vec![vec![
+        target.url.clone(),
+        or_dash(Some(&target.region)),
+        or_dash(target.set.as_deref()),
+        share,
+        if is_blocked { "no relay".to_owned() } else { target.state.clone() },
+        millis(target.cost_ms),
+        millis(target.net_ms),
+    ]];
+
+    rows.extend(relay_rows(target));
+    for entry in target.addresses.iter().flatten() {
+        let address = format!("  {}", entry.address);
+        let [region, set, share, cost, net] = std::array::from_fn(|_| String::new());
+        rows.push(vec![address, region, set, share, entry.state.clone(), cost, net]);
+    }
+
+    if has_levels {
+        for row in &mut rows {
+            row.insert(2, String::new());
+        }
+        rows[0][2] = or_dash(target.level.as_deref());
+    }
+    rows
 }
 
 /// Returns the extra rows of a target that is reached through relays: a summary with the latency

@@ -35,7 +35,9 @@ pub(super) async fn show(
 
     let value: Vec<Value> = versions.iter().map(shown).collect();
     output::print(client.output, &Value::Array(value), || {
-        if let Some(since) = since.filter(|_| versions.is_empty()) {
+        if let Some(since) = since
+            && versions.is_empty()
+        {
             return format!("{id} has not changed since {}", output::time(since));
         }
 
@@ -89,9 +91,11 @@ pub(super) async fn show_commits(
     }
 
     let mut edits: BTreeMap<&str, usize> = BTreeMap::new();
-    changes.iter().flat_map(|it| &it.rules).for_each(|it| *edits.entry(&it.id).or_default() += 1);
-    if let Some((id, _)) =
-        edits.iter().find(|(_, count)| **count == HISTORY).filter(|_| since.is_some())
+    for change in changes.iter().flat_map(|commit| &commit.rules) {
+        *edits.entry(&change.id).or_default() += 1;
+    }
+    if since.is_some()
+        && let Some((id, _)) = edits.iter().find(|(_, count)| **count == HISTORY)
     {
         eprintln!(
             "note: only {HISTORY} versions of a rule are stored, so earlier edits of {id} may be missing"
@@ -162,21 +166,22 @@ pub(super) async fn roll_back(
     let was_site = versions.iter().filter_map(|one| one.data.as_ref()).any(|data| is_site(data));
     let current = versions.iter().find(|one| was_in_force(one));
     let is_staged = current.is_some_and(|one| one.rollout.is_some());
-    let write = match version_of_new_rule(&versions).filter(|_| to.is_none()) {
-        _ if to_conflict => restore_conflict(rule, &versions)?,
-        Some(version) => {
-            offer_deletion(id, version, arguments)?;
-            Write { expected: Some(version), ..Write::new(rule, None) }
+
+    let write = if to_conflict {
+        restore_conflict(rule, &versions)?
+    } else if to.is_none()
+        && let Some(version) = version_of_new_rule(&versions)
+    {
+        offer_deletion(id, version, arguments)?;
+        Write { expected: Some(version), ..Write::new(rule, None) }
+    } else {
+        let write = rollback(rule, versions, to)?;
+        // A new rule that is still rolling out is deleted without asking, as by `rollout abort`.
+        // Scripts rely on the deletion, so only a user at a terminal is asked.
+        if write.data.is_none() && !is_staged && can_ask() {
+            ask(&format!("The rule {id} did not exist before its last change. Delete it?"))?;
         }
-        None => {
-            let write = rollback(rule, versions, to)?;
-            // A new rule whose rollout still runs is withdrawn, as `rollout abort` does. Scripts rely
-            // on the deletion, so only a person is asked.
-            if write.data.is_none() && !is_staged && can_ask() {
-                ask(&format!("The rule {id} did not exist before its last change. Delete it?"))?;
-            }
-            write
-        }
+        write
     };
 
     let writes = [write];
@@ -191,7 +196,8 @@ pub(super) async fn roll_back(
 /// Returns the current version if the rule has not changed since it was created.
 fn version_of_new_rule(versions: &[Stored]) -> Option<u64> {
     let used: Vec<&Stored> = versions.iter().filter(|one| was_in_force(one)).collect();
-    let (current, first) = (used.first()?, used.last()?);
+    let current = used.first()?;
+    let first = used.last()?;
     let is_unchanged = used.iter().all(|one| one.data == current.data && one.rollout.is_none());
     (first.version == 1 && current.data.is_some() && is_unchanged).then_some(current.version)
 }

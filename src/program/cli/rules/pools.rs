@@ -30,7 +30,9 @@ pub(super) fn effective_targets(rule: &Rule, all: &[Stored]) -> Vec<PoolTarget> 
 
     let mut pools = Pools::default();
     for stored in all {
-        if let (Some(id), Some(data)) = (RuleId::parse(&stored.id), &stored.data) {
+        if let Some(id) = RuleId::parse(&stored.id)
+            && let Some(data) = &stored.data
+        {
             pools.set(&id, pool(data).as_ref());
         }
     }

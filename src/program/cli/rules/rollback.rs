@@ -93,7 +93,9 @@ pub(crate) async fn run(arguments: &RollbackArguments) -> Result<(), Failure> {
     let differences: Vec<Value> = differences.collect();
     let is_text = arguments.client.output == Format::Table;
     if is_text {
-        differences.iter().for_each(|difference| print_difference(difference, "was not there"));
+        for difference in &differences {
+            print_difference(difference, "was not there");
+        }
     }
 
     match writes.len() {
@@ -141,7 +143,8 @@ fn check_undone(changed: &[Earlier], revision: u64) -> Result<(), Failure> {
         return Ok(());
     }
 
-    let (count, all) = (later.len(), changed.len());
+    let count = later.len();
+    let all = changed.len();
     let cause = format!("{count} of {all} rules have changed again since revision {revision}");
     let next = format!(
         "`tradewind rollback --to {}` undoes all changes since then, `tradewind rule rollback ID --to \

@@ -7,6 +7,7 @@ use super::rollout_figures::{figures_rows, rollout_json};
 use crate::cli::author::NoteArguments;
 use crate::cli::completion;
 use crate::cli::connection::FleetArguments;
+use crate::console::client::RolloutStatus;
 use crate::console::failure::Failure;
 use crate::console::output;
 
@@ -52,7 +53,9 @@ async fn control(arguments: &RolloutArguments, action: &str, done: &str) -> Resu
     let RolloutArguments { name, note, client } = arguments;
     let connected = client.connect_to_write().await?.with_note(note.note());
     let (revision, warnings) = connected.control_rollout(name, action).await?;
-    warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+    for warning in &warnings {
+        eprintln!("warning: {warning}");
+    }
 
     let value = json!({ "name": name, "outcome": done, "revision": revision });
     output::print(client.output, &value, || {
@@ -67,24 +70,7 @@ async fn status(name: &str, arguments: &FleetArguments) -> Result<(), Failure> {
             return "no rollout is under way, and none ended in the last hour".to_string();
         }
 
-        let rows = rollouts.iter().map(|one| {
-            let nodes = one.nodes_new + one.nodes_old;
-            let (stage, nodes) = match one.stages.len() {
-                0 => (String::new(), String::new()),
-                all => (
-                    format!("{}/{all} {}", one.stage_number, one.stage),
-                    format!("{}/{nodes}", one.nodes_new),
-                ),
-            };
-            vec![
-                one.id.clone(),
-                one.rules.join(", "),
-                one.state.clone(),
-                stage,
-                nodes,
-                one.detail.clone(),
-            ]
-        });
+        let rows = rollouts.iter().map(status_row);
         let heading = ["ROLLOUT", "RULES", "STATE", "STAGE", "NODES", "DETAIL"];
         let table = output::table(&heading, rows.collect());
 
@@ -96,4 +82,24 @@ async fn status(name: &str, arguments: &FleetArguments) -> Result<(), Failure> {
         let heading = ["RULE", "VERSION", "NODES", "REQUESTS", "FAILED", "P50", "P99"];
         format!("{table}\n\n{}", output::table(&heading, compared))
     })
+}
+
+fn status_row(rollout: &RolloutStatus) -> Vec<String> {
+    let nodes = rollout.nodes_new + rollout.nodes_old;
+    let (stage, nodes) = match rollout.stages.len() {
+        0 => (String::new(), String::new()),
+        all => (
+            format!("{}/{all} {}", rollout.stage_number, rollout.stage),
+            format!("{}/{nodes}", rollout.nodes_new),
+        ),
+    };
+
+    vec![
+        rollout.id.clone(),
+        rollout.rules.join(", "),
+        rollout.state.clone(),
+        stage,
+        nodes,
+        rollout.detail.clone(),
+    ]
 }

@@ -19,7 +19,8 @@ pub(super) async fn wait(
     format: Format,
 ) -> (Value, Result<(), Failure>) {
     let begun = Instant::now();
-    let (mut said, mut has_explained) = (String::new(), false);
+    let mut printed_state = String::new();
+    let mut has_explained = false;
     let next = format!("tradewind rollout status {id}");
 
     loop {
@@ -56,11 +57,12 @@ pub(super) async fn wait(
         }
 
         let state = format!("{} {}", rollout.state, rollout.stage);
-        if format == Format::Table && state != said {
+        if format == Format::Table && state != printed_state {
             let all = plural(rollout.nodes_new + rollout.nodes_old, "node");
             let nodes = format!("{} of {all}", rollout.nodes_new);
             say!("rollout {id}   {}   {}   {nodes}", rollout.state, rollout.stage);
-            (said, has_explained) = (state, false);
+            printed_state = state;
+            has_explained = false;
         }
         if format == Format::Table && rollout.unclear && !has_explained {
             say!("rollout {id}   waits   {}   {}", rollout.stage, rollout.detail);

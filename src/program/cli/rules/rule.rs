@@ -80,7 +80,9 @@ pub(crate) async fn run(command: &RuleCommand) -> Result<(), Failure> {
 
 /// Runs `tradewind rule get` and its short form, `tradewind get`.
 pub(crate) async fn get(arguments: &GetArguments) -> Result<(), Failure> {
-    let (version, effective, arguments) = (arguments.version, arguments.effective, &arguments.rule);
+    let version = arguments.version;
+    let effective = arguments.effective;
+    let arguments = &arguments.rule;
     let format = arguments.client.fleet.output;
 
     if let Some(node) = arguments.client.node().await? {
@@ -199,7 +201,8 @@ async fn rename(
     note: &WriteArguments,
     arguments: &FleetArguments,
 ) -> Result<(), Failure> {
-    let (old, new) = (rule_id(old)?, rule_id(new)?);
+    let old = rule_id(old)?;
+    let new = rule_id(new)?;
     if old == new {
         return Err(Failure::usage("both ids are the same"));
     }

@@ -251,7 +251,9 @@ impl Parsed {
     /// fleet's sites are not known here.
     fn warned(self) -> Vec<ParsedRule> {
         self.warn();
-        self.empty_lists.iter().for_each(|list| eprintln!("warning: {list}"));
+        for list in &self.empty_lists {
+            eprintln!("warning: {list}");
+        }
         self.rules
     }
 }

@@ -62,7 +62,9 @@ pub(super) async fn show_effective(
         .map(|(hosts, settings)| json!({ "hosts": hosts, "settings": settings }))
         .collect();
     if decoded.pools.is_some() {
-        shown.iter_mut().for_each(|group| group["poolTargets"] = json!(targets));
+        for group in &mut shown {
+            group["poolTargets"] = json!(targets);
+        }
     }
 
     output::print(format, &json!(shown), || {

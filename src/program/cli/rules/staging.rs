@@ -51,7 +51,8 @@ impl StagingArguments {
             return Err(Failure::usage(cause).next("write wait, continue=30m or revert=30m"));
         }
 
-        let (by_prefix, stages) = (!self.rollout, self.stages.clone());
+        let by_prefix = !self.rollout;
+        let stages = self.stages.clone();
         Ok((!self.now).then_some(Staging { by_prefix, stages, stage_time, unclear }))
     }
 }

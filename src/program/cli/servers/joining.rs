@@ -30,7 +30,8 @@ pub(super) fn admission(arguments: &NodeArguments) -> Result<Option<Admission>, 
     })?;
 
     if let Some(admission) = &decided {
-        let (region, certified) = (&flags.region, &admission.joined().identity.region);
+        let region = &flags.region;
+        let certified = &admission.joined().identity.region;
         if !region.is_empty() && region != certified {
             tracing::warn!(region, %certified, "--region is ignored: the certificate has another");
         }

@@ -135,7 +135,8 @@ async fn take_sockets(
     path: PathBuf,
     options: &NodeOptions,
 ) -> Result<Option<(OldProcess, Inherited)>, Failure> {
-    let (rules, http3) = (options.rules.clone(), options.traffic.http3);
+    let rules = options.rules.clone();
+    let http3 = options.traffic.http3;
     let prepare = move || rules.as_deref().map_or(Ok(()), rules_file::check);
     let taken = tokio::task::spawn_blocking(move || hand_over::take(&path, http3, prepare)).await;
 
@@ -165,7 +166,9 @@ pub(super) async fn serve(
     pace: DrainPace,
     stop: impl Future<Output = ()>,
 ) {
-    let (leaving, hurry) = (CancellationToken::new(), CancellationToken::new());
+    let leaving = CancellationToken::new();
+    let hurry = CancellationToken::new();
+
     let signalled = async {
         tokio::select! {
             () = signals.ended() => service::notify("STOPPING=1"),
@@ -201,7 +204,8 @@ pub(super) fn run_to_end(
     options: NodeOptions,
     work: impl AsyncFnOnce(NodeOptions) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let (runtime, log) = (control_runtime(threads)?, options.access_log.clone());
+    let runtime = control_runtime(threads)?;
+    let log = options.access_log.clone();
     let work = async {
         let certificates = options.traffic.certificates.clone();
         background::spawn(reread_on_hangup(options.access_log.clone(), certificates));
@@ -298,8 +302,9 @@ pub(super) fn node_options(
     let distances = arguments.simulate.as_deref().map(read_distances);
     let distances = distances.and_then(|read| read.map_err(&mut note).ok());
 
-    let (Some(id), true) = (id, wrong.is_empty()) else {
-        return Err(Failure::configuration(wrong.join("\n")));
+    let id = match id {
+        Some(id) if wrong.is_empty() => id,
+        _ => return Err(Failure::configuration(wrong.join("\n"))),
     };
 
     let cores = std::thread::available_parallelism().map_or(1, usize::from);

@@ -47,7 +47,8 @@ impl EtcdArguments {
             }
         };
 
-        (options.ca, options.certificate) = (self.etcd_ca.clone(), self.etcd_certificate.clone());
+        options.ca = self.etcd_ca.clone();
+        options.certificate = self.etcd_certificate.clone();
         options.user = user;
         Ok(options)
     }

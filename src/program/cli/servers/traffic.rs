@@ -212,22 +212,10 @@ impl TrafficArguments {
         let announcers = networks("--proxy-protocol", &self.proxy_protocol, note);
         let believed = networks("--trusted-proxies", &self.trusted_proxies, note);
 
-        let mut read_size = |flag: &str, size: Option<&String>| {
-            let size = size?.trim();
-            if size == "0" {
-                return Some(u64::MAX);
-            }
-            let read = parse_size(size).map(|size| if size == 0 { u64::MAX } else { size });
-            if let Err(why) = &read {
-                let hint = why.hint.as_deref().map_or(String::new(), |hint| format!(" ({hint})"));
-                note(format!("{flag} {size}: {}{hint}", why.detail));
-            }
-            read.ok()
-        };
-        let memory = read_size("--max-memory", self.max_memory.as_ref());
-        let body = read_size("--max-request-body", self.max_request_body.as_ref());
+        let memory = size_limit("--max-memory", self.max_memory.as_deref(), note);
+        let body = size_limit("--max-request-body", self.max_request_body.as_deref(), note);
         // For the cache, 0 means no memory instead of no limit.
-        let cache = read_size("--cache-memory", self.cache_memory.as_ref());
+        let cache = size_limit("--cache-memory", self.cache_memory.as_deref(), note);
         let cache = cache.map(|size| if size == u64::MAX { 0 } else { size });
         if cache.zip(memory).is_some_and(|(cache, memory)| cache >= memory) {
             note("--cache-memory is a part of --max-memory, so it must be smaller".to_owned());
@@ -278,6 +266,21 @@ impl TrafficArguments {
             traces: self.traces.options(note),
         }
     }
+}
+
+/// Parses a size limit, and converts 0 to `u64::MAX`. Reports an invalid size to `note`.
+fn size_limit(flag: &str, size: Option<&str>, note: &mut impl FnMut(String)) -> Option<u64> {
+    let size = size?.trim();
+    if size == "0" {
+        return Some(u64::MAX);
+    }
+
+    let parsed = parse_size(size).map(|size| if size == 0 { u64::MAX } else { size });
+    if let Err(why) = &parsed {
+        let hint = why.hint.as_deref().map_or(String::new(), |hint| format!(" ({hint})"));
+        note(format!("{flag} {size}: {}{hint}", why.detail));
+    }
+    parsed.ok()
 }
 
 fn relay_address(text: &str) -> Result<SocketAddr, &'static str> {

@@ -100,8 +100,9 @@ pub(super) fn report(import: &Import) {
             continue;
         }
 
-        let (location, what, instead) =
-            (one_line(location), one_line(&note.what), one_line(&note.instead));
+        let location = one_line(location);
+        let what = one_line(&note.what);
+        let instead = one_line(&note.instead);
         let step = if note.is_advice { "next" } else { "instead" };
         eprintln!("{}: {location}: {what}\n  {step}: {instead}", note.heading());
         if note.closes {

@@ -121,7 +121,8 @@ impl ServeArguments {
             peer_listen: Some(or_default(self.peer_listen, 7500)),
             ..NodeArguments::alone(id, self.listen, data.join("node"), self.node)
         };
-        let (drain, node) = (drain_pace(&node)?, node_options(&node, None)?);
+        let drain = drain_pace(&node)?;
+        let node = node_options(&node, None)?;
 
         let grpc_listen = or_default(self.grpc_listen, 7400);
         let orchestrator = OrchestratorOptions {

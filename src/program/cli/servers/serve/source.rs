@@ -133,7 +133,8 @@ fn rule_of_flags(
         ));
     }
 
-    let (hosts, targets) = (entries(from), entries(to));
+    let hosts = entries(from);
+    let targets = entries(to);
     if targets.is_empty() {
         if host_header.is_some() {
             return Err(Failure::usage("--host-header applies only to --to")

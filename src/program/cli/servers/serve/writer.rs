@@ -48,7 +48,8 @@ impl RuleWriter {
         self.allow(rules.iter().flat_map(|rule| loopback_targets(&rule.rule)));
 
         let client = connect(&self.data).await?;
-        let (written, held) = (self.written(), held_rules(&client).await?);
+        let written = self.written();
+        let held = held_rules(&client).await?;
 
         let wanted = rules.iter().map(|rule| (rule.id.clone(), rule.data.clone())).collect();
         let mut writes = plan(&wanted, &written, &held);
