@@ -10,27 +10,29 @@ use crate::condition::Condition;
 /// The name and the issuers that the certificates of a Service's pods must have.
 pub(super) struct BackendTls<'a> {
     pub(super) hostname: &'a str,
-    /// PEM texts; none for the CAs of the nodes.
+    /// The CA certificates as PEM. If there are none, the nodes use their own trusted CAs.
     pub(super) authorities: Vec<String>,
 }
 
 impl<'a> BackendTls<'a> {
-    /// Reads a policy, or says why it cannot be applied.
+    /// Reads a BackendTLSPolicy. The error explains why the policy cannot be applied.
     pub(super) fn read(policy: &'a Policy, cluster: &Cluster) -> Result<BackendTls<'a>, String> {
         let source = policy.source();
         let validation = policy.spec.validation.as_ref();
         let named = validation.and_then(|it| Some((it.hostname.as_ref()?, &it.subject_alt_names)));
         let (hostname, names) =
             named.ok_or_else(|| format!("{source} has no validation.hostname"))?;
+
         if !names.is_empty() && !names.iter().any(|name| name.hostname == *hostname) {
             return Err(format!("the subjectAltNames of {source} must include its hostname"));
         }
+
         let authorities = authorities(policy, cluster).map_err(|it| it.message)?;
         Ok(BackendTls { hostname, authorities })
     }
 }
 
-/// The CAs of a policy, or its condition `ResolvedRefs`.
+/// Returns the CA certificates of a policy. The error is the policy's `ResolvedRefs` condition.
 pub(super) fn authorities(policy: &Policy, cluster: &Cluster) -> Result<Vec<String>, Condition> {
     let read = |key: Key| secrets::referenced_ca(cluster, &key, policy, "InvalidKind");
     ca_references(policy).map(read).collect()

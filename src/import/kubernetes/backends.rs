@@ -1,4 +1,5 @@
-//! References to services as targets: their names, or the addresses of their ready endpoints.
+//! Resolves references to Services into targets: their DNS names, or the addresses of their ready
+//! endpoints.
 
 use std::collections::BTreeSet;
 
@@ -20,30 +21,32 @@ use crate::missing::Note;
 use crate::pools::segment;
 use crate::weights::{Origin, Set};
 
-/// Where references of a route lead.
+/// The targets that the backend references of a route resolve to.
 #[derive(Debug, Default)]
 pub(super) struct Backends {
     sets: Vec<Set>,
-    /// The CAs of their BackendTLSPolicies.
+    /// The CA certificates from the BackendTLSPolicies of the Services.
     authorities: BTreeSet<String>,
-    /// The Services in other namespaces that were allowed, as `StoredInput` has them.
+    /// The permitted references to Services in other namespaces, in the format of
+    /// `StoredInput::granted`.
     pub(super) granted: Vec<String>,
-    /// The first reference that leads nowhere.
+    /// The error of the first reference that cannot be resolved.
     pub(super) failure: Option<Condition>,
-    /// The weight of such references, if their share of the requests has to fail.
+    /// The total weight of the unresolved references, if their share of the requests has to fail.
     failing_weight: u64,
     notes: Vec<Note>,
 }
 
-/// A port of a service.
+/// A reference to a port of a Service.
 pub(super) struct Reference<'a> {
     pub(super) namespace: &'a str,
     pub(super) name: &'a str,
     pub(super) port: &'a Port,
     pub(super) weight: u64,
-    /// `http`, `https` or `h2c`, unless the service says something else; or `tcp`.
+    /// The scheme: `http`, `https`, `h2c` or `tcp`. The port's `appProtocol` can override every
+    /// scheme but `tcp`.
     pub(super) scheme: &'a str,
-    /// The name in the certificates of its pods. Invariant: only with `https`.
+    /// The name in the certificates of the Service's pods. Invariant: it is set only with `https`.
     pub(super) server_name: Option<&'a str>,
 }
 
@@ -54,7 +57,7 @@ impl<'a> Reference<'a> {
 }
 
 impl Backends {
-    /// The `backendRefs` of a rule of a route, or that of a mirror.
+    /// Resolves the `backendRefs` of a route's rule, or the `backendRef` of a mirror.
     pub(super) fn of_references(
         references: &[BackendReference],
         scheme: &str,
@@ -63,11 +66,13 @@ impl Backends {
     ) -> Backends {
         let cluster = surroundings.cluster;
         let mut backends = Backends::default();
+
         for reference in references {
             let name = &reference.name;
             let kind = reference.kind.as_deref().unwrap_or("Service");
             let namespace = reference.namespace.as_deref().unwrap_or(route.namespace());
             let (weight, known) = (reference.weight.unwrap_or(1), backends.sets.len());
+
             if kind != "Service" || !matches!(&*reference.group, "" | "core") {
                 backends.fail("InvalidKind", format!("{kind} {name} is no Service"));
             } else if !may_use(route, namespace, name, cluster) {
@@ -80,6 +85,7 @@ impl Backends {
                 let plain = Reference::new(namespace, name, &reference.port, scheme);
                 backends.add_with_policy(&Reference { weight, ..plain }, surroundings);
             }
+
             if backends.sets.len() == known {
                 if surroundings.gateways.choices.has_gateway_services {
                     backends.failing_weight += weight;
@@ -88,19 +94,22 @@ impl Backends {
                 backends.add_filters(&reference.filters);
             }
         }
+
         backends
     }
 
-    /// Gives the set that was added last the filters of its reference.
+    /// Applies the filters of a backend reference to the set that was added last.
     fn add_filters(&mut self, filters: &[RouteFilter]) {
         let Some((set, earlier)) = self.sets.split_last_mut() else { return };
         match route_filters::of_backend(filters) {
             Ok(edits) => set.request_headers = edits,
             Err(note) => self.notes.push(note),
         }
+
         let has_headers =
             |other: &&Set| other.request_headers.is_some() || set.request_headers.is_some();
-        // A rule has each address only once.
+        // A rule lists each address only once, so one Service cannot get two different sets of
+        // headers.
         if earlier.iter().filter(has_headers).any(|other| other.service == set.service) {
             self.notes.push(route_filters::for_whole_rule());
         } else if earlier.iter().filter(has_headers).any(|other| other.name == set.name) {
@@ -111,6 +120,7 @@ impl Backends {
     fn add_with_policy(&mut self, plain: &Reference<'_>, surroundings: &Surroundings<'_>) {
         let Surroundings { cluster, policies, .. } = surroundings;
         let policy = policies.backend_tls(plain.namespace, plain.name, plain.port);
+
         match policy.map(|policy| BackendTls::read(policy, cluster)) {
             None => self.add(plain, cluster),
             Some(_) if plain.scheme == "tcp" => {
@@ -132,13 +142,14 @@ impl Backends {
         self.failure.get_or_insert(Condition::fails(reason, message));
     }
 
-    /// Adds the targets of a service.
+    /// Adds the targets of a Service, or records why the reference cannot be resolved.
     pub(super) fn add(&mut self, reference: &Reference<'_>, cluster: &Cluster) {
         let Reference { namespace, name, port, weight, scheme, server_name } = *reference;
         let service = cluster.find::<Service>(namespace, name).map(|it| &*it.spec);
         if service.is_none() && cluster.is_live() {
             return self.fail("BackendNotFound", format!("there is no Service {namespace}/{name}"));
         }
+
         let is_external = service.is_some_and(|one| one.r#type == "ExternalName");
         if is_external && cluster.is_live() && !cluster.allows_external_names {
             let message = format!(
@@ -160,8 +171,10 @@ impl Backends {
             Some("https") => Some("https"),
             _ => None,
         };
+
         let mut identity = format!("{}/{}/{number}", segment(namespace), segment(name));
-        // Targets contain the scheme, so a route that chooses another one needs a pool of its own.
+        // Targets contain the scheme, so a route that chooses another scheme needs a pool of its
+        // own.
         if own_scheme.is_none() && scheme != "http" {
             identity = format!("{identity}/{scheme}");
         }
@@ -186,22 +199,25 @@ impl Backends {
             Some(address) => set.targets.push(origin.target(&address)),
             None => set.origin = Some(origin),
         }
+
         endpoints::fill(&mut set, cluster);
         self.sets.push(set);
     }
 
-    /// Adds sets whose shares are of another whole.
+    /// Adds the sets of `other`, and scales all weights so that `other` gets `weight` out of
+    /// `total`.
     pub(super) fn join(&mut self, other: Backends, weight: u64, total: u64) {
         for set in &mut self.sets {
             set.weight = set.weight.saturating_mul(total.saturating_sub(weight));
         }
         self.failure = self.failure.take().or(other.failure);
+
         let others = other.sets.into_iter();
         self.sets
             .extend(others.map(|set| Set { weight: set.weight.saturating_mul(weight), ..set }));
     }
 
-    /// Writes the targets into a rule, or the error that clients get without any.
+    /// Writes the targets into a draft. Without any backend, an HTTP rule responds with 500.
     pub(super) fn write(self, draft: &mut Draft) {
         if let Some(failure) = &self.failure {
             let instead = if self.failing_weight > 0 {
@@ -212,18 +228,22 @@ impl Backends {
             };
             draft.note(Note::fault(format!("backend: {}", failure.message), instead));
         }
+
         if !self.authorities.is_empty() {
             draft
                 .filters
                 .set("targetTls", json!({ "ca": Vec::from_iter(self.authorities).join("\n") }));
         }
+
         let sets: Vec<Set> = self.sets.into_iter().filter(|set| set.weight > 0).collect();
         self.notes.into_iter().for_each(|note| draft.note(note));
+
         if self.failing_weight > 0 && !sets.is_empty() {
             let total = self.failing_weight + sets.iter().map(|set| set.weight).sum::<u64>();
             let percent = show_share(self.failing_weight as f64 / total as f64);
             draft.filters.add("abort", json!({ "percent": percent }));
         }
+
         // A rule for connections cannot respond. Without endpoints, it closes them.
         if sets.is_empty() && !draft.passes() {
             draft.set("respond", json!({ "status": 500 }));
@@ -233,7 +253,8 @@ impl Backends {
     }
 }
 
-/// Each TCP port of each Service, for the routes of other clusters and for rules that people write.
+/// Returns a set for each TCP port of each Service, for use by the routes of other clusters and by
+/// handwritten rules.
 pub(super) fn all_services(cluster: &Cluster) -> Vec<Set> {
     let mut backends = Backends::default();
     for service in cluster.all::<Service>() {
@@ -244,7 +265,9 @@ pub(super) fn all_services(cluster: &Cluster) -> Vec<Set> {
             if cluster.unreadable.is_empty() {
                 continue;
             }
-            // The routes or policies that chose another scheme may be hidden.
+
+            // The routes or policies that chose another scheme may be unreadable, so their
+            // published pools are kept.
             for suffix in cluster.published.suffixes(&format!("pool.{namespace}.{name}.{number}")) {
                 let mut parts = suffix.splitn(2, '.');
                 let reference =
@@ -253,6 +276,7 @@ pub(super) fn all_services(cluster: &Cluster) -> Vec<Set> {
             }
         }
     }
+
     backends.sets
 }
 
@@ -260,8 +284,8 @@ fn dns_name(reference: &Reference<'_>) -> String {
     format!("{}.{}.svc.cluster.local", reference.name, reference.namespace)
 }
 
-/// Where a Service is reached, unless at its endpoints. `own` is its port with this `number`, if it
-/// declares that.
+/// Returns the DNS name and port of a Service, or `None` if its endpoints are used instead. `own`
+/// is the Service's declaration of the port `number`, if it has one.
 fn named_address(
     reference: &Reference<'_>,
     own: Option<&ServicePort>,
@@ -271,6 +295,7 @@ fn named_address(
     let Reference { namespace, name, .. } = *reference;
     let spec = cluster.find::<Service>(namespace, name).map(|it| &*it.spec);
     let target_port = own.and_then(|own| own.target_port.number()).unwrap_or(number);
+
     let address = if let Some(external) = spec.filter(|it| it.r#type == "ExternalName") {
         format!("{}:{target_port}", external.external_name.as_deref().unwrap_or_default())
     } else if cluster.is_live() {
@@ -284,7 +309,8 @@ fn named_address(
     Some(address)
 }
 
-/// While ReferenceGrants cannot be read, a route keeps the Services that it has, and gains none.
+/// Whether a route may refer to a Service. While ReferenceGrants cannot be read, a route keeps the
+/// Services that it already uses, but gains no new ones.
 fn may_use(route: &Route, namespace: &str, name: &str, cluster: &Cluster) -> bool {
     let had_it = || match &cluster.published.input.granted {
         Some(granted) => granted.contains(&grant(route, namespace, name)),
@@ -294,11 +320,12 @@ fn may_use(route: &Route, namespace: &str, name: &str, cluster: &Cluster) -> boo
         || cluster.unreadable.contains("ReferenceGrant") && had_it()
 }
 
+/// Formats an entry of `StoredInput::granted`.
 fn grant(route: &Route, namespace: &str, name: &str) -> String {
     format!("{} to {namespace}/{name}", route.source())
 }
 
-/// Whether a route or a Gateway may refer to the object of the core group with this kind, namespace and name.
+/// Whether the route or Gateway `by` may refer to the given object of the core API group.
 pub(super) fn is_granted(
     kind: &str,
     namespace: &str,
@@ -316,5 +343,6 @@ pub(super) fn is_granted(
     };
     let fits =
         |it: &ReferenceGrant| it.spec.from.iter().any(is_from) && it.spec.to.iter().any(is_to);
+
     namespace == by.namespace() || !cluster.is_live() || cluster.in_namespace(namespace).any(fits)
 }

@@ -1,4 +1,4 @@
-//! Objects by kind, namespace and name.
+//! Stores Kubernetes objects by kind, namespace and name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -17,7 +17,7 @@ use crate::translation::Translation;
 
 pub const GATEWAY_GROUP: &str = "gateway.networking.k8s.io";
 
-/// What manifests or an API server have.
+/// The objects that were read from manifests or from an API server.
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
     objects: BTreeMap<Key, AnyObject>,
@@ -25,14 +25,16 @@ pub struct Cluster {
     slices: BTreeMap<(String, String), BTreeSet<Key>>,
     /// The Services that were looked up, whether they exist or not.
     used_services: Arc<Mutex<BTreeSet<Key>>>,
-    /// The policies in manifests. Those of different groups can have the same key.
+    /// The policies from manifests. They are not in `objects`, because policies of different API
+    /// groups can have the same key.
     policies: Vec<AnyObject>,
-    /// The controller whose gateways count. None for manifests: there everything counts, and
-    /// services are reached at their names.
+    /// The name of the controller whose Gateways are translated. It is `None` for manifests, where
+    /// all Gateways are translated and Services are reached by their DNS names.
     pub controller: Option<String>,
-    /// Whether the input has the settings of a Traefik, which then serves Ingresses without a class.
+    /// Whether the input contains Traefik's settings. Traefik then serves the Ingresses without a
+    /// class.
     pub(crate) has_traefik: bool,
-    /// The kinds that the API server refuses to show. What is known of them may be incomplete.
+    /// The kinds to which the API server denies access. Objects of these kinds may be missing.
     pub unreadable: BTreeSet<&'static str>,
     /// Whether a needed ConfigMap is listed, but its content could not be read.
     pub has_unread_config_map: bool,
@@ -42,7 +44,7 @@ pub struct Cluster {
     pub allows_external_names: bool,
 }
 
-/// Kinds that are read.
+/// The standard kinds that are read from manifests.
 const KINDS: [&str; 13] = [
     "Namespace",
     "HTTPRoute",
@@ -70,7 +72,7 @@ pub(super) const TRAEFIK_KINDS: [&str; 7] = [
     "ServersTransport",
 ];
 
-/// Groups of further kinds that say something to a proxy.
+/// The API groups that configure proxies. An object of these groups that is not read gets a note.
 const GROUPS: [&str; 9] = [
     "gateway.networking.k8s.io",
     "traefik.io",
@@ -84,7 +86,8 @@ const GROUPS: [&str; 9] = [
 ];
 
 impl Cluster {
-    /// Of an API server, for one controller; of manifests for none.
+    /// Creates an empty cluster. Pass the controller's name for an API server, and `None` for
+    /// manifests.
     pub fn for_controller(controller: Option<String>) -> Cluster {
         Cluster { controller, ..Cluster::default() }
     }
@@ -96,10 +99,12 @@ impl Cluster {
         {
             return items.into_iter().for_each(|item| self.add(item, file, all));
         }
+
         let Some(object) = AnyObject::read(None, body, file) else { return };
         if object.typed::<Policy>().is_some_and(|it| it.spec.affects_routes(&it.group)) {
             return self.policies.push(object);
         }
+
         let group = object.group.as_str();
         // Istio has a kind with the same name.
         let is_other_gateway = object.key.0 == "Gateway" && group != GATEWAY_GROUP;
@@ -171,7 +176,6 @@ impl Cluster {
         self.objects.range(first..).map(|(_, object)| object)
     }
 
-    /// The routes of all kinds.
     pub(super) fn routes(&self) -> impl Iterator<Item = &Route> {
         ["HTTPRoute", "GRPCRoute", "TLSRoute", "TCPRoute"]
             .into_iter()
@@ -199,7 +203,7 @@ impl Cluster {
         keys.into_iter().flatten().filter_map(|key| self.objects.get(key)?.typed())
     }
 
-    /// An object that states no namespace, such as a Namespace or a GatewayClass.
+    /// Finds an object that has no namespace, such as a Namespace or a GatewayClass.
     pub(super) fn unscoped(&self, kind: &str, name: &str) -> Option<&AnyObject> {
         self.get(kind, "default", name).filter(|object| !object.has_namespace())
     }
@@ -217,18 +221,20 @@ impl Cluster {
         self.get(T::NAME, namespace, name)?.typed()
     }
 
-    /// Whether this comes from an API server, which has everything that is referred to.
+    /// Whether the objects come from an API server. Unlike manifests, it has every object that
+    /// exists.
     pub(super) fn is_live(&self) -> bool {
         self.controller.is_some()
     }
 
-    /// Whether an object may seem not to be served only because another one cannot be read.
+    /// Whether unreadable kinds could make a served object look as if it were not served.
     pub fn hides_entrances(&self) -> bool {
         let kinds = ["Ingress", "IngressClass", "Gateway", "GatewayClass", "ReferenceGrant"];
         kinds.iter().any(|kind| self.unreadable.contains(kind)) || self.hides_listener_sets()
     }
 
-    /// Whether a Gateway may have ListenerSets that cannot be read, or whose namespace cannot.
+    /// Whether a Gateway may be missing ListenerSets, because ListenerSets or Namespaces cannot be
+    /// read.
     pub fn hides_listener_sets(&self) -> bool {
         let lacks = |kind| self.unreadable.contains(kind);
         self.gateways().any(|it| match it.spec.allowed_listeners.namespaces.from {

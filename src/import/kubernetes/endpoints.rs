@@ -1,4 +1,4 @@
-//! The endpoints of Services as targets, and the rules that follow when they change.
+//! Turns the endpoints of Services into targets, and updates the rules when endpoints change.
 
 use std::collections::BTreeSet;
 
@@ -10,23 +10,26 @@ use crate::pools::pool_rule;
 use crate::translation::{Import, Imported};
 use crate::weights::Set;
 
-/// Gives a set the present endpoints of its origin.
+/// Fills a set with the current endpoints of its Service.
 pub(super) fn fill(set: &mut Set, cluster: &Cluster) {
     let Some(origin) = &set.origin else { return };
+
     let (mut ready, mut terminating) = (BTreeSet::new(), BTreeSet::new());
     for slice in cluster.slices(&origin.service.0, &origin.service.1) {
         let mut ports = slice.spec.ports.iter().filter(|port| port.name == origin.port_name);
         let Some(port) = ports.find_map(|port| port.port) else { continue };
+
         for endpoint in &slice.spec.endpoints {
             let conditions = &endpoint.conditions;
             let addresses = if conditions.ready != Some(false) {
                 &mut ready
             } else if conditions.terminating && conditions.serving {
-                // Like kube-proxy, rules use these if none is ready.
+                // Like kube-proxy, rules use terminating endpoints if no endpoint is ready.
                 &mut terminating
             } else {
                 continue;
             };
+
             addresses.extend(endpoint.addresses.first().map(
                 |address| match address.contains(':') {
                     true => format!("[{address}]:{port}"),
@@ -35,13 +38,15 @@ pub(super) fn fill(set: &mut Set, cluster: &Cluster) {
             ));
         }
     }
+
     set.targets = ready.iter().map(|address| origin.target(address)).collect();
     set.leaving = terminating.difference(&ready).map(|address| origin.target(address)).collect();
 }
 
-/// Makes the rules of some Services again, after nothing but their endpoints has changed. Returns the
-/// indices of those that differ now. After none, the cluster has to be translated again, because a rule
-/// has become valid or invalid.
+/// Rebuilds the rules that use `services`, after only their endpoints have changed.
+///
+/// Returns the indices of the changed rules. Returns `None` if a rule has become valid or invalid,
+/// in which case the cluster has to be translated again.
 pub fn refresh_endpoints(
     import: &mut Import,
     services: &BTreeSet<(String, String)>,
@@ -54,6 +59,7 @@ pub fn refresh_endpoints(
         if !recipe.services().any(|service| services.contains(service)) {
             continue;
         }
+
         let mut draft = recipe.draft(|set| fill(set, cluster));
         let id = old.rule.id.as_str();
         let new = if let Action::Pool(pool) = &old.rule.rule.action {
@@ -64,11 +70,13 @@ pub fn refresh_endpoints(
             placement.apply(&mut draft);
             Imported::of_draft(id, draft, placement).ok()?
         };
+
         if new.notes != old.notes {
             return None;
         }
         changed.extend((new.rule.data != old.rule.data).then_some(index));
         *old = new;
     }
+
     Some(changed)
 }

@@ -18,7 +18,8 @@ use crate::translation::Translation;
 
 /// The Gateways of a cluster, and the user's choice among them.
 pub struct Gateways {
-    /// All Gateways for HTTP, as `NAMESPACE/NAME`.
+    /// The `NAMESPACE/NAME` of each Gateway that has a supported listener, or that manifests only
+    /// refer to.
     pub names: BTreeSet<String>,
     pub choices: Choices,
 }
@@ -27,9 +28,9 @@ pub struct Gateways {
 pub(super) struct ParentGateway<'a> {
     pub(super) namespace: &'a str,
     pub(super) name: &'a str,
-    /// Manifests often leave the Gateway out.
+    /// The Gateway itself, which manifests often leave out.
     pub(super) object: Option<&'a Gateway>,
-    /// Present if the entry names a ListenerSet of the Gateway.
+    /// The ListenerSet, if the entry names a ListenerSet of the Gateway.
     pub(super) set: Option<&'a ListenerSet>,
 }
 
@@ -38,6 +39,7 @@ impl Gateways {
         let supported =
             cluster.gateways().filter(|it| it.spec.listeners.iter().any(|it| it.is_supported()));
         let mut names: BTreeSet<String> = supported.map(|it| it.full_name()).collect();
+
         if !cluster.is_live() {
             for route in cluster.routes() {
                 let references = route.spec.parent_refs.iter();
@@ -45,11 +47,12 @@ impl Gateways {
                 names.extend(parents.filter(|one| one.object.is_none()).map(|one| one.full_name()));
             }
         }
+
         Gateways { names, choices: choices.clone() }
     }
 
-    /// These Gateways, and the fewest further ones that explain the published routes. Of a route's several
-    /// Gateways, the others may be private, so only the oldest is taken.
+    /// Extends `names` by the fewest Gateways that account for the published routes. If a route has
+    /// several Gateways, only the oldest is added, because the others may be private.
     pub fn published(cluster: &Cluster, mut names: BTreeSet<String>) -> BTreeSet<String> {
         // A published route may have moved to a new, private Gateway while no `sync` was running.
         let recorded = cluster.published.input.shared_gateways.as_ref();
@@ -76,7 +79,7 @@ impl Gateways {
         names
     }
 
-    /// The value of `StoredInput::shared_gateways`.
+    /// Returns the UID of each Gateway at the shared address, for `StoredInput::shared_gateways`.
     pub(super) fn at_shared_address(&self, cluster: &Cluster) -> BTreeMap<String, String> {
         let mapped = self.choices.mapped_listeners.iter().filter(|(_, port)| port.is_none());
         let mapped: BTreeSet<&String> = mapped.map(|((name, _), _)| name).collect();
@@ -104,21 +107,24 @@ impl Gateways {
         self.choices.gateways.iter().any(|chosen| is_named(gateway, chosen))
     }
 
-    /// Whether a listener of a Gateway takes new routes. A Gateway that has only other ports than
-    /// the public ones is taken to be behind a port mapping, unless `--map-listener` names it.
+    /// Whether a listener accepts new routes. A Gateway without any public port is assumed to be
+    /// behind a port mapping, unless `--map-listener` names it.
     pub fn serves_port(&self, listener: &Listener, gateway: &Gateway, cluster: &Cluster) -> bool {
         let named = &self.choices.listener_ports;
         let is_chosen = |listener: &Listener| {
             if named.is_empty() { listener.has_default_port() } else { listener.has_port(named) }
         };
+
         if self.choices.maps_gateway(&gateway.full_name()) {
-            // If its port 443 is private, a listener that is added at port 80 is not public.
+            // If the Gateway's port 443 is private, a listener that is added at port 80 is not
+            // public either.
             let is_private = self.choices.mapped_listeners.iter().any(|((name, number), port)| {
                 *name == gateway.full_name() && matches!(number, 80 | 443) && port.is_some()
             });
             return self.choices.mapping(gateway, listener).is_some()
                 || is_chosen(listener) && !is_private;
         }
+
         let may_be_mapped = !cluster.is_live()
             || named.is_empty() && !self.choices.mixed_gateways.contains(&gateway.full_name());
         is_chosen(listener)
@@ -129,7 +135,7 @@ impl Gateways {
         self.is_open() && self.names.len() > 1
     }
 
-    /// Whether nobody has chosen.
+    /// Whether neither the user nor `sync` has chosen Gateways yet.
     fn is_open(&self) -> bool {
         self.choices.gateways.is_empty() && !self.choices.are_final
     }
@@ -140,13 +146,14 @@ impl Gateways {
         Note::closing(missing.to_string(), missing.next_step())
     }
 
-    /// Reports a missing choice, or the Gateways that are not served with the routes that are left
-    /// out.
+    /// Reports a missing choice of Gateways. Otherwise reports each Gateway that is not served,
+    /// with the routes that are left out as a result.
     pub(super) fn report(&self, left_out: &BTreeMap<String, Vec<String>>, all: &mut Translation) {
         if self.needs_choice() {
             all.missing_choices.insert(self.missing_choice());
             return;
         }
+
         for name in
             self.names.iter().filter(|it| !self.serves(it) && !self.choices.maps_gateway(it))
         {
@@ -157,6 +164,7 @@ impl Gateways {
             let instead = format!("if it should, add --gateway {name}");
             all.note(&format!("Gateway {name}"), Note::advice(what, instead));
         }
+
         for chosen in &self.choices.gateways {
             if !self.names.iter().any(|name| is_named(name, chosen)) {
                 let note = Note::fault("there is no such Gateway", "correct the name");
@@ -177,6 +185,7 @@ impl Gateways {
                 Some(_) => "the Gateway has no listener at this port",
                 None => "there is no such Gateway",
             };
+
             let note = Note::fault(what, "correct the flag, or add the Gateway with this listener");
             all.note(&format!("--map-listener {name}:{port}"), note);
         }
@@ -188,12 +197,14 @@ impl Gateways {
 }
 
 impl Choices {
-    /// Where `--map-listener` or the Service of its Gateway puts a listener.
+    /// Returns the node port that `--map-listener` or the Gateway's own Service assigns to a
+    /// listener.
     pub fn mapping(&self, gateway: &Gateway, listener: &Listener) -> Option<&NodePort> {
         self.mapped_listeners.get(&(gateway.full_name(), u16::try_from(listener.port?).ok()?))
     }
 
-    /// The kinds of routes that a listener accepts; none if rules cannot serve it.
+    /// The kinds of routes that a listener accepts. The list is empty if rules cannot serve the
+    /// listener.
     pub fn route_kinds(&self, gateway: &Gateway, listener: &Listener) -> &'static [&'static str] {
         match self.mapping(gateway, listener) {
             None if self.verdict(&gateway.full_name()).has_own_address() => listener.route_kinds(),
@@ -205,7 +216,8 @@ impl Choices {
 }
 
 impl<'a> ParentGateway<'a> {
-    /// None if the parent is of another kind, such as a Service of a mesh.
+    /// Resolves an entry of `parentRefs`. Returns `None` if the parent is of another kind, such as
+    /// a Service of a mesh.
     pub(super) fn of(
         reference: &'a ParentReference,
         route: &'a Route,
@@ -217,6 +229,7 @@ impl<'a> ParentGateway<'a> {
         {
             return None;
         }
+
         let namespace = namespace.as_deref().unwrap_or(route.namespace());
         if kind.as_deref() == Some("ListenerSet") {
             let set = cluster.find(namespace, name);
@@ -224,6 +237,7 @@ impl<'a> ParentGateway<'a> {
             let (namespace, name) = (gateway.namespace(), gateway.name());
             return Some(ParentGateway { namespace, name, object: Some(gateway), set });
         }
+
         // A manifest without a namespace can be applied to any namespace.
         let object =
             cluster.find(namespace, name).or_else(|| cluster.unscoped("Gateway", name)?.typed());

@@ -10,6 +10,7 @@ use crate::syntax::expression::literal;
 pub(super) fn read_match(written: &Value) -> Match {
     let written = Checked::<GrpcMatch>::read(written.clone());
     let mut found = Match { notes: written.notes("spec.rules.matches"), ..Match::default() };
+
     let is_expression = written.method.r#type == Some(MatchType::RegularExpression);
     let (service, name) = (written.method.service.as_deref(), written.method.method.as_deref());
     let mut part = |text: Option<&str>| match text {
@@ -17,6 +18,7 @@ pub(super) fn read_match(written: &Value) -> Match {
         Some(text) if found.check_expression(text) => format!("(?:{text})"),
         _ => "[^/]+".to_owned(),
     };
+
     let path = match (service, name) {
         (None, None) => None,
         (Some(service), Some(name)) if !is_expression => {
@@ -26,6 +28,7 @@ pub(super) fn read_match(written: &Value) -> Match {
         _ => Some(json!({ "regex": format!("/{}/{}", part(service), part(name)) })),
     };
     found.alternative.extend(path.map(|path| ("path".to_owned(), path)));
+
     let headers = add_text_conditions(&written.headers, ("headers", "headerText"), &mut found);
     found.conditions = [0, headers, 0];
     found

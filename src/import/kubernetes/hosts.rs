@@ -10,33 +10,33 @@ use crate::missing::Note;
 #[derive(Clone, Debug, Default)]
 pub(super) struct ServedHost {
     pub(super) port: NodePort,
-    /// None for all hosts.
+    /// The host pattern, or `None` for all hosts.
     pub(super) host: Option<String>,
     /// The patterns within `host` that belong to more specific listeners.
     pub(super) excluded: BTreeSet<String>,
     pub(super) is_tls: bool,
-    /// Whether the CA for its clients is missing. That does not concern plain HTTP.
+    /// Whether the CA for client certificates is missing. This does not affect plain HTTP.
     pub(super) lacks_ca: bool,
     pub(super) client_check: Option<ClientCheck>,
-    /// What the listener requires and rules cannot express.
+    /// Notes about requirements of the listener that rules cannot express.
     pub(super) notes: Vec<Note>,
 }
 
 /// Hosts that are served in the same way.
 #[derive(Debug)]
 pub(super) struct HostGroup {
-    /// Empty for all hosts.
+    /// The host patterns. An empty list matches all hosts.
     pub(super) hosts: Vec<String>,
-    /// None for both schemes.
+    /// The only scheme that is served, or `None` for both HTTP and HTTPS.
     pub(super) scheme: Option<&'static str>,
     /// The patterns that are left out over HTTP, and over HTTPS.
     pub(super) excluded: [BTreeSet<String>; 2],
-    /// What requests over HTTPS need.
+    /// The checks of client certificates that apply to requests over HTTPS.
     pub(super) client_checks: BTreeSet<ClientCheck>,
     pub(super) notes: BTreeSet<Note>,
 }
 
-/// The host patterns that have an HTTPS listener; `None` stands for all hosts.
+/// The host patterns that have an HTTPS listener. `None` matches all hosts.
 #[derive(Debug, Default)]
 pub(super) struct TlsHosts(pub(super) BTreeSet<Option<String>>);
 
@@ -55,6 +55,7 @@ pub(super) fn group(served: &[&ServedHost], tls_hosts: &TlsHosts) -> Vec<HostGro
     for one in served {
         by_host.entry(one.host.as_deref()).or_default().push(one);
     }
+
     let mut groups: Vec<HostGroup> = Vec::new();
     for (host, listeners) in by_host.into_iter().flat_map(divide) {
         let scheme = if listeners.iter().all(|one| one.is_tls) {
@@ -65,10 +66,12 @@ pub(super) fn group(served: &[&ServedHost], tls_hosts: &TlsHosts) -> Vec<HostGro
             // Without an HTTPS listener, a load balancer in front of the Gateway may terminate TLS.
             None
         };
+
         let notes: BTreeSet<Note> =
             listeners.iter().flat_map(|one| one.notes.iter().cloned()).collect();
         let client_checks = listeners.iter().filter_map(|one| one.client_check.clone()).collect();
         let excluded = excluded(&listeners, scheme, served, tls_hosts);
+
         let same = groups.iter_mut().find(|group| {
             group.scheme == scheme
                 && group.excluded == excluded
@@ -88,20 +91,23 @@ pub(super) fn group(served: &[&ServedHost], tls_hosts: &TlsHosts) -> Vec<HostGro
             }),
         }
     }
+
     groups
 }
 
 /// A host and the listeners that serve it.
 type AtListeners<'a> = (Option<&'a str>, Vec<&'a ServedHost>);
 
-/// Keeps plain HTTP apart from HTTPS that is closed for lack of a CA.
+/// Splits the listeners of a host by scheme if HTTPS is closed for lack of a CA, so that plain HTTP
+/// stays open.
 fn divide((host, listeners): AtListeners<'_>) -> impl Iterator<Item = AtListeners<'_>> {
     let lacks_ca = listeners.iter().any(|one| one.lacks_ca);
     let (closed, others): (Vec<_>, _) = listeners.into_iter().partition(|it| lacks_ca && it.is_tls);
     [others, closed].into_iter().filter(|part| !part.is_empty()).map(move |part| (host, part))
 }
 
-/// `HostGroup::excluded` for the listeners of one host. `served` has all hosts of the route.
+/// Computes `HostGroup::excluded` from the listeners of one host. `served` has all hosts of the
+/// route.
 fn excluded(
     listeners: &[&ServedHost],
     scheme: Option<&str>,
@@ -115,10 +121,12 @@ fn excluded(
         }
         hosts
     };
+
     let [plain, tls] = [false, true].map(|is_tls| {
         let all = listeners.iter().filter(|it| it.is_tls == is_tls).map(|it| it.excluded.clone());
         Some(foreign(all.reduce(|common, more| &common & &more)?, is_tls))
     });
+
     let over_http = plain.or(tls.clone()).unwrap_or_default();
     let over_https = tls.unwrap_or_else(|| {
         let others = tls_hosts.0.iter().flatten().filter(|_| scheme.is_none());
@@ -127,7 +135,8 @@ fn excluded(
     [over_http, over_https]
 }
 
-/// Those of the patterns that match a part of the hosts of a wildcard; `None` stands for all hosts.
+/// Returns the `patterns` that are more specific than the wildcard `host`. A `host` of `None`
+/// matches all hosts.
 pub(super) fn narrower<'a>(
     host: Option<&str>,
     patterns: impl Iterator<Item = &'a String>,
@@ -144,6 +153,7 @@ pub(super) fn intersection(one: &str, other: &str) -> Option<String> {
             .strip_prefix('*')
             .is_some_and(|suffix| host.strip_prefix('*').unwrap_or(host).ends_with(suffix))
     };
+
     if one == other || includes(other, one) {
         return Some(one.to_owned());
     }

@@ -31,6 +31,7 @@ impl Match {
 pub(super) fn read_match(written: &Value) -> Match {
     let written = Checked::<HttpMatch>::read(written.clone());
     let mut found = Match { notes: written.notes("spec.rules.matches"), ..Match::default() };
+
     let value = written.path.value.as_deref().unwrap_or("/");
     let path = match written.path.r#type {
         Some(MatchType::Exact) => json!({ "exact": value }),
@@ -44,17 +45,19 @@ pub(super) fn read_match(written: &Value) -> Match {
         _ => json!({ "prefix": value }),
     };
     found.alternative.insert("path".to_owned(), path);
+
     if let Some(method) = &written.method {
         found.alternative.insert("methods".to_owned(), json!([method]));
     }
+
     let headers = add_text_conditions(&written.headers, ("headers", "headerText"), &mut found);
     let query = add_text_conditions(&written.query_params, ("query", "queryText"), &mut found);
     found.conditions = [usize::from(written.method.is_some()), headers, query];
     found
 }
 
-/// Adds conditions on headers or query parameters. Only the first one for each name applies.
-/// Returns their number, including those that had to be left out.
+/// Adds conditions on headers or query parameters. Only the first condition for each name applies.
+/// Returns the number of conditions, including those that cannot be translated.
 pub(super) fn add_text_conditions(
     conditions: &[TextMatch],
     (exact, other): (&str, &str),
@@ -69,6 +72,7 @@ pub(super) fn add_text_conditions(
             continue;
         }
         names.push(key.clone());
+
         let kind = condition.r#type.as_deref().unwrap_or("Exact");
         let is_expression = kind == "RegularExpression";
         let is_usable = kind == "Exact" || (is_expression && found.check_expression(value));
@@ -84,6 +88,7 @@ pub(super) fn add_text_conditions(
             }
             continue;
         }
+
         let alternative = &mut found.alternative;
         let is_plain = exact == "headers"
             || [name, value].iter().all(|text| {
@@ -101,5 +106,6 @@ pub(super) fn add_text_conditions(
             entries.as_array_mut().into_iter().for_each(|list| list.push(entry.clone()));
         }
     }
+
     names.len()
 }

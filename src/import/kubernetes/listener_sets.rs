@@ -11,14 +11,15 @@ use super::cluster::Cluster;
 use super::selectors::admits;
 use crate::host_patterns::covering;
 
-/// A listener, and where it belongs.
+/// A listener, with its Gateway and the object that declares it.
 #[derive(Clone, Copy)]
 pub struct GatewayListener<'a> {
     pub gateway: &'a Gateway,
-    /// The Gateway or the ListenerSet that has it.
+    /// The Gateway or ListenerSet that declares the listener.
     pub owner: &'a Object,
     pub spec: &'a Checked<Listener>,
-    /// The reason for its status, if an earlier listener has its port or its host name.
+    /// The status reason if the listener conflicts with an earlier listener over a port or a host
+    /// name.
     pub conflict: Option<&'static str>,
 }
 
@@ -26,7 +27,7 @@ pub struct GatewayListener<'a> {
 #[derive(Default)]
 pub struct Listeners<'a> {
     by_owner: BTreeMap<&'a Key, Vec<GatewayListener<'a>>>,
-    /// By the Gateway and the number.
+    /// How each port is used, keyed by the Gateway and the port number.
     ports: BTreeMap<(&'a Key, Option<u64>), PortUse<'a>>,
 }
 
@@ -39,6 +40,7 @@ impl<'a> Listeners<'a> {
         for gateway in cluster.gateways() {
             gateway.spec.listeners.iter().for_each(|spec| all.add(gateway, gateway, spec));
         }
+
         let mut sets: Vec<&ListenerSet> = cluster.all().collect();
         sets.sort_by_key(|set| &set.metadata.creation_timestamp);
         for set in sets {
@@ -46,6 +48,7 @@ impl<'a> Listeners<'a> {
                 set.spec.listeners.iter().for_each(|spec| all.add(gateway, set, spec));
             }
         }
+
         all
     }
 
@@ -60,18 +63,22 @@ impl<'a> Listeners<'a> {
                 conflict = Some("HostnameConflict");
             }
         }
-        // Between the listeners of the Gateway itself, the ages of their routes decide.
+
+        // The Gateway's own listeners never conflict, because the ages of their routes decide
+        // between them.
         let conflict = conflict.filter(|_| owner.key != gateway.key);
+
         let listener = GatewayListener { gateway, owner, spec, conflict };
         self.by_owner.entry(&owner.key).or_default().push(listener);
     }
 
-    /// Those without a conflict.
+    /// Returns all listeners that have no conflict.
     pub fn all(&self) -> impl Iterator<Item = GatewayListener<'a>> {
         self.by_owner.values().flatten().copied().filter(|it| it.conflict.is_none())
     }
 
-    /// Those of a Gateway or a ListenerSet. A ListenerSet that its Gateway does not allow has none.
+    /// Returns the listeners of a Gateway or a ListenerSet. The list is empty for a ListenerSet
+    /// that its Gateway does not allow.
     pub fn of_owner(&self, owner: &Object) -> &[GatewayListener<'a>] {
         self.by_owner.get(&owner.key).map_or(&[], Vec::as_slice)
     }
@@ -91,7 +98,7 @@ impl<'a> Listeners<'a> {
     }
 }
 
-/// The parent of a ListenerSet, if that is a Gateway of this controller.
+/// Returns the parent of a ListenerSet if it is a Gateway of this controller.
 pub fn gateway_of<'a>(set: &ListenerSet, cluster: &'a Cluster) -> Option<&'a Gateway> {
     let parent = &set.spec.parent_ref;
     let namespace = parent.namespace.as_deref().unwrap_or(set.namespace());

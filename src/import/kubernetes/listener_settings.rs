@@ -1,4 +1,4 @@
-//! What a Gateway requires of the requests at one of its listeners, for the routes there.
+//! The settings of a Gateway and of a listener that apply to every route at that listener.
 
 use super::api::checked::Checked;
 use super::api::gateway::{FrontendValidation, GatewaySpec, Listener, TlsMode};
@@ -24,6 +24,7 @@ pub(super) fn notes(gateway: &Gateway, listener: &Checked<Listener>) -> Vec<Note
     let location = format!("Gateway {}, spec", gateway.full_name());
     let mut notes = spec.notes(&location);
     notes.extend(listener.notes(&format!("{location}.listeners")));
+
     if listener.tls.mode == Some(TlsMode::Passthrough) && listener.is_https() {
         let what = format!("{location}.listeners: the mode Passthrough needs the protocol TLS");
         notes.push(Note::closing(what, "write protocol: TLS, and attach a TLSRoute"));
@@ -32,6 +33,7 @@ pub(super) fn notes(gateway: &Gateway, listener: &Checked<Listener>) -> Vec<Note
         let what = format!("{location}: its client certificate is not presented to targets");
         notes.push(Note::new(what, "let the targets accept nodes without it"));
     }
+
     let setting = format!("{location}.infrastructure.parametersRef");
     if has_unknown_parameters(gateway) {
         notes.push(Note::unknown(&setting));
@@ -39,6 +41,7 @@ pub(super) fn notes(gateway: &Gateway, listener: &Checked<Listener>) -> Vec<Note
         let what = format!("{setting}: it configures another proxy, and is not read");
         notes.push(Note::advice(what, "set the flags of the nodes: docs/reference/cli.md"));
     }
+
     notes
 }
 
@@ -62,6 +65,7 @@ pub(super) fn policy_notes(
     let target = Target { kind: "Gateway", namespace, name: gateway.name, section: listener };
     let mut notes = policies.notes(target);
     notes.extend(policies.notes(Target { kind: "Namespace", name: namespace, ..target }));
+
     if let Some(set) = gateway.set {
         let (namespace, name) = (set.namespace(), set.name());
         notes.extend(policies.notes(Target { kind: "ListenerSet", namespace, name, ..target }));
@@ -73,7 +77,8 @@ pub(super) fn policy_notes(
     notes
 }
 
-/// Adds what a listener requires of client certificates, or the note that closes its routes.
+/// Adds the listener's check of client certificates to `host`, or a closing note if the check
+/// cannot be applied.
 pub(super) fn check_clients(
     gateway: &Gateway,
     listener: &Listener,
@@ -82,24 +87,29 @@ pub(super) fn check_clients(
 ) {
     let Some(validation) = validation(&gateway.spec, listener) else { return };
     let location = format!("frontend validation of the Gateway {}", gateway.full_name());
+
     if let Some(mode) = validation.mode.as_ref().filter(|mode| *mode != "AllowValidOnly") {
         return host
             .notes
             .push(Missing::ClientCertificate.note(&format!("{location}, mode {mode}")));
     }
+
     let texts = client_authorities(gateway, listener, cluster).unwrap_or_default();
     host.client_check = ClientCheck::trusting(&texts);
     if host.client_check.is_none() {
         let what = format!("{location}: ca.crt of one of its caCertificateRefs was not found");
         let instead = "provide that object, with a ReferenceGrant if it is in another namespace";
         host.notes.push(Note::closing(what, instead));
-        // If it may only be unreadable, the rule keeps its shape, so that `sync` can keep its former CA.
+
+        // If the CA may merely be unreadable, the rule is not split by scheme, so that `sync` can
+        // keep the rule's former CA.
         let kinds = ["ConfigMap", "Secret", "ReferenceGrant"];
         host.lacks_ca = !kinds.iter().any(|kind| cluster.unreadable.contains(kind));
     }
 }
 
-/// The CAs for the clients of a listener in PEM form, or its condition `ResolvedRefs`.
+/// Returns the CAs that a listener trusts for client certificates, as PEM. The error is the
+/// listener's `ResolvedRefs` condition.
 pub fn client_authorities(
     gateway: &Gateway,
     listener: &Listener,
@@ -113,6 +123,7 @@ pub fn client_authorities(
         }
         secrets::referenced_ca(cluster, &key, gateway, "InvalidCACertificateKind")
     };
+
     ca_references(gateway, listener).map(read).collect()
 }
 

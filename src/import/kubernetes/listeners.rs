@@ -26,11 +26,12 @@ const UNMAPPED: &str = "its listener is served only if --map-listener gives it a
 #[derive(Clone, Debug, PartialEq)]
 pub struct Parent {
     pub reference: ParentReference,
-    /// `NAMESPACE/NAME`.
+    /// The Gateway as `NAMESPACE/NAME`.
     pub gateway: String,
-    /// The listeners that the route is attached to, by their Gateway or ListenerSet and their name.
+    /// The listeners that the route is attached to, each as the key of its Gateway or ListenerSet
+    /// and its own name.
     pub listeners: Vec<(Key, String)>,
-    /// Where these listeners are served.
+    /// The node ports at which the attached listeners are served.
     pub ports: BTreeSet<NodePort>,
     pub accepted: Condition,
 }
@@ -53,9 +54,10 @@ pub(super) struct Attachment {
     pub(super) hosts: Vec<ServedHost>,
     /// Why a listener or a parent does not serve the route.
     pub(super) notes: Vec<Note>,
-    /// The ports of the listeners that serve it without `--map-listener`.
+    /// The ports of the listeners that serve the route without `--map-listener`.
     ports: BTreeSet<u64>,
-    /// The hosts that it has lost at some listener, because they have a more specific one.
+    /// The hosts that the route loses at some listener, because a more specific listener receives
+    /// their requests.
     pub(super) isolated: BTreeSet<String>,
 }
 
@@ -71,6 +73,7 @@ impl Attachment {
     pub(super) fn of(route: &Route, surroundings: &Surroundings<'_>) -> Attachment {
         let Surroundings { cluster, gateways, .. } = surroundings;
         let mut attachment = Attachment::default();
+
         for reference in &route.spec.parent_refs {
             match ParentGateway::of(reference, route, cluster) {
                 Some(gateway) => attachment.add_gateway(&gateway, reference, route, surroundings),
@@ -78,9 +81,10 @@ impl Attachment {
                 None => attachment.add_other_parent(reference, route),
             }
         }
+
         if route.spec.parent_refs.is_empty() && !cluster.is_live() {
             let mut notes = Vec::new();
-            // Beside a Gateway, a route that does not refer to it was not public.
+            // If the input has Gateways, a route that refers to none of them was not public.
             if !gateways.names.is_empty() {
                 let what = "parentRefs: the route names no Gateway";
                 notes.push(Note::closing(what, "add the Gateway to parentRefs"));
@@ -88,6 +92,7 @@ impl Attachment {
             attachment
                 .serve(common_hosts(route, None), &ServedHost { notes, ..ServedHost::default() });
         }
+
         if cluster.is_live() {
             attachment.note_excluded_port(&gateways.choices.listener_ports);
         }
@@ -105,8 +110,8 @@ impl Attachment {
         }));
     }
 
-    /// A published route stays so although the flag excludes its port, because the flag may only be
-    /// incomplete. The operator has to learn that the route is public.
+    /// Warns that a route is still public although `--listener-port` excludes its port. The route
+    /// is not withdrawn, because the flag may merely be incomplete.
     fn note_excluded_port(&mut self, named: &[u16]) {
         let Some(port) = self.ports.first() else { return };
         if !named.is_empty() && !named.iter().any(|it| self.ports.contains(&u64::from(*it))) {
@@ -129,6 +134,7 @@ impl Attachment {
         if !gateway.object.map_or(!cluster.is_live(), |object| cluster.has_gateway(object)) {
             return;
         }
+
         let name = gateway.full_name();
         let is_mapped = gateways.choices.maps_gateway(&name);
         let is_served = is_mapped || gateways.serves(&name);
@@ -147,6 +153,7 @@ impl Attachment {
             ports: BTreeSet::new(),
             accepted: Condition::holds("Accepted"),
         };
+
         if let Some(owner) = gateway.set.map(|it| &**it).or(gateway.object.map(|it| &**it)) {
             self.add_listeners(gateway, owner, &mut parent, route, surroundings);
         } else if is_mapped {
@@ -161,6 +168,7 @@ impl Attachment {
                 &ServedHost { is_tls, notes, ..ServedHost::default() },
             );
         }
+
         if has_status {
             self.parents.push(parent);
         }
@@ -182,7 +190,9 @@ impl Attachment {
             Condition::fails("NotAllowedByListeners", "no such listener takes this kind of route")
         };
         referenced.retain(|it| it.spec.route_kinds().contains(&&*route.key.0));
-        // A published route is kept at a port that is not served, but counts there only if it has no other.
+
+        // A published route is kept at a listener whose port is not served. The status lists such a
+        // listener only if the route has no other.
         let mut only_kept = Vec::new();
         for listener in referenced {
             let name = listener.spec.name.clone().unwrap_or_default();
@@ -193,6 +203,7 @@ impl Attachment {
                 Err(condition) => refusal = condition,
             }
         }
+
         if parent.listeners.is_empty() {
             parent.listeners = only_kept;
         }
@@ -201,7 +212,8 @@ impl Attachment {
         }
     }
 
-    /// Serves the route at a listener, and adds the ports at which that happens.
+    /// Attaches the route to one listener, and adds the listener's node port to `ports`. The error
+    /// is the route's `Accepted` condition.
     fn add_listener(
         &mut self,
         at: &AtListener<'_>,
@@ -211,6 +223,7 @@ impl Attachment {
         let Surroundings { cluster, gateways, listeners, .. } = surroundings;
         let port = at.port()?;
         let mut settings = at.settings();
+
         let mut doubt = at.is_held_back().then(|| held_back(listener.spec));
         match at.allows_route() {
             Some(true) => {}
@@ -228,6 +241,7 @@ impl Attachment {
             let message = "no host of the route is one of the listener's";
             return Err(Condition::fails("NoMatchingListenerHostname", message));
         }
+
         let is_taken = |host: &mut Option<String>| {
             host.as_ref().is_some_and(|host| listeners.is_taken(host, listener))
         };
@@ -246,6 +260,7 @@ impl Attachment {
                 return Err(self.refuse(note));
             }
         }
+
         match &verdict.obstacle {
             // Unknown parameters close every route, so a new one publishes nothing.
             Some(obstacle) if !listener_settings::has_unknown_parameters(listener.gateway) => {
@@ -269,7 +284,7 @@ impl Attachment {
         let condition = obstacle.condition();
         let message = format!("{} takes no new routes: {}", gateway.source(), condition.message);
         if *obstacle == Obstacle::OutdatedService {
-            // This usually ends in a moment, and so gets no warning.
+            // The Service is usually updated within moments, so no warning is recorded.
             return Condition { message, ..condition };
         }
         self.refuse(Note::new(message, obstacle.next_step()))
@@ -282,13 +297,14 @@ impl Attachment {
         Condition::fails("NotAllowedByListeners", message)
     }
 
-    /// Adds a parent in a manifest that is no Gateway.
+    /// Handles a parent that is not a Gateway. This applies only to manifests.
     fn add_other_parent(&mut self, reference: &ParentReference, route: &Route) {
         let kind = reference.kind.as_deref().unwrap_or("Gateway of another group");
         if kind == "Service" {
             let what = "parentRefs: a route for a Service applies inside a mesh, and is left out";
             return self.notes.push(Note::advice(what, "keep it in the mesh"));
         }
+
         let what = format!("parentRefs: a {kind} is not read, and may be private");
         let note = Note::closing(what, "attach the route to a Gateway");
         self.serve(
@@ -303,13 +319,15 @@ impl Attachment {
 }
 
 impl AtListener<'_> {
-    /// Where the nodes serve the listener; none while it waits for a port of its own.
+    /// Returns the node port that serves the listener, or `None` while the listener waits for a
+    /// port to be assigned.
     fn port(&self) -> Result<Option<NodePort>, Condition> {
         let GatewayListener { gateway, spec, .. } = self.listener;
         let (gateways, name) = (&self.surroundings.gateways, gateway.full_name());
         if gateways.choices.route_kinds(gateway, spec).is_empty() {
             return Err(Condition::fails("NoMatchingParent", UNMAPPED));
         }
+
         match gateways.choices.mapping(gateway, spec) {
             Some(port) => Ok(Some(port.clone())),
             None if gateways.choices.verdict(&name).has_own_address() => Ok(None),
@@ -326,18 +344,21 @@ impl AtListener<'_> {
         !gateways.serves_port(self.listener.spec, self.listener.gateway, cluster)
     }
 
-    /// None if the labels of the route's namespace would decide, and are not known.
+    /// Whether the listener's `allowedRoutes` admits the route. Returns `None` if this depends on
+    /// namespace labels that are not known.
     fn allows_route(&self) -> Option<bool> {
         let allowed = &self.listener.spec.allowed_routes;
         if !allowed.kinds.is_empty() && !allowed.kinds.iter().any(|it| it.kind == self.route.key.0)
         {
             return Some(false);
         }
+
         let own = self.parent.set.map_or(self.parent.namespace, |set| set.namespace());
         admits(&allowed.namespaces, own, self.route.namespace(), self.surroundings.cluster)
     }
 
-    /// How the listener serves any host, at the ordinary ports.
+    /// Returns the settings that all hosts of the listener share, with the host and the node port
+    /// left unset.
     fn settings(&self) -> ServedHost {
         let GatewayListener { gateway, spec, .. } = self.listener;
         let Surroundings { cluster, policies, .. } = self.surroundings;
@@ -354,8 +375,8 @@ impl AtListener<'_> {
         published.has_host(&rule_names(self.route), host, port.as_deref())
     }
 
-    /// Those hosts for which the route already has a rule at the port of the `settings`. A closed rule
-    /// stays closed, because a wider route would get its requests without it.
+    /// Returns the `hosts` for which the route already has a rule at `settings.port`. A closed rule
+    /// is kept and stays closed, because a wider route would otherwise receive its requests.
     fn kept(&self, hosts: Vec<Option<String>>, settings: &ServedHost) -> Vec<ServedHost> {
         let published = &self.surroundings.cluster.published;
         let mut kept = Vec::new();
@@ -384,12 +405,12 @@ impl AtListener<'_> {
     }
 }
 
-/// The `hostnames` of a route.
+/// Returns the `hostnames` of a route in lower case.
 pub(super) fn hostnames(route: &Route) -> Vec<String> {
     route.spec.hostnames.iter().map(|name| name.to_ascii_lowercase()).collect()
 }
 
-/// The hosts that a route has in common with a listener's host; `None` stands for all hosts.
+/// Intersects the hosts of a route with the host of a listener. `None` matches all hosts.
 fn common_hosts(route: &Route, listener: Option<&str>) -> Vec<Option<String>> {
     let hostnames = hostnames(route);
     match listener {
@@ -404,7 +425,8 @@ fn is_referenced(listener: &Listener, reference: &ParentReference) -> bool {
         && (reference.port.is_none() || reference.port == listener.port)
 }
 
-/// Whether a reference to a Gateway that is not in the input names an HTTPS listener by convention.
+/// Guesses from the port and the section name whether a reference means an HTTPS listener. This is
+/// needed when the Gateway is not in the input.
 fn names_tls_listener(reference: &ParentReference) -> bool {
     let section = reference.section_name.as_deref().unwrap_or_default();
     reference.port == Some(443)

@@ -1,8 +1,7 @@
-//! Objects of Kubernetes that say how requests reach services: those of the Gateway API, and
-//! Ingress.
+//! Translates the routing objects of Kubernetes, from the Gateway API and Ingress, into rules.
 //!
-//! The same for manifests and for what an API server has; only the latter knows endpoints and
-//! refuses references that are not allowed.
+//! The same code handles manifests and the objects of an API server. Only with an API server are
+//! endpoints known, and references refused that are not allowed.
 
 pub mod api;
 

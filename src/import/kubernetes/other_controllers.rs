@@ -1,5 +1,6 @@
-//! Annotations of controllers whose settings are not translated. They close a route only if they
-//! protect it. Annotations of tools that handle no requests, such as Helm, are ignored.
+//! Classifies the annotations of other ingress controllers, which are not translated. Such an
+//! annotation closes a route only if it protects the route. Annotations of tools that handle no
+//! requests, such as Helm, are ignored.
 
 use serde_json::Value;
 
@@ -7,29 +8,29 @@ use super::api::object::Object;
 use crate::missing::Note;
 use crate::syntax::fields::text_of;
 
-/// Parts of the prefixes that controllers use for their annotations.
+/// Substrings that identify the annotation prefix of an ingress controller.
 const CONTROLLERS: &str = "ingress nginx.org nginx.com haproxy konghq.com projectcontour.io \
     contour.heptio.com networking.gke.io apisix.apache.org zalando.org getambassador.io \
     f5.com route.openshift.io ngrok.com higress.io kubernetes.azure.com tailscale.com traefik";
 
-/// Parts of the names of annotations that restrict access, or refer to something that can.
+/// Substrings of the names of annotations that restrict access, directly or through another object.
 const PROTECTING: &str = "auth allow white deny black block waf firewall secur protect shield \
     snippet plugin polic middleware filter predicate cidr source-range prefix-list private \
     client-ca client-cert client-crt verify-client mtls jwt oidc oauth acl condition actions. \
     config override passthrough methods headers. snis access-control satisfy csrf \
     internal frontend-ip regional-static-ip routes tls.options rule-set";
 
-/// Parts of names that contain a word of `PROTECTING`, but restrict nothing.
+/// Exceptions to `PROTECTING`: substrings of the names of annotations that restrict nothing.
 const NOT_PROTECTING: &str = "cors ssl-policy retry-policy lb-policy websocket-routes \
     frontendconfig secure-backends ssl-negotiation";
 
-/// Names that record a controller's state or select certificates and addresses.
+/// Annotations that only record a controller's state, or select certificates and addresses.
 const WITHOUT_EFFECT: &str = "ingress.class ingress.global-static-ip-name backends \
     forwarding-rule https-forwarding-rule target-proxy https-target-proxy url-map ssl-cert \
     static-ip managed-certificates pre-shared-cert certificate-arn target-type tags \
     load-balancer-name group.name subnets";
 
-/// Names that keep a route from being served over plain HTTP.
+/// Annotations that keep a route from being served over plain HTTP.
 const HTTPS_ONLY: &str = "ssl-redirect force-ssl-redirect redirect-to-https force-https \
     http-to-https router.tls";
 
@@ -37,7 +38,7 @@ const HTTPS_ONLY: &str = "ssl-redirect force-ssl-redirect redirect-to-https forc
 pub(crate) enum Effect {
     Nothing,
     RequiresHttps,
-    /// It is not translated. The note closes the route if the annotation protects it.
+    /// The annotation is not translated. If it protects the route, the note closes the route.
     Untranslated(Note),
 }
 
@@ -47,11 +48,13 @@ pub(crate) fn effect(key: &str, value: &Value) -> Effect {
     let (prefix, name) = lower.split_once('/').unwrap_or(("", lower.as_str()));
     let text = text_of(value).unwrap_or_else(|| value.to_string()).to_ascii_lowercase();
     let is_listed = |list: &str| list.split_whitespace().any(|word| word == name);
+
     let is_controller = contains_any(prefix, CONTROLLERS)
         || prefix == "kubernetes.io" && name.starts_with("ingress.");
     if !is_controller || is_listed(WITHOUT_EFFECT) || value.is_null() || text.is_empty() {
         return Effect::Nothing;
     }
+
     let values: Vec<&str> = text.split(',').map(str::trim).collect();
     let protects = match name {
         "ingress.allow-http" if text == "false" => return Effect::RequiresHttps,
@@ -73,6 +76,7 @@ pub(crate) fn effect(key: &str, value: &Value) -> Effect {
         "actions.ssl-redirect" => return Effect::RequiresHttps,
         _ => contains_any(name, PROTECTING) && !contains_any(name, NOT_PROTECTING),
     };
+
     let instead = "write what it does as filters: docs/guides/migrating.md#terms-of-other-proxies";
     Effect::Untranslated(if protects {
         let what = format!("{key}: this annotation is not translated, and protects the route");

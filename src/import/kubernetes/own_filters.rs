@@ -1,7 +1,7 @@
 //! The annotation `tradewind.dev/filters`, whose filters take the place of nginx's snippets.
 //!
-//! Invariant: they apply only to the rules of their own object, and can name no other rule, no
-//! file of a node and no cached response.
+//! Invariant: these filters apply only to the rules of the annotated object. They cannot refer to
+//! another rule, a file on a node or a cached response.
 
 use serde_json::{Map, Value};
 use tradewind_rules::filters::{KINDS, named};
@@ -18,7 +18,8 @@ const BASIC_AUTH_FIELDS: [&str; 2] = ["userHeader", "forward"];
 
 type Filter = Map<String, Value>;
 
-/// The filters of an object, or why they cannot be read. None without the annotation.
+/// The filters in an object's annotation, or the error from parsing them. Holds `None` if the
+/// object lacks the annotation.
 #[derive(Default)]
 pub(crate) struct OwnFilters(Option<Result<Vec<Filter>, String>>);
 
@@ -31,8 +32,8 @@ impl OwnFilters {
         }))
     }
 
-    /// The note that closes a route because of a snippet, unless filters replace that. `holder`
-    /// says where the annotation belongs.
+    /// Returns the note that closes a route with a snippet, unless the annotation replaces the
+    /// snippet. `holder` names the object on which the user should put the annotation.
     pub(super) fn snippet_note(&self, snippet: &str, holder: &str) -> Option<Note> {
         let instead = format!(
             "write what they do in the annotation {ANNOTATION} of {holder}, or \"[]\" if they are \
@@ -53,7 +54,7 @@ impl OwnFilters {
         })
     }
 
-    /// Adds the filters after those that a draft has.
+    /// Appends the filters to a draft. An invalid annotation closes the draft.
     pub(super) fn apply(&self, draft: &mut Draft) {
         let Some(filters) = self.0.clone() else { return };
         let added = filters.and_then(|all| all.into_iter().try_for_each(|one| add(one, draft)));
@@ -63,7 +64,8 @@ impl OwnFilters {
     }
 }
 
-/// The annotation of an object. A misspelt name must not leave an `access` filter out.
+/// Finds the filters annotation of an object. Misspelt names are found too, so that a typo cannot
+/// silently drop an `access` filter.
 pub(super) fn annotation(object: &Object) -> Option<(&String, &Value)> {
     object
         .annotations()
@@ -83,6 +85,7 @@ fn add(mut filter: Filter, draft: &mut Draft) -> Result<(), String> {
     let (Some((key, Value::Object(settings))), None) = (entries.next(), entries.next()) else {
         return Err("each entry needs exactly one filter with its settings".to_owned());
     };
+
     match (key.as_str(), when) {
         ("basicAuth", None)
             if settings.keys().all(|it| BASIC_AUTH_FIELDS.contains(&it.as_str())) =>
@@ -103,7 +106,8 @@ fn add(mut filter: Filter, draft: &mut Draft) -> Result<(), String> {
     Ok(())
 }
 
-/// Only the first matching `rewrite` applies, so this one precedes the general one, and gets its host.
+/// Adds a conditional `rewrite`. Only the first matching `rewrite` applies, so it is placed before
+/// the unconditional `rewrite`, whose host it inherits.
 fn add_rewrite(mut settings: Filter, when: Value, draft: &mut Draft) {
     let is_general = |one: &mut Filter| one.contains_key("rewrite") && !one.contains_key("when");
     let general = draft.filters.0.extract_if(.., is_general).next();
@@ -112,6 +116,7 @@ fn add_rewrite(mut settings: Filter, when: Value, draft: &mut Draft) {
     {
         settings.entry("host").or_insert_with(|| host.clone());
     }
+
     draft.filters.add_when("rewrite", settings.into(), when);
     draft.filters.0.extend(general);
 }

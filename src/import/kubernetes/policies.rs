@@ -51,9 +51,10 @@ const HARMLESS: [(&str, &str, &str); 12] = [
 /// All policies of a cluster, by their targets.
 pub(super) struct Policies<'a> {
     cluster: &'a Cluster,
-    /// By the kind and name of the target, each with its reference.
+    /// The policies that name a target, each with its reference, keyed by the target's kind and
+    /// name.
     named: BTreeMap<(String, String), Vec<(&'a Policy, ObjectReference)>>,
-    /// Each with one entry of its `targetSelectors`.
+    /// The policies that select targets by labels, once for each entry of their `targetSelectors`.
     selecting: Vec<(&'a Policy, &'a TargetSelector)>,
 }
 
@@ -63,7 +64,7 @@ pub(super) struct Target<'a> {
     pub(super) kind: &'a str,
     pub(super) namespace: &'a str,
     pub(super) name: &'a str,
-    /// The name of a listener or a rule. None if any section may be meant.
+    /// The name of a listener or a rule. `None` matches every section.
     pub(super) section: Option<&'a str>,
 }
 
@@ -81,8 +82,9 @@ impl<'a> Policies<'a> {
         policies
     }
 
-    /// The BackendTLSPolicy of a Service's port. One that names the port takes precedence, and then
-    /// the oldest. If the Service is not in the input, any port may be meant.
+    /// Finds the BackendTLSPolicy for a port of a Service. A policy that names the port takes
+    /// precedence, and then the oldest policy. If the Service is not in the input, every port name
+    /// matches.
     pub(super) fn backend_tls(
         &self,
         namespace: &str,
@@ -93,12 +95,14 @@ impl<'a> Policies<'a> {
         let is_meant = |section: &String| {
             service.is_none_or(|it| it.spec.port(port).is_some_and(|own| own.name == *section))
         };
+
         let named = self.named.get(&("Service".to_owned(), name.to_owned()))?;
         let applying = named.iter().filter(|(policy, reference)| {
             policy.key.0 == BACKEND_TLS
                 && (policy.namespace() == namespace || !policy.has_namespace())
                 && reference.section_name.as_ref().is_none_or(is_meant)
         });
+
         let first = applying.min_by_key(|(policy, reference)| {
             (reference.section_name.is_none(), &policy.metadata.creation_timestamp)
         });
@@ -114,6 +118,7 @@ impl<'a> Policies<'a> {
         let is_beside = |policy: &Object| {
             is_anywhere || !policy.has_namespace() || policy.namespace() == target.namespace
         };
+
         let named = self.named.get(&(target.kind.to_owned(), target.name.to_owned()));
         let named = named.into_iter().flatten().filter(|(policy, reference)| {
             let sections = reference.section_name.as_ref().zip(target.section);
@@ -123,6 +128,7 @@ impl<'a> Policies<'a> {
             };
             is_here && sections.is_none_or(|(wanted, own)| wanted == own)
         });
+
         let selecting = self.selecting.iter().filter(|(policy, selector)| {
             let by_labels = Checked::read(selector.labels.clone().into());
             let is_selected = object.and_then(|it| selects(&by_labels, &it.metadata.labels));
@@ -130,6 +136,7 @@ impl<'a> Policies<'a> {
                 && (is_beside(policy) || selector.namespaces.is_some())
                 && is_selected != Some(false)
         });
+
         let policies = named.map(|(policy, _)| *policy).chain(selecting.map(|(policy, _)| *policy));
         let policies = policies.filter(|policy| policy.key.0 != BACKEND_TLS);
         policies.map(note).chain(object.and_then(|it| plugins_note(it))).collect()
@@ -142,6 +149,7 @@ fn note(policy: &Policy) -> Note {
         let what = format!("{source}: this policy is not translated");
         return Note::new(what, "write what it does into the rule: docs/reference/rules.md");
     }
+
     let what = format!("{source}: this policy is not translated, and may protect the route");
     Note::closing(what, "write what it does as filters, or detach the policy if it is not needed")
 }
@@ -157,6 +165,7 @@ fn is_harmless(policy: &Policy) -> bool {
     let mut known = HARMLESS.iter();
     let known = known.find(|(group, kind, _)| *group == policy.group && *kind == policy.key.0);
     let Some((_, _, fields)) = known else { return false };
+
     let is_listed = |name: &str| fields.split(' ').any(|own| own == "*" || own == name);
     policy.spec.settings.iter().all(|(key, value)| {
         let parts = value.as_object().filter(|parts| !parts.is_empty());

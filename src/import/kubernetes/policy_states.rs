@@ -1,4 +1,4 @@
-//! What became of each BackendTLSPolicy, for its status.
+//! Computes the status of each BackendTLSPolicy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use crate::condition::Condition;
 
 pub struct PolicyState<'a> {
     pub policy: &'a Policy,
-    /// The Gateways whose routes lead to one of its Services, as `NAMESPACE/NAME`.
+    /// The Gateways whose routes lead to a Service of this policy, as `NAMESPACE/NAME`.
     pub gateways: BTreeSet<&'a str>,
     pub accepted: Condition,
     pub references: Condition,
@@ -23,10 +23,12 @@ pub fn policy_states<'a>(cluster: &'a Cluster, routes: &'a [RouteState]) -> Vec<
     if policies.is_empty() {
         return Vec::new();
     }
+
     policies.sort_by_key(|policy| &policy.metadata.creation_timestamp);
     let users = gateways_by_service(cluster, routes);
     let mut oldest = BTreeMap::new();
     let mut states = Vec::new();
+
     for policy in policies {
         let mut gateways = BTreeSet::new();
         let mut refusal = None;
@@ -40,6 +42,7 @@ pub fn policy_states<'a>(cluster: &'a Cluster, routes: &'a [RouteState]) -> Vec<
             }
             refusal = refusal.or_else(|| missing_port(policy, target, cluster));
         }
+
         let unresolved = authorities(policy, cluster).err();
         let reason = if unresolved.is_some() { "NoValidCACertificate" } else { "Invalid" };
         let flaw = BackendTls::read(policy, cluster).err().map(|why| Condition::fails(reason, why));
@@ -50,10 +53,12 @@ pub fn policy_states<'a>(cluster: &'a Cluster, routes: &'a [RouteState]) -> Vec<
             references: unresolved.unwrap_or(Condition::holds("ResolvedRefs")),
         });
     }
+
     states
 }
 
-/// A misspelt `sectionName` leaves the Service without TLS.
+/// Returns a failed condition if `sectionName` names no port of the Service. Such a typo leaves the
+/// Service without TLS.
 fn missing_port(policy: &Policy, target: &ObjectReference, cluster: &Cluster) -> Option<Condition> {
     let service = cluster.find::<Service>(policy.namespace(), target.name())?;
     let name = target.section_name.as_ref()?;
@@ -70,6 +75,7 @@ fn gateways_by_service<'a>(
     for RouteState { route: (kind, namespace, name), parents, .. } in routes {
         let route = cluster.get(kind, namespace, name).and_then(|it| it.typed::<Route>());
         let rules = route.into_iter().flat_map(|route| route.spec.rules.iter().flatten());
+
         for backend in rules.flat_map(|rule| &rule.backend_refs) {
             let service = (backend.namespace.as_deref().unwrap_or(namespace), &*backend.name);
             let accepting = parents.iter().filter(|parent| parent.accepted.holds);

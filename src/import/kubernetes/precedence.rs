@@ -1,4 +1,4 @@
-//! The order in which the Gateway API gives a request to the rules of routes.
+//! The precedence of route rules that the Gateway API specifies.
 //!
 //! Hosts and paths take precedence in the same order as in Tradewind. So only rules that share a
 //! host and a path with another rule need an explicit order, and all others stay as they are.
@@ -13,16 +13,16 @@ use crate::order::Order;
 
 const PROXY: &str = "gateway";
 
-/// A rule of a route, with what decides its precedence besides its hosts and paths.
+/// A rule of a route, with the tie-breakers that apply after hosts and paths.
 pub(super) struct Candidate {
     pub(super) draft: Draft,
     /// For each alternative, its numbers of conditions on the method, on headers and on the query.
     pub(super) conditions: Vec<[usize; 3]>,
-    /// The position of the route from the oldest to the newest, then that of the rule in the route.
+    /// The index of the route from oldest to newest, and the index of the rule within the route.
     pub(super) position: [usize; 2],
 }
 
-/// A port, a host, a kind of path with its text, and a scheme.
+/// A combination of port, host, path and scheme. Rules that share a slot compete for requests.
 type Slot<'a> = (&'a NodePort, &'a str, (PathKind, &'a str), &'a str);
 
 /// The kinds of paths, from the lowest precedence to the highest.
@@ -34,7 +34,7 @@ enum PathKind {
     Exact,
 }
 
-/// The drafts of all rules, with an order wherever they compete.
+/// Returns the drafts of all rules. Rules that compete for requests get an explicit order.
 pub(super) fn ordered(candidates: Vec<Candidate>) -> Vec<Draft> {
     let mut is_contested = vec![false; candidates.len()];
     let mut owners: BTreeMap<Slot<'_>, usize> = BTreeMap::new();
@@ -47,6 +47,7 @@ pub(super) fn ordered(candidates: Vec<Candidate>) -> Vec<Draft> {
             }
         }
     }
+
     let mut drafts = Vec::new();
     for (candidate, is_contested) in candidates.into_iter().zip(is_contested) {
         if is_contested && candidate.draft.order.is_none() {
@@ -58,7 +59,7 @@ pub(super) fn ordered(candidates: Vec<Candidate>) -> Vec<Draft> {
     drafts
 }
 
-/// The order of a rule that must take no request from another one.
+/// The lowest priority, for a rule that must not take requests from any other rule.
 pub(super) fn last() -> Order {
     Order { proxy: PROXY, priority: vec![i64::MIN] }
 }
@@ -76,27 +77,31 @@ fn slots(draft: &Draft) -> Vec<Slot<'_>> {
     slots
 }
 
-/// One draft for each priority that the hosts and matches of a rule have. The highest keeps the
-/// name.
+/// Splits a rule into one draft for each priority that its hosts and matches have. The draft with
+/// the highest priority keeps the rule's name.
 fn split(candidate: &Candidate) -> Vec<Draft> {
     let Candidate { draft, conditions, position } = candidate;
+
     let mut by_host: BTreeMap<usize, Vec<String>> = BTreeMap::new();
     for host in hosts(draft) {
         let rank = if host.is_empty() || host.starts_with('*') { host.len() } else { EXACT_HOST };
         by_host.entry(rank).or_default().extend((!host.is_empty()).then(|| host.to_owned()));
     }
+
     let mut by_match: BTreeMap<Vec<usize>, Vec<Map<String, Value>>> = BTreeMap::new();
     for (alternative, [method, headers, query]) in draft.alternatives.iter().zip(conditions) {
         let (kind, text) = path(alternative);
         let rank = vec![kind as usize, text.len(), *method, *headers, *query];
         by_match.entry(rank).or_default().push(alternative.clone());
     }
+
     let signed = |number: &usize| i64::try_from(*number).unwrap_or(i64::MAX);
     let mut parts: Vec<Draft> = Vec::new();
     for (host_rank, hosts) in by_host.iter().rev() {
         for (match_rank, alternatives) in by_match.iter().rev() {
             let ranks = [host_rank].into_iter().chain(match_rank).map(signed);
             let priority = ranks.chain(position.iter().map(|number| -signed(number))).collect();
+
             let mut part = draft.clone();
             part.hosts.clone_from(hosts);
             part.alternatives.clone_from(alternatives);
@@ -107,10 +112,11 @@ fn split(candidate: &Candidate) -> Vec<Draft> {
             parts.push(part);
         }
     }
+
     parts
 }
 
-/// The hosts of a draft. The empty text stands for all hosts.
+/// The hosts of a draft. A draft for all hosts yields the empty string.
 fn hosts(draft: &Draft) -> impl Iterator<Item = &str> {
     draft.hosts.iter().map(String::as_str).chain(draft.hosts.is_empty().then_some(""))
 }

@@ -1,8 +1,8 @@
-//! What an earlier `sync` has published, as far as the fleet's rules show it.
+//! The routes that `sync` has already published, reconstructed from the fleet's rules.
 //!
-//! A new process keeps serving those routes where it would not begin to: beside a second Gateway,
-//! at another port, or without the right to read what admits them. It also keeps their HSTS while
-//! the ConfigMap of ingress-nginx has never been read.
+//! A restarted `sync` keeps serving these routes even where it would refuse new ones: beside a
+//! second Gateway, at another port, or without permission to read the objects that admit them. It
+//! also keeps their HSTS header as long as the ConfigMap of ingress-nginx has never been read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,35 +12,35 @@ use crate::draft::{Draft, NodePort};
 use crate::ids::id;
 use crate::input_state::StoredInput;
 
-/// The hosts of rules by their ids; none for all hosts.
+/// The hosts of each rule, keyed by the rule's id. An empty list matches all hosts.
 type HostsById = BTreeMap<String, Vec<String>>;
 
-/// The rules of a prefix.
+/// A summary of the fleet's rules whose ids begin with `prefix`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Published {
     pub prefix: String,
     /// The open rules at the ordinary ports.
     pub rules: HostsById,
-    /// The open rules at each named port. They never justify one at another port.
+    /// The open rules at each named port. A rule is considered published only at its own port.
     pub at_ports: BTreeMap<String, HostsById>,
     /// The closed rules at each port.
     pub closed: BTreeMap<NodePort, HostsById>,
-    /// The `Strict-Transport-Security` of each host that has a rule, even a closed one. The empty
-    /// name stands for rules without hosts.
+    /// The `Strict-Transport-Security` of each host that has an open or closed rule. Rules without
+    /// hosts are listed under the empty name.
     pub hsts: BTreeMap<String, Option<String>>,
-    /// The host and the path of each route, as `host_path` gives them.
+    /// The host and the path of each route, in the format of `host_path`.
     pub host_paths: BTreeSet<(String, String)>,
     pub input: StoredInput,
 }
 
-/// A host and the path of an alternative, in a form that drafts and rules have in common.
+/// Normalises a host and the path of an alternative, so that drafts can be compared with rules.
 pub fn host_path(host: &str, path: Option<&Value>) -> (String, String) {
     let text = path.and_then(|it| it.as_object()?.values().next()?.as_str()).unwrap_or_default();
     (host.to_owned(), text.trim_end_matches('/').to_owned())
 }
 
 impl Published {
-    /// Whether a route has this host, and a path of this draft.
+    /// Whether a published route has this host and one of the draft's paths.
     pub(super) fn has_host_path(&self, host: &str, draft: &Draft) -> bool {
         draft
             .alternatives
@@ -57,7 +57,8 @@ impl Published {
         names.iter().any(|name| self.has(name))
     }
 
-    /// Whether one of these drafts has an open rule for this host; `None` stands for all hosts.
+    /// Whether one of the drafts in `names` has an open rule for `host`. A `host` of `None` means
+    /// all hosts.
     pub(super) fn has_host(
         &self,
         names: &[String],
@@ -68,7 +69,7 @@ impl Published {
         rules.is_some_and(|rules| self.is_among(rules, names, host))
     }
 
-    /// Whether one of these drafts has a closed rule for this host.
+    /// Whether one of the drafts in `names` has a closed rule for `host`.
     pub(super) fn has_closed_host(
         &self,
         names: &[String],
@@ -84,13 +85,14 @@ impl Published {
         names.iter().any(|name| self.hosts_of(name, rules).any(fits))
     }
 
-    /// What follows this name and a dot in the ids of rules.
+    /// Returns the rest of each rule id that begins with the prefix, `name` and a dot.
     pub(super) fn suffixes(&self, name: &str) -> impl Iterator<Item = &str> {
         let start = format!("{}{name}.", self.prefix);
         self.rules.range(start.clone()..).map_while(move |(id, _)| id.strip_prefix(&start))
     }
 
-    /// A draft may have become several rules, whose ids have suffixes.
+    /// Returns the hosts of each rule that was made from the draft `name`. A draft may have become
+    /// several rules, whose ids have suffixes.
     fn hosts_of<'a>(
         &self,
         name: &str,

@@ -1,6 +1,7 @@
 //! The annotation `tradewind.dev/regions` of a route or an Ingress.
 //!
-//! It can keep requests in a jurisdiction, so a misspelt name or value closes the route.
+//! The annotation can keep requests within a jurisdiction, so a misspelt name or value closes the
+//! route.
 
 use super::api::object::Object;
 use crate::draft::Draft;

@@ -35,7 +35,7 @@ pub(super) fn apply(filters: &[RouteFilter], draft: &mut Draft) {
                 }
             }
             "CORS" => cors(&filter.cors, draft),
-            // `route_mirrors` translates it.
+            // Mirrors are translated in `route_mirrors`.
             "RequestMirror" => {}
             "ExternalAuth" => draft.note(Missing::LoginService.note("filter ExternalAuth")),
             _ => {
@@ -50,7 +50,8 @@ pub(super) fn apply(filters: &[RouteFilter], draft: &mut Draft) {
     }
 }
 
-/// The edits of request headers for one of several backends, or the note for any other filter.
+/// Translates the filters of one of several backends into edits of request headers. Any other kind
+/// of filter results in a closing note.
 pub(super) fn of_backend(filters: &[RouteFilter]) -> Result<Option<Value>, Note> {
     let mut own = Draft::default();
     apply(filters, &mut own);
@@ -77,12 +78,13 @@ fn headers(key: &str, edits: &HeaderModifier, draft: &mut Draft) {
             }
         }
     }
+
     for name in &edits.remove {
         draft.filters.header(key, HeaderEdit::Remove, name, "");
     }
 }
 
-/// `path` of a redirect or a rewrite.
+/// Translates the `path` of a redirect or a rewrite.
 fn path(path: &PathModifier) -> Map<String, Value> {
     let mut settings = Map::new();
     if let Some(whole) = &path.replace_full_path {
@@ -102,10 +104,12 @@ fn redirect(redirect: &Redirect, draft: &mut Draft) {
     settings.insert("port".to_owned(), json!(redirect.port));
     settings.insert("status".to_owned(), json!(redirect.status_code));
     settings.retain(|_, value| !value.is_null());
+
     if redirect.hostname.is_some() && redirect.scheme.is_none() && redirect.port.is_none() {
         settings.insert("keepPort".to_owned(), json!(true));
     }
-    // A status alone leads to the requested URL.
+
+    // A redirect that sets only a status points to the requested URL.
     draft.set("redirect", Value::Object(settings));
 }
 
@@ -116,9 +120,10 @@ fn cors(cors: &Cors, draft: &mut Draft) {
                     the target answers preflights";
         return draft.note(Note::new(what, "list the origins in allowOrigins"));
     }
+
     let mut settings = json!({});
-    // A rule without such a list allows everything, but the Gateway API only allows what the Fetch
-    // standard calls safelisted.
+    // An absent list allows everything in a rule. In the Gateway API, it allows only the values
+    // that the Fetch standard safelists.
     for (names, field, safelisted) in [
         (&cors.allow_methods, "methods", &["GET", "HEAD", "POST"][..]),
         (&cors.allow_headers, "headers", &["accept", "accept-language", "content-language"]),
@@ -131,6 +136,7 @@ fn cors(cors: &Cors, draft: &mut Draft) {
             names => settings[field] = json!(names),
         }
     }
+
     let is_any = origins.iter().any(|it| it == "*");
     settings["origins"] = if is_any { json!(["*"]) } else { json!(origins) };
     if cors.allow_credentials {
@@ -141,6 +147,7 @@ fn cors(cors: &Cors, draft: &mut Draft) {
             settings["credentials"] = json!(true);
         }
     }
+
     if let Some(seconds) = cors.max_age {
         let time = std::time::Duration::from_secs(seconds.min(86_400));
         settings["maxAge"] = json!(tradewind_rules::schema::quantity::show_duration(time));
@@ -156,6 +163,7 @@ pub(super) fn policies(rule: &RouteRule, draft: &mut Draft) {
             draft.set_in("timeouts", field, json!(time));
         }
     }
+
     if let Some(retry) = &rule.retry {
         let attempts = retry.attempts.unwrap_or(1).saturating_add(1).min(10);
         let codes = retry.codes.iter().map(u64::to_string);
@@ -166,6 +174,7 @@ pub(super) fn policies(rule: &RouteRule, draft: &mut Draft) {
             draft.note(Note::new(what, "see retry in docs/reference/rules.md"));
         }
     }
+
     if let Some(session) = &rule.session_persistence {
         session_persistence(session, draft);
     }
@@ -174,6 +183,7 @@ pub(super) fn policies(rule: &RouteRule, draft: &mut Draft) {
 fn session_persistence(session: &Session, draft: &mut Draft) {
     let text = |text: &String| (!text.is_empty()).then(|| text.clone());
     let name = |it: &SessionCarrier| text(&it.name).or_else(|| text(&session.session_name));
+
     if session.r#type == "Header" {
         let Some(name) = name(&session.header) else {
             let what = "sessionPersistence: the proxy sets no header, and this one has no name";
@@ -181,12 +191,14 @@ fn session_persistence(session: &Session, draft: &mut Draft) {
         };
         return draft.set("balance", json!({ "policy": "hash", "hash": { "header": name } }));
     }
+
     let [absolute, idle] =
         [&session.absolute_timeout, &session.idle_timeout].map(|it| parse_duration(it).ok());
     if absolute.is_some() {
         let what = "sessionPersistence.absoluteTimeout: a session in use keeps its target";
         draft.note(Note::new(what, "let the application end the session"));
     }
+
     let is_permanent = session.cookie.lifetime_type == "Permanent";
     let cookie = Cookie {
         name: name(&session.cookie),

@@ -1,4 +1,4 @@
-//! The filter RequestMirror.
+//! Translates the `RequestMirror` filter of the Gateway API.
 
 use serde_json::json;
 use tradewind_rules::schema::quantity::show_share;
@@ -7,13 +7,14 @@ use super::api::route::{RequestMirror, RouteRule};
 use crate::draft::Draft;
 use crate::mirrors;
 
-/// The mirrors that are translated for a rule. The others get a note.
+/// Returns the mirrors of a rule that can be translated, and adds a note for every other mirror.
 pub(super) fn of<'a>(
     rule: &'a RouteRule,
     is_ignored: bool,
     draft: &mut Draft,
 ) -> Vec<&'a RequestMirror> {
     let of_backend = if let [only] = &rule.backend_refs[..] { &only.filters[..] } else { &[] };
+
     let mut found = Vec::new();
     for filter in rule.filters.iter().chain(of_backend).filter(|it| it.r#type == "RequestMirror") {
         match filter.request_mirror.notes("requestMirror").first() {
@@ -25,7 +26,7 @@ pub(super) fn of<'a>(
     found
 }
 
-/// Adds a mirror whose targets are those of `service`.
+/// Adds a mirror that sends requests to the targets of `service`.
 pub(super) fn add(mirror: &RequestMirror, service: Draft, draft: &mut Draft) {
     let (part, whole) = match &mirror.fraction {
         Some(fraction) => (fraction.numerator, fraction.denominator.unwrap_or(100).max(1)),

@@ -6,7 +6,7 @@ use super::api::checked::Checked;
 use super::api::object::Route;
 use super::api::route::RouteRule;
 
-/// The rules of a route. An HTTPRoute has one for all paths by default.
+/// Returns the rules of a route. An HTTPRoute without `rules` has one default rule for all paths.
 pub(super) fn rules(route: &Route) -> Cow<'_, [Checked<RouteRule>]> {
     let default = || vec![Checked::default(); usize::from(route.key.0 == "HTTPRoute")].into();
     route.spec.rules.as_ref().map_or_else(default, Cow::from)

@@ -1,4 +1,4 @@
-//! HTTPRoute, GRPCRoute, TLSRoute and TCPRoute: a rule for each of their rules.
+//! Translates each rule of an HTTPRoute, GRPCRoute, TLSRoute or TCPRoute into a Tradewind rule.
 
 use std::collections::BTreeMap;
 
@@ -29,20 +29,21 @@ use crate::order::Order;
 use crate::translation::Translation;
 use crate::{host_patterns, mirrors};
 
-/// What became of a route, for its status.
+/// The result of translating a route, from which its status is written.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RouteState {
     pub route: Key,
     pub parents: Vec<Parent>,
     /// The Gateways of this controller that another fleet may serve, each with the route's reference.
     pub unserved: Vec<(String, ParentReference)>,
-    /// Whether all its references lead somewhere.
+    /// The `ResolvedRefs` condition: whether all references of the route could be resolved.
     pub references: Condition,
-    /// The source of each of its rules, under which an `Import` has their notes.
+    /// The source label of each rule of the route. An `Import` lists the rule's notes under this
+    /// label.
     pub sources: Vec<String>,
 }
 
-/// One of the ways in which the listeners of a route serve it.
+/// The hosts of a route that share a node port and a TLS mode.
 struct Variant {
     port: NodePort,
     carried: Option<Carried>,
@@ -80,6 +81,7 @@ pub(super) fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteSt
                 left_out.entry(gateway.clone()).or_default().push(route.full_name());
             }
         }
+
         let mut state = RouteState {
             route: route.key.clone(),
             parents: attachment.parents,
@@ -95,23 +97,27 @@ pub(super) fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteSt
                 candidates.extend(for_each_group(&candidate, &variant.groups));
             }
         }
+
         state.sources.dedup();
         states.push(state);
     }
 
     surroundings.gateways.report(&left_out, all);
     surroundings.gateways.report_unknown_listeners(cluster, all);
+
     for Candidate { mut draft, position, .. } in candidates.extract_if(.., |it| it.draft.passes()) {
-        // The oldest route gets a host.
+        // If several TLS or TCP routes have the same host, the oldest route wins.
         let priority = position.iter().map(|it| -i64::try_from(*it).unwrap_or(i64::MAX)).collect();
         draft.order.get_or_insert(Order { priority, ..precedence::last() });
         all.drafts.push(draft);
     }
+
     all.drafts.extend(precedence::ordered(candidates));
     states
 }
 
-/// Divides the hosts of a route by port, and those of a TLSRoute by the mode of their listeners.
+/// Groups the hosts of a route by port. The hosts of a TLSRoute are also grouped by the TLS mode of
+/// their listeners.
 fn variants(
     route: &Route,
     hosts: &[ServedHost],
@@ -122,10 +128,13 @@ fn variants(
         let terminates = host.is_tls && route.key.0 == "TLSRoute";
         divided.entry((host.port.clone(), terminates)).or_default().push(host);
     }
+
     if divided.is_empty() {
-        // Its status still says whether its references are valid.
+        // A route without hosts is still translated, because its status reports whether its
+        // references are valid.
         divided.insert((None, false), Vec::new());
     }
+
     let mut variants = Vec::new();
     for ((port, terminates), hosts) in divided {
         let carried = match route.key.0.as_str() {
@@ -140,7 +149,7 @@ fn variants(
     variants
 }
 
-/// For each port, the hosts whose HTTPS requests go to a listener of their own.
+/// Returns the hosts that have an HTTPS listener, for each node port.
 fn tls_hosts(
     attached: &[(&Route, Attachment)],
     surroundings: &Surroundings<'_>,
@@ -155,7 +164,8 @@ fn tls_hosts(
             by_port.entry(port.clone()).or_default().0.insert(spec.host());
         }
     }
-    // These add the listeners of Gateways that are not in the input.
+
+    // The listeners of Gateways that are not in the input are known only from the attached routes.
     for one in attached.iter().flat_map(|(_, it)| &it.hosts).filter(|one| one.is_tls) {
         by_port.entry(one.port.clone()).or_default().0.insert(one.host.clone());
     }
@@ -229,6 +239,7 @@ fn read_rule(
         route_filters::policies(rule, &mut draft);
         add_backends(rule, route, surroundings, &mut draft, state, all);
     }
+
     Candidate { draft, conditions, position }
 }
 
@@ -247,6 +258,7 @@ fn add_backends(
         None if route.key.0 == "GRPCRoute" => "h2c",
         None => "http",
     };
+
     let mut resolve = |references| {
         let backends = Backends::of_references(references, scheme, route, surroundings);
         if let Some(failure) = &backends.failure {
@@ -255,6 +267,7 @@ fn add_backends(
         all.input.stored.granted.get_or_insert_default().extend(backends.granted.iter().cloned());
         backends
     };
+
     for mirror in route_mirrors::of(rule, all.choices.ignores_mirrors, draft) {
         let backends = resolve(std::slice::from_ref(&mirror.backend_ref));
         if let Some(failure) = &backends.failure {
@@ -265,6 +278,7 @@ fn add_backends(
         backends.write(&mut service);
         route_mirrors::add(mirror, service, draft);
     }
+
     resolve(&rule.backend_refs).write(draft);
 }
 
@@ -282,6 +296,7 @@ fn policy_notes(rule: &RouteRule, route: &Route, policies: &Policies<'_>) -> Vec
         name: &backend.name,
         section: None,
     }));
+
     targets.into_iter().flat_map(|target| policies.notes(target)).collect()
 }
 
@@ -292,13 +307,16 @@ fn for_each_group(candidate: &Candidate, groups: &[HostGroup]) -> Vec<Candidate>
         let mut draft = candidate.draft.clone();
         draft.hosts.clone_from(&group.hosts);
         draft.exclusions = exclusions(group, &draft);
+
         group.notes.iter().for_each(|note| draft.note(note.clone()));
         group.client_checks.iter().for_each(|it| it.apply(&mut draft, group.scheme.is_none()));
+
         if let Some(scheme) = group.scheme {
             for alternative in &mut draft.alternatives {
                 alternative.insert("scheme".to_owned(), json!(scheme));
             }
         }
+
         if !copies.is_empty() && group.scheme == Some("https") {
             draft.name.push_str(".tls");
         }
@@ -308,7 +326,7 @@ fn for_each_group(candidate: &Candidate, groups: &[HostGroup]) -> Vec<Candidate>
     copies
 }
 
-/// The conditions for the requests that other listeners get.
+/// Returns the conditions that exclude the requests which belong to other listeners.
 fn exclusions(group: &HostGroup, draft: &Draft) -> Vec<Value> {
     let [http, https] = &group.excluded;
     // A redirect to HTTPS takes no request from an HTTPS listener.
@@ -317,6 +335,7 @@ fn exclusions(group: &HostGroup, draft: &Draft) -> Vec<Value> {
             && ["host", "port", "path", "prefix"].iter().all(|key| it[key].is_null())
     };
     let is_upgrade = draft.data.get("redirect").is_some_and(only_upgrades);
+
     if draft.passes() || is_upgrade && https.is_superset(http) {
         return host_patterns::conditions(http, None);
     }
@@ -324,7 +343,7 @@ fn exclusions(group: &HostGroup, draft: &Draft) -> Vec<Value> {
     parts.iter().flat_map(|(hosts, scheme)| host_patterns::conditions(hosts, *scheme)).collect()
 }
 
-/// Says why a route, or one of its hosts, gets no rule.
+/// Adds notes that explain why a route, or one of its hosts, gets no rule.
 fn report_unserved_hosts(
     route: &Route,
     attachment: &Attachment,
@@ -333,10 +352,12 @@ fn report_unserved_hosts(
 ) {
     let source = route.source();
     attachment.notes.iter().for_each(|note| all.note(&source, note.clone()));
+
     // In a cluster, the status of the route has the reason.
     if cluster.is_live() {
         return;
     }
+
     if attachment.hosts.is_empty() {
         for parent in attachment.parents.iter().filter(|parent| !parent.accepted.holds) {
             let instead = "correct parentRefs or hostnames, or the listeners of the Gateway";
@@ -344,6 +365,7 @@ fn report_unserved_hosts(
         }
         return;
     }
+
     for host in hostnames(route).into_iter().filter(|it| !attachment.isolated.contains(it)) {
         let mut served = attachment.hosts.iter().map(|one| one.host.as_deref());
         if !served.any(|served| served.is_none_or(|own| intersection(own, &host).is_some())) {

@@ -14,6 +14,7 @@ pub(super) fn ca(cluster: &Cluster, (kind, namespace, name): &Key) -> Option<Str
     if kind == "Secret" {
         return data(cluster, namespace, name).remove("ca.crt");
     }
+
     cluster
         .get(kind, namespace, name)?
         .typed::<ConfigMap>()?
@@ -24,8 +25,8 @@ pub(super) fn ca(cluster: &Cluster, (kind, namespace, name): &Key) -> Option<Str
         .map(str::to_owned)
 }
 
-/// The CAs that an entry of an object's `caCertificateRefs` names, or its condition `ResolvedRefs`.
-/// `wrong_kind` is the reason for a kind that cannot hold any.
+/// Resolves an entry of `caCertificateRefs` to PEM. The error is the `ResolvedRefs` condition of
+/// the object `by`, with the reason `wrong_kind` if the entry is neither a ConfigMap nor a Secret.
 pub(super) fn referenced_ca(
     cluster: &Cluster,
     key: &Key,
@@ -42,7 +43,7 @@ pub(super) fn referenced_ca(
     })
 }
 
-/// What to do about a Secret that the translation does not have.
+/// Returns advice for the user on how to provide a missing Secret.
 pub(super) fn how_to_provide(cluster: &Cluster) -> &'static str {
     if cluster.unreadable.contains("Secret") {
         "allow sync to read Secrets; until then, routes that were served keep their former contents"
@@ -69,7 +70,7 @@ pub(super) fn lines(text: &str) -> Vec<String> {
     lines.filter(|line| !line.is_empty() && !line.starts_with('#')).map(str::to_owned).collect()
 }
 
-/// Reads `[NAMESPACE/]NAME`.
+/// Parses a reference to a Secret, `[NAMESPACE/]NAME`. The default is the namespace of the Ingress.
 pub(super) fn key(text: &str, ingress: &Object) -> Key {
     let (namespace, name) = text.split_once('/').unwrap_or((ingress.namespace(), text));
     ("Secret".to_owned(), namespace.to_owned(), name.to_owned())

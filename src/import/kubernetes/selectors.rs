@@ -23,8 +23,9 @@ pub(super) fn selects(selector: &Checked<Selector>, labels: &Map<String, Value>)
     selector.flaws.is_empty().then_some(is_selected)
 }
 
-/// Whether an object in the namespace `own` admits objects of the `other` one; by default if they are the
-/// same. None if that depends on labels that are not known.
+/// Whether an object in the namespace `own` admits objects from the namespace `other`. By default,
+/// it admits only its own namespace. Returns `None` if the answer depends on labels that are not
+/// known.
 pub(super) fn admits(
     allowed: &RouteNamespaces,
     own: &str,
@@ -47,6 +48,7 @@ fn selects_namespace(selector: &Checked<Selector>, name: &str, cluster: &Cluster
     if namespace.is_none() && keys.any(|key| key != NAME_LABEL) {
         return None;
     }
+
     let mut labels = namespace.map(|one| one.metadata.labels.clone()).unwrap_or_default();
     labels.insert(NAME_LABEL.to_owned(), json!(name));
     // As in Kubernetes, a selector that is malformed selects nothing.

@@ -1,6 +1,7 @@
 //! The Ingresses and Gateways that this fleet serves, and the TLS Secrets that they name.
 //!
-//! Invariant: a reference has only hosts of its own object, and only a Secret that the object may use.
+//! Invariant: a `TlsReference` covers only the hosts of its own object, and names only a Secret
+//! that the object may use.
 
 use std::collections::BTreeSet;
 
@@ -22,29 +23,30 @@ use crate::condition::Condition;
 /// The namespace and name of a Secret.
 pub type SecretName = (String, String);
 
-/// The objects for which this fleet takes clients.
+/// The Ingresses, Gateways and listeners that this fleet serves.
 pub struct Served<'a> {
     cluster: &'a Cluster,
     pub ingresses: Vec<&'a Ingress>,
-    /// Those that are reached at the ordinary ports.
+    /// The Gateways that are reached at the ordinary ports.
     pub gateways: Vec<&'a Gateway>,
-    /// The Gateways that have their own address, or an obstacle at the shared one.
+    /// The Gateways that have their own address, or that an `Obstacle` keeps from taking new routes
+    /// at the shared address.
     pub with_other_address: BTreeSet<&'a Key>,
-    /// The listeners at the ordinary ports, and those at named ports.
+    /// The served listeners, at both ordinary and named ports.
     pub(super) listeners: Vec<GatewayListener<'a>>,
 }
 
-/// An object's wish that a Secret is served for its hosts.
+/// A reference from an object to the Secret with the certificate for its hosts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TlsReference {
     pub secret: SecretName,
     /// The namespace of the object, which may differ from that of the Secret.
     pub namespace: String,
-    /// The kind and the name of the object, for people.
+    /// The kind and the name of the referring object, for messages.
     pub object: String,
     /// The entries of `tls.hosts` that the Ingress has no rule for.
     pub ignored: Vec<String>,
-    /// Whether it is the default certificate.
+    /// Whether the reference comes from `--default-certificate`.
     pub is_default: bool,
     hosts: Hosts,
 }
@@ -52,7 +54,8 @@ pub struct TlsReference {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Hosts {
     OfIngress(BTreeSet<String>),
-    /// A wildcard stands for any number of labels here. None is for all hosts.
+    /// The host name of a listener, or `None` for all hosts. Its wildcard matches any number of
+    /// labels.
     OfListener(Option<String>),
 }
 
@@ -61,6 +64,7 @@ impl<'a> Served<'a> {
         let classes = Classes::read(cluster, choices);
         let mut ingresses: Vec<&Ingress> = cluster.all().collect();
         ingresses.retain(|ingress| matches!(classes.admit(*ingress), Admission::Served));
+
         let chosen = Gateways::of(cluster, choices);
         let has_other_address = |gateway: &&Gateway| {
             let name = gateway.full_name();
@@ -69,6 +73,7 @@ impl<'a> Served<'a> {
         };
         let with_other_address =
             cluster.gateways().filter(has_other_address).map(|it| &it.key).collect();
+
         let mut served = Served {
             cluster,
             ingresses,
@@ -76,6 +81,7 @@ impl<'a> Served<'a> {
             gateways: Vec::new(),
             listeners: Vec::new(),
         };
+
         for listener @ GatewayListener { gateway, spec, .. } in Listeners::of(cluster).all() {
             let (name, mapping) = (gateway.full_name(), choices.mapping(gateway, spec));
             let is_ordinary =
@@ -87,6 +93,7 @@ impl<'a> Served<'a> {
                 served.listeners.push(listener);
             }
         }
+
         served.gateways.sort_by_key(|gateway| &gateway.key);
         served.gateways.dedup_by_key(|gateway| &gateway.key);
         served
@@ -100,23 +107,26 @@ impl<'a> Served<'a> {
         cluster.all().filter(is_published).map(|it| classes.of(it).to_owned()).collect()
     }
 
-    /// All references to Secrets, those of the oldest objects first.
+    /// Returns all references to TLS Secrets, ordered from the oldest object to the newest.
     pub fn tls_references(&self) -> Vec<TlsReference> {
         let mut references: Vec<(&Object, TlsReference)> = Vec::new();
         for listener in &self.listeners {
             let secrets = Served::secrets_of_listener(self.cluster, *listener);
             references.extend(secrets.into_iter().flatten().map(|it| (listener.owner, it)));
         }
+
         for ingress in &self.ingresses {
             for entry in ingress.spec.tls.iter().filter(|it| !it.secret_name.is_empty()) {
                 references.push((ingress, of_ingress(ingress, entry)));
             }
         }
+
         references.sort_by_key(|(object, _)| &object.metadata.creation_timestamp);
         references.into_iter().map(|(_, reference)| reference).collect()
     }
 
-    /// For each of a listener's `certificateRefs` its Secret, or why the listener cannot use it.
+    /// Resolves each of a listener's `certificateRefs`. An error explains why the listener cannot
+    /// use that reference.
     pub fn secrets_of_listener(
         cluster: &Cluster,
         GatewayListener { owner, spec: listener, .. }: GatewayListener<'_>,
@@ -124,9 +134,11 @@ impl<'a> Served<'a> {
         if !listener.terminates_tls() {
             return Vec::new();
         }
+
         let resolve = |reference: &ObjectReference| {
             let namespace = reference.namespace.as_deref().unwrap_or(owner.namespace());
             let (kind, name) = (reference.kind.as_deref().unwrap_or("Secret"), reference.name());
+
             if kind != "Secret" || !reference.group.is_empty() {
                 let message = format!("{kind} {name} is not a Secret of the core group");
                 return Err(Condition::fails("InvalidCertificateRef", message));
@@ -135,6 +147,7 @@ impl<'a> Served<'a> {
                 let message = format!("no ReferenceGrant allows the Secret {namespace}/{name}");
                 return Err(Condition::fails("RefNotPermitted", message));
             }
+
             Ok(TlsReference {
                 secret: (namespace.to_owned(), name.to_owned()),
                 namespace: owner.namespace().to_owned(),
@@ -149,7 +162,8 @@ impl<'a> Served<'a> {
 }
 
 impl TlsReference {
-    /// The certificate for all its names, and for the hosts that have no other.
+    /// Creates the reference for the default certificate, which is served for all its own names and
+    /// for hosts without another certificate.
     pub fn of_default(secret: SecretName) -> TlsReference {
         TlsReference {
             namespace: secret.0.clone(),
@@ -177,7 +191,7 @@ impl TlsReference {
         }
     }
 
-    /// The names for which a certificate with these names is served.
+    /// Returns the hosts for which a certificate is served, given its DNS names in `certified`.
     pub fn names(&self, certified: &[String]) -> Vec<String> {
         let mut names = Vec::new();
         for name in certified {
@@ -199,8 +213,9 @@ impl TlsReference {
     }
 }
 
-/// An entry of `spec.tls` is for the hosts that it lists, or else for all hosts of the rules. Of the
-/// listed hosts only those count that the Ingress has rules for.
+/// Builds the reference for an entry of `spec.tls`. The entry applies to the hosts that it lists,
+/// or to all hosts of the Ingress if it lists none. A listed host without a rule in the Ingress is
+/// ignored.
 fn of_ingress(ingress: &Ingress, entry: &IngressTls) -> TlsReference {
     let listed: Vec<String> = entry.hosts.iter().map(|it| it.to_ascii_lowercase()).collect();
     let rules = &ingress.spec.rules;
@@ -208,6 +223,7 @@ fn of_ingress(ingress: &Ingress, entry: &IngressTls) -> TlsReference {
     let takes_all_hosts =
         hosts.remove("") || rules.is_empty() && ingress.spec.default_backend.is_some();
     let routed = with_aliases(ingress, &hosts);
+
     hosts.retain(|host| listed.is_empty() || listed.iter().any(|listed| covers(listed, host)));
     let mut ignored = Vec::new();
     for host in listed {
@@ -217,18 +233,20 @@ fn of_ingress(ingress: &Ingress, entry: &IngressTls) -> TlsReference {
             ignored.push(host);
         }
     }
+
     let namespace = ingress.namespace().to_owned();
     let secret = (namespace.clone(), entry.secret_name.clone());
     let (object, hosts) = (format!("Ingress {}", ingress.full_name()), Hosts::OfIngress(hosts));
     TlsReference { secret, namespace, object, ignored, is_default: false, hosts }
 }
 
-/// The hosts of the rules, and those for which annotations of ingress-nginx add rules.
+/// Returns `hosts` together with the hosts that `server-alias` and `from-to-www-redirect` add.
 fn with_aliases(ingress: &Object, hosts: &BTreeSet<String>) -> Vec<String> {
     let annotation = |name: &str| {
         let key = format!("nginx.ingress.kubernetes.io/{name}");
         ingress.annotation(&key).unwrap_or_default().to_ascii_lowercase()
     };
+
     let mut all: Vec<String> = hosts.iter().cloned().collect();
     let aliases = annotation("server-alias");
     all.extend(aliases.split([',', ' ']).filter(|alias| !alias.is_empty()).map(str::to_owned));
@@ -237,5 +255,6 @@ fn with_aliases(ingress: &Object, hosts: &BTreeSet<String>) -> Vec<String> {
             host.strip_prefix("www.").map_or_else(|| format!("www.{host}"), str::to_owned)
         }));
     }
+
     all
 }

@@ -10,9 +10,10 @@ pub(super) const ALLOW: &str = "give the account the role in docs/guides/kuberne
 pub(super) fn report(cluster: &Cluster, all: &mut Translation) {
     let listeners = Listeners::of(cluster);
     all.input.hides_routes |= cluster.hides_listener_sets();
+
     for kind in &cluster.unreadable {
         let matters = match *kind {
-            // An ingress class that needs one reports that itself.
+            // An ingress class reports its own missing ConfigMap.
             "ConfigMap" => cluster.of_kind("BackendTLSPolicy").next().is_some(),
             "Secret" | "Ingress" | "IngressClass" | "Gateway" | "GatewayClass" => true,
             "ListenerSet" => cluster.hides_listener_sets(),
@@ -25,6 +26,7 @@ pub(super) fn report(cluster: &Cluster, all: &mut Translation) {
                 .any(|it| all.choices.route_kinds(it.gateway, it.spec).contains(kind)),
             _ => cluster.gateways().next().is_some(),
         };
+
         if matters {
             let input = &mut all.input;
             input.hides_ingresses |= kind.starts_with("Ingress");

@@ -1,6 +1,6 @@
 //! Decodes as much of a document as fits its type, and records the rest.
 //!
-//! A route with an unknown field is closed, and for that its hosts and paths still have to be read.
+//! A route with an unknown field is closed, which still requires its hosts and paths to be read.
 
 use std::ops::Deref;
 
@@ -11,7 +11,8 @@ use serde_path_to_error::Segment;
 
 use crate::missing::Note;
 
-/// A value, and what was left out of it. The flaws of an inner `Checked` stay with that one.
+/// A decoded value, with the fields that could not be decoded. A nested `Checked` keeps its own
+/// flaws.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Checked<T> {
     value: T,
@@ -21,13 +22,14 @@ pub struct Checked<T> {
 /// A field that is unknown, or whose value does not fit.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Flaw {
-    /// The keys that lead to it, each after a dot.
+    /// The path of the field, with a dot before each key, such as `.tls.mode`.
     pub path: String,
     pub is_unknown: bool,
 }
 
 impl<T: DeserializeOwned + Default> Checked<T> {
-    /// Leaves out one field after another until the rest fits. A null is the same as no field.
+    /// Decodes a document, dropping one invalid field after another until the rest fits the type. A
+    /// null is treated as an absent field.
     pub fn read(mut document: Value) -> Checked<T> {
         let mut flaws = Vec::new();
         loop {
@@ -35,6 +37,7 @@ impl<T: DeserializeOwned + Default> Checked<T> {
                 Ok(value) => return Checked { value, flaws },
                 Err(error) => error,
             };
+
             let (path, why) = (Vec::from_iter(error.path()), error.inner().to_string());
             let misfit = repair(&mut document, &path, why.ends_with("expected a sequence"));
             if !misfit.as_ref().unwrap_or(&document).is_null() {
@@ -42,6 +45,7 @@ impl<T: DeserializeOwned + Default> Checked<T> {
                 let path = keys.map(|key| format!(".{key}")).collect();
                 flaws.push(Flaw { path, is_unknown: why.starts_with("unknown field") });
             }
+
             if misfit.is_none() {
                 return Checked { value: T::default(), flaws };
             }
@@ -54,7 +58,8 @@ impl<T> Checked<T> {
         self.value
     }
 
-    /// A closing note for each flaw. `location` names the value.
+    /// Returns a note that closes the route for each flaw. The notes put `location` before the path
+    /// of the field.
     pub(crate) fn notes(&self, location: &str) -> Vec<Note> {
         let note = |Flaw { path, is_unknown }: &Flaw| {
             if *is_unknown {
@@ -81,8 +86,8 @@ impl<'de, T: DeserializeOwned + Default> Deserialize<'de> for Checked<T> {
     }
 }
 
-/// Takes the value at a path out, and returns it. One that lacks only its list is put into one, so
-/// that `hostnames: shop.example` closes that host and not all hosts.
+/// Removes the value at `path` and returns it. With `needs_list`, the value is wrapped in a list
+/// instead, so that `hostnames: shop.example` closes that host and not all hosts.
 fn repair(document: &mut Value, path: &[&Segment], needs_list: bool) -> Option<Value> {
     match (document, path) {
         (value, []) if needs_list && !value.is_null() => {

@@ -16,7 +16,7 @@ lenient! {
 
     pub struct RequestedAddress {
         pub r#type: Option<String>,
-        /// Empty for any address of the type.
+        /// The address. If it is empty, any address of this type is acceptable.
         pub value: String,
     }
 
@@ -94,7 +94,8 @@ strict! {
         pub options: TlsOptions,
     }
 
-    /// These only name server certificates. Others can require client certificates, as Istio's do.
+    /// The TLS options that are safe to ignore, because they only name server certificates. Other
+    /// options, such as Istio's, can require client certificates.
     pub struct TlsOptions {
         #[serde(rename = "networking.gke.io/pre-shared-certs")]
         pub gke: IgnoredAny,
@@ -136,12 +137,12 @@ pub enum FromNamespaces {
 }
 
 impl Listener {
-    /// The host pattern in lower case; none for all hosts.
+    /// Returns the host pattern in lower case, or `None` if the listener accepts all hosts.
     pub(crate) fn host(&self) -> Option<String> {
         (!self.hostname.is_empty()).then(|| self.hostname.to_ascii_lowercase())
     }
 
-    /// The kinds of routes for its protocol.
+    /// The kinds of routes that the listener's protocol supports.
     pub fn route_kinds(&self) -> &'static [&'static str] {
         match self.protocol.as_deref() {
             None | Some("HTTP" | "HTTPS") => &["HTTPRoute", "GRPCRoute"],
@@ -151,7 +152,7 @@ impl Listener {
         }
     }
 
-    /// Whether rules can serve it without `--map-listener`.
+    /// Whether rules can serve this listener without `--map-listener`.
     pub fn is_supported(&self) -> bool {
         match self.protocol.as_deref() {
             None | Some("HTTP" | "HTTPS") => true,
@@ -160,7 +161,8 @@ impl Listener {
         }
     }
 
-    /// What its clients speak first. Listeners can share a port only if that is the same.
+    /// The outermost protocol of a connection, such as TLS for HTTPS. Listeners can share a port
+    /// only if they have the same outer protocol.
     pub(crate) fn outer_protocol(&self) -> &str {
         if self.is_https() { "TLS" } else { self.protocol.as_deref().unwrap_or("HTTP") }
     }
@@ -175,7 +177,7 @@ impl Listener {
         self.protocol.as_deref() == Some("HTTPS")
     }
 
-    /// Whether it has a port that is served without `--listener-port`.
+    /// Whether the listener's port is served without `--listener-port`.
     pub fn has_default_port(&self) -> bool {
         self.has_port(&[80, 443])
     }

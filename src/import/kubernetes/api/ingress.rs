@@ -71,14 +71,14 @@ pub enum PathKind {
 }
 
 impl IngressRule {
-    /// In lower case; empty for every host.
+    /// Returns the host in lower case. An empty host matches every host.
     pub(crate) fn host(&self) -> String {
         self.host.to_ascii_lowercase()
     }
 }
 
 impl IngressBackend {
-    /// The name and the port; none if it is not a Service.
+    /// Returns the name and port of the Service, or `None` if the backend is not a Service.
     pub(crate) fn service(&self) -> Option<(String, Port)> {
         let ServiceBackend { name, port } = self.service.clone();
         let port = port.number.or(port.name).unwrap_or(self.service_port.clone());

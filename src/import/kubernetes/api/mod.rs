@@ -2,7 +2,7 @@
 //!
 //! Where an unknown field could protect a route, the type is strict, and `Checked` reports that field.
 
-/// Types that ignore the fields that they do not have. An absent field has its default.
+/// Defines types that ignore unknown fields. An absent field gets its default value.
 macro_rules! lenient {
     ($($item:item)*) => {$(
         #[derive(Clone, Debug, Default, PartialEq, serde::Deserialize)]
@@ -11,7 +11,7 @@ macro_rules! lenient {
     )*};
 }
 
-/// Types for which an unknown field is a flaw.
+/// Defines types for which an unknown field is a flaw.
 macro_rules! strict {
     ($($item:item)*) => { lenient! { $(#[serde(deny_unknown_fields)] $item)* } };
 }

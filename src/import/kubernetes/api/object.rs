@@ -1,4 +1,4 @@
-//! What all objects have, and which type the `spec` of each kind has.
+//! The fields that all Kubernetes objects share, and the type of the `spec` of each kind.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -31,9 +31,9 @@ pub struct Object {
     pub(crate) group: String,
     /// `apiVersion`, which the items of some lists lack.
     pub api_version: String,
-    /// The file, where there is one.
+    /// The manifest file that contains the object. Empty for an object from an API server.
     file: String,
-    /// Of everything that a translation may read.
+    /// A hash of all fields that a translation may read.
     input_hash: u64,
 }
 
@@ -50,12 +50,12 @@ pub struct AnyObject(Arc<dyn AnyResource>);
 
 trait AnyResource: Any + Debug + Send + Sync + Deref<Target = Object> {}
 
-/// A type that the objects of one kind have.
+/// Associates a Rust type with the name of a Kubernetes kind.
 pub trait Kind: Any {
     const NAME: &str;
 }
 
-/// Gives each kind a type of its name, and decodes objects by their kind.
+/// Defines a type alias for each kind, and a function that decodes objects by their kind.
 macro_rules! kinds {
     ($($kind:ident: $spec:ty,)*) => {
         $(pub type $kind = Resource<$spec>;
@@ -95,7 +95,7 @@ kinds! {
 
 /// An HTTPRoute, a GRPCRoute, a TLSRoute or a TCPRoute.
 pub type Route = Resource<route::RouteSpec>;
-/// An object of any other kind. It is a policy if it has targets.
+/// An object of a kind that has no type of its own. It is a policy if it has targets.
 pub type Policy = Resource<policy::PolicySpec>;
 
 lenient! {
@@ -106,7 +106,7 @@ lenient! {
         pub metadata: Metadata,
         spec: Value,
         status: Checked<Status>,
-        /// Some kinds have these fields in place of a `spec`.
+        /// The remaining top-level fields, which some kinds have in place of a `spec`.
         #[serde(flatten)]
         rest: Map<String, Value>,
     }
@@ -123,20 +123,22 @@ lenient! {
         pub r#continue: String,
     }
 
-    /// Manifests may have numbers and flags where the API has texts.
+    /// The `metadata` of an object. Some fields are untyped, because manifests may have numbers and
+    /// booleans where the API has strings.
     pub struct Metadata {
         name: Value,
         namespace: String,
         pub labels: Map<String, Value>,
         pub annotations: Checked<Map<String, Value>>,
-        /// In UTC, so that the texts sort in the order of time.
+        /// The creation time in UTC, so that the strings sort chronologically.
         pub creation_timestamp: Option<String>,
         pub deletion_timestamp: Option<String>,
         pub uid: Option<String>,
         pub resource_version: Option<String>,
         pub generation: Option<u64>,
         pub managed_fields: Vec<ManagedFields>,
-        /// They are written back with all their fields.
+        /// The owner references are untyped, so that they can be written back with all their
+        /// fields.
         pub owner_references: Vec<Value>,
     }
 
@@ -151,14 +153,15 @@ lenient! {
     }
 
     pub struct SecretData {
-        /// In base64.
+        /// The values are encoded in base64.
         pub data: BTreeMap<String, String>,
         pub string_data: BTreeMap<String, String>,
     }
 }
 
 impl AnyObject {
-    /// Reads an object; none if it has no kind or name. Lists name the `kind` only once.
+    /// Decodes an object. Returns `None` if it has no kind or name. `kind` is given for the items
+    /// of a list, which names their kind only once.
     pub fn read(kind: Option<&str>, body: Value, file: &str) -> Option<AnyObject> {
         let document = Checked::<Document>::read(body).into_inner();
         let Document { api_version, metadata, spec, status, rest, .. } = document;
@@ -166,8 +169,10 @@ impl AnyObject {
         let namespace = if metadata.namespace.is_empty() { "default" } else { &metadata.namespace };
         let key = (kind, namespace.to_owned(), text_of(&metadata.name)?);
         let group = api_version.split_once('/').map_or("", |(group, _)| group).to_owned();
+
         let has_spec = !matches!(&*key.0, "ConfigMap" | "Secret" | "EndpointSlice");
         let spec = if has_spec { spec } else { rest.into() };
+
         let Metadata {
             labels,
             annotations,
@@ -186,6 +191,7 @@ impl AnyObject {
             creation_timestamp,
             deletion_timestamp,
         );
+
         let object = Object {
             input_hash: HASHER.hash_one(input),
             key,
@@ -198,14 +204,15 @@ impl AnyObject {
         (!object.key.0.is_empty()).then(|| decode(object, spec))
     }
 
-    /// The object without its contents, which kubectl also copies into an annotation.
+    /// Returns a copy of the object without its contents. The annotations are dropped too, because
+    /// kubectl copies the contents into an annotation.
     pub fn outline(&self) -> AnyObject {
         let mut object = Object::clone(self);
         (object.metadata.annotations, object.metadata.managed_fields) = Default::default();
         decode(object, Value::Null)
     }
 
-    /// Reads an object of an API server.
+    /// Decodes an object that was received from an API server.
     pub fn of_kind(kind: &str, body: Value) -> Option<AnyObject> {
         AnyObject::read(Some(kind), body, "")
     }
@@ -217,7 +224,7 @@ impl AnyObject {
         AnyObject(Arc::new(Resource::<S> { object, spec: Checked::read(spec) }))
     }
 
-    /// The object with its `spec`, if it has this type.
+    /// Downcasts to the typed object with its `spec`. Returns `None` if the object is not a `T`.
     pub fn typed<T: Any>(&self) -> Option<&T> {
         (&*self.0 as &dyn Any).downcast_ref()
     }
@@ -238,7 +245,8 @@ impl Object {
         &self.key.2
     }
 
-    /// Distinguishes the object from an earlier one with its name. It is empty in manifests.
+    /// The UID, which distinguishes the object from an earlier object of the same name. It is empty
+    /// in manifests.
     pub fn uid(&self) -> &str {
         self.metadata.uid.as_deref().unwrap_or_default()
     }
@@ -248,12 +256,12 @@ impl Object {
         self.metadata.deletion_timestamp.is_some()
     }
 
-    /// Whether another version of it differs at most in its status.
+    /// Whether another version of this object differs at most in its status.
     pub fn has_same_input(&self, other: &Object) -> bool {
         self.input_hash == other.input_hash
     }
 
-    /// `NAMESPACE/NAME`.
+    /// Returns `NAMESPACE/NAME`.
     pub fn full_name(&self) -> String {
         format!("{}/{}", self.namespace(), self.name())
     }
@@ -281,19 +289,20 @@ impl Object {
         (self.key.0 == "EndpointSlice").then(|| (self.namespace().to_owned(), name.to_owned()))
     }
 
-    /// For people: `HTTPRoute shop/web of a.yaml`.
+    /// Describes the object in messages, such as `HTTPRoute shop/web of a.yaml`.
     pub fn source(&self) -> String {
         let (kind, namespace, name) = &self.key;
         let file = if self.file.is_empty() { String::new() } else { format!(" of {}", self.file) };
         format!("{kind} {namespace}/{name}{file}")
     }
 
-    /// The claim of its routes to their hosts.
+    /// The claim with which this object's routes compete for their hosts.
     pub(crate) fn claim(&self) -> HostClaim {
         HostClaim { created: self.metadata.creation_timestamp.clone() }
     }
 
-    /// The beginning of the ids of its rules. No namespace has a dot in it.
+    /// The prefix of the ids of this object's rules. It is unambiguous because a namespace cannot
+    /// contain a dot.
     pub(crate) fn id(&self) -> String {
         format!("{}.{}", self.namespace(), self.name())
     }

@@ -24,14 +24,14 @@ const GATEWAY_LABELS: [&str; 2] =
     ["gateway.networking.k8s.io/gateway-name", "istio.io/gateway-name"];
 
 lenient! {
-    /// Either field of references may have one or several.
+    /// The `spec` of a policy. Both `targetRef` and `targetRefs` may hold one reference or a list.
     pub struct PolicySpec {
         pub target_ref: Vec<ObjectReference>,
         pub target_refs: Vec<ObjectReference>,
         pub target_selectors: Vec<TargetSelector>,
         /// The pods that a policy of Istio applies to.
         pub selector: Option<Selector>,
-        /// That of a BackendTLSPolicy.
+        /// The certificate validation of a BackendTLSPolicy.
         pub validation: Option<Validation>,
         #[serde(flatten)]
         pub settings: Map<String, Value>,
@@ -58,9 +58,10 @@ lenient! {
 }
 
 impl PolicySpec {
-    /// The targets that a policy of this API group names.
+    /// Returns the targets that the policy refers to by name. `group` is the policy's API group.
     pub(crate) fn references(&self, group: &str) -> Vec<ObjectReference> {
         let mut references = [&self.target_ref[..], &self.target_refs].concat();
+
         if let Some(selector) = &self.selector
             && group.ends_with(".istio.io")
         {
@@ -70,6 +71,7 @@ impl PolicySpec {
             references
                 .extend(names.map(|it| ObjectReference { name: text_of(it), ..gateway.clone() }));
         }
+
         references
     }
 

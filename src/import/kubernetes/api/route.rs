@@ -32,7 +32,7 @@ strict! {
 
     pub struct RouteRule {
         pub name: Option<String>,
-        /// Each is an `HttpMatch` or a `GrpcMatch`, depending on the kind of the route.
+        /// Each match is an `HttpMatch` or a `GrpcMatch`, depending on the kind of the route.
         pub matches: Vec<Value>,
         pub filters: Vec<RouteFilter>,
         pub backend_refs: Vec<BackendReference>,
@@ -155,8 +155,8 @@ strict! {
 }
 
 lenient! {
-    /// Both forms of this experimental setting: `sessionName` with `cookieConfig`, and the later
-    /// `cookie` and `header`.
+    /// The experimental `sessionPersistence` setting. Both of its forms are accepted: `sessionName`
+    /// with `cookieConfig`, and the later `cookie` and `header`.
     pub struct Session {
         pub r#type: String,
         pub session_name: String,

@@ -26,7 +26,8 @@ lenient! {
         pub cluster_ips: Vec<String>,
         #[serde(rename = "externalIPs")]
         pub external_ips: Vec<String>,
-        /// The template for the Services of Gateways can have any field.
+        /// All other fields, which are kept because the template for the Services of Gateways can
+        /// set any field.
         #[serde(flatten)]
         pub rest: Map<String, Value>,
     }
@@ -66,7 +67,8 @@ impl Port {
 }
 
 impl ServiceSpec {
-    /// The port that a route means. UDP can have the same number.
+    /// Finds the port that a route refers to. TCP is preferred, since a UDP port can have the same
+    /// number.
     pub(crate) fn port(&self, wanted: &Port) -> Option<&ServicePort> {
         let is_meant = |own: &&ServicePort| match wanted {
             Port::Unset => own.name.is_empty(),

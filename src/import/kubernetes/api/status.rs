@@ -13,7 +13,7 @@ lenient! {
         pub parents: Vec<ParentStatus>,
         pub ancestors: Vec<AncestorStatus>,
         pub attached_listener_sets: usize,
-        /// Its form differs between versions of the API.
+        /// This field is untyped, because its form differs between versions of the API.
         pub supported_features: Value,
         pub load_balancer: LoadBalancer,
     }
@@ -39,7 +39,8 @@ lenient! {
 
     #[derive(Serialize)]
     pub struct ParentStatus {
-        /// It is only compared and written back, with all fields that other controllers know.
+        /// The reference is untyped, so that it keeps the fields that other controllers know. It is
+        /// only compared and written back.
         pub parent_ref: Value,
         pub controller_name: String,
         #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -72,7 +73,7 @@ impl StatusAddress {
 }
 
 impl StatusCondition {
-    /// Whether it has this type, and holds.
+    /// Whether the condition has the type `kind` and the status `True`.
     pub fn is_true(&self, kind: &str) -> bool {
         self.r#type == kind && self.status == "True"
     }

@@ -53,7 +53,7 @@ lenient! {
         pub weight: Option<Value>,
         pub servers_transport: Option<String>,
         pub middlewares: Option<Vec<Name>>,
-        /// Only the main service of `mirroring` has them.
+        /// The mirrors, if this is the main service of a `mirroring`.
         pub mirrors: Vec<Backend>,
         #[serde(flatten)]
         pub rest: Map<String, Value>,

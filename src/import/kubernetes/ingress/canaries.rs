@@ -11,7 +11,8 @@ use crate::kubernetes::cluster::Cluster;
 use crate::kubernetes::nginx::Canary;
 use crate::missing::Note;
 
-/// The drafts of a path that has a canary. `draft` is that of the main Ingress, without targets.
+/// Returns the drafts for a path that has a canary. `draft` belongs to the main Ingress, and has no
+/// targets yet.
 pub(super) fn split(
     mut draft: Draft,
     (main, main_entry): (&Ingress<'_>, &Entry),
@@ -23,6 +24,8 @@ pub(super) fn split(
     let annotations = Some(&main.annotations);
     let of_main = || backends(main.object, main_entry, annotations, cluster);
     let of_canary = || backends(ingress.object, entry, annotations, cluster);
+
+    // Each condition of the canary gets a rule of its own.
     let mut drafts = Vec::new();
     let count = canary.conditions.len();
     for (index, condition) in canary.conditions.iter().enumerate() {
@@ -37,6 +40,8 @@ pub(super) fn split(
         }
         drafts.push(own);
     }
+
+    // The remaining requests are split by weight.
     let mut shared = of_main();
     let own_notes = ingress.annotations.template.notes.iter().chain(&entry.notes);
     let obstacle = own_notes.filter(|note| note.closes).find(|note| !draft.notes.contains(note));
@@ -46,12 +51,13 @@ pub(super) fn split(
     } else if canary.weight > 0 {
         shared.join(of_canary(), canary.weight.min(canary.total), canary.total);
     }
+
     shared.write(&mut draft);
     drafts.push(draft);
     drafts
 }
 
-/// A copy for the requests with this header, which ranks just above the original.
+/// Copies a draft for the requests that match `header`. The copy ranks just above the original.
 fn with_condition(draft: &Draft, header: &Value, rank: usize) -> Draft {
     let mut own = draft.clone();
     for alternative in &mut own.alternatives {
@@ -63,12 +69,13 @@ fn with_condition(draft: &Draft, header: &Value, rank: usize) -> Draft {
     own
 }
 
-/// A rule that leads only to the canary also keeps what the canary's own annotations restrict.
+/// Adds the protection from the canary's own annotations to a draft that leads only to the canary.
 fn add_own_protection(draft: &mut Draft, ingress: &Ingress<'_>, entry: &Entry) {
     let template = &ingress.annotations.template;
     for note in template.notes.iter().chain(&entry.notes).filter(|note| note.closes) {
         draft.note(note.clone());
     }
+
     for filter in template.filters.0.iter().filter(|filter| is_protection(filter)) {
         if !draft.filters.0.contains(filter) {
             for (key, settings) in filter.iter().filter(|(key, _)| *key != "when") {

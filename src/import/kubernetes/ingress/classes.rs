@@ -9,15 +9,17 @@ use crate::kubernetes::cluster::Cluster;
 use crate::missing::Note;
 use crate::translation::Translation;
 
-/// Traefik serves an IngressRoute without a class like one of this class.
+/// The class that Traefik assumes for an IngressRoute without a class.
 const TRAEFIK_CLASS: &str = "traefik";
 
-/// The classes of the input. The empty name stands for objects whose class is not known.
+/// The ingress classes of the input. Objects whose class is not known have the empty class name.
 pub(crate) struct Classes<'a> {
-    /// The IngressClass objects; of an API server only those of this controller.
+    /// The IngressClass objects by name. With an API server, only the classes of this controller
+    /// are included.
     declared: BTreeMap<&'a str, &'a IngressClass>,
     default: &'a str,
-    /// The declared classes and those that objects name; of an API server only chosen ones.
+    /// The names of the declared classes and of the classes that objects refer to. With an API
+    /// server, an undeclared class is included only if it was chosen.
     names: BTreeSet<&'a str>,
     of_traefik: BTreeSet<&'a str>,
     chosen: Vec<String>,
@@ -42,10 +44,11 @@ impl Routed for IngressRoute {
     }
 }
 
-/// What becomes of an object because of its class.
+/// Whether an object is served, judging by its ingress class.
 pub(crate) enum Admission {
     Served,
-    /// It may be private. Its routes are closed with this note, and have the lowest priority.
+    /// The object may be private. Its routes are closed with this note, and have the lowest
+    /// priority.
     Doubtful(Note),
     LeftOut,
 }
@@ -57,6 +60,7 @@ impl<'a> Classes<'a> {
         let declared = cluster.all().filter(is_ours);
         let declared: BTreeMap<&str, &IngressClass> =
             declared.map(|one| (one.name(), one)).collect();
+
         let mut defaults = declared.iter().filter(|(_, class)| {
             let flag =
                 class.metadata.annotations.get("ingressclass.kubernetes.io/is-default-class");
@@ -67,6 +71,7 @@ impl<'a> Classes<'a> {
             (Some((name, _)), Some(_)) if cluster.is_live() => *name,
             _ => "",
         };
+
         let mut classes = Classes {
             names: declared.keys().copied().collect(),
             declared,
@@ -76,8 +81,10 @@ impl<'a> Classes<'a> {
             is_final: choices.are_final,
             is_live: cluster.is_live(),
         };
+
         if classes.is_live {
-            // Uninstalling the former controller deletes its IngressClass.
+            // A chosen class needs no IngressClass, because uninstalling the former controller
+            // deletes that object.
             let used = routed(cluster).map(|one| classes.of(one));
             let is_chosen = |name: &&str| classes.chosen.iter().any(|chosen| chosen == name);
             let is_absent = |name: &&str| cluster.unscoped("IngressClass", name).is_none();
@@ -88,6 +95,7 @@ impl<'a> Classes<'a> {
             classes.names.extend(used.iter().copied().filter(|name| !name.is_empty()));
             classes.of_traefik = classes.find_those_of_traefik(used, cluster);
         }
+
         classes
     }
 
@@ -118,11 +126,13 @@ impl<'a> Classes<'a> {
         if self.is_live && !self.names.contains(class) {
             return Admission::LeftOut;
         }
+
         if self.chosen.is_empty() && !self.is_final {
             return self.missing_choice().map_or(Admission::Served, |choice| {
                 Admission::Doubtful(Note::closing(choice.to_string(), choice.next_step()))
             });
         }
+
         let is_chosen = |class: &str| self.chosen.iter().any(|chosen| chosen == class);
         if is_chosen(class) || class.is_empty() && self.names.iter().all(|name| is_chosen(name)) {
             return Admission::Served;
@@ -152,9 +162,11 @@ impl<'a> Classes<'a> {
                 Admission::LeftOut | Admission::Served => {}
             }
         }
+
         if is_needed {
             all.missing_choices.extend(self.missing_choice());
         }
+
         for name in &self.chosen {
             let flag = format!("--ingress-class {name}");
             if self.is_live && self.object(name).is_none() {
@@ -180,7 +192,8 @@ impl<'a> Classes<'a> {
         })
     }
 
-    /// The controller of a class decides, then its name, then the annotations of its objects.
+    /// Returns the classes in `used` that belong to Traefik. This is decided by the controller of a
+    /// class, then by its name, and then by the annotations of its objects.
     fn find_those_of_traefik(
         &self,
         mut used: BTreeSet<&'a str>,
@@ -193,12 +206,14 @@ impl<'a> Classes<'a> {
         };
         let for_traefik = annotated("traefik.ingress.kubernetes.io/");
         let for_nginx = annotated("nginx.ingress.kubernetes.io/");
+
         let name_of = |class: &'a str| {
             self.object(class).and_then(|one| one.spec.controller.as_deref()).unwrap_or(class)
         };
         let is_used = |part: &str| used.iter().any(|class| name_of(class).contains(part));
         // Traefik serves the Ingresses without a class, and its entry points may protect them.
         let is_only_controller = (cluster.has_traefik || is_used("traefik")) && !is_used("nginx");
+
         used.retain(|class| {
             let name = name_of(class);
             let is_likely = for_traefik.contains(class) || class.is_empty() && is_only_controller;

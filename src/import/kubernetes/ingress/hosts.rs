@@ -1,5 +1,5 @@
-//! What the Ingresses of one host share. ingress-nginx merges them into one `server` block, so some
-//! annotations of one Ingress apply to the paths of all.
+//! The settings that the Ingresses of one host share. ingress-nginx merges these Ingresses into one
+//! `server` block, so some annotations of one Ingress apply to the paths of all of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,22 +17,22 @@ use crate::missing::Note;
 use crate::passthrough::left_out_note;
 use crate::translation::Translation;
 
-/// The hosts of the served Ingresses, without canaries. The empty name stands for every host.
+/// The hosts of the served Ingresses, without canaries. The empty name matches every host.
 pub(super) struct Hosts<'a>(BTreeMap<&'a str, Host<'a>>);
 
-/// One host.
+/// The merged settings and paths of all Ingresses of one host.
 #[derive(Default)]
 pub(super) struct Host<'a> {
     pub(super) aliases: BTreeSet<&'a str>,
-    /// About settings that protect all its paths.
+    /// Notes about settings that protect all paths of the host.
     pub(super) notes: BTreeSet<&'a Note>,
     pub(super) passes_tls: bool,
     pub(super) client_checks: BTreeSet<&'a ClientCheck>,
     /// The Ingresses that have a `server-snippet`.
     pub(super) snippet_owners: BTreeSet<String>,
-    /// nginx then reads all its paths as regular expressions.
+    /// Whether nginx reads all paths of the host as regular expressions.
     pub(super) has_expressions: bool,
-    /// Whether all its paths redirect to HTTPS, so that a site can do it.
+    /// Whether all paths of the host redirect to HTTPS, so that one site rule can do the redirect.
     pub(super) has_redirect_site: bool,
     has_certificate: bool,
     paths: Vec<(&'a Ingress<'a>, &'a Entry)>,
@@ -41,11 +41,13 @@ pub(super) struct Host<'a> {
 impl<'a> Hosts<'a> {
     pub(super) fn gather(ingresses: impl Iterator<Item = &'a Ingress<'a>>) -> Hosts<'a> {
         let mut hosts: BTreeMap<&str, Host<'a>> = BTreeMap::new();
-        // The host patterns for which a site would redirect too much.
+        // These host patterns serve some paths over plain HTTP, so no site may redirect them.
         let mut with_plain_http = BTreeSet::new();
+
         for ingress in ingresses {
             let solved = ingress.solvers.iter().flat_map(|entry| &entry.hosts);
             with_plain_http.extend(solved.flat_map(|name| covering(name)));
+
             let annotations = &ingress.annotations;
             let certified = certified_hosts(&ingress.object.spec.tls);
             for entry in &ingress.entries {
@@ -60,6 +62,7 @@ impl<'a> Hosts<'a> {
                     if annotations.has_server_snippet {
                         host.snippet_owners.insert(ingress.object.full_name());
                     }
+
                     host.has_expressions |= uses_expressions(entry, annotations);
                     host.paths.push((ingress, entry));
                     if !name.is_empty() {
@@ -69,6 +72,7 @@ impl<'a> Hosts<'a> {
                 }
             }
         }
+
         // An alias is ignored if an Ingress has that host itself.
         let names: BTreeSet<&str> = hosts.keys().copied().collect();
         for (name, host) in &mut hosts {
@@ -77,11 +81,13 @@ impl<'a> Hosts<'a> {
                 with_plain_http.extend(covering(name));
             }
         }
+
         for (name, host) in &mut hosts {
             let mut names = host.aliases.iter().chain([name]);
             host.has_redirect_site =
                 !name.is_empty() && !names.any(|it| with_plain_http.contains(*it));
         }
+
         Hosts(hosts)
     }
 
@@ -89,7 +95,8 @@ impl<'a> Hosts<'a> {
         self.0.get(name)
     }
 
-    /// The Ingress and the entry that pass requests for this path on without rewriting it.
+    /// Finds the Ingress and the entry that forward requests for this host and path without
+    /// rewriting the path.
     pub(super) fn find(&self, host: &str, path: &str) -> Option<(&'a Ingress<'a>, &'a Entry)> {
         let matching = self.get(host)?.paths.iter().filter(|(_, entry)| {
             let rest = path.strip_prefix(entry.path.trim_end_matches('/'));
@@ -98,13 +105,14 @@ impl<'a> Hosts<'a> {
             })
         });
         let (ingress, entry) = *matching.max_by_key(|(_, entry)| entry.path.len())?;
+
         // The root belongs to the application, which could approve every request.
         let is_usable = entry.path != "/" && !uses_expressions(entry, &ingress.annotations);
         is_usable.then_some((ingress, entry))
     }
 
-    /// nginx gives the unmatched paths of a host a 404, whereas rules would pass them to the Ingress
-    /// of a wildcard, or to one without hosts.
+    /// Returns rules that answer the unmatched paths of a host with 404, as nginx does. Otherwise
+    /// these requests would reach an Ingress with a wildcard host, or without hosts.
     pub(super) fn not_found_rules(&self) -> Vec<Draft> {
         let mut drafts = Vec::new();
         for (name, host) in self.0.iter().filter(|(name, _)| !name.is_empty()) {
@@ -113,6 +121,7 @@ impl<'a> Hosts<'a> {
                 ingress.annotations.has_nginx_class
                     && (entry.path != "/" || entry.kind == PathKind::Exact)
             });
+
             if has_wider && leaves_paths {
                 let mut draft = Draft {
                     name: format!("{name}-not-found"),
@@ -127,10 +136,11 @@ impl<'a> Hosts<'a> {
         drafts
     }
 
-    /// A site for each host that is served only over HTTPS.
+    /// Returns a site that redirects to HTTPS for each host that is served only over HTTPS.
     pub(super) fn redirect_sites(&self) -> Vec<Draft> {
         let redirected = self.0.iter().filter(|(_, host)| host.has_redirect_site);
         let names = redirected.flat_map(|(name, host)| host.aliases.iter().chain([name]));
+
         let site = |name: &&str| {
             let mut draft = Draft {
                 name: format!("{name}-https"),
@@ -142,34 +152,39 @@ impl<'a> Hosts<'a> {
             add_https_redirect(&mut draft);
             draft
         };
+
         names.collect::<BTreeSet<_>>().into_iter().map(site).collect()
     }
 }
 
 impl Host<'_> {
-    /// Whether connections for the host go to the Service of this entry, as those for `/` do in ingress-nginx.
+    /// Whether TLS connections are passed through to the Service of this entry. As in
+    /// ingress-nginx, they go to the Service of the path `/`.
     pub(super) fn passes_to(&self, entry: &Entry) -> bool {
         self.passes_tls && is_root(entry)
     }
 
-    /// Closes a host with `ssl-passthrough` that has no Service for connections, or whose other paths have
-    /// protection that connections would bypass.
+    /// Returns a closing note if `ssl-passthrough` cannot be applied to the host: it has no Service
+    /// for the connections, or they would bypass the protection of its other paths.
     pub(super) fn passthrough_note(&self, name: &str, ingress: &Ingress<'_>) -> Option<Note> {
         if name.is_empty() || !self.paths.iter().any(|(_, entry)| is_root(entry)) {
             let what = "ssl-passthrough: it needs a host with the path /";
             return Some(Note::closing(what, "add that path, or remove the annotation"));
         }
+
         let (other, _) = self.paths.iter().find(|(other, _)| {
             let Annotations { template, external_auth, .. } = &other.annotations;
             !std::ptr::eq(*other, ingress) && (is_protected(template) || external_auth.is_some())
         })?;
+
         let what =
             format!("ssl-passthrough: it would bypass the protection of {}", other.object.source());
         Some(Note::closing(what, "give that Ingress a host of its own"))
     }
 
-    /// After the `rewrite` of a snippet, nginx applies the protection of the new path. Rules do not,
-    /// so this closes an Ingress whose filters could bypass another one of its namespace.
+    /// Returns a closing note if the Ingress could rewrite a request to a path that another Ingress
+    /// of its namespace protects. After the `rewrite` of a snippet, nginx applies the protection of
+    /// the new path, but rules do not.
     pub(super) fn bypass_note(&self, ingress: &Ingress<'_>) -> Option<Note> {
         let (other, protected) = self.paths.iter().find(|(other, protected)| {
             ingress.annotations.own_filters.may_rewrite_to(&protected.path)
@@ -178,6 +193,7 @@ impl Host<'_> {
                 && (is_protected(&other.annotations.template)
                     || other.annotations.external_auth.is_some())
         })?;
+
         let what = format!(
             "rewrite: it can lead to {}, which {} protects",
             protected.path,
@@ -189,8 +205,9 @@ impl Host<'_> {
         ))
     }
 
-    /// ingress-nginx redirects the paths of a host with a certificate, unless their Ingress opts
-    /// out. The paths of ACME challenges are exempt, because HTTPS needs their certificate first.
+    /// Whether a path redirects to HTTPS. ingress-nginx redirects the paths of a host with a
+    /// certificate, unless their Ingress opts out. The paths of ACME challenges are exempt, because
+    /// HTTPS needs their certificate first.
     pub(super) fn redirects_to_https(&self, ingress: &Ingress<'_>, entry: &Entry) -> bool {
         if entry.path.starts_with("/.well-known/acme-challenge") {
             return false;
@@ -209,12 +226,14 @@ pub(super) fn add_https_redirect(draft: &mut Draft) {
     draft.filters.add_when("redirect", redirect, json!([{ "scheme": "http" }]));
 }
 
-/// How specific a host is: an exact name ranks above the longest wildcard, and that above no host.
+/// Ranks a host: an exact name is highest, followed by wildcards from long to short, and then by
+/// the empty host.
 pub(super) fn specificity(host: &str) -> usize {
     if host.is_empty() || host.starts_with('*') { host.len() } else { usize::MAX }
 }
 
-/// The names in `spec.tls`. An entry without hosts applies to all hosts, and gives the empty name.
+/// Returns the hosts in `spec.tls`. An entry without hosts applies to all hosts, and is returned as
+/// the empty name.
 fn certified_hosts(entries: &[IngressTls]) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for IngressTls { hosts, .. } in entries {
@@ -226,7 +245,7 @@ fn certified_hosts(entries: &[IngressTls]) -> BTreeSet<String> {
     names
 }
 
-/// The wildcard of a certificate stands for exactly one label.
+/// Whether a certificate covers `host`. The wildcard of a certificate matches exactly one label.
 fn is_covered(host: &str, certified: &BTreeSet<String>) -> bool {
     certified.contains("")
         || certified.contains(host)
@@ -235,12 +254,14 @@ fn is_covered(host: &str, certified: &BTreeSet<String>) -> bool {
             .is_some_and(|(_, parent)| certified.contains(&format!("*.{parent}")))
 }
 
-/// Takes a host away from the Ingresses with `ssl-passthrough` unless one of them had it first.
+/// Removes a host from the Ingresses with `ssl-passthrough` if the oldest Ingress of that host does
+/// not use passthrough.
 pub(super) fn keep_older_websites(ingresses: &mut [Ingress<'_>], all: &mut Translation) {
     let mut by_age: Vec<_> =
         ingresses.iter_mut().filter(|it| it.annotations.canary.is_none()).collect();
     by_age.sort_by_key(|it| (it.created, it.annotations.passes_tls));
-    // The oldest Ingress of each host, unless that passes TLS through.
+
+    // This maps each host to its oldest Ingress, or to `None` if that Ingress passes TLS through.
     let mut websites = BTreeMap::new();
     for Ingress { object, entries, annotations, .. } in by_age {
         let own = (!annotations.passes_tls).then_some(*object);

@@ -32,6 +32,7 @@ pub(super) fn apply(
     let is_expression = annotations.use_regex
         || target.is_some_and(|target| target.contains('$'))
         || host_has_expressions && entry.path.contains(OPERATORS);
+
     let mut groups = 0;
     let conditions = if is_expression && entry.path != "/" {
         let named = with_named_groups(entry.path.trim_start_matches('^'));
@@ -43,6 +44,7 @@ pub(super) fn apply(
         }
         plain(entry, annotations, host_has_expressions, draft)
     };
+
     let alternative = |condition| Map::from_iter([("path".to_owned(), condition)]);
     draft.alternatives = conditions.into_iter().map(alternative).collect();
     if let Some(target) = target {
@@ -74,23 +76,27 @@ pub(super) fn is_protection(filter: &Map<String, Value>) -> bool {
         .any(|key| filter.contains_key(*key))
 }
 
-/// ingress-nginx does not rewrite if the target equals the path.
+/// Returns the `rewrite-target`, unless it equals the path: ingress-nginx does not rewrite in that
+/// case.
 fn rewrite_target<'a>(entry: &Entry, annotations: &'a Annotations) -> Option<&'a str> {
     annotations.rewrite_target.as_deref().filter(|target| *target != entry.path)
 }
 
-/// nginx compares from the beginning of the path, ignores case, and accepts whatever follows.
+/// Builds the condition for a path that is a regular expression. nginx matches from the start of
+/// the path, ignores case, and accepts any suffix.
 fn expression(named: &str, draft: &mut Draft) -> Value {
     if regex_syntax::ast::parse::Parser::new().parse(named).is_ok() {
         return json!({ "regex": whole(&format!("(?i)^{named}")) });
     }
+
     let what = "path: rules do not support this expression, for example its look-around";
     draft.note(Note::closing(what, "write the path with `not`: docs/reference/rules.md#match"));
     json!({ "regex": format!("(?i){}.*", literal(&literal_start(named).0)) })
 }
 
-/// A path that is no expression matches as the Ingress API defines. A protected path also takes the
-/// further requests that nginx gives to it, so that no public rule gets them.
+/// Builds the conditions for a path that is not a regular expression, as the Ingress API defines
+/// them. A protected path also matches the additional requests that nginx would route to it, so
+/// that no public rule receives them.
 fn plain(
     entry: &Entry,
     annotations: &Annotations,
@@ -99,7 +105,7 @@ fn plain(
 ) -> Vec<Value> {
     let is_specific = entry.kind == PathKind::ImplementationSpecific;
     let mut path = entry.path.as_str();
-    // The load balancers of clouds write `/api/*` for a prefix.
+    // Cloud load balancers write a prefix as `/api/*`.
     if is_specific && !annotations.is_for_nginx {
         path = path.strip_suffix('*').unwrap_or(path);
         if path.contains(OPERATORS) {
@@ -109,13 +115,15 @@ fn plain(
             return vec![json!({ "regex": format!("{}.*", literal(start)) })];
         }
     }
+
     let key = if entry.kind == PathKind::Exact { "exact" } else { "prefix" };
     let mut conditions = vec![json!({ key: path })];
+
     let is_protected = is_protected(draft);
     if path != "/" && is_protected && host_has_expressions {
         conditions.push(json!({ "regex": format!("(?i){}.*", literal(path)) }));
     } else if is_specific && !path.ends_with('/') && (is_protected || annotations.is_for_nginx) {
-        // For nginx, such a path is a prefix of the text.
+        // nginx treats such a path as a string prefix, which can end inside a segment.
         conditions.push(json!({ "regex": format!("{}.*", literal(path)) }));
     }
     conditions
@@ -128,15 +136,18 @@ fn rewrite(target: &str, groups: usize, draft: &mut Draft) {
         Some((_, rest)) => rest.split_at(rest.find(['/', '$']).unwrap_or(rest.len())),
         None => ("", target),
     };
+
     let Some(mut pattern) = template(path) else {
         let what = format!("rewrite-target {target}: variables of nginx are not translated");
         let instead = "write it as rewrite.pathTemplate: docs/reference/filters.md#templates";
         return draft.note(Note::closing(what, instead));
     };
-    // A group that the path does not have is empty.
+
+    // A reference to a capture group that the path does not have expands to nothing.
     for missing in groups + 1..=MAX_GROUPS {
         pattern = pattern.replace(&format!("{{part{missing}}}"), "");
     }
+
     let mut settings = match pattern.as_str() {
         "" => json!({ "path": "/" }),
         fixed if !fixed.contains(['{', '}', '?']) => json!({ "path": fixed }),

@@ -22,23 +22,24 @@ use crate::translation::Translation;
 
 pub(super) const PROXY: &str = "ingress";
 
-/// An Ingress that has been read.
+/// An Ingress with its parsed paths and annotations.
 pub(super) struct Ingress<'a> {
     pub(super) object: &'a object::Ingress,
-    /// Its paths, without those of ACME solvers.
+    /// The paths of the Ingress, except for ACME solvers.
     pub(super) entries: Vec<Entry>,
     pub(super) solvers: Vec<Entry>,
     pub(super) annotations: Annotations,
-    /// The digits of its creation time. Manifests without one rank as the newest.
+    /// The digits of the creation time, as a number. A manifest without a creation time ranks as
+    /// the newest.
     pub(super) created: i64,
-    /// Its position by namespace and name.
+    /// The index among all Ingresses, sorted by namespace and name.
     position: usize,
 }
 
 /// The host, path and path type by which a canary finds its main Ingress.
 type HostPath<'a> = (&'a str, &'a str, PathKind);
 
-/// What the drafts of one Ingress need to know of the others.
+/// The information about all Ingresses that is needed to translate one of them.
 struct Context<'a> {
     cluster: &'a Cluster,
     hosts: Hosts<'a>,
@@ -51,9 +52,11 @@ struct Context<'a> {
 pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) {
     let classes = Classes::read(cluster, &all.choices);
     classes.report(cluster, all);
+
     let mut config_maps = ConfigMaps::find(cluster, &all.choices);
     all.input.stored.config_maps =
         config_maps.to_store(classes.names().map(|it| (it, classes.object(it))));
+
     let mut served = Vec::new();
     for (position, object) in cluster.all::<object::Ingress>().enumerate() {
         let doubt = match classes.admit(object) {
@@ -61,6 +64,7 @@ pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) {
             Admission::Doubtful(note) => Some(note),
             Admission::Served | Admission::LeftOut => continue,
         };
+
         let class = classes.of(object);
         let global = config_maps.of_class(class, classes.object(class), all);
         let mut annotations = Annotations::read(object, global, cluster);
@@ -68,6 +72,7 @@ pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) {
         if annotations.template.filters.reads_client_address() {
             all.input.balancer.add(global.balancer);
         }
+
         let ingress = Ingress::new(object, annotations, position, cluster);
         match doubt {
             None => served.push(ingress),
@@ -78,16 +83,19 @@ pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) {
         }
     }
     keep_older_websites(&mut served, all);
+
     let (canaries, mains): (Vec<&Ingress<'_>>, Vec<&Ingress<'_>>) =
         served.iter().partition(|ingress| ingress.annotations.canary.is_some());
     let hosts = Hosts::gather(mains.iter().copied());
     let has_client_checks = mains.iter().any(|it| it.annotations.client_check.is_some());
     let mut context = Context { cluster, hosts, has_client_checks, canaries: BTreeMap::new() };
+
     let main_entries = mains.iter().flat_map(|ingress| &ingress.entries);
     let taken: BTreeSet<HostPath<'_>> = main_entries.flat_map(host_paths).collect();
     for canary in canaries {
         context.add_canary(canary, &taken, all);
     }
+
     for ingress in mains {
         all.drafts.extend(context.redirect_rules(ingress));
         for entry in &ingress.entries {
@@ -96,12 +104,13 @@ pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) {
         all.drafts
             .extend(ingress.solvers.iter().map(|entry| solvers::draft(ingress, entry, cluster)));
     }
+
     all.drafts.extend(context.hosts.not_found_rules());
     all.input.has_nginx_class = served.iter().any(|ingress| ingress.annotations.has_nginx_class);
     all.drafts.extend(context.hosts.redirect_sites());
 }
 
-/// The targets of a path. Without `annotations`, they speak plain HTTP.
+/// Resolves the backend of a path. Without `annotations`, the targets use plain HTTP.
 pub(super) fn backends(
     ingress: &Object,
     entry: &Entry,
@@ -134,6 +143,7 @@ impl<'a> Ingress<'a> {
                 let hosts: BTreeSet<String> = rules.iter().map(|rule| rule.host()).collect();
                 entry.hosts = hosts.into_iter().collect();
             }
+
             if let Some(backend) = &entry.service
                 && !annotations.is_for_nginx
                 && let Some(service) = cluster.get("Service", object.namespace(), &backend.name)
@@ -141,9 +151,11 @@ impl<'a> Ingress<'a> {
                 entry.notes.extend(protection_of_service(service));
             }
         }
+
         let time = object.metadata.creation_timestamp.as_deref().unwrap_or_default();
         let digits: String = time.chars().filter(char::is_ascii_digit).collect();
         let created = digits.parse().unwrap_or(i64::MAX);
+
         let solvers = entries.extract_if(.., |entry| is_solver(entry)).collect();
         Ingress { object, entries, solvers, annotations, created, position }
     }
@@ -152,7 +164,7 @@ impl<'a> Ingress<'a> {
         format!("{}, path {}", self.object.source(), entry.path)
     }
 
-    /// A draft that refuses the requests for a path, unless any other rule takes them.
+    /// Returns a draft that refuses the requests for a path, unless any other rule matches them.
     fn closed(&self, entry: &Entry, note: &Note) -> Draft {
         let mut draft = Draft {
             name: entry.name.clone(),
@@ -164,20 +176,25 @@ impl<'a> Ingress<'a> {
         if entry.hosts.iter().all(|host| !host.is_empty()) {
             draft.hosts.clone_from(&entry.hosts);
         }
+
         let has_expressions = paths::uses_expressions(entry, &self.annotations);
         paths::apply(entry, &self.annotations, has_expressions, &mut draft);
+
         draft.data.clear();
         draft.set("respond", json!({ "status": 403 }));
         draft
     }
 
-    /// nginx selects the most specific host. Unless that has expressions, an exact path comes
-    /// first. Then come the longest path, the last one in alphabetical order, and the oldest
+    /// Computes the priority of a path, following nginx.
+    ///
+    /// The most specific host wins. Within a host without regular expressions, an exact path comes
+    /// first. Then come the longest path, the last path in alphabetical order, and the oldest
     /// Ingress. If the ages are not known, a protected path wins.
     fn order(&self, entry: &Entry, host: &str, has_expressions: bool, draft: &Draft) -> Order {
         let number = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
         let path = if entry.kind == PathKind::DefaultBackend { "" } else { entry.path.as_str() };
         let is_exact = entry.kind == PathKind::Exact;
+
         let mut priority = vec![
             number(specificity(host)),
             i64::from(is_exact && !has_expressions),
@@ -190,6 +207,7 @@ impl<'a> Ingress<'a> {
             i64::from(paths::is_protected(draft)),
             -number(self.position),
         ]);
+
         Order { proxy: PROXY, priority }
     }
 }
@@ -209,12 +227,14 @@ impl<'a> Context<'a> {
                     alone.hosts.push(host_path.0.to_owned());
                     continue;
                 }
+
                 let (first, _) = self.canaries.entry(host_path).or_insert((canary, entry));
                 if first.position != canary.position {
                     let what = "canary: this path has another canary, which takes precedence";
                     all.note(&canary.source(entry), Note::new(what, "remove one of them"));
                 }
             }
+
             if !alone.hosts.is_empty() {
                 let what = "canary: its main Ingress, whose protection it inherits, is missing";
                 all.drafts
@@ -227,6 +247,7 @@ impl<'a> Context<'a> {
     fn drafts(&self, ingress: &'a Ingress<'a>, entry: &'a Entry) -> Vec<Draft> {
         let mut groups: Vec<(Draft, Option<(&Ingress<'_>, &Entry)>)> = Vec::new();
         let mut drafts = Vec::new();
+
         for host_path in host_paths(entry) {
             let host = self.hosts.get(host_path.0);
             if let Some(host) = host.filter(|host| host.passes_to(entry) && !host_path.0.is_empty())
@@ -236,6 +257,7 @@ impl<'a> Context<'a> {
                     continue;
                 }
             }
+
             let canary = self.canaries.get(&host_path).copied();
             let canary_name = canary.map(|(_, entry)| &entry.name);
             let aliases = host.into_iter().flat_map(|host| &host.aliases);
@@ -254,12 +276,15 @@ impl<'a> Context<'a> {
                 }
             }
         }
+
+        // Each group gets a unique name and its targets.
         for (index, (mut draft, canary)) in groups.into_iter().enumerate() {
             draft.hosts.sort();
             draft.hosts.dedup();
             if index > 0 {
                 draft.name = format!("{}.{}", draft.name, index + 1);
             }
+
             let settings = canary.and_then(|(canary, _)| canary.annotations.canary.as_ref());
             if draft.data.contains_key("redirect") {
                 drafts.push(draft);
@@ -277,11 +302,13 @@ impl<'a> Context<'a> {
                 drafts.push(draft);
             }
         }
+
         drafts
     }
 
-    /// The draft for the connections of a host with `ssl-passthrough`. ingress-nginx ignores all other
-    /// annotations for them, but here their protection applies.
+    /// Returns the draft for the TLS connections of a host with `ssl-passthrough`. ingress-nginx
+    /// ignores all other annotations for these connections, but this draft keeps the annotations
+    /// that protect.
     fn passing_draft(&self, ingress: &Ingress<'_>, entry: &Entry, host: &str) -> Draft {
         let mut draft = self.draft(ingress, entry, host, host);
         draft.name = format!("{}.{host}.tls", ingress.object.id());
@@ -291,6 +318,7 @@ impl<'a> Context<'a> {
         draft.notes.extend(ingress.annotations.plain_pods_note());
         draft.carry(Carried::Tls);
         draft.claim = Some(ingress.object.claim());
+
         let mut backends = Backends::default();
         if let Some(service) = &entry.service {
             let namespace = ingress.object.namespace();
@@ -299,6 +327,7 @@ impl<'a> Context<'a> {
                 self.cluster,
             );
         }
+
         backends.write(&mut draft);
         draft
     }
@@ -312,6 +341,7 @@ impl<'a> Context<'a> {
         if !name.is_empty() {
             draft.hosts.push(name.to_owned());
         }
+
         let shared = self.hosts.get(host);
         let host_notes = shared.into_iter().flat_map(|host| &host.notes).copied();
         for note in entry.notes.iter().chain(host_notes) {
@@ -322,6 +352,7 @@ impl<'a> Context<'a> {
             let snippet = format!("server-snippet of the Ingress {owner}");
             draft.notes.extend(annotations.own_filters.snippet_note(&snippet, "this Ingress"));
         }
+
         if shared
             .is_some_and(|host| !host.has_redirect_site && host.redirects_to_https(ingress, entry))
         {
@@ -333,11 +364,14 @@ impl<'a> Context<'a> {
         if let Some(auth) = &annotations.external_auth {
             auth.apply(host, &|host, path| self.service_url(host, path), &mut draft);
         }
+
         let has_expressions = shared.is_some_and(|host| host.has_expressions);
         paths::apply(entry, annotations, has_expressions, &mut draft);
+
         if let Some(shared) = shared.filter(|it| it.passes_tls) {
             let note = shared.passthrough_note(host, ingress);
-            // Nodes end TLS for a host whose rule for connections is closed.
+            // If the passthrough rule is closed, nodes terminate TLS, so this rule must match HTTPS
+            // too.
             draft
                 .alternatives
                 .iter_mut()
@@ -347,6 +381,7 @@ impl<'a> Context<'a> {
         } else {
             draft.claim = Some(ingress.object.claim());
         }
+
         if !self.cluster.published.has_host_path(name, &draft) {
             draft.notes.extend(annotations.note_for_new_routes.clone());
         }
@@ -354,6 +389,7 @@ impl<'a> Context<'a> {
             let what = "backend: it is not a Service";
             draft.note(Note::new(what, "write a rule with the address of that resource"));
         }
+
         draft.order = Some(ingress.order(entry, name, has_expressions, &draft));
         draft
     }
@@ -362,11 +398,13 @@ impl<'a> Context<'a> {
     fn service_url(&self, host: &str, path: &str) -> Option<String> {
         let (ingress, entry) = self.hosts.find(host, path)?;
         let service = entry.service.as_ref()?;
+
         let namespace = ingress.object.namespace();
         let named = || {
             self.cluster.find::<Service>(namespace, &service.name)?.spec.port(&service.port)?.port
         };
         let port = service.port.number().or_else(named)?;
+
         let scheme = ingress.annotations.scheme;
         Some(format!("{scheme}://{}.{namespace}.svc.cluster.local:{port}", service.name))
     }
@@ -377,6 +415,7 @@ impl<'a> Context<'a> {
         let id = ingress.object.id();
         let hosts = ingress.entries.iter().flat_map(|entry| &entry.hosts);
         let hosts: BTreeSet<&String> = hosts.filter(|host| !host.is_empty()).collect();
+
         let mut rules = Vec::new();
         if let Some(root) = &annotations.app_root
             && !ingress.entries.is_empty()
@@ -393,12 +432,14 @@ impl<'a> Context<'a> {
             draft.set("redirect", json!({ "path": root }));
             rules.push(draft);
         }
+
         for host in hosts.iter().filter(|host| annotations.www_redirect && !host.starts_with('*')) {
             let other =
                 host.strip_prefix("www.").map_or_else(|| format!("www.{host}"), str::to_owned);
             if self.hosts.get(&other).is_some() {
                 continue;
             }
+
             let mut draft = Draft {
                 name: format!("{id}.{other}"),
                 source: format!("{}, from-to-www-redirect", ingress.object.source()),
@@ -409,6 +450,7 @@ impl<'a> Context<'a> {
             draft.set("redirect", json!({ "host": host, "status": 308 }));
             rules.push(draft);
         }
+
         rules
     }
 }

@@ -1,4 +1,5 @@
-//! The `spec` of an Ingress as a list of paths. Fields that are not known give closing notes.
+//! Reads the `spec` of an Ingress as a list of paths. An unknown field closes the paths that it
+//! affects.
 
 use std::collections::BTreeMap;
 
@@ -10,16 +11,16 @@ use crate::kubernetes::api::object::Ingress;
 use crate::kubernetes::api::service::Port;
 use crate::missing::Note;
 
-/// A path with its backend, and all hosts of the Ingress that have both.
+/// A path and its backend, with all hosts of the Ingress that have this same pair.
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
-    /// The name of its rule.
+    /// The name of the rule for this path.
     pub(crate) name: String,
-    /// The empty name stands for every host.
+    /// The hosts of the path. The empty name matches every host.
     pub(crate) hosts: Vec<String>,
     pub(crate) path: String,
     pub(crate) kind: PathKind,
-    /// None if the backend is not a Service.
+    /// The backend, or `None` if it is not a Service.
     pub(crate) service: Option<ServicePort>,
     pub(crate) notes: Vec<Note>,
 }
@@ -37,7 +38,8 @@ pub(crate) fn entries(ingress: &Ingress) -> Vec<Entry> {
     let mut positions = BTreeMap::new();
     for rule in &ingress.spec.rules {
         let (host, paths) = (rule.host(), &rule.http.paths);
-        // A rule whose paths cannot be read still takes its host.
+
+        // A rule whose paths cannot be read still claims its whole host.
         let whole_host = [Checked::<IngressPath>::default()];
         let is_unreadable = paths.is_empty() && !rule.flaws.is_empty();
         for path in if is_unreadable { &whole_host[..] } else { paths } {
@@ -50,10 +52,12 @@ pub(crate) fn entries(ingress: &Ingress) -> Vec<Entry> {
             entries[position].notes.extend(rule.notes("spec.rules"));
         }
     }
+
     if let Some(backend) = &ingress.spec.default_backend {
         let default = entry("/", PathKind::DefaultBackend, backend, backend.notes("backend"));
         entries.push(Entry { hosts: vec![String::new()], ..default });
     }
+
     // cert-manager inserts its path at the beginning, which must not rename the other rules.
     entries.sort_by_key(is_solver);
     for (index, entry) in entries.iter_mut().enumerate() {

@@ -17,12 +17,13 @@ use crate::missing::{Missing, Note};
 /// The largest rate and burst of a rule.
 const MAX_RATE: u64 = 1_000_000;
 
-/// The allow list and the deny list.
+/// Translates the allow list and the deny list of client networks into an `access` filter.
 pub(super) fn networks(settings: &mut Settings, draft: &mut Draft) {
     // The newer name takes precedence over the older one.
     if settings.values.contains_key("allowlist-source-range") {
         settings.text("whitelist-source-range");
     }
+
     let mut access = json!({});
     for (name, key) in [
         ("allowlist-source-range", "allow"),
@@ -37,10 +38,12 @@ pub(super) fn networks(settings: &mut Settings, draft: &mut Draft) {
             settings.reject(name, "without networks");
         }
     }
+
     let has_networks = access != json!({});
     if has_networks {
         draft.filters.add("access", access);
     }
+
     if settings.text("satisfy").is_some_and(|value| value == "any") && has_networks {
         let what = "satisfy any: clients now need both an allowed address and authentication";
         let instead = "remove the filter access, and give the authentication a `when` condition";
@@ -48,7 +51,7 @@ pub(super) fn networks(settings: &mut Settings, draft: &mut Draft) {
     }
 }
 
-/// Basic authentication, if the input has the Secret.
+/// Adds Basic authentication. Closes the route if the Secret is missing or invalid.
 pub(super) fn passwords(
     settings: &mut Settings,
     ingress: &Object,
@@ -63,6 +66,7 @@ pub(super) fn passwords(
         "digest" => return draft.note(Missing::Digest.note("auth-type")),
         _ => return settings.reject("auth-type", &kind),
     }
+
     let mut data = match global.secret("auth-secret", &secret, ingress, cluster) {
         Ok(data) => data,
         Err(note) => return draft.note(note),
@@ -73,6 +77,7 @@ pub(super) fn passwords(
         }
         _ => secrets::lines(&data.remove("auth").unwrap_or_default()),
     };
+
     if users.is_empty() {
         let (_, namespace, name) = secrets::key(&secret, ingress);
         let what = format!("auth-secret: no users were found in the Secret {namespace}/{name}");
@@ -82,6 +87,7 @@ pub(super) fn passwords(
         let instead = "make a line for the filter basicAuth with: tradewind password NAME";
         return draft.note(Note::closing(format!("auth-secret: {}", flaw.detail), instead));
     }
+
     let mut filter = json!({ "users": users });
     if let Some(realm) = settings.text("auth-realm") {
         filter["realm"] = json!(realm);
@@ -95,6 +101,7 @@ pub(super) fn cors(settings: &mut Settings, draft: &mut Draft) {
     let is_any = origins.is_empty() || origins.iter().any(|origin| origin == "*");
     let credentials = settings.flag("cors-allow-credentials").unwrap_or(true);
     let seconds = settings.number("cors-max-age").unwrap_or(1_728_000).min(86_400);
+
     let mut cors = json!({ "maxAge": show_duration(Duration::from_secs(seconds)) });
     for (key, field) in [
         ("cors-allow-methods", "methods"),
@@ -110,15 +117,17 @@ pub(super) fn cors(settings: &mut Settings, draft: &mut Draft) {
     if credentials && !is_any {
         cors["credentials"] = json!(true);
     }
+
     if is_on {
         draft.filters.add("cors", cors);
     }
 }
 
-/// `limit-rps` and `limit-rpm`. By default, a burst may be five times as large.
+/// Translates `limit-rps` and `limit-rpm`. By default, the burst is five times the rate.
 pub(super) fn rate_limits(settings: &mut Settings, draft: &mut Draft) {
     let factor = settings.number("limit-burst-multiplier").unwrap_or(5);
     let exempt = [settings.texts("limit-whitelist"), settings.texts("limit-allowlist")].concat();
+
     for (name, unit) in [("limit-rps", "s"), ("limit-rpm", "min")] {
         let Some(count) = settings.number(name).filter(|count| *count > 0) else { continue };
         let burst = count.saturating_mul(factor).clamp(1, MAX_RATE);

@@ -19,15 +19,17 @@ use crate::syntax::fields::boolean;
 
 const PREFIX: &str = "nginx.ingress.kubernetes.io/";
 
-/// What the annotations of an Ingress say.
+/// The parsed annotations of an Ingress.
 pub(crate) struct Annotations {
     /// The draft that all paths begin with: everything that depends on neither path nor host.
     pub(crate) template: Draft,
-    /// `ssl-passthrough`, which applies to all paths of its hosts, including those of other Ingresses.
+    /// Whether `ssl-passthrough` is on. It applies to all paths of the Ingress's hosts, including
+    /// the paths of other Ingresses.
     pub(crate) passes_tls: bool,
-    /// What it requires of the clients of all those paths, or the note that closes them.
+    /// The check of client certificates for all paths of the Ingress's hosts, or a note that closes
+    /// these paths.
     pub(crate) client_check: Option<Result<ClientCheck, Note>>,
-    /// Closes the paths that the fleet does not serve yet.
+    /// A note that closes the paths that the fleet does not serve yet.
     pub(crate) note_for_new_routes: Option<Note>,
     pub(crate) has_server_snippet: bool,
     pub(crate) own_filters: OwnFilters,
@@ -37,18 +39,18 @@ pub(crate) struct Annotations {
     pub(crate) use_regex: bool,
     pub(crate) ssl_redirect: bool,
     pub(crate) force_ssl_redirect: bool,
-    /// The scheme of its targets.
+    /// The scheme with which the targets are reached.
     pub(crate) scheme: &'static str,
-    /// Whether `backend-protocol` states that scheme.
+    /// Whether `backend-protocol` is set explicitly.
     names_protocol: bool,
     pub(crate) server_name: Option<String>,
     pub(crate) aliases: Vec<String>,
     pub(crate) app_root: Option<String>,
     pub(crate) www_redirect: bool,
     pub(crate) has_cookie_path: bool,
-    /// Whether its class or its annotations show that it is written for ingress-nginx.
+    /// Whether the class or the annotations show that the Ingress is written for ingress-nginx.
     pub(crate) is_for_nginx: bool,
-    /// Whether its class shows that, so that the defaults of ingress-nginx apply.
+    /// Whether the Ingress has an nginx class, so that the defaults of ingress-nginx apply.
     pub(crate) has_nginx_class: bool,
 }
 
@@ -57,15 +59,17 @@ impl Annotations {
         let mut template = Draft::default();
         let mut settings = Settings::default();
         let mut requires_https = false;
+
         for (key, value) in ingress.annotations() {
             if let Some(name) = key.strip_prefix(PREFIX) {
                 settings.insert(name, value);
                 continue;
             }
-            // Strimzi writes it for other controllers too.
+            // Strimzi repeats this annotation with the prefixes of other controllers.
             if key.ends_with("/ssl-passthrough") && asks_for_passthrough(ingress) {
                 continue;
             }
+
             match effect(key, value) {
                 Effect::Nothing => {}
                 Effect::RequiresHttps => requires_https = true,
@@ -76,6 +80,7 @@ impl Annotations {
             }
         }
         template.notes.extend(ingress.metadata.annotations.notes("metadata.annotations"));
+
         let is_for_nginx = global.is_for_nginx() || !settings.values.is_empty();
         let has_cookie_path = settings.values.contains_key("session-cookie-path");
         regions::read(ingress, &mut template);
@@ -83,6 +88,7 @@ impl Annotations {
         if canary.is_none() {
             global.apply(ingress, cluster, &mut settings, &mut template);
         }
+
         access::networks(&mut settings, &mut template);
         access::passwords(&mut settings, ingress, global, cluster, &mut template);
         access::cors(&mut settings, &mut template);
@@ -92,12 +98,14 @@ impl Annotations {
         proxying::headers(&mut settings, &mut template);
         mirror::read(&mut settings, &mut template);
         redirects::fixed(&mut settings, &mut template);
+
         let names_protocol = settings.values.contains_key("backend-protocol");
         let scheme = backend_protocol::scheme(&mut settings, &mut template);
         let server_name = match scheme {
             "https" => backend_protocol::tls(&mut settings, ingress, cluster, &mut template),
             _ => None,
         };
+
         let own_filters = apply_own_filters(ingress, &mut settings, &mut template);
         let mut read = Annotations {
             passes_tls: settings.text("ssl-passthrough").is_some_and(|value| !is_off(&value)),
@@ -122,17 +130,20 @@ impl Annotations {
             has_nginx_class: global.is_for_nginx(),
             template,
         };
+
         untranslated::rest(settings, &mut read.template);
         read
     }
 
-    /// The note for `ssl-passthrough` unless the pods are known to speak TLS. By default ingress-nginx
-    /// ignores the annotation, so it may stand on an Ingress whose pods do not.
+    /// Returns a warning about `ssl-passthrough`, unless the pods are known to speak TLS. By
+    /// default ingress-nginx ignores the annotation, so an Ingress may have it although its pods
+    /// speak plain HTTP.
     pub(crate) fn plain_pods_note(&self) -> Option<Note> {
         let what = "ssl-passthrough: every handshake fails if the pods speak plain HTTP";
         let instead = "set backend-protocol: HTTPS if they speak TLS; if ingress-nginx runs without \
                        --enable-ssl-passthrough, use --ignore-ssl-passthrough \
                        (sync.ignoreSslPassthrough in the chart)";
+
         match self.scheme {
             "https" => None,
             _ if self.names_protocol => Some(Note::fault(what, instead)),
@@ -161,7 +172,7 @@ fn apply_own_filters(ingress: &Ingress, settings: &mut Settings, draft: &mut Dra
 fn snippet_note(settings: &mut Settings, own_filters: &OwnFilters) -> Option<Note> {
     let snippet = settings.text("configuration-snippet")?;
     let mut note = own_filters.snippet_note("configuration-snippet", "this Ingress")?;
-    // Without a replacement, clients could send that header themselves.
+    // Unless a filter sets the header that carried `$remote_user`, clients could forge it.
     if snippet.contains("$remote_user") {
         note.instead += "; a header with $remote_user needs `- basicAuth: { userHeader: NAME }`";
     }

@@ -9,7 +9,7 @@ use crate::kubernetes::cluster::Cluster;
 use crate::kubernetes::secrets;
 use crate::missing::Note;
 
-/// The scheme of the targets.
+/// Reads `backend-protocol`, and returns the scheme of the targets.
 pub(super) fn scheme(settings: &mut Settings, draft: &mut Draft) -> &'static str {
     let protocol = settings.text("backend-protocol").unwrap_or_default().to_ascii_uppercase();
     match protocol.as_str() {
@@ -29,8 +29,8 @@ pub(super) fn scheme(settings: &mut Settings, draft: &mut Draft) -> &'static str
     }
 }
 
-/// Says which certificates the pods may have, and returns their server name. Unlike ingress-nginx,
-/// nodes verify certificates unless an annotation turns that off.
+/// Configures how the certificates of the pods are verified, and returns their server name. Unlike
+/// ingress-nginx, nodes verify certificates unless an annotation turns verification off.
 pub(super) fn tls(
     settings: &mut Settings,
     ingress: &Object,
@@ -41,6 +41,7 @@ pub(super) fn tls(
     if let Some(secret) = settings.text("proxy-ssl-secret") {
         trust_secret(&secret, ingress, cluster, draft);
     }
+
     match verify {
         Some(value) if is_off(&value) => draft.accept_any_certificate(),
         Some(_) => {}
@@ -52,6 +53,7 @@ pub(super) fn tls(
             draft.note(Note::fault(what, instead));
         }
     }
+
     let name = settings.text("proxy-ssl-name")?;
     if name.contains('$') {
         let what = "proxy-ssl-name: variables of nginx are not translated";
@@ -71,6 +73,7 @@ fn trust_secret(secret: &str, ingress: &Object, cluster: &Cluster, draft: &mut D
             draft.note(Note::fault(what, secrets::how_to_provide(cluster)));
         }
     }
+
     if data.contains_key("tls.key") {
         let what = "proxy-ssl-secret: nodes do not present its client certificate";
         draft.note(Note::new(

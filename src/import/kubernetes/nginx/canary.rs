@@ -1,11 +1,12 @@
-//! The annotations that say which requests a canary gets.
+//! The annotations that select the requests for a canary.
 
 use serde_json::{Value, json};
 
 use super::settings::Settings;
 use crate::syntax::expression::literal;
 
-/// The first condition that a request meets decides. The other requests are shared by weight.
+/// The settings that select the requests for a canary. The first matching condition decides, and
+/// the remaining requests are split by weight.
 pub(crate) struct Canary {
     pub(crate) conditions: Vec<Condition>,
     pub(crate) weight: u64,
@@ -20,13 +21,14 @@ pub(crate) struct Condition {
 }
 
 impl Canary {
-    /// None if the Ingress is not a canary.
+    /// Reads the canary annotations. Returns `None` if the Ingress is not a canary.
     pub(super) fn read(settings: &mut Settings) -> Option<Canary> {
         let is_on = settings.flag("canary") == Some(true);
         let weight = settings.number("canary-weight").unwrap_or(0);
         let total = settings.number("canary-weight-total").unwrap_or(100).max(100);
         let value = settings.text("canary-by-header-value");
         let pattern = settings.text("canary-by-header-pattern");
+
         let mut conditions = Vec::new();
         let mut add =
             |header, selects_canary| conditions.push(Condition { header, selects_canary });
@@ -40,12 +42,14 @@ impl Canary {
                 }
             }
         }
+
         if let Some(name) = settings.text("canary-by-cookie") {
             for (value, selects_canary) in [("always", true), ("never", false)] {
                 let regex = format!("(^|; *){}={value}(;|$)", literal(&name));
                 add(json!({ "name": "cookie", "regex": regex }), selects_canary);
             }
         }
+
         // Without a weight, the remaining requests go to the main Ingress anyway.
         if weight == 0 {
             conditions.pop_if(|last| !last.selects_canary);

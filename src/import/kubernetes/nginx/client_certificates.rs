@@ -12,7 +12,8 @@ use crate::kubernetes::cluster::Cluster;
 use crate::kubernetes::secrets;
 use crate::missing::{Missing, Note};
 
-/// The fields of a certificate, and the headers for them. The last one is sent only on request.
+/// The fields of a client certificate, each with the header that carries it. `ssl-client-cert` is
+/// sent only if an annotation asks for it.
 const HEADERS: [(&str, &str); 4] = [
     ("verified", "ssl-client-verify"),
     ("subject", "ssl-client-subject-dn"),
@@ -20,7 +21,8 @@ const HEADERS: [(&str, &str); 4] = [
     ("pem", "ssl-client-cert"),
 ];
 
-/// What an Ingress requires of the clients of its hosts, or the note that closes those hosts.
+/// Reads the check of client certificates that an Ingress requires, if any. The error is a note
+/// that closes the hosts of the Ingress.
 pub(super) fn read(
     settings: &mut Settings,
     ingress: &Object,
@@ -32,10 +34,12 @@ pub(super) fn read(
     if secret.is_none() && !is_disabled {
         return None;
     }
+
     let mode = settings.text("auth-tls-verify-client");
     let pattern = settings.text("auth-tls-match-cn");
     let passes_pem = settings.flag("auth-tls-pass-certificate-to-upstream") == Some(true);
     let secret = secret.filter(|_| !is_disabled)?;
+
     let location = |name: &str| format!("auth-tls-{name} of the Ingress {}", ingress.full_name());
     let check =
         trusting(&secret, &location("secret"), ingress, global, cluster).and_then(|mut check| {
@@ -45,12 +49,14 @@ pub(super) fn read(
                 Some("optional") => pattern.is_none(),
                 Some(_) => return Err(Missing::ClientCertificate.note(&location("verify-client"))),
             };
+
             if let Some(pattern) = &pattern {
                 check.common_names = names(pattern).ok_or_else(|| {
                     let what = format!("{}: it is more than a list of names", location("match-cn"));
                     Note::closing(what, "write CN=NAME or CN=(NAME|NAME), with whole names")
                 })?;
             }
+
             check.copied = HEADERS[..HEADERS.len() - usize::from(!passes_pem)].to_vec();
             Ok(check)
         });
@@ -71,6 +77,7 @@ fn trusting(
         let instead = "remove ca.crl, and list the valid clients in auth-tls-match-cn";
         return Err(Note::closing(what, instead));
     }
+
     ClientCheck::trusting(data.remove("ca.crt").as_slice()).ok_or_else(|| {
         let what = format!("{location}: ca.crt of the Secret {secret} was not found");
         Note::closing(what, secrets::how_to_provide(cluster))
@@ -82,6 +89,7 @@ fn names(pattern: &str) -> Option<Vec<String>> {
     let list = pattern.trim_start_matches('^').trim_end_matches('$').strip_prefix("CN=")?;
     let grouped = list.strip_prefix('(').and_then(|list| list.strip_suffix(')'));
     let names = grouped.map_or(vec![list], |list| list.split('|').collect());
+
     let is_plain = |it: char| it.is_alphanumeric() || " .-_:@/".contains(it);
     let plain = |name: &str| {
         Some(name.replace("\\.", ".")).filter(|it| !it.is_empty() && it.chars().all(is_plain))
@@ -89,10 +97,12 @@ fn names(pattern: &str) -> Option<Vec<String>> {
     names.into_iter().map(plain).collect()
 }
 
-/// Adds the checks of a host to one of its paths, and removes the headers that they do not set. Else a
-/// client could send those through another Ingress of the same pods.
+/// Adds the client certificate checks of a host to one of its paths, and removes the `ssl-client-*`
+/// headers that the checks do not set. Otherwise a client could forge these headers through another
+/// Ingress of the same pods.
 pub(crate) fn check_clients(checks: &BTreeSet<&ClientCheck>, draft: &mut Draft) {
     checks.iter().for_each(|check| check.apply(draft, false));
+
     for header in HEADERS.iter().filter(|it| !checks.iter().any(|check| check.copied.contains(it)))
     {
         draft.filters.header("requestHeaders", HeaderEdit::Remove, header.1, "");

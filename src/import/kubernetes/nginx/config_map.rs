@@ -32,7 +32,7 @@ const SNIPPETS: &str = "main-snippet http-snippet server-snippet location-snippe
 const OF_NODES: &str = "use-forwarded-headers use-proxy-protocol enable-real-ip proxy-real-ip-cidr \
     forwarded-for-header forwarded-for-proxy-protocol-header compute-full-forwarded-for";
 
-/// The other keys that affect rules.
+/// Keys that affect rules, in addition to `DEFAULTS` and `SNIPPETS`.
 const OF_RULES: &str = "global-auth-* block-* hsts hsts-* plugins bind-address \
     allow-cross-namespace-resources disable-access-log disable-http-access-log";
 
@@ -64,24 +64,24 @@ const HARMLESS: &str = "allow-backend-server-header \
     strict-validate-path-type grpc-buffer-size-kb relative-redirects modsecurity-snippet \
     enable-owasp-modsecurity-crs";
 
-/// What a controller applies to each of its Ingresses.
+/// The settings that an ingress controller applies to all its Ingresses.
 #[derive(Default)]
 pub(crate) struct Global {
-    /// By the names of their annotations.
+    /// Default values, keyed by the name of the annotation.
     defaults: BTreeMap<String, String>,
-    /// The `global-auth-…` keys, by the names of their annotations.
+    /// The `global-auth-…` settings, keyed by the name of the equivalent annotation.
     auth: BTreeMap<String, String>,
-    /// Alternatives for requests that are refused.
+    /// The match conditions for requests that the `block-…` keys refuse.
     blocked: Vec<Value>,
     pub(super) closing_notes: Vec<Note>,
-    /// Closes the paths that the fleet does not serve yet.
+    /// A note that closes the paths that the fleet does not serve yet.
     pub(super) note_for_new_routes: Option<Note>,
     /// How the controller finds the address of a client.
     pub(crate) balancer: BalancerSettings,
-    /// Whether an Ingress may use the passwords of another namespace.
+    /// Whether an Ingress may use Secrets of another namespace.
     shares_secrets: bool,
     own_filters: OwnFilters,
-    /// None for the classes of other controllers.
+    /// The headers that ingress-nginx adds by default. `None` for the classes of other controllers.
     headers: Option<DefaultHeaders>,
 }
 
@@ -100,6 +100,7 @@ impl Global {
             let instead = "copy it, or set allow-cross-namespace-resources in the ConfigMap";
             return Err(Note::closing(what, instead));
         }
+
         Ok(secrets::data(cluster, &namespace, &name))
     }
 
@@ -117,12 +118,15 @@ impl Global {
         for (key, value) in &object.spec.data {
             settings.insert(key, value);
         }
+
         let is_on =
             |key: &str| settings.values.get(key).is_some_and(|it| boolean(it) == Some(true));
-        // With the PROXY protocol, nginx takes the address from nothing else.
+        // With the PROXY protocol, nginx ignores forwarded headers as a source of the client's
+        // address.
         let proxy_protocol = is_on("use-proxy-protocol");
         let trusted_proxies =
             !proxy_protocol && (is_on("use-forwarded-headers") || is_on("enable-real-ip"));
+
         let mut global = Global {
             balancer: BalancerSettings { trusted_proxies, proxy_protocol },
             blocked: blocked(&mut settings),
@@ -132,6 +136,7 @@ impl Global {
             ..Global::default()
         };
         global.closing_notes = settings.invalid;
+
         let source = object.source();
         for (key, value) in settings.values {
             let location = format!("{key} of the ConfigMap {}", object.name());
@@ -169,10 +174,12 @@ impl Global {
                 all.note(&source, ignored(&key));
             }
         }
+
         global
     }
 
-    /// Adds the defaults to the annotations of an Ingress, and the rest to its draft.
+    /// Adds the defaults to the annotations of an Ingress, and the global filters and notes to its
+    /// draft.
     pub(super) fn apply(
         &self,
         ingress: &Ingress,
@@ -186,10 +193,12 @@ impl Global {
                 settings.values.entry(name.clone()).or_insert_with(|| value.clone());
             }
         }
+
         let is_enabled = settings.flag("enable-global-auth") != Some(false);
         if is_enabled && !settings.values.contains_key("auth-url") {
             settings.values.extend(self.auth.clone());
         }
+
         if !self.blocked.is_empty() {
             draft.filters.add("access", json!({ "deny": self.blocked }));
         }
@@ -203,13 +212,14 @@ impl Global {
     }
 }
 
-/// A manifest of the ConfigMap that gives the same rules. The text of a snippet is left out, because it
-/// may hold secrets.
+/// Reduces the ConfigMap to a manifest that produces the same rules, for `sync` to store. The text
+/// of snippets is left out, because it may contain secrets.
 pub(super) fn to_store(config_map: &ConfigMap) -> Value {
     let mut data = config_map.spec.data.clone();
     data.retain(|key, _| {
         [DEFAULTS, OF_NODES, OF_RULES, SNIPPETS].iter().any(|it| is_listed(key, it))
     });
+
     for (key, text) in data.iter_mut().filter(|(key, _)| key.ends_with("-snippet")) {
         let is_harmless =
             |text: &str| text.trim().is_empty() || key.contains("auth") && is_implied(text);
@@ -217,18 +227,21 @@ pub(super) fn to_store(config_map: &ConfigMap) -> Value {
             *text = json!("not stored");
         }
     }
+
     let annotations = BTreeMap::from_iter(own_filters::annotation(config_map));
     let (_, namespace, name) = &config_map.key;
     json!({ "metadata": { "namespace": namespace, "name": name, "annotations": annotations }, "data": data })
 }
 
-/// The `block-…` keys. A header value that begins with `~` is an expression.
+/// Translates the `block-…` keys into match conditions. A header value that begins with `~` is a
+/// regular expression.
 fn blocked(settings: &mut Settings) -> Vec<Value> {
     let mut alternatives = Vec::new();
     let networks = settings.texts("block-cidrs");
     if !networks.is_empty() {
         alternatives.push(json!({ "clientAddress": networks }));
     }
+
     for (key, name) in [("block-user-agents", "user-agent"), ("block-referers", "referer")] {
         for value in settings.texts(key) {
             let value = value.trim_matches('"');
@@ -240,5 +253,6 @@ fn blocked(settings: &mut Settings) -> Vec<Value> {
             alternatives.push(json!({ "headerText": [condition] }));
         }
     }
+
     alternatives
 }

@@ -18,7 +18,7 @@ use crate::kubernetes::unreadable::ALLOW;
 use crate::missing::Note;
 use crate::translation::Translation;
 
-/// Keys that only this ConfigMap has. They identify it whatever its name is.
+/// Keys that identify the ConfigMap of ingress-nginx, whatever its name is.
 const DISTINCTIVE: &str = "whitelist-source-range allowlist-source-range denylist-source-range \
     global-auth-url block-cidrs block-user-agents block-referers force-ssl-redirect \
     allow-snippet-annotations enable-modsecurity server-snippet location-snippet http-snippet";
@@ -26,7 +26,7 @@ const DISTINCTIVE: &str = "whitelist-source-range allowlist-source-range denylis
 /// Where the manifests of ingress-nginx, RKE2 and MicroK8s install the controller.
 const NAMESPACES: &str = "ingress-nginx kube-system ingress";
 
-/// The ConfigMaps of ingress-nginx in the input, and what they say for each class.
+/// The ConfigMaps of ingress-nginx in the input, and the resulting settings of each ingress class.
 pub(crate) struct ConfigMaps<'a> {
     cluster: &'a Cluster,
     objects: Vec<&'a ConfigMap>,
@@ -54,7 +54,7 @@ impl<'a> ConfigMaps<'a> {
         self.objects.iter().map(|object| object.key.clone())
     }
 
-    /// The stored copies, with those of these classes renewed.
+    /// Returns the stored copies of the ConfigMaps, updated for the given classes.
     pub(crate) fn to_store<'c>(
         &self,
         classes: impl Iterator<Item = (&'c str, Option<&'c IngressClass>)>,
@@ -68,7 +68,8 @@ impl<'a> ConfigMaps<'a> {
         stored
     }
 
-    /// The settings for a class. `class` is its IngressClass, if the input has that.
+    /// Returns the settings for the class `name`. `class` is its IngressClass, if the input
+    /// contains it.
     pub(crate) fn of_class(
         &mut self,
         name: &str,
@@ -86,8 +87,10 @@ impl<'a> ConfigMaps<'a> {
         if let Some(found) = only(&candidates) {
             return Global::read(found, all);
         }
+
         let is_nginx = self.is_nginx(name, class) == Some(true);
-        // The Ingresses of a new class may come from any former one.
+        // The Ingresses of a new class may come from any former class, so every stored copy is
+        // considered.
         let copies = match self.stored(name) {
             Some(own) => vec![own],
             None => self.all_stored().filter(|_| is_nginx).collect(),
@@ -97,6 +100,7 @@ impl<'a> ConfigMaps<'a> {
         if candidates.is_empty() && copies.is_empty() && !is_nginx {
             return Global::default();
         }
+
         all.input.lacks_nginx_config_map = true;
         let mut global = Global::without_config_map(DefaultHeaders::unknown());
         if !candidates.is_empty() || stored.is_none() && !copies.is_empty() {
@@ -104,9 +108,11 @@ impl<'a> ConfigMaps<'a> {
             global.closing_notes.push(Note::closing(what, "name one with --nginx-config-map"));
             return global;
         }
+
         let location = format!("ingress class {name}");
         let wanted = self.named.as_ref().map(|(namespace, name)| format!("{namespace}/{name}"));
         let (why, instead) = self.why_missing(wanted.clone().or(stored.map(|it| it.full_name())));
+
         if let Some(stored) = stored {
             let keys = Vec::from_iter(
                 stored.spec.data.keys().chain(stored.metadata.annotations.keys()).cloned(),
@@ -120,21 +126,26 @@ impl<'a> ConfigMaps<'a> {
             let what =
                 format!("{why}, so the stored copy of {} applies: {keys}", stored.full_name());
             all.note(&location, Note::fault(what, instead.as_str()));
+
             global = Global::read(stored, all);
         } else if self.cluster.is_live() || wanted.is_some() {
-            // Otherwise a list that was edited while `sync` was down would be inherited beside the new one.
+            // The input is marked as incomplete only if rules may have protection from a ConfigMap.
+            // Otherwise an address list that was edited while `sync` was down would be kept beside
+            // its new version.
             let (was_incomplete, has_nothing_to_keep) =
                 (all.input.is_incomplete, self.has_never_applied());
             all.note_gap(&location, &why, &instead);
             all.input.is_incomplete = was_incomplete || !has_nothing_to_keep;
             all.input.stored.began_without_config_map = has_nothing_to_keep;
         }
+
         if wanted.is_some() && wanted != stored.map(|it| it.full_name()) && self.cluster.is_live() {
             global.note_for_new_routes =
                 Some(Note::closing(format!("{why}, and has never been read"), instead));
         } else if wanted.is_none() && stored.is_none() && !self.is_unreadable() {
             global = Global::without_config_map(DefaultHeaders::assumed());
         }
+
         global
     }
 
@@ -147,7 +158,7 @@ impl<'a> ConfigMaps<'a> {
             && (input.began_without_config_map || has_no_route)
     }
 
-    /// None if nothing names the controller of the class.
+    /// Whether a class belongs to ingress-nginx. Returns `None` if its controller is not known.
     fn is_nginx(&self, name: &str, class: Option<&IngressClass>) -> Option<bool> {
         if self.named.is_some() || name.contains("nginx") {
             return Some(true);
@@ -156,7 +167,8 @@ impl<'a> ConfigMaps<'a> {
         Some(controller.or(self.cluster.controller.as_ref())?.contains("nginx"))
     }
 
-    /// The stored copy for a class. That of a named ConfigMap serves every class.
+    /// Returns the stored copy of the ConfigMap for a class. A copy of the ConfigMap that
+    /// `--nginx-config-map` names applies to every class.
     fn stored(&self, class: &str) -> Option<AnyObject> {
         let is_named = |it: &AnyObject| self.named == Some((it.key.1.clone(), it.key.2.clone()));
         let own = || read_copy(self.cluster.published.input.config_maps.get(class)?);
@@ -172,19 +184,23 @@ impl<'a> ConfigMaps<'a> {
         if self.named.is_some() {
             return trusted;
         }
+
         if self.cluster.is_live() {
             let of_release = class.and_then(|it| it.annotation("meta.helm.sh/release-namespace"));
             trusted.retain(|one| {
                 of_release == Some(one.namespace()) || is_listed(one.namespace(), NAMESPACES)
             });
         }
+
         // Helm gives a class and its ConfigMap the same instance label.
         let instance = class.and_then(|class| label(class, "instance"));
         let mut own = trusted.clone();
         own.retain(|one| instance.is_some() && label(one, "instance") == instance);
+
         match self.stored(name) {
             _ if !own.is_empty() => own,
-            // The ConfigMap of a second, public controller does not replace that of a private one.
+            // The ConfigMap of a second, public controller must not replace the ConfigMap of a
+            // private controller.
             Some(stored) => {
                 self.objects.iter().copied().filter(|it| it.key == stored.key).collect()
             }
@@ -197,11 +213,13 @@ impl<'a> ConfigMaps<'a> {
         self.cluster.unreadable.contains("ConfigMap") || self.cluster.has_unread_config_map
     }
 
-    /// The cause and the next step. `wanted` is the name of the ConfigMap, if that is known.
+    /// Explains why the ConfigMap is missing, and what to do about it. `wanted` is its name, if
+    /// known.
     fn why_missing(&self, wanted: Option<String>) -> (String, String) {
         if self.is_unreadable() {
             return ("the ConfigMap of ingress-nginx cannot be read".to_owned(), ALLOW.to_owned());
         }
+
         let instead = match wanted {
             Some(name) => {
                 format!("create the ConfigMap {name}, or name another one with --nginx-config-map")
@@ -220,12 +238,12 @@ fn read_copy(manifest: &Value) -> Option<AnyObject> {
     AnyObject::of_kind("ConfigMap", manifest.clone())
 }
 
-/// The first candidate, if there is one and all say the same.
+/// Returns the first candidate if all candidates have the same data.
 fn only<'a>(candidates: &[&'a ConfigMap]) -> Option<&'a ConfigMap> {
     candidates.first().copied().filter(|first| candidates.iter().all(|one| one.spec == first.spec))
 }
 
-/// Whether a ConfigMap looks like that of ingress-nginx.
+/// Whether a ConfigMap appears to hold the settings of ingress-nginx.
 pub fn is_of_controller(config_map: &ConfigMap) -> bool {
     let name = config_map.name();
     let mut keys = config_map.spec.data.keys();

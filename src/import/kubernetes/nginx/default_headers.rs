@@ -1,4 +1,4 @@
-//! The headers that ingress-nginx adds without being asked.
+//! The headers that ingress-nginx adds by default.
 //!
 //! Invariant: while the ConfigMap is not known, no published host begins to send HSTS, because
 //! browsers keep that header for up to a year.
@@ -17,12 +17,13 @@ const HSTS_HEADER: &str = "strict-transport-security";
 pub(super) struct DefaultHeaders {
     /// The value of `Strict-Transport-Security`.
     hsts: Option<String>,
-    /// Without the ConfigMap, `hsts` applies only to hosts that are not published yet.
+    /// Whether the ConfigMap is missing. `hsts` then applies only to hosts that are not published
+    /// yet.
     is_assumed: bool,
 }
 
 impl DefaultHeaders {
-    /// Takes the `hsts` keys of the ConfigMap.
+    /// Consumes the `hsts` keys of the ConfigMap.
     pub(super) fn read(settings: &mut Settings) -> DefaultHeaders {
         let mut hsts =
             format!("max-age={}", settings.number("hsts-max-age").unwrap_or(HSTS_SECONDS));
@@ -32,16 +33,18 @@ impl DefaultHeaders {
         if settings.flag("hsts-preload") == Some(true) {
             hsts.push_str("; preload");
         }
+
         let hsts = (settings.flag("hsts") != Some(false)).then_some(hsts);
         DefaultHeaders { hsts, is_assumed: false }
     }
 
-    /// For a class that seems to have no ConfigMap: new hosts get the defaults.
+    /// The headers for a class that seems to have no ConfigMap. New hosts get the defaults of
+    /// ingress-nginx.
     pub(super) fn assumed() -> DefaultHeaders {
         DefaultHeaders { is_assumed: true, ..DefaultHeaders::read(&mut Settings::default()) }
     }
 
-    /// For a class whose ConfigMap may say anything: new hosts get no HSTS.
+    /// The headers for a class whose ConfigMap has unknown contents. New hosts get no HSTS.
     pub(super) fn unknown() -> DefaultHeaders {
         DefaultHeaders { hsts: None, is_assumed: true }
     }
@@ -56,7 +59,7 @@ impl DefaultHeaders {
     }
 }
 
-/// The HSTS that a ConfigMap has added to a rule or a site in its JSON form.
+/// Returns the HSTS value that a ConfigMap has added to a rule or site. `data` is the rule as JSON.
 pub fn hsts_of_rule(data: &Value) -> Option<&str> {
     data["filters"].as_array()?.iter().find_map(|filter| {
         let [header] = &filter["responseHeaders"]["set"].as_array()?[..] else { return None };
@@ -66,8 +69,9 @@ pub fn hsts_of_rule(data: &Value) -> Option<&str> {
     })
 }
 
-/// What the published hosts of an Ingress send; none if it has no such host. One value applies to
-/// all its hosts, because different filters would split its rules and change their ids.
+/// Returns the HSTS value that the published hosts of an Ingress send, or `None` if none of its
+/// hosts is published. One value applies to all its hosts, because different filters would split
+/// its rules and change their ids.
 fn published_hsts<'a>(ingress: &Ingress, published: &'a Published) -> Option<&'a Option<String>> {
     let rules = &ingress.spec.rules;
     let hosts = rules.iter().map(|rule| rule.host()).chain(rules.is_empty().then(String::new));

@@ -1,7 +1,7 @@
 //! `auth-url` and the annotations that refine it, as the filter `forwardAuth`.
 //!
-//! Authelia and authentik need `X-Original-URL` at their paths for nginx. They are therefore asked at
-//! their paths for forward authentication, where they redirect to the sign-in page themselves.
+//! The nginx endpoints of Authelia and authentik need `X-Original-URL`. Rules therefore use their
+//! endpoints for forward authentication, which redirect to the sign-in page themselves.
 
 use serde_json::{Value, json};
 use tradewind_rules::filters::SignInUrl;
@@ -10,7 +10,8 @@ use super::settings::Settings;
 use crate::draft::Draft;
 use crate::missing::{Missing, Note};
 
-/// The paths of Authelia and authentik for nginx, and their paths for forward authentication.
+/// Maps the nginx endpoints of Authelia and authentik to their endpoints for forward
+/// authentication.
 const EQUIVALENT_PATHS: [(&str, &str); 2] = [
     ("/api/authz/auth-request", "/api/authz/forward-auth"),
     ("/outpost.goauthentik.io/auth/nginx", "/outpost.goauthentik.io/auth/traefik"),
@@ -32,7 +33,7 @@ const IMPLIED_LINES: [&str; 3] = [
 pub(crate) struct ExternalAuth {
     scheme: String,
     authority: String,
-    /// With the query.
+    /// The path, including the query.
     path: String,
     signin: Option<String>,
     response_headers: Vec<String>,
@@ -51,12 +52,15 @@ impl ExternalAuth {
                 response_headers: Vec::new(),
             })
         })?;
+
         let parameter = settings.text("auth-signin-redirect-param");
         let parameter = parameter.as_deref().unwrap_or("rd");
         auth.signin = settings.text("auth-signin").map(|url| signin_template(&url, parameter));
         auth.response_headers = settings.texts("auth-response-headers");
-        // The cookies of an approval always reach the client.
+        // `Set-Cookie` need not be listed, because the cookies of an approving response always
+        // reach the client.
         auth.response_headers.retain(|name| !name.eq_ignore_ascii_case("set-cookie"));
+
         if !is_implied(&settings.text("auth-snippet").unwrap_or_default()) {
             draft.note(Missing::Snippet.note("auth-snippet"));
         }
@@ -69,6 +73,7 @@ impl ExternalAuth {
             let what = "auth-method: the auth service always receives a GET";
             draft.note(Note::closing(what, "remove the annotation if it checks a GET as well"));
         }
+
         Some(auth)
     }
 
@@ -89,10 +94,12 @@ impl ExternalAuth {
             let instead = "import the Ingress of the auth service too, or write a fixed URL";
             return draft.note(Note::closing(what, instead));
         }
+
         let name = authority.split(':').next().unwrap_or_default();
         let is_service =
             routed.is_some() || name.ends_with(".svc") || name.ends_with(".svc.cluster.local");
         let url = routed.unwrap_or_else(|| format!("{}://{authority}", self.scheme));
+
         let mut filter = self.path_and_signin(is_service, draft);
         filter["rule"] = json!(url);
         if !self.response_headers.is_empty() {
@@ -101,22 +108,26 @@ impl ExternalAuth {
         draft.filters.add("forwardAuth", filter);
     }
 
-    /// The fields `path` and `signInUrl` of the filter.
+    /// Builds the fields `path` and `signInUrl` of the `forwardAuth` filter.
     fn path_and_signin(&self, is_service: bool, draft: &mut Draft) -> Value {
         if let Some((_, path)) = EQUIVALENT_PATHS.iter().find(|(path, _)| *path == self.path) {
             return json!({ "path": path });
         }
+
         if !self.path.starts_with(OAUTH2_PROXY_PATH) {
             let what = "auth-url: the auth service receives no X-Original-URL or X-Original-Method";
             draft.note(Note::new(what, "let it read X-Forwarded-Uri and X-Forwarded-Method"));
         }
+
         let Some(signin) = &self.signin else { return json!({ "path": self.path }) };
-        // Behind a public name, `/` may lead to an application that approves every request. A query
-        // such as `?allowed_groups=` is checked only at the original path.
+        // oauth2-proxy redirects by itself at `/`, but that path is not always safe to use. Behind
+        // a public name, it may lead to an application that approves every request. A query such as
+        // `?allowed_groups=` is checked only at the original path.
         draft.redirecting_auth_path = (self.path == OAUTH2_PROXY_PATH && is_service).then_some("/");
         if SignInUrl::parse(signin).is_ok() {
             return json!({ "path": self.path, "signInUrl": signin });
         }
+
         let what = "auth-signin: it is left out, so the auth service has to redirect by itself";
         let instead = "use only $scheme and $host, and in the query $escaped_request_uri, $uri and $request_method";
         draft.note(Note::new(what, instead));
@@ -124,8 +135,8 @@ impl ExternalAuth {
     }
 }
 
-/// `auth-signin` as a template, in which unknown variables remain. Like ingress-nginx, it adds the
-/// parameter with the URL to return to if that is missing.
+/// Converts `auth-signin` into a template, leaving unknown variables as they are. Like
+/// ingress-nginx, it appends the `parameter` for the return URL if the query lacks it.
 fn signin_template(url: &str, parameter: &str) -> String {
     let mut template = String::new();
     let mut rest = url;
@@ -134,6 +145,7 @@ fn signin_template(url: &str, parameter: &str) -> String {
         let braced = after.strip_prefix('{').and_then(|it| it.split_once('}'));
         let (name, next) = braced.unwrap_or(after.split_at(end.unwrap_or(after.len())));
         let variable = format!("${name}");
+
         template += before;
         template += match variable.as_str() {
             "$scheme" | "$pass_access_scheme" => "{scheme}",
@@ -146,6 +158,7 @@ fn signin_template(url: &str, parameter: &str) -> String {
         rest = next;
     }
     template += rest;
+
     let start = format!("{parameter}=");
     match url.split_once('?') {
         Some((_, query)) if query.split('&').any(|it| it.starts_with(&start)) => template,

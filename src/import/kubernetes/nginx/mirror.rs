@@ -1,4 +1,4 @@
-//! `mirror-target`, `mirror-host` and `mirror-request-body`.
+//! Translates the annotations `mirror-target`, `mirror-host` and `mirror-request-body`.
 
 use serde_json::json;
 
@@ -11,6 +11,7 @@ pub(super) fn read(settings: &mut Settings, draft: &mut Draft) {
     let Some(target) = settings.text("mirror-target").filter(|it| !is_off(it)) else { return };
     let (scheme, rest) = target.split_once("://").unwrap_or(("http", &target));
     let (authority, path) = rest.split_at(rest.find(['/', '$']).unwrap_or(rest.len()));
+
     // ingress-nginx sends the name of the target without its port.
     let name = authority.rsplit_once(':').filter(|(_, port)| !port.ends_with(']'));
     let host = settings.text("mirror-host");
@@ -22,16 +23,19 @@ pub(super) fn read(settings: &mut Settings, draft: &mut Draft) {
         None if path.is_empty() => {}
         None => rewrite["path"] = json!(path),
     }
+
     if rewrite.to_string().contains('$') {
         let note = left_out("mirror-target or mirror-host has a variable other than $request_uri");
         return draft.note(note);
     }
+
     let mut service = Draft::default();
     service.filters.add("rewrite", rewrite);
     if scheme == "https" {
-        // nginx does not verify it either.
+        // nginx does not verify the certificate of a mirror either.
         service.accept_any_certificate();
     }
+
     let url = format!("{scheme}://{authority}");
     service.set_services(vec![Set {
         name: authority.to_owned(),
@@ -40,6 +44,7 @@ pub(super) fn read(settings: &mut Settings, draft: &mut Draft) {
         targets: vec![json!({ "url": url })],
         ..Set::default()
     }]);
+
     let omits_body = settings.text("mirror-request-body").is_some_and(|it| is_off(&it));
     draft.mirrors.push((if omits_body { json!({ "omitBody": true }) } else { json!({}) }, service));
 }

@@ -1,4 +1,4 @@
-//! Annotations that say how requests are passed to targets.
+//! Annotations that control how requests are forwarded to targets.
 
 use std::time::Duration;
 
@@ -11,13 +11,14 @@ use crate::filters::HeaderEdit;
 use crate::missing::Note;
 use crate::sticky::Cookie;
 
-/// `upstream-vhost` and `x-forwarded-prefix`.
+/// Translates `upstream-vhost` and `x-forwarded-prefix`.
 pub(super) fn headers(settings: &mut Settings, draft: &mut Draft) {
     match settings.text("upstream-vhost").as_deref() {
         None | Some("$host" | "$http_host" | "$best_http_host") => {}
         Some(host) if host.contains('$') => settings.reject("upstream-vhost", host),
         Some(host) => draft.filters.add("rewrite", json!({ "host": host })),
     }
+
     match settings.text("x-forwarded-prefix") {
         Some(prefix) if prefix.contains('$') => {
             let what = "x-forwarded-prefix: variables of nginx are not translated";
@@ -30,11 +31,11 @@ pub(super) fn headers(settings: &mut Settings, draft: &mut Draft) {
     }
 }
 
-/// The size of bodies, timeouts and retries.
 pub(super) fn limits_and_timeouts(settings: &mut Settings, draft: &mut Draft) {
     if let Some((number @ 1.., unit)) = settings.parsed("proxy-body-size", size) {
         draft.set_in("limits", "maxRequestBody", json!(format!("{number}{unit}")));
     }
+
     if let Some(time) = settings.parsed("proxy-connect-timeout", duration) {
         draft.set_in("timeouts", "connect", json!(time));
     }
@@ -43,10 +44,12 @@ pub(super) fn limits_and_timeouts(settings: &mut Settings, draft: &mut Draft) {
         draft.set_in("timeouts", "request", json!(time));
         draft.set_in("timeouts", "idle", json!(time));
     }
+
     let tries = settings.number("proxy-next-upstream-tries").filter(|tries| *tries > 0);
     let failures = settings.text("proxy-next-upstream").unwrap_or_default();
     let statuses = failures.split_whitespace().filter_map(|word| word.strip_prefix("http_"));
     let statuses: Vec<&str> = statuses.filter(|status| status.parse::<u16>().is_ok()).collect();
+
     if let Some(tries) = tries {
         draft.set_in("retry", "attempts", json!(tries.min(10)));
     }
@@ -58,7 +61,7 @@ pub(super) fn limits_and_timeouts(settings: &mut Settings, draft: &mut Draft) {
     }
 }
 
-/// `affinity` and `upstream-hash-by`.
+/// Translates `affinity` and `upstream-hash-by`.
 pub(super) fn balance(settings: &mut Settings, draft: &mut Draft) {
     let key = settings.text("upstream-hash-by");
     match settings.text("affinity").as_deref() {
@@ -69,6 +72,7 @@ pub(super) fn balance(settings: &mut Settings, draft: &mut Draft) {
         }
         None => {}
     }
+
     let hash = match key.as_deref() {
         None => return,
         Some("$remote_addr" | "$binary_remote_addr") => json!({ "clientIp": true }),
@@ -85,10 +89,12 @@ pub(super) fn balance(settings: &mut Settings, draft: &mut Draft) {
             }
         }
     };
+
     draft.set("balance", json!({ "policy": "hash", "hash": hash }));
 }
 
-/// The annotations `session-cookie-*`. Like ingress-nginx, it ignores a lifetime that is no number.
+/// Reads the annotations `session-cookie-*`. As in ingress-nginx, a lifetime that is not a number
+/// is ignored.
 fn session_cookie(settings: &mut Settings) -> Cookie {
     let [max_age, expires] = ["session-cookie-max-age", "session-cookie-expires"]
         .map(|name| settings.text(name).and_then(|seconds| seconds.parse().ok()));
@@ -101,7 +107,7 @@ fn session_cookie(settings: &mut Settings) -> Cookie {
     }
 }
 
-/// A size of nginx as a number and a unit of rules.
+/// Parses an nginx size such as `8m` into a number and the unit that rules use.
 fn size(text: &str) -> Option<(u64, &'static str)> {
     let (number, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
     let unit = match &*unit.to_ascii_lowercase() {
@@ -114,7 +120,7 @@ fn size(text: &str) -> Option<(u64, &'static str)> {
     Some((number.parse().ok()?, unit))
 }
 
-/// A number of seconds, limited to the 24 hours that rules allow.
+/// Converts a number of seconds into a duration, capped at the 24 hours that rules allow.
 fn duration(text: &str) -> Option<String> {
     let seconds: u64 = text.trim_end_matches('s').parse().ok()?;
     Some(show_duration(Duration::from_secs(seconds.min(86_400))))

@@ -6,30 +6,34 @@ use super::settings::Settings;
 use crate::draft::Draft;
 use crate::missing::Note;
 
-/// `temporal-redirect` and `permanent-redirect`: a URL, often with variables of nginx.
+/// Translates `temporal-redirect` and `permanent-redirect`, whose URL often contains nginx
+/// variables.
 pub(super) fn fixed(settings: &mut Settings, draft: &mut Draft) {
     let mut found = None;
-    // The later one takes precedence.
+    // `temporal-redirect` comes last, because it takes precedence.
     for (name, default) in [("permanent-redirect", 301), ("temporal-redirect", 302)] {
         let status = settings.number(&format!("{name}-code")).unwrap_or(default);
         if let Some(url) = settings.text(name) {
             found = Some((name, url, status));
         }
     }
+
     let Some((name, url, status)) = found else { return };
     if let Some(mut redirect) = redirect(&url) {
         redirect["status"] = json!(status);
         return draft.set("redirect", redirect);
     }
-    // Without the redirect, the backend would be served.
+
+    // The route is closed, because without the redirect it would expose the backend.
     let what = format!("{name} {url}: these variables of nginx are not translated");
     let instead = "write a redirect with templates: docs/reference/filters.md#templates";
     draft.note(Note::closing(what, instead));
 }
 
-/// The names of `server-alias`.
+/// Returns the host names in `server-alias`.
 pub(super) fn aliases(settings: &mut Settings, draft: &mut Draft) -> Vec<String> {
     let text = settings.text("server-alias").unwrap_or_default().to_ascii_lowercase();
+
     let mut names = Vec::new();
     for alias in text.split([',', ' ']).filter(|alias| !alias.is_empty()) {
         let name = alias.strip_prefix("*.").unwrap_or(alias);
@@ -40,6 +44,7 @@ pub(super) fn aliases(settings: &mut Settings, draft: &mut Draft) -> Vec<String>
             draft.note(Note::new(what, "write a rule with hostRegex"));
         }
     }
+
     names
 }
 
@@ -52,6 +57,7 @@ fn redirect(url: &str) -> Option<Value> {
             "http" | "https" => settings["scheme"] = json!(scheme),
             _ => return None,
         }
+
         let ends = ["/", "?", "$request_uri", "$uri"].into_iter().filter_map(|end| rest.find(end));
         let (host, after) = rest.split_at(ends.min().unwrap_or(rest.len()));
         path = after;
@@ -61,6 +67,7 @@ fn redirect(url: &str) -> Option<Value> {
             _ => settings["host"] = json!(host),
         }
     }
+
     match path.strip_suffix("$request_uri") {
         Some("") => {}
         Some(before) if before.contains('?') => return None,
@@ -77,20 +84,24 @@ fn redirect(url: &str) -> Option<Value> {
             }
         }
     }
+
     Some(settings)
 }
 
-/// A text with variables of nginx as a template. None if a variable has no placeholder.
+/// Converts a text with nginx variables into a template. Returns `None` if a variable has no
+/// equivalent placeholder.
 fn template(text: &str) -> Option<String> {
     let escaped = |text: &str| text.replace('{', "{{").replace('}', "}}");
     let mut parts = text.split('$');
     let mut template = escaped(parts.next()?);
+
     for part in parts {
         let length = part.bytes().take_while(|c| c.is_ascii_alphanumeric() || *c == b'_').count();
         let (name, rest) = match part.strip_prefix('{') {
             Some(inner) => inner.split_once('}')?,
             None => part.split_at(length),
         };
+
         let placeholder = match (name, name.split_once('_')) {
             ("host" | "http_host" | "best_http_host", _) => "host".to_owned(),
             ("uri", _) => "path".to_owned(),
@@ -102,5 +113,6 @@ fn template(text: &str) -> Option<String> {
         };
         template.extend(["{", &placeholder, "}", &escaped(rest)]);
     }
+
     Some(template)
 }

@@ -1,4 +1,5 @@
-//! Annotations or keys of the ConfigMap, which are taken out one by one.
+//! A set of annotations or ConfigMap keys. Reading a setting removes it, so that the untranslated
+//! settings remain at the end.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use serde_json::Value;
 use crate::missing::Note;
 use crate::syntax::fields::{boolean, text_of};
 
-/// The settings that have not been taken yet, and closing notes about invalid values.
+/// The settings that have not been read yet, and closing notes about invalid values.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Settings {
     pub(super) values: BTreeMap<String, String>,
@@ -15,7 +16,7 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    /// Adds a setting. An empty value is the same as none.
+    /// Adds a setting, unless its value is empty.
     pub(super) fn insert(&mut self, name: &str, value: &Value) {
         match text_of(value) {
             Some(text) if text.trim().is_empty() => {}
@@ -29,13 +30,13 @@ impl Settings {
         self.values.remove(name)
     }
 
-    /// A list that is written with commas.
+    /// Takes a comma-separated list.
     pub(super) fn texts(&mut self, name: &str) -> Vec<String> {
         let text = self.text(name).unwrap_or_default();
         text.split(',').map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect()
     }
 
-    /// A flag in one of the spellings of Go's `strconv.ParseBool`.
+    /// Takes a boolean in any spelling that Go's `strconv.ParseBool` accepts.
     pub(super) fn flag(&mut self, name: &str) -> Option<bool> {
         self.parsed(name, boolean)
     }
@@ -44,7 +45,7 @@ impl Settings {
         self.parsed(name, |text| text.parse().ok())
     }
 
-    /// Takes a value, and rejects it if `parse` returns none.
+    /// Takes a value, and rejects it if `parse` returns `None`.
     pub(super) fn parsed<T>(&mut self, name: &str, parse: impl Fn(&str) -> Option<T>) -> Option<T> {
         let text = self.text(name)?;
         let parsed = parse(&text);
@@ -60,8 +61,7 @@ impl Settings {
     }
 }
 
-/// Whether a list of names, separated by spaces, has this name. A `*` at the end of an entry stands
-/// for any text.
+/// Whether a space-separated list contains `name`. A `*` at the end of an entry matches any suffix.
 pub(super) fn is_listed(name: &str, list: &str) -> bool {
     list.split_whitespace()
         .any(|entry| entry.strip_suffix('*').map_or(entry == name, |start| name.starts_with(start)))

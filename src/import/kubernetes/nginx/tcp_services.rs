@@ -1,7 +1,8 @@
 //! The ConfigMaps `tcp-services` and `udp-services` of ingress-nginx, in files for `import`.
 //!
-//! Each key is a port of the controller. Its value is `NAMESPACE/SERVICE:PORT`, followed by `:PROXY` if clients
-//! send a PROXY header, and by a second one if the Service gets such a header.
+//! Each key is a port of the controller, and its value is `NAMESPACE/SERVICE:PORT`. A first
+//! `:PROXY` suffix means that clients send a PROXY header, and a second means that the Service
+//! receives one.
 
 use serde_json::json;
 use tradewind_model::rule::passthrough::Carried;
@@ -14,9 +15,9 @@ use crate::kubernetes::cluster::Cluster;
 use crate::missing::{Missing, Note};
 use crate::translation::Translation;
 
-/// Adds a rule for each mapped port, and a note for each other one.
+/// Adds a rule for each mapped port, and a note for each unmapped port.
 pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) {
-    // In a cluster, any team could create a ConfigMap with such a name.
+    // In a live cluster, any team could create a ConfigMap whose name contains `tcp`.
     if cluster.is_live() {
         return;
     }
@@ -58,6 +59,7 @@ fn draft(
             "write NAMESPACE/SERVICE:PORT",
         ));
     };
+
     let Some(node_port) = mapped else {
         let instead = format!(
             "start nodes with --port NAME=:{number}, and import with --map-tcp-service {number}=NAME"

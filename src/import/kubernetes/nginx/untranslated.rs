@@ -1,4 +1,4 @@
-//! The documented annotations that become no part of a rule, and what follows for the route.
+//! The annotations of ingress-nginx that are not translated, and how each of them affects a route.
 
 use super::settings::{Settings, is_listed, is_off};
 use crate::draft::Draft;
@@ -17,7 +17,7 @@ const MISSING: [(&str, Missing); 8] = [
     ("enable-owasp-core-rules", Missing::Plugin),
 ];
 
-/// Annotations of a protection that ingress-nginx applies only together with a further annotation.
+/// Authentication annotations that ingress-nginx applies only together with another annotation.
 const INCOMPLETE: &str = "auth-secret auth-tls-verify-client auth-tls-match-cn";
 
 /// Annotations that change requests or responses, but protect nothing.
@@ -41,7 +41,7 @@ const HARMLESS: &str = "auth-realm auth-secret-type auth-signin auth-signin-redi
     mirror-host load-balance disable-proxy-intercept-errors fastcgi-index fastcgi-params-configmap \
     opentelemetry-operation-name opentelemetry-trust-incoming-span opentracing-trust-incoming-span";
 
-/// Adds notes for everything that has not been taken.
+/// Adds a note for each setting that was not translated, and for each invalid value.
 pub(super) fn rest(settings: Settings, draft: &mut Draft) {
     for (name, value) in &settings.values {
         let missing = MISSING.iter().find(|(known, _)| known == name);
@@ -50,6 +50,7 @@ pub(super) fn rest(settings: Settings, draft: &mut Draft) {
         if is_listed(name, HARMLESS) || is_known && is_off(value) {
             continue;
         }
+
         draft.note(match missing {
             Some((_, missing)) => missing.note(name),
             None if is_listed(name, NOT_PROTECTING) => left_out::note(name, name),
@@ -60,6 +61,7 @@ pub(super) fn rest(settings: Settings, draft: &mut Draft) {
             None => ignored(name),
         });
     }
+
     for note in settings.invalid {
         draft.note(note);
     }

@@ -19,8 +19,8 @@ impl Dynamic {
         self.0["http"][section][name] = settings;
     }
 
-    /// Adds a router. Each of `unknown` names a setting that may protect it, and becomes the kind
-    /// of a middleware, because a middleware of an unknown kind closes its router.
+    /// Adds a router. `unknown` lists untranslated settings that may protect the router. Each is
+    /// added as a middleware of an unknown kind, which closes the router.
     pub(super) fn add_router(&mut self, name: &str, mut router: Value, unknown: &[String]) {
         let mut middlewares = router["middlewares"].as_array().cloned().unwrap_or_default();
         for (index, setting) in unknown.iter().enumerate() {
@@ -28,6 +28,7 @@ impl Dynamic {
             self.add("middlewares", &middleware, json!({ setting: true }));
             middlewares.push(json!(middleware));
         }
+
         router["middlewares"] = json!(middlewares);
         self.add("routers", name, router);
     }
@@ -38,7 +39,7 @@ pub(super) fn name_of(object: &Object) -> String {
     qualified(object.namespace(), object.name())
 }
 
-/// The full name of another object. A name with a provider is complete.
+/// Returns the qualified name of a referenced object. A name with `@provider` is already qualified.
 pub(super) fn reference(Name { name, namespace: own }: &Name, namespace: &str) -> String {
     if name.contains('@') {
         name.clone()
@@ -51,18 +52,19 @@ pub(super) fn references(names: &[Name], namespace: &str) -> Value {
     names.iter().map(|one| reference(one, namespace)).collect()
 }
 
-/// Names the fields that could not be read, as settings that the translation does not know.
+/// Describes each field that could not be decoded, so that it can be reported as an unknown
+/// setting.
 pub(super) fn unread<T>(checked: &Checked<T>) -> impl Iterator<Item = String> {
     checked.flaws.iter().map(|flaw| format!("the field spec{}", flaw.path))
 }
 
-/// The settings of an object, with an unknown one for each field that could not be read.
+/// Adds an unknown setting to `settings` for each field that could not be decoded.
 pub(super) fn with_unread<T>(mut settings: Value, spec: &Checked<T>) -> Value {
     unread(spec).for_each(|key| settings[key] = json!(true));
     settings
 }
 
-/// Traefik replaces each run of other characters than letters and digits by a hyphen.
+/// Joins a namespace and a name as Traefik does, replacing each run of punctuation by one hyphen.
 fn qualified(namespace: &str, name: &str) -> String {
     let words = [namespace, name].into_iter().flat_map(|text| text.split(['-', '.', '_']));
     words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-")

@@ -16,7 +16,7 @@ use crate::translation::Translation;
 
 const PREFIX: &str = "traefik.ingress.kubernetes.io/";
 
-/// What the annotations say about all routers of an Ingress.
+/// The settings from the annotations of an Ingress, which apply to all its routers.
 struct Shared {
     router: Value,
     path_matcher: String,
@@ -30,8 +30,10 @@ pub(super) fn add_routers(ingress: &Ingress, services: &mut Services<'_>, all: &
         let mut unknown = shared.unknown.clone();
         let fields = entry.notes.iter().filter_map(|note| note.what.split(':').next());
         unknown.extend(fields.map(|field| format!("the field {field}")));
+
         let target = target(&entry, services, &mut unknown);
         let service = services.add(&entry.name, &target);
+
         for (index, host) in entry.hosts.iter().enumerate() {
             let mut router = shared.router.clone();
             router["rule"] = json!(rule(host, &entry, &shared.path_matcher));
@@ -39,6 +41,7 @@ pub(super) fn add_routers(ingress: &Ingress, services: &mut Services<'_>, all: &
             if entry.kind == PathKind::DefaultBackend {
                 router["priority"] = json!(LOWEST_PRIORITY);
             }
+
             let suffix = if index == 0 { String::new() } else { format!(".{}", index + 1) };
             services.dynamic.add_router(&format!("{}{suffix}", entry.name), router, &unknown);
         }
@@ -49,6 +52,7 @@ fn read_annotations(ingress: &Object, all: &mut Translation) -> Shared {
     let mut router = json!({});
     let mut path_matcher = "PathPrefix".to_owned();
     let mut unknown = Vec::new();
+
     for (key, value) in ingress.annotations() {
         let Some(name) = key.strip_prefix(PREFIX) else {
             match effect(key, value) {
@@ -62,10 +66,12 @@ fn read_annotations(ingress: &Object, all: &mut Translation) -> Shared {
             }
             continue;
         };
+
         let Some(text) = text_of(value) else {
             unknown.push(key.clone());
             continue;
         };
+
         match (name.to_ascii_lowercase().as_str(), text.as_str()) {
             (_, "") | ("router.tls", "false") => {}
             ("router.entrypoints", _) => router["entryPoints"] = names(&text),
@@ -94,14 +100,17 @@ fn read_annotations(ingress: &Object, all: &mut Translation) -> Shared {
             _ => unknown.push(key.clone()),
         }
     }
+
     Shared { router, path_matcher, unknown }
 }
 
-/// The backend as a reference of an IngressRoute, with the annotations of its Service.
+/// Converts an Ingress backend into the form that an IngressRoute uses, and applies the annotations
+/// of its Service.
 fn target(entry: &Entry, services: &Services<'_>, unknown: &mut Vec<String>) -> Backend {
     let Some(service) = entry.service.clone() else { return Backend::default() };
     let mut target = Backend { name: service.name, port: service.port, ..Backend::default() };
     let object = services.cluster.get("Service", services.namespace, &target.name);
+
     let mut is_sticky = None;
     let mut cookie = json!({});
     for (key, value) in object.into_iter().flat_map(|it| it.annotations()) {
@@ -122,6 +131,7 @@ fn target(entry: &Entry, services: &Services<'_>, unknown: &mut Vec<String>) -> 
             _ => unknown.push(key.clone()),
         }
     }
+
     if is_sticky.unwrap_or(cookie != json!({})) {
         target.rest.insert("sticky".to_owned(), json!({ "cookie": cookie }));
     }
@@ -135,6 +145,7 @@ fn rule(host: &str, entry: &Entry, path_matcher: &str) -> String {
         PathKind::ImplementationSpecific => path_matcher,
     };
     let path = format!("{matcher}(`{}`)", entry.path);
+
     match host.strip_prefix('*') {
         Some(parent) => format!("HostRegexp(`^[a-zA-Z0-9-]+{}$`) && {path}", literal(parent)),
         None if host.is_empty() => path,

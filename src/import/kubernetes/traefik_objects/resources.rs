@@ -32,6 +32,7 @@ pub(crate) fn add_traefik_objects(
         let namespace = object.namespace();
         let mut services = Services { cluster, namespace, dynamic: Dynamic::default() };
         let name = name_of(object);
+
         let mut provider = "kubernetescrd";
         if let Some(routes) = object.typed::<IngressRoute>() {
             add_routes(routes, classes.admit(routes), &mut services, all);
@@ -42,13 +43,14 @@ pub(crate) fn add_traefik_objects(
         } else if let Some(object) = object.typed() {
             services.dynamic.add("serversTransports", &name, transport(object));
         } else if let Some(object) = object.typed::<TLSOption>() {
-            // The option of this name applies to all routers, whatever its namespace is.
+            // The TLSOption named `default` applies to all routers, whatever its namespace is.
             let name = if object.name() == "default" { "default" } else { name.as_str() };
             services.dynamic.0["tls"]["options"][name] = tls_option(object, cluster);
         } else if let Some(ingress) = object.typed().filter(|it| classes.is_for_traefik(it)) {
             provider = "kubernetes";
             ingresses::add_routers(ingress, &mut services, all);
         }
+
         if object.key.0.ends_with("TCP") {
             services.dynamic.0 = json!({ "tcp": services.dynamic.0["http"] });
         }
@@ -72,9 +74,11 @@ fn add_routes(
     let others = Fields::of(json!(spec.rest)).rest().into_iter();
     let mut unknown: Vec<String> =
         others.map(|(key, _)| format!("spec.{key}")).chain(unread(spec)).collect();
-    // The routes of a child match only what its parent passes on.
+
+    // The routes of a child IngressRoute match only the requests that its parent passes on.
     let mut is_last = !spec.parent_refs.is_empty();
     unknown.extend(is_last.then(|| "spec.parentRefs".to_owned()));
+
     match admission {
         Admission::Served => {}
         Admission::LeftOut => return,
@@ -84,9 +88,11 @@ fn add_routes(
             is_last = true;
         }
     }
+
     if spec.routes.is_empty() {
         all.note(&object.source(), Note::new("spec.routes: it lists no route", "check the object"));
     }
+
     for (index, route) in spec.routes.iter().enumerate() {
         let name = format!("{}.route.{:02}", object.id(), index + 1);
         let mut router = json!(route.rest);
@@ -94,12 +100,14 @@ fn add_routes(
         router["ruleSyntax"] = route.syntax.clone();
         router["entryPoints"] = spec.entry_points.clone();
         router["middlewares"] = references(&route.middlewares, namespace);
+
         if is_last {
             router["priority"] = json!(LOWEST_PRIORITY);
         }
         if let Some(tls) = &spec.tls {
             router["tls"] = router_tls(tls, namespace);
         }
+
         router["service"] = json!(if let [only] = &route.services[..] {
             services.add(&name, only)
         } else {
@@ -111,6 +119,7 @@ fn add_routes(
             );
             name.clone()
         });
+
         let unknown: Vec<String> = unknown.iter().cloned().chain(unread(route)).collect();
         services.dynamic.add_router(&name, router, &unknown);
     }
@@ -127,6 +136,7 @@ fn router_tls(tls: &RouteTls, namespace: &str) -> Value {
 fn middleware(object: &Middleware, cluster: &Cluster, all: &mut Translation) -> Value {
     let (spec, namespace) = (&object.spec, object.namespace());
     let mut settings = with_unread(json!(spec.rest), spec);
+
     for (kind, own) in
         [("chain", &spec.chain), ("errors", &spec.errors), ("basicAuth", &spec.basic_auth)]
     {
@@ -135,8 +145,10 @@ fn middleware(object: &Middleware, cluster: &Cluster, all: &mut Translation) -> 
         settings[kind]["middlewares"] =
             json!(middlewares.as_ref().map(|it| references(it, namespace)));
         settings[kind]["service"] = json!(service.as_ref().map(|it| reference(it, namespace)));
+
         let Some(secret) = secret else { continue };
-        // Traefik expects one key. A Secret with two holds a name and a password in clear text.
+        // Traefik expects one key. A Secret with two keys holds a user name and a password in clear
+        // text.
         let files: Vec<String> = secrets::data(cluster, namespace, secret).into_values().collect();
         if let [file] = &files[..] {
             settings[kind]["users"] = json!(secrets::lines(file));
@@ -145,6 +157,7 @@ fn middleware(object: &Middleware, cluster: &Cluster, all: &mut Translation) -> 
             all.note(&object.source(), Note::new(what, "import that Secret too"));
         }
     }
+
     if settings == json!({}) { json!({ "a spec without settings": true }) } else { settings }
 }
 
@@ -161,6 +174,7 @@ fn tls_option(object: &TLSOption, cluster: &Cluster) -> Value {
         };
         settings["clientAuth"]["caFiles"] = client_auth.secret_names.iter().map(ca).collect();
     }
+
     settings
 }
 

@@ -8,7 +8,8 @@ use crate::kubernetes::api::object::Service;
 use crate::kubernetes::api::traefik::{Backend, Name, TraefikServiceSpec};
 use crate::kubernetes::cluster::Cluster;
 
-/// Keys of a reference that select the way to the pods, or belong to `mirroring`.
+/// Keys of a reference that are not load balancer settings. They choose how pods are reached, or
+/// belong to `mirroring`.
 const NOT_OF_SERVICE: [&str; 5] =
     ["nativeLB", "nodePortLB", "percent", "mirrorBody", "maxBodySize"];
 
@@ -20,12 +21,14 @@ pub(super) struct Services<'a> {
 }
 
 impl Services<'_> {
-    /// Returns the name of the service for a reference. A Service is added under `name`.
+    /// Returns the name of the Traefik service for a reference. For a Kubernetes Service, it first
+    /// adds a Traefik service called `name`.
     pub(super) fn add(&mut self, name: &str, target: &Backend) -> String {
         if target.kind == "TraefikService" || target.name.contains('@') {
             let service = Name { name: target.name.clone(), namespace: target.namespace.clone() };
             return reference(&service, self.namespace);
         }
+
         let mut balancer = target.rest.clone();
         balancer.retain(|key, _| !NOT_OF_SERVICE.contains(&key.as_str()));
         let mut balancer = Value::Object(balancer);
@@ -38,6 +41,7 @@ impl Services<'_> {
         }
         balancer["servers"] =
             self.url(target).map(|url| json!({ "url": url })).into_iter().collect();
+
         let mut settings = json!({ "loadBalancer": balancer });
         if let Some(middlewares) = &target.middlewares {
             settings["middlewares"] = references(middlewares, self.namespace);
@@ -68,12 +72,14 @@ impl Services<'_> {
                 service[kind]["services"] = self.add_weighted(name, &own.services);
             }
         }
+
         if let Some(mirroring) = &spec.mirroring {
             let main = self.add(&format!("{name}.main"), mirroring);
             let mut mirrors = self.add_weighted(name, &mirroring.mirrors);
             for (index, mirror) in mirroring.mirrors.iter().enumerate() {
                 mirrors[index]["percent"] = mirror.rest.get("percent").cloned().unwrap_or(json!(0));
             }
+
             service["mirroring"] = json!({ "service": main, "mirrors": mirrors });
             for key in ["mirrorBody", "maxBodySize"] {
                 if let Some(value) = mirroring.rest.get(key) {
@@ -81,6 +87,7 @@ impl Services<'_> {
                 }
             }
         }
+
         if let Some(failover) = &spec.failover {
             service["failover"] = json!(failover.rest);
             for (role, target) in [("service", &failover.service), ("fallback", &failover.fallback)]
@@ -88,17 +95,19 @@ impl Services<'_> {
                 service["failover"][role] = json!(self.add(&format!("{name}.{role}"), target));
             }
         }
+
         self.dynamic.add("services", name, service);
     }
 
-    /// None if the port has a name and the input lacks the Service. Traefik uses TLS for the port
-    /// 443 and for ports whose name begins with `https`.
+    /// Returns the URL of a Service, or `None` if the port has a name and the input lacks the
+    /// Service. Traefik uses TLS for port 443 and for ports whose name begins with `https`.
     fn url(&self, target: &Backend) -> Option<String> {
         let (namespace, name) =
             (target.namespace.as_deref().unwrap_or(self.namespace), &target.name);
         let service = self.cluster.find::<Service>(namespace, name);
         let own = service.and_then(|service| service.spec.port(&target.port));
         let number = own.map_or(target.port.number(), |own| own.port)?;
+
         let has_tls = number == 443 || own.is_some_and(|own| own.name.starts_with("https"));
         let scheme = target.scheme.as_deref().unwrap_or(if has_tls { "https" } else { "http" });
         Some(match service.and_then(|service| service.spec.external_name.as_ref()) {

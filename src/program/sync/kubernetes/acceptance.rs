@@ -1,5 +1,4 @@
-//! Whether the rules of a route work, as the conditions `Accepted` and `PartiallyInvalid` report
-//! it.
+//! Decides how many rules of a route work, for its conditions `Accepted` and `PartiallyInvalid`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,19 +8,20 @@ use tradewind_import::translation::{Import, Imported, SourceAtPort};
 
 use crate::sync::fallbacks::Refusal;
 
-/// Which rules of an import are closed, by their sources.
+/// An index of the rules of an import that do not work, keyed by the route rule that is their
+/// source.
 pub(super) struct ClosedRules<'a> {
     /// The first note that closes each source.
     closed: BTreeMap<&'a str, &'a Note>,
     /// The sources that serve at least one host.
     working: BTreeSet<SourceAtPort>,
-    /// Those that have a closed rule.
+    /// The sources that have at least one closed rule.
     impaired: BTreeSet<SourceAtPort>,
     displaced: &'a BTreeMap<SourceAtPort, Note>,
     refused: &'a BTreeMap<SourceAtPort, Refusal>,
 }
 
-/// How much of a route works, with a message about the rest.
+/// Whether all, some or none of a route's rules work. The message describes the rules that do not.
 pub(super) enum Acceptance {
     Whole,
     Partial(String),
@@ -37,6 +37,7 @@ impl<'a> ClosedRules<'a> {
         for (source, note) in import.all_notes().filter(|(_, note)| note.closes) {
             closed.entry(source).or_insert(note);
         }
+
         let (impaired, working): (Vec<_>, Vec<_>) =
             import.rules.iter().partition(|rule| rule.notes.iter().any(|note| note.closes));
         ClosedRules {
@@ -52,21 +53,25 @@ impl<'a> ClosedRules<'a> {
     pub(super) fn acceptance(&self, route: &RouteState, parent: &Parent) -> Acceptance {
         let mut reasons = Vec::new();
         let mut has_working_rule = false;
+
         for (index, source) in route.sources.iter().enumerate() {
             for key in parent.ports.iter().map(|port| (source.clone(), port.clone())) {
-                // The Gateway API accepts a TCPRoute whose listener an older one has.
+                // The Gateway API accepts a TCPRoute even if an older TCPRoute occupies its
+                // listener.
                 if let Some(Note { what, instead, .. }) = self.displaced.get(&key)
                     && route.route.0 != "TCPRoute"
                 {
                     reasons.push(format!("Rule {}: {what} ({instead})", index + 1));
                     continue;
                 }
+
                 let is_working = self.working.contains(&key);
                 let is_whole = is_working && !self.impaired.contains(&key);
                 let note = if is_whole { None } else { self.closed.get(source.as_str()) };
                 let refusal = self.refused.get(&key);
                 has_working_rule |=
                     (note.is_none() || is_working) && refusal.is_none_or(Refusal::is_partial);
+
                 if let Some(refusal) = refusal {
                     reasons.push(format!("Rule {} was refused: {refusal}", index + 1));
                 }
@@ -75,6 +80,7 @@ impl<'a> ClosedRules<'a> {
                 }
             }
         }
+
         reasons.dedup();
         let message: String = reasons.join("; ").chars().take(MAX_MESSAGE_CHARS).collect();
         if reasons.is_empty() {

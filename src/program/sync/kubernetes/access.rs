@@ -12,24 +12,28 @@ use crate::console::failure::Failure;
 use crate::sync::api::{Api, Refused, Token};
 use crate::sync::connection;
 
-/// What a pod finds about its account.
+/// The directory in which a pod finds the credentials of its service account.
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
-/// How long an API server may answer 403 while it starts. Some never show that they are ready.
+/// How long to wait for a starting API server. The wait is bounded, because some servers never
+/// report that they are ready.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The server of a kubeconfig; without one that of the cluster around this process, or of the user.
+/// Finds the API server. It tries the given kubeconfig, then the cluster that this process runs in,
+/// and then `~/.kube/config`.
 pub(crate) fn find(kubeconfig: Option<&Path>) -> Result<Api, Failure> {
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     if let Some(path) = kubeconfig {
         return kubeconfig::api(path);
     }
+
     if let (Some(host), Some(port)) =
         (variable("KUBERNETES_SERVICE_HOST"), variable("KUBERNETES_SERVICE_PORT"))
     {
         let port: u16 =
             port.parse().map_err(|_| Failure::usage("KUBERNETES_SERVICE_PORT is no port"))?;
+
         let account = Path::new(ACCOUNT);
         let server_ca = kubeconfig::read(&account.join("ca.crt"))?;
         let dialer =
@@ -38,6 +42,7 @@ pub(crate) fn find(kubeconfig: Option<&Path>) -> Result<Api, Failure> {
         let token = Token::File(account.join("token"));
         return Ok(Api::new(dialer, format!("https://{host}:{port}"), token));
     }
+
     let home = variable("HOME").map(|home| Path::new(&home).join(".kube/config"));
     match home.filter(|path| path.exists()) {
         Some(path) => kubeconfig::api(&path),
@@ -45,8 +50,9 @@ pub(crate) fn find(kubeconfig: Option<&Path>) -> Result<Api, Failure> {
     }
 }
 
-/// Waits while the API server says that it is not ready. Until it has loaded its roles, it answers 403
-/// to everything, so only a 403 after this shows a missing permission.
+/// Waits until the API server is ready, for at most `START_TIMEOUT`. The server answers every
+/// request with 403 until it has loaded its roles, so only a later 403 indicates a missing
+/// permission.
 pub(super) async fn wait_until_started(api: &Api) {
     let is_starting = |it: StatusCode| it == StatusCode::FORBIDDEN || it.is_server_error();
     let started = async {
@@ -57,7 +63,7 @@ pub(super) async fn wait_until_started(api: &Api) {
     drop(timeout(START_TIMEOUT, started).await);
 }
 
-/// The failure of a request to the API server, with the next step for its cause.
+/// Converts a failed request to the API server into a `Failure`, with advice that fits the cause.
 pub(super) fn failure(what: &str, refused: &Refused) -> Failure {
     let next = match refused.status {
         _ if refused.is_of_plugin => {
@@ -75,5 +81,6 @@ pub(super) fn failure(what: &str, refused: &Refused) -> Failure {
             "check that the API server works and that `sync` reaches it: kubectl get --raw /readyz"
         }
     };
+
     Failure::failed(what).evidence(refused.why.clone()).next(next)
 }

@@ -1,7 +1,7 @@
 //! The addresses in the status of Ingresses and Gateways, which Argo CD and external-dns wait for.
 //!
-//! Invariant: only addresses that a `sync` has written are removed. The API server records who wrote a
-//! field, so that is known after a restart, too.
+//! Invariant: only addresses that a `sync` has written are removed. The API server records the
+//! manager of each field, so this also works after a restart.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -15,7 +15,7 @@ use super::patch::Patch;
 
 /// The name under which the API server records the fields that these patches write.
 const FIELD_MANAGER: &str = "tradewind-addresses";
-/// The Gateway API allows no more addresses in a status.
+/// The Gateway API's limit for the addresses in a status.
 const MAX_ADDRESSES: usize = 16;
 
 /// Where the published addresses come from.
@@ -25,7 +25,7 @@ pub(crate) enum Publish {
     Addresses(Vec<Address>),
 }
 
-/// Where clients reach the nodes.
+/// An address at which clients reach the nodes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Address {
     Ip(IpAddr),
@@ -33,7 +33,7 @@ pub(crate) enum Address {
 }
 
 impl Publish {
-    /// The addresses in a fixed order; none if the Service does not exist.
+    /// Returns the sorted addresses, or `None` if the Service does not exist.
     pub(super) fn addresses(&self, cluster: &Cluster) -> Option<Vec<Address>> {
         match self {
             Publish::Addresses(addresses) => Some(in_order(addresses.iter().cloned())),
@@ -52,6 +52,7 @@ impl Address {
         if let Ok(ip) = text.parse() {
             return Some(Address::Ip(ip));
         }
+
         let name = text.trim_end_matches('.').to_ascii_lowercase();
         let is_valid = rustls::pki_types::DnsName::try_from(name.as_str()).is_ok();
         (is_valid && !name.contains('_')).then_some(Address::Hostname(name))
@@ -72,8 +73,10 @@ impl Address {
     }
 }
 
-/// The patches after which the served objects have these addresses, and no other object has them from us.
-/// An Ingress among the `closed` objects gets no first address, because external-dns would send its
+/// Returns the patches that publish `addresses` on the served objects, and withdraw them from all
+/// other objects.
+///
+/// An Ingress in `closed` does not get its first address, because external-dns would send its
 /// clients to a 403.
 pub(super) fn patches(
     cluster: &Cluster,
@@ -87,6 +90,7 @@ pub(super) fn patches(
         served.ingresses.iter().map(|it| &it.key).chain(gateways).collect();
     let for_ingresses: Vec<Value> = addresses.iter().map(Address::for_ingress).collect();
     let for_gateways: Vec<Value> = addresses.iter().map(Address::for_gateway).collect();
+
     let hides_entrances = cluster.hides_entrances();
     let mut patches = Vec::new();
     for object in cluster.of_kind("Ingress").chain(cluster.of_kind("Gateway")) {
@@ -95,27 +99,33 @@ pub(super) fn patches(
         let held = if is_ingress { &status.load_balancer.ingress } else { &status.addresses };
         let is_same = are_same(held, addresses);
         let ours = if is_ingress { &for_ingresses } else { &for_gateways };
+
         let is_served = served.contains(&object.key);
         let is_held_back = closed.contains(object.source().as_str()) && !is_written_by_sync(object);
         if is_held_back || served_elsewhere.contains(&object.key) || !is_served && hides_entrances {
             continue;
         }
+
         let new = if is_served && !ours.is_empty() {
             (!is_same).then(|| json!(ours))
         } else {
-            // Other addresses on an object that is not served are those of a `sync` for another fleet.
+            // If an unserved object has different addresses, they belong to the `sync` of another
+            // fleet.
             let is_stale = !held.is_empty() && (is_served || is_same);
             (is_stale && is_written_by_sync(object)).then_some(Value::Null)
         };
+
         patches.extend(new.map(|new| match is_ingress {
             true => patch(object, json!({ "loadBalancer": { "ingress": new } })),
             false => patch(object, json!({ "addresses": new })),
         }));
     }
+
     patches
 }
 
-/// The patch that gives a Gateway its own addresses, unless it has them.
+/// Returns the patch that publishes a Gateway's own addresses, or `None` if its status is up to
+/// date.
 pub(super) fn own_patch(gateway: &Object, addresses: &[Address]) -> Option<Patch> {
     let ours: Value = addresses.iter().map(Address::for_gateway).collect();
     (!are_same(&gateway.status.addresses, addresses))
@@ -137,12 +147,14 @@ fn is_written_by_sync(object: &Object) -> bool {
     own.any(|entry| paths.iter().any(|path| entry.fields_v1.pointer(path).is_some()))
 }
 
-/// The addresses of a Service for clients. A cluster IP is used only if there will be no other address.
+/// Returns the addresses at which clients reach a Service. Cluster IPs are used only if the Service
+/// has no external address and is not waiting for a load balancer.
 pub(super) fn of_service(service: &Service) -> Vec<Address> {
     let spec = &service.spec;
     let balancers = service.status.load_balancer.ingress.iter().map(StatusAddress::text);
     let mut all: Vec<&str> =
         balancers.chain(spec.external_ips.iter().map(String::as_str)).collect();
+
     if spec.r#type == "ExternalName" {
         all.extend(spec.external_name.as_deref());
     } else if all.is_empty() && spec.r#type != "LoadBalancer" {

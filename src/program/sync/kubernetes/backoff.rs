@@ -1,4 +1,4 @@
-//! The pause before a request that the API server has refused is repeated.
+//! The backoff for retrying requests that the API server has refused.
 
 use std::time::Duration;
 
@@ -10,13 +10,15 @@ const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(16);
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(120);
 
-/// The last pause since a request has succeeded.
+/// An exponential backoff, which holds the previous pause. Callers reset it after a successful
+/// request.
 #[derive(Default)]
 pub(super) struct Backoff(Duration);
 
 impl Backoff {
-    /// The pause doubles while the server is overloaded or forbids the request. It stays short
-    /// after other failures, so that pod addresses flow as soon as the server is back.
+    /// Returns the pause before the next attempt. The pause doubles while the server is overloaded
+    /// or forbids the request. It stays short after other failures, so that pod addresses are
+    /// updated as soon as the server is back.
     pub(super) fn after(&mut self, refused: &Refused) -> Duration {
         self.0 = match refused.status {
             Some(StatusCode::TOO_MANY_REQUESTS | StatusCode::FORBIDDEN) => {
@@ -24,8 +26,9 @@ impl Backoff {
             }
             _ => FIRST_PAUSE,
         };
+
         let asked = refused.retry_after.unwrap_or_default().min(MAX_RETRY_AFTER);
-        // The watches of all kinds and replicas must not return at the same moment.
+        // Jitter keeps the watches of all kinds and replicas from retrying at the same moment.
         self.0.max(asked).mul_f64(rand::random_range(1.0..1.25))
     }
 }

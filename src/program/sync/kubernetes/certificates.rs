@@ -1,7 +1,8 @@
 //! Decides which certificates of Secrets are uploaded and which are removed. `secrets` does the I/O.
 //!
-//! Invariant: a name gets its certificates from the objects of one namespace, that of the oldest object
-//! with a usable Secret. So a team cannot replace another team's certificate by one that lasts longer.
+//! Invariant: all certificates for a host name come from one namespace, which is the namespace of
+//! the oldest object with a usable Secret. A team therefore cannot replace another team's
+//! certificate with one that expires later.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +20,8 @@ use crate::console::client::UploadRow;
 /// The Secrets that cannot be used, each with a message.
 pub(super) type SecretFaults = BTreeMap<SecretName, String>;
 
-/// The references whose certificates were uploaded, unless their Secret has a fault.
+/// The references whose Secrets have been checked. Their certificates are uploaded, except for the
+/// Secrets in `faults`.
 #[derive(Clone, Default, PartialEq)]
 pub(super) struct CheckedSecrets {
     pub(super) references: BTreeSet<TlsReference>,
@@ -29,14 +31,14 @@ pub(super) struct CheckedSecrets {
 /// The certificate of a Secret, or why it has none.
 pub(super) type Content = Result<CertificatePair, String>;
 
-/// What has to change at the orchestrator.
+/// The certificates to upload to the orchestrator and to remove from it.
 #[derive(Default)]
 pub(super) struct Plan<'a> {
     pub(super) uploads: Vec<(&'a SecretName, &'a CertificatePair, Vec<String>)>,
-    /// Names by their sources.
+    /// The host names whose certificates are removed, grouped by the source of the upload.
     pub(super) removals: BTreeMap<&'a str, Vec<String>>,
     pub(super) faults: SecretFaults,
-    /// The hosts for which a usable Secret is not served, for the log.
+    /// Log messages about hosts for which a usable Secret is not served.
     pub(super) warnings: Vec<String>,
 }
 
@@ -76,13 +78,16 @@ pub(super) fn plan<'a>(
     for row in held.iter().filter(|row| row.source.starts_with(&own)) {
         by_source.entry(&row.source).or_default().insert(&row.name, row);
     }
+
+    // Decide which host names each Secret is served for.
     let mut plan = Plan::default();
     let mut owners: BTreeMap<String, &str> = BTreeMap::new();
     let mut wanted: BTreeMap<&SecretName, BTreeSet<String>> = BTreeMap::new();
     for reference in references {
         let secret = &reference.secret;
         let names = match usable(secrets.get(secret), now) {
-            // Nodes prefer every other certificate, so it takes no name from another namespace.
+            // Nodes prefer any other certificate to one without DNS names, so it cannot take a host
+            // from another namespace.
             Ok(pair) if pair.names.is_empty() => {
                 wanted.entry(secret).or_default().extend(reference.names_without_proof());
                 continue;
@@ -95,6 +100,7 @@ pub(super) fn plan<'a>(
                 reference.names(&rows.map(|(name, _)| (*name).to_owned()).collect::<Vec<_>>())
             }
         };
+
         let kept = wanted.entry(secret).or_default();
         for name in names {
             let owner = *owners.entry(name.clone()).or_insert(&reference.namespace);
@@ -109,11 +115,14 @@ pub(super) fn plan<'a>(
             }
         }
     }
+
     for reference in references {
         if let Ok(pair) = usable(secrets.get(&reference.secret), now) {
             plan.warnings.extend(unserved_hosts(reference, pair, &owners));
         }
     }
+
+    // Compare the wanted names with the uploads that the orchestrator has.
     for (secret, names) in wanted {
         let mut rows =
             by_source.remove(source(prefix, secret, references).as_str()).unwrap_or_default();
@@ -123,6 +132,7 @@ pub(super) fn plan<'a>(
         rows.retain(|name, _| !names.contains(*name));
         plan.add_removals(rows.into_values());
     }
+
     plan.add_removals(by_source.into_values().flat_map(BTreeMap::into_values));
     plan
 }
@@ -146,6 +156,7 @@ impl<'a> Plan<'a> {
                 format!("its certificate for {certified} fits no host that its object may use");
             return self.add_fault(secret, &why);
         }
+
         let digest = chain_digest(&pair.chain);
         let differs =
             |name: &&String| held.get(name.as_str()).is_none_or(|it| it.digest[..] != digest);
@@ -162,8 +173,9 @@ impl<'a> Plan<'a> {
     }
 }
 
-/// A warning for each host of a reference that is ignored, or that no Secret covers. An object may
-/// name several Secrets that each cover some of its hosts, so all `served` names count.
+/// Returns a warning for each host of a reference that is ignored, or that no Secret covers. Hosts
+/// are checked against all `served` names, because an object may name several Secrets that each
+/// cover some of its hosts.
 fn unserved_hosts(
     reference: &TlsReference,
     pair: &CertificatePair,
@@ -176,18 +188,21 @@ fn unserved_hosts(
              it; issue it with a subjectAltName"
         )];
     }
+
     let is_covered = |host: &&str| {
         let wildcard = host.split_once('.').map(|(_, parent)| format!("*.{parent}"));
         served.contains_key(*host)
             || wildcard.is_some_and(|wildcard| served.contains_key(&wildcard))
             || host.strip_prefix('*').is_some_and(|end| served.keys().any(|it| it.ends_with(end)))
     };
+
     let uncovered = reference.hosts().into_iter().filter(|host| !is_covered(host)).map(|host| {
         format!(
             "{object} names the Secret {namespace}/{name} for {host}, but its certificate is for {}",
             pair.names.join(", ")
         )
     });
+
     let ignored = ignored.iter().map(|host| {
         format!(
             "the Secret {namespace}/{name} is not served for {host}, because {object} has no rule \

@@ -15,7 +15,7 @@ use super::resources::object_path;
 use super::watch::Change;
 use crate::sync::api::{Api, Refused};
 
-/// Pod addresses wait for these requests.
+/// The timeout for reading one object. Updates of pod addresses wait for these reads.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
@@ -34,19 +34,23 @@ impl Contents {
         self.failure.as_ref().map(|(refused, _)| refused)
     }
 
-    /// The objects that are new or have changed, and those that are gone or no longer needed.
+    /// Fetches the `needed` objects that are new or have changed. Returns them together with
+    /// removals for the objects that are deleted or no longer needed.
     pub(super) async fn changes(&mut self, api: &Api, needed: &BTreeSet<Key>) -> Vec<Change> {
         let existing = needed
             .iter()
             .filter_map(|(kind, namespace, name)| self.index.get(kind, namespace, name));
         let versions: BTreeMap<&Key, &Option<String>> =
             existing.map(|it| (&it.key, &it.metadata.resource_version)).collect();
+
         let gone = self.read_at.keys().filter(|key| !versions.contains_key(key));
         let mut changes: Vec<Change> = gone.cloned().map(Change::Removed).collect();
         self.read_at.retain(|key, _| versions.contains_key(key));
+
         if self.failure.as_ref().is_some_and(|(_, due)| Instant::now() < *due) {
             return changes;
         }
+
         let mut failure: Option<Refused> = None;
         for (key, version) in versions {
             if self.read_at.get(key) == Some(version)
@@ -54,17 +58,19 @@ impl Contents {
             {
                 continue;
             }
+
             let read = timeout(READ_TIMEOUT, api.get(&object_path(key))).await;
             match read.unwrap_or_else(|_| Err(Refused::lost("the API server does not respond"))) {
                 Ok(body) => {
                     changes.extend(AnyObject::of_kind(&key.0, body).map(Change::Put));
                     self.read_at.insert(key.clone(), version.clone());
                 }
-                // The watch is about to report that it was deleted.
+                // The watch is about to report that the object was deleted.
                 Err(refused) if refused.status == Some(StatusCode::NOT_FOUND) => {}
                 Err(refused) => failure = Some(refused),
             }
         }
+
         if failure.is_none() {
             self.backoff = Backoff::default();
         }

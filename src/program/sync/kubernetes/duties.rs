@@ -1,8 +1,8 @@
 //! What an ingress controller does besides routing: it publishes addresses, keeps the Services of Gateways,
 //! and serves TLS Secrets.
 //!
-//! Each duty has a task of its own, so that it never delays rules. Invariant: none acts before the
-//! rules were written, which shows that the prefix belongs to this cluster.
+//! Each duty has a task of its own, so that it never delays rules. Invariant: no duty acts before
+//! the rules have been written, because that write proves that the prefix belongs to this cluster.
 
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -37,16 +37,16 @@ pub(crate) struct Duties {
     pub(crate) default_certificate: Option<SecretName>,
 }
 
-/// The channels to and from their tasks.
+/// The channels to and from the tasks that run the duties.
 pub(super) struct RunningDuties {
     duties: Duties,
     pub(super) patches: watch::Sender<Vec<Patch>>,
-    /// None until the objects are known.
+    /// The TLS Secrets that served objects refer to. `None` until the objects are known.
     references: watch::Sender<Option<References>>,
     checked: watch::Receiver<CheckedSecrets>,
     plans: watch::Sender<Plan>,
     failures: watch::Receiver<writer::Failures>,
-    /// Why there is no address, as it was last logged.
+    /// The reason for a missing address that was logged last.
     logged: String,
 }
 
@@ -70,6 +70,7 @@ impl Duties {
         let (newest_checked, checked) = watch::channel(CheckedSecrets::default());
         let (plans, newest_plans) = watch::channel(Plan::default());
         let (newest_failures, failures) = watch::channel(writer::Failures::default());
+
         if self.gateway_services.is_some() {
             tasks.spawn(writer::run(api.clone(), newest_plans, newest_failures, changes.clone()));
         }
@@ -81,6 +82,7 @@ impl Duties {
             let secrets = SecretSync::new(api.clone(), prefix.clone(), now);
             tasks.spawn(secrets.run(newest_references, newest_checked, changes.clone()));
         }
+
         RunningDuties {
             duties: self.clone(),
             patches,
@@ -94,7 +96,8 @@ impl Duties {
 }
 
 impl RunningDuties {
-    /// Whether the object may be the Service of a Gateway, or have its endpoints.
+    /// Whether the duties depend on an object, because it may be the Service of a Gateway or an
+    /// EndpointSlice of such a Service.
     pub(super) fn depend_on(&self, (kind, namespace, _): &Key) -> bool {
         matches!(kind.as_str(), "Service" | "EndpointSlice")
             && self
@@ -111,28 +114,33 @@ impl RunningDuties {
         gateway_verdicts::decide(choices, cluster, gateway_services.as_ref(), &shared);
     }
 
-    /// The certificates that have been uploaded so far; none without `--secrets`.
+    /// Returns the Secrets that have been checked so far, or `None` without `--secrets`.
     pub(super) fn checked_secrets(&self) -> Option<CheckedSecrets> {
         self.duties.serves_secrets.then(|| self.checked.borrow().clone())
     }
 
-    /// Passes the present objects to the tasks, and records in the outcome what they lack.
+    /// Sends the current objects to the tasks, and records the problems of the Gateways' Services
+    /// and the TLS references in `outcome`.
     pub(super) fn update(&mut self, cluster: &Cluster, outcome: &mut Outcome, now: WallTime) {
         if let Duties { publish: None, gateway_services: None, serves_secrets: false, .. } =
             self.duties
         {
             return;
         }
+
         let served = Served::of(cluster, &outcome.gateways.choices);
         let mut patches = self.keep_services(cluster, outcome, now);
         patches.extend(self.publish(cluster, &served, outcome));
         self.patches.send_replace(patches);
+
         if !self.duties.serves_secrets {
             return;
         }
+
         let mut all = served.tls_references();
         all.extend(self.duties.default_certificate.clone().map(TlsReference::of_default));
         outcome.tls_references.clone_from(&all);
+
         let wants_placeholder =
             outcome.import.input.has_nginx_class && self.duties.default_certificate.is_none();
         let references =
@@ -142,7 +150,8 @@ impl RunningDuties {
         }
     }
 
-    /// Starts the changes of the Gateways' Services, and returns the patches for the addresses that work.
+    /// Sends the plan for the Services of Gateways to its writer. Returns the status patches for
+    /// the Gateways whose address works.
     fn keep_services(&self, cluster: &Cluster, outcome: &mut Outcome, now: WallTime) -> Vec<Patch> {
         let Some(services) = &self.duties.gateway_services else { return Vec::new() };
         let plan = services.plan(cluster, &outcome.gateways.choices, now);
@@ -166,7 +175,7 @@ impl RunningDuties {
             outcome.service_notes.extend(affected.map(|it| (it.full_name(), note.clone())));
         }
 
-        // A plan that comes again is not fulfilled, so it is sent again.
+        // Even an unchanged plan is sent, because its changes have not taken effect yet.
         self.plans.send_replace(plan);
 
         let mut patches = Vec::new();
@@ -174,6 +183,7 @@ impl RunningDuties {
             if !outcome.gateways.choices.verdict(&gateway.full_name()).updates_service() {
                 continue;
             }
+
             let service = services.service_of(gateway, cluster);
             match gateway_addresses::working(gateway, service, cluster, outcome) {
                 Ok(own) => patches.extend(addresses::own_patch(gateway, &own)),
@@ -187,6 +197,7 @@ impl RunningDuties {
     fn publish(&mut self, cluster: &Cluster, served: &Served<'_>, outcome: &Outcome) -> Vec<Patch> {
         let Some(publish) = &self.duties.publish else { return Vec::new() };
         let found = publish.addresses(cluster);
+
         let why = match &found {
             None => "there is no such Service, so the statuses stay as they are",
             Some(addresses) if addresses.is_empty() => "the Service has no address yet",
@@ -198,6 +209,7 @@ impl RunningDuties {
                 tracing::warn!("--publish-service: {why}");
             }
         }
+
         let closed = closed_objects(outcome);
         found.map(|it| addresses::patches(cluster, served, &closed, &it)).unwrap_or_default()
     }

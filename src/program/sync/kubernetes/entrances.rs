@@ -1,8 +1,10 @@
-//! Decides which Gateways and ingress classes `sync` serves.
+//! Decides which entrances (Gateways and ingress classes) `sync` serves.
 //!
-//! Flags decide. Without them, or if one of them names nothing, what is published already stays in
-//! service, or else the only entrance that there is. Invariant: neither a further entrance nor the
-//! deletion of the served one publishes anything, nor does the removal of a listener.
+//! The flags take precedence. Without flags, or if a flag matches nothing, the entrances that are
+//! already published stay in service. Without flags, a sole entrance is served too.
+//!
+//! Invariant: nothing new is published because an entrance is added, the served entrance is
+//! deleted, or a listener is removed.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -19,7 +21,8 @@ pub(super) struct Entrances {
     flags: Choices,
     gateways: Selection,
     classes: Selection,
-    /// See `Choices::mixed_gateways`. A Gateway stays here while it is deleted and created again.
+    /// The value of `Choices::mixed_gateways`. A Gateway stays in this set even if it is deleted
+    /// and created again.
     mixed_gateways: BTreeSet<String>,
 }
 
@@ -27,7 +30,8 @@ pub(super) struct Entrances {
 #[derive(Default)]
 struct Selection {
     served: BTreeSet<String>,
-    /// Those that were not served beside another one.
+    /// The entrances that the last update did not serve. They are not chosen automatically when
+    /// they become the only entrance.
     left_out: BTreeSet<String>,
 }
 
@@ -41,18 +45,20 @@ impl Entrances {
         }
     }
 
-    /// The choices for the cluster as it is now.
+    /// Updates the selection from the current objects, and returns the resulting choices.
     pub(super) fn update(&mut self, cluster: &Cluster) -> Choices {
         self.update_mixed_gateways(cluster);
         let candidates = self.candidates(cluster);
         let Entrances { flags, gateways, classes, mixed_gateways } = self;
-        // With Services for Gateways, only a flag puts one at the shared address.
+
+        // With `--gateway-services`, only a flag puts a Gateway at the shared address.
         let marked =
             cluster.all::<Gateway>().filter(|it| flags.has_gateway_services || was_not_chosen(it));
         let marked = marked.map(|it| it.full_name()).collect();
         let ours =
             cluster.all::<IngressClass>().filter(|it| it.spec.controller == cluster.controller);
         let class_names = ours.map(|it| it.name().to_owned());
+
         Choices {
             gateways: gateways.update(&candidates, &marked, &flags.gateways, || {
                 Gateways::published(cluster, BTreeSet::new())
@@ -69,14 +75,15 @@ impl Entrances {
         }
     }
 
-    /// Whether no entrance of a kind is served, although a replica may have chosen one.
+    /// Whether Gateways or ingress classes exist but none is served. Another replica may have
+    /// chosen one in the meantime.
     pub(super) fn is_undecided(&self) -> bool {
         let is_open = |it: &Selection| it.served.is_empty() && !it.left_out.is_empty();
         is_open(&self.classes) || is_open(&self.gateways) && !self.flags.has_gateway_services
     }
 
-    /// The Gateways that may be served at the shared address. One of an unlisted class needs a flag, or
-    /// has to be there already.
+    /// Returns the Gateways that may be served at the shared address. A Gateway of an unlisted
+    /// class qualifies only if a flag names it, or if it is already served there.
     fn candidates(&self, cluster: &Cluster) -> BTreeSet<String> {
         let published = LazyCell::new(|| Gateways::published(cluster, BTreeSet::new()));
         let mut names = Gateways::of(cluster, &self.flags).names;
@@ -113,8 +120,8 @@ impl Entrances {
 }
 
 impl Selection {
-    /// Returns the served ones of the `names`, and the flags that name none of them. Only a
-    /// flag can choose one that is `marked` as not chosen.
+    /// Updates the selection among `names`. Returns the served names, followed by the flags that
+    /// match no name. An entrance in `marked` can be chosen only by a flag.
     fn update(
         &mut self,
         names: &BTreeSet<String>,
@@ -130,19 +137,21 @@ impl Selection {
             is_clear &= named.len() == 1;
             match named[..] {
                 [] => unknown.push(flag.clone()),
-                // A flag without a namespace stays with the Gateway that it has named first.
+                // A flag without a namespace keeps referring to the first Gateway that it matched.
                 [name] if !self.served.iter().any(|it| is_named(it, flag)) => {
                     self.served.insert(name.clone());
                 }
                 _ => {}
             }
         }
+
         if is_first && !is_clear && !names.is_empty() {
             self.served.extend(&(&published() & names) - marked);
         }
         if flags.is_empty() && names.len() == 1 {
             self.served.extend(&(names - &self.left_out) - marked);
         }
+
         self.left_out = names - &self.served;
         self.served.intersection(names).cloned().chain(unknown).collect()
     }

@@ -35,8 +35,10 @@ pub(super) fn events(cluster: &Cluster, warnings: &Warnings, now: WallTime) -> E
         "TCPRoute",
         "ConfigMap",
     ];
+
     let objects = kinds.iter().flat_map(|kind| cluster.of_kind(kind));
     let objects: BTreeMap<String, &Object> = objects.map(|it| (it.source(), &**it)).collect();
+
     let mut events = Events::new();
     for (note, sources) in &warnings.0 {
         events.extend(sources.iter().filter_map(|it| Some(event(objects.get(it)?, note, now))));
@@ -54,12 +56,14 @@ fn event(object: &Object, note: &Note, now: WallTime) -> ((String, String), Valu
         "name": name,
         "uid": object.metadata.uid,
     });
+
     let reason = match note {
         Note { closes: true, .. } => "Closed",
         Note { is_fault: true, .. } => "Unresolved",
         _ => "NotTranslated",
     };
     let message = format!("{}. Next: {}", cause(note), note.instead);
+
     let content = format!("{involved} {message} {}", now.0 / REPEAT_INTERVAL_MS);
     let event_name = format!("tradewind.{}", &blake3::hash(content.as_bytes()).to_hex()[..24]);
     let event = json!({
@@ -81,9 +85,11 @@ pub(super) async fn create(api: Api, mut newest: Receiver<Events>) {
     let mut sent = BTreeSet::new();
     let mut has_logged = false;
     let mut backoff = Backoff::default();
+
     while newest.changed().await.is_ok() {
         let mut events = newest.borrow_and_update().clone();
         sent.retain(|name| events.remove(name).is_some());
+
         for (name, event) in events {
             match api.post(&format!("/api/v1/namespaces/{}/events", name.0), &event).await {
                 Err(refused) if refused.affects_all() => {
@@ -91,7 +97,8 @@ pub(super) async fn create(api: Api, mut newest: Receiver<Events>) {
                     newest.mark_changed();
                     break;
                 }
-                // The roles of earlier releases do not allow Events.
+                // This is logged only once, because the RBAC roles of earlier releases do not allow
+                // Events.
                 Err(refused) if refused.status != Some(StatusCode::CONFLICT) && !has_logged => {
                     tracing::warn!(why = refused.why, "an Event cannot be created");
                     has_logged = true;

@@ -1,6 +1,7 @@
 //! `status.supportedFeatures` of a GatewayClass.
 //!
-//! Invariant: a feature is listed only if this process provides all of it, with its flags and its role.
+//! Invariant: a feature is listed only if this process fully supports it, given its flags and its
+//! RBAC role.
 
 use std::collections::BTreeSet;
 
@@ -34,9 +35,11 @@ pub(super) fn patch(class: &Object, cluster: &Cluster, outcome: &Outcome) -> Opt
         (WITH_SERVICES, choices.has_gateway_services),
         (WITH_SERVICES_AND_SECRETS, choices.has_gateway_services && outcome.secrets.is_some()),
     ];
+
     let provided = lists.iter().filter(|(_, is_provided)| *is_provided);
     let mut names: BTreeSet<&str> = provided.flat_map(|(list, _)| list.split(' ')).collect();
     names.retain(|name| !cluster.unreadable.iter().any(|kind| name.starts_with(kind)));
+
     let features: Value = names.iter().map(|name| json!({ "name": name })).collect();
     (features != class.status.supported_features)
         .then(|| Patch::of(class, json!({ "supportedFeatures": features })))

@@ -1,5 +1,5 @@
-//! The loop of `sync kubernetes`: it reads changes, writes the rules, and reports what became of the
-//! objects.
+//! The main loop of `sync kubernetes`: it receives changes of objects, writes the rules, and
+//! updates statuses and Events.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -37,20 +37,22 @@ struct Follower {
     objects: Objects,
     entrances: Entrances,
     knows_published: bool,
-    /// That of the last translation.
+    /// The reasons for which the last translation relied on the published rules.
     reliance: Reliance,
     duties: RunningDuties,
     statuses: Sender<Vec<Patch>>,
-    /// They have a writer of their own, whose pauses after a refusal delay no other status.
+    /// Status patches that the API server may refuse. They have their own writer, so that its
+    /// backoff delays no other status.
     optional_statuses: Sender<Vec<Patch>>,
     events: Sender<Events>,
-    /// Since when nodes are awaited.
+    /// The time since which `sync` has been waiting for nodes to activate the rules.
     pending: Option<WallTime>,
     now: fn() -> WallTime,
 }
 
-/// What makes a translation rely on the published rules. When it changes, they are read again, so
-/// that they include the routes that this process has added.
+/// The circumstances that make a translation depend on the published rules. When these
+/// circumstances change, the published rules are read again, so that they include the routes that
+/// this process has added.
 #[derive(Default, PartialEq)]
 struct Reliance {
     lacks_nginx_config_map: bool,
@@ -59,17 +61,20 @@ struct Reliance {
 }
 
 impl Kubernetes {
-    /// Keeps the rules equal to the objects, until the prefix belongs to somebody else.
+    /// Keeps the rules in sync with the objects of the cluster. Returns when a write is refused for
+    /// good, for example because the prefix belongs to another source.
     pub(crate) async fn follow(&self, prefix: &mut Prefix, now: fn() -> WallTime) -> Failure {
         let (sender, mut changes) = mpsc::channel(CHANGES);
         let mut tasks = JoinSet::new();
         let mut follower = self.start(prefix, &sender, now, &mut tasks);
+
         let mut next_comparison = Instant::now() + RESYNC_INTERVAL;
         let mut logged = String::new();
         loop {
             let batch = next_batch(&mut changes, next_comparison - Instant::now()).await;
             let is_time = next_comparison <= Instant::now();
             let due = batch.into_iter().map(|change| follower.apply(change)).max();
+
             let updated = match due {
                 None | Some(Due::Nothing) if !is_time => continue,
                 Some(Due::Endpoints) if !is_time => match follower.update_endpoints(prefix).await {
@@ -79,6 +84,7 @@ impl Kubernetes {
                 },
                 _ => follower.update(prefix).await,
             };
+
             let pause = match updated {
                 Ok(pause) => pause,
                 Err(NotWritten::Refused(failure)) => return failure,
@@ -110,6 +116,7 @@ impl Kubernetes {
             (has_services || !self.choices.mapped_listeners.is_empty()).then_some(TCP_ROUTES),
         );
         watched.extend(has_services.then_some(LISTENER_SETS));
+
         for resource in &watched {
             tasks.spawn(watch(
                 self.api.clone(),
@@ -156,8 +163,8 @@ impl Follower {
         }
     }
 
-    /// Whether the object has exactly the status that is being written to it. That of a Gateway is an input
-    /// as well, and an EndpointSlice has none.
+    /// Whether the object has exactly the status that `sync` is writing to it. This is always false
+    /// for a Gateway, whose status is also an input, and for an EndpointSlice, which has no status.
     fn has_wanted_status(&self, object: &Object) -> bool {
         let lists =
             [&self.statuses, &self.optional_statuses, &self.duties.patches].map(Sender::borrow);
@@ -171,11 +178,12 @@ impl Follower {
         Ok(write_rules(prefix, outcome).await? == Compared::Changed)
     }
 
-    /// Writes the rules and the statuses, and returns when to compare them again.
+    /// Writes the rules and the statuses, and returns the delay until the next update.
     async fn update(&mut self, prefix: &mut Prefix) -> Result<Duration, NotWritten> {
         if !self.objects.are_listed() {
             return Ok(RESYNC_INTERVAL);
         }
+
         let health = prefix.shared().health.clone();
         if !self.knows_published || self.entrances.is_undecided() {
             self.objects.set_published(prefix.published().await.map_err(NotWritten::Failed)?);
@@ -184,6 +192,7 @@ impl Follower {
 
         let mut choices = self.entrances.update(&self.objects.cluster);
         self.duties.add_verdicts(&self.objects.cluster, &mut choices);
+
         let unread = self.objects.fetch(&self.api, &choices).await;
         match &unread {
             None => health.works(Activity::Fetching),
@@ -192,6 +201,7 @@ impl Follower {
                 &access::failure("a ConfigMap or Secret cannot be read", refused),
             ),
         }
+
         let Some((cluster, outcome)) = self.objects.translate(&choices, &prefix.shared().text)
         else {
             return Ok(RETRY_INTERVAL);
@@ -210,7 +220,8 @@ impl Follower {
         }
 
         health.rely_on(outcome.import.input.balancer);
-        // First, so that nodes which have the rules in force have these certificates, too.
+        // The Secrets are read first, so that nodes which have activated the rules also have these
+        // certificates.
         outcome.secrets = self.duties.checked_secrets();
         if !prefix.was_compared_within(COMPARISON_LIFETIME) {
             outcome.unwritten = None;
@@ -224,14 +235,17 @@ impl Follower {
         health.warn(Activity::Updating, warnings.for_check());
         health.works(Activity::Updating);
         self.events.send_replace(events::events(cluster, &warnings, now));
+
         self.pending = if is_in_force { None } else { self.pending.or(Some(now)) };
-        // Nodes usually have the rules in a moment, and no status reports so short a delay.
+        // Nodes usually activate the rules within moments, and such a short delay should not appear
+        // in a status.
         if self.pending.is_none_or(|since| now.0.saturating_sub(since.0) > PENDING_MS) {
             let all = patches(cluster, outcome, is_in_force, &time(now.0));
             let (optional, others) = all.into_iter().partition(Patch::is_optional);
             self.optional_statuses.send_replace(optional);
             self.statuses.send_replace(others);
         }
+
         Ok(match unread {
             _ if !is_in_force => POLL_INTERVAL,
             Some(_) => RETRY_INTERVAL,
@@ -240,7 +254,8 @@ impl Follower {
     }
 }
 
-/// Waits up to `timeout` for a change, and returns it together with those that follow it closely.
+/// Waits up to `timeout` for a change, and returns it in a batch with the changes that follow it
+/// closely.
 pub(super) async fn next_batch(
     changes: &mut mpsc::Receiver<Change>,
     timeout: Duration,
@@ -248,6 +263,7 @@ pub(super) async fn next_batch(
     let Ok(Some(first)) = tokio::time::timeout(timeout, changes.recv()).await else {
         return Vec::new();
     };
+
     let mut batch = vec![first];
     let deadline = Instant::now() + MAX_BATCH_DELAY;
     while Instant::now() < deadline
@@ -267,19 +283,22 @@ async fn write_rules(prefix: &mut Prefix, outcome: &mut Outcome) -> Result<Compa
     Ok(compared)
 }
 
-/// Changes that wait to be read.
+/// The capacity of the channel for changes of objects.
 const CHANGES: usize = 1_024;
-/// Changes of one `kubectl apply` come within this time of each other.
+/// The pause that ends a batch. The changes of one `kubectl apply` arrive within this time of each
+/// other.
 const BATCH_WINDOW: Duration = Duration::from_millis(50);
-/// How long a change waits for further ones. A large cluster is never silent for `BATCH_WINDOW`.
+/// The longest time for which a batch is collected. A large cluster is never quiet for a whole
+/// `BATCH_WINDOW`.
 pub(super) const MAX_BATCH_DELAY: Duration = Duration::from_millis(250);
-/// How often the rules are compared without a change: somebody may have edited them.
+/// How often all rules are compared even if no object changes, to undo manual edits.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
-/// For so long after a comparison, only changed rules are written. It is below `RESYNC_INTERVAL`.
+/// How long a full comparison stays valid, so that only changed rules are written. It is shorter
+/// than `RESYNC_INTERVAL`.
 const COMPARISON_LIFETIME: Duration = Duration::from_secs(25);
-/// How soon nodes are asked again whether they have the rules in force.
+/// How often `sync` checks whether the nodes have activated the rules.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// How long statuses wait for nodes that do not have the rules in force yet.
+/// How long status updates are delayed while nodes have not activated the rules.
 const PENDING_MS: u64 = 2_000;
-/// How soon a failed write is repeated.
+/// The delay before a failed write is retried.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

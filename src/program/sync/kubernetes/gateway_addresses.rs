@@ -10,7 +10,8 @@ use super::outcome::Outcome;
 
 pub(super) const NOT_ASSIGNED: &str = "AddressNotAssigned";
 
-/// The obstacle of a Gateway whose `spec.addresses` are not all among the `actual` ones.
+/// Returns an obstacle if a Gateway requests an address in `spec.addresses` that is not in
+/// `actual`.
 pub(super) fn missing_address(
     gateway: &Gateway,
     actual: &[Address],
@@ -44,11 +45,13 @@ pub(super) fn missing_address(
             ("AddressNotUsable", "the nodes have another address; see --gateway-services")
         }
     };
+
     let message = format!("it asks for {missing}, but {why}");
     Some(Obstacle::MissingAddress(Condition::fails(reason, message)))
 }
 
-/// The addresses of a Gateway's Service once they lead to its rules, or else its condition `Programmed`.
+/// Returns the addresses of a Gateway's Service once they reach the Gateway's rules. Until then,
+/// the error is the Gateway's `Programmed` condition.
 pub(super) fn working(
     gateway: &Gateway,
     service: Option<&Service>,
@@ -59,6 +62,7 @@ pub(super) fn working(
     if let Some(problem) = outcome.address_problem(&name) {
         return Err(problem);
     }
+
     let service = service.ok_or(Condition::fails(NOT_ASSIGNED, "it has no Service yet"))?;
     let addresses = of_service(service);
     if addresses.is_empty() {
@@ -67,11 +71,13 @@ pub(super) fn working(
             format!("{} has no address yet", service.source()),
         ));
     }
+
     let mapped =
         outcome.gateways.choices.mapped_listeners.range((name.clone(), 0)..=(name, u16::MAX));
     if let Some(why) = mapped.flat_map(|(_, port)| port).find_map(|it| outcome.port_refusal(it)) {
         return Err(Condition::fails(PENDING, why));
     }
+
     let is_ready = cluster.slices(service.namespace(), service.name()).any(|slice| {
         slice.spec.ports.len() == service.spec.ports.len()
             && slice.spec.endpoints.iter().any(|it| it.conditions.ready != Some(false))
@@ -80,5 +86,6 @@ pub(super) fn working(
         let message = format!("no ready node has the ports of {}", service.source());
         return Err(Condition::fails(PENDING, message));
     }
+
     Ok(addresses)
 }

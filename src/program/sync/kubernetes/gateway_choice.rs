@@ -1,4 +1,5 @@
-//! Whether this fleet takes a Gateway, and the conditions by which later processes know of that choice.
+//! Decides whether this fleet serves a Gateway, and defines the status conditions that preserve
+//! this choice across restarts.
 
 use tradewind_import::choices::gateway_verdict::{Obstacle, Place, Verdict};
 use tradewind_import::kubernetes::api::object::Gateway;
@@ -11,13 +12,16 @@ pub(super) const NOT_CHOSEN: (&str, &str) = (
     "name each Gateway that the fleet serves with --gateway (sync.gateways in the chart)",
 );
 
-/// The condition of a listener at another port than 80 and 443 whose Gateway has, or has had, one
-/// of those ports. It is how later processes know of a listener that has been removed.
+/// The condition type that marks a listener as possibly private: its port is neither 80 nor 443,
+/// but its Gateway has or had one of these ports. The mark lets a restarted `sync` know this even
+/// after the public listener was removed.
 pub(super) const MAY_BE_PRIVATE: &str = "tradewind.dev/MayBePrivate";
 
-/// The condition of a Gateway with its own address that says whether its routes are at the shared one, too.
+/// The condition type that shows whether a Gateway with its own address also has routes at the
+/// shared address.
 pub(super) const SHARED_ADDRESS: &str = "tradewind.dev/SharedAddress";
-/// With the value `false`, this annotation of a Gateway withdraws them there.
+/// The annotation of a Gateway that withdraws its routes from the shared address when set to
+/// `false`.
 pub(super) const SHARED_ADDRESS_ANNOTATION: &str = "tradewind.dev/shared-address";
 
 pub(super) fn not_chosen() -> Condition {
@@ -40,8 +44,10 @@ pub(super) fn has_private_mark(gateway: &Gateway) -> bool {
         .any(|it| it.r#type == MAY_BE_PRIVATE)
 }
 
-/// Whether neither this fleet nor another one serves a Gateway. A fleet that does so writes the
-/// status of its listeners. That of a Gateway which has lost its own address is only left over.
+/// Whether no fleet serves a Gateway.
+///
+/// A fleet that serves a Gateway writes the status of its listeners. That status is ignored as
+/// stale if the Gateway has lost its own address.
 pub(super) fn is_unclaimed(gateway: &Gateway, gateways: &Gateways) -> bool {
     let name = gateway.full_name();
     match gateways.choices.verdict(&name).obstacle {
@@ -55,8 +61,8 @@ pub(super) fn is_unclaimed(gateway: &Gateway, gateways: &Gateways) -> bool {
     }
 }
 
-/// Whether the status of a Gateway is left to other fleets. A Gateway without a supported listener
-/// needs no choice, and neither do mapped listeners.
+/// Whether this fleet leaves the status of a Gateway to other fleets. A Gateway does not have to be
+/// chosen if it has no supported listener, or if its listeners are mapped.
 pub(super) fn is_left_out(name: &str, gateways: &Gateways) -> bool {
     gateways.choices.verdict(name).is_of_other_class()
         || gateways.names.contains(name) && !is_served(name, gateways)
@@ -67,8 +73,9 @@ pub(super) fn is_served(name: &str, gateways: &Gateways) -> bool {
     gateways.serves(name) || gateways.choices.maps_gateway(name)
 }
 
-/// The condition `Accepted` of a Gateway that is left out, and of its routes, until another fleet
-/// replaces it. None if that fleet is known to exist.
+/// Returns the `Accepted` condition for a Gateway that this fleet does not serve, and for its
+/// routes. A fleet that serves the Gateway overwrites it. Returns `None` if such a fleet is known
+/// to exist.
 pub(super) fn left_out(verdict: &Verdict) -> Option<Condition> {
     match &verdict.obstacle {
         Some(Obstacle::OtherRelease) => None,
@@ -80,8 +87,9 @@ pub(super) fn left_out(verdict: &Verdict) -> Option<Condition> {
     }
 }
 
-/// The condition `SHARED_ADDRESS`, if a Gateway has it. With the reason `NotChosen`, not even an earlier
-/// release publishes the Gateway at the shared address by itself.
+/// Returns the `SHARED_ADDRESS` condition for a Gateway with its own address. The reason
+/// `NotChosen` also keeps earlier releases from publishing the Gateway at the shared address
+/// automatically.
 pub(super) fn shared_address(place: Place) -> Option<Condition> {
     match place {
         Place::ByFlags => None,

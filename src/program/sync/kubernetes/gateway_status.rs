@@ -33,20 +33,24 @@ pub(super) fn add_patches(
             sets.entry(&gateway.key).or_default().push(set);
         }
     }
+
     let (context, listeners) = (Context::new(cluster, outcome, now), Listeners::of(cluster));
     let mut statuses = Statuses { context, listeners, is_in_force, patches };
+
     for gateway in cluster.gateways() {
         let name = gateway.full_name();
         let verdict = outcome.gateways.choices.verdict(&name);
         if !is_left_out(&name, &outcome.gateways) {
             statuses.add_gateway(gateway, &sets.remove(&gateway.key).unwrap_or_default());
         } else if verdict.is_of_other_class() && was_not_chosen(gateway) {
-            // The fleet of its class has written this status, and would write it again.
+            // The fleet that serves the Gateway's class has written this status, and would restore
+            // it.
             continue;
         } else if is_unclaimed(gateway, &outcome.gateways)
             && let Some(condition) = left_out(verdict)
         {
             let conditions = [("Accepted", condition.clone()), ("Programmed", condition)];
+
             let Some(mut patch) = conditions_patch(gateway, &conditions, now) else { continue };
             if !gateway.status.listeners.is_empty() {
                 patch.status["listeners"] = json!([]);
@@ -64,6 +68,7 @@ impl Statuses<'_> {
         let refusal = verdict.refusal().cloned();
         let reached = refusal.clone().unwrap_or_else(|| self.reachability(&gateway.full_name()));
         let attached = sets.iter().filter(|set| self.add_set(set, &reached)).count();
+
         let (context, own) = (&self.context, self.listeners.of_owner(gateway));
         let accepted =
             refusal.unwrap_or_else(|| acceptance(own, |it| context.acceptance(it).holds));
@@ -72,11 +77,13 @@ impl Statuses<'_> {
             (true, false) => reached.clone(),
             (true, true) => self.pending_secret(own).unwrap_or(reached.clone()),
         };
+
         let ours = [
             ("Accepted", Some(accepted)),
             ("Programmed", Some(programmed)),
             (SHARED_ADDRESS, shared_address(verdict.place)),
         ];
+
         let held = &gateway.status;
         let conditions = context.conditions(gateway, &held.conditions, &ours);
         let listeners = Vec::from_iter(own.iter().map(|it| context.status(*it, &reached)));
@@ -85,18 +92,21 @@ impl Statuses<'_> {
         if has_other_sets || choices.has_gateway_services {
             status["attachedListenerSets"] = json!(attached);
         }
+
         if has_other_sets || conditions != held.conditions || listeners != held.listeners {
             self.patches.push(Patch::of(gateway, status));
         }
     }
 
-    /// Returns whether the ListenerSet is accepted. `reached` is the reachability of its Gateway.
+    /// Adds the status patch for a ListenerSet, and returns whether the ListenerSet is accepted.
+    /// `reached` is the reachability of its Gateway.
     fn add_set(&mut self, set: &ListenerSet, reached: &Condition) -> bool {
         let (context, own) = (&self.context, self.listeners.of_owner(set));
         let is_valid = |one: GatewayListener<'_>| {
             let references = context.references(one);
             context.acceptance(one).holds && (references.holds || references.reason == PENDING)
         };
+
         let accepted = match own {
             [] => Condition::fails("NotAllowed", "allowedListeners of the Gateway leaves it out"),
             _ => acceptance(own, is_valid),
@@ -107,6 +117,7 @@ impl Statuses<'_> {
         } else {
             accepted.clone()
         };
+
         let ours = [("Accepted", Some(accepted)), ("Programmed", Some(programmed))];
         let conditions = context.conditions(set, &set.status.conditions, &ours);
         let listeners = Vec::from_iter(own.iter().map(|it| context.status(*it, reached)));
@@ -114,10 +125,12 @@ impl Statuses<'_> {
             let status = json!({ "conditions": conditions, "listeners": listeners });
             self.patches.push(Patch::of(set, status));
         }
+
         is_accepted
     }
 
-    /// Whether clients find the rules of a Gateway at its address, as a condition `Programmed`.
+    /// Returns a `Programmed` condition that shows whether clients can reach the rules of a Gateway
+    /// at its address.
     fn reachability(&self, name: &str) -> Condition {
         let outcome = self.context.outcome;
         if let Some(condition) = outcome.address_problem(name) {

@@ -1,6 +1,6 @@
-//! Reaches the verdict of each Gateway: where it is served, and whether it takes new routes.
+//! Decides the verdict for each Gateway: where it is served, and whether it takes new routes.
 //!
-//! Invariant: a Gateway with its own address publishes nothing new at the shared one.
+//! Invariant: a Gateway with its own address publishes no new route at the shared address.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +24,8 @@ struct Facts<'a> {
     shared: &'a [Address],
 }
 
-/// Adds the verdicts to the choices, and the ports of the Gateways that have their own address.
+/// Adds the verdicts to `choices`, together with the ports of the Gateways that have their own
+/// address.
 pub(super) fn decide(
     choices: &mut Choices,
     cluster: &Cluster,
@@ -64,7 +65,8 @@ impl Facts<'_> {
             Place::Own
         };
 
-        // Without Services for Gateways, `Entrances` has considered the class in its choice.
+        // Without `--gateway-services`, `Entrances` has already checked the class of a chosen
+        // Gateway.
         let is_served = gateway_classes::is_served(class, self.cluster, self.choices)
             || is_chosen && self.services.is_none();
         if is_served {
@@ -91,13 +93,15 @@ impl Facts<'_> {
 
     /// Why a Gateway of a served class takes no new routes.
     fn obstacle(&self, gateway: &Gateway, class: &GatewayClass, place: Place) -> Option<Obstacle> {
-        // Even parameters that only describe a deployment may say that its load balancer is private.
+        // Even parameters that only describe a deployment may make the Gateway's load balancer
+        // private.
         if let Some(parameters) = &gateway.spec.infrastructure.parameters_ref
             && (place != Place::ByFlags || may_decide_access(parameters))
         {
             let message = "the kind of parametersRef is not supported";
             return Some(Obstacle::Refused(Condition::fails(INVALID_PARAMETERS, message)));
         }
+
         let of_class = gateway_classes::acceptance(class, self.choices);
         if !of_class.holds {
             return Some(Obstacle::Refused(of_class));
@@ -106,7 +110,8 @@ impl Facts<'_> {
         if place != Place::ByFlags {
             return self.obstacle_at_own_address(gateway);
         }
-        // With `--map-listener`, the operator has chosen where its listeners are served.
+
+        // With `--map-listener`, the operator has chosen where the Gateway's listeners are served.
         let name = gateway.full_name();
         if self.choices.maps_gateway(&name) || !self.choices.gateways.contains(&name) {
             return None;
@@ -139,12 +144,14 @@ impl Facts<'_> {
         self.cluster.gateways().filter(is_recorded).map(|it| it.full_name()).collect()
     }
 
-    /// Releases up to 0.5.0 kept no record. A status is evidence too, because a new Gateway has none.
+    /// Infers from their statuses which Gateways were at the shared address, because releases up to
+    /// 0.5.0 kept no record. A status is valid evidence, since a new Gateway has none.
     fn were_shared_by_status(&self) -> BTreeSet<String> {
         let is_shared =
             |text: &str| Address::parse(text).is_some_and(|it| self.shared.contains(&it));
         let mut certain = BTreeSet::new();
         let mut served_somewhere = BTreeSet::new();
+
         for gateway in self.cluster.gateways() {
             let status = &gateway.status;
             if self.is_chosen(&gateway.full_name())

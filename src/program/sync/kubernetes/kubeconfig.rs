@@ -31,7 +31,7 @@ struct Config {
     users: Vec<Entry>,
 }
 
-/// An entry of a list. Its content is decoded only if it is the chosen one.
+/// A named context, cluster, user or extension. Its content is decoded only if it is selected.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Entry {
@@ -59,7 +59,7 @@ struct Cluster {
     extensions: Vec<Entry>,
     #[serde(rename = "disable-compression")]
     _disable_compression: IgnoredAny,
-    /// RKE writes it.
+    /// RKE writes this non-standard key.
     #[serde(rename = "api-version")]
     _api_version: IgnoredAny,
 }
@@ -94,10 +94,12 @@ struct Section<T> {
     content: T,
 }
 
-/// The server of the current context. `list` is a file, or several that are separated as in `PATH`.
+/// Creates a client for the API server of the current context. `list` is one file, or several files
+/// separated as in `PATH`.
 pub(super) fn api(list: &Path) -> Result<Api, Failure> {
     let files = read_files(list)?;
     let wrong = |why: &str| Failure::configuration(format!("{}: {why}", list.display()));
+
     let mut current = files.iter().map(|file| &file.content.current_context);
     let current = current.find(|name| !name.is_null() && **name != "").unwrap_or(&Value::Null);
     let context = named::<Context>(&files, |it| &it.contexts, current)?;
@@ -113,6 +115,7 @@ pub(super) fn api(list: &Path) -> Result<Api, Failure> {
     // As in kubectl, a server without a scheme has TLS if it has a CA.
     let default_scheme = if file.is_empty() && data.is_empty() { "http" } else { "https" };
     let scheme = uri.scheme_str().unwrap_or(default_scheme);
+
     let (mut dialer, mut server_ca) = (Dialer::default(), None);
     if scheme == "https" {
         server_ca = cluster.data("certificate-authority", data, file)?;
@@ -124,6 +127,7 @@ pub(super) fn api(list: &Path) -> Result<Api, Failure> {
         dialer = Dialer::with_tls(connection::tls(server_ca.as_deref(), user.certificate()?)?);
     }
     cluster.direct(&mut dialer)?;
+
     let base = format!("{scheme}://{address}{}", uri.path().trim_end_matches('/'));
     let token = user.token(&cluster.content, &dialer, server_ca)?;
     let mut api = Api::new(dialer, base, token);
@@ -139,12 +143,13 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
     })
 }
 
-/// Files of a list that do not exist are skipped, unless none exists.
+/// Reads a list of kubeconfig files. Missing files are skipped, unless all are missing.
 fn read_files(list: &Path) -> Result<Vec<Section<Config>>, Failure> {
     let mut paths: Vec<PathBuf> = std::env::split_paths(list).filter(|one| one.exists()).collect();
     if paths.is_empty() || list.exists() {
         paths = vec![list.to_path_buf()];
     }
+
     let parse = |file: PathBuf| {
         let mut section = Section { file, content: Value::Null };
         let text = file_text::decode(read(&section.file)?).map_err(|why| section.wrong(&why))?;
@@ -172,12 +177,13 @@ fn named<T: DeserializeOwned + Default>(
 }
 
 impl Section<Value> {
-    /// No message has a value, because that may be a credential.
+    /// Decodes the section. Errors never quote a value, because it may be a credential.
     fn decoded<T: DeserializeOwned + Default>(mut self) -> Result<Section<T>, Failure> {
         let checked = Checked::<T>::read(self.content.take());
         let Some(flaw) = checked.flaws.first() else {
             return Ok(Section { file: self.file, content: checked.into_inner() });
         };
+
         let failure = self.wrong(&match flaw.path.strip_prefix('.') {
             None => "it is no kubeconfig".to_owned(),
             Some(key) if flaw.is_unknown => {
@@ -200,6 +206,7 @@ impl Section<Cluster> {
                 || self.wrong("proxy-url must be a URL that begins with http:// or socks5://");
             dialer.destination = Destination::proxy(proxy_url).ok_or_else(wrong)?;
         }
+
         if !name.is_empty() {
             let wrong = |_| self.wrong(&format!("tls-server-name {name} is no host name"));
             dialer.server_name = Some(name.clone().try_into().map_err(wrong)?);
@@ -220,6 +227,7 @@ impl Section<User> {
             &user.client_certificate,
         )?;
         let key = self.data("client-key", &user.client_key_data, &user.client_key)?;
+
         if chain.is_some() && key.is_none() {
             return Err(self.wrong("its user has a client-certificate, but no client-key"));
         }
@@ -233,6 +241,7 @@ impl Section<User> {
         server_ca: Option<Vec<u8>>,
     ) -> Result<Token, Failure> {
         let User { token, token_file, exec, auth_provider, .. } = &self.content;
+
         // As in kubectl, the file takes precedence if it exists, because its token is renewed.
         let file = self.folder().join(token_file);
         if !token_file.is_empty() && (token.is_empty() || file.exists()) {
@@ -241,6 +250,7 @@ impl Section<User> {
         if !token.is_empty() {
             return Ok(Token::Text(token.clone()));
         }
+
         if let Some(exec) = exec.clone() {
             let config =
                 cluster.extensions.iter().find(|it| it.name == "client.authentication.k8s.io/exec");
@@ -254,6 +264,7 @@ impl Section<User> {
             let plugin = ExecPlugin::new(exec, self.folder(), info, dialer.clone(), server_ca);
             return Ok(Token::Plugin(Arc::new(plugin.map_err(|why| self.wrong(&why))?)));
         }
+
         if auth_provider.is_some() {
             let failure = self.wrong("its user has an auth-provider, which is not supported");
             return Err(failure.next("use an exec plugin, or a token: kubectl create token NAME"));
@@ -261,10 +272,12 @@ impl Section<User> {
         Ok(Token::None)
     }
 
-    /// The headers for impersonation and for Basic authentication, which a token replaces.
+    /// Builds the headers for impersonation and Basic authentication. A token takes precedence over
+    /// Basic authentication. Returns `None` if a header is invalid.
     fn headers(&self) -> Option<HeaderMap> {
         let User { username, password, r#as, as_uid, as_groups, as_user_extra, .. } = &self.content;
         let basic = format!("Basic {}", STANDARD.encode(format!("{username}:{password}")));
+
         let mut all =
             vec![("impersonate-user".to_owned(), r#as), ("impersonate-uid".to_owned(), as_uid)];
         all.extend((!username.is_empty()).then(|| ("authorization".to_owned(), &basic)));
@@ -273,6 +286,7 @@ impl Section<User> {
             let name = format!("impersonate-extra-{}", utf8_percent_encode(key, NON_ALPHANUMERIC));
             all.extend(values.iter().map(|value| (name.clone(), value)));
         }
+
         all.retain(|(_, value)| !value.is_empty());
         let header = |(name, value): (String, &String)| {
             Some((HeaderName::try_from(name).ok()?, HeaderValue::try_from(value.as_bytes()).ok()?))
@@ -291,6 +305,7 @@ impl<T> Section<T> {
                 .map(Some)
                 .map_err(|_| self.wrong(&format!("{key}-data is not base64")));
         }
+
         (!file.is_empty()).then(|| read(&self.folder().join(file))).transpose()
     }
 

@@ -15,15 +15,15 @@ use super::gateway_choice::{MAY_BE_PRIVATE, not_chosen};
 use super::outcome::Outcome;
 use super::patch::merged;
 
-/// The reason of a condition that will be decided in a moment.
+/// The reason of a condition that is only waiting for work in progress.
 pub(super) const PENDING: &str = "Pending";
 const CONFLICTED: &str = "Conflicted";
 
-/// What the statuses of all listeners are made from.
+/// The inputs from which the statuses of all listeners are computed.
 pub(super) struct Context<'a> {
     cluster: &'a Cluster,
     pub(super) outcome: &'a Outcome,
-    /// The number of routes for each owner and name of a listener.
+    /// The number of routes attached to each listener, keyed by the listener's owner and name.
     attached: BTreeMap<&'a (Key, String), usize>,
     pub(super) now: &'a str,
 }
@@ -39,7 +39,7 @@ impl<'a> Context<'a> {
         Context { cluster, outcome, attached, now }
     }
 
-    /// `of_gateway` says whether clients reach the Gateway.
+    /// Computes the status of a listener. `of_gateway` shows whether clients can reach its Gateway.
     pub(super) fn status(
         &self,
         one: GatewayListener<'_>,
@@ -92,8 +92,11 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// The held conditions with ours; none removes one. A replica that has just started, or sees the nodes a
-    /// moment later, must not take a condition back, so a pending one does not replace one that holds.
+    /// Merges `ours` into the existing conditions in `held`. A `None` removes the condition of that
+    /// type.
+    ///
+    /// A pending condition does not replace a true one. Otherwise a replica that has just started,
+    /// or that sees the nodes a moment later, would revert the condition.
     pub(super) fn conditions(
         &self,
         object: &Object,
@@ -119,11 +122,13 @@ impl<'a> Context<'a> {
     pub(super) fn acceptance(&self, one: GatewayListener<'_>) -> Condition {
         let GatewayListener { gateway, spec, conflict, .. } = one;
         let gateways = &self.outcome.gateways;
+
         if let Some(reason) = conflict {
             let message = "the Gateway or an older ListenerSet has this port with another protocol, \
                            or with the same hostname";
             return Condition::fails(reason, message);
         }
+
         if spec.route_kinds().is_empty() {
             return Condition::fails(
                 "UnsupportedProtocol",
@@ -137,6 +142,7 @@ impl<'a> Context<'a> {
                  need --gateway-services, or a named port in --map-listener of sync",
             );
         }
+
         if let Some(refusal) = self.port_refusal(one) {
             return refusal;
         }
@@ -149,6 +155,7 @@ impl<'a> Context<'a> {
     fn port_refusal(&self, one: GatewayListener<'_>) -> Option<Condition> {
         let GatewayListener { gateway, spec, .. } = one;
         let (gateways, name) = (&self.outcome.gateways, gateway.full_name());
+
         let why = match gateways.choices.mapping(gateway, spec) {
             Some(port) => self.outcome.port_refusal(port.as_ref()?)?,
             None if gateways.choices.verdict(&name).has_own_address() => return None,
@@ -163,7 +170,8 @@ impl<'a> Context<'a> {
         Some(Condition::fails("PortUnavailable", why))
     }
 
-    /// Whether the CAs for its clients and its own certificates can be used.
+    /// Returns the `ResolvedRefs` condition of a listener: whether its client CAs and its
+    /// certificates can be used.
     pub(super) fn references(&self, one: GatewayListener<'_>) -> Condition {
         let of_secrets = || {
             let checked = self.outcome.secrets.as_ref().filter(|_| self.acceptance(one).holds)?;
@@ -188,7 +196,7 @@ impl<'a> Context<'a> {
     }
 }
 
-/// The condition `Programmed` of something that needs all of these.
+/// Returns a `Programmed` condition that holds only if all `required` conditions hold.
 pub(super) fn programmed(required: &[&Condition]) -> Condition {
     match required.iter().filter(|it| !it.holds).min_by_key(|it| it.reason == PENDING) {
         None => Condition::holds("Programmed"),
@@ -205,6 +213,7 @@ fn supported_kinds(listener: &Listener, kinds: &[&str]) -> Vec<RouteKind> {
         };
         wanted.is_empty() || wanted.iter().any(names_it)
     };
+
     kinds
         .iter()
         .copied()

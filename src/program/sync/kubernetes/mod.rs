@@ -1,5 +1,4 @@
-//! What an API server of Kubernetes has: routes, ingresses, and the ready endpoints of their
-//! services.
+//! `sync kubernetes`: follows the routes, Ingresses and ready endpoints of a Kubernetes API server.
 
 mod acceptance;
 pub(crate) mod access;
@@ -54,7 +53,8 @@ pub(crate) struct Kubernetes {
 }
 
 impl Kubernetes {
-    /// The server that a kubeconfig names, or the one of the cluster that this process runs in.
+    /// Finds the API server that a kubeconfig names, or the API server of the cluster that this
+    /// process runs in.
     pub(crate) fn find(kubeconfig: Option<&Path>, controller: &str) -> Result<Kubernetes, Failure> {
         Ok(Kubernetes {
             api: access::find(kubeconfig)?,
@@ -65,7 +65,7 @@ impl Kubernetes {
         })
     }
 
-    /// What distinguishes this cluster from others.
+    /// Identifies the cluster by the UID of its `kube-system` namespace.
     pub(crate) async fn source(&self) -> Result<Source, Failure> {
         let read = || self.api.get("/api/v1/namespaces/kube-system");
         let mut found = read().await;
@@ -73,6 +73,7 @@ impl Kubernetes {
             access::wait_until_started(&self.api).await;
             found = read().await;
         }
+
         let Document { metadata, .. } = found.map_err(|refused| {
             access::failure("the Kubernetes cluster cannot be read", &refused)
         })?;

@@ -1,5 +1,5 @@
-//! What `sync` knows of a cluster: the objects that its watches report, and the contents that those
-//! refer to.
+//! The view that `sync` has of a cluster: the objects that its watches report, and the ConfigMaps
+//! and Secrets that these objects refer to.
 
 use std::collections::BTreeSet;
 
@@ -16,12 +16,13 @@ use crate::sync::api::{Api, Refused};
 
 pub(super) struct Objects {
     pub(super) cluster: Cluster,
-    /// The kinds of which nothing has been reported yet.
+    /// The kinds for which the watch has not reported anything yet.
     awaited: BTreeSet<&'static str>,
     contents: Contents,
     /// The ConfigMaps and Secrets that the last translation would read.
     needed: BTreeSet<Key>,
-    /// Whether the contents that were needed at the start have been read or forbidden.
+    /// Whether the initial fetch of ConfigMaps and Secrets has finished, either successfully or
+    /// with a 403.
     has_contents: bool,
     translator: Translator,
 }
@@ -39,17 +40,19 @@ impl Objects {
         }
     }
 
-    /// Whether all kinds were reported. Half of the objects would delete the rules of the others.
+    /// Whether every kind has been reported. Translating earlier would delete the rules of the
+    /// objects that are still missing.
     pub(super) fn are_listed(&self) -> bool {
         self.awaited.is_empty()
     }
 
-    /// Applies what a watch has reported.
+    /// Applies a change from a watch, and returns what has to be recomputed.
     pub(super) fn apply(&mut self, change: Change) -> Due {
         self.awaited.retain(|kind| change.kind() != Some(kind));
         if !change.kind().is_some_and(is_fetched) || matches!(change, Change::Forbidden(_)) {
             return self.change_cluster(change);
         }
+
         let matters = change.key().is_none_or(|key| self.needed.contains(key))
             || matches!(&change, Change::Put(it) if it.typed().is_some_and(is_of_controller));
         if let Change::Listed(kind, _) = change
@@ -57,6 +60,7 @@ impl Objects {
         {
             self.translator = Translator::default();
         }
+
         change.apply(&mut self.contents.index);
         if matters { Due::Everything } else { Due::Nothing }
     }
@@ -67,7 +71,8 @@ impl Objects {
         due
     }
 
-    /// The translation that was written last, with the present endpoints, if it still holds otherwise.
+    /// Updates the endpoints in the last translation. Returns `None` if that translation has not
+    /// been written, or is outdated in other ways.
     pub(super) fn refresh(&mut self) -> Option<&mut Outcome> {
         self.translator.refresh(&self.cluster).filter(|outcome| outcome.unwritten.is_some())
     }
@@ -79,12 +84,14 @@ impl Objects {
         }
     }
 
-    /// Reads the ConfigMaps and Secrets that the translation needs, and returns why one is missing.
+    /// Fetches the ConfigMaps and Secrets that the translation needs. Returns the error if a fetch
+    /// has failed.
     pub(super) async fn fetch(&mut self, api: &Api, choices: &Choices) -> Option<Refused> {
         self.needed = needed_contents(&self.cluster, &self.contents.index, choices);
         for change in self.contents.changes(api, &self.needed).await {
             self.change_cluster(change);
         }
+
         let is_unread = |(kind, namespace, name): &Key| {
             kind == "ConfigMap"
                 && self.contents.index.get(kind, namespace, name).is_some()
@@ -95,12 +102,14 @@ impl Objects {
             self.cluster.has_unread_config_map = has_unread_config_map;
             self.translator = Translator::default();
         }
+
         let failure = self.contents.failure();
         self.has_contents |= failure.is_none_or(Refused::is_forbidden);
         failure.cloned()
     }
 
-    /// None until the first contents were read: without them, working routes would be closed.
+    /// Translates the cluster. Returns `None` until the initial ConfigMaps and Secrets have been
+    /// fetched, because working routes would be closed without them.
     pub(super) fn translate(
         &mut self,
         choices: &Choices,

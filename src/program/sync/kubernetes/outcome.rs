@@ -1,4 +1,5 @@
-//! What became of the objects of a cluster, from which their statuses and warnings are made.
+//! The result of translating a cluster and writing its rules, from which statuses and warnings are
+//! computed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,16 +15,17 @@ pub(super) struct Outcome {
     pub(super) gateways: Gateways,
     pub(super) routes: Vec<RouteState>,
     pub(super) import: Import,
-    /// The indices of the rules whose endpoints have changed since the import was written, if it was.
+    /// The indices of the rules whose endpoints have changed since the last write. `None` means
+    /// that all rules have to be compared.
     pub(super) unwritten: Option<BTreeSet<usize>>,
     pub(super) tls_references: Vec<TlsReference>,
-    /// None without `--secrets`.
+    /// The result of checking the TLS Secrets, or `None` without `--secrets`.
     pub(super) secrets: Option<CheckedSecrets>,
     /// The sources whose rules were refused.
     pub(super) refused: BTreeMap<SourceAtPort, Refusal>,
     /// The Gateways whose own address does not work yet, with their condition `Programmed`.
     pub(super) unreachable: BTreeMap<String, Condition>,
-    /// The Gateways whose Service works, but is not as it should be.
+    /// Warnings about Gateways whose Service works, but is not in its desired state.
     pub(super) service_notes: BTreeMap<String, Note>,
 }
 
@@ -34,11 +36,12 @@ impl Outcome {
         self.unreachable.get(gateway).cloned().or(obstacle.map(Obstacle::condition))
     }
 
-    /// Why no rule of a named port could be written, if that is so.
+    /// Returns the reason if every rule for a named port was refused.
     pub(super) fn port_refusal(&self, port: &String) -> Option<String> {
         let Outcome { import, refused, .. } = self;
         let is_here = |(_, own): &SourceAtPort| own.as_ref() == Some(port);
         let (_, first) = refused.iter().find(|(key, _)| is_here(key))?;
+
         let mut sources = import.rules.iter().map(Imported::source_at_port).filter(is_here);
         let is_unused = sources.all(|key| refused.get(&key).is_some_and(Refusal::is_left_out));
         is_unused.then(|| format!("each rule for the port {port} was refused: {first}"))

@@ -1,4 +1,4 @@
-//! A change of an object's status, and how our conditions join those that it has.
+//! Patches for the status of an object, and the merging of new conditions into existing ones.
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -8,13 +8,12 @@ use tradewind_import::kubernetes::api::status::{Status, StatusCondition};
 
 use super::resources::status_path;
 
-/// A change of a status.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Patch {
     pub(super) path: String,
-    /// Distinguishes the object from an earlier one with the same name.
+    /// The UID, which distinguishes the object from an earlier object of the same name.
     pub(super) uid: String,
-    /// The `resourceVersion` that it was computed from.
+    /// The `resourceVersion` from which the patch was computed.
     pub(super) version: Option<String>,
     pub(super) status: Value,
 }
@@ -29,21 +28,22 @@ impl Patch {
         }
     }
 
-    /// Whether an earlier role, or an earlier version of the Gateway API, may refuse it.
+    /// Whether the patch may be refused under the RBAC role of an earlier release, or by an earlier
+    /// version of the Gateway API.
     pub(super) fn is_optional(&self) -> bool {
         ["ancestors", "supportedFeatures"].iter().any(|key| self.status.get(key).is_some())
             || self.path.contains("/listenersets/")
     }
 }
 
-/// Whether some of the patches are for this object, and each of those describes its whole status.
+/// Whether the object has at least one patch, and each of its patches equals its current status.
 pub(super) fn are_applied<'a>(patches: impl Iterator<Item = &'a Patch>, object: &Object) -> bool {
     let mut own = patches.filter(|it| object.metadata.uid.as_ref() == Some(&it.uid)).peekable();
     own.peek().is_some()
         && own.all(|it| Status::deserialize(&it.status).is_ok_and(|it| it == object.status))
 }
 
-/// The patch that gives an object these conditions, unless it has them.
+/// Returns the patch that sets these conditions, or `None` if the object already has them.
 pub(super) fn conditions_patch(
     object: &Object,
     ours: &[(&str, Condition)],
@@ -54,8 +54,9 @@ pub(super) fn conditions_patch(
         .then(|| Patch::of(object, json!({ "conditions": conditions })))
 }
 
-/// The conditions of a status, with ours in place of those of the same type. The controllers of
-/// policies add conditions of other types. A condition keeps its time while its state is the same.
+/// Merges `ours` into the existing conditions, replacing conditions of the same type. Other types
+/// are kept, because policy controllers add their own. The transition time changes only if the
+/// status changes.
 pub(super) fn merged(
     object: &Object,
     held: &[StatusCondition],
@@ -74,6 +75,7 @@ pub(super) fn merged(
             observed_generation: object.metadata.generation,
             last_transition_time: same.map_or(now, |it| &it.last_transition_time).to_owned(),
         };
+
         match conditions.iter_mut().find(|known| known.r#type == *kind) {
             Some(known) => *known = condition,
             None => conditions.push(condition),

@@ -7,7 +7,7 @@ const NETWORKING: &str = "/apis/networking.k8s.io/v1";
 const GATEWAY: &str = "/apis/gateway.networking.k8s.io/v1";
 const ENVOY: &str = "/apis/gateway.envoyproxy.io/v1alpha1";
 
-/// Everything that rules are made from, apart from TCPRoutes, ListenerSets and Secrets.
+/// The kinds that are always watched. TCPRoutes, ListenerSets and Secrets depend on flags.
 pub(super) const RESOURCES: &[Resource] = &[
     Resource::new("Service", &[CORE], Need::Always),
     Resource::new("EndpointSlice", &["/apis/discovery.k8s.io/v1"], Need::Always),
@@ -38,31 +38,33 @@ pub(super) const RESOURCES: &[Resource] = &[
         &[GATEWAY, "/apis/gateway.networking.k8s.io/v1alpha3"],
         Need::IfInstalled,
     ),
-    // Policies with which other controllers protect a route.
+    // Other controllers protect routes with the following policies.
     Resource::new("SecurityPolicy", &[ENVOY], Need::IfInstalled),
     Resource::new("EnvoyExtensionPolicy", &[ENVOY], Need::IfInstalled),
     Resource::new("AuthPolicy", &["/apis/kuadrant.io/v1"], Need::IfInstalled),
 ];
 
-/// They are read only with `--map-listener` or `--gateway-services`, so no other role needs them.
+/// TCPRoutes are watched only with `--map-listener` or `--gateway-services`, so other installations
+/// need no permission for them.
 pub(super) const TCP_ROUTES: Resource = Resource::new(
     "TCPRoute",
     &[GATEWAY, "/apis/gateway.networking.k8s.io/v1alpha2"],
     Need::IfInstalled,
 );
 
-/// They are read only with `--gateway-services`.
+/// ListenerSets are watched only with `--gateway-services`.
 pub(super) const LISTENER_SETS: Resource =
     Resource::new("ListenerSet", &[GATEWAY], Need::IfInstalled);
 
-/// Without them, pod addresses are still updated, but certificates are not renewed.
+/// Without permission to read Secrets, pod addresses are still updated, but certificates are not
+/// renewed.
 pub(super) const SECRETS: Resource = Resource::new("Secret", &[CORE], Need::IfAllowed);
 
-/// A kind of object.
+/// A kind of object that `sync` watches.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Resource {
     pub(super) kind: &'static str,
-    /// The paths of the API versions that may have it, the preferred one first.
+    /// The paths of the API versions that may serve this kind, in order of preference.
     pub(super) versions: &'static [&'static str],
     pub(super) need: Need,
 }
@@ -71,9 +73,9 @@ pub(super) struct Resource {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Need {
     Always,
-    /// Pod addresses are updated even if the role does not allow it.
+    /// The RBAC role may forbid this kind. Pod addresses are still updated in that case.
     IfAllowed,
-    /// The same, and a cluster may not have the kind.
+    /// The RBAC role may forbid this kind, and the cluster may not have it installed.
     IfInstalled,
 }
 

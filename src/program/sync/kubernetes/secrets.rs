@@ -1,7 +1,8 @@
 //! Keeps the uploaded certificates of a prefix equal to the TLS Secrets that served objects name.
 //!
-//! It watches only the metadata of Secrets, and reads the content of a Secret when an object names
-//! it and its version has changed. Invariant: nothing is removed because the API server failed.
+//! The task watches only the metadata of Secrets. It reads the content of a Secret when an object
+//! refers to it and its version has changed. Invariant: no certificate is removed because the API
+//! server failed.
 
 mod placeholder;
 
@@ -25,21 +26,23 @@ use crate::sync::api::Api;
 use crate::sync::health::Activity;
 use crate::sync::prefix::SharedPrefix;
 
-/// Changes of Secrets that wait to be read.
+/// The capacity of the channel for changes of Secrets.
 const CHANGES: usize = 256;
-/// How often the uploads are compared without a change: somebody may have removed one.
+/// How often the uploads are compared even if no Secret changes, to restore certificates that were
+/// removed by hand.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
-/// How soon a failure is repeated.
+/// The delay before a failed update is retried.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Nodes with a lower rule format would select a certificate without DNS names, and then answer 421.
+/// The first rule format that supports certificates without DNS names. Older nodes would select
+/// such a certificate, and then answer 421.
 const NAMELESS_FORMAT: u32 = 18;
 
 /// The Secrets that the served objects name.
 #[derive(Clone, PartialEq)]
 pub(super) struct References {
     pub(super) all: Vec<TlsReference>,
-    /// Objects that cannot be read may name further ones, so no certificate is removed.
+    /// Whether unreadable objects may refer to further Secrets. If so, no certificate is removed.
     pub(super) are_incomplete: bool,
     /// Whether hosts without a certificate get a self-signed one.
     pub(super) wants_placeholder: bool,
@@ -52,10 +55,10 @@ pub(super) struct SecretSync {
     now: fn() -> WallTime,
     fetched: Contents,
     is_listed: bool,
-    /// The Secrets that objects name, as far as they exist.
+    /// The contents of the referenced Secrets that exist.
     contents: BTreeMap<SecretName, Content>,
     checked: CheckedSecrets,
-    /// The warnings of the last comparison: each is logged once.
+    /// The warnings of the last update, which are kept so that each warning is logged only once.
     logged: BTreeSet<String>,
 }
 
@@ -73,8 +76,8 @@ impl SecretSync {
         }
     }
 
-    /// Follows the `references` until their sender is dropped. A change of what is `checked` is also
-    /// signalled to `wake`.
+    /// Keeps the uploads in sync with `references`, until its sender is dropped. Notifies `wake`
+    /// whenever `checked` changes.
     pub(super) async fn run(
         mut self,
         mut references: watch::Receiver<Option<References>>,
@@ -97,9 +100,11 @@ impl SecretSync {
                 }
                 () = sleep_until(next_comparison) => {}
             }
+
             while let Ok(change) = changes.try_recv() {
                 self.apply(change, None);
             }
+
             let newest = references.borrow_and_update().clone();
             let mut pause = RESYNC_INTERVAL;
             if let Some(newest) = newest
@@ -109,6 +114,7 @@ impl SecretSync {
                 pause = RETRY_INTERVAL;
             }
             next_comparison = Instant::now() + pause;
+
             if *checked.borrow() != self.checked {
                 checked.send_replace(self.checked.clone());
                 // A full channel wakes its receiver anyway.
@@ -117,26 +123,31 @@ impl SecretSync {
         }
     }
 
-    /// Returns whether the change can concern one of the `references`.
+    /// Applies a change to the index of Secrets, and returns whether it may affect one of the
+    /// `references`.
     fn apply(&mut self, change: Change, references: Option<&References>) -> bool {
         let mut named =
             references.iter().flat_map(|it| &it.all).map(|it| (&it.secret.0, &it.secret.1));
         let matters = change.key().is_none_or(|key| named.any(|it| it == (&key.1, &key.2)));
+
         self.is_listed |= matches!(change, Change::Listed(..));
         change.apply(&mut self.fetched.index);
         matters
     }
 
-    /// Makes the uploads equal to the Secrets, and reports the result. Returns whether all went well.
+    /// Brings the uploads in line with the Secrets, and reports the result. Returns whether the
+    /// update succeeded.
     async fn update(&mut self, references: &References) -> bool {
         let mut warnings = BTreeSet::new();
         let unread = self.read_changed(&references.all).await;
         let failure = self.upload(references, &mut warnings).await.err();
         let failure = unread.or(failure);
+
         match &failure {
             None => self.prefix.health.works(Activity::Uploading),
             Some(failure) => self.prefix.health.fails(Activity::Uploading, failure),
         }
+
         warnings.extend(failure.as_ref().map(Failure::summary));
         warnings.extend(self.checked.faults.values().cloned());
         for warning in warnings.difference(&self.logged) {
@@ -146,19 +157,22 @@ impl SecretSync {
         failure.is_none()
     }
 
-    /// Reads the named Secrets that have changed, and forgets the others. Returns the first failure.
+    /// Fetches the referenced Secrets that have changed, and forgets the Secrets that are no longer
+    /// referenced. Returns the error if a fetch has failed.
     async fn read_changed(&mut self, references: &[TlsReference]) -> Option<Failure> {
         let mut named: BTreeSet<&SecretName> = references.iter().map(|it| &it.secret).collect();
         named.retain(|(namespace, name)| {
             self.fetched.index.get("Secret", namespace, name).is_some()
         });
         self.contents.retain(|secret, _| named.contains(secret));
+
         let mut needed = BTreeSet::new();
         for secret in named {
             let unread = || Err("it could not be read".to_owned());
             self.contents.entry(secret.clone()).or_insert_with(unread);
             needed.insert(("Secret".to_owned(), secret.0.clone(), secret.1.clone()));
         }
+
         for change in self.fetched.changes(&self.api, &needed).await {
             if let Change::Put(object) = change
                 && let Some(secret) = object.typed::<Secret>()
@@ -167,11 +181,12 @@ impl SecretSync {
                 self.contents.insert((namespace, name), content(&secret.spec));
             }
         }
+
         Some(access::failure("a Secret cannot be read", self.fetched.failure()?))
     }
 
-    /// Uploads first and removes then, so that a host whose Secret is renamed always has a certificate.
-    /// A Secret that is refused does not hold up the others.
+    /// Uploads new certificates and then removes obsolete ones. In this order, a host whose Secret
+    /// is renamed always has a certificate. A refused Secret does not block the others.
     async fn upload(
         &mut self,
         references: &References,
@@ -198,6 +213,7 @@ impl SecretSync {
                 plan.add_fault(secret, "it has no DNS name, which nodes of earlier releases need");
                 continue;
             }
+
             let source = source(prefix, secret, &references.all);
             match client.put_certificate(&pair.chain, &pair.key, &names, &source).await {
                 Ok(changed) if changed.is_empty() => {}
@@ -211,7 +227,7 @@ impl SecretSync {
                 Err(failure) => {
                     plan.add_fault(secret, &failure.summary());
                     refused_names.extend(names);
-                    // One team's wrong certificate is no failure of this process.
+                    // One team's invalid certificate is not a failure of this process.
                     if !failure.is_configuration() {
                         result = result.and(Err(failure));
                     }
@@ -224,6 +240,7 @@ impl SecretSync {
             if names.is_empty() {
                 continue;
             }
+
             let removed = client.remove_uploads(source, &names).await;
             if removed.is_ok() {
                 tracing::info!(source, names = names.join(", "), "a certificate was removed");

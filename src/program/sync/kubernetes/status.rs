@@ -1,5 +1,5 @@
-//! The statuses that the Gateway API asks of a controller, as patches of those objects whose status
-//! differs.
+//! Computes the statuses that the Gateway API requires of a controller, and patches for the objects
+//! whose status differs.
 //!
 //! Invariant: a patch changes only entries of this controller, and only in the version of the
 //! object that it was computed from.
@@ -18,7 +18,7 @@ use super::outcome::Outcome;
 use super::patch::{Patch, conditions_patch, merged};
 use super::{features, gateway_classes, gateway_status, policy_status};
 
-/// The patches after which every status is right.
+/// Returns the patches that bring all statuses up to date.
 pub(super) fn patches(
     cluster: &Cluster,
     outcome: &Outcome,
@@ -26,10 +26,11 @@ pub(super) fn patches(
     now: &str,
 ) -> Vec<Patch> {
     let mut patches = Vec::new();
-    // Every route would seem to have lost its Gateway.
+    // Without these kinds, every route would seem to have lost its Gateway.
     if ["Gateway", "GatewayClass"].iter().any(|kind| cluster.unreadable.contains(kind)) {
         return patches;
     }
+
     let controller = cluster.controller.as_deref().unwrap_or_default();
     let choices = &outcome.gateways.choices;
     for class in cluster.all::<GatewayClass>().filter(|it| it.spec.controller_name == controller) {
@@ -42,6 +43,7 @@ pub(super) fn patches(
 
     gateway_status::add_patches(cluster, outcome, is_in_force, now, &mut patches);
     patches.extend(policy_status::patches(cluster, outcome, now));
+
     let closed = ClosedRules::of(&outcome.import, &outcome.refused);
     for state in &outcome.routes {
         let (kind, namespace, name) = &state.route;
@@ -51,11 +53,12 @@ pub(super) fn patches(
             patches.push(Patch::of(route, json!({ "parents": parents })));
         }
     }
+
     patches
 }
 
-/// The new `status.parents`. Entries keep their places, or two controllers would reorder them
-/// forever.
+/// Computes the new `status.parents` of a route. Entries keep their positions, because two
+/// controllers would otherwise reorder them forever.
 fn route_parents(
     route: &Object,
     state: &RouteState,
@@ -87,7 +90,7 @@ fn route_parents(
     }
     entries.extend(missing.into_iter().map(|parent| entry(parent, &[])));
 
-    // A fleet that serves such a Gateway replaces the entry.
+    // An unserved Gateway gets a provisional entry, which the fleet that serves it replaces.
     for (gateway, reference) in &state.unserved {
         if !entries.iter().any(|known| known.parent_ref == json!(reference))
             && let Some(accepted) = left_out(choices.verdict(gateway))
@@ -115,6 +118,7 @@ fn route_conditions(
         reason: "UnsupportedValue",
         message: message.clone(),
     };
+
     let mut accepted = parent.accepted.clone();
     let mut partial = None;
     match acceptance {
@@ -124,6 +128,7 @@ fn route_conditions(
         }
         _ => {}
     }
+
     let mut conditions = vec![("Accepted", accepted), ("ResolvedRefs", state.references.clone())];
     conditions.extend(partial);
     conditions

@@ -20,7 +20,7 @@ use crate::sync::health::{Activity, Health};
 /// Writes statuses, and remembers the recent writes.
 pub(super) struct StatusWriter {
     api: Api,
-    /// By the uid and the path of the object.
+    /// The last write to each object, keyed by the object's UID and path.
     recent: BTreeMap<(String, String), Write>,
     /// Where failures are reported as `Activity::Publishing`.
     health: Option<Health>,
@@ -29,7 +29,7 @@ pub(super) struct StatusWriter {
 struct Write {
     /// The `resourceVersion` that was patched.
     version: Option<String>,
-    /// The status without its times.
+    /// The written status, without its `lastTransitionTime` fields.
     content: Value,
     /// How often the same content was written in a row.
     count: u32,
@@ -50,9 +50,11 @@ impl StatusWriter {
     pub(super) async fn run(mut self, mut newest: Receiver<Vec<Patch>>) {
         let mut logged = String::new();
         let mut backoff = Backoff::default();
+
         while newest.changed().await.is_ok() {
             let patches = newest.borrow_and_update().clone();
             let written = self.write(&patches).await;
+
             match (&self.health, &written) {
                 (None, _) => {}
                 (Some(health), Ok(())) => health.works(Activity::Publishing),
@@ -61,6 +63,7 @@ impl StatusWriter {
                     health.fails(Activity::Publishing, &failure);
                 }
             }
+
             if let Err(refused) = written {
                 if refused.why != logged {
                     tracing::warn!(why = refused.why, "a status cannot be written yet");
@@ -77,6 +80,7 @@ impl StatusWriter {
     /// Tries every patch, and returns the first failure.
     pub(super) async fn write(&mut self, patches: &[Patch]) -> Result<(), Refused> {
         self.recent.retain(|_, write| write.at.elapsed() < REPEAT_INTERVAL);
+
         let mut result = Ok(());
         for patch in patches {
             match self.write_one(patch).await {
@@ -92,14 +96,17 @@ impl StatusWriter {
         let version = patch.version.clone();
         let content = without_times(&patch.status);
         let last = self.recent.get(&key);
+
         // The watch has not delivered the result of the last patch yet.
         if last.is_some_and(|last| last.version == version) {
             return Ok(());
         }
+
         let count = last.filter(|last| last.content == content).map_or(0, |last| last.count) + 1;
         if count > MAX_REPEATS {
             return Ok(());
         }
+
         let change = json!({ "metadata": { "resourceVersion": version }, "status": patch.status });
         match self.api.patch(&patch.path, &change).await {
             Ok(_) => {}
@@ -112,6 +119,7 @@ impl StatusWriter {
             }
             Err(refused) => return Err(refused),
         }
+
         if count == MAX_REPEATS {
             let what = "another process has undone this status; if it is a sync for another fleet, \
                         give each fleet its own --controller";
@@ -133,7 +141,7 @@ fn without_times(status: &Value) -> Value {
     }
 }
 
-/// How often the same status is written to an object within `REPEAT_INTERVAL`. A replica also
-/// repeats itself when another one has written the changes in between.
+/// How often the same status may be written to an object within `REPEAT_INTERVAL`. Some repeats are
+/// normal, because another replica may have written the changes in between.
 const MAX_REPEATS: u32 = 4;
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);

@@ -1,7 +1,7 @@
 //! Keeps the translation of a cluster, and repeats only as much of it as the changes require.
 //!
-//! Translating 1,000 routes with 20 endpoints each takes some hundred milliseconds, and nearly all
-//! changes are those of endpoints. They affect only the rules of their Services.
+//! Translating 1,000 routes with 20 endpoints each takes a few hundred milliseconds. Nearly all
+//! changes concern endpoints, and affect only the rules of one Service.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,9 +15,10 @@ use super::watch::Change;
 
 #[derive(Default)]
 pub(super) struct Translator {
-    /// None once anything but endpoints has changed.
+    /// The last translation, or `None` once anything other than endpoints has changed.
     latest: Option<Outcome>,
-    /// The namespaces and names of the Services whose endpoints have changed since.
+    /// The namespaces and names of the Services whose endpoints have changed since the last
+    /// translation or refresh.
     services: BTreeSet<(String, String)>,
 }
 
@@ -32,9 +33,11 @@ pub(super) enum Due {
 }
 
 impl Translator {
-    /// Notes a change that has not been applied to the cluster yet.
+    /// Records a change, and returns what has to be recomputed. Call this before applying the
+    /// change to the cluster.
     pub(super) fn note(&mut self, change: &Change, cluster: &Cluster) -> Due {
         let Some(latest) = &self.latest else { return Due::Everything };
+
         // With pools, every Service has a rule.
         let is_unused = |key: &Key| {
             key.0 == "Service"
@@ -44,9 +47,11 @@ impl Translator {
         if change.key().is_some_and(is_unused) {
             return Due::Nothing;
         }
+
         let former =
             change.key().and_then(|(kind, namespace, name)| cluster.get(kind, namespace, name));
         self.services.extend(former.and_then(|it| it.service_of_slice()));
+
         match change {
             Change::Put(slice) if slice.key.0 == "EndpointSlice" => {
                 self.services.extend(slice.service_of_slice());
@@ -73,7 +78,8 @@ impl Translator {
         }
     }
 
-    /// The last translation with the present endpoints, if it still holds otherwise.
+    /// Updates the endpoints in the last translation. Returns `None` if a full translation is
+    /// needed.
     pub(super) fn refresh(&mut self, cluster: &Cluster) -> Option<&mut Outcome> {
         let services = std::mem::take(&mut self.services);
         let mut latest = self.latest.take()?;
@@ -85,7 +91,7 @@ impl Translator {
         Some(self.latest.insert(latest))
     }
 
-    /// The translation of the cluster as it is now.
+    /// Returns an up-to-date translation, reusing the last translation if possible.
     pub(super) fn update(
         &mut self,
         cluster: &Cluster,

@@ -1,4 +1,4 @@
-//! What is wrong with the objects of a cluster, for `tradewind check` and for Events.
+//! Collects the problems of a cluster's objects, for `tradewind check` and for Events.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,16 +12,18 @@ use super::gateway_choice::{NOT_CHOSEN, is_left_out, is_served, is_unclaimed};
 use super::listener_status::PENDING;
 use super::outcome::Outcome;
 
-/// A warning of `check` names this many of the objects that have the same problem.
+/// The most objects that one warning of `tradewind check` lists by name.
 const MAX_NAMED: usize = 3;
 
-/// Each note with the objects or flags that it is about.
+/// Maps each note to the objects or flags that it concerns.
 pub(super) struct Warnings(pub(super) BTreeMap<Note, BTreeSet<String>>);
 
 impl Warnings {
     pub(super) fn of(cluster: &Cluster, outcome: &Outcome) -> Warnings {
         let mut warnings = Warnings(BTreeMap::new());
-        // Other advice is about objects that another fleet may serve.
+
+        // Advice is shown only for ConfigMaps, because other advice concerns objects that another
+        // fleet may serve.
         let config_maps: Vec<String> = cluster.of_kind("ConfigMap").map(|it| it.source()).collect();
         let is_shown = |(location, note): &(&str, &Note)| {
             !note.is_advice || config_maps.iter().any(|it| it == location)
@@ -29,12 +31,15 @@ impl Warnings {
         for (location, note) in outcome.import.all_notes().filter(is_shown) {
             warnings.add(location, note.clone());
         }
-        // The heartbeats report these as a failure.
+
+        // Refused rules get only a plain note, because the heartbeats already report them as a
+        // failure.
         for ((location, _), refusal) in &outcome.refused {
             let note =
                 Note::new(format!("its rule was refused: {refusal}"), "see `tradewind check`");
             warnings.add(location, note);
         }
+
         for reference in &outcome.tls_references {
             if let Some(fault) =
                 outcome.secrets.as_ref().and_then(|it| it.faults.get(&reference.secret))
@@ -42,11 +47,13 @@ impl Warnings {
                 warnings.add(&reference.object, Note::fault(fault, "create or correct the Secret"));
             }
         }
+
         for gateway in cluster.gateways() {
             if let Some(note) = gateway_problem(gateway, outcome) {
                 warnings.add(&gateway.source(), note);
             }
         }
+
         warnings
     }
 
@@ -54,7 +61,8 @@ impl Warnings {
         self.0.entry(note).or_default().insert(object_of(location).to_owned());
     }
 
-    /// Those that keep requests from being served. A route that only differs is not among them.
+    /// Returns the warnings for `tradewind check`: the problems that keep requests from being
+    /// served. Routes that merely behave differently are left out.
     pub(super) fn for_check(&self) -> Vec<SyncFailure> {
         let warning = |(note, objects): (&Note, &BTreeSet<String>)| {
             let mut names = Vec::from_iter(objects.iter().take(MAX_NAMED).cloned()).join(", ");
@@ -63,6 +71,7 @@ impl Warnings {
             }
             SyncFailure { cause: format!("{names}: {}", cause(note)), next: note.instead.clone() }
         };
+
         self.0.iter().filter(|(note, _)| note.closes || note.is_fault).map(warning).collect()
     }
 }
@@ -95,23 +104,27 @@ pub(super) fn cause(note: &Note) -> String {
     format!("{effect}{}", note.what)
 }
 
-/// The objects that have a closed or refused route, or share a host with one, by their sources.
+/// Returns the sources of the objects that have a closed or refused route, or share a host with
+/// such a route.
 pub(super) fn closed_objects(outcome: &Outcome) -> BTreeSet<&str> {
     let closed =
         outcome.import.all_notes().filter(|(_, note)| note.closes).map(|(location, _)| location);
     let closed: BTreeSet<&str> =
         closed.chain(outcome.refused.keys().map(|(source, _)| source.as_str())).collect();
+
     let rules =
         || outcome.import.rules.iter().map(|one| (one.source.as_str(), &one.rule.rule.hosts));
     let hosts: BTreeSet<_> = rules()
         .filter(|(location, _)| closed.contains(location))
         .flat_map(|(_, hosts)| hosts)
         .collect();
+
     let beside = rules().filter(|(_, own)| own.iter().any(|host| hosts.contains(host)));
     beside.map(|(location, _)| location).chain(closed).map(object_of).collect()
 }
 
-/// The source of a route is that of its object, a comma, and its place in the object.
+/// Extracts the object from the source of a route, such as `Ingress shop/web` from `Ingress
+/// shop/web, path /`.
 fn object_of(location: &str) -> &str {
     location.split_once(',').map_or(location, |(object, _)| object)
 }

@@ -1,6 +1,8 @@
-//! Lists and watches the objects of a kind, as the API server's documentation describes it
-//! ("Efficient detection of changes"): from the version of a list, with bookmarks, and anew when
-//! that version is too old.
+//! Lists and watches the objects of a kind, following "Efficient detection of changes" in the
+//! Kubernetes documentation.
+//!
+//! A watch starts at the version of a list and uses bookmarks. When its version is too old, the
+//! objects are listed again.
 
 use std::time::Duration;
 
@@ -19,20 +21,21 @@ use crate::sync::api::{Api, ErrorBody, Lines, Refused};
 use crate::sync::docker::encoded;
 use crate::sync::health::{Activity, Health};
 
-/// What has become of the objects of a kind.
+/// A change to the objects of a cluster.
 #[derive(Debug)]
 pub(super) enum Change {
-    /// These, and no others.
+    /// The complete list of a kind, which replaces all known objects of that kind.
     Listed(&'static str, Vec<AnyObject>),
-    /// The role does not allow listing them. Those that are known stay valid.
+    /// The RBAC role does not allow listing this kind. The known objects stay valid.
     Forbidden(&'static str),
     Put(AnyObject),
     Removed(Key),
-    /// No object has changed, but a status may have to: a Secret was checked, or a Service was refused.
+    /// No object has changed, but a status may need an update, because a Secret was checked or a
+    /// Service was refused.
     DutyDone,
 }
 
-/// A line of a watch.
+/// One event in the response stream of a watch.
 #[derive(Deserialize)]
 #[serde(tag = "type", content = "object", rename_all = "UPPERCASE")]
 enum Event {
@@ -55,7 +58,7 @@ struct Discovered {
 }
 
 impl Change {
-    /// The object, if the change is about a single one.
+    /// Returns the key of the changed object, if the change concerns a single object.
     pub(super) fn key(&self) -> Option<&Key> {
         match self {
             Change::Put(object) => Some(&object.key),
@@ -91,32 +94,39 @@ pub(super) async fn watch(api: Api, resource: Resource, changes: Sender<Change>,
     let api = if is_fetched(kind) { api.for_metadata() } else { api };
     let mut watcher =
         Watcher { api, resource, changes, health, path: String::new(), version: None };
+
     let mut backoff = Backoff::default();
     let mut logged = String::new();
     let mut was_forbidden = false;
     while !watcher.changes.is_closed() {
         let followed = watcher.follow().await;
         let is_forbidden = followed.as_ref().is_err_and(Refused::is_forbidden);
+
         if !std::mem::replace(&mut was_forbidden, is_forbidden) && is_forbidden {
             access::wait_until_started(&watcher.api).await;
             continue;
         }
+
         let Err(refused) = followed else {
             backoff = Backoff::default();
             continue;
         };
-        // A new list would add to the load of the server.
+
+        // After a 429 the watch resumes at its version, because a new list would add to the
+        // server's load.
         if refused.status != Some(StatusCode::TOO_MANY_REQUESTS) {
             watcher.version = None;
         }
         if refused.status == Some(StatusCode::GONE) {
             continue;
         }
+
         if need == Need::IfInstalled && watcher.is_missing(&refused).await {
             watcher.send(Change::Listed(kind, Vec::new())).await;
             sleep(MISSING_KIND_INTERVAL).await;
             continue;
         }
+
         let goes_on = need != Need::Always && is_forbidden;
         if goes_on {
             let _ = watcher.changes.send(Change::Forbidden(kind)).await;
@@ -127,6 +137,7 @@ pub(super) async fn watch(api: Api, resource: Resource, changes: Sender<Change>,
             let what = format!("objects of the kind {kind} cannot be listed");
             watcher.health.fails(Activity::Listing(kind), &access::failure(&what, &refused));
         }
+
         if refused.why != logged {
             tracing::warn!(kind, why = refused.why, "objects cannot be watched");
             logged.clone_from(&refused.why);
@@ -140,9 +151,9 @@ struct Watcher {
     resource: Resource,
     changes: Sender<Change>,
     health: Health,
-    /// The path of all objects, in the API version that was last listed.
+    /// The path that lists the kind, in the API version that was used last.
     path: String,
-    /// The version from which the watch goes on; none if a list is needed.
+    /// The `resourceVersion` at which the watch resumes, or `None` if a new list is needed.
     version: Option<String>,
 }
 
@@ -152,6 +163,7 @@ impl Watcher {
         if self.version.is_none() {
             self.list().await?;
         }
+
         let path = format!(
             "{}?watch=1&allowWatchBookmarks=true&timeoutSeconds={}&resourceVersion={}",
             self.path,
@@ -160,13 +172,15 @@ impl Watcher {
         );
         let opened = timeout(RESPONSE_TIMEOUT, self.api.lines(&path)).await;
         let events = opened.map_err(|_| Refused::lost("the API server does not respond"))??;
+
         self.health.works(Activity::Listing(self.resource.kind));
         self.read_events(events).await?;
         sleep(REOPEN_INTERVAL).await;
         Ok(())
     }
 
-    /// A watch that ends, breaks or stays silent for too long goes on from the same version.
+    /// Forwards the events of a watch. A stream that ends, breaks or times out is not an error, so
+    /// the watch resumes at the last version.
     async fn read_events(&mut self, mut events: Lines) -> Result<(), Refused> {
         while let Ok(Ok(Some(event))) =
             timeout(WATCH_TIMEOUT + RESPONSE_TIMEOUT, events.next()).await
@@ -183,6 +197,7 @@ impl Watcher {
                     return Err(Refused { status, ..Refused::lost(message) });
                 }
             };
+
             let Some(object) = self.object(body) else { continue };
             self.version = object.metadata.resource_version.clone().or(self.version.take());
             self.send(if is_deleted {
@@ -214,6 +229,7 @@ impl Watcher {
             let path = format!("{}?limit={PAGE}&continue={}", self.path, encoded(&next));
             let page: Page = self.api.get(&path).await?;
             objects.extend(page.items.into_iter().flatten().filter_map(|item| self.object(item)));
+
             next = page.metadata.r#continue;
             if next.is_empty() {
                 self.version = Some(page.metadata.resource_version);
@@ -223,12 +239,14 @@ impl Watcher {
         }
     }
 
-    /// Whether the cluster does not have the kind. The server checks permissions before it looks
-    /// for a kind, but everybody may read which kinds an API version has.
+    /// Whether the kind is not installed in the cluster. A 403 does not reveal this, because the
+    /// server checks permissions first. The discovery API, which every account may read, is used in
+    /// that case.
     async fn is_missing(&self, refused: &Refused) -> bool {
         if !refused.is_forbidden() {
             return refused.status == Some(StatusCode::NOT_FOUND);
         }
+
         for version in self.resource.versions {
             let may_have_it = match self.api.get(version).await {
                 Ok(Discovery { resources }) => {
@@ -255,13 +273,15 @@ impl Watcher {
     }
 }
 
-/// Objects in one answer.
+/// The number of objects in one page of a list.
 const PAGE: usize = 500;
-/// How long a watch lasts. A frozen server is noticed after this and twice `RESPONSE_TIMEOUT`.
+/// How long a watch lasts. A frozen server is detected after this time plus twice
+/// `RESPONSE_TIMEOUT`.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the server may take to begin a watch, and to end it.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Limits the requests to a server that ends watches at once.
+/// The pause before a watch is reopened. It limits the request rate if a server ends watches
+/// immediately.
 const REOPEN_INTERVAL: Duration = Duration::from_millis(200);
-/// How often a missing kind is looked for.
+/// How often `sync` checks whether a missing kind has been installed.
 const MISSING_KIND_INTERVAL: Duration = Duration::from_secs(60);

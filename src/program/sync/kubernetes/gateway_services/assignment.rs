@@ -1,4 +1,5 @@
-//! Reads from the Services which port of the nodes each port of a Gateway has.
+//! Derives from the existing Services which spare port of the nodes is assigned to each port of a
+//! Gateway.
 
 use std::collections::BTreeMap;
 
@@ -10,13 +11,15 @@ use tradewind_import::kubernetes::api::service::{Port, ServicePort};
 use super::leases::Leases;
 use super::settings::GatewayServices;
 
-/// The labels of a Service with the name of its owner, and with the uid of its Gateway.
+/// The label of a Gateway's Service that holds the name of the nodes' Service.
 pub(super) const OWNER_LABEL: &str = "tradewind.dev/gateway-of";
+/// The label of a Gateway's Service that holds the UID of the Gateway.
 pub(super) const UID_LABEL: &str = "tradewind.dev/gateway-uid";
-/// With an index, the name of a `containerPort`. A pod that does not have the port yet is then no endpoint.
+/// The name of a `containerPort`, without its index. Services refer to ports by name, so that a pod
+/// that lacks the port does not become an endpoint.
 pub(super) const CONTAINER_PORT: &str = "gateway-";
 
-/// The uid of a Gateway, and one of its ports.
+/// The holder of a lease: the UID of a Gateway, and one of its ports.
 pub(super) type Holder = (String, u16);
 /// The index of the spare port for each port of a Gateway.
 pub(super) type Ports = BTreeMap<u16, usize>;
@@ -31,7 +34,8 @@ impl GatewayServices {
         found
     }
 
-    /// Each spare port that a Service leads to, with its holder. The oldest Service comes first.
+    /// Returns each spare port that a Service targets, with its holder, from the oldest Service to
+    /// the newest.
     fn claims(&self, cluster: &Cluster) -> Vec<(usize, Holder)> {
         let mut claims = Vec::new();
         for (uid, service) in self.existing(cluster) {
@@ -42,7 +46,8 @@ impl GatewayServices {
         claims
     }
 
-    /// The leases, and the ports among them that the Services of their holders lead to.
+    /// Returns the leases, and the spare ports that are in use because their holder's Service
+    /// targets them.
     pub(super) fn leases(&self, cluster: &Cluster) -> (Leases, BTreeMap<usize, Holder>) {
         let claims = self.claims(cluster);
         let mut leases = self.nodes_service(cluster).map(Leases::of).unwrap_or_default();
@@ -59,7 +64,8 @@ impl GatewayServices {
         (leases, in_use)
     }
 
-    /// Maps the listeners of the Gateways with their own addresses to the ports that are in use.
+    /// Adds the spare ports that are in use to `choices.mapped_listeners`, for each Gateway with
+    /// its own address.
     pub(crate) fn map_listeners(&self, cluster: &Cluster, choices: &mut Choices) {
         let mut names =
             BTreeMap::from_iter(cluster.gateways().map(|it| (it.uid(), it.full_name())));
@@ -74,7 +80,8 @@ impl GatewayServices {
         }
     }
 
-    /// A Gateway that is created again gets another Service, because it may be private this time.
+    /// Returns the name of a Gateway's Service. The name depends on the UID, because a Gateway that
+    /// is created again may be private this time, and so needs a new Service.
     pub(super) fn service_name(&self, gateway: &Gateway) -> String {
         let start: String = gateway.name().replace('.', "-").chars().take(40).collect();
         let hash = blake3::hash(format!("{} {}", self.template.owner, gateway.uid()).as_bytes());
@@ -90,12 +97,13 @@ impl GatewayServices {
     }
 }
 
-/// The ports of a Service, each with the index of the port that it leads to.
+/// Returns each port number of a Service with the index of the spare port that it targets.
 pub(super) fn ports(service: &Service) -> impl Iterator<Item = (u16, usize)> {
     service.spec.ports.iter().filter_map(spare_port)
 }
 
-/// The number of a Service's port and the index of its spare port, if it leads to one.
+/// Returns the port number and the index of its target, or `None` if the target is not a spare
+/// port.
 pub(super) fn spare_port(port: &ServicePort) -> Option<(u16, usize)> {
     let Port::Name(target) = &port.target_port else { return None };
     if !port.is_tcp() {

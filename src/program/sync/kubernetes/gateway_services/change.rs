@@ -9,7 +9,7 @@ use crate::sync::kubernetes::resources::object_path;
 pub(crate) enum ServiceChange {
     /// Server-side apply: it creates the Service, or replaces the fields that `sync` has written.
     Apply { path: String, manifest: Value },
-    /// A merge patch: it replaces whole lists, whoever has written their entries.
+    /// A merge patch: it replaces whole lists, including the entries of other field managers.
     Merge { path: String, patch: Value },
 }
 
@@ -19,6 +19,7 @@ impl ServiceChange {
         if let Some(held) = held {
             metadata["resourceVersion"] = json!(held.metadata.resource_version);
         }
+
         let text = |key: &str| metadata[key].as_str().unwrap_or_default().to_owned();
         let path = object_path(&("Service".to_owned(), text("namespace"), text("name")));
         ServiceChange::Apply { path, manifest }

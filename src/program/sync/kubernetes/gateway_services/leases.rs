@@ -1,8 +1,11 @@
-//! Who has each spare port, or had it last.
+//! Leases record which Gateway holds each spare port of the nodes, or held it last.
 //!
-//! The leases are one annotation of the nodes' Service, which is changed only in the version that was read.
-//! The anchor has a copy, from which they are restored when that Service is replaced.
-//! Invariant: no Service gets a port before its lease is stored, so two replicas never give away the same one.
+//! The leases are stored in one annotation of the nodes' Service, and are updated only if its
+//! `resourceVersion` is unchanged. The anchor (see `owners`) has a copy, from which they are
+//! restored when the nodes' Service is replaced.
+//!
+//! Invariant: no Service gets a port before its lease is stored, so two replicas never assign the
+//! same port.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,23 +16,23 @@ use tradewind_model::moment::WallTime;
 use super::assignment::{Holder, Ports};
 
 pub(super) const ANNOTATION: &str = "tradewind.dev/gateway-ports";
-/// How long a freed port is given to nobody else, because its former clients may still be connected.
+/// How long a freed port is not reassigned, because its former clients may still be connected.
 const REST_MS: u64 = 5 * 60_000;
 
-/// By the indexes of the ports.
+/// The lease of each spare port, keyed by the port's index.
 #[derive(Clone, Default, PartialEq, Deserialize, Serialize)]
 pub(super) struct Leases(BTreeMap<usize, Lease>);
 
 #[derive(Clone, PartialEq, Deserialize, Serialize)]
 struct Lease {
     holder: Holder,
-    /// Since when nobody has needed it, in milliseconds since 1970.
+    /// When the port was freed, in milliseconds since the Unix epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     freed: Option<u64>,
 }
 
 impl Leases {
-    /// The leases that one of the owners stores.
+    /// Reads the leases from the annotation of the nodes' Service or of the anchor.
     pub(super) fn of(owner: &Service) -> Leases {
         serde_json::from_str(owner.annotation(ANNOTATION).unwrap_or_default()).unwrap_or_default()
     }
@@ -38,8 +41,8 @@ impl Leases {
         serde_json::json!(self).to_string()
     }
 
-    /// Adds what only the copy knows. If the two name different holders, the one whose Service `claims` the
-    /// port has it, or else the one that had it last.
+    /// Merges a backup copy into these leases. If the two disagree about a port, the holder whose
+    /// Service `claims` the port wins, or else the most recent holder.
     pub(super) fn restore(&mut self, copy: Leases, claims: &[(usize, Holder)]) {
         for (index, copied) in copy.0 {
             let rank = |lease: &Lease| {
@@ -53,8 +56,9 @@ impl Leases {
         }
     }
 
-    /// Whether a Service may lead to this port. An edit of a Service takes no port from another Gateway,
-    /// but if all leases are lost, the Services say who has which.
+    /// Whether the Service of `holder` may target the spare port `index`. Editing a Service cannot
+    /// take a port from another Gateway. If the leases are lost, however, the Services determine
+    /// the assignment.
     pub(super) fn allows(&self, index: usize, holder: &Holder) -> bool {
         match self.0.get(&index) {
             Some(lease) => lease.holder == *holder,
@@ -68,8 +72,8 @@ impl Leases {
         own.map(|(index, lease)| (lease.holder.1, *index)).collect()
     }
 
-    /// Gives the `wanted` holders ports in this order, while some of `count` are left. Those that are
-    /// `in_use` stay with their holders.
+    /// Assigns spare ports to the `wanted` holders in order, until all `count` ports are taken.
+    /// Ports that are `in_use` keep their holders.
     pub(super) fn assign(
         &mut self,
         wanted: &[Holder],
@@ -79,13 +83,17 @@ impl Leases {
     ) -> BTreeMap<Holder, usize> {
         self.0.retain(|index, _| *index < count && !in_use.contains_key(index));
         let mut assigned = BTreeMap::from_iter(in_use.iter().map(|(at, it)| (it.clone(), *at)));
+
+        // A holder that is still wanted keeps one lease. All other leases are freed.
         let needed = BTreeSet::from_iter(wanted);
         for (index, lease) in &mut self.0 {
             let is_needed = needed.contains(&lease.holder)
                 && *assigned.entry(lease.holder.clone()).or_insert(*index) == *index;
             lease.freed = if is_needed { None } else { lease.freed.or(Some(now.0)) };
         }
+
         in_use.iter().for_each(|(index, holder)| self.grant(*index, holder));
+
         for holder in wanted {
             if !assigned.contains_key(holder)
                 && let Some(index) = self.longest_unused(count, now)
@@ -94,6 +102,7 @@ impl Leases {
                 assigned.insert(holder.clone(), index);
             }
         }
+
         assigned
     }
 

@@ -1,6 +1,7 @@
-//! What the Service of a Gateway should be like, and whether it is.
+//! Builds the desired Service of a Gateway, and compares it with the existing Service.
 //!
-//! Only the fields that `sync` writes are compared, so those of other controllers stay as they are.
+//! Only the fields that `sync` writes are compared, so the fields of other controllers are left
+//! alone.
 
 use std::collections::BTreeMap;
 
@@ -17,9 +18,11 @@ use super::source_ranges;
 
 /// The annotation with the `NAMESPACE/NAME` of the Gateway.
 pub(super) const GATEWAY_ANNOTATION: &str = "tradewind.dev/gateway";
-/// The annotation with a hash of what `sync` has written. It shows that a field has to be removed.
+/// The annotation with a hash of the manifest that `sync` has written. The hash reveals when a
+/// field has been dropped from the manifest.
 const DIGEST_ANNOTATION: &str = "tradewind.dev/digest";
-/// MetalLB refuses a Service that has `loadBalancerIP` beside one of these.
+/// The annotations with which MetalLB requests addresses. MetalLB refuses a Service that also has
+/// `loadBalancerIP`.
 const METALLB_ANNOTATIONS: [&str; 2] =
     ["metallb.io/loadBalancerIPs", "metallb.universe.tf/loadBalancerIPs"];
 /// The API server refuses every write that would change this field of a load balancer.
@@ -28,7 +31,7 @@ const ADDRESS_FIELD: &str = "loadBalancerIP";
 const MAX_LABEL_BYTES: usize = 63;
 
 impl GatewayServices {
-    /// The Service of a Gateway with these ports.
+    /// Builds the manifest of a Gateway's Service with the `assigned` ports.
     pub(super) fn manifest(&self, gateway: &Gateway, assigned: &Ports, cluster: &Cluster) -> Value {
         let held = self.service_of(gateway, cluster);
         let infrastructure = &gateway.spec.infrastructure;
@@ -54,7 +57,9 @@ impl GatewayServices {
             annotations.insert(source_ranges::ANNOTATION.to_owned(), ranges.join(","));
             spec.insert(source_ranges::FIELD.to_owned(), json!(ranges));
         }
-        // With `externalIPs`, the owner of a Gateway could take the cluster's traffic to any address.
+
+        // `externalIPs` is not used, because it would let the owner of a Gateway intercept the
+        // cluster's traffic to any address.
         if let Some(address) = gateway.spec.addresses.iter().find(|it| !it.value.is_empty())
             && is_load_balancer
             && !METALLB_ANNOTATIONS.iter().any(|key| annotations.contains_key(*key))
@@ -62,7 +67,8 @@ impl GatewayServices {
             spec.insert(ADDRESS_FIELD.to_owned(), json!(address.value));
         }
 
-        // The digest is that of 0.5.0, which knows one owner, so that its replicas find nothing to change.
+        // The digest covers only one owner, as in release 0.5.0, so that replicas of that release
+        // find nothing to change.
         let metadata = json!({
             "name": self.service_name(gateway),
             "namespace": self.template.namespace,
@@ -89,10 +95,11 @@ impl GatewayServices {
         service
     }
 
-    /// The manifest that the Service of a refused or unlisted Gateway needs, unless it is fulfilled.
+    /// Builds the manifest for the Service of a Gateway that is refused or has an unlisted class.
+    /// Returns `None` if the Service is up to date.
     ///
-    /// The Service keeps what the Gateway has dropped, because a setting that made it private may have
-    /// moved to parameters that `sync` cannot read.
+    /// The Service keeps the settings that the Gateway has dropped, because a setting that made it
+    /// private may have moved to parameters that `sync` cannot read.
     pub(super) fn cautious_manifest(
         &self,
         gateway: &Gateway,
@@ -135,8 +142,9 @@ impl GatewayServices {
         Some(service)
     }
 
-    /// Whether `sync` has yet to write annotations or source ranges to the existing Service of a Gateway.
-    /// A value that an admission webhook has replaced does not count, because it would never be right.
+    /// Whether `sync` has yet to write annotations or source ranges to the existing Service of a
+    /// Gateway. A value that an admission webhook has replaced is ignored, because it would never
+    /// match.
     pub(crate) fn lacks_new_settings(&self, gateway: &Gateway, cluster: &Cluster) -> bool {
         let Some(held) = self.service_of(gateway, cluster) else { return false };
         let wanted = self.manifest(gateway, &ports(held).collect(), cluster);
@@ -153,7 +161,8 @@ impl GatewayServices {
             || !has_fields(&json!(held.spec.rest), &ranges)
     }
 
-    /// The warning about a load balancer that keeps another class than the template has.
+    /// Returns a warning if the `loadBalancerClass` of a Service differs from the template, since
+    /// that field cannot be changed.
     pub(super) fn class_note(&self, held: &Service) -> Option<Note> {
         let wanted = self.template.spec.get(CLASS_FIELD)?;
         if held.spec.r#type != "LoadBalancer" || held.spec.rest.get(CLASS_FIELD) == Some(wanted) {
@@ -173,7 +182,8 @@ impl GatewayServices {
 /// Whether a Service has all labels, annotations and fields of its manifest.
 pub(super) fn is_fulfilled(held: &Service, manifest: &Value) -> bool {
     let mut spec = json!(*held.spec);
-    // A selector with a further label has other pods. Further ports are those of other controllers.
+    // The selector must match exactly, because an extra label selects different pods. Extra ports
+    // belong to other controllers, and are ignored.
     let has_selector = spec["selector"] == manifest["spec"]["selector"];
     let mut own_ports =
         Vec::from_iter(held.spec.ports.iter().filter(|it| spare_port(it).is_some()));
@@ -186,8 +196,9 @@ pub(super) fn is_fulfilled(held: &Service, manifest: &Value) -> bool {
         && has_fields(&json!(*held.metadata.annotations), &manifest["metadata"]["annotations"])
 }
 
-/// The ports of a Service that leads to a spare port which is not `assigned` to it, after their
-/// correction. Server-side apply cannot remove a port that somebody else has written.
+/// Returns the corrected port list of a Service, or `None` if no port conflicts with `assigned`.
+/// The list is sent as a merge patch, because server-side apply cannot remove a port that another
+/// manager has written.
 pub(super) fn corrected_ports(held: &Service, assigned: &Ports) -> Option<Value> {
     let is_stray = |it: &ServicePort| match spare_port(it) {
         Some((number, index)) => assigned.get(&number) != Some(&index),
@@ -222,7 +233,8 @@ fn port_name(number: u16) -> String {
     format!("port-{number}")
 }
 
-/// Whether a value has all that is `wanted`. The API server adds defaults, and leaves out empty fields.
+/// Whether `held` contains every field of `wanted`. The two need not be equal, because the API
+/// server adds defaults and omits empty fields.
 fn has_fields(held: &Value, wanted: &Value) -> bool {
     match wanted {
         Value::Null => true,

@@ -1,4 +1,4 @@
-//! A Service for each Gateway, which leads to spare ports of the nodes.
+//! Maintains a Service for each Gateway, which targets spare ports of the nodes.
 //!
 //! The Services are in the namespace of the nodes and select their pods. So they work while `sync` is down,
 //! and the owner of a Gateway cannot point its Service to the port of another.

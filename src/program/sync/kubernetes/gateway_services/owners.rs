@@ -31,7 +31,8 @@ impl GatewayServices {
         both.filter(|it| !it.is_terminating()).collect()
     }
 
-    /// The change after which the anchor has these leases and its own owners, unless it has them.
+    /// Returns the change that creates the anchor or updates its leases and owners, or `None` if no
+    /// change is needed.
     pub(super) fn anchor_change(
         &self,
         leases: &Leases,
@@ -45,6 +46,7 @@ impl GatewayServices {
             if *leases == Leases::default() {
                 return None;
             }
+
             let metadata = json!({
                 "name": self.anchor_name(),
                 "namespace": self.template.namespace,
@@ -66,9 +68,11 @@ impl GatewayServices {
         Some(ServiceChange::merge(anchor, json!({ "metadata": metadata })))
     }
 
-    /// The anchor lives as long as the nodes' Service or a headless Service of the nodes, such as the
-    /// chart's for peers. Without a headless one it has no owner, because uninstalling then looks like
-    /// replacing the nodes' Service.
+    /// Returns the owners of the anchor: the nodes' Service and their headless Services, such as
+    /// the chart's Service for peers.
+    ///
+    /// Without a headless Service the anchor has no owner, because uninstalling could not be
+    /// distinguished from replacing the nodes' Service.
     fn owners_of_anchor<'a>(&self, nodes: &'a Service, cluster: &'a Cluster) -> Vec<&'a Service> {
         let is_headless_sibling = |it: &&Service| {
             it.spec.cluster_ip == "None"
@@ -77,6 +81,7 @@ impl GatewayServices {
                 && it.label(OWNER_LABEL).is_none()
                 && !it.is_terminating()
         };
+
         let all = cluster.in_namespace::<Service>(&self.template.namespace);
         let mut owners: Vec<&Service> = all.filter(is_headless_sibling).collect();
         if !owners.is_empty() {
@@ -97,7 +102,8 @@ pub(super) fn references(owners: &[&Service]) -> Value {
     owners.iter().map(|owner| reference(owner)).collect()
 }
 
-/// The `ownerReferences` of a Service with these owners added, unless it has them all.
+/// Returns the `ownerReferences` of a Service with the missing `owners` added, or `None` if none is
+/// missing.
 pub(super) fn with_owners(service: &Service, owners: &[&Service]) -> Option<Value> {
     let held = &service.metadata.owner_references;
     let missing = owners.iter().filter(|owner| held.iter().all(|it| it["uid"] != owner.uid()));

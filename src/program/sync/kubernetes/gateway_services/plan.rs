@@ -1,6 +1,7 @@
 //! Decides which Services are written and which are deleted. `writer` does the I/O.
 //!
-//! Invariant: no Service is deleted, and so loses its address, because an object cannot be read or is wrong.
+//! Invariant: an unreadable or invalid object never causes a Service to be deleted, which would
+//! lose its address.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,10 +23,11 @@ use crate::sync::kubernetes::resources::object_path;
 const NO_PORT: &str = "the nodes have no spare port left, and a freed one rests for five minutes; \
                        raise sync.gatewayServices.ports in the chart, or --gateway-ports";
 
-/// What has to change at the API server.
+/// The changes to Services that have to be sent to the API server.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Plan {
-    /// The change of the nodes' Service, which must succeed before all others.
+    /// The update of the leases in the nodes' Service, which must succeed before any other change
+    /// is sent.
     pub(crate) leases: Option<ServiceChange>,
     pub(crate) anchor: Option<ServiceChange>,
     /// The changes of Services, by the `NAMESPACE/NAME` of their Gateways.
@@ -33,7 +35,7 @@ pub(crate) struct Plan {
     pub(crate) removals: Vec<Removal>,
     /// The Gateways that cannot get all their ports, with their condition `Programmed`.
     pub(crate) obstacles: BTreeMap<String, Condition>,
-    /// The Gateways whose Service works, but cannot become what it should be.
+    /// Warnings about Gateways whose Service works, but cannot be updated to match the template.
     pub(crate) notes: BTreeMap<String, Note>,
 }
 
@@ -41,8 +43,9 @@ pub(crate) struct Plan {
 pub(crate) struct Removal {
     pub(crate) path: String,
     pub(crate) uid: String,
-    /// The `NAMESPACE/NAME` and the uid of its Gateway, if that seems to be gone. It may only be so new
-    /// that another replica has seen it first.
+    /// The `NAMESPACE/NAME` and UID of the Service's Gateway, if the Gateway seems to be deleted.
+    /// The writer checks again, because the Gateway may be so new that only another replica has
+    /// seen it.
     pub(crate) missing: Option<(String, String)>,
 }
 
@@ -61,6 +64,7 @@ impl GatewayServices {
         if ["Gateway", "GatewayClass"].iter().any(|kind| cluster.unreadable.contains(kind)) {
             return plan;
         }
+
         let wanted = self.wanted_ports(cluster, choices);
         let Some(nodes) = self.nodes_service(cluster).filter(|it| !it.is_terminating()) else {
             plan.obstacles = self.waiting_for_nodes_service(&wanted, cluster);
@@ -85,6 +89,7 @@ impl GatewayServices {
             let with_index =
                 |it: &u16| Some((*it, *assigned.get(&(gateway.uid().to_owned(), *it))?));
             let ports = Ports::from_iter(numbers.iter().filter_map(with_index));
+
             if ports.len() < numbers.len() {
                 plan.obstacles.insert(name.clone(), Condition::fails("NoResources", NO_PORT));
             }
@@ -92,13 +97,14 @@ impl GatewayServices {
             {
                 plan.notes.insert(name.clone(), note);
             }
+
             if !ports.is_empty() {
                 updated.insert(gateway.uid());
                 plan.writes.extend(self.update(gateway, &ports, cluster).map(|it| (name, it)));
             }
         }
 
-        // The other Services keep their ports, such as those of refused Gateways.
+        // The remaining Services, such as those of refused Gateways, keep their ports.
         for gateway in cluster.all::<Gateway>().filter(|it| !updated.contains(it.uid())) {
             let change =
                 self.maintain(gateway, &leases.of_gateway(gateway.uid()), cluster, choices);
@@ -109,7 +115,8 @@ impl GatewayServices {
         plan
     }
 
-    /// The Gateways that need a new lease, which cannot be stored. All others keep working.
+    /// Returns the `Programmed` condition of each Gateway whose Service needs a change while the
+    /// nodes' Service, which stores the leases, is missing. All other Gateways keep working.
     fn waiting_for_nodes_service(
         &self,
         wanted: &[(&Gateway, BTreeSet<u16>)],
@@ -145,6 +152,7 @@ impl GatewayServices {
 
         let mut wanted = Vec::from_iter(by_name.into_values());
         wanted.sort_by_key(|(gateway, _)| &gateway.metadata.creation_timestamp);
+
         if cluster.hides_listener_sets() {
             for (gateway, numbers) in &mut wanted {
                 let held = self.service_of(gateway, cluster).into_iter().flat_map(ports);
@@ -166,7 +174,7 @@ impl GatewayServices {
             return Some(ServiceChange::apply(None, manifest));
         };
 
-        // This comes first, because it also succeeds if the manifest is invalid.
+        // A repair comes first, because it succeeds even if the manifest is invalid.
         if let Some(repair) = self.repair(held, assigned, cluster) {
             return Some(repair);
         }
@@ -188,17 +196,20 @@ impl GatewayServices {
         if let Some(repair) = self.repair(held, leased, cluster) {
             return Some(repair);
         }
+
         if leased.is_empty() || !choices.verdict(&gateway.full_name()).has_own_address() {
             return None;
         }
         Some(ServiceChange::apply(Some(held), self.cautious_manifest(gateway, held, cluster)?))
     }
 
-    /// The change after which a Service has both owners, and leads only to its own ports.
+    /// Returns a change that adds the missing owners of a Service, or else corrects the ports that
+    /// are not assigned to it.
     fn repair(&self, held: &Service, assigned: &Ports, cluster: &Cluster) -> Option<ServiceChange> {
         if held.is_terminating() {
             return None;
         }
+
         let patch = match with_owners(held, &self.owners(cluster)) {
             Some(owners) => json!({ "metadata": { "ownerReferences": owners } }),
             None => json!({ "spec": { "ports": corrected_ports(held, assigned)? } }),
@@ -212,6 +223,7 @@ impl GatewayServices {
             choices.verdict(&gateway.full_name()).has_own_address()
                 || cluster.class_of(gateway).is_none()
         };
+
         let removal = |(uid, service): (&str, &Service)| {
             let missing = match gateways.get(uid) {
                 _ if service.is_terminating() => return None,

@@ -14,12 +14,13 @@ pub(crate) struct GatewayServices {
     pub(crate) ports: PortRange,
 }
 
-/// What all Services have in common.
+/// The settings that the Services of all Gateways share.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Template {
-    /// The namespace and the name of the nodes' Service.
+    /// The namespace of the nodes' Service.
     pub(crate) namespace: String,
+    /// The name of the nodes' Service.
     pub(super) owner: String,
     #[serde(default)]
     pub(super) annotations: BTreeMap<String, String>,
@@ -34,8 +35,8 @@ pub(crate) struct PortRange {
 }
 
 impl Template {
-    /// Whether an object of the chart may be of the same Helm release as the nodes. `helm template` does
-    /// not record the namespace of a release.
+    /// Whether an object of the chart may belong to the same Helm release as the nodes. A missing
+    /// release namespace matches, because `helm template` does not record it.
     pub(crate) fn may_share_release_with(&self, object: &Object) -> bool {
         const RELEASE_LABEL: &str = "app.kubernetes.io/instance";
         let namespace = object.annotation("meta.helm.sh/release-namespace");
@@ -50,7 +51,7 @@ impl Template {
 }
 
 impl PortRange {
-    /// The name by which rules mean one of them.
+    /// Returns the name by which rules refer to the port at `index`.
     pub(super) fn name(&self, index: usize) -> String {
         format!("{}-{index}", self.name)
     }
@@ -64,6 +65,7 @@ impl FromStr for PortRange {
             let count = count.parse().ok().filter(|it| (1..=PORTS_PER_NODE).contains(it))?;
             Some(PortRange { name: name.to_owned(), count })
         });
+
         range.filter(|it| is_port_name(&it.name(it.count - 1))).ok_or_else(|| {
             format!(
                 "write the name of a range in the nodes' --port, and its size of up to \

@@ -16,8 +16,8 @@ pub(super) const FIELD: &str = "loadBalancerSourceRanges";
 const NOBODY: &str = "192.0.2.0/32";
 
 impl Template {
-    /// The ranges that both the template and the Gateway admit, if both have some. The error is the
-    /// message with which the Gateway is refused.
+    /// Intersects the source ranges of the template and of the Gateway. Returns `None` unless both
+    /// have ranges. The error is the message with which the Gateway is refused.
     pub(crate) fn source_ranges(&self, gateway: &Gateway) -> Result<Option<Vec<String>>, String> {
         let of_template = listed(self.spec.get(FIELD));
         let annotation = gateway.spec.infrastructure.annotations.get(ANNOTATION);
@@ -37,7 +37,8 @@ impl Template {
         Ok(Some(common))
     }
 
-    /// The ranges of a Service that the template still admits, if both have some.
+    /// Intersects the source ranges of the template and of an existing Service. Returns `None`
+    /// unless both have ranges.
     pub(super) fn remaining_ranges(&self, held: &Service) -> Option<Vec<String>> {
         let limits = parse(listed(self.spec.get(FIELD)).into_iter()).ok()?;
         let admitted = parse(listed(held.spec.rest.get(FIELD)).into_iter()).ok()?;

@@ -15,18 +15,20 @@ use crate::sync::kubernetes::backoff::Backoff;
 use crate::sync::kubernetes::resources::version_path;
 use crate::sync::kubernetes::watch::Change;
 
-/// The pause after a plan. It bounds the requests while another controller keeps undoing them.
+/// The pause after applying a plan. It limits the request rate while another controller keeps
+/// undoing the changes.
 const MIN_PAUSE: Duration = Duration::from_millis(200);
 
 /// Why Services could not be written.
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct Failures {
-    /// By the `NAMESPACE/NAME` of their Gateways.
+    /// The error for each Gateway's Service, keyed by the Gateway's `NAMESPACE/NAME`.
     pub(crate) gateways: BTreeMap<String, String>,
     pub(crate) anchor: Option<String>,
 }
 
-/// Follows the newest plan until its sender is dropped. A change of the `failures` is also signalled to `wake`.
+/// Applies the newest plan, until the sender of `plans` is dropped. Notifies `wake` whenever
+/// `failures` changes.
 pub(crate) async fn run(
     api: Api,
     mut plans: watch::Receiver<Plan>,
@@ -41,16 +43,19 @@ pub(crate) async fn run(
         let mut found = Failures::default();
         let written = write(&api, &plan, &mut found).await;
 
-        // A conflict usually means that a newer plan is on its way. It is a failure only if none comes.
+        // A conflict usually means that a newer plan is on its way, so it is reported only if the
+        // same plan fails again.
         let is_repeated = failed_plan.take().as_ref() == Some(&plan);
         let is_reported = is_repeated || !written.as_ref().is_err_and(may_be_outdated);
         if is_reported && failures.send_replace(found.clone()) != found {
             // A full channel wakes its receiver anyway.
             let _ = wake.try_send(Change::DutyDone);
         }
+
         if !plan.changes_nothing() {
             sleep(MIN_PAUSE).await;
         }
+
         let Err(refused) = written else {
             backoff = Backoff::default();
             continue;
@@ -60,7 +65,8 @@ pub(crate) async fn run(
             logged.clone_from(&refused.why);
         }
 
-        // One team's wrong Gateway does not delay the next plan.
+        // A new plan ends the backoff, so that one team's invalid Gateway does not delay the
+        // others.
         if let Ok(Err(_)) = timeout(backoff.after(&refused), plans.wait_for(|it| *it != plan)).await
         {
             return;
@@ -88,12 +94,14 @@ async fn write(api: &Api, plan: &Plan, failures: &mut Failures) -> Result<(), Re
             result = result.and(Err(refused));
         }
     }
+
     if let Some(change) = &plan.anchor
         && let Err(refused) = send(api, change).await
     {
         failures.anchor = Some(refused.why.clone());
         result = result.and(Err(refused));
     }
+
     for removal in &plan.removals {
         result = result.and(remove(api, removal).await);
     }
@@ -122,6 +130,7 @@ async fn remove(api: &Api, Removal { path, uid, missing }: &Removal) -> Result<(
             return Ok(());
         }
     }
+
     api.delete(path, uid).await?;
     tracing::info!(path, "the Service of a Gateway was deleted");
     Ok(())

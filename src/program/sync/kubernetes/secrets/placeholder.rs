@@ -1,4 +1,4 @@
-//! The self-signed certificate for hosts that have no other, like that of ingress-nginx.
+//! A self-signed fallback certificate for hosts without a certificate, as ingress-nginx has.
 //!
 //! CDNs and load balancers that encrypt without verifying depend on it.
 
@@ -12,13 +12,15 @@ use crate::sync::prefix::SharedPrefix;
 
 const NAME: &str = "default.tradewind.invalid";
 
-/// Uploads it unless it is among the `held` uploads, and takes it out of those, so that it stays.
+/// Uploads the placeholder certificate unless `held` has a usable one. Also removes the placeholder
+/// from `held`, so that it is not deleted as obsolete.
 pub(super) async fn keep(prefix: &SharedPrefix, held: &mut Vec<UploadRow>) -> Result<(), Failure> {
     let source = format!("{}{DEFAULT_SOURCE}", prefix.text);
     let known = held.extract_if(.., |row| row.source == source && row.name == NAME).next();
     if known.is_some_and(|row| !row.exposed) {
         return Ok(());
     }
+
     let names = [NAME.to_owned()];
     let failed = |error: rcgen::Error| Failure::failed(error.to_string());
     let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failed)?;
