@@ -71,7 +71,8 @@ impl Backends {
             let name = &reference.name;
             let kind = reference.kind.as_deref().unwrap_or("Service");
             let namespace = reference.namespace.as_deref().unwrap_or(route.namespace());
-            let (weight, known) = (reference.weight.unwrap_or(1), backends.sets.len());
+            let weight = reference.weight.unwrap_or(1);
+            let sets_before = backends.sets.len();
 
             if kind != "Service" || !matches!(&*reference.group, "" | "core") {
                 backends.fail("InvalidKind", format!("{kind} {name} is no Service"));
@@ -86,7 +87,8 @@ impl Backends {
                 backends.add_with_policy(&Reference { weight, ..plain }, surroundings);
             }
 
-            if backends.sets.len() == known {
+            let is_unresolved = backends.sets.len() == sets_before;
+            if is_unresolved {
                 if surroundings.gateways.choices.has_gateway_services {
                     backends.failing_weight += weight;
                 }
@@ -160,7 +162,8 @@ impl Backends {
 
         let own = service.and_then(|service| service.port(port));
         let has_port = own.is_some() || is_external || service.is_none_or(|it| it.ports.is_empty());
-        let Some(number) = own.map_or(port.number(), |own| own.port).filter(|_| has_port) else {
+        let number = if has_port { own.map_or(port.number(), |own| own.port) } else { None };
+        let Some(number) = number else {
             let message = format!("{namespace}/{name} has no port {}", json!(port));
             return self.fail("BackendNotFound", message);
         };
@@ -236,7 +239,9 @@ impl Backends {
         }
 
         let sets: Vec<Set> = self.sets.into_iter().filter(|set| set.weight > 0).collect();
-        self.notes.into_iter().for_each(|note| draft.note(note));
+        for note in self.notes {
+            draft.note(note);
+        }
 
         if self.failing_weight > 0 && !sets.is_empty() {
             let total = self.failing_weight + sets.iter().map(|set| set.weight).sum::<u64>();
@@ -258,7 +263,8 @@ impl Backends {
 pub(super) fn all_services(cluster: &Cluster) -> Vec<Set> {
     let mut backends = Backends::default();
     for service in cluster.all::<Service>() {
-        let (namespace, name) = (service.namespace(), service.name());
+        let namespace = service.namespace();
+        let name = service.name();
         for number in service.spec.ports.iter().filter(|it| it.is_tcp()).filter_map(|it| it.port) {
             let port = &Port::Number(number);
             backends.add(&Reference::new(namespace, name, port, "http"), cluster);

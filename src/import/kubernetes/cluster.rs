@@ -97,7 +97,10 @@ impl Cluster {
         if let Ok(Page { kind, items: Some(items), .. }) = Page::deserialize(&body)
             && kind.ends_with("List")
         {
-            return items.into_iter().for_each(|item| self.add(item, file, all));
+            for item in items {
+                self.add(item, file, all);
+            }
+            return;
         }
 
         let Some(object) = AnyObject::read(None, body, file) else { return };
@@ -153,8 +156,13 @@ impl Cluster {
     /// Replaces all objects of a kind.
     pub fn replace(&mut self, kind: &str, objects: Vec<AnyObject>) {
         let keys: Vec<Key> = self.of_kind(kind).map(|object| object.key.clone()).collect();
-        keys.iter().for_each(|key| self.remove(key));
-        objects.into_iter().for_each(|object| self.put(object));
+        for key in &keys {
+            self.remove(key);
+        }
+
+        for object in objects {
+            self.put(object);
+        }
     }
 
     pub fn of_kind<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a AnyObject> {

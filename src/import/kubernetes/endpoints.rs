@@ -14,7 +14,8 @@ use crate::weights::Set;
 pub(super) fn fill(set: &mut Set, cluster: &Cluster) {
     let Some(origin) = &set.origin else { return };
 
-    let (mut ready, mut terminating) = (BTreeSet::new(), BTreeSet::new());
+    let mut ready = BTreeSet::new();
+    let mut terminating = BTreeSet::new();
     for slice in cluster.slices(&origin.service.0, &origin.service.1) {
         let mut ports = slice.spec.ports.iter().filter(|port| port.name == origin.port_name);
         let Some(port) = ports.find_map(|port| port.port) else { continue };
@@ -30,12 +31,12 @@ pub(super) fn fill(set: &mut Set, cluster: &Cluster) {
                 continue;
             };
 
-            addresses.extend(endpoint.addresses.first().map(
-                |address| match address.contains(':') {
-                    true => format!("[{address}]:{port}"),
-                    false => format!("{address}:{port}"),
-                },
-            ));
+            let Some(address) = endpoint.addresses.first() else { continue };
+            if address.contains(':') {
+                addresses.insert(format!("[{address}]:{port}"));
+            } else {
+                addresses.insert(format!("{address}:{port}"));
+            }
         }
     }
 
@@ -74,7 +75,9 @@ pub fn refresh_endpoints(
         if new.notes != old.notes {
             return None;
         }
-        changed.extend((new.rule.data != old.rule.data).then_some(index));
+        if new.rule.data != old.rule.data {
+            changed.push(index);
+        }
         *old = new;
     }
 

@@ -234,7 +234,8 @@ impl<'a> ParentGateway<'a> {
         if kind.as_deref() == Some("ListenerSet") {
             let set = cluster.find(namespace, name);
             let gateway = gateway_of(set?, cluster)?;
-            let (namespace, name) = (gateway.namespace(), gateway.name());
+            let namespace = gateway.namespace();
+            let name = gateway.name();
             return Some(ParentGateway { namespace, name, object: Some(gateway), set });
         }
 

@@ -12,7 +12,8 @@ pub(super) fn read_match(written: &Value) -> Match {
     let mut found = Match { notes: written.notes("spec.rules.matches"), ..Match::default() };
 
     let is_expression = written.method.r#type == Some(MatchType::RegularExpression);
-    let (service, name) = (written.method.service.as_deref(), written.method.method.as_deref());
+    let service = written.method.service.as_deref();
+    let name = written.method.method.as_deref();
     let mut part = |text: Option<&str>| match text {
         Some(text) if !is_expression => literal(text),
         Some(text) if found.check_expression(text) => format!("(?:{text})"),

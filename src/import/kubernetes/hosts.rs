@@ -129,8 +129,11 @@ fn excluded(
 
     let over_http = plain.or(tls.clone()).unwrap_or_default();
     let over_https = tls.unwrap_or_else(|| {
-        let others = tls_hosts.0.iter().flatten().filter(|_| scheme.is_none());
-        &over_http | &foreign(narrower(listeners[0].host.as_deref(), others), true)
+        let mut others = BTreeSet::new();
+        if scheme.is_none() {
+            others = narrower(listeners[0].host.as_deref(), tls_hosts.0.iter().flatten());
+        }
+        &over_http | &foreign(others, true)
     });
     [over_http, over_https]
 }

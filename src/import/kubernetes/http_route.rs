@@ -81,10 +81,11 @@ pub(super) fn add_text_conditions(
             found.notes.push(Note::closing(what, "correct the condition"));
             // Requests without the header or parameter belong to other routes in any case.
             if !name.is_empty() {
-                let entries =
-                    found.alternative.entry(other.to_owned()).or_insert_with(|| json!([]));
-                let entry = json!({ "name": key, "present": true });
-                entries.as_array_mut().into_iter().for_each(|list| list.push(entry.clone()));
+                push_condition(
+                    &mut found.alternative,
+                    other,
+                    json!({ "name": key, "present": true }),
+                );
             }
             continue;
         }
@@ -98,14 +99,21 @@ pub(super) fn add_text_conditions(
             let entries = alternative.entry(exact.to_owned()).or_insert_with(|| json!({}));
             entries[&key] = json!(value);
         } else {
-            let entry = match is_expression {
-                true => json!({ "name": key, "regex": format!("^(?:{value})$") }),
-                false => json!({ "name": key, "exact": value }),
+            let entry = if is_expression {
+                json!({ "name": key, "regex": format!("^(?:{value})$") })
+            } else {
+                json!({ "name": key, "exact": value })
             };
-            let entries = alternative.entry(other.to_owned()).or_insert_with(|| json!([]));
-            entries.as_array_mut().into_iter().for_each(|list| list.push(entry.clone()));
+            push_condition(alternative, other, entry);
         }
     }
 
     names.len()
+}
+
+fn push_condition(alternative: &mut Map<String, Value>, field: &str, condition: Value) {
+    let entries = alternative.entry(field.to_owned()).or_insert_with(|| json!([]));
+    if let Some(list) = entries.as_array_mut() {
+        list.push(condition);
+    }
 }

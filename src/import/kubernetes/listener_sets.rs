@@ -38,14 +38,18 @@ impl<'a> Listeners<'a> {
     pub fn of(cluster: &'a Cluster) -> Listeners<'a> {
         let mut all = Listeners::default();
         for gateway in cluster.gateways() {
-            gateway.spec.listeners.iter().for_each(|spec| all.add(gateway, gateway, spec));
+            for spec in &gateway.spec.listeners {
+                all.add(gateway, gateway, spec);
+            }
         }
 
         let mut sets: Vec<&ListenerSet> = cluster.all().collect();
         sets.sort_by_key(|set| &set.metadata.creation_timestamp);
         for set in sets {
             if let Some(gateway) = gateway_of(set, cluster).filter(|it| allows(it, set, cluster)) {
-                set.spec.listeners.iter().for_each(|spec| all.add(gateway, set, spec));
+                for spec in &set.spec.listeners {
+                    all.add(gateway, set, spec);
+                }
             }
         }
 
@@ -66,7 +70,9 @@ impl<'a> Listeners<'a> {
 
         // The Gateway's own listeners never conflict, because the ages of their routes decide
         // between them.
-        let conflict = conflict.filter(|_| owner.key != gateway.key);
+        if owner.key == gateway.key {
+            conflict = None;
+        }
 
         let listener = GatewayListener { gateway, owner, spec, conflict };
         self.by_owner.entry(&owner.key).or_default().push(listener);

@@ -67,7 +67,8 @@ pub(super) fn policy_notes(
     notes.extend(policies.notes(Target { kind: "Namespace", name: namespace, ..target }));
 
     if let Some(set) = gateway.set {
-        let (namespace, name) = (set.namespace(), set.name());
+        let namespace = set.namespace();
+        let name = set.name();
         notes.extend(policies.notes(Target { kind: "ListenerSet", namespace, name, ..target }));
         notes.extend(set.spec.notes(&format!("{}, spec", set.source())));
     }
@@ -144,8 +145,12 @@ fn authorities(gateway: &Gateway, validation: &FrontendValidation) -> impl Itera
 }
 
 fn validation<'a>(spec: &'a GatewaySpec, listener: &'a Listener) -> Option<&'a FrontendValidation> {
+    let of_listener = listener.tls.frontend_validation.as_ref();
+    if of_listener.is_some() || !listener.terminates_tls() {
+        return of_listener;
+    }
+
     let frontend = &spec.tls.frontend;
     let of_port = frontend.per_port.iter().find(|one| one.port == listener.port);
-    let of_gateway = of_port.map_or(&frontend.default, |one| &one.tls).validation.as_ref();
-    listener.tls.frontend_validation.as_ref().or(of_gateway.filter(|_| listener.terminates_tls()))
+    of_port.map_or(&frontend.default, |one| &one.tls).validation.as_ref()
 }

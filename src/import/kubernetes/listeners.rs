@@ -323,7 +323,8 @@ impl AtListener<'_> {
     /// port to be assigned.
     fn port(&self) -> Result<Option<NodePort>, Condition> {
         let GatewayListener { gateway, spec, .. } = self.listener;
-        let (gateways, name) = (&self.surroundings.gateways, gateway.full_name());
+        let gateways = &self.surroundings.gateways;
+        let name = gateway.full_name();
         if gateways.choices.route_kinds(gateway, spec).is_empty() {
             return Err(Condition::fails("NoMatchingParent", UNMAPPED));
         }

@@ -88,19 +88,21 @@ pub(crate) fn effect(key: &str, value: &Value) -> Effect {
 
 /// Closing notes for the annotations with which some controllers protect a Service.
 pub(crate) fn protection_of_service(service: &Object) -> Vec<Note> {
-    let notes = service.annotations().filter_map(|(key, value)| {
-        if key.ends_with("cloud.google.com/backend-config") {
-            let what = format!("{key} of its Service: a BackendConfig can require authentication");
-            return Some(Note::closing(what, "write that as filters, or remove the annotation"));
+    service.annotations().filter_map(|(key, value)| service_protection_note(key, value)).collect()
+}
+
+fn service_protection_note(key: &str, value: &Value) -> Option<Note> {
+    if key.ends_with("cloud.google.com/backend-config") {
+        let what = format!("{key} of its Service: a BackendConfig can require authentication");
+        return Some(Note::closing(what, "write that as filters, or remove the annotation"));
+    }
+
+    match effect(key, value) {
+        Effect::Untranslated(note) if note.closes && !key.starts_with("nginx.ingress.") => {
+            Some(note)
         }
-        match effect(key, value) {
-            Effect::Untranslated(note) if note.closes && !key.starts_with("nginx.ingress.") => {
-                Some(note)
-            }
-            _ => None,
-        }
-    });
-    notes.collect()
+        _ => None,
+    }
 }
 
 fn contains_any(text: &str, words: &str) -> bool {

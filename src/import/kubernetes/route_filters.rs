@@ -4,7 +4,7 @@ use serde_json::{Map, Value, json};
 use tradewind_rules::schema::quantity::parse_duration;
 
 use super::api::route::{
-    Cors, Header, HeaderModifier, PathModifier, Redirect, RouteFilter, RouteRule, Session,
+    Cors, Header, HeaderModifier, PathModifier, Redirect, Rewrite, RouteFilter, RouteRule, Session,
     SessionCarrier,
 };
 use crate::draft::Draft;
@@ -24,16 +24,7 @@ pub(super) fn apply(filters: &[RouteFilter], draft: &mut Draft) {
                 headers("responseHeaders", &filter.response_header_modifier, draft)
             }
             "RequestRedirect" => redirect(&filter.request_redirect, draft),
-            "URLRewrite" => {
-                let rewrite = &filter.url_rewrite;
-                let mut settings = path(&rewrite.path);
-                if let Some(host) = &rewrite.hostname {
-                    settings.insert("host".to_owned(), json!(host));
-                }
-                if !settings.is_empty() {
-                    draft.filters.add("rewrite", Value::Object(settings));
-                }
-            }
+            "URLRewrite" => url_rewrite(&filter.url_rewrite, draft),
             "CORS" => cors(&filter.cors, draft),
             // Mirrors are translated in `route_mirrors`.
             "RequestMirror" => {}
@@ -53,11 +44,14 @@ pub(super) fn apply(filters: &[RouteFilter], draft: &mut Draft) {
 /// Translates the filters of one of several backends into edits of request headers. Any other kind
 /// of filter results in a closing note.
 pub(super) fn of_backend(filters: &[RouteFilter]) -> Result<Option<Value>, Note> {
+    if filters.iter().any(|filter| filter.r#type != "RequestHeaderModifier") {
+        return Err(for_whole_rule());
+    }
+
     let mut own = Draft::default();
     apply(filters, &mut own);
     let edits: Option<Vec<Value>> =
         own.filters.0.iter_mut().map(|filter| filter.remove("requestHeaders")).collect();
-    let edits = edits.filter(|_| filters.iter().all(|it| it.r#type == "RequestHeaderModifier"));
     edits.map(|mut edits| edits.pop()).ok_or_else(for_whole_rule)
 }
 
@@ -72,9 +66,10 @@ fn headers(key: &str, edits: &HeaderModifier, draft: &mut Draft) {
     for (headers, edit) in [(&edits.set, HeaderEdit::Set), (&edits.add, HeaderEdit::Add)] {
         for Header { name, value } in headers {
             let is_host = key == "requestHeaders" && name.eq_ignore_ascii_case("host");
-            match is_host {
-                true => draft.filters.add("rewrite", json!({ "host": value })),
-                false => draft.filters.header(key, edit, name, value),
+            if is_host {
+                draft.filters.add("rewrite", json!({ "host": value }));
+            } else {
+                draft.filters.header(key, edit, name, value);
             }
         }
     }
@@ -95,6 +90,17 @@ fn path(path: &PathModifier) -> Map<String, Value> {
         settings.insert("prefix".to_owned(), json!(prefix));
     }
     settings
+}
+
+fn url_rewrite(rewrite: &Rewrite, draft: &mut Draft) {
+    let mut settings = path(&rewrite.path);
+    if let Some(host) = &rewrite.hostname {
+        settings.insert("host".to_owned(), json!(host));
+    }
+
+    if !settings.is_empty() {
+        draft.filters.add("rewrite", Value::Object(settings));
+    }
 }
 
 fn redirect(redirect: &Redirect, draft: &mut Draft) {
@@ -200,9 +206,10 @@ fn session_persistence(session: &Session, draft: &mut Draft) {
     }
 
     let is_permanent = session.cookie.lifetime_type == "Permanent";
+    let lifetime = if is_permanent { absolute } else { None };
     let cookie = Cookie {
         name: name(&session.cookie),
-        max_age: absolute.filter(|_| is_permanent).into_iter().chain(idle).min(),
+        max_age: lifetime.into_iter().chain(idle).min(),
         path: text(&session.cookie.path),
         ..Cookie::default()
     };

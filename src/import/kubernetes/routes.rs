@@ -53,7 +53,8 @@ struct Variant {
 /// Adds the rules of all routes.
 pub(super) fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteState> {
     let gateways = Gateways::of(cluster, &all.choices);
-    let (listeners, policies) = (Listeners::of(cluster), Policies::of(cluster));
+    let listeners = Listeners::of(cluster);
+    let policies = Policies::of(cluster);
     let surroundings = Surroundings { cluster, gateways, listeners, policies };
     let attached: Vec<(&Route, Attachment)> =
         cluster.routes().map(|route| (route, Attachment::of(route, &surroundings))).collect();
@@ -157,7 +158,8 @@ fn tls_hosts(
     let Surroundings { gateways, listeners, .. } = surroundings;
     let mut by_port: BTreeMap<NodePort, TlsHosts> = BTreeMap::new();
     for GatewayListener { gateway, spec, .. } in listeners.all().filter(|it| it.spec.is_https()) {
-        let (name, mapping) = (gateway.full_name(), gateways.choices.mapping(gateway, spec));
+        let name = gateway.full_name();
+        let mapping = gateways.choices.mapping(gateway, spec);
         let is_ordinary = mapping.is_none() && gateways.serves(&name)
             || gateways.choices.verdict(&name).place == Place::OwnAndShared;
         for port in mapping.into_iter().chain(is_ordinary.then_some(&None)) {
@@ -227,7 +229,9 @@ fn read_rule(
         conditions.push(one.conditions);
         notes.extend(one.notes);
     }
-    notes.into_iter().for_each(|note| draft.note(note));
+    for note in notes {
+        draft.note(note);
+    }
 
     regions::read(route, &mut draft);
     route_filters::apply(&rule.filters, &mut draft);
@@ -308,8 +312,12 @@ fn for_each_group(candidate: &Candidate, groups: &[HostGroup]) -> Vec<Candidate>
         draft.hosts.clone_from(&group.hosts);
         draft.exclusions = exclusions(group, &draft);
 
-        group.notes.iter().for_each(|note| draft.note(note.clone()));
-        group.client_checks.iter().for_each(|it| it.apply(&mut draft, group.scheme.is_none()));
+        for note in &group.notes {
+            draft.note(note.clone());
+        }
+        for check in &group.client_checks {
+            check.apply(&mut draft, group.scheme.is_none());
+        }
 
         if let Some(scheme) = group.scheme {
             for alternative in &mut draft.alternatives {
@@ -351,7 +359,9 @@ fn report_unserved_hosts(
     all: &mut Translation,
 ) {
     let source = route.source();
-    attachment.notes.iter().for_each(|note| all.note(&source, note.clone()));
+    for note in &attachment.notes {
+        all.note(&source, note.clone());
+    }
 
     // In a cluster, the status of the route has the reason.
     if cluster.is_live() {

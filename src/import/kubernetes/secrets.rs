@@ -15,14 +15,8 @@ pub(super) fn ca(cluster: &Cluster, (kind, namespace, name): &Key) -> Option<Str
         return data(cluster, namespace, name).remove("ca.crt");
     }
 
-    cluster
-        .get(kind, namespace, name)?
-        .typed::<ConfigMap>()?
-        .spec
-        .data
-        .get("ca.crt")?
-        .as_str()
-        .map(str::to_owned)
+    let config_map = cluster.get(kind, namespace, name)?.typed::<ConfigMap>()?;
+    config_map.spec.data.get("ca.crt")?.as_str().map(str::to_owned)
 }
 
 /// Resolves an entry of `caCertificateRefs` to PEM. The error is the `ResolvedRefs` condition of

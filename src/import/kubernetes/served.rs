@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use tradewind_model::ledger::certificate::{LAST_DEFAULT_NAME, covers};
 
+use super::api::gateway::Listener;
 use super::api::ingress::IngressTls;
 use super::api::object::{Gateway, Ingress, Key, Object};
 use super::api::references::ObjectReference;
@@ -83,7 +84,8 @@ impl<'a> Served<'a> {
         };
 
         for listener @ GatewayListener { gateway, spec, .. } in Listeners::of(cluster).all() {
-            let (name, mapping) = (gateway.full_name(), choices.mapping(gateway, spec));
+            let name = gateway.full_name();
+            let mapping = choices.mapping(gateway, spec);
             let is_ordinary =
                 mapping.map_or(chosen.serves(&name) && spec.is_supported(), Option::is_none);
             if is_ordinary {
@@ -135,29 +137,8 @@ impl<'a> Served<'a> {
             return Vec::new();
         }
 
-        let resolve = |reference: &ObjectReference| {
-            let namespace = reference.namespace.as_deref().unwrap_or(owner.namespace());
-            let (kind, name) = (reference.kind.as_deref().unwrap_or("Secret"), reference.name());
-
-            if kind != "Secret" || !reference.group.is_empty() {
-                let message = format!("{kind} {name} is not a Secret of the core group");
-                return Err(Condition::fails("InvalidCertificateRef", message));
-            }
-            if !is_granted("Secret", namespace, name, owner, cluster) {
-                let message = format!("no ReferenceGrant allows the Secret {namespace}/{name}");
-                return Err(Condition::fails("RefNotPermitted", message));
-            }
-
-            Ok(TlsReference {
-                secret: (namespace.to_owned(), name.to_owned()),
-                namespace: owner.namespace().to_owned(),
-                object: owner.source(),
-                ignored: Vec::new(),
-                is_default: false,
-                hosts: Hosts::OfListener(listener.host()),
-            })
-        };
-        listener.tls.certificate_refs.iter().map(resolve).collect()
+        let references = listener.tls.certificate_refs.iter();
+        references.map(|reference| of_listener(reference, listener, owner, cluster)).collect()
     }
 }
 
@@ -213,6 +194,36 @@ impl TlsReference {
     }
 }
 
+/// Resolves one entry of a listener's `certificateRefs`. `owner` is its Gateway or ListenerSet.
+fn of_listener(
+    reference: &ObjectReference,
+    listener: &Listener,
+    owner: &Object,
+    cluster: &Cluster,
+) -> Result<TlsReference, Condition> {
+    let namespace = reference.namespace.as_deref().unwrap_or(owner.namespace());
+    let kind = reference.kind.as_deref().unwrap_or("Secret");
+    let name = reference.name();
+
+    if kind != "Secret" || !reference.group.is_empty() {
+        let message = format!("{kind} {name} is not a Secret of the core group");
+        return Err(Condition::fails("InvalidCertificateRef", message));
+    }
+    if !is_granted("Secret", namespace, name, owner, cluster) {
+        let message = format!("no ReferenceGrant allows the Secret {namespace}/{name}");
+        return Err(Condition::fails("RefNotPermitted", message));
+    }
+
+    Ok(TlsReference {
+        secret: (namespace.to_owned(), name.to_owned()),
+        namespace: owner.namespace().to_owned(),
+        object: owner.source(),
+        ignored: Vec::new(),
+        is_default: false,
+        hosts: Hosts::OfListener(listener.host()),
+    })
+}
+
 /// Builds the reference for an entry of `spec.tls`. The entry applies to the hosts that it lists,
 /// or to all hosts of the Ingress if it lists none. A listed host without a rule in the Ingress is
 /// ignored.
@@ -236,7 +247,8 @@ fn of_ingress(ingress: &Ingress, entry: &IngressTls) -> TlsReference {
 
     let namespace = ingress.namespace().to_owned();
     let secret = (namespace.clone(), entry.secret_name.clone());
-    let (object, hosts) = (format!("Ingress {}", ingress.full_name()), Hosts::OfIngress(hosts));
+    let object = format!("Ingress {}", ingress.full_name());
+    let hosts = Hosts::OfIngress(hosts);
     TlsReference { secret, namespace, object, ignored, is_default: false, hosts }
 }
 

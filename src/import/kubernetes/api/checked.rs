@@ -38,7 +38,8 @@ impl<T: DeserializeOwned + Default> Checked<T> {
                 Err(error) => error,
             };
 
-            let (path, why) = (Vec::from_iter(error.path()), error.inner().to_string());
+            let path = Vec::from_iter(error.path());
+            let why = error.inner().to_string();
             let misfit = repair(&mut document, &path, why.ends_with("expected a sequence"));
             if !misfit.as_ref().unwrap_or(&document).is_null() {
                 let keys = path.iter().filter(|it| matches!(it, Segment::Map { .. }));

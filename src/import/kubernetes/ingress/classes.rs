@@ -174,7 +174,8 @@ impl<'a> Classes<'a> {
                 all.note(&flag, Note::fault(what, "create it, or correct the flags"));
                 // A wrong flag must not delete the rules of the Ingresses that it was meant for.
                 if !self.names.contains(name.as_str()) && routed(cluster).any(is_left_out) {
-                    (all.input.is_incomplete, all.input.hides_ingresses) = (true, true);
+                    all.input.is_incomplete = true;
+                    all.input.hides_ingresses = true;
                 }
             } else if !self.names.contains(name.as_str()) {
                 all.note(

@@ -141,19 +141,7 @@ impl<'a> Hosts<'a> {
         let redirected = self.0.iter().filter(|(_, host)| host.has_redirect_site);
         let names = redirected.flat_map(|(name, host)| host.aliases.iter().chain([name]));
 
-        let site = |name: &&str| {
-            let mut draft = Draft {
-                name: format!("{name}-https"),
-                source: format!("ssl-redirect for {name}"),
-                hosts: vec![(*name).to_owned()],
-                ..Draft::default()
-            };
-            draft.set("site", json!({}));
-            add_https_redirect(&mut draft);
-            draft
-        };
-
-        names.collect::<BTreeSet<_>>().into_iter().map(site).collect()
+        names.collect::<BTreeSet<_>>().into_iter().copied().map(redirect_site).collect()
     }
 }
 
@@ -219,6 +207,18 @@ impl Host<'_> {
 
 fn is_root(entry: &Entry) -> bool {
     entry.path == "/" || entry.kind == PathKind::DefaultBackend
+}
+
+fn redirect_site(host: &str) -> Draft {
+    let mut draft = Draft {
+        name: format!("{host}-https"),
+        source: format!("ssl-redirect for {host}"),
+        hosts: vec![host.to_owned()],
+        ..Draft::default()
+    };
+    draft.set("site", json!({}));
+    add_https_redirect(&mut draft);
+    draft
 }
 
 pub(super) fn add_https_redirect(draft: &mut Draft) {

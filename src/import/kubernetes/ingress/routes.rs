@@ -358,7 +358,9 @@ impl<'a> Context<'a> {
         {
             add_https_redirect(&mut draft);
         }
-        if let Some(host) = shared.filter(|_| self.has_client_checks) {
+        if self.has_client_checks
+            && let Some(host) = shared
+        {
             check_clients(&host.client_checks, &mut draft);
         }
         if let Some(auth) = &annotations.external_auth {
@@ -372,11 +374,11 @@ impl<'a> Context<'a> {
             let note = shared.passthrough_note(host, ingress);
             // If the passthrough rule is closed, nodes terminate TLS, so this rule must match HTTPS
             // too.
-            draft
-                .alternatives
-                .iter_mut()
-                .filter(|_| note.is_none())
-                .for_each(|it| _ = it.insert("scheme".to_owned(), json!("http")));
+            if note.is_none() {
+                for alternative in &mut draft.alternatives {
+                    alternative.insert("scheme".to_owned(), json!("http"));
+                }
+            }
             draft.notes.extend(note);
         } else {
             draft.claim = Some(ingress.object.claim());

@@ -37,7 +37,8 @@ pub(crate) fn entries(ingress: &Ingress) -> Vec<Entry> {
     let mut entries: Vec<Entry> = Vec::new();
     let mut positions = BTreeMap::new();
     for rule in &ingress.spec.rules {
-        let (host, paths) = (rule.host(), &rule.http.paths);
+        let host = rule.host();
+        let paths = &rule.http.paths;
 
         // A rule whose paths cannot be read still claims its whole host.
         let whole_host = [Checked::<IngressPath>::default()];

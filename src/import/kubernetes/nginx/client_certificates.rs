@@ -38,7 +38,10 @@ pub(super) fn read(
     let mode = settings.text("auth-tls-verify-client");
     let pattern = settings.text("auth-tls-match-cn");
     let passes_pem = settings.flag("auth-tls-pass-certificate-to-upstream") == Some(true);
-    let secret = secret.filter(|_| !is_disabled)?;
+    if is_disabled {
+        return None;
+    }
+    let secret = secret?;
 
     let location = |name: &str| format!("auth-tls-{name} of the Ingress {}", ingress.full_name());
     let check =
@@ -101,7 +104,9 @@ fn names(pattern: &str) -> Option<Vec<String>> {
 /// headers that the checks do not set. Otherwise a client could forge these headers through another
 /// Ingress of the same pods.
 pub(crate) fn check_clients(checks: &BTreeSet<&ClientCheck>, draft: &mut Draft) {
-    checks.iter().for_each(|check| check.apply(draft, false));
+    for check in checks {
+        check.apply(draft, false);
+    }
 
     for header in HEADERS.iter().filter(|it| !checks.iter().any(|check| check.copied.contains(it)))
     {

@@ -93,7 +93,8 @@ impl<'a> ConfigMaps<'a> {
         // considered.
         let copies = match self.stored(name) {
             Some(own) => vec![own],
-            None => self.all_stored().filter(|_| is_nginx).collect(),
+            None if is_nginx => self.all_stored().collect(),
+            None => Vec::new(),
         };
         let copies: Vec<&ConfigMap> = copies.iter().filter_map(AnyObject::typed).collect();
         let stored = only(&copies);
@@ -132,8 +133,8 @@ impl<'a> ConfigMaps<'a> {
             // The input is marked as incomplete only if rules may have protection from a ConfigMap.
             // Otherwise an address list that was edited while `sync` was down would be kept beside
             // its new version.
-            let (was_incomplete, has_nothing_to_keep) =
-                (all.input.is_incomplete, self.has_never_applied());
+            let was_incomplete = all.input.is_incomplete;
+            let has_nothing_to_keep = self.has_never_applied();
             all.note_gap(&location, &why, &instead);
             all.input.is_incomplete = was_incomplete || !has_nothing_to_keep;
             all.input.stored.began_without_config_map = has_nothing_to_keep;

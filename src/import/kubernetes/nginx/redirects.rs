@@ -51,7 +51,9 @@ pub(super) fn aliases(settings: &mut Settings, draft: &mut Draft) -> Vec<String>
 fn redirect(url: &str) -> Option<Value> {
     let mut settings = json!({});
     let mut path = url;
-    if let Some((scheme, rest)) = url.split_once("://").filter(|_| !url.starts_with('/')) {
+    if !url.starts_with('/')
+        && let Some((scheme, rest)) = url.split_once("://")
+    {
         match scheme {
             "$scheme" => {}
             "http" | "https" => settings["scheme"] = json!(scheme),

@@ -25,17 +25,14 @@ pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) {
     for config_map in cluster.all::<ConfigMap>() {
         let is_named = |word| config_map.name().split('-').any(|part| part == word);
         for (key, value) in &config_map.spec.data {
-            let (Ok(number), Some(value)) = (key.parse::<u16>(), value.as_str()) else { continue };
+            let Ok(number) = key.parse::<u16>() else { continue };
+            let Some(value) = value.as_str() else { continue };
+
             if is_named("udp") {
                 all.note(&config_map.source(), Missing::Udp.note(&format!("port {number}")));
             } else if is_named("tcp") {
-                match draft(
-                    config_map,
-                    number,
-                    value,
-                    cluster,
-                    all.choices.mapped_tcp_services.get(&number),
-                ) {
+                let mapped = all.choices.mapped_tcp_services.get(&number);
+                match draft(config_map, number, value, cluster, mapped) {
                     Ok(draft) => all.drafts.push(draft),
                     Err(note) => all.note(&config_map.source(), note),
                 }

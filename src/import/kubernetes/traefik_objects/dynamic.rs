@@ -60,7 +60,9 @@ pub(super) fn unread<T>(checked: &Checked<T>) -> impl Iterator<Item = String> {
 
 /// Adds an unknown setting to `settings` for each field that could not be decoded.
 pub(super) fn with_unread<T>(mut settings: Value, spec: &Checked<T>) -> Value {
-    unread(spec).for_each(|key| settings[key] = json!(true));
+    for key in unread(spec) {
+        settings[key] = json!(true);
+    }
     settings
 }
 

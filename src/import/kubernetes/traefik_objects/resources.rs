@@ -70,14 +70,17 @@ fn add_routes(
     services: &mut Services<'_>,
     all: &mut Translation,
 ) {
-    let (spec, namespace) = (&object.spec, object.namespace());
+    let spec = &object.spec;
+    let namespace = object.namespace();
     let others = Fields::of(json!(spec.rest)).rest().into_iter();
     let mut unknown: Vec<String> =
         others.map(|(key, _)| format!("spec.{key}")).chain(unread(spec)).collect();
 
     // The routes of a child IngressRoute match only the requests that its parent passes on.
     let mut is_last = !spec.parent_refs.is_empty();
-    unknown.extend(is_last.then(|| "spec.parentRefs".to_owned()));
+    if is_last {
+        unknown.push("spec.parentRefs".to_owned());
+    }
 
     match admission {
         Admission::Served => {}
@@ -134,7 +137,8 @@ fn router_tls(tls: &RouteTls, namespace: &str) -> Value {
 }
 
 fn middleware(object: &Middleware, cluster: &Cluster, all: &mut Translation) -> Value {
-    let (spec, namespace) = (&object.spec, object.namespace());
+    let spec = &object.spec;
+    let namespace = object.namespace();
     let mut settings = with_unread(json!(spec.rest), spec);
 
     for (kind, own) in

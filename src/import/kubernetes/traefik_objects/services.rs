@@ -102,8 +102,8 @@ impl Services<'_> {
     /// Returns the URL of a Service, or `None` if the port has a name and the input lacks the
     /// Service. Traefik uses TLS for port 443 and for ports whose name begins with `https`.
     fn url(&self, target: &Backend) -> Option<String> {
-        let (namespace, name) =
-            (target.namespace.as_deref().unwrap_or(self.namespace), &target.name);
+        let namespace = target.namespace.as_deref().unwrap_or(self.namespace);
+        let name = &target.name;
         let service = self.cluster.find::<Service>(namespace, name);
         let own = service.and_then(|service| service.spec.port(&target.port));
         let number = own.map_or(target.port.number(), |own| own.port)?;

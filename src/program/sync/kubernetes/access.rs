@@ -28,8 +28,8 @@ pub(crate) fn find(kubeconfig: Option<&Path>) -> Result<Api, Failure> {
         return kubeconfig::api(path);
     }
 
-    if let (Some(host), Some(port)) =
-        (variable("KUBERNETES_SERVICE_HOST"), variable("KUBERNETES_SERVICE_PORT"))
+    if let Some(host) = variable("KUBERNETES_SERVICE_HOST")
+        && let Some(port) = variable("KUBERNETES_SERVICE_PORT")
     {
         let port: u16 =
             port.parse().map_err(|_| Failure::usage("KUBERNETES_SERVICE_PORT is no port"))?;

@@ -115,10 +115,13 @@ pub(super) fn patches(
             (is_stale && is_written_by_sync(object)).then_some(Value::Null)
         };
 
-        patches.extend(new.map(|new| match is_ingress {
-            true => patch(object, json!({ "loadBalancer": { "ingress": new } })),
-            false => patch(object, json!({ "addresses": new })),
-        }));
+        let Some(new) = new else { continue };
+        let new_status = if is_ingress {
+            json!({ "loadBalancer": { "ingress": new } })
+        } else {
+            json!({ "addresses": new })
+        };
+        patches.push(patch(object, new_status));
     }
 
     patches

@@ -95,9 +95,15 @@ pub(super) fn plan<'a>(
             Ok(pair) => reference.names(&pair.names),
             Err(why) => {
                 plan.add_fault(secret, why);
-                let rows = by_source.get(source(prefix, secret, references).as_str());
-                let rows = rows.filter(|_| secrets.contains_key(secret)).into_iter().flatten();
-                reference.names(&rows.map(|(name, _)| (*name).to_owned()).collect::<Vec<_>>())
+
+                let source = source(prefix, secret, references);
+                let mut uploaded_names = Vec::new();
+                if secrets.contains_key(secret)
+                    && let Some(rows) = by_source.get(source.as_str())
+                {
+                    uploaded_names.extend(rows.keys().map(|name| (*name).to_owned()));
+                }
+                reference.names(&uploaded_names)
             }
         };
 

@@ -99,12 +99,9 @@ impl RunningDuties {
     /// Whether the duties depend on an object, because it may be the Service of a Gateway or an
     /// EndpointSlice of such a Service.
     pub(super) fn depend_on(&self, (kind, namespace, _): &Key) -> bool {
+        let Some(services) = &self.duties.gateway_services else { return false };
         matches!(kind.as_str(), "Service" | "EndpointSlice")
-            && self
-                .duties
-                .gateway_services
-                .as_ref()
-                .is_some_and(|it| it.template.namespace == *namespace)
+            && services.template.namespace == *namespace
     }
 
     /// Adds the verdict of each Gateway to the choices.

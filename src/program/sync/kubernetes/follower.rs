@@ -110,12 +110,16 @@ impl Kubernetes {
         tasks: &mut JoinSet<()>,
     ) -> Follower {
         let mut watched = RESOURCES.to_vec();
-        watched.extend(self.duties.serves_secrets.then_some(SECRETS));
         let has_services = self.choices.has_gateway_services;
-        watched.extend(
-            (has_services || !self.choices.mapped_listeners.is_empty()).then_some(TCP_ROUTES),
-        );
-        watched.extend(has_services.then_some(LISTENER_SETS));
+        if self.duties.serves_secrets {
+            watched.push(SECRETS);
+        }
+        if has_services || !self.choices.mapped_listeners.is_empty() {
+            watched.push(TCP_ROUTES);
+        }
+        if has_services {
+            watched.push(LISTENER_SETS);
+        }
 
         for resource in &watched {
             tasks.spawn(watch(

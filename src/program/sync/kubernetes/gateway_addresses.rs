@@ -25,7 +25,9 @@ pub(super) fn missing_address(
             let message = format!("an address of the type {kind} cannot be requested");
             return Some(Obstacle::Refused(Condition::fails("UnsupportedAddress", message)));
         }
-        wanted.extend(Some(&address.value).filter(|value| !value.is_empty()));
+        if !address.value.is_empty() {
+            wanted.push(&address.value);
+        }
     }
 
     let missing =

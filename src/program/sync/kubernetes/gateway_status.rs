@@ -34,7 +34,8 @@ pub(super) fn add_patches(
         }
     }
 
-    let (context, listeners) = (Context::new(cluster, outcome, now), Listeners::of(cluster));
+    let context = Context::new(cluster, outcome, now);
+    let listeners = Listeners::of(cluster);
     let mut statuses = Statuses { context, listeners, is_in_force, patches };
 
     for gateway in cluster.gateways() {
@@ -67,9 +68,15 @@ impl Statuses<'_> {
         let verdict = choices.verdict(&gateway.full_name());
         let refusal = verdict.refusal().cloned();
         let reached = refusal.clone().unwrap_or_else(|| self.reachability(&gateway.full_name()));
-        let attached = sets.iter().filter(|set| self.add_set(set, &reached)).count();
 
-        let (context, own) = (&self.context, self.listeners.of_owner(gateway));
+        let mut attached = 0;
+        for set in sets {
+            let is_accepted = self.add_set(set, &reached);
+            attached += usize::from(is_accepted);
+        }
+
+        let context = &self.context;
+        let own = self.listeners.of_owner(gateway);
         let accepted =
             refusal.unwrap_or_else(|| acceptance(own, |it| context.acceptance(it).holds));
         let programmed = match (accepted.holds, reached.holds) {
@@ -101,7 +108,8 @@ impl Statuses<'_> {
     /// Adds the status patch for a ListenerSet, and returns whether the ListenerSet is accepted.
     /// `reached` is the reachability of its Gateway.
     fn add_set(&mut self, set: &ListenerSet, reached: &Condition) -> bool {
-        let (context, own) = (&self.context, self.listeners.of_owner(set));
+        let context = &self.context;
+        let own = self.listeners.of_owner(set);
         let is_valid = |one: GatewayListener<'_>| {
             let references = context.references(one);
             context.acceptance(one).holds && (references.holds || references.reason == PENDING)

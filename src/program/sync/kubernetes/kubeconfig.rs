@@ -116,7 +116,8 @@ pub(super) fn api(list: &Path) -> Result<Api, Failure> {
     let default_scheme = if file.is_empty() && data.is_empty() { "http" } else { "https" };
     let scheme = uri.scheme_str().unwrap_or(default_scheme);
 
-    let (mut dialer, mut server_ca) = (Dialer::default(), None);
+    let mut dialer = Dialer::default();
+    let mut server_ca = None;
     if scheme == "https" {
         server_ca = cluster.data("certificate-authority", data, file)?;
         if server_ca.is_none() && cluster.content.insecure_skip_tls_verify {
@@ -150,17 +151,19 @@ fn read_files(list: &Path) -> Result<Vec<Section<Config>>, Failure> {
         paths = vec![list.to_path_buf()];
     }
 
-    let parse = |file: PathBuf| {
-        let mut section = Section { file, content: Value::Null };
-        let text = file_text::decode(read(&section.file)?).map_err(|why| section.wrong(&why))?;
-        if !text.trim().is_empty() {
-            section.content = serde_saphyr::from_str(&text).map_err(|error| {
-                section.wrong(&format!("no kubeconfig: {}", error.without_snippet()))
-            })?;
-        }
-        section.decoded()
-    };
-    paths.into_iter().map(parse).collect()
+    paths.into_iter().map(parse_file).collect()
+}
+
+fn parse_file(file: PathBuf) -> Result<Section<Config>, Failure> {
+    let mut section = Section { file, content: Value::Null };
+    let text = file_text::decode(read(&section.file)?).map_err(|why| section.wrong(&why))?;
+    if !text.trim().is_empty() {
+        section.content = serde_saphyr::from_str(&text).map_err(|error| {
+            section.wrong(&format!("no kubeconfig: {}", error.without_snippet()))
+        })?;
+    }
+
+    section.decoded()
 }
 
 /// The context, cluster or user with this name in the first file that has one.
@@ -280,7 +283,9 @@ impl Section<User> {
 
         let mut all =
             vec![("impersonate-user".to_owned(), r#as), ("impersonate-uid".to_owned(), as_uid)];
-        all.extend((!username.is_empty()).then(|| ("authorization".to_owned(), &basic)));
+        if !username.is_empty() {
+            all.push(("authorization".to_owned(), &basic));
+        }
         all.extend(as_groups.iter().map(|group| ("impersonate-group".to_owned(), group)));
         for (key, values) in as_user_extra {
             let name = format!("impersonate-extra-{}", utf8_percent_encode(key, NON_ALPHANUMERIC));

@@ -154,7 +154,8 @@ impl<'a> Context<'a> {
 
     fn port_refusal(&self, one: GatewayListener<'_>) -> Option<Condition> {
         let GatewayListener { gateway, spec, .. } = one;
-        let (gateways, name) = (&self.outcome.gateways, gateway.full_name());
+        let gateways = &self.outcome.gateways;
+        let name = gateway.full_name();
 
         let why = match gateways.choices.mapping(gateway, spec) {
             Some(port) => self.outcome.port_refusal(port.as_ref()?)?,
@@ -173,21 +174,28 @@ impl<'a> Context<'a> {
     /// Returns the `ResolvedRefs` condition of a listener: whether its client CAs and its
     /// certificates can be used.
     pub(super) fn references(&self, one: GatewayListener<'_>) -> Condition {
-        let of_secrets = || {
-            let checked = self.outcome.secrets.as_ref().filter(|_| self.acceptance(one).holds)?;
-            Served::secrets_of_listener(self.cluster, one).into_iter().find_map(|it| match it {
-                Err(condition) => Some(condition),
-                Ok(reference) if !checked.references.contains(&reference) => {
-                    Some(Condition::fails(PENDING, "its Secret has not been read yet"))
-                }
-                Ok(reference) => {
-                    let message = checked.faults.get(&reference.secret)?;
-                    Some(Condition::fails("InvalidCertificateRef", message))
-                }
-            })
-        };
         let unresolved = client_authorities(one.gateway, one.spec, self.cluster).err();
-        unresolved.or_else(of_secrets).unwrap_or(Condition::holds("ResolvedRefs"))
+        unresolved.or_else(|| self.secret_problem(one)).unwrap_or(Condition::holds("ResolvedRefs"))
+    }
+
+    /// Returns the first problem with the TLS Secrets of an accepted listener.
+    fn secret_problem(&self, listener: GatewayListener<'_>) -> Option<Condition> {
+        let checked = self.outcome.secrets.as_ref()?;
+        if !self.acceptance(listener).holds {
+            return None;
+        }
+
+        let secrets = Served::secrets_of_listener(self.cluster, listener);
+        secrets.into_iter().find_map(|secret| match secret {
+            Err(condition) => Some(condition),
+            Ok(reference) if !checked.references.contains(&reference) => {
+                Some(Condition::fails(PENDING, "its Secret has not been read yet"))
+            }
+            Ok(reference) => {
+                let message = checked.faults.get(&reference.secret)?;
+                Some(Condition::fails("InvalidCertificateRef", message))
+            }
+        })
     }
 
     fn routes(&self, one: GatewayListener<'_>) -> usize {

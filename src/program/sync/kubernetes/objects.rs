@@ -115,8 +115,11 @@ impl Objects {
         choices: &Choices,
         ids: &str,
     ) -> Option<(&Cluster, &mut Outcome)> {
-        let outcome =
-            self.has_contents.then(|| self.translator.update(&self.cluster, choices, ids))?;
+        if !self.has_contents {
+            return None;
+        }
+
+        let outcome = self.translator.update(&self.cluster, choices, ids);
         self.cluster.published.input.clone_from(&outcome.import.input.stored);
         Some((&self.cluster, outcome))
     }

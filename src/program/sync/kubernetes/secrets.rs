@@ -109,9 +109,11 @@ impl SecretSync {
             let mut pause = RESYNC_INTERVAL;
             if let Some(newest) = newest
                 && self.is_listed
-                && !self.update(&newest).await
             {
-                pause = RETRY_INTERVAL;
+                let has_succeeded = self.update(&newest).await;
+                if !has_succeeded {
+                    pause = RETRY_INTERVAL;
+                }
             }
             next_comparison = Instant::now() + pause;
 

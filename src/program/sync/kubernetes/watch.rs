@@ -102,7 +102,10 @@ pub(super) async fn watch(api: Api, resource: Resource, changes: Sender<Change>,
         let followed = watcher.follow().await;
         let is_forbidden = followed.as_ref().is_err_and(Refused::is_forbidden);
 
-        if !std::mem::replace(&mut was_forbidden, is_forbidden) && is_forbidden {
+        // The first 403 may come from an API server that is still starting.
+        let is_newly_forbidden = is_forbidden && !was_forbidden;
+        was_forbidden = is_forbidden;
+        if is_newly_forbidden {
             access::wait_until_started(&watcher.api).await;
             continue;
         }
@@ -200,12 +203,9 @@ impl Watcher {
 
             let Some(object) = self.object(body) else { continue };
             self.version = object.metadata.resource_version.clone().or(self.version.take());
-            self.send(if is_deleted {
-                Change::Removed(object.key.clone())
-            } else {
-                Change::Put(object)
-            })
-            .await;
+            let change =
+                if is_deleted { Change::Removed(object.key.clone()) } else { Change::Put(object) };
+            self.send(change).await;
         }
         Ok(())
     }
@@ -224,7 +224,8 @@ impl Watcher {
     }
 
     async fn read_pages(&mut self) -> Result<(), Refused> {
-        let (mut objects, mut next) = (Vec::new(), String::new());
+        let mut objects = Vec::new();
+        let mut next = String::new();
         loop {
             let path = format!("{}?limit={PAGE}&continue={}", self.path, encoded(&next));
             let page: Page = self.api.get(&path).await?;

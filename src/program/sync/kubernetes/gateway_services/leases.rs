@@ -92,7 +92,9 @@ impl Leases {
             lease.freed = if is_needed { None } else { lease.freed.or(Some(now.0)) };
         }
 
-        in_use.iter().for_each(|(index, holder)| self.grant(*index, holder));
+        for (index, holder) in in_use {
+            self.grant(*index, holder);
+        }
 
         for holder in wanted {
             if !assigned.contains_key(holder)

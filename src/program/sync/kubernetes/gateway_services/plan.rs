@@ -224,19 +224,26 @@ impl GatewayServices {
                 || cluster.class_of(gateway).is_none()
         };
 
-        let removal = |(uid, service): (&str, &Service)| {
+        let mut removals = Vec::new();
+        for (uid, service) in self.existing(cluster) {
+            if service.is_terminating() {
+                continue;
+            }
+
             let missing = match gateways.get(uid) {
-                _ if service.is_terminating() => return None,
-                Some(gateway) if keeps_service(gateway) => return None,
+                Some(gateway) if keeps_service(gateway) => continue,
                 Some(_) => None,
-                None => Some((service.annotation(GATEWAY_ANNOTATION)?.to_owned(), uid.to_owned())),
+                None => {
+                    let Some(name) = service.annotation(GATEWAY_ANNOTATION) else { continue };
+                    Some((name.to_owned(), uid.to_owned()))
+                }
             };
-            Some(Removal {
+            removals.push(Removal {
                 path: object_path(&service.key),
                 uid: service.uid().to_owned(),
                 missing,
-            })
-        };
-        self.existing(cluster).into_iter().filter_map(removal).collect()
+            });
+        }
+        removals
     }
 }

@@ -47,9 +47,12 @@ pub(crate) async fn run(
         // same plan fails again.
         let is_repeated = failed_plan.take().as_ref() == Some(&plan);
         let is_reported = is_repeated || !written.as_ref().is_err_and(may_be_outdated);
-        if is_reported && failures.send_replace(found.clone()) != found {
-            // A full channel wakes its receiver anyway.
-            let _ = wake.try_send(Change::DutyDone);
+        if is_reported {
+            let previous = failures.send_replace(found.clone());
+            if previous != found {
+                // A full channel wakes its receiver anyway.
+                let _ = wake.try_send(Change::DutyDone);
+            }
         }
 
         if !plan.changes_nothing() {
