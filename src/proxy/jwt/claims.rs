@@ -17,12 +17,14 @@ pub(super) fn check(claims: &Value, rule: &TokenAuth, now: u64) -> Result<(), Au
     if now >= expires + LEEWAY_SECONDS {
         return Err(AuthFailure::TokenExpired);
     }
+
     if !matches!(claims["nbf"], Value::Null | Value::Number(_)) {
         return Err(AuthFailure::MalformedCredentials);
     }
     if claims["nbf"].as_f64().is_some_and(|begins| now < begins - LEEWAY_SECONDS) {
         return Err(AuthFailure::TokenNotYetValid);
     }
+
     if !rule.issuers.is_empty() && !rule.issuers.iter().any(|issuer| claims["iss"] == *issuer) {
         return Err(AuthFailure::WrongIssuer);
     }
@@ -30,12 +32,14 @@ pub(super) fn check(claims: &Value, rule: &TokenAuth, now: u64) -> Result<(), Au
     if !rule.audience.is_empty() && !rule.audience.iter().any(is_audience) {
         return Err(AuthFailure::WrongAudience);
     }
+
     let mut result = Ok(());
     for (name, required) in &rule.claims {
         let claim = find(claims, name).unwrap_or(&Value::Null);
         if has_value(claim, required) {
             continue;
         }
+
         if !SCOPE_CLAIMS.contains(&name.as_str()) {
             return Err(AuthFailure::WrongClaim);
         }
@@ -46,8 +50,9 @@ pub(super) fn check(claims: &Value, rule: &TokenAuth, now: u64) -> Result<(), Au
     result
 }
 
-/// The claim with this name, or else the nested claim with this path, such as `realm_access.roles`.
-/// Names may contain dots at every level, as URLs do; the longest name that fits is tried first.
+/// Finds the claim with this name, or else the nested claim with this path, such as
+/// `realm_access.roles`. Names may contain dots at every level, as URLs do; the longest name that
+/// fits is tried first.
 pub(crate) fn find<'c>(claims: &'c Value, path: &str) -> Option<&'c Value> {
     let object = claims.as_object()?;
     object.get(path).or_else(|| {
@@ -56,7 +61,7 @@ pub(crate) fn find<'c>(claims: &'c Value, path: &str) -> Option<&'c Value> {
     })
 }
 
-/// Whether a claim is this text, or a list with it.
+/// Whether a claim equals `text`, or is a list that contains it.
 fn has_value(claim: &Value, text: &str) -> bool {
     match claim {
         Value::Array(items) => items.iter().any(|item| has_value(item, text)),

@@ -13,7 +13,7 @@ use super::public_key::PublicKey;
 #[derive(Debug, Default)]
 pub struct KeySet(Vec<PublicKey>);
 
-/// Why a document gives no keys.
+/// Why a JWKS document contains no usable keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeySetError {
     #[error("it is not JSON with a list `keys`")]
@@ -23,7 +23,7 @@ pub enum KeySetError {
     NoUsableKey,
 }
 
-/// The parts of a token. Nothing in it is verified.
+/// The parts of a token before verification.
 struct Token<'t> {
     header: Value,
     /// The encoded header and claims, over which the signature is made.
@@ -33,24 +33,25 @@ struct Token<'t> {
 }
 
 impl KeySet {
-    /// Reads a JWKS document. Keys of other kinds are ignored.
+    /// Parses a JWKS document. Keys that cannot verify a supported kind of signature are ignored.
     pub fn read(text: &[u8]) -> Result<KeySet, KeySetError> {
         // Some editors and servers on Windows begin with a byte order mark.
         let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
         let document: Value = serde_json::from_slice(text).map_err(|_| KeySetError::Malformed)?;
         let listed = document["keys"].as_array().ok_or(KeySetError::Malformed)?;
+
         let keys: Vec<PublicKey> = listed.iter().filter_map(PublicKey::read).collect();
         if keys.is_empty() { Err(KeySetError::NoUsableKey) } else { Ok(KeySet(keys)) }
     }
 
-    /// Whether a usable key has this `kid`. In a set without any ids, each key may be the one.
+    /// Whether a usable key has this `kid`. Always true if no key of the set has an id.
     pub fn has_key(&self, id: &str) -> bool {
         let mut ids = self.0.iter().filter_map(|key| key.id.as_deref()).peekable();
         ids.peek().is_none() || ids.any(|known| known == id)
     }
 
-    /// The claims of a token that is signed with one of the keys and meets the rule. `now` is in
-    /// seconds since 1970.
+    /// Returns the claims of a token if it is signed with one of the keys and satisfies the rule.
+    /// `now` is in seconds since 1970.
     pub(crate) fn claims(
         &self,
         text: &str,
@@ -59,6 +60,7 @@ impl KeySet {
     ) -> Result<Value, AuthFailure> {
         let token = Token::split(text).ok_or(AuthFailure::MalformedCredentials)?;
         let algorithm = token.header["alg"].as_str().ok_or(AuthFailure::MalformedCredentials)?;
+
         let id = token.header["kid"].as_str();
         let has_id = |key: &PublicKey| id.is_none() || key.id.is_none() || key.id.as_deref() == id;
         let mut keys = self.0.iter().filter(|key| has_id(key) && key.is_for(algorithm)).peekable();
@@ -70,9 +72,11 @@ impl KeySet {
                 AuthFailure::WrongAlgorithm
             });
         }
+
         if !keys.any(|key| key.verifies(algorithm, token.message.as_bytes(), token.signature)) {
             return Err(AuthFailure::BadSignature);
         }
+
         let claims = decode(token.encoded_claims).ok_or(AuthFailure::MalformedCredentials)?;
         claims::check(&claims, rule, now)?;
         Ok(claims)
@@ -89,7 +93,8 @@ impl Token<'_> {
     fn split(text: &str) -> Option<Token<'_>> {
         let (message, signature) = text.rsplit_once('.')?;
         let (header, encoded_claims) = message.split_once('.')?;
-        // `crit` names extensions that must be understood, and none is (RFC 7515, section 4.1.11).
+        // `crit` lists extensions that the recipient must understand, and we support none (RFC
+        // 7515, section 4.1.11).
         let header = decode(header).filter(|header| header["crit"].is_null())?;
         BASE64.decode(signature).is_ok().then_some(Token {
             header,

@@ -1,7 +1,7 @@
 //! One public key of an issuer (JWK, RFC 7517), and the signatures that it verifies (RFC 7518).
 //!
-//! Invariant: a token can only choose among the algorithms for the key's own type, and not even among
-//! those if the key states one.
+//! Invariant: a token can only choose an algorithm that fits the key's type. If the key states an
+//! algorithm, the token must use that one.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -14,11 +14,11 @@ use serde_json::Value;
 /// RFC 7518, section 3.3, forbids RSA keys below 2048 bits, and `aws-lc-rs` verifies nothing with them.
 const MIN_MODULUS_BYTES: usize = 256;
 
-/// A key for signatures.
 #[derive(Debug)]
 pub(super) struct PublicKey {
     pub(super) id: Option<String>,
-    /// Those of its type, or the one of them that the issuer states.
+    /// The allowed algorithms: the one that the JWK states in `alg`, or else all for the key's
+    /// type.
     algorithms: Vec<Algorithm>,
     key: DecodingKey,
 }
@@ -29,6 +29,7 @@ impl PublicKey {
         if jwk["use"].as_str().is_some_and(|used| used != "sig") {
             return None;
         }
+
         let (key, mut algorithms) = match (jwk["kty"].as_str()?, jwk["crv"].as_str()) {
             ("RSA", _) => {
                 let n = integer(&jwk["n"]).filter(|n| n.len() >= MIN_MODULUS_BYTES)?;
@@ -40,9 +41,11 @@ impl PublicKey {
             ("OKP", Some("Ed25519")) => (DecodingKey::from_ed_der(&bytes(&jwk["x"])?), vec![EdDSA]),
             _ => return None,
         };
+
         if let Some(stated) = jwk["alg"].as_str() {
             algorithms = vec![stated.parse().ok().filter(|it| algorithms.contains(it))?];
         }
+
         Some(PublicKey { id: jwk["kid"].as_str().map(str::to_owned), algorithms, key })
     }
 
@@ -51,7 +54,7 @@ impl PublicKey {
         self.allowed(algorithm).is_some()
     }
 
-    /// The signature is in base64url.
+    /// Whether `signature`, which is in base64url, is valid for `message`.
     pub(super) fn verifies(&self, algorithm: &str, message: &[u8], signature: &str) -> bool {
         self.allowed(algorithm).is_some_and(|algorithm| {
             crypto::verify(signature, message, &self.key, algorithm).unwrap_or(false)
@@ -69,15 +72,17 @@ fn bytes(field: &Value) -> Option<Vec<u8>> {
     URL_SAFE_NO_PAD.decode(text).ok()
 }
 
-/// A number without leading zeros, which Java adds as a sign (RFC 7518, section 6.3.1.1).
+/// Decodes a number and strips its leading zeros. Java adds one as a sign byte (RFC 7518, section
+/// 6.3.1.1).
 fn integer(field: &Value) -> Option<Vec<u8>> {
     Some(bytes(field)?.into_iter().skip_while(|byte| *byte == 0).collect())
 }
 
-/// An uncompressed point (SEC 1, section 2.3.3) whose coordinates have `size` bytes each. Issuers
-/// that treat coordinates as numbers write a byte more or less.
+/// Builds an uncompressed point (SEC 1, section 2.3.3) whose coordinates have `size` bytes each.
+/// Issuers that treat coordinates as numbers may send one byte too many or too few.
 fn point(jwk: &Value, size: usize) -> Option<Vec<u8>> {
     const UNCOMPRESSED: u8 = 4;
+
     let mut point = vec![UNCOMPRESSED];
     for name in ["x", "y"] {
         let coordinate = integer(&jwk[name])?;

@@ -11,12 +11,13 @@ use crate::phases::redirect;
 use crate::phases::url_template::Filler;
 use crate::transport::failure::Failure;
 
-/// Ends the request if one of these filters refuses or answers it.
+/// Ends the request if an `access`, `redirect` or `cors` filter refuses or answers it.
 pub(crate) fn check(exchange: &Exchange) -> Result<(), Reply> {
     let Some(filters) = exchange.filters() else { return Ok(()) };
     if !filters.answer.applying(&exchange.input).any(|it| it.may_answer(&exchange.parts.method)) {
         return Ok(());
     }
+
     let url = exchange.url();
     let asked = exchange.match_input(&url);
     let filler = Filler { url: &url, asked: &asked, input: &exchange.input, headers: exchange };
@@ -24,7 +25,8 @@ pub(crate) fn check(exchange: &Exchange) -> Result<(), Reply> {
     filters.answer.applying(&exchange.input).find_map(reply).map_or(Ok(()), Err)
 }
 
-/// The reply of one filter, if it has one. `prefix` is the length that the rule has matched.
+/// Returns the reply of one filter, if it has one. `prefix` is the length of the path prefix that
+/// the rule has matched.
 pub(super) fn reply_of(
     filter: &dyn AnswerRequest,
     prefix: Option<usize>,
@@ -36,7 +38,8 @@ pub(super) fn reply_of(
         Answer::Close => Some(Failure::Closed.into()),
         Answer::Redirect(rule) => match filler.redirect(rule) {
             Ok(mut rule) => {
-                // A named port also takes TLS, whereas port 443 has other rules.
+                // The redirect stays on the named port: that port also accepts TLS, and port 443
+                // has other rules.
                 if filler.asked.port.is_some() && rule.host.is_none() && rule.port.is_none() {
                     rule.to_mut().port = filler.url.authority.port();
                 }

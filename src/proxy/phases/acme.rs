@@ -1,8 +1,9 @@
-//! What this node answers to a certificate authority that wants proof that a name leads to the fleet
-//! (HTTP-01, RFC 8555, section 8.3).
+//! Answers ACME HTTP-01 challenges, with which a CA checks that a name points to the fleet (RFC
+//! 8555, section 8.3).
 //!
-//! The answer consists of the token in the request and a hash of the account's public key, which stays the
-//! same. So a node answers for all orders, also while it is cut off from the orchestrator.
+//! The answer consists of the token in the request and the thumbprint of the account's public key,
+//! which does not change. A node can therefore answer for any order, even while it is cut off from
+//! the orchestrator.
 
 use std::collections::HashSet;
 
@@ -37,24 +38,25 @@ pub(crate) fn answer_challenge(
     Ok(())
 }
 
-/// Whether this is a challenge for a host that is passed through. Its server orders its own certificate,
-/// and answers challenges only over plain HTTP.
+/// Whether the request is an ACME challenge for a host with TLS passthrough. The server of such a
+/// host orders its own certificate, and answers challenges only over plain HTTP.
 pub(super) fn is_for_passed_host(routes: &Routes, url: &RequestUrl<'_>) -> bool {
     url.uri.path().strip_prefix(PATH).is_some_and(is_token)
         && routes.passes(None, &url.authority.host)
 }
 
-/// The names whose certificates the fleet orders.
+/// The data that a node needs to answer ACME challenges.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Challenges {
-    /// Of the account's public key; empty without an account.
+    /// The thumbprint of the ACME account's public key. Empty without an account.
     pub thumbprint: String,
-    /// In lower case.
+    /// The names whose certificates the fleet orders, in lower case.
     pub names: HashSet<String>,
 }
 
 impl Challenges {
-    /// The answer for a token; none where the name's target may have an ACME client of its own.
+    /// Returns the answer to a challenge, or `None` if it is not for the fleet: the host's target
+    /// may run its own ACME client.
     pub(crate) fn answer(&self, host: &str, token: &str) -> Option<String> {
         let is_own = self.names.contains(host) || token.starts_with(REHEARSAL);
         let answers = is_own && !self.thumbprint.is_empty() && is_token(token);
@@ -62,13 +64,13 @@ impl Challenges {
     }
 }
 
-/// Whether this is a token of the protocol: base64url without padding.
+/// Whether `text` has the form of an ACME token: base64url without padding.
 fn is_token(text: &str) -> bool {
     let is_digit = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     !text.is_empty() && text.len() <= TOKEN_BYTES && text.bytes().all(is_digit)
 }
 
-/// Certificate authorities use 43 characters.
+/// The maximum length of a token. Certificate authorities use 43 characters.
 const TOKEN_BYTES: usize = 512;
 
 #[cfg(test)]

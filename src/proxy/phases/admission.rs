@@ -1,4 +1,4 @@
-//! Whether a request is accepted at all: checks of its head before any rule is looked at.
+//! Admission: the checks of a request's head that run before any rule is matched.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -11,7 +11,8 @@ use crate::transport::cuts::{self, Cut};
 use crate::transport::failure::Failure;
 use crate::transport::{headers, loops};
 
-/// Refuses a request that is malformed or that this node cannot take, and parses the URL of any other.
+/// Refuses a request that is malformed or that this node cannot serve. Otherwise parses and stores
+/// its URL.
 pub(crate) fn admit(exchange: &mut Exchange) -> Result<(), Failure> {
     let Exchange { worker, client, parts, .. } = &*exchange;
     let presence = exchange.presence;
@@ -21,9 +22,11 @@ pub(crate) fn admit(exchange: &mut Exchange) -> Result<(), Failure> {
         cuts::note(Cut::Overloaded);
         return Err(Failure::Overloaded);
     }
+
     if is_refused_method(&parts.method) {
         return Err(Failure::MethodRefused);
     }
+
     let bad = |why: BadRequest| Failure::BadRequest(why.as_str());
     if parts.version >= Version::HTTP_2 {
         url::http2(parts, presence).map_err(bad)?;
@@ -31,22 +34,25 @@ pub(crate) fn admit(exchange: &mut Exchange) -> Result<(), Failure> {
     if presence.transfer_encoding && !headers::is_only_chunked(&parts.headers) {
         return Err(bad(BadRequest::BadTransferCoding));
     }
+
     let authority = url::authority(&parts.uri, &parts.headers, parts.version).map_err(bad)?;
     // A trusted proxy sends requests for the hosts of all its clients over one connection.
     let may_use = client.may_use_host(&authority.host) || client.gateway().is_trusted;
     if (!may_use || !client.may_use_scheme(&parts.uri)) && !ready::is_check(exchange) {
         return Err(Failure::Misdirected);
     }
+
     let path = url::path(&parts.uri, &parts.method).map_err(bad)?;
     let been_passed_on = presence.via || presence.cdn_loop;
     if been_passed_on && loops::is_loop(&parts.headers, worker.own.as_bytes()) {
         return Err(Failure::Loop);
     }
+
     exchange.stored_url = StoredUrl::new(&authority, &path, &parts.uri);
     Ok(())
 }
 
-/// Whether no rule can take requests with this method.
+/// Whether requests with this method are refused regardless of the rules.
 pub(super) fn is_refused_method(method: &Method) -> bool {
     method == Method::CONNECT || method == Method::TRACE
 }

@@ -7,10 +7,12 @@ use tradewind_rules::filters::cookie;
 
 use crate::exchange::Exchange;
 
-/// Sets the key, unless the rule has another policy or the request lacks the cookie or header.
+/// Sets the request's hash key, unless the rule has no hash policy or the request lacks the cookie
+/// or header.
 pub(crate) fn set_hash_key(exchange: &mut Exchange) {
     let Some(route) = &exchange.route else { return };
     let Balance::Hash(key) = &route.payload.policy.balance else { return };
+
     let headers = &exchange.parts.headers;
     exchange.hash_key = match key {
         HashKey::ClientIp => Some(hash::identity(exchange.client_text().as_bytes())),

@@ -1,5 +1,7 @@
-//! Tells clients of HTTPS that they can use HTTP/3 (RFC 7838), at the port that they used: only they know how
-//! ports in front of this node are mapped.
+//! Advertises HTTP/3 to HTTPS clients with `Alt-Svc` (RFC 7838).
+//!
+//! The advertised port is the one that the client used, because the node does not know how ports in
+//! front of it are mapped.
 
 use std::cell::RefCell;
 
@@ -11,12 +13,12 @@ use crate::exchange::body::response::ProxyBody;
 use crate::exchange::url::split_port;
 use crate::transport::failure::Failure;
 
-/// The field, as it was last made.
+/// Caches the most recent `Alt-Svc` value, together with its port.
 #[derive(Debug, Default)]
 pub(crate) struct AltSvc(RefCell<Option<(u16, HeaderValue)>>);
 
 impl AltSvc {
-    /// Adds the field to the response to a request, unless a rule has set it.
+    /// Adds `Alt-Svc` to a response, unless a rule has set that header.
     pub(crate) fn announce(
         &self,
         exchange: &Exchange,
@@ -28,7 +30,8 @@ impl AltSvc {
         if !exchange.client.may_use_http3() || response.contains_key(ALT_SVC) {
             return;
         }
-        // A handshake of QUIC never asks for a client certificate, and is never passed through.
+
+        // A QUIC handshake never asks for a client certificate, and is never passed through.
         if exchange.client.chain().is_some() || failure.is_some_and(Failure::needs_own_handshake) {
             response.insert(ALT_SVC, HeaderValue::from_static("clear"));
             return;
@@ -36,6 +39,7 @@ impl AltSvc {
         if parts.version == Version::HTTP_3 {
             return;
         }
+
         let host = || parts.headers.get(HOST).and_then(|host| split_port(host.to_str().ok()?).1);
         let port = parts.uri.port_u16().or_else(host).unwrap_or(DEFAULT_PORT);
         if let Some(value) = self.value(port) {
@@ -48,12 +52,12 @@ impl AltSvc {
         if let Some((_, value)) = last.as_ref().filter(|(of, _)| *of == port) {
             return Some(value.clone());
         }
+
         let value = HeaderValue::try_from(format!("h3=\":{port}\"; ma={SECONDS}")).ok()?;
         Some(last.insert((port, value)).1.clone())
     }
 }
 
-/// The port of URLs that name none.
 const DEFAULT_PORT: u16 = 443;
-/// For how long clients remember it.
+/// For how long clients remember the `Alt-Svc` entry.
 const SECONDS: u32 = 3_600;

@@ -1,7 +1,8 @@
 //! Decides whether a response is compressed, and with which encoder.
 //!
-//! The encoder of a streamed response takes its memory from the node's buffers. Where they are used up,
-//! the response gets gzip from an encoder that needs none, so open streams cannot turn compression off.
+//! The encoder of a streamed response takes its memory from the node's buffers. If those are
+//! exhausted, the response falls back to a gzip encoder that reserves no memory. Many open streams
+//! therefore cannot turn compression off.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -28,6 +29,7 @@ pub(crate) fn apply(exchange: &Exchange, response: &mut Response<ProxyBody>) {
     let Some(filters) = exchange.filters() else { return };
     let request = &exchange.parts;
     let filter = filters.compression.applying(&exchange.input).next();
+
     if response.status() == StatusCode::NOT_MODIFIED {
         let restored = &exchange.restored_tags;
         return compressed_head::confirm(
@@ -37,8 +39,9 @@ pub(crate) fn apply(exchange: &Exchange, response: &mut Response<ProxyBody>) {
             filter,
         );
     }
+
     let Some(filter) = filter else { return };
-    // A response to HEAD has the head of the whole one.
+    // A response to HEAD must have the same headers as the response to GET.
     let has_body = request.method != Method::HEAD && !response.body().is_end_stream();
     let length = match response.body() {
         ProxyBody::Full(_) | ProxyBody::Streamed(_) if !has_body => {
@@ -48,19 +51,24 @@ pub(crate) fn apply(exchange: &Exchange, response: &mut Response<ProxyBody>) {
         ProxyBody::Streamed(body) => body.size(),
         _ => return,
     };
+
     if !filter.is_suitable(response.status(), response.headers(), length) {
         return;
     }
+
     vary_by(response.headers_mut(), &ACCEPT_ENCODING);
     let Some(coding) = AcceptEncoding::of(&request.headers).best(filter.codings()) else { return };
+
     if !has_body {
         return compressed_head::set_coding(response.headers_mut(), coding);
     }
+
     if let Some((_, bytes)) = exchange.precompressed.as_deref().filter(|it| it.0 == coding) {
         compressed_head::set_coding(response.headers_mut(), coding);
         *response.body_mut() = bodies::stored(exchange, bytes.clone());
         return;
     }
+
     let encoder = match response.body() {
         ProxyBody::Streamed(_) => encoder_for_stream(exchange, filter, coding, length),
         _ => Encoder::new(coding, length, None).ok(),
@@ -86,6 +94,7 @@ fn encoder_for_stream(
     if held.is_some() {
         return Encoder::new(coding, length, held).ok();
     }
+
     exchange.worker.metrics.compression_shortages.fetch_add(1, Relaxed);
     let may_use_gzip = filter.codings().contains(&Coding::Gzip)
         && AcceptEncoding::of(&exchange.parts.headers).accepts(Coding::Gzip);

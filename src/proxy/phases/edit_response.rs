@@ -8,16 +8,19 @@ use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
 use crate::transport::failure::Failure;
 
-/// Edits the headers. `failure` is set where the response is an error of this node.
+/// Applies the response header and CORS filters. `failure` is set if the response is an error of
+/// this node.
 pub(crate) fn apply(
     exchange: &Exchange,
     response: &mut Response<ProxyBody>,
     failure: Option<Failure>,
 ) {
     let Some(filters) = exchange.filters() else { return };
+
     if failure.is_none() {
         exchange.edit(&filters.response, response.headers_mut());
     }
+
     if let Some(cors) = filters.cors.applying(&exchange.input).next() {
         cors.edit(response.headers_mut(), &exchange.parts.headers);
     }

@@ -6,27 +6,30 @@ use crate::exchange::body::response::ProxyBody;
 use crate::exchange::{Exchange, error_page, grpc, reply};
 use crate::transport::failure::Failure;
 
-/// The response to a failure, with the page that the rule has for it.
+/// Builds the response to a failure, with the rule's error page if it has one.
 pub(crate) fn render(exchange: &Exchange, failure: Failure) -> Response<ProxyBody> {
     exchange.recorder.fails(failure);
     if failure == Failure::Internal {
         tracing::error!("a request failed because of a defect of this proxy");
     }
+
     let as_json = reply::wants_json(&exchange.parts.headers);
     let mut response = reply::failed(failure, &exchange.worker.node, as_json);
     if let Some(filters) = exchange.filters() {
         exchange.edit(&filters.own_errors, response.headers_mut());
     }
+
     if let Some(page) = error_page::replace_own(exchange, failure, response.headers_mut()) {
         *response.body_mut() = page;
     }
     if failure == Failure::Closed {
         *response.body_mut() = ProxyBody::Closed;
     }
+
     response
 }
 
-/// Gives an error the form that it has in HTTP/2, HTTP/3 or gRPC, where that differs from HTTP/1.1.
+/// Converts an error response to its form in HTTP/2, HTTP/3 or gRPC, if that differs from HTTP/1.1.
 pub(crate) fn convert_for_streams(
     exchange: &Exchange,
     response: &mut Response<ProxyBody>,
@@ -36,6 +39,7 @@ pub(crate) fn convert_for_streams(
     if exchange.parts.version < Version::HTTP_2 {
         return;
     }
+
     if failure == Failure::Refused {
         // A client whose stream is refused may send the request again, whatever its method.
         *response.body_mut() = ProxyBody::Refused;

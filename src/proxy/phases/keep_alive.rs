@@ -1,6 +1,6 @@
-//! Whether a client's connection is kept after a response.
+//! Decides whether a client's connection is kept alive after a response.
 //!
-//! A connection of HTTP/1 can only be kept when the request body was read to its end.
+//! An HTTP/1 connection can be kept alive only if the request body was read to its end.
 
 use http::header::{CONNECTION, HeaderValue};
 use http::{Response, StatusCode, Version};
@@ -15,23 +15,27 @@ use crate::transport::body::Progress;
 use crate::transport::failure::Failure;
 use crate::transport::unused_body;
 
-/// Reads a body that no target has received, if the connection may be kept after it.
+/// Drains a request body that no target has received, so that the connection can be kept alive.
+/// Skips that if the connection closes anyway.
 pub(crate) async fn discard_body(exchange: &mut Exchange, failure: Option<Failure>) {
     let Some(mut body) = exchange.body.take() else { return };
     if exchange.parts.version >= Version::HTTP_2 || body.is_end_stream() {
         return;
     }
+
     let worker = &exchange.worker;
     let progress = Progress::new(worker.clock, Instant::now());
     exchange.client.activity.reads(progress.clone());
+
     let stays = !must_close(worker, failure) && !is_crowded(worker);
-    // Boxed: most requests have no body, or a target that gets it.
+    // The future is boxed because it is rarely needed: most requests have no body, or send it to a
+    // target.
     if stays && Box::pin(unused_body::discard(&mut body, &exchange.parts.headers)).await {
         progress.set_discarded();
     }
 }
 
-/// Closes the connection after this response where that is necessary, and says so in the head.
+/// Marks the connection to close after this response if necessary, and announces that in the head.
 /// `is_local` means that this node responded, so nothing reads the rest of the request.
 pub(crate) fn decide(
     exchange: &Exchange,
@@ -44,15 +48,18 @@ pub(crate) fn decide(
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         return;
     }
+
     let crowded = is_crowded(&exchange.worker);
-    // The filter is newer than the connection, so it applies only to the next handshake.
+    // A `clientCertificate` or `passthrough` filter that is newer than the connection takes effect
+    // only with a new handshake.
     let is_outdated = failure.is_some_and(Failure::needs_own_handshake)
         && exchange.client.server_name() == Some(&exchange.url().authority.host);
-    // A port without rules may be given to another use, which its former clients must not reach.
+    // A port without rules may be reassigned to a service that its former clients must not reach.
     let is_vacant = failure == Some(Failure::NoRoute)
         && exchange.client.port.is_some()
         && !exchange.worker.routes.load().takes_requests(exchange.client.port);
     let reconnects = is_outdated || is_vacant || ends_for_drain(exchange, response.status());
+
     if version >= Version::HTTP_2 {
         if reconnects {
             activity.set_goes_away();
@@ -62,15 +69,18 @@ pub(crate) fn decide(
         }
         return;
     }
+
     let ends =
         is_local && activity.is_unread() || must_close(&exchange.worker, failure) || reconnects;
     if ends && !crowded {
         activity.set_closing();
     }
+
     if version == Version::HTTP_10 && response.body().size_hint().exact().is_none() {
-        // The end of the connection ends the body. Otherwise hyper says that it is kept.
+        // Closing the connection delimits this body, so hyper must not announce keep-alive.
         *response.version_mut() = Version::HTTP_10;
     }
+
     if ends || crowded {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         if version == Version::HTTP_10 {
@@ -80,8 +90,8 @@ pub(crate) fn decide(
     }
 }
 
-/// Whether a connection of HTTP/1 closes after this response in any case. Where a request is
-/// malformed, its end is not certain either (RFC 9112, section 6.3).
+/// Whether an HTTP/1 connection must close after this response. That includes malformed requests,
+/// because it is uncertain where they end (RFC 9112, section 6.3).
 fn must_close(worker: &Worker, failure: Option<Failure>) -> bool {
     let always =
         matches!(failure, Some(Failure::Overloaded | Failure::BadRequest(_) | Failure::Closed));
@@ -94,6 +104,7 @@ fn must_close(worker: &Worker, failure: Option<Failure>) -> bool {
 fn ends_for_drain(exchange: &Exchange, status: StatusCode) -> bool {
     let Exchange { worker, client, .. } = exchange;
     let Some(since) = worker.readiness.draining_since() else { return false };
+
     // The handshake of connection-bound authentication (NTLM, Negotiate) needs its connection.
     let is_in_handshake =
         status == StatusCode::UNAUTHORIZED && client.known_bound_connections().is_some();
@@ -101,17 +112,18 @@ fn ends_for_drain(exchange: &Exchange, status: StatusCode) -> bool {
     if client.node().is_some() || is_in_handshake {
         return false;
     }
+
     let (since, spread) = (worker.clock.instant(since).into(), worker.bounds.drain_spread);
     let draw = || worker.rng.borrow_mut().random();
     client.activity.drain_deadline(since, spread, draw) <= Instant::now()
 }
 
-/// Whether few places for connections are left: then none waits for another request.
+/// Whether the thread is close to its connection limit. If so, no connection is kept alive.
 fn is_crowded(worker: &Worker) -> bool {
-    // A thread that drains takes all places itself.
+    // A draining thread acquires all permits itself, so their number means nothing then.
     !worker.draining.get()
         && worker.connections.available_permits() < worker.bounds.connections / CROWDED_DIVISOR
 }
 
-/// Below one in so many free places, connections are not kept for another request.
+/// Keep-alive stops when less than `1 / CROWDED_DIVISOR` of the connection limit is free.
 const CROWDED_DIVISOR: usize = 16;

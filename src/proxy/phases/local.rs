@@ -26,7 +26,7 @@ pub(crate) fn answer_last_hop(exchange: &Exchange) -> Result<(), Reply> {
     Ok(())
 }
 
-/// Whether a request is one that `answer_last_hop` answers.
+/// Whether this is an OPTIONS request with `Max-Forwards: 0`.
 pub(super) fn is_last_hop(parts: &request::Parts) -> bool {
     parts.method == Method::OPTIONS && max_forwards(&parts.headers) == Some(0)
 }
@@ -37,6 +37,7 @@ pub(crate) fn answer_without_targets(exchange: &Exchange) -> Result<(), Reply> {
     if route.forwards() {
         return Ok(());
     }
+
     Err(match &route.rule.action {
         Action::Redirect(rule) => {
             let url = exchange.url();
@@ -44,21 +45,22 @@ pub(crate) fn answer_without_targets(exchange: &Exchange) -> Result<(), Reply> {
             let input = &exchange.input;
             let filler = Filler { url: &url, asked: &asked, input, headers: exchange };
             let mut response = redirect::respond(&*filler.redirect(rule)?, exchange.prefix, &url);
+
             let parts = rule.templates.iter().flat_map(|templates| templates.parts());
             vary_by_templates(response.headers_mut(), parts);
             response.into()
         }
         Action::Respond(respond) | Action::Maintenance(respond) => reply::fixed(respond).into(),
         Action::Ready(_) => ready::respond(exchange, route).into(),
-        // `wire` rejects a rule that forwards without targets or pools, `route` has refused a site, and
-        // drains and pools match nothing.
+        // These actions should not occur here: `wire` rejects a rule that forwards without targets
+        // or pools, `route` has refused a site, and drains and pools match nothing.
         Action::Forward(_) | Action::Site | Action::Drain(_) | Action::Pool(_) => {
             Failure::NoTarget.into()
         }
     })
 }
 
-/// Fails the share of the requests that the filter `abort` gives.
+/// Fails a random share of the requests, as configured by the `abort` filter.
 #[inline]
 pub(crate) fn abort(exchange: &Exchange) -> Result<(), Failure> {
     match exchange.filters().and_then(|it| it.abort.applying(&exchange.input).next()) {
@@ -75,10 +77,12 @@ pub(crate) fn deliver(exchange: &Exchange, reply: Reply) -> Result<Response<Prox
         Reply::Response(response) => *response,
         Reply::Failure(failure) => return Err(failure),
     };
+
     // Any success would open the tunnel that the client asked for (RFC 8441, section 5).
     if exchange.upgrade.is_stream() && response.status().is_success() {
         return Err(Failure::MethodRefused);
     }
+
     exchange.recorder.ends(Outcome::Local);
     Ok(response)
 }

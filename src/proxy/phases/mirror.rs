@@ -24,13 +24,16 @@ use crate::routes::active::{ActiveRoute, RouteTraffic};
 use crate::routes::sites::Routes;
 use crate::transport::body_copy::{BodyCopy, CopiedBody};
 
-/// The copies that a rule gets at once from one node, unless it has `limits.maxInFlight`.
+/// The maximum number of concurrent copies that a rule receives from one node, unless the rule has
+/// `limits.maxInFlight`.
 const COPIES_PER_RULE: u32 = 256;
-/// Up to this many copies of a rule may use the last of the memory for bodies.
+/// A rule with at most this many running copies may use the last of the buffer memory for their
+/// bodies.
 const FEW_COPIES: usize = 8;
-/// The copies of a node at once. Each takes a connection.
+/// The maximum number of concurrent copies at a node. Each copy occupies a connection.
 const COPIES_PER_NODE: usize = 2_048;
-/// No client ends a copy by leaving, so even an endless response has this limit.
+/// The time limit of a copy. A copy has no client that could disconnect and so end an endless
+/// response.
 const COPY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A copy that has not been sent yet.
@@ -54,19 +57,20 @@ pub(crate) fn send_copies(exchange: &mut Exchange) {
 fn start(route: &ActiveRoute, exchange: &mut Exchange) {
     let input = exchange.input.clone();
     for mirror in route.payload.policy.filters.mirrors.applying(&input) {
-        // The mirror of a site also applies to the rule that gets its copies.
+        // A site's mirror also applies to the receiving rule, which must not mirror to itself.
         if mirror.rule == route.id {
             continue;
         }
         if !exchange.worker.rng.borrow_mut().random_bool(mirror.share) {
             continue;
         }
+
         let running = exchange.worker.metrics.mirrors.begin(&mirror.rule);
         match RequestCopy::of(exchange, mirror, &running) {
             Err(result) => running.end(result),
             Ok(copy) => drop(tokio::task::spawn_local(async move {
                 let mut result = MirrorResult::Body;
-                // After the timeout, the result so far counts.
+                // On a timeout, the last value of `result` is reported.
                 let _ = timeout(COPY_TIMEOUT, copy.send(&mut result)).await;
                 running.end(result);
             })),
@@ -74,7 +78,7 @@ fn start(route: &ActiveRoute, exchange: &mut Exchange) {
     }
 }
 
-/// The rule that gets the copies, if it exists and its targets take requests.
+/// The rule that receives the copies, if it exists and forwards HTTP requests.
 pub(super) fn receiver<'r>(routes: &'r Routes, mirror: &Mirror) -> Option<&'r Arc<ActiveRoute>> {
     routes.route(&mirror.rule).filter(|it| it.forwards() && it.payload.policy.passthrough.is_none())
 }
@@ -91,8 +95,10 @@ impl RequestCopy {
         if running.at_rule() > limit as usize || running.at_node() > COPIES_PER_NODE {
             return Err(MirrorResult::Busy);
         }
+
         let mut parts = original.parts.clone();
         parts.headers.remove(EXPECT);
+
         let mut body = None;
         match (original.body.as_ref().filter(|it| !it.is_end_stream()), mirror.max_body) {
             (None, _) => {}
@@ -111,38 +117,47 @@ impl RequestCopy {
                 body = Some(copied);
             }
         }
+
         let mut fields = outgoing_fields(original);
         fields.remove(HOST);
         fields.remove(EXPECT);
         Ok(RequestCopy { exchange: original.for_mirror(parts, route), fields, body })
     }
 
-    /// Sends it, and reads the response to its end, so that the connection is used again.
+    /// Sends the copy and updates `result` as it progresses. Reads the whole response, so that the
+    /// connection can be reused.
     async fn send(self, result: &mut MirrorResult) -> Option<()> {
         let RequestCopy { mut exchange, fields, body: awaited } = self;
+
         let mut body = None;
         if let Some(awaited) = awaited {
             body = Some(awaited.await.ok()?.map_err(|why| *result = why).ok()?);
-            // The target has its whole time, however slow the upload was.
+            // A new exchange restarts the timeouts, so that a slow upload does not shorten the
+            // target's time.
             exchange = exchange.for_mirror(exchange.parts.clone(), exchange.route.clone()?);
         }
+
         *result = MirrorResult::Unanswered;
         exchange.mirrored = Some(Rc::new(Mirrored { fields, body }));
+
         if exchange.filters()?.rewrite.applying(&exchange.input).next().is_some() {
             rewrite::apply(&mut exchange).ok()?;
         } else if exchange.route.as_ref()?.payload.policy.forwarding.sends_target_host {
             exchange.outgoing.host = None;
         }
         affinity::set_hash_key(&mut exchange);
+
         let (head, mut body) = attempts::forward(&mut exchange).await.ok()?.into_parts();
         exchange.recorder.respond(head.status);
         *result = result_of(outcome::of_head(head.status, &head.headers, exchange.call.is_some()));
+
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|_| *result = MirrorResult::Failed).ok()?;
             if let (Some(trailers), Some(_)) = (frame.trailers_ref(), exchange.call) {
                 *result = result_of(outcome::of_grpc_status(trailers));
             }
         }
+
         Some(())
     }
 }

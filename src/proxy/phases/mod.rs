@@ -1,4 +1,4 @@
-//! The phases of a request, a file or folder for each. `pipeline` has their order.
+//! The phases of a request, with one file or folder for each. `pipeline` defines their order.
 
 pub(super) mod access;
 pub mod acme;

@@ -1,4 +1,4 @@
-//! What makes a request traceable: its id, its line in the access log, and its trace.
+//! Makes a request observable: sets up its id, its line in the access log, and its trace.
 
 use http::Response;
 use http::header::HeaderValue;
@@ -20,15 +20,17 @@ pub(crate) fn begin(exchange: &mut Exchange) {
             id.set_sensitive(true);
         }
     }
+
     if let Some(port) = exchange.client.port {
         exchange.recorder.port(port);
     }
+
     let generated_id = exchange.generated_id.as_ref();
     exchange.recorder.describe(&exchange.parts, exchange.client_text(), generated_id);
     begin_trace(exchange);
 }
 
-/// Begins the request's span, if traces are exported. Otherwise only notes the client's trace.
+/// Begins the request's span if traces are exported. Otherwise only records the client's trace id.
 pub(super) fn begin_trace(exchange: &mut Exchange) {
     if let Some(tracer) = &exchange.worker.tracer {
         let rng = &mut *exchange.worker.rng.borrow_mut();
@@ -44,7 +46,8 @@ pub(super) fn begin_trace(exchange: &mut Exchange) {
     }
 }
 
-/// Counts a body that this node made, and returns the request id unless the target set its own.
+/// Records the size of a body that this node generated, and adds the request id to the response
+/// unless the target has set its own.
 pub(crate) fn finish(exchange: &mut Exchange, response: &mut Response<ProxyBody>) {
     exchange.recorder.sent(response.body().own_length());
     // A generated id is moved, because its first clone would allocate.
@@ -53,12 +56,14 @@ pub(crate) fn finish(exchange: &mut Exchange, response: &mut Response<ProxyBody>
     }
 }
 
-/// The digits of a number, all at once: most requests need four times as many.
+/// Formats a number as eight hexadecimal digits. They are computed in parallel within one `u64`,
+/// because most requests call this four times.
 fn hexadecimal(number: u32) -> [u8; 8] {
     let mut digits = u64::from(number);
     for (shift, mask) in [(16, 0xffff_0000_ffff), (8, 0xff_00ff_00ff_00ff), (4, ONES * 0xf)] {
         digits = (digits | digits << shift) & mask;
     }
+
     let letters = (digits + ONES * 6) >> 4 & ONES;
     (digits + ONES * u64::from(b'0') + letters * u64::from(b'a' - b'9' - 1)).to_be_bytes()
 }

@@ -20,7 +20,8 @@ use crate::routes::active::RouteTraffic;
 use crate::transport::client_body::ClientBody;
 use crate::transport::failure::Failure;
 
-/// The path of that request. A `ready` rule may have `/`.
+/// The path of the synthetic request that represents a connection. It is not `/`, which a `ready`
+/// rule may match.
 const PATH: &str = "/.tradewind/passthrough";
 
 /// Begins the exchange for a connection with this server name.
@@ -33,36 +34,40 @@ pub(crate) fn begin(
     let mut uri = uri::Parts::default();
     uri.authority = name.map(str::parse).transpose().ok()?;
     let logged = Request::connect(uri).version(PASSED_TLS).body(()).ok()?.into_parts().0;
+
     let mut exchange = Exchange::begin(worker, client, logged, ClientBody::Empty);
     exchange.recorder.carries(carried);
     observe::begin(&mut exchange);
-    // A relay gets it as an ordinary upgrade.
+
+    // The request is reshaped so that a relay receives it as an ordinary upgrade.
     let parts = &mut exchange.parts;
     parts.method = Method::GET;
     parts.uri = Uri::from_static(PATH);
-    // The one version that allows requests without a host.
+    // Only HTTP/1.0 allows requests without a host.
     parts.version = Version::HTTP_10;
     if let Some(name) = name {
         parts.version = Version::HTTP_11;
         parts.headers.insert(HOST, HeaderValue::from_bytes(name.as_bytes()).ok()?);
     }
+
     exchange.upgrade = UpgradeRequest::Bytes(Bytes::new());
     Some(exchange)
 }
 
-/// Gives only connections to a rule with `passthrough` or `tcp`, and only requests to any other rule. Closes a
-/// connection that a site would protect by its requests.
+/// Ensures that a rule with `passthrough` or `tcp` receives only connections, and any other rule
+/// only requests. Closes a connection if a site's protection would need to see its requests.
 pub(crate) fn check(exchange: &Exchange) -> Result<(), Failure> {
     let Some(route) = &exchange.route else { return Ok(()) };
     let policy = &route.payload.policy;
     match (policy.passthrough.is_some(), exchange.upgrade.is_bytes()) {
         (true, false) => Err(Failure::PassedThrough),
-        // The rules have changed since the hello.
+        // The rules have changed since the TLS `ClientHello`.
         (false, true) if route.forwards() => Err(Failure::Misdirected),
         (false, _) => Ok(()),
         (true, true) => {
             let closing = policy.closed_by(&exchange.match_input(&exchange.url()));
             let Some((site, filter)) = closing else { return Ok(()) };
+
             let refusal = Refusal { cause: RefusalCause::Access, filter: Some(filter) };
             refusal::record(exchange, refusal, Some(site));
             Err(Failure::Closed)

@@ -1,8 +1,9 @@
-//! Gives the target its own entity tags back, where a client has sent those of compressed responses.
+//! Restores the target's original entity tags in a request whose client has sent the tags of
+//! compressed responses.
 //!
-//! This does not depend on the rule: a document may be read through one and saved through another.
-//! `If-Range` stays as it is, so a client with a part of a compressed response never gets a range of the
-//! uncompressed one.
+//! This phase runs for every rule, because a document may be read through one rule and saved
+//! through another. `If-Range` stays unchanged, so that a client with a part of a compressed
+//! response never receives a range of the uncompressed one.
 
 use http::Method;
 use http::header::{Entry, HeaderMap, HeaderName, IF_MATCH, IF_NONE_MATCH};
@@ -19,10 +20,13 @@ pub(crate) fn restore_tags(exchange: &mut Exchange) {
     if !exchange.presence.entity_tags {
         return;
     }
+
     let headers = &mut exchange.parts.headers;
     restore(headers, IF_MATCH, &|_| true);
     restore(headers, IF, &|_| true);
-    // A shared cache lists all forms that it has. A 304 must not select one that its client cannot read.
+
+    // A shared cache lists the tags of all its stored codings. A 304 must not select a coding that
+    // the cache's client cannot read.
     let is_revalidation = matches!(exchange.parts.method, Method::GET | Method::HEAD);
     let accepted = AcceptEncoding::of(headers);
     let usable = Coding::ALL.map(|it| (!is_revalidation || accepted.accepts(it)).then_some(it));
@@ -37,6 +41,7 @@ fn restore(
     if !headers.contains_key(&name) {
         return Vec::new();
     }
+
     let Ok(Entry::Occupied(mut lists)) = headers.try_entry(name) else { return Vec::new() };
     lists.iter_mut().flat_map(|list| entity_tag::restore(list, wanted)).collect()
 }

@@ -1,6 +1,7 @@
 //! Turns a `PURGE` request into a purge for the fleet, where a `cache` filter has `purgeFrom`.
 //!
-//! That list alone decides who may purge: applications send `PURGE` without credentials.
+//! `purgeFrom` alone decides which clients may purge, because applications send `PURGE` without
+//! credentials.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -24,7 +25,8 @@ use crate::transport::failure::Failure;
 
 pub(crate) const METHOD: &str = "PURGE";
 
-/// Ends a `PURGE` request, unless its URL has no `purgeFrom`. Nothing waits before its purges are queued.
+/// Answers a `PURGE` request if `purgeFrom` is set for its URL. The future does not yield before
+/// the purges are queued.
 #[inline]
 pub(crate) async fn answer(exchange: &mut Exchange) -> Result<(), Reply> {
     if exchange.parts.method != METHOD {
@@ -33,7 +35,8 @@ pub(crate) async fn answer(exchange: &mut Exchange) -> Result<(), Reply> {
     Box::pin(issue(exchange)).await
 }
 
-/// The rule that takes a GET of this URL with either scheme, if it or its sites have `purgeFrom`.
+/// The rule that matches a GET of this URL with either scheme, if that rule or its sites have
+/// `purgeFrom`.
 pub(super) fn rule_for(
     routes: &Routes,
     url: &RequestUrl<'_>,
@@ -45,6 +48,7 @@ pub(super) fn rule_for(
         let method = Method::GET;
         let get = MatchInput { scheme, method: method.as_str(), ..*asked };
         let matched = route::rule_for(routes, &url, &method, &get);
+
         let mut held = None;
         let route = routes.with_sites(&sites, &[], matched, &mut held)?.route;
         let takes_purges = networks(route).next().is_some();
@@ -57,7 +61,8 @@ pub(super) fn allows(route: &ActiveRoute, client: IpAddr) -> bool {
     networks(route).any(|network| network.contains(client))
 }
 
-/// The `when` of a filter is ignored, because it describes the requests of visitors.
+/// The networks in the route's `purgeFrom` lists. A filter's `when` is ignored, because it
+/// describes the requests of visitors.
 fn networks(route: &ActiveRoute) -> impl Iterator<Item = &Network> {
     route.payload.policy.filters.cache.all().flat_map(|settings| &settings.purge_from)
 }
@@ -66,16 +71,20 @@ async fn issue(exchange: &mut Exchange) -> Result<(), Reply> {
     let url = exchange.url();
     let asked = exchange.match_input(&url);
     let Some(route) = rule_for(&exchange.worker.routes.load(), &url, &asked) else { return Ok(()) };
+
     exchange.input = route.payload.policy.filters.input(&asked, None);
     exchange.set_route(route.clone());
+
     let client = exchange.client_address();
     if !allows(&route, client) {
         return Err(Failure::PurgeDenied.into());
     }
+
     let purges = purges_of(exchange)?;
     let queue = exchange.worker.relaying.purge_queue.as_ref().ok_or(Failure::PurgeUnavailable)?;
     queue.admit(&route.id, exchange.worker.clock.now())?;
     queue.issue(purges).await?;
+
     Err(Response::new(ProxyBody::empty()).into())
 }
 
@@ -84,6 +93,7 @@ fn purges_of(exchange: &Exchange) -> Result<Vec<Purge>, Failure> {
     let Ok(host @ HostPattern::Exact(_)) = host_pattern(&url.authority.host) else {
         return Err(Failure::BadRequest("a purge needs the name of one host"));
     };
+
     let scopes = purge_request::scopes(&url.path, url.uri.query(), &exchange.parts.headers);
     let purge = |(scope, soft)| Purge {
         hosts: vec![host.clone()],

@@ -1,8 +1,9 @@
-//! Readiness checks: requests that a `ready` rule takes.
+//! Readiness checks: requests that match a `ready` rule.
 //!
-//! Health checkers connect to an address, and count every status but 200 as a failure. So load
-//! shedding, the check of the TLS server name and the redirect to HTTPS exempt their requests. These
-//! phases ask `is_check` only when they are about to refuse, which costs other requests nothing.
+//! Health checkers connect to an IP address, and treat every status but 200 as a failure. Their
+//! requests are therefore exempt from load shedding, the check of the TLS server name and the
+//! redirect to HTTPS. These phases call `is_check` only when they are about to refuse, so other
+//! requests do not pay for it.
 
 use bytes::Bytes;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
@@ -15,13 +16,14 @@ use crate::exchange::{Exchange, url};
 use crate::phases::route;
 use crate::routes::active::ActiveRoute;
 
-/// Whether a `ready` rule takes the request. Works before admission has parsed its URL.
+/// Whether the request matches a `ready` rule. This also works before admission has parsed the URL.
 pub(crate) fn is_check(exchange: &Exchange) -> bool {
     let (routes, parts) = (exchange.worker.routes.load(), &exchange.parts);
     let Ok(path) = url::path(&parts.uri, &parts.method) else { return false };
     if !routes.may_be_readiness_check(&path) {
         return false;
     }
+
     let Ok(authority) = url::authority(&parts.uri, &parts.headers, parts.version) else {
         return false;
     };
@@ -30,7 +32,7 @@ pub(crate) fn is_check(exchange: &Exchange) -> bool {
     matched.is_some_and(|matched| matched.route.is_ready_rule())
 }
 
-/// Lets a readiness check go on although a phase has a reply for it.
+/// Ends the request with `reply`, unless it is a readiness check.
 pub(crate) fn exempt(exchange: &Exchange, reply: Reply) -> Result<(), Reply> {
     if is_check(exchange) { Ok(()) } else { Err(reply) }
 }
@@ -38,11 +40,13 @@ pub(crate) fn exempt(exchange: &Exchange, reply: Reply) -> Result<(), Reply> {
 /// The response of a `ready` rule. The request is left out of metrics and logs.
 pub(super) fn respond(exchange: &Exchange, rule: &ActiveRoute) -> Response<ProxyBody> {
     exchange.recorder.omit();
+
     let routes = exchange.worker.routes.load();
     let (status, word) = match routes.readiness.answer(&routes, rule) {
         None => (StatusCode::OK, "ready"),
         Some(not_ready) => (StatusCode::SERVICE_UNAVAILABLE, not_ready.cause.as_str()),
     };
+
     let mut response = Response::new(ProxyBody::full(Bytes::from(format!("{word}\n"))));
     *response.status_mut() = status;
     let headers = response.headers_mut();

@@ -1,7 +1,7 @@
-//! Redirects, as `requestRedirect` of HTTPRoute has them (Gateway API). For another host, the port of
-//! the request is kept only with `keepPort`.
+//! Redirects, with the semantics of HTTPRoute's `requestRedirect` (Gateway API). A redirect to
+//! another host keeps the request's port only with `keepPort`.
 //!
-//! A redirect to the requested URL would be a loop, so such a rule is passed over if another one takes
+//! A redirect to the requested URL would loop, so such a rule is skipped if another rule matches
 //! the request.
 
 use std::borrow::Cow;
@@ -25,8 +25,8 @@ use crate::phases::acme;
 use crate::phases::url_template::Filler;
 use crate::routes::active::ActiveRule;
 
-/// Characters that a path or a query must not contain (RFC 3986, section 3.3). Brackets are left,
-/// as in practice; what is not ASCII is always encoded.
+/// Characters that a path or a query must not contain (RFC 3986, section 3.3). Brackets stay
+/// unencoded, as is common practice. Non-ASCII characters are always encoded.
 const NOT_IN_URIS: &AsciiSet = &CONTROLS
     .add(b' ')
     .add(b'"')
@@ -42,16 +42,16 @@ const NOT_IN_URIS: &AsciiSet = &CONTROLS
 /// The URL that a redirect leads to.
 struct Location<'r> {
     scheme: &'r str,
-    /// Empty where HTTP/1.0 named none.
+    /// The host, which is empty if an HTTP/1.0 request named none.
     host: &'r str,
-    /// None where it is the scheme's own.
+    /// The port, or `None` for the scheme's default.
     port: Option<u16>,
     path: Cow<'r, str>,
-    /// None where it is empty.
+    /// The query, or `None` if it would be empty.
     query: Option<&'r str>,
 }
 
-/// Whether a rule that matches takes the request: all do but a redirect to the requested URL.
+/// Whether a matching rule may serve the request. Only a redirect to the requested URL may not.
 pub(crate) fn may_match(
     matched: &Matched<'_, ActiveRule>,
     url: &RequestUrl<'_>,
@@ -61,7 +61,8 @@ pub(crate) fn may_match(
     !matched.route.payload.upstreams.is_empty() || leads_elsewhere(matched, url, method, asked)
 }
 
-/// The same for a rule that is not active here.
+/// Returns `false` only if the matched rule would redirect the request to itself. Unlike
+/// `may_match`, this does not need an active rule.
 pub(crate) fn leads_elsewhere<T>(
     matched: &Matched<'_, T>,
     url: &RequestUrl<'_>,
@@ -72,7 +73,8 @@ pub(crate) fn leads_elsewhere<T>(
         Action::Redirect(rule) => {
             let captured = matched.route.capture(matched.alternative, asked);
             let input = FilterInput::of_captured(captured);
-            // One that can't be made of this request is refused once the rule is chosen.
+            // If the templates cannot be filled in, the rule still matches and refuses the request
+            // later.
             let rule = Filler { url, asked, input: &input, headers: asked }.redirect(rule);
             rule.map_or(true, |rule| is_elsewhere(&rule, matched.prefix, url, method))
         }
@@ -90,8 +92,9 @@ pub(crate) fn respond_elsewhere(
     is_elsewhere(rule, prefix, url, method).then(|| respond(rule, prefix, url))
 }
 
-/// Redirects a request over plain HTTP to the same URL with HTTPS at `port`, if one is given. A
-/// request of HTTP/1.0 without a host has no such URL, and neither has one at a named port.
+/// Redirects a plain HTTP request to the same URL with HTTPS at `port`, if a port is given.
+/// Requests at a named port and HTTP/1.0 requests without a host are exempt, because they have no
+/// such URL.
 pub(crate) fn require_https(port: Option<u16>, exchange: &Exchange) -> Result<(), Reply> {
     let (Some(port), None) = (port, exchange.client.port) else { return Ok(()) };
     let url = exchange.url();
@@ -103,11 +106,12 @@ pub(crate) fn require_https(port: Option<u16>, exchange: &Exchange) -> Result<()
     }
 }
 
-/// The redirect of a URL with plain HTTP.
+/// Builds the redirect to HTTPS. Returns `None` if the URL already uses HTTPS or has no host.
 pub(super) fn to_https(port: u16, url: &RequestUrl<'_>) -> Option<Response<ProxyBody>> {
     if url.scheme == "https" || url.authority.host.is_empty() {
         return None;
     }
+
     let redirect = Redirect {
         scheme: Some("https".to_owned()),
         host: None,
@@ -128,8 +132,8 @@ fn is_elsewhere(
     becomes_get(rule.status, method) || !Location::of(rule, prefix, url).is(url)
 }
 
-/// Whether the client follows with a GET, which is another request than the one it has sent (RFC
-/// 9110, sections 15.4.2 to 15.4.4).
+/// Whether the client changes its method to GET when it follows the redirect (RFC 9110, sections
+/// 15.4.2 to 15.4.4). In that case, a redirect to the same URL is not a loop.
 fn becomes_get(status: u16, method: &Method) -> bool {
     match status {
         303 => !matches!(*method, Method::GET | Method::HEAD),
@@ -138,7 +142,6 @@ fn becomes_get(status: u16, method: &Method) -> bool {
     }
 }
 
-/// The response of a redirect.
 pub(crate) fn respond(
     rule: &Redirect,
     prefix: Option<usize>,
@@ -160,7 +163,8 @@ impl<'r> Location<'r> {
             Some(host) => url::split_port(host),
             None => (&*url.authority.host, None),
         };
-        // The port of the request belongs to its scheme and host.
+
+        // By default, the request's port is kept only if the scheme and the host stay the same.
         let received = || {
             let same = rule.host.is_none() && scheme == url.scheme;
             url.authority.port().filter(|_| same)
@@ -169,7 +173,8 @@ impl<'r> Location<'r> {
             Some(REQUESTED_PORT) => url.authority.port(),
             given => given.or(named).or_else(received),
         };
-        // `*` asks about the host itself (RFC 9112, section 3.2.4), and is no path.
+
+        // `*` is not a path: it addresses the server as a whole (RFC 9112, section 3.2.4).
         let sent = if url.uri.path() == "*" { "/" } else { url.uri.path() };
         let received = url.uri.query();
         let (path, query) = match &rule.path {
@@ -184,10 +189,11 @@ impl<'r> Location<'r> {
             }
         };
         let query = query.filter(|query| !query.is_empty());
+
         Location { scheme, host, port: unless_default(port, scheme), path, query }
     }
 
-    /// Whether it is the requested URL.
+    /// Whether this location equals the requested URL.
     fn is(&self, url: &RequestUrl<'_>) -> bool {
         let query = url.uri.query().filter(|query| !query.is_empty());
         self.scheme == url.scheme
@@ -206,10 +212,11 @@ impl<'r> Location<'r> {
                 let _ = write!(text, ":{port}");
             }
         } else if path.starts_with("//") {
-            // A relative reference, in which two slashes would begin a host (RFC 3986, section
+            // In a relative reference, two leading slashes would begin a host (RFC 3986, section
             // 4.2).
             text.push_str("/.");
         }
+
         // The parser accepts characters that a URI must not contain.
         text.extend(utf8_percent_encode(path, NOT_IN_URIS));
         if let Some(query) = query {
@@ -220,7 +227,7 @@ impl<'r> Location<'r> {
     }
 }
 
-/// The port, where a URL of this scheme has to name it.
+/// Returns the port unless it is the scheme's default.
 fn unless_default(port: Option<u16>, scheme: &str) -> Option<u16> {
     let default = if scheme == "https" { 443 } else { 80 };
     port.filter(|port| *port != default)

@@ -27,6 +27,7 @@ pub(crate) fn record_failure(exchange: &Exchange, failure: Failure) {
     if exchange.recorder.is_refused() {
         return;
     }
+
     let (cause, by) = match failure {
         Failure::Denied(_) | Failure::Closed => return record_denial(exchange),
         Failure::PurgeDenied => {
@@ -47,6 +48,7 @@ pub(crate) fn record_failure(exchange: &Exchange, failure: Failure) {
         | Failure::SlowRequest => (RefusalCause::BadRequest, None),
         _ => return,
     };
+
     record(exchange, Refusal { cause, filter: None }, by);
 }
 
@@ -56,8 +58,8 @@ pub(super) fn record_rate_limit(exchange: &Exchange, by: &RuleId) {
     record(exchange, refusal, Some(by));
 }
 
-/// Records that an authentication method has ended the request with this reply. A method that is
-/// unavailable has failed, and has refused nothing.
+/// Records that an authentication method has refused the request with this reply. An unavailable
+/// method is a failure, and is not recorded as a refusal.
 pub(super) fn record_authentication(exchange: &Exchange, method: &AuthMethod, reply: &Reply) {
     let status = match reply {
         Reply::Response(response) => response.status(),
@@ -67,6 +69,7 @@ pub(super) fn record_authentication(exchange: &Exchange, method: &AuthMethod, re
     if status.is_server_error() {
         return;
     }
+
     // An auth service does not say why it refuses, but these responses ask for a sign-in.
     let asks_for_sign_in = status.is_redirection()
         || status == StatusCode::UNAUTHORIZED
@@ -76,6 +79,7 @@ pub(super) fn record_authentication(exchange: &Exchange, method: &AuthMethod, re
         AuthFailure::ServiceRefused if asks_for_sign_in => RefusalCause::NoCredentials,
         _ => RefusalCause::Authentication,
     };
+
     let filter = Some(match method {
         AuthMethod::Certificate(_) => "clientCertificate",
         AuthMethod::Basic(_) => "basicAuth",
@@ -86,13 +90,15 @@ pub(super) fn record_authentication(exchange: &Exchange, method: &AuthMethod, re
     record(exchange, Refusal { cause, filter }, by);
 }
 
-/// The address by which statistics tell clients apart. Behind a load balancer that is not among the
-/// trusted proxies, it is the address that the load balancer reports. No request is decided by it.
+/// The address that identifies a client in statistics. Behind a load balancer that is not a trusted
+/// proxy, this is the address that the load balancer reports. It never affects how a request is
+/// handled.
 pub(super) fn counted_address(exchange: &Exchange) -> IpAddr {
     let address = exchange.client_address();
     if exchange.trusted.is_some() || !is_private(address) {
         return address;
     }
+
     let forwarded = exchange.parts.headers.get_all(X_FORWARDED_FOR).iter().next_back();
     let last = forwarded.and_then(|value| value.to_str().ok()?.rsplit(',').next());
     last.and_then(|text| text.trim().parse().ok()).unwrap_or(address)
@@ -103,6 +109,7 @@ fn record_denial(exchange: &Exchange) {
     let Some(route) = &exchange.route else { return };
     let url = exchange.url();
     let request = exchange.match_input(&url);
+
     let mut answering = route.payload.policy.filters.answer.applying(&exchange.input);
     let (filter, by) = match answering.find(|it| it.protects() && it.answer(&request).is_some()) {
         Some(denying) => {
@@ -113,6 +120,7 @@ fn record_denial(exchange: &Exchange) {
         }
         None => ("rewrite", Some(&route.id)),
     };
+
     record(exchange, Refusal { cause: RefusalCause::Access, filter: Some(filter) }, by);
 }
 
@@ -123,14 +131,15 @@ pub(super) fn record(exchange: &Exchange, refusal: Refusal, by: Option<&RuleId>)
     } else {
         exchange.route.as_ref().filter(|route| !route.is_site()).map(|route| route.id.clone())
     };
+
     let reason = RefusalReason { cause: refusal.cause, by: by.cloned() };
     let client = ClientSet::of(counted_address(exchange));
     exchange.worker.tally.refusals.count(rule, reason, client, exchange.recorder.auth_failure());
     exchange.recorder.refused(refusal, by.cloned());
 }
 
-/// The rule or site that has a filter. Rules with equal settings share their filters, and then the
-/// first level is the one that has decided.
+/// Finds the rule or site whose filters satisfy `has_it`. Rules with equal settings share their
+/// filters; in that case the most specific level has made the decision.
 fn owner(exchange: &Exchange, has_it: impl Fn(&ActiveFilters) -> bool) -> Option<&RuleId> {
     first_level(exchange, |policy| has_it(&policy.filters))
 }
@@ -144,8 +153,8 @@ fn level_with_body_limit(exchange: &Exchange) -> Option<&RuleId> {
     first_level(exchange, |policy| policy.limits.max_request_body.is_some())
 }
 
-/// The rule or site whose `maxInFlight` is reached. If a request has ended meanwhile, it is the first
-/// one that has such a limit.
+/// The rule or site whose `maxInFlight` is reached. If none is full any more, returns the first one
+/// that has such a limit.
 fn full_level(exchange: &Exchange) -> Option<&RuleId> {
     let route = exchange.route.as_ref()?;
     let full = route.payload.policy.levels.iter().find(|level| level.is_full());
@@ -153,7 +162,8 @@ fn full_level(exchange: &Exchange) -> Option<&RuleId> {
         .or_else(|| first_level(exchange, |policy| policy.limits.max_in_flight.is_some()))
 }
 
-/// The most specific of the request's rule and sites whose own settings are wanted.
+/// The most specific of the request's rule and sites whose own policy satisfies `is_wanted`.
+/// Defaults to the matched route.
 fn first_level(exchange: &Exchange, is_wanted: impl Fn(&RulePolicy) -> bool) -> Option<&RuleId> {
     let route = exchange.route.as_ref()?;
     let level = route.payload.policy.levels.iter().find(|level| is_wanted(&level.policy));

@@ -1,8 +1,12 @@
-//! Serves a request that another node relays: passes it on as it came, to the target that it names.
+//! Serves as a relay: forwards another node's request unchanged to the target that the request
+//! names.
 //!
-//! The other node has matched, filtered and counted it, and tries again where that is right: so nothing of
-//! that happens here. Invariants: only a target in this node's `RelayRoutes` gets the request, or for a
-//! miss of the cache one that `cache/parent.rs` allows; and no request is relayed twice.
+//! The sending node matches, filters, counts and retries the request, so none of that happens here.
+//!
+//! Invariants:
+//! - Only a target in this node's `RelayRoutes` receives the request. For a cache miss,
+//!   `cache/parent.rs` decides which targets are allowed.
+//! - No request is relayed twice.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -36,7 +40,8 @@ use crate::transport::failure::Failure;
 use crate::transport::relay_headers::RelayFailure;
 use crate::transport::{parent_headers, relay_headers};
 
-/// Responds to a request of another node. A failure says whether it is the relay's or the target's.
+/// Responds to a request from another node. An error response states whether the relay or the
+/// target has failed.
 pub(crate) async fn serve(cache: &Arc<Cache>, exchange: &mut Exchange) -> Response<ProxyBody> {
     if let Some(report) = health_report(exchange) {
         return report;
@@ -87,6 +92,7 @@ async fn respond(
     if !is_admitted(exchange) {
         return Err(RelayFailure::Relay);
     }
+
     let Some(request) = ChildRequest::of(exchange) else {
         let (route, target) = relayed_target(exchange).ok_or(RelayFailure::Relay)?;
         let is_connection = exchange.parts.headers.get(UPGRADE).is_some_and(|it| it == BYTES);
@@ -95,14 +101,17 @@ async fn respond(
         } else if is_connection {
             exchange.upgrade = UpgradeRequest::Bytes(Bytes::new());
         }
+
         prepare(exchange, &route);
         return pass_on(exchange, &route, target).await;
     };
+
     prepare(exchange, &request.route);
     if request.has_purges(exchange).await {
         exchange.body = None;
         return Box::pin(request.serve(cache, exchange)).await;
     }
+
     let mut response = pass_on(exchange, &request.route, request.target).await?;
     let status = CacheStatus::forwarded(CacheResult::Bypass, Forward::Bypass(Bypass::PurgesBehind));
     status.append_to(&exchange.worker.node, response.headers_mut());
@@ -115,15 +124,18 @@ fn is_admitted(exchange: &Exchange) -> bool {
     if !client.node().is_some_and(|node| (node.counts)()) {
         return false;
     }
+
     if worker.shedding.refuses(&worker.metrics.in_flight) {
         worker.metrics.shed.fetch_add(1, Relaxed);
         cuts::note(Cut::Overloaded);
         return false;
     }
+
     true
 }
 
-/// The target that a request is for; none where this node does not pass it on.
+/// Finds the rule and the target index that a request names. Returns `None` if this node does not
+/// relay to that target.
 fn relayed_target(exchange: &Exchange) -> Option<(Arc<ActiveRoute>, usize)> {
     let (worker, headers) = (&exchange.worker, &exchange.parts.headers);
     let text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
@@ -132,20 +144,23 @@ fn relayed_target(exchange: &Exchange) -> Option<(Arc<ActiveRoute>, usize)> {
     worker.routes.load().relay_routes.as_ref()?.find(&RuleId::parse(rule)?, target, digest)
 }
 
-/// The response to a request for the health report, which is neither logged nor counted.
+/// Answers a request for the health report. Such a request is neither logged nor counted.
 fn health_report(exchange: &Exchange) -> Option<Response<ProxyBody>> {
     if !exchange.parts.headers.contains_key(relay_headers::HEALTH) {
         return None;
     }
+
     let node = exchange.client.node().filter(|node| (node.counts)())?;
     let report = exchange.worker.routes.load().relay_routes.as_ref()?.failing.report();
     exchange.recorder.relayed_from(&node.name);
+
     let mut response = Response::new(ProxyBody::full(report.encode()));
     response.headers_mut().insert(relay_headers::HEALTH, HeaderValue::from_static("1"));
     Some(response)
 }
 
-/// The response to a request for this node's round trip to a target, which is neither logged nor counted.
+/// Answers a request for this node's round-trip time to a target. Such a request is neither logged
+/// nor counted.
 async fn distance_report(exchange: &Exchange) -> Response<ProxyBody> {
     exchange.recorder.omit();
     let mut response = Response::new(ProxyBody::empty());
@@ -160,12 +175,13 @@ async fn distance_report(exchange: &Exchange) -> Response<ProxyBody> {
     response
 }
 
-/// The response to a request for the test of a target, which is neither logged nor counted.
+/// Answers a request to test a target. Such a request is neither logged nor counted.
 async fn test_result(exchange: &mut Exchange) -> Option<Response<ProxyBody>> {
     exchange.recorder.omit();
     if !is_admitted(exchange) {
         return None;
     }
+
     let (route, target) = relayed_target(exchange)?;
     exchange.outgoing = outgoing_url(&exchange.parts);
     compare::relayed::answer(exchange, &route, target).await
@@ -175,9 +191,11 @@ async fn test_result(exchange: &mut Exchange) -> Option<Response<ProxyBody>> {
 fn prepare(exchange: &mut Exchange, route: &Arc<ActiveRoute>) {
     exchange.set_route(route.clone());
     observe::begin_trace(exchange);
+
     (exchange.head_timeout, exchange.deadline) =
         deadlines(&exchange.parts.headers, exchange.begun());
     exchange.outgoing = outgoing_url(&exchange.parts);
+
     let headers = &exchange.parts.headers;
     exchange.hash_key = relay_headers::number(headers, &relay_headers::KEY);
     exchange.replica_tag =
@@ -198,13 +216,14 @@ async fn pass_on(
     let body = exchange.body.take().unwrap_or(ClientBody::Empty);
     let (mut response, waited) =
         for_node::send(exchange, route, target, body, body_deadline).await?;
+
     let waited = HeaderValue::try_from(format!("{:.1}", waited.as_secs_f64() * 1e3));
     response.headers_mut().extend(waited.map(|it| (relay_headers::WAITED, it)));
     Ok(response)
 }
 
-/// Refuses a write that has come too late. Returns by when its body has to be there, if that is limited,
-/// and for how long it has to wait for a cancellation.
+/// Refuses a write request that has arrived after its expiry. Otherwise returns the deadline for
+/// its body, if any, and how long to hold the request in case it is cancelled.
 fn check_expiry(exchange: &Exchange) -> Result<(Option<Instant>, Duration), RelayFailure> {
     let expiry = exchange.parts.headers.get(relay_headers::EXPIRY).and_then(Expiry::parse);
     let Some((expiry, clock)) = expiry.zip(exchange.client.sender_clock()) else {
@@ -230,19 +249,21 @@ fn outgoing_url(parts: &request::Parts) -> OutgoingUrl {
     }
 }
 
-/// How long the other node waits for the head of a response, and until when for all of it.
+/// Reads the sending node's timeout for the response head, and its deadline for the whole response.
 fn deadlines(headers: &HeaderMap, begun: Instant) -> (Duration, Option<Instant>) {
     let said = headers.get(relay_headers::DEADLINE).and_then(|value| value.to_str().ok());
     let mut said = said.unwrap_or_default().split(' ').map(|text| {
         let millis = text.parse().unwrap_or(MAX_DEADLINE_MS).min(MAX_DEADLINE_MS);
-        // The other node stops first, so that it knows why.
+        // The margin lets the sending node time out first, so that it knows the cause of the
+        // failure.
         Duration::from_millis(millis) + DEADLINE_MARGIN
     });
+
     let head = said.next().unwrap_or(Duration::from_millis(MAX_DEADLINE_MS));
     (head, said.next().map(|left| begun + left))
 }
 
-/// Milliseconds that a node may wait at the most: a day.
+/// The longest timeout that a sending node may ask for: one day.
 const MAX_DEADLINE_MS: u64 = 24 * 3_600_000;
 /// How much longer this node waits than the node that sent the request.
 const DEADLINE_MARGIN: Duration = Duration::from_millis(500);

@@ -17,7 +17,7 @@ use crate::transport::failure::Failure;
 use crate::transport::headers;
 use crate::transport::headers::X_FORWARDED_PREFIX;
 
-/// What a rewrite reads of a request.
+/// The parts of a request that a rewrite reads.
 pub(super) struct Rewriting<'r> {
     pub(super) filler: Filler<'r>,
     pub(super) parts: &'r request::Parts,
@@ -26,13 +26,15 @@ pub(super) struct Rewriting<'r> {
     pub(super) is_from_trusted_proxy: bool,
 }
 
-/// Sets the URL for the targets of the rule, if it has any.
+/// Sets the URL that is sent to the target, if the rule forwards requests.
 pub(crate) fn apply(exchange: &mut Exchange) -> Result<(), Failure> {
     let Some(route) = &exchange.route else { return Ok(()) };
     if !route.forwards() {
         return Ok(());
     }
+
     check_published(&route.rule, exchange.stored_url.path(&exchange.parts.uri), exchange.prefix)?;
+
     let filters = &route.payload.policy.filters;
     let rewrite = filters.rewrite.applying(&exchange.input).next();
     exchange.outgoing = match rewrite {
@@ -47,6 +49,7 @@ pub(crate) fn apply(exchange: &mut Exchange) -> Result<(), Failure> {
                 prefix: exchange.prefix,
                 is_from_trusted_proxy: exchange.trusted.is_some(),
             };
+
             rewritten_within_protection(&request, rewrite, |chosen, neutral| {
                 let routes = exchange.worker.routes.load();
                 let method = &exchange.parts.method;
@@ -66,8 +69,8 @@ pub(crate) fn apply(exchange: &mut Exchange) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Refuses a path such as `/public/..;/admin`, with which a target would leave the paths that the rule
-/// publishes. `prefix` is how many bytes the rule's prefix matched.
+/// Refuses a path such as `/public/..;/admin`, which a target could resolve to a path that the rule
+/// does not publish. `prefix` is how many bytes the rule's prefix matched.
 pub(super) fn check_published(
     rule: &Rule,
     path: &str,
@@ -76,47 +79,55 @@ pub(super) fn check_published(
     let is_regex = |it: &Alternative| matches!(it.path, Some(PathMatch::Regex(_)));
     let leaves = match prefix {
         Some(prefix) => readings::leaves_prefix(path, prefix),
-        // An expression does not say where the published part begins.
+        // A regular expression has no prefix to stay within, so every `..` is refused.
         None => rule.alternatives.iter().any(is_regex) && readings::climbs(path),
     };
     if leaves { Err(Failure::BadRequest(BadRequest::BadPath.as_str())) } else { Ok(()) }
 }
 
-/// The URL for the target. `is_bypassed` is `rewrite_protection::is_bypassed` for this request.
+/// Rewrites the URL, and refuses the request if the result would bypass protection. `is_bypassed`
+/// must call `rewrite_protection::is_bypassed` for this request.
 pub(super) fn rewritten_within_protection(
     request: &Rewriting<'_>,
     rewrite: &Rewrite,
     is_bypassed: impl FnOnce(&Uri, &Uri) -> bool,
 ) -> Result<OutgoingUrl, Failure> {
     let outgoing = rewritten(request, rewrite)?;
+
     if let Some(neutral) = rewrite_protection::with_neutral_values(rewrite) {
         let neutral = rewritten(request, &neutral)?;
         if is_bypassed(&outgoing.uri, &neutral.uri) {
             return Err(Failure::Denied(StatusCode::FORBIDDEN));
         }
     }
+
     Ok(outgoing)
 }
 
 fn rewritten(request: &Rewriting<'_>, rewrite: &Rewrite) -> Result<OutgoingUrl, Failure> {
     let url = request.filler.url;
     let rewrite = request.filler.rewrite(rewrite)?;
-    // The part of the normal path that the prefix of the rule matched; `/` matches nothing.
+
+    // `taken` is the part of the normalised path that the rule's prefix matched. It is empty for
+    // the prefix `/`.
     let taken = &url.path[..request.prefix.unwrap_or(0)];
     let uri = match path_for(&rewrite, url.uri, taken) {
         Some(text) => path_and_query(text)?,
         None => unchanged_path(request.parts)?,
     };
+
     // `/public/..;/admin` must not leave the part of the target that the rule maps requests to.
     if removes_prefix(&rewrite) && readings::climbs(&url.path) {
         return Err(Failure::BadRequest(BadRequest::BadPath.as_str()));
     }
+
     let host = match &rewrite.host {
         Some(host) => {
             Some(HeaderValue::from_bytes(host.as_bytes()).map_err(|_| Failure::Internal)?)
         }
         None => url.authority.field(),
     };
+
     let is_removed = !taken.is_empty() && removes_prefix(&rewrite);
     let removed_prefix = if is_removed { forwarded_prefix(request, taken) } else { None };
     Ok(OutgoingUrl { uri: uri.into(), host, removed_prefix })
@@ -134,22 +145,25 @@ pub(super) fn unchanged_path(parts: &request::Parts) -> Result<PathAndQuery, Fai
     })
 }
 
-/// The prefix that links in the response need: what trusted proxies removed before, then what this
-/// rule removes.
+/// Builds `X-Forwarded-Prefix`, which the target needs for its links: the prefix that trusted
+/// proxies have removed, followed by the one that this rule removes.
 fn forwarded_prefix(request: &Rewriting<'_>, removed: &str) -> Option<Box<HeaderValue>> {
     let mut before = Vec::new();
     if request.is_from_trusted_proxy {
         let prefixes = headers::members(&request.parts.headers, &X_FORWARDED_PREFIX);
         before = prefixes.collect::<Vec<_>>().join(&b", "[..]);
     }
+
     let before = before.strip_suffix(b"/").unwrap_or(&before);
     let value = HeaderValue::from_bytes(&[before, removed.as_bytes()].concat());
     value.ok().map(Box::new)
 }
 
 /// Whether the request is OPTIONS in absolute form without a path, which the last proxy sends as
-/// `*` (RFC 9112, section 3.2.4). The URI type returns a `/` of its own for a missing path, which
-/// does not follow the authority in memory.
+/// `*` (RFC 9112, section 3.2.4).
+///
+/// `Uri` returns a static `/` for a missing path. A `/` that the client has sent can be recognised
+/// because it follows the authority in memory.
 fn asks_the_server(parts: &request::Parts) -> bool {
     let path = parts.uri.path().as_ptr();
     let follows =

@@ -1,8 +1,9 @@
 //! Keeps a client from reaching a protected page through a value that a `pathTemplate` uses, as with
 //! `/?page=admin` for `/{query.page}`.
 //!
-//! The rewritten URL is looked up as if the client had requested it. Protection that the fixed text of the
-//! template meets as well is ignored: a rule may lead to `/internal/…` on purpose while `access` denies it.
+//! The rewritten URL is looked up as if the client had requested it. Protection that already
+//! applies because of the template's fixed text is ignored: a rule may rewrite to `/internal/…` on
+//! purpose, while `access` denies direct requests for that path.
 
 use http::{Method, Uri};
 use tradewind_model::rule::{Rewrite, TemplatePart, UrlTemplates};
@@ -18,20 +19,22 @@ use crate::routes::sites::Routes;
 /// A value that no condition is likely to name.
 const NEUTRAL_VALUE: &str = "tw0";
 
-/// One obstacle to a request. Filters are told apart by their addresses, which the copies of a rule
-/// within sites share.
+/// A protection that applies to a request. A filter is identified by its memory address, which
+/// stays the same when its rule is combined with sites.
 #[derive(PartialEq)]
 enum Obstacle {
     Filter(*const ()),
     RejectedRule,
 }
 
-/// The rewrite with a neutral value in place of each header and query parameter; `None` if it has none.
+/// Copies a rewrite with a neutral value in place of each header and query parameter. Returns
+/// `None` if its path template uses neither.
 pub(super) fn with_neutral_values(rewrite: &Rewrite) -> Option<Rewrite> {
     let parts = rewrite.templates.as_ref()?.path.as_ref()?;
     if !parts.iter().any(TemplatePart::is_named_value) {
         return None;
     }
+
     let neutral = |part: &TemplatePart| {
         if part.is_named_value() {
             TemplatePart::Text(NEUTRAL_VALUE.to_owned())
@@ -43,8 +46,10 @@ pub(super) fn with_neutral_values(rewrite: &Rewrite) -> Option<Rewrite> {
     Some(Rewrite { templates: Some(Box::new(templates)), ..rewrite.clone() })
 }
 
-/// Whether a request for `chosen` would meet protection that neither this request has passed nor one for
-/// `neutral` would meet.
+/// Whether rewriting the URL to `chosen` would bypass protection.
+///
+/// Protection is ignored if this request has already passed it, or if it also applies to `neutral`,
+/// the URL that results from neutral template values.
 pub(super) fn is_bypassed(
     routes: &Routes,
     filters: &ActiveFilters,
@@ -58,20 +63,24 @@ pub(super) fn is_bypassed(
     if met.is_empty() {
         return false;
     }
+
     let intended = obstacles(routes, request, method, neutral);
     met.iter().any(|obstacle| !intended.contains(obstacle))
 }
 
-/// What would refuse, authenticate or count this request if it were for another path and query.
+/// Lists the protection that would refuse, authenticate or rate-limit this request if it had the
+/// path and query of `uri`.
 fn obstacles(routes: &Routes, request: &Filler<'_>, method: &Method, uri: &Uri) -> Vec<Obstacle> {
     // `Filler` makes only valid paths.
     let path = url::normal_path(uri.path()).unwrap_or(uri.path().into());
     let authority = request.url.authority.clone();
     let url = RequestUrl { scheme: request.url.scheme, authority, path, uri };
     let asked = MatchInput { path: &url.path, query: uri.query(), ..*request.asked };
+
     let matched = route::rule_for(routes, &url, method, &asked);
     let sites = routes.sites_at(asked.port, asked.host);
     let further = routes.further_protection(&asked, matched.as_ref(), &sites);
+
     let mut found = Vec::from_iter(further.rejected.map(|_| Obstacle::RejectedRule));
     let mut held = None;
     if let Some(matched) = routes.with_sites(&sites, &further.routes, matched, &mut held) {
@@ -81,6 +90,7 @@ fn obstacles(routes: &Routes, request: &Filler<'_>, method: &Method, uri: &Uri) 
         let refusing = answering.filter(|it| it.protects() && it.answer(&asked).is_some());
         found.extend(refusing.map(obstacle).chain(checks(filters, &input)));
     }
+
     found
 }
 

@@ -1,5 +1,5 @@
-//! Finds the rule that takes a request, and combines it with the sites of the host and with all other
-//! protection that applies to it.
+//! Finds the rule that matches a request, and combines it with the host's sites and with all other
+//! protection that applies to the request.
 
 use http::Method;
 use tradewind_model::rule::Action;
@@ -21,6 +21,7 @@ pub(crate) fn find(exchange: &mut Exchange) -> Result<(), Failure> {
     let routes = exchange.worker.routes.load();
     let url = exchange.url();
     let asked = exchange.match_input(&url);
+
     let matched = rule_for(&routes, &url, &exchange.parts.method, &asked);
     let sites = routes.sites_at(asked.port, asked.host);
     let further = routes.further_protection(&asked, matched.as_ref(), &sites);
@@ -28,16 +29,19 @@ pub(crate) fn find(exchange: &mut Exchange) -> Result<(), Failure> {
     let mut held = None;
     let matched = routes.with_sites(&sites, &further.routes, matched, &mut held);
     let matched = matched.ok_or(refusal.unwrap_or(Failure::NoRoute))?;
+
     let route = matched.route.clone();
     route.payload.prefetch();
     let sampled_host = route.payload.stats.counters.claims_sample().then(|| asked.host.to_owned());
     let captured = route.capture(matched.alternative, &asked);
     let input = route.payload.policy.filters.input(&asked, captured);
+
     exchange.prefix = matched.prefix;
     exchange.input = input;
     if let Some(host) = sampled_host {
         exchange.recorder.sample(host, exchange.parts.uri.path(), exchange.client_address());
     }
+
     exchange.set_route(route);
     refusal.map_or(Ok(()), Err)
 }
@@ -45,7 +49,7 @@ pub(crate) fn find(exchange: &mut Exchange) -> Result<(), Failure> {
 /// Fails for a request that has matched a site, but no rule.
 pub(crate) fn require_rule(exchange: &Exchange) -> Result<(), Failure> {
     let Some(route) = &exchange.route else { return Err(Failure::NoRoute) };
-    // Checked first, because the rule itself is rarely in the processor's cache.
+    // The targets are checked first, because `route.rule` is rarely in the processor's cache.
     let has_targets = !route.payload.upstreams.is_empty();
     if !has_targets && matches!(route.rule.action, Action::Site) {
         return Err(Failure::NoRoute);
@@ -53,8 +57,8 @@ pub(crate) fn require_rule(exchange: &Exchange) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The rule that takes a request. A preflight belongs to a rule for the request that follows, if that
-/// rule responds to it.
+/// Finds the rule that serves a request. A CORS preflight uses the rule of the request that it
+/// announces, if that rule answers preflights.
 pub(crate) fn rule_for<'t>(
     routes: &'t Routes,
     url: &RequestUrl<'_>,
@@ -66,8 +70,8 @@ pub(crate) fn rule_for<'t>(
         .or_else(|| first_match(routes, url, method, asked))
 }
 
-/// The first rule that matches. A redirect to the URL that was asked for is skipped where there is
-/// another rule.
+/// Finds the first matching rule. A redirect to the requested URL is skipped if another rule
+/// matches.
 fn first_match<'t>(
     routes: &'t Routes,
     url: &RequestUrl<'_>,
@@ -79,8 +83,10 @@ fn first_match<'t>(
     matched.or_else(|| routes.first_match(asked))
 }
 
-/// The rule whose `cors` responds to a preflight. The preflight does not meet the conditions of that
-/// rule, so it must end at this node: a rule is returned only if one of its `cors` filters applies.
+/// Finds the rule whose `cors` filter answers a preflight.
+///
+/// The preflight itself does not meet that rule's conditions, so it must not be forwarded. A rule
+/// is therefore returned only if one of its `cors` filters applies.
 fn rule_for_preflight<'t>(
     routes: &'t Routes,
     url: &RequestUrl<'_>,
@@ -92,8 +98,10 @@ fn rule_for_preflight<'t>(
         route.payload.policy.filters.cors_for(asked)
     };
     let responds = |matched: &Matched<'t, ActiveRule>| cors(matched).is_some();
-    // Of the rules that differ in the value of a header, the first one that allows the request. No
-    // rule behind one that certainly matches can take it.
+
+    // Rules may differ in a header value that the preflight does not reveal, so the first rule that
+    // allows the request is used. The search stops at a rule that certainly matches, because no
+    // later rule can receive the request.
     let allowing = |preflight: &Preflight<'_>| {
         let next = preflight.next_request();
         let allows =
@@ -104,13 +112,16 @@ fn rule_for_preflight<'t>(
         });
         found.filter(allows)
     };
+
     if let Some(matched) = allowing(&preflight) {
         return Some(matched);
     }
     if let Some(matched) = first_match(routes, url, &preflight.method, &preflight.next_request()) {
         return Some(matched).filter(responds);
     }
-    // No rule would take the request, unless it has a header that browsers do not announce.
+
+    // No rule matches the announced request, but it may also carry a header that browsers do not
+    // announce.
     let preflight = preflight.with_unannounced_headers();
     allowing(&preflight).or_else(|| preflight.find(routes, &responds))
 }

@@ -1,6 +1,6 @@
-//! The sticky cookie: read before a target is chosen, and set for the target that responded.
+//! Reads the sticky cookie before target selection, and sets it for the target that responded.
 //!
-//! It is set after the cache, so that no stored response has it.
+//! The cookie is set after the cache, so that no stored response contains it.
 
 use http::Response;
 use http::header::{HeaderValue, SET_COOKIE};
@@ -26,7 +26,8 @@ pub(crate) fn set_cookie(exchange: &Exchange, response: &mut Response<ProxyBody>
     let Some(route) = &exchange.route else { return };
     let Some(sticky) = route.payload.upstreams.sticky() else { return };
     let Some(target) = exchange.recorder.responding_target() else { return };
-    // A fetch of the cache has waited, and knows other targets. The next response binds the visitor.
+    // A cache fetch that has waited may have used another route with different targets. The next
+    // response will bind the visitor.
     if exchange.recorder.route().is_some_and(|used| !Arc::ptr_eq(used, route)) {
         return;
     }
@@ -34,7 +35,9 @@ pub(crate) fn set_cookie(exchange: &Exchange, response: &mut Response<ProxyBody>
     let (rule, visit, values) = (&route.payload, exchange.sticky, sticky.values.load());
     let (clock, named_tag) = (exchange.worker.clock, exchange.replica_tag);
     let bound = visit.target.and_then(|named| rule.bound_target(named, visit, named_tag));
-    // Neither a comparison nor an error shows that the visitor is better off at the other target.
+
+    // A visitor does not move to a target that was only chosen for a comparison, or that has
+    // returned a server error.
     let is_no_better = exchange.recorder.is_comparison.get() || response.status().is_server_error();
     if is_no_better && bound.is_some_and(|own| own != target && rule.keeps_client(own, clock.now()))
     {
@@ -42,12 +45,14 @@ pub(crate) fn set_cookie(exchange: &Exchange, response: &mut Response<ProxyBody>
         response.headers_mut().remove(SET_COOKIE);
         return exchange.recorder.sticky(StickyResult::Kept);
     }
+
     let is_same_name =
         visit.target.is_some_and(|at| rule.upstreams.replicas_of(at).contains(&target));
     let tag = match response.extensions().get().copied().unwrap_or_else(|| values.tag(target)) {
         ReplicaTag(0) if is_same_name => named_tag,
         tag => tag,
     };
+
     let result = if is_same_name && (named_tag == tag || named_tag == ReplicaTag(0)) {
         StickyResult::Kept
     } else if visit.has_cookie {
@@ -56,16 +61,19 @@ pub(crate) fn set_cookie(exchange: &Exchange, response: &mut Response<ProxyBody>
         StickyResult::New
     };
     exchange.recorder.sticky(result);
+
     let is_old = |max_age| visit.needs_renewal(max_age, clock.wall());
     if is_same_name && named_tag == tag && !sticky.settings.max_age.is_some_and(is_old) {
         return;
     }
+
     let is_https = exchange.scheme() == "https";
     let cookie =
         values.set_cookie_with_tag(&sticky.settings, (target, tag), is_https, clock.wall());
     // The name and the path were validated with the rule.
     let Ok(cookie) = HeaderValue::try_from(cookie.into_bytes()) else { return };
     response.headers_mut().append(SET_COOKIE, cookie);
+
     // A cache in front of this node would otherwise bind all visitors to one target.
     make_private(response.headers_mut());
 }

@@ -1,8 +1,10 @@
-//! Fills in the host and the path that a rule makes for each request.
+//! Fills in the host and path templates of a rule for a request.
 //!
-//! Invariant: a captured part changes nothing but its own place. In a host it is letters, digits,
-//! hyphens and dots; in a path it adds no query and no `..` segment; in a query it is part of one value.
-//! A header or a query parameter is never in a host, and in a path it stays within one segment.
+//! Invariant: an inserted value cannot change the structure of the URL.
+//! - In a host, a capture consists of letters, digits, hyphens, underscores and dots.
+//! - In a path, a capture adds no query and no `..` segment.
+//! - In a query, a capture stays within one value.
+//! - A header or query parameter never appears in a host, and stays within one segment of a path.
 
 use std::borrow::Cow;
 
@@ -19,7 +21,7 @@ use crate::exchange::url;
 use crate::exchange::url::RequestUrl;
 use crate::transport::failure::Failure;
 
-/// What templates are filled in with.
+/// Fills in URL templates with the values of one request.
 #[derive(Clone, Copy)]
 pub(crate) struct Filler<'r> {
     pub(crate) url: &'r RequestUrl<'r>,
@@ -29,7 +31,7 @@ pub(crate) struct Filler<'r> {
 }
 
 impl Filler<'_> {
-    /// A redirect with its host and path for this request.
+    /// Returns the redirect with its host and path templates filled in.
     pub(crate) fn redirect<'f>(&self, rule: &'f Redirect) -> Result<Cow<'f, Redirect>, Failure> {
         let Some(templates) = &rule.templates else { return Ok(Cow::Borrowed(rule)) };
         let (host, path) = self.url_parts(templates)?;
@@ -39,7 +41,7 @@ impl Filler<'_> {
         Ok(Cow::Owned(rule))
     }
 
-    /// The same for a rewrite.
+    /// Returns the rewrite with its host and path templates filled in.
     pub(crate) fn rewrite<'f>(&self, rule: &'f Rewrite) -> Result<Cow<'f, Rewrite>, Failure> {
         let Some(templates) = &rule.templates else { return Ok(Cow::Borrowed(rule)) };
         let (host, path) = self.url_parts(templates)?;
@@ -68,9 +70,10 @@ impl Filler<'_> {
                 }
                 TemplatePart::Value(_) => &*self.url.authority.host,
                 TemplatePart::Captured(name) => self.input.captured(name),
-                // A rule with these in a host is not valid.
+                // Validation rejects a rule with a header or parameter in its host template.
                 TemplatePart::Header(_) | TemplatePart::Parameter(_) => return Err(INVALID),
             };
+
             let is_of_host = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.[]:".contains(&byte);
             let is_own = matches!(part, TemplatePart::Value(_));
             let is_label = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
@@ -79,6 +82,7 @@ impl Filler<'_> {
             }
             host.push_str(value);
         }
+
         host.make_ascii_lowercase();
         match url::parse(&host) {
             Ok(parsed) if !parsed.host.is_empty() => Ok(host),
@@ -92,7 +96,8 @@ impl Filler<'_> {
             let in_query = path.contains('?');
             match part {
                 TemplatePart::Text(text) => path.push_str(text),
-                // As they were sent: encoded already.
+                // The path and the query are inserted as they were sent, because they are already
+                // encoded.
                 TemplatePart::Value(RequestValue::Path) if !in_query => {
                     path.push_str(self.url.uri.path());
                 }
@@ -115,8 +120,9 @@ impl Filler<'_> {
                 }
             }
         }
+
         let (alone, _) = path.split_once('?').unwrap_or((&path, ""));
-        // Two parts may make a `..` together.
+        // Two adjacent parts may combine into `..`, so the whole path is checked.
         let is_valid = url::normal_path(alone).is_ok_and(|normal| !readings::climbs(&normal));
         if !is_valid || alone.starts_with("//") {
             return Err(INVALID);
@@ -147,6 +153,7 @@ fn push_named_value(url: &mut String, value: &[u8], in_query: bool) -> Result<()
     if !in_query && !is_segment {
         return Err(NO_SEGMENT);
     }
+
     url.extend(percent_encode(value, IN_VALUES));
     Ok(())
 }
@@ -156,10 +163,11 @@ const NO_SEGMENT: Failure = Failure::BadRequest(
 );
 const INVALID: Failure = Failure::BadRequest("the rule makes no valid URL of this request");
 
-/// What is encoded in a value of the request that is text.
+/// The characters to percent-encode in a plain text value from the request.
 const IN_VALUES: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
-/// The same in a part of a path, which is encoded as far as a path has to be.
+/// The characters to percent-encode when a capture is inserted into a path. A capture is already
+/// encoded as a path requires.
 const IN_PATHS: &AsciiSet = &IN_VALUES
     .remove(b'%')
     .remove(b'!')
@@ -175,5 +183,6 @@ const IN_PATHS: &AsciiSet = &IN_VALUES
     .remove(b'=')
     .remove(b':')
     .remove(b'@');
-/// The same where it becomes a part of a query, in which some of these characters have a meaning.
+/// The characters to percent-encode when a capture is inserted into a query. They include
+/// delimiters such as `&` and `=`.
 const IN_QUERIES: &AsciiSet = &IN_VALUES.remove(b'%');

@@ -1,9 +1,9 @@
 //! An active rule, as its requests read it.
 //!
-//! With very many rules none of them is in the processor's cache, so a request reads few cache
-//! lines: one or two for the route with its `ActiveRule`, two for `RuleStats`, and those that rules
-//! share (`RulePolicy`, `TargetState`). It reads the rule itself only for settings that most rules
-//! do not have.
+//! With very many rules, a request's rule is rarely in the processor's cache. The layout therefore
+//! keeps the number of cache lines per request small: one or two for the route with its
+//! `ActiveRule`, two for `RuleStats`, and those that rules share (`RulePolicy`, `TargetState`). A
+//! request reads the `Rule` itself only for uncommon settings.
 
 use std::mem::offset_of;
 use std::net::IpAddr;
@@ -44,7 +44,7 @@ pub type ActiveRoute = Route<ActiveRule>;
 /// The run-time state of a rule. The order of the fields puts all but the last in one cache line.
 #[repr(C)]
 pub struct ActiveRule {
-    /// Empty where the rule responds or redirects, or its pools are empty.
+    /// The rule's targets. Empty if the rule responds or redirects, or if its pools are empty.
     pub upstreams: Upstreams,
     pub stats: Arc<RuleStats>,
     pub policy: Arc<RulePolicy>,
@@ -55,43 +55,46 @@ pub struct ActiveRule {
 /// The targets of a rule, in the rule's order. A host name has an entry for each of its replicas.
 #[derive(Clone)]
 pub enum Upstreams {
-    /// By far the most frequent case.
+    /// A single target with its counters. This is by far the most frequent case.
     One(Upstream, CountedAt),
-    /// Any number of targets, which rules with the same pools or names share, and what this rule keeps for them.
+    /// Any number of targets. Rules with the same pools or names share the list, but each has its
+    /// own `ListState`.
     Many(Arc<TargetList>, Arc<ListState>),
     /// The rule responds by itself.
     None,
 }
 
-/// What one rule keeps by the indexes of a list.
+/// One rule's own state for the targets of a shared `TargetList`.
 #[derive(Default)]
 pub struct ListState {
-    /// Where it counts each target. They are looked up at their first request, so that many rules on a
-    /// large pool need no memory per rule and target until then.
+    /// The rule's counters for each target. They are created at the first request, so that many
+    /// idle rules on a large pool need no memory for each target.
     counters: OnceLock<Box<[OnceLock<CountedAt>]>>,
     pub(crate) shortlist: Shortlist,
 }
 
-/// Targets as a node uses them.
+/// A resolved list of targets, which several rules can share.
 pub struct TargetList {
     pub(super) upstreams: Box<[Upstream]>,
-    /// The levels and the sticky cookie, if there are such.
+    /// The levels and the sticky cookie, if the rules have any.
     pub(super) steering: Option<Box<RuleSteering>>,
     /// One of the rules that use the list, joined with its pools.
     pub(super) joined: Option<Box<Rule>>,
-    /// For each upstream, the index of its target in that rule. Empty if no name has several replicas.
+    /// For each upstream, the index of its target in the joined rule. Empty if no name has several
+    /// replicas.
     pub(super) target_indexes: Box<[usize]>,
-    /// For each target of that rule, a hash of its pool's name. Empty unless it has pools and several sets.
+    /// For each target of the joined rule, a hash of its pool's name. Empty unless the rule has
+    /// pools and several sets.
     pub(super) pool_identities: Box<[Option<u64>]>,
     /// The host names of the targets, with the replicas that they had when the list was made.
     pub(super) names: Box<[ResolvedName]>,
-    /// In their own order, each once.
+    /// The addresses of the targets, sorted and without duplicates.
     pub(super) addresses: Box<[Arc<TargetAddress>]>,
     /// Whether any target has `via: region`.
     pub has_relayed: bool,
 }
 
-/// A name and its replicas at some time.
+/// A DNS name with a snapshot of its replicas' addresses.
 pub(super) type ResolvedName = (Arc<Name>, Arc<[IpAddr]>);
 
 /// One target of a list.
@@ -100,10 +103,11 @@ pub struct Upstream {
     pub known: Arc<TargetState>,
     /// The active health check, if the rule has one.
     pub(crate) check: Option<Arc<HostCheck>>,
-    /// That of its name. It is 0 also for a target that `balance.regions` leaves out at this node.
+    /// The target's weight, which is the same for all replicas of a name. It is 0 if
+    /// `balance.regions` leaves the target out at this node.
     pub weight: u32,
     pub(crate) set: Option<SetNumber>,
-    /// Whether it is one of several replicas of a name.
+    /// Whether the upstream is one of several replicas of a DNS name.
     pub(crate) has_siblings: bool,
     pub(super) unchecked: Unchecked,
 }
@@ -111,31 +115,35 @@ pub struct Upstream {
 /// How a target is used until its health check has a result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Unchecked {
-    /// Only if no other target in this scope is available.
+    /// The target is used only if no other target in this scope is available.
     LastResort(Scope),
-    /// Not at all, because it would end a failover.
+    /// The target is not used, because that would end a failover.
     Unused,
 }
 
 /// The state of a target, which all rules with this target share.
 #[derive(Debug)]
 pub struct TargetState {
-    /// The address, and what else distinguishes connections to it.
+    /// The address, and the settings that distinguish connections to it.
     pub endpoint: Endpoint,
     /// The address as the access log shows it.
     pub text: Box<str>,
-    /// A hash of `text`, and one that also covers the address of the replica.
+    /// A hash of `text`.
     pub(crate) identity: u64,
+    /// A hash of `text` and of the replica's address.
     pub(crate) replica_identity: u64,
-    /// Computed for the first relayed request.
+    /// The digests of the TLS settings, computed at the first relayed request.
     pub(super) tls_digests: OnceLock<TlsDigests>,
     pub cell: TargetCell,
-    /// Why its last unsuccessful attempt got no complete response; none if it got one.
+    /// Why the last failed attempt received no complete response. `None` if that attempt did
+    /// receive one.
     pub(crate) last_error: std::sync::Mutex<Option<TargetError>>,
 }
 
-/// Counters and learned state of a rule, kept when the rule changes. The order of the fields puts
-/// all that a request writes of the first three in two adjacent cache lines.
+/// The counters and the learned state of a rule, which are kept when the rule changes.
+///
+/// The field order keeps a request's writes to the first three fields within two adjacent cache
+/// lines.
 #[derive(Debug, Default)]
 #[repr(C)]
 pub struct RuleStats {
@@ -144,7 +152,7 @@ pub struct RuleStats {
     pub(crate) budget: Budget,
     /// Requests in progress, if the rule limits them.
     pub(crate) in_flight: AtomicU32,
-    /// Whether targets may have errors that do not count yet.
+    /// Whether any target may have errors that are not yet held against it.
     pub(crate) doubts: AtomicBool,
     /// Requests that wait for a target.
     pub(crate) waiting: AtomicU16,
@@ -179,13 +187,15 @@ impl TargetList {
 }
 
 impl Upstreams {
-    /// Makes these the targets of the rule with these counters.
+    /// Creates a rule's upstreams from a list, and adapts the rule's counters and selector to that
+    /// list.
     pub(super) fn new(list: Arc<TargetList>, stats: &RuleStats) -> Upstreams {
         stats.counters.set_targets(list.addresses.len(), |address| list.includes(address));
         stats.selector.set_target_count(list.upstreams.len());
         if list.upstreams.first().is_some_and(|upstream| upstream.set.is_some()) {
             stats.selector.start_at(rand::random());
         }
+
         match (&*list.upstreams, &list.steering, &list.joined) {
             ([], None, None) => Upstreams::None,
             ([only], None, None) => {
@@ -202,29 +212,30 @@ impl Upstreams {
         }
     }
 
-    /// The indexes of all replicas of the same name as the target with this index.
+    /// The indexes of all replicas that share a DNS name with the upstream at `index`.
     pub fn replicas_of(&self, index: usize) -> Range<usize> {
         if !self[index].has_siblings {
             return index..index + 1;
         }
+
         let is_sibling = |it: &&Upstream| it.known.identity == self[index].known.identity;
         let before = self[..index].iter().rev().take_while(is_sibling).count();
         index - before..index + self[index..].iter().take_while(is_sibling).count()
     }
 
-    /// The indexes of the replicas of each target that the rule or its pools name. Documents and metrics
-    /// have one row for these.
+    /// Groups the upstreams by configured target, and yields the index range of each target's
+    /// replicas. Documents and metrics have one row for each range.
     pub fn by_name(&self) -> impl Iterator<Item = Range<usize>> {
         let from = |index: usize| (index < self.len()).then(|| self.replicas_of(index));
         std::iter::successors(from(0), move |last| from(last.end))
     }
 
-    /// The index that the target of this upstream has in the joined rule.
+    /// Maps the index of an upstream to the index of its target in the joined rule.
     pub fn target_index(&self, index: usize) -> usize {
         self.list().map_or(index, |list| list.target_index(index))
     }
 
-    /// One of them as a candidate for load balancing.
+    /// The upstream at `index` as a candidate for load balancing.
     pub(crate) fn candidate<'a>(&'a self, index: usize, cells: &'a RuleCells) -> Candidate<'a> {
         let of_pool = |list: &TargetList| *list.pool_identities.get(list.target_index(index))?;
         Candidate { pool_identity: self.list().and_then(of_pool), ..self[index].candidate(cells) }
@@ -237,7 +248,8 @@ impl Upstreams {
         upstreams.iter().filter_map(|it| Some(&it.known.endpoint.replica.as_ref()?.name))
     }
 
-    /// None for a rule without levels, left-out targets and sticky cookie.
+    /// The rule's steering. `None` if the rule has no levels, no left-out targets and no sticky
+    /// cookie.
     pub(crate) fn steering(&self) -> Option<&RuleSteering> {
         self.list()?.steering.as_deref()
     }
@@ -247,46 +259,49 @@ impl Upstreams {
         self.steering().and_then(|steering| steering.placed[index].ok()).unwrap_or_default()
     }
 
-    /// Whether a target has a later priority than the first one.
+    /// Whether a target is a standby: its priority is not the rule's first.
     #[inline]
     pub(crate) fn is_standby(&self, index: usize) -> bool {
         let levels = self.steering().and_then(|steering| steering.levels.as_ref());
         levels.is_some_and(|levels| levels.is_standby(index))
     }
 
-    /// The rule's sticky cookie.
     pub(crate) fn sticky(&self) -> Option<&StickyCookie> {
         self.steering()?.sticky.as_ref()
     }
 }
 
-/// What an [`ActiveRoute`] knows about its requests.
+/// Information about the traffic of an [`ActiveRoute`].
 pub trait RouteTraffic {
-    /// Whether its requests are for targets, even if its pools have none at present.
+    /// Whether the rule forwards requests to targets, even if its pools are currently empty.
     fn forwards(&self) -> bool;
 
-    /// What its requests were like so far. Targets that an edit of the rule has removed are left out.
+    /// The statistics of the rule's requests so far. Targets that an edit of the rule has removed
+    /// are left out.
     fn observed(&self) -> Observed;
 
-    /// The latencies and responses of the targets that have left its pools.
+    /// The latencies and responses of the targets that have left the rule's pools.
     fn departed_figures(&self) -> Figures;
 }
 
-/// The targets of an [`ActiveRoute`]. Its `rule` lacks those of pools, because rules share them.
+/// Access to all targets of an [`ActiveRoute`]. The route's `rule` field lacks the targets of
+/// pools, because several rules share them.
 pub trait RouteTargets {
-    /// A rule that has all of its targets and their origins. The other settings may be another rule's.
+    /// A rule with all of this route's targets and their origins. Its other settings may belong to
+    /// another rule that shares the target list.
     fn joined(&self) -> &Rule;
 
     /// The target of the upstream with this index.
     fn target(&self, index: usize) -> &Target;
 
-    /// The pool of that target and the rule that added it, if it is from a pool.
+    /// The pool of the upstream at `index` and the rule that added it, if it comes from a pool.
     fn added_by(&self, index: usize) -> Option<&(PoolName, RuleId)>;
 
-    /// The number of that target in traffic summaries.
+    /// The number that identifies the target of the upstream at `index` in traffic summaries.
     fn reported_index(&self, index: usize) -> u32;
 
-    /// Its own rule with the targets of its pools, which is a copy if it uses any.
+    /// The route's own rule, including the targets of its pools. This copies the rule if it uses
+    /// pools.
     fn rule_with_targets(&self) -> Arc<Rule>;
 }
 
@@ -341,7 +356,7 @@ impl RouteTraffic for ActiveRoute {
 }
 
 impl ActiveRule {
-    /// Where the requests to a target are counted.
+    /// The counters for this rule's requests to the upstream at `index`.
     #[inline]
     pub fn counted_at(&self, index: usize) -> Option<&CountedAt> {
         match &self.upstreams {
@@ -361,18 +376,20 @@ impl ActiveRule {
         }
     }
 
-    /// Its targets as this rule sees them, which differs from other rules after errors.
+    /// This rule's view of the state of its targets. After errors, it can differ from that of other
+    /// rules.
     pub fn cells(&self) -> RuleCells {
         self.stats.selector.cells()
     }
 
-    /// Whether a hash, a sticky cookie or `first` binds its requests to their targets.
+    /// Whether a hash, a sticky cookie or the policy `first` binds the rule's requests to
+    /// particular targets.
     pub(crate) fn binds_requests(&self) -> bool {
         matches!(self.policy.balance, Balance::Hash(_) | Balance::First)
             || self.upstreams.sticky().is_some()
     }
 
-    /// Whether a client that a cookie or a connection binds to this target stays there.
+    /// Whether a client stays at this target if a cookie or a connection binds it there.
     pub(crate) fn keeps_client(&self, index: usize, now: Moment) -> bool {
         let upstreams = &self.upstreams;
         let levels = upstreams.steering().and_then(|steering| steering.levels.as_ref());
@@ -381,14 +398,15 @@ impl ActiveRule {
         keeps_client(levels, index, upstreams.len(), candidate, &self.policy.outlier, now)
     }
 
-    /// What the sticky cookies of a request say; nothing for a rule without such a cookie.
+    /// Reads the sticky cookie of a request. Returns the defaults if the rule has no sticky cookie.
     pub(crate) fn visit(&self, headers: &HeaderMap, now: Moment) -> (Visit, ReplicaTag) {
         let Some(sticky) = self.upstreams.sticky() else { return Default::default() };
         let values = cookies(headers, &sticky.settings.cookie);
         sticky.values.load().read_with_tag(values, |index| self.keeps_client(index, now))
     }
 
-    /// The replica to which a sticky cookie binds its visitor, among those of the same name as this target.
+    /// Finds the replica to which a sticky cookie binds its visitor, among the replicas of the
+    /// target at `index`.
     pub(crate) fn bound_target(
         &self,
         index: usize,
@@ -398,12 +416,14 @@ impl ActiveRule {
         if visit.target == Some(index) && !self.upstreams[index].has_siblings {
             return Some(index);
         }
+
         let values =
             self.upstreams.sticky().filter(|_| tag != ReplicaTag::default())?.values.load();
         self.upstreams.replicas_of(index).find(|at| values.tag(*at) == tag)
     }
 
-    /// How each of these replicas of one name stands; nothing if there is only one.
+    /// The state and the latency of each replica of a DNS name. Empty if the name has only one
+    /// replica.
     pub(crate) fn replica_rows(&self, replicas: Range<usize>, now: Moment) -> Vec<AddressLatency> {
         let cells = self.cells();
         let row = |upstream: &Upstream| {
@@ -413,6 +433,7 @@ impl ActiveRule {
                 _ if cell.is_reported_as_ejected(now) => Standing::Ejected,
                 standing => standing,
             };
+
             Some(AddressLatency {
                 address: upstream.replica()?,
                 state: standing.as_str(),
@@ -422,15 +443,16 @@ impl ActiveRule {
         self.upstreams[replicas].iter().filter_map(row).collect()
     }
 
-    /// The limits of requests at once that apply, with how many there are: its own and those of its
-    /// sites.
+    /// The concurrency limits of the rule and of its sites, each with its counter of requests in
+    /// progress.
     pub(crate) fn limits(&self) -> impl Iterator<Item = (u32, &AtomicU32)> {
         let own = self.policy.limits.max_in_flight.map(|most| (most, &self.stats.in_flight));
         let of_sites = self.policy.site_limits.iter();
         own.into_iter().chain(of_sites.map(|limit| (limit.most, &limit.stats.in_flight)))
     }
 
-    /// Prefetches the memory that a request writes: with many rules it is in no cache.
+    /// Prefetches the memory that a request writes. With many rules, it is rarely in the
+    /// processor's cache.
     pub(crate) fn prefetch(&self) {
         let RuleStats { counters, budget, .. } = &*self.stats;
         prefetch(counters.usually_written());
@@ -439,7 +461,7 @@ impl ActiveRule {
 }
 
 impl Upstream {
-    /// The target as a candidate for load balancing, apart from its pool.
+    /// The target as a candidate for load balancing, without `pool_identity`.
     #[inline]
     pub(crate) fn candidate<'a>(&'a self, cells: &'a RuleCells) -> Candidate<'a> {
         let known = &*self.known;
@@ -451,30 +473,34 @@ impl Upstream {
             down: self.is_down(),
             ..Candidate::seen_by(cells, &known.cell)
         };
+
         if self.takes_fallback() {
             candidate.last_resort = Some(Scope::Name);
         }
+
         if self.check.as_ref().is_some_and(|check| check.is_unchecked()) {
             match self.unchecked {
-                // A replica must get no writes.
+                // The target may be a read-only replica, which must not receive writes.
                 _ if self.awaits_role() => candidate.down = true,
                 Unchecked::LastResort(scope) => candidate.last_resort = Some(scope),
                 Unchecked::Unused => candidate.down = true,
             }
         }
+
         if known.endpoint.replica.as_ref().is_some_and(|it| it.name.is_gone()) {
             candidate.last_resort = Some(Scope::Priority);
         }
+
         candidate
     }
 
-    /// Whether its check fails, or it is ejected for the rule with these cells.
+    /// The target's standing for the rule that owns `cells`, such as down or ejected.
     pub fn standing(&self, cells: &RuleCells, now: Moment) -> Standing {
         Candidate { down: self.is_down(), ..Candidate::seen_by(cells, &self.known.cell) }
             .standing(now)
     }
 
-    /// Whether it has `via: fallback`, and this node does not reach it directly.
+    /// Whether the target has `via: fallback`, and this node does not reach it directly.
     #[inline]
     pub fn takes_fallback(&self) -> bool {
         let endpoint = &self.known.endpoint;
@@ -485,24 +511,23 @@ impl Upstream {
             || self.check.as_ref().is_some_and(|it| it.is_down_here())
     }
 
-    /// What is wrong with it. Its last error is forgotten once it no longer `fails`.
+    /// The target's current error. If `fails` is false, the last recorded error is cleared.
     pub fn error(&self, fails: bool) -> Option<TargetError> {
         let mut last = self.known.last_error.locked();
         *last = last.filter(|_| fails);
         if self.has_lost_name() { Some(TargetError::NameGone) } else { *last }
     }
 
-    /// Whether its name no longer resolves, so that only its last addresses are known.
+    /// Whether the target's name no longer resolves, so that only its last addresses are known.
     pub fn has_lost_name(&self) -> bool {
         self.known.endpoint.replica.as_ref().is_some_and(|it| it.name.is_lost())
     }
 
-    /// Its address, if its name has several.
+    /// The replica's IP address, if the target's name has several replicas.
     pub fn replica(&self) -> Option<std::net::IpAddr> {
         if self.has_siblings { self.known.endpoint.ip() } else { None }
     }
 
-    /// Whether its health check fails.
     pub fn is_down(&self) -> bool {
         self.check.as_ref().is_some_and(|check| check.is_down())
     }
@@ -517,12 +542,12 @@ impl Upstream {
         self.check.as_ref().is_some_and(|check| check.options.selects_role && check.is_unchecked())
     }
 
-    /// Whether its health check says that it is out of service on purpose.
+    /// Whether the health check shows that the target is out of service on purpose.
     pub fn is_planned_downtime(&self, now: Moment) -> bool {
         self.check.as_ref().is_some_and(|check| check.is_planned_downtime(now))
     }
 
-    /// What the last probe of this node got, while the target fails its health check.
+    /// Why this node's last probe failed, while the target fails its health check.
     pub fn check_failure(&self) -> Option<String> {
         let failure = self.check.as_ref()?.failure()?;
         Some(if self.has_other_role() {
@@ -539,9 +564,10 @@ impl std::fmt::Debug for ActiveRule {
     }
 }
 
-/// The latency histograms of single targets that the rules of one list have together, at 450 bytes each.
+/// The total number of per-target latency histograms for all rules that share a list. Each takes
+/// 450 bytes.
 const HISTOGRAMS: usize = 20_000;
-/// Those that each of the rules has in any case.
+/// The number of per-target histograms that a rule may have, however many rules share its list.
 const MIN_HISTOGRAMS: usize = 8;
 const ARC_COUNTS: usize = 2 * size_of::<usize>();
 const CACHE_LINE: usize = 64;

@@ -1,5 +1,5 @@
-//! The hosts for which a handshake asks the client for a certificate: those of the active rules and
-//! sites that have the filter `clientCertificate`, with the names of their CAs.
+//! The hosts for which a TLS handshake requests a client certificate, with the names of their CAs.
+//! These are the hosts of the active rules and sites with a `clientCertificate` filter.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -13,44 +13,48 @@ use tradewind_model::rule::{HostPattern, Rule};
 use tradewind_platform::tls::x509::X509;
 use tradewind_rules::filters::CertificateAuth;
 
-/// The most bytes of names in a handshake, so that its request for a certificate stays below 16 KiB.
-/// Clients limit the size of handshake messages: Java, for example, to 32 KiB.
+/// The maximum total size of the CA names in a handshake, which keeps the certificate request below
+/// 16 KiB. Clients limit the size of handshake messages: Java, for example, to 32 KiB.
 const MAX_NAMES_BYTES: usize = 16_000;
-/// Each name is sent with its length.
+/// The size of the length prefix before each CA name.
 const LENGTH_BYTES: usize = 2;
-/// The key of rules without hosts, which only named ports have.
+/// The key for rules without hosts. Such a rule can request certificates only at a named port.
 const ANY_NAME: &str = "*";
 
-/// A copy is a few pointers.
+/// An index of the hosts that request client certificates. Cloning it is cheap.
 #[derive(Clone, Default)]
 pub(crate) struct AskingHosts {
-    /// For each key, how often its rules have the name of each CA. A key is a host, `.example.com` for
-    /// `*.example.com`, or empty for an IP address, whose clients request no name (RFC 6066, section 3).
+    /// The reference counts of the CA names for each host key.
+    ///
+    /// A key is a host name, or `.example.com` for `*.example.com`. It is empty for an IP address,
+    /// whose clients send no server name (RFC 6066, section 3).
     counts: OrdMap<String, OrdMap<Authority, usize>>,
     rules: OrdMap<RuleId, Arc<AskingRule>>,
 }
 
-/// What one rule adds to the counts.
+/// One rule's contribution to `AskingHosts::counts`.
 struct AskingRule {
     keys: Vec<String>,
-    /// A CA that cannot be parsed has an empty name.
+    /// The names of the rule's CAs. A CA that cannot be parsed has an empty name.
     names: Vec<Authority>,
 }
 
-/// The name of a CA, with the ports of a rule that has it.
+/// The name of a CA, with the ports of a rule that trusts it.
 type Authority = (Arc<[u8]>, Ports);
 
 impl AskingHosts {
-    /// Records the active version of a rule, or that it has none.
+    /// Records the active version of a rule. `None` removes the rule.
     pub(super) fn set(&mut self, id: &RuleId, rule: Option<&Rule>) {
         self.remove(id);
         let Some(rule) = rule.filter(|it| CertificateAuth::of(it).next().is_some()) else { return };
+
         let name =
             |der| X509::parse(der).map(|it| Arc::from(it.authority_name())).unwrap_or_default();
         let authorities = CertificateAuth::of(rule).flat_map(|it| &it.authorities);
         let names: Vec<Authority> = authorities.map(|der| (name(der), Ports::of(rule))).collect();
         let mut keys: Vec<String> = rule.hosts.iter().map(key).collect();
         keys.extend(rule.hosts.is_empty().then(|| ANY_NAME.to_owned()));
+
         for key in &keys {
             let counts = self.counts.entry(key.clone()).or_default();
             names.iter().for_each(|name| *counts.entry(name.clone()).or_default() += 1);
@@ -67,19 +71,23 @@ impl AskingHosts {
                     counts.insert(name.clone(), count - 1);
                 }
             }
+
             if !counts.is_empty() {
                 self.counts.insert(key.clone(), counts);
             }
         }
     }
 
-    /// Whether a client that requests this name, which is in lower case, is asked.
+    /// Whether a client with this server name is asked for a certificate. `name` must be in lower
+    /// case.
     pub(crate) fn asks(&self, port: Option<&str>, name: Option<&str>) -> bool {
         !self.counts.is_empty() && self.authorities(port, name).next().is_some()
     }
 
-    /// The names of the CAs for that client, in DER. If they are too many it gets none, because a part
-    /// of them would keep the clients of the other CAs from sending their certificates.
+    /// The DER-encoded CA names to send to a client with this server name.
+    ///
+    /// Returns no names if they exceed the size limit, because a partial list would keep the
+    /// clients of the other CAs from sending their certificates.
     pub(crate) fn authority_names(&self, port: Option<&str>, name: Option<&str>) -> Vec<Arc<[u8]>> {
         let mut names = BTreeSet::new();
         let mut bytes = 0;
@@ -91,6 +99,7 @@ impl AskingHosts {
                 return Vec::new();
             }
         }
+
         Vec::from_iter(names)
     }
 

@@ -30,7 +30,7 @@ pub struct AuthSources(Mutex<Registry>);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RuleSources(Vec<Arc<Dependency>>);
 
-/// A source that no rule had before, and that has to be loaded.
+/// A source that no earlier rule has used, and that has to be loaded.
 pub enum NewSource {
     Users(String, Publisher<Vec<User>>),
     Keys(KeySource, Publisher<KeySet>),
@@ -60,14 +60,15 @@ enum Dependency {
 }
 
 impl AuthSources {
-    /// Receives the sources of all rules that are activated from now on. The rules bound their number.
+    /// Subscribes to the new sources of all rules that are activated from now on. The channel needs
+    /// no bound, because the rules limit the number of sources.
     pub fn subscribe(&self) -> mpsc::UnboundedReceiver<NewSource> {
         let (loader, new_sources) = mpsc::unbounded_channel();
         self.lock().loader = Some(loader);
         new_sources
     }
 
-    /// The sources that these filters need. Those that are new begin to load.
+    /// Returns the sources that these filters need, and starts loading the new ones.
     pub(super) fn of_filters(&self, filters: &ActiveFilters) -> RuleSources {
         let names = filters.auth.all().filter_map(|method| match method {
             AuthMethod::Basic(basic) => basic.file.clone().map(Name::Users),
@@ -95,17 +96,19 @@ impl AuthSources {
         if self.lock().has_started {
             return true;
         }
+
         let is_loading = self.in_use().iter().any(|dependency| match &**dependency {
             Dependency::Users(_, source) => source.is_loading(),
             Dependency::Keys(_, source) => source.is_loading(),
             Dependency::Service(..) => false,
         });
+
         self.lock().has_started |= !is_loading;
         !is_loading
     }
 
-    /// What is wrong with the sources of these rules, the worst first. The rules are searched only
-    /// if something is wrong.
+    /// Lists the problems of the sources, the worst first. `routes` is searched only if a source
+    /// has a fault.
     pub fn problems(&self, routes: &Routes, now: Moment) -> Vec<AuthProblem> {
         let in_use = self.in_use();
         let faults = in_use.iter().filter_map(|it| Some((Arc::as_ptr(it), it.fault(routes, now)?)));
@@ -113,13 +116,16 @@ impl AuthSources {
         if faults.is_empty() {
             return Vec::new();
         }
+
         let mut problems: BTreeMap<*const Dependency, AuthProblem> = BTreeMap::new();
-        // Only its copy within a site shows that a rule depends on the sources of that site.
+        // A rule's dependency on the sources of a site appears only in the copy that combines the
+        // two.
         let copies = routes.copies_within_sites();
         for route in routes.routes().chain(copies.values()) {
             for dependency in &route.payload.policy.auth_sources.0 {
                 let key = Arc::as_ptr(dependency);
                 let Some((fault, cause)) = faults.get(&key) else { continue };
+
                 let problem = problems.entry(key).or_insert_with(|| AuthProblem {
                     fault: *fault,
                     source: dependency.name().to_owned(),
@@ -127,11 +133,13 @@ impl AuthSources {
                     rule: route.id.clone(),
                     failing_rules: Vec::new(),
                 });
+
                 if route.payload.stats.counters.outcomes().answered().failed > 0 {
                     add_failing_rule(&mut problem.failing_rules, &route.id);
                 }
             }
         }
+
         let mut problems: Vec<AuthProblem> = problems.into_values().collect();
         problems.sort();
         problems
@@ -146,7 +154,7 @@ impl AuthSources {
         self.in_use().into_iter().filter_map(url).collect()
     }
 
-    /// The sources that some rule has. Forgets the names of the others.
+    /// Returns the sources that are still in use, and removes the others from the registry.
     fn in_use(&self) -> Vec<Arc<Dependency>> {
         let mut registry = self.lock();
         registry.dependencies.retain(|_, dependency| dependency.strong_count() > 0);
@@ -159,7 +167,7 @@ impl AuthSources {
 }
 
 impl RuleSources {
-    /// The sources of several levels together.
+    /// Merges the sources of a rule and its sites.
     pub(super) fn combined<'s>(levels: impl Iterator<Item = &'s RuleSources>) -> RuleSources {
         RuleSources(levels.flat_map(|level| &level.0).cloned().collect())
     }
@@ -177,7 +185,7 @@ impl RuleSources {
         })
     }
 
-    /// What observes the calls to the auth service with this rule.
+    /// The watch on the calls to the auth service whose rule is `service`.
     pub(crate) fn service_watch(&self, service: &RuleId) -> Option<&ServiceWatch> {
         self.0.iter().find_map(|dependency| match &**dependency {
             Dependency::Service(rule, watch) if rule == service => Some(watch),
@@ -201,6 +209,7 @@ impl RuleSources {
             Dependency::Keys(name, source) if name == of => Some(source),
             _ => None,
         })?;
+
         let keys = source.content().await?;
         if key_id.is_none_or(|id| keys.has_key(id)) { Some(keys) } else { source.reload().await }
     }
@@ -211,6 +220,7 @@ impl Registry {
         if let Some(known) = self.dependencies.get(&name).and_then(Weak::upgrade) {
             return known;
         }
+
         let dependency = Arc::new(match name.clone() {
             Name::Users(file) => {
                 let (source, publisher) = Source::new();
@@ -224,11 +234,13 @@ impl Registry {
             }
             Name::Service(rule) => Dependency::Service(rule, ServiceWatch::default()),
         });
+
         self.dependencies.insert(name, Arc::downgrade(&dependency));
         dependency
     }
 
-    /// Without a loader, as when the node ends, the source stays empty and its requests get a 503.
+    /// Sends a source to the loader. Without a loader, as during shutdown, the source stays empty
+    /// and its requests receive a 503.
     fn load(&self, source: NewSource) {
         if let Some(loader) = &self.loader {
             let _ = loader.send(source);
@@ -263,7 +275,7 @@ impl Dependency {
     }
 }
 
-/// The fault of an auth service with this rule, if all of its targets fail.
+/// Returns a fault if all targets of an auth service's rule fail.
 fn outage(rule: &ActiveRule, now: Moment) -> Option<Fault> {
     let (targets, cells) = (&rule.upstreams, rule.cells());
     let fails = |target: &Upstream| {
@@ -271,11 +283,13 @@ fn outage(rule: &ActiveRule, now: Moment) -> Option<Fault> {
         !matches!(target.standing(&cells, now), Standing::Ready | Standing::Unknown)
             || cell.failures_in_a_row() >= OUTAGE_FAILURES
     };
+
     let used = || targets.iter().filter(|target| target.weight > 0);
     let first = &used().next()?.known.text;
     if !used().all(fails) {
         return None;
     }
+
     let cause = match used().count() {
         1 => format!("its target {first} fails"),
         count => format!("all {count} targets fail, among them {first}"),
@@ -283,7 +297,7 @@ fn outage(rule: &ActiveRule, now: Moment) -> Option<Fault> {
     Some((AuthFault::ServiceDown, cause))
 }
 
-/// The fault of an auth service that leaves its calls waiting.
+/// Returns a fault if an auth service has stopped answering its calls.
 fn freeze(watch: &ServiceWatch, now: Moment) -> Option<Fault> {
     let cause = "it has not responded to any request for several seconds";
     watch.is_frozen(now).then(|| (AuthFault::ServiceDown, cause.to_owned()))
@@ -297,7 +311,9 @@ fn add_failing_rule(rules: &mut Vec<RuleId>, rule: &RuleId) {
     }
 }
 
-/// Fewer failures in a row can be chance, even if the target is the only one.
+/// The number of consecutive failures after which an auth service's target is considered failing.
+/// Fewer can be chance, even if the target is the only one.
 const OUTAGE_FAILURES: u32 = 3;
-/// What the ids in one problem may take of a traffic summary, with three bytes around each.
+/// The maximum size of one problem's rule ids in a traffic summary, including three bytes of
+/// overhead for each id.
 const MAX_FAILING_RULES_BYTES: usize = 320;

@@ -3,7 +3,8 @@
 //! A check belongs to one replica of a target. It lives as long as an active rule uses it: the registry
 //! and the prober have weak references.
 //!
-//! A target that only another region reaches is not probed: its check follows that region's relays.
+//! A target that only another region can reach is not probed. Its check takes its results from that
+//! region's relays.
 
 mod at_relays;
 mod downtime;
@@ -38,20 +39,22 @@ use crate::upstream::endpoint::Endpoint;
 #[derive(Debug)]
 pub(crate) struct Check {
     pub(crate) endpoint: Endpoint,
-    /// Its `host` is none: the probes ask for one of `hosts`.
+    /// The probe settings. Their `host` is always `None`, because each probe uses an entry of
+    /// `hosts`.
     pub(crate) health: ActiveHealth,
     pub(crate) options: CheckOptions,
-    /// Whether a rule names its only host in `health.active.host`.
+    /// Whether the check is for a single host that a rule names in `health.active.host`.
     is_host_given: bool,
-    /// Those that its result applies to. None stands for the target's own authority.
+    /// The hosts to which the check's result applies. The key `None` means the target's own
+    /// authority.
     hosts: Mutex<BTreeMap<Option<String>, Weak<HostCheck>>>,
-    /// The target, whose ejection ends when the check recovers.
+    /// The target's load balancing state. Its ejection ends when the check recovers.
     cell: ArcSwapOption<TargetCell>,
     results: Results,
     downtime: Mutex<Option<Downtime>>,
-    /// What relays say, if the target is in another region.
+    /// The results that relays report, if the target is in another region.
     at_relays: Mutex<RelayConsensus>,
-    /// Tells it from other checks in the `PathHealth` of its target.
+    /// A random number that identifies this check in the `PathHealth` of its target.
     number: u64,
     /// Notified of the first result.
     first_result: Notify,
@@ -59,23 +62,23 @@ pub(crate) struct Check {
     pub(crate) hurry: Arc<Notify>,
 }
 
-/// What probes have found so far.
+/// The health state that the probes have established so far.
 #[derive(Debug, Default)]
 struct Results {
     down: AtomicBool,
     /// The target has `via: fallback`, and one of its relays reports no failure.
     passes_at_relay: AtomicBool,
-    /// Nothing is known, not even from a similar check.
+    /// Whether there is no result yet, not even from a similar check.
     unchecked: AtomicBool,
     /// Consecutive results of a kind: positive for successes, negative for failures, 0 for none.
     streak: AtomicI32,
 }
 
-/// Checks without a result.
+/// The checks that are still waiting for their first result.
 pub(crate) struct Pending(Vec<Arc<Check>>);
 
 impl Check {
-    /// Whether the target gets no requests.
+    /// Whether the check fails, so that the target receives no requests.
     pub(crate) fn is_down(&self) -> bool {
         self.results.down.load(Relaxed)
     }
@@ -99,30 +102,30 @@ impl Check {
         !self.is_unchecked() && !self.is_down()
     }
 
-    /// The hosts that its result applies to, in order.
+    /// The hosts to which the check's result applies, sorted by name.
     pub(super) fn hosts(&self) -> Vec<Arc<HostCheck>> {
         let mut hosts = self.hosts.locked();
         hosts.retain(|_, host| host.strong_count() > 0);
         hosts.values().filter_map(Weak::upgrade).collect()
     }
 
-    /// Whether the target gets no requests of at least one host.
     pub(super) fn is_down_for_a_host(&self) -> bool {
         self.is_down() || self.hosts().iter().any(|host| host.is_down())
     }
 
-    /// Why it is down, if this node probes it.
+    /// Why the target is down. `None` if it is up, or if this node does not probe it.
     pub(super) fn failure(&self) -> Option<ProbeFailure> {
         let downtime = (*self.downtime.locked())?;
         self.is_down().then_some(downtime.last)
     }
 
-    /// What is known about the target at a node of this region. Unlike for requests, a target is usable
-    /// only if a probe or a relay has shown that it is.
+    /// Whether the target is usable from a node in `region`. This is stricter than target
+    /// selection: a probe or a relay must have shown that the target is healthy.
     pub(crate) fn usability(&self, region: &str, now: Moment) -> Usability {
         if self.is_down() {
             return if self.passes_at_fallback() { Usability::Usable } else { Usability::Down };
         }
+
         let passes = if self.endpoint.address.is_reached_from(region) {
             self.results.streak.load(Acquire) != 0 && !self.is_down()
         } else {
@@ -141,7 +144,8 @@ impl Check {
         changed
     }
 
-    /// Tells target selection that the check passes, and whether it had failed until now.
+    /// Notifies target selection that the check passes. `had_failed` means that it has just
+    /// recovered.
     fn passed(&self, had_failed: bool, now: Moment) {
         if let Some(cell) = &*self.cell.load() {
             cell.passed_check(had_failed, now);
@@ -150,7 +154,7 @@ impl Check {
 
     /// Waits for the first result, for as long as a probe may take.
     pub(crate) async fn first_result(&self) {
-        // Without a result in time, the target counts as healthy.
+        // If no result arrives in time, the target is treated as healthy.
         let _ = tokio::time::timeout(self.max_first_result_time(), self.has_result()).await;
     }
 
@@ -160,7 +164,8 @@ impl Check {
 
     async fn has_result(&self) {
         let mut notified = pin!(self.first_result.notified());
-        // Enabled before the check, so that no result is missed in between.
+        // The notification is enabled before `streak` is read, so that no result is missed in
+        // between.
         notified.as_mut().enable();
         if self.results.streak.load(Acquire) == 0 {
             notified.await;
@@ -169,8 +174,8 @@ impl Check {
 }
 
 impl Results {
-    /// Records a result; returns whether the state changed. The first result takes effect at once,
-    /// later ones after `THRESHOLD` consecutive ones.
+    /// Records a result and returns whether the state changed. The first result takes effect at
+    /// once. After that, a change needs `THRESHOLD` equal results in a row.
     fn record(&self, healthy: bool) -> bool {
         let before = self.streak.load(Relaxed);
         let now = match (healthy, before) {
@@ -179,31 +184,34 @@ impl Results {
             (true, _) => 1,
             (false, _) => -1,
         };
+
         let decided = before == 0 || now.abs() >= THRESHOLD;
         let changed = decided && self.down.swap(!healthy, Relaxed) == healthy;
         self.unchecked.store(false, Relaxed);
-        // Stored after `down`, which a task that waits for the first result reads next.
+        // `streak` is stored last, because a task that sees the first result reads `down` next.
         self.streak.store(now, Release);
         changed
     }
 }
 
 impl Pending {
-    /// Waits for the first result of each check, for as long as a probe may take and `limit` at the
-    /// most.
+    /// Waits for the first result of each check. Gives up after the time that a probe may take, or
+    /// after `limit` if that is shorter.
     pub(crate) async fn looked_at(self, limit: Duration) {
         let Some(longest) = self.0.iter().map(|check| check.health.timeout).max() else { return };
+
         let all = async {
             for check in &self.0 {
                 check.has_result().await;
             }
         };
-        // Later results take effect while there is traffic.
+        // A timeout is harmless: late results take effect while the node is already serving.
         let _ = tokio::time::timeout((longest + SLACK).min(limit), all).await;
     }
 }
 
-/// Consecutive results that change the state of a target; a single one may be chance.
+/// The number of equal results in a row that change a target's state. A single result may be
+/// chance.
 const THRESHOLD: i32 = 2;
 /// Time for starting a probe and recording its result on a busy machine.
 const SLACK: Duration = Duration::from_secs(1);

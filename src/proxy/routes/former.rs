@@ -1,7 +1,8 @@
-//! What rules matched before they were deleted or their `match` was changed, for an hour.
+//! Remembers for an hour which requests a rule matched before it was deleted or its `match` was
+//! changed.
 //!
-//! Only requests that no rule matches are looked up here. This tells the clients that a change has
-//! locked out from scanners, which ask for hosts and paths that never had a rule.
+//! Only requests without a matching rule are looked up here. This separates clients that a change
+//! has locked out from scanners, which request hosts and paths that never had a rule.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,16 +17,17 @@ use tradewind_routing::matching::table::{Route, Table};
 
 /// How long a version is remembered after it was replaced.
 const RETENTION: Duration = Duration::from_secs(3_600);
-/// Versions that are remembered.
+/// The maximum number of remembered rule versions.
 const VERSIONS_MAX: usize = 1_000;
-/// The memory for their expressions. A version that does not fit is not remembered.
+/// The memory limit for the regular expressions of former versions. A version that does not fit is
+/// not remembered.
 const EXPRESSION_BYTES: usize = 4 << 20;
 
-/// The former versions, as requests look them up. A copy is a few pointers.
+/// A snapshot of the former rule versions, in which requests are looked up. Cloning it is cheap.
 #[derive(Clone)]
 pub(crate) struct FormerRules(Table<FormerVersion>);
 
-/// The control side's state of the former versions.
+/// The mutable state from which the control side makes snapshots of `FormerRules`.
 pub(super) struct FormerRulesState {
     rules: FormerRules,
     /// The keys in the table, the oldest first. They are serial numbers, because a rule can have
@@ -79,6 +81,7 @@ impl FormerRulesState {
         if is_same || former.is_site() || former.is_maintenance() {
             return;
         }
+
         let table = &mut self.rules.0;
         while let Some(oldest) = self.keys.front() {
             if table.route(oldest).is_some_and(|route| route.payload.is_recent()) {
@@ -87,11 +90,13 @@ impl FormerRulesState {
             table.remove(oldest);
             self.keys.pop_front();
         }
+
         let is_full = self.keys.len() >= VERSIONS_MAX;
         if is_full && !had_requests {
             // When very many rules are deleted at once, those that had requests are remembered.
             return;
         }
+
         self.serial += 1;
         let key = RuleId::parse(&self.serial.to_string()).expect("digits are a valid id");
         // The table prefers the older of two equal rules, and here the newer version is wanted.
@@ -101,6 +106,7 @@ impl FormerRulesState {
         if route.and_then(|route| table.try_insert(Arc::new(route))).is_err() {
             return;
         }
+
         self.keys.push_back(key);
         if is_full && let Some(oldest) = self.keys.pop_front() {
             table.remove(&oldest);

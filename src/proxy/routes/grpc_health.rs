@@ -1,30 +1,30 @@
-//! The question and the answer of grpc.health.v1, as they stand in the body of a request.
+//! Encodes the request body and decodes the response body of grpc.health.v1.
 //!
-//! Not a client: how they travel is the caller's business. A message of gRPC is a flag for
-//! compression, its length in four bytes, and its bytes.
+//! The caller sends and receives the messages. A gRPC message consists of a compression flag, a
+//! four-byte length, and the payload.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
-/// Where the question is asked.
+/// The path of the health check method.
 pub(crate) const METHOD: &str = "/grpc.health.v1.Health/Check";
-/// Bytes of an answer that are taken in.
+/// The maximum size of a response body.
 pub(crate) const MOST_BYTES: usize = 1 << 10;
 
-/// Asks whether a service is well; the empty name is the server as a whole.
+/// Encodes the health check request for a service. An empty name means the whole server.
 pub(crate) fn question(service: &str) -> Bytes {
     let question = HealthCheckRequest { service: service.to_owned() };
     let mut frame = BytesMut::with_capacity(PREFIX + question.encoded_len());
     frame.put_u8(0);
-    // The name of a service was bounded with its rule.
+    // The length fits, because rule validation limits the service's name.
     frame.put_u32(u32::try_from(question.encoded_len()).unwrap_or(0));
     frame.put_slice(&question.encode_to_vec());
     frame.freeze()
 }
 
-/// Whether an answer is one message, and that says SERVING.
+/// Whether a response body is exactly one message with the status SERVING.
 pub(crate) fn is_serving(frame: &[u8]) -> bool {
     let Some((&[0, a, b, c, d], message)) = frame.split_first_chunk() else { return false };
     let whole = usize::try_from(u32::from_be_bytes([a, b, c, d])) == Ok(message.len());

@@ -11,7 +11,8 @@ use tradewind_model::lock::Locked;
 
 use crate::routes::checks::Check;
 
-/// The size limit of an encoded report. Senders learn of further failing checks from refused requests.
+/// The size limit of an encoded report. Other nodes learn of failing checks beyond this limit when
+/// the relay refuses their requests.
 pub(crate) const MAX_REPORT_BYTES: usize = MAX_REPORTED * ID_BYTES;
 
 const MAX_REPORTED: usize = 4_096;
@@ -31,12 +32,11 @@ impl HealthReport {
         self.0.contains(&id)
     }
 
-    /// Eight bytes for each id, in network byte order.
+    /// Encodes the report as eight bytes for each id, in network byte order.
     pub(crate) fn encode(&self) -> Bytes {
         self.0.iter().take(MAX_REPORTED).flat_map(|id| id.to_be_bytes()).collect()
     }
 
-    /// Returns `None` for a malformed report.
     pub(crate) fn decode(bytes: &[u8]) -> Option<HealthReport> {
         let (ids, rest) = bytes.as_chunks::<ID_BYTES>();
         rest.is_empty().then(|| HealthReport(ids.iter().copied().map(u64::from_be_bytes).collect()))
@@ -65,6 +65,7 @@ impl FailingChecks {
                 report.0.extend((*failing >= all).then_some(host.id));
             }
         }
+
         report
     }
 

@@ -1,4 +1,4 @@
-//! The settings of a rule that are not specific to it, shared by rules with equal settings.
+//! The policy of a rule: its request-handling settings, which rules with equal settings share.
 //!
 //! Most rules have the defaults or the settings of other rules. Sharing keeps them in the
 //! processor's cache when requests are distributed over very many rules.
@@ -27,36 +27,39 @@ pub struct RulePolicy {
     pub(crate) has_bounded_load: bool,
     pub(crate) forwarding: Forwarding,
     pub(crate) timeouts: Timeouts,
-    /// Whether `timeouts.connect` is the default, which is no hard limit.
+    /// Whether `timeouts.connect` has its default value. The default is not a hard limit.
     pub(crate) has_default_connect: bool,
     pub(crate) retry: Retry,
     /// Whether neither the rule nor one of its sites has `retry.on`.
     pub(crate) has_default_retry_on: bool,
     /// `retry.hedge`, if the rule or one of its sites has it.
     pub(crate) hedge: Option<bool>,
-    /// `retry.methods` and the codes of `retry.grpcStatuses`, likewise.
+    /// `retry.methods`, if the rule or one of its sites has it.
     pub(crate) retry_methods: Vec<String>,
+    /// The codes of `retry.grpcStatuses`, if the rule or one of its sites has it.
     pub(crate) grpc_statuses: Vec<u16>,
     pub(crate) outlier: Outlier,
     pub(crate) limits: Limits,
     pub(crate) buffering: Buffering,
     pub(crate) filters: ActiveFilters,
     pub(crate) passthrough: Option<Passthrough>,
-    /// Of a site: its protection, once a connection that is passed through has needed it.
+    /// A site's protecting filters as checks of whole connections. They are compiled when the first
+    /// passed-through connection needs them.
     connection_checks: OnceLock<Vec<ConnectionCheck>>,
     /// The password files and keys of the filters.
     pub(crate) auth_sources: RuleSources,
-    /// What the sites of the host allow all of their rules together, with the requests in progress.
+    /// The concurrency limits of the host's sites.
     pub(crate) site_limits: Vec<SiteLimit>,
-    /// What a combined policy was made of, the most specific first; empty for a rule's own policy.
+    /// The rules and sites that a combined policy consists of, the most specific first. Empty for a
+    /// rule's own policy.
     pub(crate) levels: Vec<PolicyLevel>,
-    /// What the rule says itself.
+    /// The settings that the rule states explicitly.
     given: Option<Box<Given>>,
-    /// What the filters were made of.
+    /// The settings from which `filters` was compiled.
     filter_settings: Vec<Filter>,
 }
 
-/// Requests of all rules of a site at once.
+/// A site's limit on the concurrent requests of all its rules, with the counter of those requests.
 #[derive(Clone, Debug)]
 pub(crate) struct SiteLimit {
     pub(crate) most: u32,
@@ -68,18 +71,17 @@ pub(crate) struct SiteLimit {
 pub(crate) struct PolicyLevel {
     pub(crate) id: RuleId,
     pub(crate) is_site: bool,
-    /// Its own settings.
+    /// The uncombined policy of this rule or site.
     pub(crate) policy: Arc<RulePolicy>,
     pub(crate) stats: Arc<RuleStats>,
 }
 
-/// The policies that were used last. They are not kept alive here, because their sources would keep
-/// loading.
+/// The most recent policies, for sharing with further rules. The references are weak, because a
+/// live policy keeps its authentication sources loading.
 #[derive(Debug, Default)]
 pub(crate) struct RecentPolicies(VecDeque<Weak<RulePolicy>>);
 
 impl RulePolicy {
-    /// The policy of a rule.
     fn of(id: &RuleId, rule: &Rule, sources: &AuthSources) -> RulePolicy {
         let (filters, extensions) =
             (filters::activate(id, &rule.filters), RuleExtensions::of(rule));
@@ -113,7 +115,7 @@ impl RulePolicy {
         }
     }
 
-    /// Whether the policy of this rule is the same.
+    /// Whether `rule` has the same settings as this policy.
     fn is_of(&self, rule: &Rule) -> bool {
         self.balance == rule.balance
             && self.timeouts == rule.timeouts
@@ -125,9 +127,11 @@ impl RulePolicy {
             && self.filter_settings == rule.filters
     }
 
-    /// The policy of a rule within these sites, the most specific first; or of the sites alone. What the
-    /// more specific level says counts, but for limits of requests at once: each level has its own.
-    /// The routes in `protecting` add only their protecting filters.
+    /// Combines the policy of a rule, if there is one, with those of its sites.
+    ///
+    /// `sites` lists the most specific site first. The more specific level takes precedence, except
+    /// that each level keeps its own concurrency limit. The routes in `protecting` add only their
+    /// protecting filters.
     pub(crate) fn within(
         sites: &[&Arc<ActiveRoute>],
         protecting: &[&Arc<ActiveRoute>],
@@ -138,16 +142,20 @@ impl RulePolicy {
         let of_sites = sites.iter().map(|site| &*site.payload.policy);
         let levels: Vec<&RulePolicy> = own.into_iter().chain(of_sites).collect();
         let first = levels[0];
-        // A site's timeouts and retries are meant for requests.
+
+        // A site's timeouts and retries are meant for requests, so passed-through connections do
+        // not inherit them.
         let settings = if first.passthrough.is_some() { &levels[..1] } else { &levels[..] };
         let given = settings.iter().filter_map(|level| level.given.as_deref());
         let given = given.fold(Given::default(), |given, more| given.or(more));
+
         let filters: Vec<&ActiveFilters> = levels.iter().map(|level| &level.filters).collect();
         let (of_rule, of_sites) = filters.split_at(usize::from(own.is_some()));
         let protecting = protecting.iter().map(|route| &*route.payload.policy);
         let all = levels.iter().copied().chain(protecting.clone());
         let auth_sources = RuleSources::combined(all.map(|policy| &policy.auth_sources));
         let protecting: Vec<&ActiveFilters> = protecting.map(|policy| &policy.filters).collect();
+
         let is_maintenance = rule.is_some_and(ActiveRoute::is_maintenance);
         let mut filters = ActiveFilters::combined(
             of_rule.first().copied(),
@@ -160,12 +168,15 @@ impl RulePolicy {
         } else if first.passthrough.is_some() {
             filters = filters.for_connections();
         }
-        // Connections that last for hours would use up what a site allows for the requests of its other hosts.
+
+        // Passed-through connections are exempt from site limits. They last for hours, and would
+        // use up the limit for the requests of the site's other hosts.
         let limiting = sites.iter().filter(|_| first.passthrough.is_none());
         let site_limits = limiting.filter_map(|site| {
             let most = site.payload.policy.limits.max_in_flight?;
             Some(SiteLimit { most, stats: site.payload.stats.clone() })
         });
+
         RulePolicy {
             balance: first.balance.clone(),
             has_bounded_load: first.has_bounded_load,
@@ -194,17 +205,18 @@ impl RulePolicy {
         }
     }
 
-    /// What its connections are; none if it serves HTTP.
+    /// The kind of connection that the rule passes through. `None` if the rule serves HTTP.
     pub(crate) fn carried(&self) -> Option<Carried> {
         self.passthrough.as_ref().map(|settings| settings.carried)
     }
 
-    /// Whether it has the filter `tcp`.
+    /// Whether the rule has the `tcp` filter.
     pub(crate) fn is_tcp(&self) -> bool {
         self.carried().is_some_and(Carried::is_tcp)
     }
 
-    /// The site and the filter that close a connection, because they would have to see its requests.
+    /// Finds a site filter that closes a passed-through connection, because the filter would have
+    /// to see its requests. Returns the site and the filter's name.
     pub(crate) fn closed_by(&self, connection: &MatchInput<'_>) -> Option<(&RuleId, &'static str)> {
         let carried = self.carried()?;
         self.levels.iter().filter(|level| level.is_site).find_map(|site| {
@@ -215,7 +227,7 @@ impl RulePolicy {
         })
     }
 
-    /// The size limit of request bodies, where `node_limit` is that of the node.
+    /// The size limit of request bodies: the lower of the rule's limit and `node_limit`.
     pub(crate) fn room(&self, node_limit: u64) -> u64 {
         self.limits.max_request_body.map_or(node_limit, |limit| limit.min(node_limit))
     }
@@ -229,7 +241,6 @@ fn with_wait(mut timeouts: Timeouts, given: Option<&Given>, forwarding: &Forward
     timeouts
 }
 
-/// The first list that is not empty.
 fn first_given<'l, T: Clone + 'l>(mut lists: impl Iterator<Item = &'l Vec<T>>) -> Vec<T> {
     lists.find(|list| !list.is_empty()).cloned().unwrap_or_default()
 }
@@ -244,7 +255,7 @@ impl PolicyLevel {
         }
     }
 
-    /// Whether it has as many requests in progress as its `maxInFlight` allows.
+    /// Whether this rule or site has reached its `maxInFlight`.
     pub(crate) fn is_full(&self) -> bool {
         let limit = self.policy.limits.max_in_flight;
         limit.is_some_and(|limit| self.stats.in_flight.load(Relaxed) >= limit)
@@ -265,6 +276,7 @@ impl RecentPolicies {
         if let Some(known) = self.0.iter().filter_map(Weak::upgrade).find(|it| it.is_of(rule)) {
             return known;
         }
+
         let policy = Arc::new(RulePolicy::of(id, rule, sources));
         self.0.truncate(RECENT_MAX - 1);
         self.0.push_front(Arc::downgrade(&policy));
@@ -272,7 +284,7 @@ impl RecentPolicies {
     }
 }
 
-/// Policies to compare with. Rules of one operator follow few patterns.
+/// How many recent policies are kept for sharing. The rules of one operator follow few patterns.
 const RECENT_MAX: usize = 16;
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! One probe of a health check: a GET, a request of grpc.health.v1, or a TCP connection.
 //!
-//! It always uses a new connection, and has failed if it takes longer than its timeout. The address policy
-//! applies as for requests. Probes are no latency samples.
+//! A probe always uses a new connection, and fails if it exceeds its timeout. The address policy
+//! applies as for requests. Probes are not used as latency samples.
 
 use std::future::poll_fn;
 use std::rc::Rc;
@@ -26,8 +26,8 @@ use crate::upstream::http1::request::BodyFraming;
 use crate::upstream::http2;
 use crate::upstream::pool::{Lease, Pool};
 
-/// Whether the target is healthy for a host; `None` where this node lacks the resources for a probe, or the
-/// target is no longer a replica of its name.
+/// Probes the target for one host. Returns `None` if this node lacks the resources for a probe, or
+/// if the target is no longer a replica of its name.
 pub(crate) async fn probe(check: &HostCheck, pool: &Rc<Pool>, clock: Clock) -> Probed {
     let (endpoint, longest) = (probed_endpoint(check), check.health.timeout);
     let resolved = timeout(longest, pool.addresses(&endpoint)).await;
@@ -46,10 +46,12 @@ pub(crate) async fn probe(check: &HostCheck, pool: &Rc<Pool>, clock: Clock) -> P
     }
 }
 
-/// Where the probes go. Another port of a gRPC server usually speaks HTTP/1.1.
+/// The endpoint that probes connect to. An HTTP probe at a separate port does not inherit h2c,
+/// because such a port of a gRPC server usually speaks HTTP/1.1.
 fn probed_endpoint(check: &Check) -> Endpoint {
     let (mut endpoint, options) = (check.endpoint.clone(), &check.options);
     let own = &*endpoint.address;
+
     let has_tls =
         options.scheme.map_or(own.scheme == Scheme::Https, |it| it == ClientScheme::Https);
     let scheme = match (&check.health.probe, options.port) {
@@ -59,6 +61,7 @@ fn probed_endpoint(check: &Check) -> Endpoint {
         (_, None) if own.scheme == Scheme::H2c => Scheme::H2c,
         _ => Scheme::Http,
     };
+
     let port = options.port.unwrap_or(own.port);
     endpoint.address = Arc::new(TargetAddress { scheme, port, ..own.clone() });
     endpoint.announces = options.announces;
@@ -77,6 +80,7 @@ async fn probe_host(
     let special = endpoint.for_request(name, matches!(check.health.probe, Probe::Grpc(_)));
     let endpoint = special.as_deref().unwrap_or(endpoint);
     let progress = Progress::new(clock, Instant::now());
+
     match &check.health.probe {
         Probe::Tcp if check.options.has_dialogue() => {
             let (lease, _) = pool.open_for_one_exchange(endpoint, true).await?;
@@ -100,11 +104,13 @@ async fn probe_host(
                 .header(CONTENT_TYPE, "application/grpc")
                 .header(TE, "trailers");
             let request = with_headers(request, check).body(RequestBody::own(body, &progress));
+
             let (head, lease) = send(endpoint, request, pool).await?;
             let status = head.status();
             if status != StatusCode::OK {
                 return Err(ProbeFailure::Status(status));
             }
+
             if is_serving(lease).await == Some(true) {
                 Ok(())
             } else {
@@ -117,7 +123,7 @@ async fn probe_host(
 /// Adds the headers of the check, which replace those with the same names.
 fn with_headers(mut request: http::request::Builder, check: &Check) -> http::request::Builder {
     for (name, value) in &check.options.headers {
-        // Both were validated with the rule.
+        // The name and the value were validated with the rule.
         if let (Some(headers), Ok(name), Ok(value)) =
             (request.headers_mut(), name.parse::<HeaderName>(), value.parse())
         {
@@ -148,8 +154,9 @@ pub(crate) async fn send(
 ) -> Result<(Response<HeaderPresence>, Lease), Failure> {
     let mut request = request.map_err(|_| Failure::Internal)?;
     let mut lease = pool.open_apart(endpoint).await?;
+
     if lease.is_http2() {
-        // The request sets TE itself.
+        // No client headers are passed, because the request already has `TE` if it needs it.
         http2::rewrite(&mut request, &HeaderMap::new(), endpoint.address.scheme);
         lease.begin_http2(request);
     } else {
@@ -161,6 +168,7 @@ pub(crate) async fn send(
         };
         lease.begin_http1(head, false, announced, body);
     }
+
     let response = poll_fn(|cx| lease.poll_head(cx)).await;
     let response = response.map_err(|_| Failure::ConnectionEnded)?;
     Ok((response, lease))
@@ -176,6 +184,7 @@ async fn is_serving(mut lease: Lease) -> Option<bool> {
             Err(frame) => trailers = frame.into_trailers().unwrap_or_default(),
         }
     }
+
     let ok = trailers.get("grpc-status").is_some_and(|status| status == "0");
     Some(ok && grpc_health::is_serving(&message))
 }

@@ -11,14 +11,15 @@ use crate::transport::failure::Failure;
 pub(crate) enum ProbeFailure {
     Status(StatusCode),
     NotServing,
-    /// The answer to a TCP probe lacks the expected text. It is never shown, because it may hold secrets.
+    /// The answer to a TCP probe lacks the expected text. The answer is never shown, because it may
+    /// hold secrets.
     UnexpectedAnswer,
     TimedOut(Duration),
     NoResponse(Failure),
 }
 
 impl ProbeFailure {
-    /// Whether the target has answered, only not as the check expects.
+    /// Whether the target has answered, although not as the check expects.
     pub(crate) fn is_answer(self) -> bool {
         !matches!(self, ProbeFailure::TimedOut(_) | ProbeFailure::NoResponse(_))
     }

@@ -1,5 +1,5 @@
-//! Runs the active health checks, follows the host names of targets, and measures the round trip to
-//! targets without traffic. Has a thread of its own, so that no request waits for any of that.
+//! Runs the active health checks, tracks the DNS names of targets, and measures the round trip to
+//! targets without traffic. The prober has its own thread, so that no request waits for this work.
 //!
 //! Connections that measure the round trip carry no request. Checks of targets in other regions are
 //! handed to `report_poller`.
@@ -42,7 +42,8 @@ pub struct Prober {
 }
 
 impl Prober {
-    /// Starts the thread, which ends when `last_served` closes: after the last request.
+    /// Starts the prober's thread. It ends when `last_served` closes, which happens after the last
+    /// request.
     pub fn start(self, last_served: watch::Receiver<()>) -> std::io::Result<()> {
         let thread = std::thread::Builder::new().name("prober".to_string());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -56,6 +57,7 @@ impl Prober {
     async fn run(self, mut last_served: watch::Receiver<()>) {
         let resolver = Resolver::new(self.policy.clone());
         tokio::task::spawn_local(follow_names(self.routes.clone(), resolver));
+
         let dialer = Dialer {
             resolver: Resolver::new(self.policy),
             distance: self.distance,
@@ -68,12 +70,14 @@ impl Prober {
         let pool = Pool::new(dialer, IdleBudget::unlimited());
         tokio::task::spawn_local(pool.clone().keep());
         tokio::task::spawn_local(measure_unvisited(self.routes.clone(), pool.clone(), self.clock));
+
         let routes = || self.routes.locked();
         let added = routes().checks_added();
         let relay_routes = routes().relay_routes();
         if let Some(relay_routes) = relay_routes.clone() {
             tokio::task::spawn_local(sweep_relay_routes(relay_routes));
         }
+
         let mut poller = ReportPoller::new(pool.clone(), self.relaying.clone(), self.clock);
         loop {
             let new = routes().new_checks();
@@ -91,6 +95,7 @@ impl Prober {
                     tokio::task::spawn_local(probing);
                 }
             }
+
             tokio::select! {
                 () = added.notified() => {}
                 _ = last_served.changed() => return,
@@ -99,7 +104,8 @@ impl Prober {
     }
 }
 
-/// Waits until the replicas of watched names are known and each check has a result, for `limit` at the most.
+/// Waits briefly for the watched names to resolve, and then up to `limit` for the first result of
+/// each check.
 pub async fn first_results(routes: &Mutex<RoutesState>, limit: Duration) {
     let names = routes.locked().watched_names();
     let resolved = async {
@@ -107,8 +113,9 @@ pub async fn first_results(routes: &Mutex<RoutesState>, limit: Duration) {
             name.settled().await;
         }
     };
-    // Later results take effect while there is traffic.
+    // A timeout is harmless: late DNS answers take effect while the node is already serving.
     let _ = timeout(FIRST_NAMES, resolved).await;
+
     routes.locked().follow_names(Instant::now());
     let pending = routes.locked().unseen_checks();
     pending.looked_at(limit).await;
@@ -123,6 +130,7 @@ async fn follow_names(routes: Arc<Mutex<RoutesState>>, resolver: Resolver) {
         resolver.refresh(&watched);
         let pause = if watched.is_empty() { IDLE_PAUSE } else { SWEEP_INTERVAL };
         drop(watched);
+
         let earliest = sleep(NAMES_PAUSE);
         tokio::select! {
             () = ticks::sleep(pause) => {}
@@ -148,9 +156,11 @@ async fn measure_unvisited(routes: Arc<Mutex<RoutesState>>, pool: Rc<Pool>, cloc
     }
 }
 
-/// Measures the round trip to targets without recent traffic. The network's part of a latency
-/// estimate does not decay, so a target that has become nearer would not be used again. A
-/// connection shows it without risk for a request.
+/// Measures the round trip to targets without recent traffic.
+///
+/// The network part of a latency estimate does not decay, so a target that has become nearer would
+/// otherwise never be used again. An empty connection measures the distance without risking a
+/// request.
 pub(crate) async fn visit(routes: &Mutex<RoutesState>, pool: &Rc<Pool>, now: Moment) {
     let unvisited = routes.locked().unvisited(MEASURED_MAX, now);
     let mut visiting = JoinSet::new();
@@ -179,13 +189,17 @@ async fn run_check(
             relay_routes.failing.note(check);
         }
     };
+
     // An edited check may be down before its first probe.
     check.upgrade().iter().for_each(report);
     sleep(delay).await;
+
     for number in 1.. {
         let Some(check) = check.upgrade() else { return };
         let round = Round { check, number, clock };
-        // They run side by side, so that the timeouts of hanging hosts do not add up.
+
+        // The separate probes run concurrently, so that the timeouts of hanging hosts do not add
+        // up.
         let mut separate = JoinSet::new();
         for host in round.separate_hosts() {
             let (round, pool) = (round.clone(), pool.clone());
@@ -196,7 +210,8 @@ async fn run_check(
         round.run_shared(async |host| probe(host, &pool, clock).await).await;
         separate.join_all().await;
         report(&round.check);
-        // Jitter, so that probes that began together are spread over time.
+
+        // Jitter spreads the probes of checks that began together.
         let next = round.check.health.interval.mul_f64(rand::rng().random_range(0.9..1.1));
         let hurry = round.check.hurry.clone();
         drop(round);
@@ -209,22 +224,23 @@ async fn run_check(
     }
 }
 
-/// Time between the first probes of checks that begin together, and for all of them.
+/// The time between the first probes of checks that begin together.
 const START_GAP: Duration = Duration::from_millis(1);
+/// The longest delay of a first probe, however many checks begin together.
 const MAX_START_DELAY: Duration = Duration::from_secs(1);
-/// The pause before a probe that is wanted soon.
+/// The pause before the next probe after `Check::hurry` is notified.
 const HURRIED_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a starting node waits for the watched names.
 const FIRST_NAMES: Duration = Duration::from_secs(1);
-/// Changes of names within this time are applied together.
+/// The time window in which changes of DNS names are batched.
 const NAMES_PAUSE: Duration = Duration::from_millis(20);
-/// The longest pause while no name is watched.
+/// The longest pause of `follow_names` while no name is watched.
 const IDLE_PAUSE: Duration = Duration::from_secs(30);
 /// Time between two sweeps of a relay's routes, and of the watched names.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// Time between measurements of targets without traffic.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(30);
-/// Targets per measurement.
+/// The maximum number of targets that are measured in one round.
 const MEASURED_MAX: usize = 256;
 /// How long connecting may take for a measurement.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

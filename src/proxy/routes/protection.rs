@@ -1,8 +1,12 @@
-//! The protection that applies to a request besides that of its own rule and of its host's levels.
+//! Finds the protection that applies to a request besides that of its own rule and sites.
 //!
-//! That is the protection of further sites for the same host pattern, of rules that a target may take
-//! the request for, and of rules that this node has rejected. The last kind cannot be checked, so the
-//! requests that it covers are refused. A node without any of them pays one branch per request.
+//! This further protection comes from:
+//! - other sites with the same host pattern,
+//! - rules that would match if a target read the request's path differently,
+//! - rules that this node has rejected. Their filters cannot run, so the requests that they cover
+//!   are refused.
+//!
+//! A node without any of these pays one branch per request.
 
 use std::sync::Arc;
 
@@ -24,18 +28,23 @@ use tradewind_rules::wire::readable_part::ReadablePart;
 use crate::routes::active::{ActiveRoute, ActiveRule, RouteTraffic};
 use crate::routes::asking_hosts::AskingHosts;
 
-/// The memory for the expressions of rejected rules. It is apart from that of active rules, because a
-/// lack of that is one reason for a rejection. Beyond it, an expression closes all that it may match.
+/// The memory limit for the regular expressions of rejected rules.
+///
+/// It is separate from the limit for active rules, because exceeding that one is a reason for
+/// rejection. An expression that does not fit blocks every request that it might match.
 const REJECTED_EXPRESSION_BYTES: usize = 4 << 20;
 
-/// All protection at this node, active or not. A copy is a few pointers.
+/// An index of all protecting rules and sites at this node, whether active or rejected. Cloning it
+/// is cheap.
 #[derive(Clone)]
 pub(crate) struct Protection {
     active: Guards<Arc<ActiveRoute>>,
     rejected: Guards<Rejected>,
-    /// Rules whose active version matches other requests than their newest one, which is rejected.
+    /// Rules whose newest version is rejected, and matches different requests than the active
+    /// version.
     outdated: OrdSet<RuleId>,
-    /// Rules whose active version serves nothing, because it is exposed.
+    /// Rules whose active version must serve no requests, because it would be exposed (see
+    /// `RejectedVersion::is_exposed`) or the newest version has left its port.
     withdrawn: OrdSet<RuleId>,
     expression_sizes: RegexSizes,
     pub(super) asking: AskingHosts,
@@ -43,24 +52,25 @@ pub(crate) struct Protection {
 
 /// The newest version of a rule, which this node has rejected.
 pub struct RejectedVersion {
-    /// What can be read of it; `None` if it is for other nodes.
+    /// The part of the version that this node can read. `None` if the version is meant for other
+    /// nodes.
     pub readable: Option<ReadablePart>,
     pub created: WallTime,
-    /// Whether its hosts have lost protection meanwhile. Then all requests of this version and of the
-    /// active one are refused.
+    /// Whether the rule's hosts have lost protection in the meantime. If so, all requests that
+    /// match this version or the active one are refused.
     pub is_exposed: bool,
 }
 
 /// The protection of a rule whose newest version is rejected.
 #[derive(Debug)]
 struct Rejected {
-    /// Which requests of the rule its protecting filters can refuse.
+    /// The conditions under which the rule's protecting filters can refuse a request.
     refusable: ProtectingConditions,
     /// Whether the active version has the same protecting filters.
     is_as_active: bool,
 }
 
-/// The further protection of one request.
+/// The protection that applies to one request besides that of its own rule and sites.
 #[derive(Default)]
 pub(crate) struct FurtherProtection<'p> {
     /// Sites and rules whose protecting filters apply.
@@ -70,7 +80,7 @@ pub(crate) struct FurtherProtection<'p> {
 }
 
 impl Protection {
-    /// No protection. The seed is as in `Table::new`.
+    /// Creates an empty index. `seed` has the same meaning as in `Table::new`.
     pub(super) fn new(seed: u64) -> Protection {
         Protection {
             active: Guards::new(seed),
@@ -82,10 +92,11 @@ impl Protection {
         }
     }
 
-    /// Records the active version of a rule, or that it has none.
+    /// Records the active version of a rule. `None` removes the rule.
     pub(super) fn set_active(&mut self, id: &RuleId, route: Option<&Arc<ActiveRoute>>) {
         self.asking.set(id, route.map(|route| &*route.rule));
-        // What a rule with `passthrough` protects, no other rule can take.
+
+        // A rule with `passthrough` needs no guard, because no other rule can receive its traffic.
         match route.filter(|it| it.rule.protects() && it.payload.policy.passthrough.is_none()) {
             None => self.active.remove(id),
             Some(route) => {
@@ -115,10 +126,12 @@ impl Protection {
     ) {
         self.clear_rejected(id);
         let RejectedVersion { readable, created, is_exposed } = newest;
+
         if let Some(active) = active {
             if !readable.as_ref().is_some_and(|readable| readable.matches_as(active)) {
                 self.outdated.insert(id.clone());
             }
+
             // A rule that has moved to a private port must not stay at the public one.
             let has_left_port = readable
                 .as_ref()
@@ -127,12 +140,14 @@ impl Protection {
                 self.withdrawn.insert(id.clone());
             }
         }
+
         let Some(mut readable) = readable else { return };
         if is_exposed {
             readable.refusable = vec![Alternative::default()];
         } else if readable.refusable.is_empty() {
             return;
         }
+
         let conditions = readable.rule.alternatives.iter().chain(&readable.refusable);
         let bytes = conditions.map(regex_sizes::of_alternative).sum::<Result<usize, _>>();
         let expressions = match bytes {
@@ -142,6 +157,7 @@ impl Protection {
             }
             _ => Expressions::Omitted,
         };
+
         let has_the_same_filters = |active: &Rule| {
             let filters = active.filters.iter().filter(|filter| filter.parts().0.protects());
             readable.filters.as_deref().is_some_and(|newest: &[Filter]| filters.eq(newest))
@@ -150,12 +166,13 @@ impl Protection {
             refusable: ProtectingConditions::new(&readable.refusable, Sense::Possibly, expressions),
             is_as_active: !is_exposed && active.is_some_and(has_the_same_filters),
         };
+
         let created = readable.has_precedence_of_rule().then_some(created);
         let rule = Arc::new(readable.rule);
         self.rejected.insert(Guard::new(id.clone(), rule, created, expressions, rejected));
     }
 
-    /// The further protection of a request with this rule and these levels of sites.
+    /// Finds the further protection of a request that has matched the rule `taken` and these sites.
     #[inline]
     pub(super) fn of_request<'p>(
         &'p self,
@@ -167,6 +184,7 @@ impl Protection {
         if self.active.is_empty() && self.rejected.is_empty() && self.withdrawn.is_empty() {
             return FurtherProtection::default();
         }
+
         let is_current = |id: &RuleId| !self.outdated.contains(id);
         self.find(&Routed { request, table, taken, is_current: &is_current }, sites)
     }
@@ -183,14 +201,18 @@ impl Protection {
         };
         let routes: Vec<&Arc<ActiveRoute>> =
             self.active.find(routed, &is_wanted).into_iter().map(|guard| &guard.payload).collect();
+
         if let Some(taken) = taken.filter(|taken| self.withdrawn.contains(&taken.id)) {
             return FurtherProtection { routes, rejected: Some(taken.id.clone()) };
         }
-        // These rules give no access to a target. A rejected site must not take all nodes out of DNS.
+
+        // Maintenance and `ready` rules are exempt, because they give no access to a target. A
+        // rejected site must not take all nodes out of DNS.
         let is_exempt = |route: &Arc<ActiveRoute>| route.is_maintenance() || route.is_ready_rule();
         if self.rejected.is_empty() || taken.is_some_and(is_exempt) {
             return FurtherProtection { routes, rejected: None };
         }
+
         let is_missing = |guard: &Guard<Rejected>| {
             let applies = is_level(&guard.id) || routes.iter().any(|route| route.id == guard.id);
             !(applies && guard.payload.is_as_active)
@@ -200,17 +222,21 @@ impl Protection {
         FurtherProtection { routes, rejected: rejected.map(|guard| guard.id.clone()) }
     }
 
-    /// Whether the rule that takes a request could give it what another route protects.
+    /// Whether the matched rule `taken` could give a request access to content that `protecting`
+    /// protects.
     fn can_be_bypassed(&self, protecting: &ActiveRoute, taken: Option<&Arc<ActiveRoute>>) -> bool {
         if protecting.is_site() {
             return true;
         }
-        // Only a target reads a path in another way.
+
+        // Only a target can read a path differently, so a rule that forwards no requests bypasses
+        // nothing.
         let Some(taken) =
             taken.filter(|it| it.forwards() && it.payload.policy.passthrough.is_none())
         else {
             return false;
         };
+
         match protecting.rule.action {
             // A redirect leaves the requests for its own destination to the next rule on purpose.
             Action::Redirect(_) => self.outdated.contains(&taken.id),

@@ -1,8 +1,9 @@
-//! What the `ready` rules of this node answer, and whether its connections end because of a drain.
+//! Computes the answers of this node's `ready` rules, and whether a drain ends the node's
+//! connections.
 //!
-//! The state of the node and the drain of its region are read for each check, so that they apply at
-//! once. The health of the named rules needs a clock: the control side calls `ReadinessWatch::update`
-//! a few times a second, at a cost of O(targets of the named rules).
+//! The node's state and its region's drain are read for each check, so that they apply at once. The
+//! health of the rules that a `ready` rule names needs a clock. The control side therefore calls
+//! `ReadinessWatch::update` a few times a second, at a cost of O(targets of those rules).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use tradewind_routing::readiness::{Hysteresis, Usability};
 use crate::routes::active::{ActiveRoute, ActiveRule};
 use crate::routes::readiness_state::Readiness;
 
-/// Follows the health of the named rules, and logs each change of an answer.
+/// Tracks the health of the rules that `ready` rules name, and logs each change of readiness.
 #[derive(Default)]
 pub struct ReadinessWatch {
     required: BTreeMap<RuleId, Hysteresis>,
@@ -36,16 +37,19 @@ impl Readiness {
         if let Some(cause) = self.node_check.get().and_then(|check| check()) {
             return Some(not_ready(cause, None));
         }
+
         let is_starting = self.is_starting.load(Acquire);
         let failed = self.failed_rules.load();
         let is_failed = |id: &RuleId| {
             if !is_starting {
                 return failed.contains(id);
             }
-            // Before the first update, no report of a relay is old enough for the time to matter.
+            // The exact time does not matter before the first update, because no relay report can
+            // have expired yet.
             let best = table.route(id).and_then(|route| self.best_target(route, Moment::START));
             best.is_some_and(|best| best != Usability::Usable)
         };
+
         let failed_rule = required_rules(rule).iter().find(|&id| is_failed(id))?;
         Some(not_ready(NotReadyCause::NoTarget, Some(failed_rule.clone())))
     }
@@ -78,9 +82,10 @@ impl Readiness {
 }
 
 impl ReadinessWatch {
-    /// Reads the health checks of the named rules, and updates `readiness`.
+    /// Updates `readiness` from the health checks of the rules that `ready` rules name.
     pub fn update(&mut self, readiness: &Readiness, table: &Table<ActiveRule>, now: Moment) {
         self.update_failed_rules(readiness, table, now);
+
         let mut not_ready = BTreeMap::new();
         for (id, answer) in readiness.answers(table) {
             if self.not_ready.get(id) != answer.as_ref() {
@@ -89,6 +94,7 @@ impl ReadinessWatch {
             not_ready.extend(answer.map(|answer| (id.clone(), answer)));
         }
         self.not_ready = not_ready;
+
         let mut causes = self.not_ready.values().map(|answer| answer.cause);
         let is_draining =
             causes.any(|cause| matches!(cause, NotReadyCause::Drained | NotReadyCause::Draining));
@@ -106,21 +112,26 @@ impl ReadinessWatch {
         let before = std::mem::take(&mut self.required);
         let is_starting = readiness.is_starting.load(Acquire);
         let unobserved = if is_starting { Hysteresis::starting() } else { Hysteresis::default() };
+
         let mut failed = BTreeSet::new();
         for id in named {
-            // A rule that is not active here, or has no health checks, fails nothing.
+            // A rule that is not active here, or has no health checks, does not affect readiness.
             let best = table.route(id).and_then(|route| readiness.best_target(route, now));
             let Some(best) = best else { continue };
+
             let mut hysteresis = before.get(id).copied().unwrap_or(unobserved);
             if hysteresis.observe(best, now) {
                 failed.insert(id.clone());
             }
             self.required.insert(id.clone(), hysteresis);
         }
+
         if **readiness.failed_rules.load() != failed {
             readiness.failed_rules.store(Arc::new(failed));
         }
-        // A rule that is named later must not take all nodes out of DNS until its first result.
+
+        // The start-up phase ends with the first `ready` rule. Otherwise a rule that is named later
+        // would take all nodes out of DNS until its first check result.
         if is_starting && table.readiness_rules().any(|route| route.is_ready_rule()) {
             readiness.is_starting.store(false, Release);
         }

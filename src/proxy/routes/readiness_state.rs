@@ -1,4 +1,5 @@
-//! What the answers of `ready` rules depend on besides the route table. `readiness` computes them.
+//! The state besides the route table that `ready` rules depend on. `readiness` computes their
+//! answers.
 
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
@@ -10,10 +11,10 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::readiness::{NotReadyCause, drain_rule_id};
 
-/// The value of `Readiness::draining_since` while connections are kept.
+/// The value of `Readiness::draining_since` while there is no drain.
 const NOT_DRAINING: u64 = u64::MAX;
 
-/// Says why `/readyz` fails, if it does.
+/// Returns why `/readyz` fails, or `None` if it succeeds.
 type NodeCheck = Box<dyn Fn() -> Option<NotReadyCause> + Send + Sync>;
 
 /// The readiness of this node, shared by all snapshots of its route table.
@@ -21,11 +22,12 @@ pub struct Readiness {
     pub(super) region: String,
     pub(super) drain_rule: Option<RuleId>,
     pub(super) node_check: OnceLock<NodeCheck>,
-    /// The named rules that count as failed.
+    /// The rules that a `ready` rule names and that are currently considered failed.
     pub(super) failed_rules: ArcSwap<BTreeSet<RuleId>>,
     /// Whether the node has just started, and `failed_rules` does not cover a `ready` rule yet.
     pub(super) is_starting: AtomicBool,
-    /// The nanoseconds of the `Moment` since which a `ready` rule answers 503 for a drain.
+    /// The `Moment`, in nanoseconds, at which a `ready` rule began to answer 503 because of a
+    /// drain.
     draining_since: AtomicU64,
 }
 
@@ -49,8 +51,11 @@ impl Readiness {
         self.node_check.get_or_init(|| Box::new(check));
     }
 
-    /// Makes the rules that the first `ready` rules name count as failed until a target is usable.
-    /// Call it before the first request, and not in a hand-over, where the node has clients already.
+    /// Begins the start-up phase: a rule that the first `ready` rules name is considered failed
+    /// until one of its targets is usable.
+    ///
+    /// Call this before the first request, but not in a hand-over, where the node already has
+    /// clients.
     pub fn set_starting(&self) {
         self.is_starting.store(true, Release);
     }
@@ -62,7 +67,8 @@ impl Readiness {
         (nanos != NOT_DRAINING).then(|| Moment::from_nanos(nanos))
     }
 
-    /// Records whether that is so at present. Writes only a change, because every response reads it.
+    /// Records whether a `ready` rule currently reports a drain. The value is written only when it
+    /// changes, because every response reads it.
     pub(super) fn set_draining(&self, is_draining: bool, now: Moment) {
         if is_draining != self.draining_since().is_some() {
             let since = if is_draining { now.as_nanos() } else { NOT_DRAINING };

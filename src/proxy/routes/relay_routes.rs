@@ -1,11 +1,12 @@
 //! The targets that a relay serves to other nodes.
 //!
-//! Another node may use another version of a rule than the relay: during a rollout, because `nodes`
-//! leaves the relay out, or because a change has reached only one of them so far. So a relay keeps
-//! every version that may be in use, apart from the routing table of its own clients.
+//! A sending node may use a different version of a rule than the relay: during a rollout, because
+//! `nodes` excludes the relay, or because a change has reached only one of them so far. A relay
+//! therefore keeps every version that may be in use, separately from the routing table for its own
+//! clients.
 //!
-//! Invariant: a request goes only to a target that a current version of its rule names for this
-//! region, or that one named until `GRACE_PERIOD` ago.
+//! Invariant: a request goes only to a target that its rule names for this region, either in a
+//! current version or in one that was replaced less than `GRACE_PERIOD` ago.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -27,7 +28,7 @@ use crate::upstream::endpoint::Endpoint;
 /// nodes within seconds, also without an orchestrator.
 pub const GRACE_PERIOD: Duration = Duration::from_secs(30);
 
-/// Replaced versions that are kept of one rule.
+/// The maximum number of replaced versions that are kept for one rule.
 const MAX_REPLACED: usize = 8;
 
 /// The versions of rules that have targets with `via` for the region of this relay.
@@ -36,7 +37,7 @@ pub struct RelayRoutes {
     rules: ArcSwap<OrdMap<RuleId, Versions>>,
     /// When replaced versions expire, the earliest first. Writers of `rules` hold this lock.
     expiries: Mutex<VecDeque<(Instant, RuleId)>>,
-    /// The health checks of these targets that fail.
+    /// The failing health checks of the relayed targets.
     pub(crate) failing: FailingChecks,
 }
 
@@ -75,6 +76,7 @@ impl RelayRoutes {
             let named = self.served(route).filter(|(_, upstream)| *upstream.known.text == *target);
             named.map(move |(index, _)| (route, index))
         });
+
         let first = found.next()?;
         let same = found.find(|(route, index)| Some(settings_digest(route, *index)) == digest);
         let better = same.filter(|_| Some(settings_digest(first.0, first.1)) != digest);
@@ -112,10 +114,13 @@ impl RelayRoutes {
         if before.is_empty() && after.is_empty() {
             return;
         }
+
         let until = now + GRACE_PERIOD;
         let candidates = before.current().map(|route| (route.clone(), until));
         let candidates = candidates.chain(before.replaced.iter().cloned());
-        // Most edits change no target, and leave nothing to keep.
+
+        // An old version is kept only if newer ones lack one of its targets. Most edits change no
+        // target.
         let mut covered: BTreeSet<_> = after.current().flat_map(|route| self.keys(route)).collect();
         after.replaced.clear();
         for (route, until) in candidates {
@@ -125,6 +130,7 @@ impl RelayRoutes {
                 after.replaced.push((route, until));
             }
         }
+
         if !after.replaced.is_empty() {
             expiries.push_back((until, id.clone()));
         }
@@ -147,7 +153,8 @@ impl RelayRoutes {
         all.filter(|(_, it)| it.known.endpoint.relay_region() == Some(&self.region))
     }
 
-    /// What distinguishes those targets from the targets of other versions.
+    /// The identity and the settings digest of each served target. These keys are compared between
+    /// versions.
     fn keys(&self, route: &ActiveRoute) -> impl Iterator<Item = (u64, u64)> {
         let served = self.served(route);
         served.map(|(index, upstream)| (upstream.known.identity, settings_digest(route, index)))
@@ -168,7 +175,8 @@ impl Versions {
     }
 }
 
-/// The digests of the texts in a target's TLS settings, or 0 for those that it does not have.
+/// The digests of a target's TLS server name and trust settings. A missing setting has the digest
+/// 0.
 #[derive(Debug)]
 pub(super) struct TlsDigests {
     server_name: u64,
@@ -200,6 +208,7 @@ pub(crate) fn settings_digest(route: &ActiveRoute, index: usize) -> u64 {
         millis(idle),
         route.rule.limits.max_request_body.unwrap_or(u64::MAX),
     ];
+
     let policy = &route.payload.policy;
     let flags = u64::from(policy.passthrough.is_some())
         | u64::from(!policy.forwarding.reuses_connections) << 1

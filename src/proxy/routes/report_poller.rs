@@ -30,13 +30,15 @@ use crate::upstream::http2;
 use crate::upstream::pool::{Lease, Pool};
 use crate::upstream::relays::{Relay, Relaying};
 
-/// Reports are polled twice per interval of the most frequent check, within these limits. The lower one
-/// bounds the load on relays, and the upper one how late a node learns that a target is down.
+/// The shortest time between polls, which bounds the load on relays. Normally, reports are polled
+/// twice per interval of the most frequent check.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The longest time between polls, which bounds how late a node learns that a target is down.
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// Enough for a new connection to the other side of the world.
+/// The time limit of a poll. It allows for a new connection to the other side of the world.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a relay without health reports is left alone: it logs each poll as a failed request.
+/// How long polling pauses for a relay that does not support health reports. Such a relay logs each
+/// poll as a failed request.
 const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(60);
 
 /// Starts one task for each region that has targets with health checks.
@@ -44,7 +46,7 @@ pub(super) struct ReportPoller {
     pool: Rc<Pool>,
     relaying: Relaying,
     clock: Clock,
-    /// A region's task owns its entry, and ends with the last check.
+    /// The polled regions by name. A region's task owns its entry, and ends with the last check.
     regions: BTreeMap<String, std::rc::Weak<Region>>,
 }
 
@@ -78,6 +80,7 @@ impl ReportPoller {
             region.added.notify_one();
             return;
         }
+
         let region = Rc::new(Region {
             name: name.to_owned(),
             pool: self.pool.clone(),
@@ -87,6 +90,7 @@ impl ReportPoller {
             added: Notify::new(),
             unsupported: RefCell::default(),
         });
+
         self.regions.retain(|_, region| region.strong_count() > 0);
         self.regions.insert(name.to_owned(), Rc::downgrade(&region));
         spawn_local(region.run());
@@ -99,8 +103,9 @@ impl Region {
             let begun = tokio::time::Instant::now();
             let reports = self.poll_relays().await;
             let Some(shortest) = self.apply(&reports) else { return };
+
             let interval = (shortest / 2).min(MAX_POLL_INTERVAL);
-            // Jitter, so that nodes that received a rule together do not poll together.
+            // Jitter keeps nodes that received a rule together from polling together.
             let next = begun + interval.mul_f64(rand::rng().random_range(0.8..1.0));
             sleep(MIN_POLL_INTERVAL).await;
             // A new check does not wait a whole interval for its first result.
@@ -112,6 +117,7 @@ impl Region {
     async fn poll_relays(&self) -> Vec<(Arc<Relay>, HealthReport)> {
         let now = self.clock.now();
         self.unsupported.borrow_mut().retain(|_, until| now < *until);
+
         let mut polls = JoinSet::new();
         for relay in self.relaying.relays.load().of_region(&self.name) {
             let (endpoint, pool, clock) = (relay.endpoint.clone(), self.pool.clone(), self.clock);
@@ -121,13 +127,15 @@ impl Region {
                 polls.spawn_local(async move {
                     let polled = poll_relay(&endpoint, &pool, clock).await;
                     if polled.is_none() {
-                        // Its probes then find out soon, and look for a detour.
+                        // This lets the relay's probes notice the failure soon, and look for a
+                        // detour.
                         relay.note_request();
                     }
                     Some((relay, polled?))
                 });
             }
         }
+
         let mut reports = Vec::new();
         for (relay, polled) in polls.join_all().await.into_iter().flatten() {
             match polled {
@@ -146,6 +154,7 @@ impl Region {
         let unsupported = self.reachable_without_reports();
         let mut checks = self.checks.borrow_mut();
         checks.retain(|check| check.strong_count() > 0);
+
         let intervals = checks.iter().filter_map(Weak::upgrade).map(|check| {
             let hosts = check.hosts();
             let fails = |report: &HealthReport| hosts.iter().any(|host| report.fails(host.id));
@@ -173,11 +182,13 @@ async fn poll_relay(relay: &Endpoint, pool: &Rc<Pool>, clock: Clock) -> Option<P
         Some(lease) => lease,
         None => timeout(POLL_TIMEOUT, pool.open(relay, false)).await.ok()?.ok()?.0,
     };
+
     let polled = timeout_at(deadline, request_report(relay, &mut lease, clock)).await;
     let polled = polled.ok().flatten();
     if polled.is_none() {
         lease.spoil();
     }
+
     lease.give_back();
     polled
 }
@@ -188,10 +199,12 @@ async fn request_report(relay: &Endpoint, lease: &mut Lease, clock: Clock) -> Op
     let mut request = request.body(body).ok()?;
     http2::rewrite(&mut request, &HeaderMap::new(), relay.address.scheme);
     lease.begin_http2(request);
+
     let head = poll_fn(|cx| lease.poll_head(cx)).await.ok()?;
     if !head.headers().contains_key(relay_headers::HEALTH) {
         return Some(Polled::Unsupported);
     }
+
     let mut bytes = Vec::new();
     while let Some(frame) = poll_fn(|cx| lease.poll_frame(cx)).await {
         bytes.extend_from_slice(&frame.ok()?.into_data().unwrap_or_default());

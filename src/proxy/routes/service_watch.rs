@@ -1,8 +1,8 @@
 //! Notices an auth service that accepts connections but does not respond.
 //!
-//! The health of targets does not show this: clients usually give up before the response timeout,
-//! and an abandoned request is no failure of its target. So a call counts as soon as it is overdue,
-//! whether or not its client goes on waiting.
+//! The health of the targets does not show this: clients usually give up before the response
+//! timeout, and an abandoned request is not a failure of its target. A call is therefore recorded
+//! as soon as it is overdue, whether or not its client keeps waiting.
 
 use std::pin::Pin;
 use std::sync::Mutex;
@@ -13,7 +13,7 @@ use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_platform::telemetry::clock::Clock;
 
-/// Whether one auth service responds to this node.
+/// Tracks whether one auth service responds to this node.
 #[derive(Debug, Default)]
 pub(crate) struct ServiceWatch {
     /// The moment of the last response, in nanoseconds.
@@ -21,7 +21,7 @@ pub(crate) struct ServiceWatch {
     overdue: Mutex<Option<Overdue>>,
 }
 
-/// Overdue calls between which the service has sent no response.
+/// A series of overdue calls with no response from the service in between.
 #[derive(Clone, Copy, Debug)]
 struct Overdue {
     count: u32,
@@ -30,7 +30,8 @@ struct Overdue {
 }
 
 impl ServiceWatch {
-    /// Awaits a call to the service. A result that is `Ok` is a response, whatever its status.
+    /// Awaits a call to the service, and records whether it is overdue or answered. Any `Ok` result
+    /// is a response, whatever its status.
     pub(crate) async fn observe<T, E>(
         &self,
         clock: Clock,
@@ -44,6 +45,7 @@ impl ServiceWatch {
             self.note_overdue(began);
             call.await
         };
+
         if result.is_ok() {
             self.note_response(clock.now());
         }
@@ -68,6 +70,7 @@ impl ServiceWatch {
         if self.has_responded_since(began) {
             return;
         }
+
         let mut overdue = self.overdue.locked();
         let earlier = overdue.filter(|earlier| self.is_current(*earlier, began));
         *overdue = Some(Overdue {
@@ -87,13 +90,14 @@ impl ServiceWatch {
     }
 }
 
-/// A client that gives up earlier says nothing about the service.
+/// The time after which an unanswered call is overdue. A call that its client abandons earlier is
+/// ignored.
 const OVERDUE_AFTER: Duration = Duration::from_secs(2);
-/// Fewer overdue calls can be chance.
+/// How many calls must be overdue before a service is considered frozen. Fewer can be chance.
 const FROZEN_CALLS: u32 = 3;
-/// A service that responds within this time is only slow.
+/// How long a service must be silent before it is considered frozen rather than slow.
 const FROZEN_AFTER: Duration = Duration::from_secs(5);
-/// Without further calls, nothing is known about the service after this time.
+/// The time after which overdue calls are forgotten, unless further ones follow.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(120);
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
-//! Rules as they are in force within the sites of a host.
+//! Combines rules with the sites of a host.
 //!
-//! A site has settings for all rules of its hosts. A request of such a host uses a copy of its rule, made
-//! when the first one comes: with the same targets and counters, and the settings of both. The copies
-//! belong to one snapshot of the routing table, and go with it.
+//! A site has settings for all rules of its hosts. A request for such a host uses a copy of its
+//! rule, which is made for the first such request. The copy has the rule's targets and counters,
+//! and the settings of both the rule and the sites. The copies belong to one snapshot of the
+//! routing table, and are dropped with it.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -21,16 +22,16 @@ use crate::routes::protection::{FurtherProtection, Protection};
 use crate::routes::readiness_state::Readiness;
 use crate::routes::relay_routes::RelayRoutes;
 
-/// The routing table of one moment, with the copies of its rules within sites.
+/// A snapshot of the routing table, with a cache of its rules combined with their sites.
 pub struct Routes {
     table: Table<ActiveRule>,
     protection: Protection,
     within_sites: ArcSwap<OrdMap<Key, Arc<ActiveRoute>>>,
-    /// What rules matched before recent changes.
+    /// The rule versions that were recently deleted, or whose `match` has changed.
     pub(crate) former: FormerRules,
     /// The targets that this node serves to other nodes, if it is a relay.
     pub(crate) relay_routes: Option<Arc<RelayRoutes>>,
-    /// What the `ready` rules answer; the same in all snapshots.
+    /// The state behind the answers of `ready` rules. All snapshots share it.
     pub readiness: Arc<Readiness>,
     /// When the rules of this node last changed.
     pub(crate) published: Instant,
@@ -38,8 +39,11 @@ pub struct Routes {
     pub(crate) replaced: CancellationToken,
 }
 
-/// The addresses in memory of the sites, the further protecting routes and the rule, which this snapshot
-/// keeps alive. The first number says how many are sites.
+/// The cache key of a combined route.
+///
+/// It holds the number of sites, followed by the memory addresses of the sites, the further
+/// protecting routes and the rule. The snapshot keeps those routes alive, so the addresses are
+/// stable.
 type Key = Vec<usize>;
 
 impl Routes {
@@ -79,7 +83,7 @@ impl Routes {
         self.protection.asking.asks(port, name)
     }
 
-    /// The CAs that this handshake names.
+    /// The CA names that the handshake for this server name sends to the client.
     pub(crate) fn client_authority_names(
         &self,
         port: Option<&str>,
@@ -88,8 +92,11 @@ impl Routes {
         self.protection.asking.authority_names(port, name)
     }
 
-    /// What takes a request whose host has these sites: the rule that matches, with what they say, or they
-    /// alone; and with the protection of the routes in `protecting`. Copies are kept in `held`.
+    /// Combines the matched rule with the settings of `sites` and the protecting filters of
+    /// `protecting`.
+    ///
+    /// If no rule has matched, the sites alone form the route. A combined route is stored in
+    /// `held`, from which the result borrows.
     pub(crate) fn with_sites<'r>(
         &self,
         sites: &[&Arc<ActiveRoute>],
@@ -100,6 +107,7 @@ impl Routes {
         if sites.is_empty() && (protecting.is_empty() || matched.is_none()) {
             return matched;
         }
+
         let (alternative, prefix) =
             matched.as_ref().map_or((0, None), |matched| (matched.alternative, matched.prefix));
         let rule = matched.map(|matched| matched.route);
@@ -107,13 +115,15 @@ impl Routes {
         Some(Matched { route, alternative, prefix })
     }
 
-    /// The copies of rules within sites that requests have used since the last change.
+    /// The combinations of rules and sites that requests have used in this snapshot.
     pub(super) fn copies_within_sites(&self) -> Arc<OrdMap<Key, Arc<ActiveRoute>>> {
         self.within_sites.load_full()
     }
 
-    /// A rule with what these sites of a host say; without a rule what they say alone, as the most
-    /// specific of them. Invariant of the caller: there is a site or a rule.
+    /// Returns the cached combination of a rule and its sites, or creates it.
+    ///
+    /// Without a rule, the result is based on the most specific site. The caller must pass at least
+    /// one site or a rule.
     fn within(
         &self,
         sites: &[&Arc<ActiveRoute>],
@@ -123,6 +133,7 @@ impl Routes {
         let address = |route: &&Arc<ActiveRoute>| Arc::as_ptr(route) as usize;
         let addresses = sites.iter().chain(protecting).chain(rule.as_ref()).map(address);
         let numbers = std::iter::once(sites.len()).chain(addresses);
+
         let mut usual = [0; USUAL_KEY_LENGTH];
         let long: Key;
         let key = match usual.get_mut(..1 + sites.len() + protecting.len() + rule.iter().len()) {
@@ -135,12 +146,15 @@ impl Routes {
                 &long
             }
         };
+
         if let Some(known) = self.within_sites.load().get(key) {
             return known.clone();
         }
+
         let made = Arc::new(combined(sites, protecting, rule));
         self.within_sites.rcu(|known| {
-            // A host may have any number of rules, and a rule any number of sites.
+            // A full cache is emptied, because the number of combinations of rules and sites is
+            // unbounded.
             let mut more = if known.len() < COPIES { (**known).clone() } else { OrdMap::new() };
             more.insert(key.to_vec(), made.clone());
             more
@@ -175,5 +189,5 @@ fn combined(
 
 /// A key up to this length is looked up without an allocation.
 const USUAL_KEY_LENGTH: usize = 6;
-/// Copies that are kept: at about a kilobyte each.
+/// The maximum number of cached combined routes. Each takes about a kilobyte.
 const COPIES: usize = 100_000;

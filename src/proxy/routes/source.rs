@@ -1,8 +1,8 @@
 //! One source of authentication data, such as a password file or the keys of an issuer.
 //!
-//! Requests read a `Source`, and a task of the control side writes its `Publisher`. A request waits
-//! only for a load that is in progress, and for `LOAD_WAIT` at most. No traffic thread reads a file or
-//! fetches a URL.
+//! Requests read a `Source`, and a task of the control side writes to its `Publisher`. A request
+//! waits only for a load that is in progress, and for `LOAD_WAIT` at most. No traffic thread reads
+//! a file or fetches a URL.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -12,12 +12,13 @@ use tokio::time::{Instant, timeout_at};
 use tradewind_model::lock::Locked;
 use tradewind_model::login::AuthFault;
 
-/// How long after the start of a load requests, and a starting node, wait for its result.
+/// How long requests and a starting node wait for a load, measured from the start of that load.
 pub(crate) const LOAD_WAIT: Duration = Duration::from_secs(3);
-/// The shortest time between two loads that requests cause: anybody can invent a key id.
+/// The minimum time between two reloads that requests trigger. Any client can trigger one with an
+/// invented key id.
 pub(crate) const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The current content of a source.
+/// The reading side of a password file or key set that is loaded in the background.
 #[derive(Debug)]
 pub struct Source<T> {
     state: watch::Receiver<State<T>>,
@@ -32,7 +33,7 @@ pub struct Publisher<T> {
     reloads: mpsc::Receiver<()>,
 }
 
-/// What is wrong with a source, and the cause in words.
+/// The kind of a source's fault, and a description of its cause.
 pub type Fault = (AuthFault, String);
 
 #[derive(Debug)]
@@ -43,7 +44,6 @@ struct State<T> {
     fault: Option<Fault>,
 }
 
-/// A load that was requested.
 #[derive(Clone, Copy, Debug)]
 struct Load {
     requested: Instant,
@@ -72,11 +72,13 @@ impl<T> Source<T> {
             last.take_if(|load| load.requested.elapsed() >= RELOAD_INTERVAL);
             *last.get_or_insert_with(|| {
                 let loads_before = self.state.borrow().loads;
-                // A full channel holds an earlier request, and a closed one means that the node ends.
+                // An error is harmless: a full channel already holds a request, and a closed one
+                // means that the node is shutting down.
                 let _ = self.reloads.try_send(());
                 Load { requested: Instant::now(), loads_before }
             })
         };
+
         self.content_after(load).await
     }
 
@@ -85,13 +87,13 @@ impl<T> Source<T> {
         self.state.borrow().loads == 0 && self.first_load.requested.elapsed() < LOAD_WAIT
     }
 
-    /// Whether requests find no content, and do not wait for any.
+    /// Whether the source has no content, and requests no longer wait for its first load.
     pub(crate) fn is_missing(&self) -> bool {
         let is_empty = self.state.borrow().content.is_none();
         is_empty && !self.is_loading()
     }
 
-    /// What was wrong at the last load.
+    /// The fault of the last load, if it had one.
     pub fn fault(&self) -> Option<Fault> {
         self.state.borrow().fault.clone()
     }
@@ -101,7 +103,7 @@ impl<T> Source<T> {
         let is_pending = !has_ended(&self.state.borrow());
         if is_pending {
             let mut state = self.state.clone();
-            // Without a result in time, the content that is there applies.
+            // On a timeout, the current content is used.
             let _ = timeout_at(load.requested + LOAD_WAIT, state.wait_for(has_ended)).await;
         }
         self.state.borrow().content.clone()
@@ -114,7 +116,7 @@ impl<T> Publisher<T> {
         self.state.borrow().content.clone()
     }
 
-    /// Ends a load with this result. Returns the fault of the load before it.
+    /// Publishes the result of a load. Returns the fault of the previous load.
     pub fn publish(&self, content: Option<Arc<T>>, fault: Option<Fault>) -> Option<Fault> {
         let loads = self.state.borrow().loads + 1;
         self.state.send_replace(State { loads, content, fault }).fault

@@ -1,5 +1,5 @@
-//! What steers the requests of a rule besides its policy: levels and the sticky cookie, as compiled
-//! for this node. Rules without these settings have none of this.
+//! The levels and the sticky cookie of a rule, compiled for this node. They steer requests in
+//! addition to the balancing policy, and exist only for rules with such settings.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::upstream::endpoint::Endpoint;
 pub(crate) struct RuleSteering {
     /// The level of each target, or why it is left out.
     pub(crate) placed: Box<[Result<Level, LeftOut>]>,
-    /// None where all targets in use have the same level.
+    /// The compiled levels. `None` if all targets in use have the same level.
     pub(crate) levels: Option<Levels>,
     pub(crate) sticky: Option<StickyCookie>,
 }
@@ -25,18 +25,20 @@ pub(crate) struct RuleSteering {
 #[derive(Debug)]
 pub(crate) struct StickyCookie {
     pub(crate) settings: Sticky,
-    /// Replaced when the node learns the id of its cluster.
+    /// The cookie value of each target. The values are replaced when the node learns the id of its
+    /// cluster.
     pub(crate) values: ArcSwap<CookieValues>,
 }
 
 impl RuleSteering {
-    /// For the nodes of a region, as yet without the values of its cookie. None for a rule without any of
-    /// these settings.
+    /// Compiles a rule's steering for a node in `region`. The cookie's values are set later.
+    /// Returns `None` if the rule has no steering settings.
     pub(super) fn of(rule: &Rule, region: &str) -> Option<RuleSteering> {
         let has_ranks = rule.targets().iter().any(|target| target.priority > 0 || target.leaving);
         if rule.balance_options.is_none() && !has_ranks {
             return None;
         }
+
         let placed = Level::of_targets(rule, region);
         let sticky = rule.sticky().map(|settings| StickyCookie {
             settings: settings.clone(),
@@ -45,7 +47,8 @@ impl RuleSteering {
         Some(RuleSteering { levels: Levels::compile(rule, &placed), placed: placed.into(), sticky })
     }
 
-    /// The same for a list of replicas, which belong to the targets with these indexes.
+    /// Expands the steering from targets to their replicas. `targets` has the target index of each
+    /// replica.
     pub(super) fn of_replicas(self, targets: &[usize]) -> RuleSteering {
         RuleSteering {
             placed: targets.iter().map(|index| self.placed[*index]).collect(),
@@ -54,14 +57,14 @@ impl RuleSteering {
         }
     }
 
-    /// Whether this node never uses one of the targets.
+    /// Whether any target is left out at this node.
     pub(crate) fn has_left_out(&self) -> bool {
         self.placed.iter().any(Result::is_err)
     }
 }
 
 impl StickyCookie {
-    /// Makes the values for the targets of its rule.
+    /// Computes and stores the cookie values for these targets.
     pub(super) fn set_values<'e>(
         &self,
         targets: impl Iterator<Item = &'e Endpoint>,
@@ -72,7 +75,7 @@ impl StickyCookie {
     }
 }
 
-/// Whether `balance.regions` lets nodes of other regions use the targets of this one.
+/// Whether `balance.regions` lets nodes of other regions use the targets in `region`.
 pub(super) fn is_used_from_elsewhere(entries: &[RegionPreference], region: &str) -> bool {
     let names_it = |name: &RegionName| match name {
         RegionName::Any => true,

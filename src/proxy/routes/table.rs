@@ -1,9 +1,9 @@
 //! The routing table: an immutable snapshot for the traffic threads, and the state from which the
 //! control side builds the next one.
 //!
-//! A change costs O(changed rules). The state of a target is kept by its address, replica and TLS server
-//! name: results for one name say nothing about another. It is kept when rules change, and dropped
-//! with the last rule that has the target.
+//! A change costs O(changed rules). The state of a target is keyed by its address, replica and TLS
+//! server name, because results for one name do not apply to another. That state survives changes
+//! of rules, and is dropped with the last rule that has the target.
 
 mod names;
 mod pools;
@@ -51,7 +51,7 @@ use crate::upstream::endpoint::TargetKey;
 pub struct RouteChange {
     pub id: RuleId,
     pub version: Option<Version>,
-    /// `None` removes the rule.
+    /// The new content of the rule, or `None` to remove it.
     pub rule: Option<Arc<Rule>>,
     pub created: WallTime,
 }
@@ -68,18 +68,19 @@ pub struct RoutesState {
     policies: RecentPolicies,
     checks: Checks,
     auth_sources: Arc<AuthSources>,
-    /// Targets at which unused ones are removed: amortised O(1) per change.
+    /// The size of `targets` at which unused entries are next removed. Sweeping costs amortised
+    /// O(1) per change.
     sweep_at: usize,
     published: Arc<ArcSwap<Routes>>,
-    /// Whether rules have changed since then. The change may be incomplete until it is published.
+    /// Whether rules have changed since the last snapshot was published. Such a change may still be
+    /// incomplete.
     is_changing: AtomicBool,
     metrics: Arc<RequestMetrics>,
-    /// The region of this node.
     region: Arc<str>,
-    /// Present if this node is a relay.
+    /// The targets that this node serves to other nodes, if it is a relay.
     relay_routes: Option<Arc<RelayRoutes>>,
     readiness: Arc<Readiness>,
-    /// The cluster whose rules this node has, and the key of sticky cookies that follows from it.
+    /// The cluster whose rules this node has. `cookie_key` is derived from it.
     cluster: Option<ClusterId>,
     cookie_key: CookieKey,
 }
@@ -90,6 +91,7 @@ impl RoutesState {
         let protection = Protection::new(rand::random());
         let readiness = Arc::new(Readiness::new(""));
         let former = FormerRulesState::new();
+
         RoutesState {
             targets: BTreeMap::new(),
             new_targets: Vec::new(),
@@ -119,18 +121,21 @@ impl RoutesState {
         }
     }
 
-    /// Says in which region the node is. Set it before the first rule, and before traffic threads start.
+    /// Sets the node's region. Call this before the first rule is applied, and before traffic
+    /// threads start.
     pub fn set_region(&mut self, region: &str) {
         self.region = region.into();
         self.readiness = Arc::new(Readiness::new(region));
         self.publish();
     }
 
-    /// Says to which cluster the node belongs, whose nodes agree on the values of sticky cookies.
+    /// Sets the node's cluster, and recomputes the values of sticky cookies. All nodes of a cluster
+    /// use the same values.
     pub fn set_cluster(&mut self, cluster: Option<ClusterId>) {
         if std::mem::replace(&mut self.cluster, cluster) == cluster {
             return;
         }
+
         self.cookie_key = CookieKey::of(cluster);
         for route in self.table.routes() {
             if let Some(sticky) = route.payload.upstreams.sticky() {
@@ -167,11 +172,12 @@ impl RoutesState {
         self.auth_sources.clone()
     }
 
-    /// Changes the next snapshot; returns the rules that could not be activated, with the reasons.
-    /// Their last versions stay active.
+    /// Applies changes to the next snapshot. Returns the rules that could not be activated, with
+    /// the reasons. The previous versions of those rules stay active.
     pub fn apply(&mut self, mut changes: Vec<RouteChange>) -> Vec<(RuleId, String)> {
         self.is_changing.store(true, Relaxed);
         self.pools.take_pools(&mut changes);
+
         let mut rejected = Vec::new();
         for change in changes {
             match change.rule {
@@ -198,7 +204,9 @@ impl RoutesState {
                 }
             }
         }
+
         self.join_changed_pools();
+
         if self.targets.len() >= self.sweep_at {
             self.targets.retain(|_, known| known.strong_count() > 0);
             self.new_targets.retain(|known| known.strong_count() > 0);
@@ -206,11 +214,13 @@ impl RoutesState {
             self.pools.lists.sweep(None);
             self.sweep_at = SWEEP_MIN.max(self.targets.len() * 2);
         }
+
         rejected
     }
 
-    /// Sets the versions of a rule that this relay serves to other nodes besides the active one. They
-    /// have only targets of its region, and take no requests of its own clients.
+    /// Sets the versions of a rule that this relay serves to other nodes, besides the active
+    /// version. These versions have only targets in the relay's region, and never serve the relay's
+    /// own clients.
     pub fn set_other_versions(&mut self, id: &RuleId, version: Option<Version>, rules: &[Rule]) {
         let Some(relay_routes) = self.relay_routes() else { return };
         let joined = self.pools.set_relayed(id, version, rules, &self.region);
@@ -246,17 +256,17 @@ impl RoutesState {
         self.protection.set_rejected(id, newest, active);
     }
 
-    /// Ends what `set_rejected` has recorded.
+    /// Undoes `set_rejected` for a rule.
     pub fn clear_rejected(&mut self, id: &RuleId) {
         self.protection.clear_rejected(id);
     }
 
-    /// What the requests of a rule were like so far; nothing where there is no such rule.
+    /// The statistics of a rule's requests so far. They are empty if the rule does not exist.
     pub fn figures(&self, id: &RuleId) -> Observed {
         self.table.route(id).map_or_else(Observed::default, |route| route.observed())
     }
 
-    /// Publishes the snapshot to the traffic threads: one swap.
+    /// Publishes a new snapshot to the traffic threads with one atomic swap.
     pub fn publish(&self) {
         self.is_changing.store(false, Relaxed);
         self.published.swap(Arc::new(self.snapshot())).replaced.cancel();
@@ -283,17 +293,19 @@ impl RoutesState {
         let rule = pools::localized(&written, &self.region);
         let activate = |rule: &Rule| self.activate(id, version, rule);
         let route = Arc::new(Route::compile(id.clone(), rule, created, activate)?);
+
         let replaced = self.table.route(id).cloned();
         self.table.try_insert(route.clone())?;
         if let Some(replaced) = replaced {
             self.former.replaced(&replaced, has_requests(&replaced), Some(&route.rule));
         }
+
         self.pools.set_active(id, &written);
         self.announce(&route);
         Ok(())
     }
 
-    /// Passes a route that was put into the table to the indexes beside the table.
+    /// Updates the secondary indexes after a route was inserted into the table.
     fn announce(&mut self, route: &Arc<ActiveRoute>) {
         self.protection.set_active(&route.id, Some(route));
         self.names.set_active(route);
@@ -309,15 +321,17 @@ impl RoutesState {
             self.metrics.count(id.clone(), stats.clone());
             stats
         });
+
         let upstreams = Upstreams::new(self.target_list(id, rule), &stats);
         let policy = self.policies.of(id, rule, &self.auth_sources);
         if let Some(replaced) = self.table.route(id) {
             policy.filters.limits.succeed(&replaced.payload.policy.filters.limits);
         }
+
         ActiveRule { upstreams, stats, policy, version }
     }
 
-    /// Notified of each new health check.
+    /// The signal that is notified of each new health check.
     pub(crate) fn checks_added(&self) -> Arc<Notify> {
         self.checks.added()
     }
@@ -348,5 +362,5 @@ fn has_requests(route: &ActiveRoute) -> bool {
     route.payload.stats.counters.outcomes().requests > 0
 }
 
-/// Targets below which unused ones are never removed.
+/// The minimum number of targets at which unused ones are swept out.
 const SWEEP_MIN: usize = 64;

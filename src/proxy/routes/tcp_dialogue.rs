@@ -10,14 +10,17 @@ use tradewind_model::rule::extensions::CheckOptions;
 use crate::routes::probe_failure::ProbeFailure;
 use crate::transport::failure::Failure;
 
-/// So much of an answer is searched.
+/// How much of an answer is searched for the expected text.
 const MAX_ANSWER_BYTES: usize = 64 << 10;
-/// An answer that tells the role is complete after this silence and twice the time until it began. A replica
-/// keeps its connection open, and a change of roles must not wait for the timeout.
+/// The silence that ends the answer to a role check. Twice the time to the first byte is added to
+/// it.
+///
+/// A replica keeps its connection open after it has answered, and a change of roles must not wait
+/// for the probe's timeout.
 const ROLE_SILENCE: Duration = Duration::from_millis(200);
 
-/// Sends the text, and reads until the expected one arrives. The caller limits the wait for the first byte,
-/// and an answer that has begun ends at the `deadline`.
+/// Sends `check.send`, and reads until `check.expect` arrives. The caller must limit the wait for
+/// the first byte. The rest of the answer is read until `deadline` at the latest.
 pub(super) async fn run(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     check: &CheckOptions,

@@ -9,7 +9,8 @@ use tradewind_model::rule::TargetAddress;
 use crate::routes::active::TargetState;
 use crate::routes::whole_targets::WholeTargets;
 
-/// It keeps no target alive that has left the rules.
+/// A set of targets with unknown latency. Its references are weak, so it keeps no removed target
+/// alive.
 #[derive(Default)]
 pub struct Unmeasured(pub(super) Vec<Weak<TargetState>>);
 
@@ -18,26 +19,28 @@ impl Unmeasured {
         self.0.is_empty()
     }
 
-    /// Removes the targets that other sets have.
+    /// Removes the targets that are in any of the `others`.
     pub fn exclude<'a>(&mut self, others: impl Iterator<Item = &'a Unmeasured>) {
         let known: HashSet<_> = others.flat_map(|it| &it.0).map(Weak::as_ptr).collect();
         self.0.retain(|target| !known.contains(&target.as_ptr()));
     }
 
-    /// Removes the targets that have been measured or deleted, and returns the addresses of the rest. A
-    /// name counts only if all its replicas are among them.
+    /// Removes the targets that have been measured or deleted, and returns the addresses of the
+    /// rest. A DNS name is returned only if all its replicas remain.
     pub fn remaining(&mut self, now: Moment) -> Vec<Arc<TargetAddress>> {
         let (mut addresses, mut names) = (Vec::new(), WholeTargets::default());
         self.0.retain(|target| {
             let Some(target) = target.upgrade().filter(|it| !it.cell.is_sampled(now)) else {
                 return false;
             };
+
             match target.endpoint.replica {
                 Some(_) => names.add(&target.endpoint, ()),
                 None => addresses.push(target.endpoint.address.clone()),
             }
             true
         });
+
         addresses.extend(names.found.into_keys());
         addresses
     }

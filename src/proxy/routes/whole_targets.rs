@@ -8,7 +8,8 @@ use tradewind_model::rule::TargetAddress;
 
 use crate::upstream::endpoint::Endpoint;
 
-/// Collects what was found at all replicas of a target.
+/// Collects findings about replicas. A target appears in `found` once all its replicas have a
+/// finding.
 pub(super) struct WholeTargets<T> {
     replicas: BTreeMap<Arc<TargetAddress>, BTreeSet<Option<IpAddr>>>,
     pub(super) found: BTreeMap<Arc<TargetAddress>, T>,

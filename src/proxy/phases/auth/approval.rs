@@ -1,9 +1,9 @@
-//! For which requests the approval of an auth service is reused (`remember` and `rememberBy`).
+//! Decides which requests reuse an approval of an auth service (`remember` and `rememberBy`).
 //!
-//! An approval is stored under a digest of what it may depend on. By default that is everything
-//! that the service receives. With `rememberBy`, the credentials take the place of the path, the
-//! query and the other headers, but only where the service has recognised them: services approve
-//! public pages for everybody, also for a client with a made-up cookie.
+//! An approval is stored under a digest of the data that it may depend on. By default that is
+//! everything that the service receives. With `rememberBy`, the credentials replace the path, the
+//! query and the other headers, but only if the service has recognised them. The reason is that
+//! services approve public pages for everybody, even for a client with a made-up cookie.
 
 use http::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use tradewind_model::ids::Version;
@@ -18,16 +18,16 @@ use super::state::AuthState;
 use crate::exchange::Exchange;
 use crate::routes::active::ActiveRoute;
 
-/// The keys under which an approval that is valid for a request can be stored.
+/// The cache keys under which an approval of a request can be stored.
 pub(super) struct ApprovalKeys {
-    /// Equal for requests that the service cannot tell apart.
+    /// The key shared by requests that the service cannot tell apart.
     same_request: Key,
-    /// Equal for requests with the same credentials; `None` where the request has none.
+    /// The key shared by requests with the same credentials. `None` if the request has none.
     same_credentials: Option<Key>,
 }
 
 impl ApprovalKeys {
-    /// The keys of a request; `None` where the filter remembers nothing.
+    /// Computes the keys of a request. Returns `None` if the filter does not remember approvals.
     pub(super) fn of(
         state: &AuthState,
         settings: &ForwardAuth,
@@ -38,6 +38,7 @@ impl ApprovalKeys {
         if settings.remembered.is_zero() {
             return None;
         }
+
         let mut common = state.digest();
         common.add(settings);
         common.add(&service.payload.version.map(Version::get));
@@ -77,27 +78,31 @@ impl ApprovalKeys {
     }
 }
 
-/// Completes a digest with the credentials of a request; `None` where it has none of those named.
+/// Completes a digest with the credentials of a request. Returns `None` if the request has none of
+/// the credentials that `rememberBy` names.
 fn credentials_key(mut digest: Digest, named: &RememberBy, received: &HeaderMap) -> Option<Key> {
     let is_named = |name: &HeaderName| {
         named.headers.iter().any(|credential| is_read_as(name.as_str(), credential.as_str()))
     };
     let mut has_credentials =
         received.iter().any(|(name, value)| is_named(name) && !value.is_empty());
+
     digest.add("credentials");
     // A service may prefer `Authorization` to the credentials that the rule names.
     let credentials = received.iter().filter(|(name, _)| is_named(name) || **name == AUTHORIZATION);
     add_headers(&mut digest, credentials);
+
     for name in &named.cookies {
         // Servers differ in which of several cookies of one name they use.
         let values: Vec<&[u8]> = cookies(received, name).collect();
         has_credentials |= values.iter().any(|value| !value.is_empty());
         digest.add(&values);
     }
+
     has_credentials.then(|| digest.finish())
 }
 
-/// Adds headers whatever the order of their names. The values of one name keep their order.
+/// Adds headers to the digest, sorted by name. The values of one name keep their order.
 fn add_headers<'h>(
     digest: &mut Digest,
     headers: impl Iterator<Item = (&'h HeaderName, &'h HeaderValue)>,

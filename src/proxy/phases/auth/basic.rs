@@ -25,8 +25,8 @@ pub(super) async fn check(
     Ok(header.into_iter().collect())
 }
 
-/// Returns the name of the user. While the password file cannot be read, only the users in the rule
-/// itself can be checked.
+/// Verifies the password and returns the user's name. While the password file cannot be read, only
+/// the users in the rule itself can be checked.
 async fn verify(
     state: &AuthState,
     sources: &RuleSources,
@@ -38,6 +38,7 @@ async fn verify(
         None => None,
     };
     let lacks_file = settings.file.is_some() && in_file.is_none();
+
     let (name, password) = credentials(settings, lacks_file, &exchange.parts.headers)?;
     let users = UserList { in_rule: settings.users.clone(), in_file };
     match state.passwords.check(users, &name, password, exchange).await {
@@ -49,7 +50,7 @@ async fn verify(
     }
 }
 
-/// The name and the password that have to be checked.
+/// Extracts the user name and the password from `Authorization`.
 pub(super) fn credentials(
     settings: &BasicAuth,
     lacks_file: bool,
@@ -58,10 +59,12 @@ pub(super) fn credentials(
     if lacks_file && settings.users.is_empty() {
         return Err(AuthFailure::UsersUnavailable);
     }
+
     let sent = headers.get(AUTHORIZATION).ok_or(AuthFailure::NoCredentials)?;
     let (name, password) =
         passwords::credentials(sent.as_bytes()).ok_or(AuthFailure::MalformedCredentials)?;
-    // Some clients send this before they ask their user.
+
+    // Some clients send empty credentials before they prompt their user.
     if name.is_empty() && password.is_empty() {
         return Err(AuthFailure::NoCredentials);
     }

@@ -19,7 +19,7 @@ use crate::transport::failure::Failure;
 
 /// For how many seconds a refusal is remembered. A certificate may become valid later.
 const REFUSAL_SECONDS: u64 = 1;
-/// All but the unreserved characters of RFC 3986.
+/// The characters to percent-encode: all but the unreserved ones of RFC 3986.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 /// The length of a line of PEM (RFC 7468, section 2).
 const PEM_LINE: usize = 64;
@@ -41,12 +41,13 @@ pub(super) fn check(
                 decision
             }
         }
-        // Another connection would not help a client that requests no name.
+        // A new connection would not help a client that sends no server name (SNI).
         None if !client.is_secured() || settings.is_optional && client.server_name().is_none() => {
             decide(settings, &[], now).0
         }
         None => Err(AuthFailure::CertificateNotRequested),
     };
+
     decision.map_err(|reason| {
         exchange.recorder.auth_failed(reason);
         match reason {
@@ -65,7 +66,8 @@ fn was_asked_for_other_authorities(exchange: &Exchange) -> bool {
     exchange.client.server_name().is_some_and(|name| name != host && names(name) != names(&host))
 }
 
-/// The decision, and the last second for which it holds.
+/// Accepts or refuses a certificate chain. Also returns the last second in which that decision is
+/// valid.
 pub(super) fn decide(
     settings: &CertificateAuth,
     chain: &[CertificateDer<'_>],
@@ -75,6 +77,7 @@ pub(super) fn decide(
         let none = |field| (field == CertificateField::Verified).then(|| "NONE".to_owned());
         return (Ok(headers(settings, none)), u64::MAX);
     }
+
     let verified = client_certificates::verify(chain, &settings.authorities, now);
     match verified.and_then(|it| Ok((identify(settings, &it, &chain[0])?, it.until))) {
         Ok((identity, until)) => (Ok(identity), until),
@@ -88,6 +91,7 @@ fn identify(settings: &CertificateAuth, verified: &Verified<'_>, der: &[u8]) -> 
     if is_revoked(settings, certificate.serial(), der) {
         return Err(AuthFailure::CertificateRevoked);
     }
+
     let stated = certificate.common_names();
     let is_common_name =
         |name: &&String| stated.contains(&name.as_str()) && other_names.contains(name);
@@ -95,6 +99,7 @@ fn identify(settings: &CertificateAuth, verified: &Verified<'_>, der: &[u8]) -> 
         [] => None,
         names => Some(names.iter().find(is_common_name).ok_or(AuthFailure::WrongName)?),
     };
+
     let dns = certificate.dns_names();
     let has = |name: &&String| {
         dns.iter().any(|own| own.eq_ignore_ascii_case(name)) || other_names.contains(name)
@@ -103,6 +108,7 @@ fn identify(settings: &CertificateAuth, verified: &Verified<'_>, der: &[u8]) -> 
         [] => common_name.or(dns.first()).or(other_names.first()).map(String::as_str),
         names => Some(names.iter().find(has).ok_or(AuthFailure::WrongName)?.as_str()),
     };
+
     Ok(headers(settings, |field| match field {
         CertificateField::Name => name.map(str::to_owned),
         CertificateField::Subject => Some(certificate.subject()),

@@ -1,8 +1,9 @@
 //! Ends the open requests and tunnels of a client whose certificate the changed rules refuse.
 //!
-//! A task serves one request at a time: it is a connection of HTTP/1.1, or a stream of HTTP/2. So the
-//! watch ends only that task, and other streams of the connection go on. It exists only for clients that
-//! were asked for a certificate. It sleeps until the rules change, and verifies only changed filters.
+//! A task serves one request at a time: it runs an HTTP/1.1 connection or an HTTP/2 stream. The
+//! watch ends only that task, so other streams of the connection continue. A watch exists only for
+//! clients that were asked for a certificate. It sleeps until the rules change, and verifies only
+//! changed filters.
 
 use std::cell::RefCell;
 use std::net::IpAddr;
@@ -33,13 +34,13 @@ tokio::task_local! {
     static REQUEST: RefCell<Weak<OpenRequest>>;
 }
 
-/// Watches the requests of one task.
+/// Checks the client certificate of a task's current request again when the rules change.
 pub(crate) struct CertificateWatch {
     worker: Rc<Worker>,
     client: Rc<Client>,
 }
 
-/// What is needed to find the filters of a request again.
+/// The parts of a running request that are needed to match it against changed rules.
 struct OpenRequest {
     parts: request::Parts,
     url: StoredUrl,
@@ -55,8 +56,8 @@ impl CertificateWatch {
         CertificateWatch { worker: worker.clone(), client: client.clone() }
     }
 
-    /// Runs `serving`, and drops it once the request that it has last sent through the phases is
-    /// refused. The future is boxed, so that it does not enlarge those of other clients.
+    /// Runs `serving`, and drops it as soon as changed rules refuse its latest request. The future
+    /// is boxed, so that it does not enlarge the futures of clients without a watch.
     pub(crate) fn guard(
         self,
         serving: impl Future<Output = ()>,
@@ -82,7 +83,9 @@ impl CertificateWatch {
             if self.is_refused_by(&routes) {
                 return;
             }
-            // Each poll locks the token, and a child is not shared with other threads.
+
+            // Each poll locks the token. A child token avoids contention, because no other thread
+            // shares it.
             routes.replaced.child_token().cancelled().await;
         }
     }
@@ -90,12 +93,14 @@ impl CertificateWatch {
     fn is_refused_by(&self, routes: &Routes) -> bool {
         let Some(request) = REQUEST.with(|it| it.borrow().upgrade()) else { return false };
         let Some(chain) = self.client.chain() else { return false };
+
         let filters = request.filters(routes, &self.client);
         let checked = request.checked.replace(filters.clone());
         filters.iter().filter(|it| !checked.contains(it)).any(|settings| {
             let refuses_at =
                 |time| certificate::decide(settings, &chain.certificates, time).0.is_err();
-            // A stream may outlive its certificate, so an edit for another client must not end it.
+            // A stream may outlive its certificate. Expiry alone must not end the stream when the
+            // filter is edited for another client.
             refuses_at(UnixTime::now()) && refuses_at(request.begun)
         })
     }
@@ -112,6 +117,7 @@ impl OpenRequest {
             headers: Some(&self.parts.headers),
             ..url.match_input(&self.parts.method)
         };
+
         let matched = route::rule_for(routes, &url, &self.parts.method, &asked);
         let sites = routes.sites_at(asked.port, asked.host);
         let further = routes.further_protection(&asked, matched.as_ref(), &sites);
@@ -119,6 +125,7 @@ impl OpenRequest {
         let Some(matched) = routes.with_sites(&sites, &further.routes, matched, &mut held) else {
             return Vec::new();
         };
+
         let filters = &matched.route.payload.policy.filters;
         applying(
             filters,
@@ -127,7 +134,7 @@ impl OpenRequest {
     }
 }
 
-/// Makes this the request that the watch of the current task checks.
+/// Registers the request with the certificate watch of the current task.
 pub(super) fn register(exchange: &Exchange) {
     let Some(filters) = exchange.filters() else { return };
     let request = Rc::new(OpenRequest {
@@ -138,6 +145,7 @@ pub(super) fn register(exchange: &Exchange) {
         begun: UnixTime::now(),
         checked: applying(filters, &exchange.input).into(),
     });
+
     let registered = REQUEST.try_with(|current| current.replace(Rc::downgrade(&request)));
     if cfg!(test) {
         registered.expect("a client with a chain is served within `guard`");

@@ -1,5 +1,5 @@
-//! Authenticates the client where the rule asks for it: before a target is contacted, and before an
-//! upload is read.
+//! Authenticates the client if the rule requires it. This happens before a target is contacted and
+//! before an upload is read.
 
 use http::Response;
 use http::header::{AUTHORIZATION, HeaderMap, WWW_AUTHENTICATE};
@@ -20,6 +20,7 @@ pub(crate) async fn authenticate(state: &AuthState, exchange: &mut Exchange) -> 
     if exchange.client.chain().is_some() {
         certificate_watch::register(exchange);
     }
+
     if exchange.filters().is_none_or(|filters| filters.auth.is_empty()) {
         return Ok(());
     }
@@ -33,11 +34,13 @@ async fn run_methods(state: &AuthState, exchange: &mut Exchange) -> Result<(), R
     let input = exchange.input.clone();
     let stage = &route.payload.policy.filters.auth;
     let sources = &route.payload.policy.auth_sources;
+
     identity::remove_from_client(stage, &mut exchange.parts.headers);
     let methods: Vec<&AuthMethod> = stage.applying(&input).collect();
     if methods.is_empty() {
         return Ok(());
     }
+
     keep_first_authorization(&mut exchange.parts.headers);
     for method in &methods {
         let found = match method {
@@ -54,32 +57,36 @@ async fn run_methods(state: &AuthState, exchange: &mut Exchange) -> Result<(), R
                 forward::check(state, sources, settings, exchange).await
             }
         };
+
         let found =
             found.inspect_err(|reply| refusal::record_authentication(exchange, method, reply))?;
         // The most specific filter comes first, so its values take precedence.
         identity::merge(&mut exchange.added_headers, found);
     }
+
     // The headers change only now, because every method reads them.
     for method in &methods {
         if let AuthMethod::Token(settings) = method {
             token_source::remove_unverified(&settings.source, &mut exchange.parts.headers);
         }
     }
+
     if withholds_authorization(&methods) {
         exchange.parts.headers.remove(AUTHORIZATION);
     }
     Ok(())
 }
 
-/// Only the first `Authorization` is checked, and a target might use the last one.
+/// Removes all `Authorization` headers but the first. Only the first is checked, whereas a target
+/// might use the last.
 fn keep_first_authorization(headers: &mut HeaderMap) {
     if let Some(first) = headers.get(AUTHORIZATION).cloned() {
         headers.insert(AUTHORIZATION, first);
     }
 }
 
-/// Whether the target does not get the client's `Authorization`: a method replaces it, or it holds
-/// a password that no `basicAuth` forwards.
+/// Whether the client's `Authorization` is withheld from the target, because a method replaces it
+/// or because it holds a password that no `basicAuth` forwards.
 fn withholds_authorization(methods: &[&AuthMethod]) -> bool {
     let mut is_password = false;
     let mut is_forwarded = false;
@@ -92,11 +99,12 @@ fn withholds_authorization(methods: &[&AuthMethod]) -> bool {
             is_forwarded |= settings.forwards;
         }
     }
+
     is_password && !is_forwarded
 }
 
-/// Adds the challenge of a refusal and the cookies of auth services, and marks a response for one user
-/// as private. This follows the filters, so none can undo it.
+/// Adds the challenge of a refusal and the cookies of auth services, and marks a user-specific
+/// response as private. This runs after the filters, so that no filter can undo it.
 pub(crate) fn add_response_headers(exchange: &Exchange, response: &mut Response<ProxyBody>) {
     if let Some(challenge) = &exchange.challenge {
         response.headers_mut().insert(WWW_AUTHENTICATE, challenge.clone());
@@ -104,6 +112,7 @@ pub(crate) fn add_response_headers(exchange: &Exchange, response: &mut Response<
     if !exchange.auth_cookies.is_empty() {
         service_cookies::add(&exchange.auth_cookies, response.headers_mut());
     }
+
     let identity = &exchange.added_headers;
     if !identity.is_empty() && shared_caches::varies_by(identity, response.headers()) {
         shared_caches::make_private(response.headers_mut());

@@ -24,8 +24,8 @@ use crate::routes::sites::Routes;
 use crate::transport::failure::Failure;
 use crate::transport::unused_body;
 
-/// Asks the auth service, unless its approval is remembered. The client gets any response of the
-/// service that is no success, or is sent to the sign-in page.
+/// Asks the auth service, unless its approval is remembered. If the service's status is not 2xx,
+/// the client receives that response or a redirect to the sign-in page.
 pub(super) async fn check(
     state: &AuthState,
     sources: &RuleSources,
@@ -34,16 +34,19 @@ pub(super) async fn check(
 ) -> Result<Identity, Reply> {
     let service = service(&exchange.worker.routes.load(), settings).cloned();
     let service = service.ok_or_else(|| unavailable(exchange))?;
+
     let request = ServiceRequest::about(exchange)?;
     let asked_at = exchange.worker.clock.now();
     let keys = ApprovalKeys::of(state, settings, &service, &request, exchange);
     if let Some(identity) = keys.as_ref().and_then(|keys| keys.find(state, asked_at)) {
         return Ok(identity);
     }
+
     let response = ask_service(sources, settings, service, request, exchange).await?;
     if !response.status().is_success() {
         return Err(refusal(settings, response, exchange).await);
     }
+
     let (head, body) = response.into_parts();
     let identity = copied_headers(settings, &head.headers);
     if let Some(keys) = keys {
@@ -51,6 +54,7 @@ pub(super) async fn check(
         let now = exchange.worker.clock.now();
         state.approvals.insert(key, identity.clone(), now, settings.remembered);
     }
+
     exchange.auth_cookies.extend(service_cookies::selected(settings, &head.headers));
     discard(body).await;
     Ok(identity)
@@ -62,11 +66,11 @@ pub(super) fn service<'r>(
     settings: &ForwardAuth,
 ) -> Option<&'r Arc<ActiveRoute>> {
     let route = routes.route(&settings.rule).filter(|route| !route.payload.upstreams.is_empty());
-    // A database would take the lines of the request for commands.
+    // A TCP target, such as a database, would interpret the lines of the request as commands.
     route.filter(|route| !route.payload.policy.is_tcp())
 }
 
-/// Sends the request to the service. If that fails, nobody is let in.
+/// Sends the request to the auth service. If that fails, the client's request is refused.
 async fn ask_service(
     sources: &RuleSources,
     settings: &ForwardAuth,
@@ -78,6 +82,7 @@ async fn ask_service(
     let mut subrequest = request.into_subrequest(exchange, service);
     subrequest.outgoing.uri = service_path.into();
     subrequest.outgoing.host = rewritten_host(&subrequest)?;
+
     let response = {
         let call = pin!(attempts::forward(&mut subrequest));
         match sources.service_watch(&settings.rule) {
@@ -85,6 +90,7 @@ async fn ask_service(
             None => call.await,
         }
     };
+
     let status = response.as_ref().map_or(StatusCode::SERVICE_UNAVAILABLE, Response::status);
     subrequest.recorder.respond(status);
     response.map_err(|_| unavailable(exchange))
@@ -103,7 +109,8 @@ fn unavailable(exchange: &Exchange) -> Failure {
     Failure::AuthUnavailable
 }
 
-/// The service's refusal, in a form that the client can read: the service has answered a GET.
+/// Adapts the service's refusal to the client's request. The service has answered a GET, whereas
+/// the client may have sent a HEAD or a gRPC call.
 async fn refusal(
     settings: &ForwardAuth,
     response: Response<ProxyBody>,
@@ -115,12 +122,14 @@ async fn refusal(
         AuthFailure::ServiceRefused
     };
     exchange.recorder.auth_failed(reason);
+
     let (head, body) = response.into_parts();
     if exchange.call.is_some() && !head.headers.contains_key("grpc-status") {
         discard(body).await;
         exchange.challenge = head.headers.get(WWW_AUTHENTICATE).cloned();
         return grpc_failure(head.status).into();
     }
+
     if let Some(page) = &settings.sign_in
         && head.status == StatusCode::UNAUTHORIZED
         && exchange.call.is_none()
@@ -128,6 +137,7 @@ async fn refusal(
         discard(body).await;
         return sign_in(page, &head.headers, exchange);
     }
+
     if exchange.parts.method == Method::HEAD {
         discard(body).await;
         return Response::from_parts(head, ProxyBody::empty()).into();
@@ -135,7 +145,8 @@ async fn refusal(
     Response::from_parts(head, body).into()
 }
 
-/// The redirect to the sign-in page. It keeps the cookies of the refusal, which may end a session.
+/// Builds the redirect to the sign-in page. It keeps the cookies of the refusal, which may end a
+/// session.
 fn sign_in(page: &SignInUrl, refusal: &HeaderMap, exchange: &Exchange) -> Reply {
     let url = exchange.url();
     let uri = url.uri.path_and_query().map_or("/", PathAndQuery::as_str);
@@ -145,6 +156,7 @@ fn sign_in(page: &SignInUrl, refusal: &HeaderMap, exchange: &Exchange) -> Reply 
     ) else {
         return Failure::Internal.into();
     };
+
     let mut response = Response::new(ProxyBody::empty());
     *response.status_mut() = StatusCode::FOUND;
     let headers = response.headers_mut();
@@ -154,7 +166,8 @@ fn sign_in(page: &SignInUrl, refusal: &HeaderMap, exchange: &Exchange) -> Reply 
     response.into()
 }
 
-/// What a refusal means to a gRPC caller, which can neither follow a redirect nor show a page.
+/// Maps the status of a refusal to a failure for a gRPC caller, which can neither follow a redirect
+/// nor show a page.
 fn grpc_failure(status: StatusCode) -> Failure {
     if status.is_redirection() {
         Failure::Denied(StatusCode::UNAUTHORIZED)
@@ -165,11 +178,12 @@ fn grpc_failure(status: StatusCode) -> Failure {
     }
 }
 
-/// The headers of the service's response that the target gets.
+/// The headers of the service's response that are forwarded to the target.
 fn copied_headers(settings: &ForwardAuth, response: &HeaderMap) -> Identity {
     let mut identity = Identity::new();
     for name in &settings.copied {
-        // A clone that is remembered would keep the whole buffer of the connection in memory.
+        // The bytes are copied, because a cached clone would keep the connection's whole buffer in
+        // memory.
         let values = response.get_all(name).iter();
         let copies = values.filter_map(|value| HeaderValue::from_bytes(value.as_bytes()).ok());
         identity.extend(copies.map(|value| (name.clone(), value)));
@@ -177,7 +191,7 @@ fn copied_headers(settings: &ForwardAuth, response: &HeaderMap) -> Identity {
     identity
 }
 
-/// Reads a body that is short and arrives at once, so that its connection is used again.
+/// Drains a body if it is short and arrives at once, so that its connection can be reused.
 async fn discard(mut body: ProxyBody) {
     unused_body::discard(&mut body, &HeaderMap::new()).await;
 }

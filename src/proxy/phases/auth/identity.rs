@@ -1,4 +1,4 @@
-//! The headers in which authentication tells a target who the client is.
+//! The headers that carry the identity of an authenticated client to a target.
 //!
 //! Invariant: nothing that the client sent under such a name reaches a target or an auth service,
 //! in any spelling, in the head or in trailers, whether or not the filter applies to the request.
@@ -10,13 +10,14 @@ use tradewind_rules::filters::{AuthMethod, Stage};
 
 use crate::transport::headers;
 
-/// The headers that one authentication method has for the target.
+/// The headers that one authentication method adds to the target's request.
 pub(super) type Identity = Vec<(HeaderName, HeaderValue)>;
 
 /// Removes the client's own values of the headers that these methods can set. Trailers arrive
 /// later, so only their announcement is removed here (see `attempts::request_body`).
 pub(super) fn remove_from_client(methods: &Stage<AuthMethod>, received: &mut HeaderMap) {
     remove_all(received, |name| methods.reserves(name));
+
     if received.contains_key(TRAILER) {
         let mut announced = headers::names_of_trailers(received);
         announced.retain(|name| !methods.reserves(name));
@@ -25,7 +26,7 @@ pub(super) fn remove_from_client(methods: &Stage<AuthMethod>, received: &mut Hea
     }
 }
 
-/// Adds the headers of a method, except those for which an earlier method has given a value.
+/// Adds the headers of a method, except those that an earlier method has already set.
 pub(super) fn merge(known: &mut Identity, mut more: Identity) {
     more.retain(|(name, _)| {
         !known.iter().any(|(earlier, _)| is_read_as(name.as_str(), earlier.as_str()))

@@ -24,6 +24,7 @@ pub(super) async fn check(
 ) -> Result<Identity, Failure> {
     let claims = verify(sources, settings, exchange).await;
     let claims = claims.map_err(|reason| refuse(reason, exchange))?;
+
     let mut identity = Identity::new();
     for (claim, header) in &settings.copied {
         let text = match claims::find(&claims, claim) {
@@ -35,6 +36,7 @@ pub(super) async fn check(
             identity.push((header.clone(), value));
         }
     }
+
     Ok(identity)
 }
 
@@ -46,15 +48,17 @@ async fn verify(
 ) -> Result<Value, AuthFailure> {
     let token = token_source::find(&settings.source, &exchange.parts.headers);
     let token = token.map(String::from_utf8_lossy);
+
     let key_id = token.as_deref().and_then(key_id);
     let keys = sources.keys(&settings.keys, key_id.as_deref()).await;
     let keys = keys.ok_or(AuthFailure::KeysUnavailable)?;
+
     let token = token.ok_or(AuthFailure::NoCredentials)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     keys.claims(&token, settings, now)
 }
 
-/// The status and the challenge are those of RFC 6750, section 3.1.
+/// Records a refusal, and chooses its status and challenge as in RFC 6750, section 3.1.
 fn refuse(reason: AuthFailure, exchange: &mut Exchange) -> Failure {
     exchange.recorder.auth_failed(reason);
     match reason {

@@ -1,7 +1,9 @@
-//! What an authentication method decides before it verifies credentials, for `explain`.
+//! Runs the part of an authentication method that precedes the verification of credentials, for
+//! `explain`.
 //!
-//! Invariant: no password or token is verified, and no auth service is asked. Otherwise a reader of
-//! the cluster could try passwords there, past access rules and rate limits.
+//! Invariant: no password or token is verified, and no auth service is asked. Otherwise anyone with
+//! read access to the cluster could try passwords through `explain`, bypassing access rules and
+//! rate limits.
 
 use std::sync::Arc;
 
@@ -13,7 +15,7 @@ use super::{basic, forward, identity, token_source};
 use crate::routes::active::ActiveRoute;
 use crate::routes::sites::Routes;
 
-/// What is left to decide about a request that a method does not refuse at once.
+/// The verification that remains when a method does not refuse a request at once.
 pub(crate) enum Pending<'r> {
     Certificate,
     Password,
@@ -22,8 +24,8 @@ pub(crate) enum Pending<'r> {
     Approval(&'r Arc<ActiveRoute>),
 }
 
-/// Runs one of `methods` up to the point at which it verifies credentials. `lacks_source` says that
-/// its password file or its keys could not be loaded.
+/// Runs `method`, one of `methods`, up to the point at which it verifies credentials.
+/// `lacks_source` means that its password file or its keys could not be loaded.
 pub(crate) fn preview<'r>(
     method: &AuthMethod,
     methods: &Stage<AuthMethod>,
@@ -33,6 +35,7 @@ pub(crate) fn preview<'r>(
 ) -> Result<Pending<'r>, AuthFailure> {
     let mut headers = headers.clone();
     identity::remove_from_client(methods, &mut headers);
+
     match method {
         AuthMethod::Certificate(_) => Ok(Pending::Certificate),
         AuthMethod::Basic(settings) => {

@@ -1,4 +1,4 @@
-//! Results of authentication that are remembered for a limited time, under keyed digests from which
+//! A cache of authentication results with limited lifetimes. Its keys are keyed digests, from which
 //! no password or cookie can be recovered.
 
 use std::collections::HashMap;
@@ -9,11 +9,11 @@ use tradewind_model::moment::Moment;
 
 use crate::sharded::{SHARDS, Sharded};
 
-/// The most results of one kind.
+/// The maximum number of results in one cache.
 const MAX_RESULTS: usize = 16_384;
 const SHARD_RESULTS: usize = MAX_RESULTS / SHARDS;
 
-/// Results of one kind, each with the time at which it expires.
+/// A cache for one kind of authentication result. Each entry has an expiry time.
 #[derive(Debug, Default)]
 pub(super) struct Results<T>(Sharded<HashMap<Key, (Moment, T)>>);
 
@@ -21,7 +21,7 @@ pub(super) struct Results<T>(Sharded<HashMap<Key, (Moment, T)>>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Key([u8; 32]);
 
-/// A key that is being computed. Different sequences of parts give different keys.
+/// Computes a cache key incrementally. Different sequences of parts produce different keys.
 #[derive(Clone)]
 pub(super) struct Digest(blake3::Hasher);
 
@@ -32,37 +32,39 @@ impl<T: Clone> Results<T> {
         results.get(key).filter(|(until, _)| *until > now).map(|(_, result)| result.clone())
     }
 
-    /// Extends the life of a result that has not expired; returns whether there is one.
+    /// Extends the lifetime of a result. Returns `false` if it is missing or has expired.
     pub(super) fn renew(&self, key: &Key, now: Moment, lifetime: Duration) -> bool {
         let mut results = self.0.lock(key.0[0]);
         let Some((until, _)) = results.get_mut(key).filter(|(until, _)| *until > now) else {
             return false;
         };
+
         *until = now + lifetime;
         true
     }
 
-    /// Remembers a result for at most `lifetime`.
     pub(super) fn insert(&self, key: Key, result: T, now: Moment, lifetime: Duration) {
         let mut results = self.0.lock(key.0[0]);
         if results.len() >= SHARD_RESULTS {
             results.retain(|_, (until, _)| *until > now);
-            // With little room, the next insertions would go through all results again.
+            // If the shard stayed nearly full, the next insertions would soon scan it again.
             if results.len() > SHARD_RESULTS / 4 * 3 {
                 results.clear();
             }
         }
+
         results.insert(key, (now + lifetime, result));
     }
 }
 
 impl Digest {
-    /// Begins a key; `secret` is known to this process only.
+    /// Starts an empty digest. `secret` must be known only to this process.
     pub(super) fn new(secret: &[u8; 32]) -> Digest {
         Digest(blake3::Hasher::new_keyed(secret))
     }
 
-    /// Adds a value. `Hash` writes the lengths of lists and the ends of strings.
+    /// Adds a value. Adjacent values cannot run together, because `Hash` writes the lengths of
+    /// lists and the ends of strings.
     pub(super) fn add(&mut self, value: &(impl Hash + ?Sized)) {
         value.hash(&mut Input(&mut self.0));
     }
@@ -72,7 +74,7 @@ impl Digest {
     }
 }
 
-/// Passes on what `Hash` writes.
+/// Adapts a BLAKE3 hasher to the standard `Hasher` trait.
 struct Input<'h>(&'h mut blake3::Hasher);
 
 impl Hasher for Input<'_> {

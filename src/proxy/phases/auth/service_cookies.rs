@@ -1,14 +1,14 @@
 //! The cookies that an auth service sets while it approves a request, such as a renewed session.
 //!
-//! Invariant: only the client whose request the service has seen gets them. They are no part of a
-//! remembered approval, and shared caches are told not to store the response.
+//! Invariant: the cookies reach only the client whose request the service has seen. They are not
+//! part of a remembered approval, and shared caches are forbidden to store the response.
 
 use http::header::{COOKIE, HeaderMap, HeaderValue, SET_COOKIE};
 use tradewind_rules::filters::{ForwardAuth, cookie_pairs};
 
 use super::shared_caches;
 
-/// The values of `Set-Cookie` in the service's response that the client gets.
+/// The service's `Set-Cookie` values that are passed on to the client.
 pub(super) fn selected<'r>(
     settings: &'r ForwardAuth,
     response: &'r HeaderMap,
@@ -21,24 +21,27 @@ pub(super) fn selected<'r>(
     response.get_all(SET_COOKIE).iter().filter(is_selected).cloned()
 }
 
-/// Adds the cookies to the response for the client. They come before the target's, because browsers
-/// keep the last cookie of a name, and a target that ends the session has decided later.
+/// Adds the service's cookies to the client's response, ahead of the target's cookies. Browsers
+/// keep the last cookie of a name, so a target that ends the session takes precedence.
 pub(super) fn add(cookies: &[HeaderValue], response: &mut HeaderMap) {
     let of_target: Vec<HeaderValue> = response.get_all(SET_COOKIE).iter().cloned().collect();
     response.remove(SET_COOKIE);
     for cookie in cookies.iter().cloned().chain(of_target) {
         response.append(SET_COOKIE, cookie);
     }
-    // `Set-Cookie` alone does not keep a shared cache from storing it (RFC 9111, section 7.3).
+
+    // `Set-Cookie` alone does not keep a shared cache from storing the response (RFC 9111, section
+    // 7.3).
     shared_caches::make_private(response);
 }
 
-/// Gives a request the cookies that the client will have after this response. A second auth service
-/// must see a renewed session, or it would use the same refresh token again.
+/// Applies `Set-Cookie` values to a request's `Cookie` header. A second auth service must see a
+/// renewed session, or it would use the same refresh token again.
 pub(super) fn renew(cookies: &[HeaderValue], request: &mut HeaderMap) {
     if cookies.is_empty() {
         return;
     }
+
     let mut pairs: Vec<&[u8]> = cookie_pairs(request).collect();
     for cookie in cookies {
         let pair = cookie.as_bytes().split(|byte| *byte == b';').next().unwrap_or_default();
@@ -48,6 +51,7 @@ pub(super) fn renew(cookies: &[HeaderValue], request: &mut HeaderMap) {
             pairs.push(pair.trim_ascii());
         }
     }
+
     let renewed = HeaderValue::from_bytes(&pairs.join(&b"; "[..])).ok();
     request.remove(COOKIE);
     request.extend(renewed.filter(|renewed| !renewed.is_empty()).map(|renewed| (COOKIE, renewed)));

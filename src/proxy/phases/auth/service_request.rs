@@ -1,7 +1,8 @@
 //! The GET with which an auth service is asked about a request.
 //!
-//! Invariant: only this node tells the service the method, host and path. Load balancers pass on
-//! most headers as their clients sent them, so those of trusted proxies are left out, too.
+//! Invariant: the service learns the method, host and path only from this node. Headers that state
+//! them are removed even if they come from a trusted proxy, because load balancers pass on most
+//! client headers unchanged.
 
 use std::sync::Arc;
 
@@ -20,11 +21,11 @@ use crate::routes::active::ActiveRoute;
 use crate::transport::failure::Failure;
 use crate::transport::headers;
 
-/// What an auth service is asked, without the headers that every target gets from the proxy.
+/// A request to an auth service, without the headers that the proxy adds for every target.
 pub(super) struct ServiceRequest {
     /// The client's head, with the headers that the service receives.
     pub(super) parts: request::Parts,
-    /// Who the client is according to the authentication methods that have succeeded so far.
+    /// The identity headers from the authentication methods that have succeeded so far.
     pub(super) identity: Identity,
     /// The value of `X-Forwarded-Method`.
     pub(super) method: HeaderValue,
@@ -33,13 +34,14 @@ pub(super) struct ServiceRequest {
 }
 
 impl ServiceRequest {
-    /// Describes the request of a client.
+    /// Builds the request that asks an auth service about `exchange`.
     pub(super) fn about(exchange: &Exchange) -> Result<ServiceRequest, Failure> {
         let original = &exchange.parts;
         let mut parts = original.clone();
         parts.method = Method::GET;
         parts.version = Version::HTTP_11;
-        // The service must not decide by a header that `Connection` keeps from the target.
+
+        // The service must not rely on a hop-by-hop header, which the target will not receive.
         let hop_by_hop = headers::named_by_connection(&original.headers, exchange.presence);
         for name in hop_by_hop.into_iter().chain(OMITTED_HEADERS) {
             parts.headers.remove(name);
@@ -72,11 +74,13 @@ impl ServiceRequest {
         subrequest.added_headers = self.identity;
         subrequest.added_headers.push((FORWARDED_URI, self.uri));
         subrequest.added_headers.push((FORWARDED_METHOD, self.method));
+
         if let Some(trusted) = &mut subrequest.trusted {
-            // Both can name another host than the one by which the rule was chosen.
+            // These two headers could name a different host than the one that selected the rule.
             trusted.host = None;
             trusted.forwarded = None;
         }
+
         subrequest
     }
 }

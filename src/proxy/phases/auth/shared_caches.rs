@@ -11,7 +11,7 @@ const CDN_HEADERS: [&str; 4] =
     ["cdn-cache-control", "cloudflare-cdn-cache-control", "surrogate-control", "x-accel-expires"];
 
 /// Whether `Vary` names a header that authentication has set. A cache in front of this node never
-/// sees that header, so it would take the responses of all users for the same.
+/// sees that header, so it would treat the responses for all users as the same.
 pub(super) fn varies_by(identity: &Identity, response: &HeaderMap) -> bool {
     let mut names = headers::members(response, &VARY).filter_map(|it| str::from_utf8(it).ok());
     names.any(|name| {
@@ -25,14 +25,16 @@ pub(crate) fn make_private(response: &mut HeaderMap) {
     for name in CDN_HEADERS {
         response.remove(name);
     }
+
     let is_kept = |directive: &&[u8]| {
         let name = directive.split(|byte| *byte == b'=').next().unwrap_or_default();
         let is = |text: &[u8], known: &str| text.eq_ignore_ascii_case(known.as_bytes());
         !(name.is_empty() || is(name, "public") || is(name, "s-maxage") || is(directive, "private"))
     };
+
     let mut kept: Vec<&[u8]> = vec![b"private"];
     kept.extend(headers::members(response, &CACHE_CONTROL).filter(is_kept));
-    // Parts of valid values make a valid value.
+    // The conversion cannot fail, because all parts come from valid header values.
     if let Ok(value) = HeaderValue::from_bytes(&kept.join(&b", "[..])) {
         response.insert(CACHE_CONTROL, value);
     }

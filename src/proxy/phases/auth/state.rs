@@ -4,13 +4,13 @@ use super::identity::Identity;
 use super::password::checker::PasswordChecker;
 use super::results::{Digest, Results};
 
-/// The state of authentication at a node.
 #[derive(Debug)]
 pub struct AuthState {
     pub(super) passwords: PasswordChecker,
-    /// The approvals of auth services. They are far more, and must not displace the passwords.
+    /// The approvals of auth services. They have their own cache, because they are far more
+    /// numerous than passwords and must not evict them.
     pub(super) approvals: Results<Identity>,
-    /// A random key: what is remembered of a password cannot be found out.
+    /// The random key of the digests, which keeps credentials from being recovered from the cache.
     secret: [u8; 32],
 }
 
@@ -25,7 +25,6 @@ impl Default for AuthState {
 }
 
 impl AuthState {
-    /// Begins the key of a remembered result.
     pub(super) fn digest(&self) -> Digest {
         Digest::new(&self.secret)
     }

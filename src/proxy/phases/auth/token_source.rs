@@ -1,6 +1,7 @@
-//! Where a request carries its JWT: in `Authorization`, in another header, or in a cookie.
+//! Finds the JWT of a request: in `Authorization`, in another header, or in a cookie.
 //!
-//! Invariant: in the places that a rule names, a target finds no token but the verified one.
+//! Invariant: in the header and cookie that a rule names, a target receives only the verified
+//! token.
 
 use http::header::{AUTHORIZATION, COOKIE, HeaderMap, HeaderName, HeaderValue};
 use tradewind_rules::filters::header_spelling::is_misread_as;
@@ -23,6 +24,7 @@ pub(super) fn remove_unverified(source: &TokenSource, headers: &mut HeaderMap) {
     if source.is_default() {
         return;
     }
+
     let verified = find(source, headers).unwrap_or_default().to_vec();
     if let Some(name) = &source.header {
         remove_all(headers, |other| is_misread_as(other.as_str(), name.as_str()));
@@ -30,14 +32,17 @@ pub(super) fn remove_unverified(source: &TokenSource, headers: &mut HeaderMap) {
             headers.insert(name, first);
         }
     }
+
     let Some(name) = &source.cookie else { return };
     if cookies(headers, name).all(|value| unquoted(value) == verified) {
         return;
     }
+
     let is_kept = |pair: &&[u8]| {
         let value = pair.strip_prefix(name.as_bytes()).and_then(|rest| rest.strip_prefix(b"="));
         value.is_none_or(|value| unquoted(value) == verified)
     };
+
     let kept: Vec<&[u8]> = cookie_pairs(headers).filter(is_kept).collect();
     let kept = HeaderValue::from_bytes(&kept.join(&b"; "[..])).ok();
     headers.remove(COOKIE);
@@ -55,7 +60,7 @@ fn in_header<'v>(name: &HeaderName, value: &'v HeaderValue) -> Option<&'v [u8]> 
     Some(token.trim_ascii()).filter(|token| !token.is_empty())
 }
 
-/// The value of a cookie may stand in double quotes (RFC 6265, section 4.1.1).
+/// Strips the optional double quotes around a cookie's value (RFC 6265, section 4.1.1).
 fn unquoted(value: &[u8]) -> &[u8] {
     value.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\"")).unwrap_or(value)
 }

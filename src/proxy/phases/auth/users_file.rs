@@ -1,10 +1,10 @@
-//! The content of a `usersFile`: one user in each line. A bad line affects no other.
+//! Parses a `usersFile`, which has one user per line. An invalid line does not affect the others.
 
 use tradewind_model::login::User;
 use tradewind_rules::filters::kinds::hash_cost::{HashCost, HashKind};
 use tradewind_rules::filters::kinds::passwords::read_line;
 
-/// Reads a file of `htpasswd`. Returns its users, and what is wrong with each line that has none.
+/// Parses an `htpasswd` file. Returns its users, and an error message for each invalid line.
 pub fn read(content: &[u8]) -> (Vec<User>, Vec<String>) {
     let content = content.strip_prefix("\u{feff}".as_bytes()).unwrap_or(content);
     let (mut users, mut faults) = (Vec::new(), Vec::new());
@@ -13,6 +13,7 @@ pub fn read(content: &[u8]) -> (Vec<User>, Vec<String>) {
         if line.is_empty() || line.starts_with(b"#") {
             continue;
         }
+
         let number = index + 1;
         match std::str::from_utf8(line).map(read_line) {
             Ok(Ok(user)) if is_complete(&user.hash) => users.push(user),
@@ -21,11 +22,12 @@ pub fn read(content: &[u8]) -> (Vec<User>, Vec<String>) {
             Err(_) => faults.push(format!("line {number}: it is not UTF-8")),
         }
     }
+
     (users, faults)
 }
 
-/// Whether the last field has the length that this kind of hash gives it. Otherwise the right
-/// password would be logged as a wrong one.
+/// Whether the last field of a hash has the length that its kind requires. Without this check, a
+/// truncated hash would make the correct password appear as wrong in the log.
 fn is_complete(hash: &str) -> bool {
     let length = match HashCost::of(hash).map(|cost| cost.kind) {
         Some(HashKind::Bcrypt) => 53,

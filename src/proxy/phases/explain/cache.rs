@@ -1,4 +1,5 @@
-//! Explains the cache: the parts of the key, what a node has stored under it, and why it has not.
+//! Explains the cache: the parts of the key, the entries that a node has under it, and why a
+//! response was not stored.
 //!
 //! Values of header fields are left out, because they may be secrets.
 
@@ -25,11 +26,11 @@ use crate::cache::store::{CacheKey, Entry, Found, Lookup, Source};
 use crate::exchange::OutgoingUrl;
 use crate::phases::rewrite;
 
-/// How many tags of an entry are named.
+/// The maximum number of tags that are listed for an entry.
 const MAX_TAGS: usize = 20;
 
-/// The steps of the `cache` filter. A fresh entry ends the request, unless the choice between several
-/// sets of targets decides whether it is used.
+/// Explains the `cache` filter. A fresh entry ends the request, unless the rule has several sets of
+/// targets: then the chosen set decides whether the entry is used.
 pub(super) fn look_up(
     request: &Routed<'_>,
     rewritten: Option<OutgoingUrl>,
@@ -43,6 +44,7 @@ pub(super) fn look_up(
         trace.steps.push(request.described(source));
         return Ok(());
     }
+
     let of_node = request.node.and_then(|node| Bypass::of_node(node.cache, node.is_provisional));
     let of_cookies = Bypass::of_cookies(settings, &request.parts.headers);
     if let Some(reason) = Bypass::of_head(request.parts).or(of_cookies).or(of_node) {
@@ -57,6 +59,7 @@ pub(super) fn look_up(
         removed_prefix: None,
     });
     key::remove_ignored_query(settings, &mut outgoing);
+
     let template_headers = request.authenticated_headers();
     let client = request.asked.client.and_then(|it| HeaderValue::try_from(it.to_string()).ok());
     let received = ReceivedRequest {
@@ -66,6 +69,8 @@ pub(super) fn look_up(
         input: &request.input,
         template_headers: &template_headers,
     };
+
+    // The key depends on the headers as the target would receive them.
     let mut fields: HeaderMap = request.parts.headers.clone();
     if settings.session_cookies.is_some() && fields.remove(COOKIE).is_some() {
         let text = "the cookies are removed, because `sessionCookies` names none of them";
@@ -75,6 +80,7 @@ pub(super) fn look_up(
         fields.remove(COOKIE);
     }
     filters.request.applying(&request.input).for_each(|it| it.edit(&mut fields, &received));
+
     let methods: Vec<&AuthMethod> = filters.auth.applying(&request.input).collect();
     let added = methods.iter().flat_map(|method| method.headers());
     let identity: Vec<_> = added.map(|name| (name.clone(), HeaderValue::from_static(""))).collect();
@@ -87,7 +93,7 @@ pub(super) fn look_up(
         outgoing: &outgoing,
         fields: &fields,
         identity: &identity,
-        // Only such a request has forwarding headers that count.
+        // Forwarding headers affect the key only in a request from a trusted proxy.
         is_from_trusted_proxy: true,
     };
     let credentials = Credentials::of(&fields, methods.iter().any(|it| it.is_credential()));
@@ -99,11 +105,13 @@ pub(super) fn look_up(
         trace.steps.push(request.step(source, text).with_result(StepResult::Depends));
         return Ok(());
     }
+
     let asked = CacheRequest { headers: &fields, credentials, ttl: settings.ttl };
     let key = key_source.key();
     for text in parents::describe(request.route, &settings.parent, key, node) {
         trace.steps.push(request.step(source, text));
     }
+
     stored_under(key, &asked, request, source, node, trace)?;
     without_targets(key, &asked, request, source, node, settings.stale_if_error)
 }
@@ -130,6 +138,7 @@ fn describe_key(source: &KeySource<'_>, credentials: Credentials) -> String {
             parts.push(text);
         }
     });
+
     let restriction = match credentials {
         Credentials::None => "",
         Credentials::Cookie => "; with its cookie, the request stores only shared responses",
@@ -140,7 +149,7 @@ fn describe_key(source: &KeySource<'_>, credentials: Credentials) -> String {
     format!("the key consists of {}{restriction}", parts.join(", "))
 }
 
-/// The entries of a key, and the last reason not to store one.
+/// Explains the entries under a key, and the latest reason why a response was not stored.
 fn stored_under(
     key: CacheKey,
     asked: &CacheRequest<'_>,
@@ -151,6 +160,7 @@ fn stored_under(
 ) -> Flow {
     let now = node.clock.now();
     let entries = node.cache.entries_of(&key);
+
     if let Some((reason, at)) = node.cache.last_unstored(&key) {
         let text = format!(
             "a response was not stored {} ago ({}): {}",
@@ -163,6 +173,7 @@ fn stored_under(
     if !entries.is_empty() {
         trace.steps.push(request.step(source, describe_variants(&entries)));
     }
+
     let is_member = |target: &Source| member_in_use(request.route, None, target, now).is_some();
     let Lookup::Found(Found { entry, freshness }) = node.cache.peek(&key, asked, now, is_member)
     else {
@@ -174,6 +185,7 @@ fn stored_under(
         trace.steps.push(request.step(source, text));
         return Ok(());
     };
+
     let settings = request.filters().cache_for(&request.input);
     let stale_if_error = settings.and_then(|settings| settings.stale_if_error);
     let step = request.step(source, describe_entry(&entry, freshness, now, stale_if_error));
@@ -185,7 +197,8 @@ fn stored_under(
     Ok(())
 }
 
-/// Ends the request if the pools of its rule are empty, and an entry answers in place of the failure.
+/// Ends the request if its rule's pools are empty and a cached entry would be served instead of the
+/// error.
 fn without_targets(
     key: CacheKey,
     asked: &CacheRequest<'_>,
@@ -197,6 +210,7 @@ fn without_targets(
     if request.route.payload.upstreams.iter().any(|upstream| upstream.weight > 0) {
         return Ok(());
     }
+
     let now = node.clock.now();
     match node.cache.peek(&key, asked, now, |it| is_last_resort(request.route, None, it)) {
         Lookup::Found(Found { entry, freshness })
@@ -217,6 +231,7 @@ fn describe_variants(entries: &[Arc<Entry>]) -> String {
     let mut names: Vec<&str> = names.map(HeaderName::as_str).collect();
     names.sort_unstable();
     names.dedup();
+
     let mut text = format!("this node has {} for the key", plural(entries.len(), "variant"));
     if !names.is_empty() {
         text.push_str(&format!(", selected by {}", names.join(", ")));
@@ -239,15 +254,18 @@ fn describe_entry(
     } else {
         "is stale, so it is revalidated".to_owned()
     };
+
     let mut text = format!(
         "an entry of {} from {} is {} old and {state}",
         plural(entry.body().len(), "byte"),
         entry.target.address,
         seconds(freshness.age(now)),
     );
+
     if let Some(parent) = &entry.parent {
         text.push_str(&format!("; it came over the parent {parent}"));
     }
+
     let tags: Vec<&str> = entry.terms.tags.iter().collect();
     if !tags.is_empty() {
         text.push_str(&format!("; tags: {}", tags[..tags.len().min(MAX_TAGS)].join(", ")));
@@ -255,6 +273,7 @@ fn describe_entry(
     if tags.len() > MAX_TAGS {
         text.push_str(&format!(" and {} more", tags.len() - MAX_TAGS));
     }
+
     text
 }
 

@@ -1,4 +1,4 @@
-//! The request that `GET /v1/explain` asks about, from its query.
+//! Parses the query of `GET /v1/explain` into the request to explain.
 
 use http::header::{HOST, HeaderName, HeaderValue};
 use http::uri::{Authority, PathAndQuery, Scheme};
@@ -12,14 +12,16 @@ use crate::phases::explain::request::{ClientAddress, PeerAddress, PortName};
 /// `?method=GET&url=http://shop.example/api&header=x-beta:%201&client=203.0.113.9`.
 pub fn described_request(query: &str) -> Result<Request<()>, String> {
     let mut request = Request::new(());
-    // The one version that allows requests without a Host.
+    // Only HTTP/1.0 allows requests without a `Host`.
     *request.version_mut() = Version::HTTP_10;
+
     let mut url = None;
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let spaced = value.replace('+', " ");
         let value = percent_decode_str(&spaced).decode_utf8_lossy();
         let address = || value.parse().map_err(|_| format!("{value:?} is not an address"));
+
         match name {
             "method" => {
                 *request.method_mut() = Method::from_bytes(value.as_bytes())
@@ -43,14 +45,17 @@ pub fn described_request(query: &str) -> Result<Request<()>, String> {
             other => return Err(format!("the parameter {other:?} is not known")),
         }
     }
-    // A TCP connection has only a port.
+
+    // A TCP connection has no URL, so the port's name is enough.
     let url = url.or_else(|| request.extensions().get::<PortName>().map(|_| Uri::default()));
     let url = url.ok_or("the parameter url is missing")?;
-    // Of a request to a server, as `curl -H host:… URL` sends it, the host is the header's.
+
+    // A `Host` header overrides the URL's host, as with `curl -H host:… URL`.
     let url = match request.headers_mut().remove(HOST) {
         Some(host) => with_host(url, &host).ok_or("the Host cannot be read")?,
         None => url,
     };
+
     *request.uri_mut() = url;
     Ok(request)
 }

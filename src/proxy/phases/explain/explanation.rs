@@ -1,4 +1,4 @@
-//! The result of explaining a request: the steps that it passes, and what becomes of it.
+//! The result of explaining a request: the steps that it passes, and its outcome.
 
 use http::header::LOCATION;
 use http::{Response, StatusCode};
@@ -11,8 +11,8 @@ use crate::transport::failure::Failure;
 
 /// What a node does with a request, and why.
 pub struct Explanation {
-    /// The rule that matches. It is a site if that answers a request which no rule matches, or the
-    /// rejected rule or site that would protect the request.
+    /// The rule that matches. This can also be a site that answers a request without a matching
+    /// rule, or a rejected rule or site that would protect the request.
     pub rule: Option<RuleId>,
     pub(crate) version: Option<Version>,
     pub(crate) alternative: usize,
@@ -28,22 +28,22 @@ pub struct Explanation {
     pub targets: Vec<ExplainedTarget>,
 }
 
-/// What is found on the way through the phases.
+/// The findings that are collected during the walk through the phases.
 #[derive(Default)]
 pub(crate) struct Trace {
     pub(crate) steps: Vec<Step>,
-    /// What has to be true for the verdict and is not checked, such as "the password is right".
+    /// The unchecked conditions on which the verdict depends, such as "the password is right".
     pub(crate) assumptions: Vec<String>,
-    /// What the explanation does not know, as sentences.
+    /// Sentences for the user about information that the explanation lacks.
     pub(crate) notes: Vec<String>,
 }
 
 /// One phase or filter, and what it does with the request.
 #[derive(Clone, Debug)]
 pub(crate) struct Step {
-    /// The key of a filter or of a field of the rule, the flag of a node, or `admission`.
+    /// The step's name: the key of a filter or rule field, the flag of a node, or `admission`.
     pub(crate) phase: &'static str,
-    /// `None` for what the node does without a rule.
+    /// The rule or site that causes the step. `None` if the node acts without a rule.
     pub(crate) from: Option<Owner>,
     pub(crate) result: StepResult,
     pub(crate) text: String,
@@ -53,7 +53,7 @@ pub(crate) struct Step {
 #[derive(Clone, Debug)]
 pub(crate) struct Owner {
     pub(crate) id: RuleId,
-    /// `rule` or `site`.
+    /// The kind of owner: `rule` or `site`.
     pub(crate) noun: &'static str,
 }
 
@@ -72,10 +72,11 @@ pub(crate) enum StepResult {
     Skipped,
 }
 
-/// What becomes of a request.
+/// The outcome of an explained request.
 #[derive(Clone, Debug)]
 pub struct Verdict {
-    /// `targets`, or what ends the request before them; the protocol's manual lists the words.
+    /// The name of the action that ends the request, or `targets` if it is forwarded. The
+    /// protocol's manual lists the names.
     pub(crate) action: &'static str,
     /// The step that decides.
     pub(crate) step: Step,
@@ -83,11 +84,11 @@ pub struct Verdict {
     pub status: Option<StatusCode>,
     pub(super) failure: Option<Failure>,
     pub(crate) location: Option<String>,
-    /// How to find out more.
+    /// A suggested next step for the user, such as a command to run.
     pub(crate) next: Option<String>,
 }
 
-/// Ends the walk through the phases if it is an error, as a `Reply` ends a request.
+/// The result of explaining one phase. `Err` ends the walk, just as a `Reply` ends a real request.
 pub(super) type Flow = Result<(), Box<Verdict>>;
 
 /// The action of a request that passes all phases before the choice of a target.
@@ -107,6 +108,7 @@ impl Explanation {
                 format!("{}{}: {}", status.as_u16(), reason.unwrap_or_default(), step.cited())
             }
         };
+
         match self.trace.assumptions.as_slice() {
             [] => outcome,
             assumptions => format!("if {}: {outcome}", assumptions.join(" and ")),
@@ -118,6 +120,7 @@ impl Explanation {
         if self.verdict.status.is_some() {
             return;
         }
+
         let failure = Failure::NoRelay;
         let step = Step { text: failure.detail().to_owned(), ..self.verdict.step.clone() };
         self.verdict = *step.refuses(TARGETS, failure);
@@ -171,7 +174,7 @@ impl Step {
         Step { result, ..self }
     }
 
-    /// The verdict that this step ends the request with an error.
+    /// Turns the step into a verdict that refuses the request.
     pub(super) fn refuses(self, action: &'static str, failure: Failure) -> Box<Verdict> {
         let mut verdict = self.with_result(StepResult::Refuses).decides(action);
         verdict.status = Some(failure.status());
@@ -179,18 +182,19 @@ impl Step {
         verdict
     }
 
-    /// The verdict that this step answers the request with a status.
+    /// Turns the step into a verdict that answers the request with `status`.
     pub(super) fn responds(self, action: &'static str, status: StatusCode) -> Box<Verdict> {
         let mut verdict = self.with_result(StepResult::Responds).decides(action);
         verdict.status = Some(status);
         verdict
     }
 
-    /// The verdict that this step answers with a redirect, whose destination it appends to its text.
+    /// Turns the step into a verdict that redirects, and appends the location to the step's text.
     pub(super) fn redirects(mut self, response: &Response<ProxyBody>) -> Box<Verdict> {
         let location = response.headers().get(LOCATION);
         let location = location.map(|text| String::from_utf8_lossy(text.as_bytes()).into_owned());
         self.text = format!("{} {}", self.text, location.as_deref().unwrap_or_default());
+
         let mut verdict = self.responds("redirect", response.status());
         verdict.location = location;
         verdict

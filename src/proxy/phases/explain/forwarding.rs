@@ -1,4 +1,5 @@
-//! Explains what follows authentication: the rewrite, the rule's own response, and the way to a target.
+//! Explains the phases after authentication: the rewrite, the rule's own response, and target
+//! selection.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
@@ -52,19 +53,22 @@ pub(super) fn rewrite(
     Ok(Some(OutgoingUrl { host: None, ..outgoing }))
 }
 
-/// The first `rewrite` that applies, and the URL that it makes.
+/// Explains the first `rewrite` that applies, and returns the rewritten URL.
 fn by_filter(request: &Routed<'_>, trace: &mut Trace) -> Result<Option<OutgoingUrl>, Box<Verdict>> {
     if !request.route.forwards() {
         return Ok(None);
     }
+
     check_published(&request.route.rule, &request.url.path, request.prefix).map_err(|failure| {
         let text =
             "a target may read a `..` in this path, and leave the paths that the rule matches";
         Step::new("path", Some(request.route), text).refuses("invalid", failure)
     })?;
+
     let filters = request.filters();
     let mut rewrites = filters.rewrite.sourced(&request.input);
     let Some(filter) = rewrites.find(|it| request.applies(it, trace)) else { return Ok(None) };
+
     let headers = request.authenticated_headers();
     let filler = request.filler(&headers);
     let Routed { routes, parts, prefix, .. } = *request;
@@ -72,6 +76,7 @@ fn by_filter(request: &Routed<'_>, trace: &mut Trace) -> Result<Option<OutgoingU
     let outgoing = rewritten_within_protection(&rewriting, filter.does, |chosen, neutral| {
         rewrite_protection::is_bypassed(routes, filters, &filler, &parts.method, chosen, neutral)
     });
+
     let outgoing = outgoing.map_err(|failure| {
         let text = match failure {
             Failure::Denied(_) => "a header or query parameter would lead it to a protected path",
@@ -79,6 +84,7 @@ fn by_filter(request: &Routed<'_>, trace: &mut Trace) -> Result<Option<OutgoingU
         };
         request.step(filter.source, text).refuses("rewrite", failure)
     })?;
+
     let mut text = format!("the target receives {}", outgoing.uri);
     if let Some(host) = outgoing.host.as_ref().filter(|host| *host != request.url.authority.whole) {
         text.push_str(&format!(" with the host {}", String::from_utf8_lossy(host.as_bytes())));
@@ -87,13 +93,14 @@ fn by_filter(request: &Routed<'_>, trace: &mut Trace) -> Result<Option<OutgoingU
     Ok(Some(outgoing))
 }
 
-/// A rule that redirects, has a fixed response or reports readiness.
+/// Ends the walk if the rule redirects, has a fixed response or reports readiness.
 pub(super) fn answer_without_targets(request: &Routed<'_>, trace: &mut Trace) -> Flow {
     let step = |phase, text: &str| Step::new(phase, Some(request.route), text);
     let fixed = |action, respond: &Respond, text| {
         let status = StatusCode::from_u16(respond.status).unwrap_or(StatusCode::OK);
         step(action, text).responds(action, status)
     };
+
     Err(match &request.route.rule.action {
         Action::Forward(_) | Action::Site | Action::Drain(_) | Action::Pool(_) => return Ok(()),
         Action::Ready(_) => report_readiness(request, trace),
@@ -117,10 +124,12 @@ pub(super) fn answer_without_targets(request: &Routed<'_>, trace: &mut Trace) ->
     })
 }
 
-/// The first `abort` that applies. It decides only if it fails every request.
+/// Explains the first `abort` that applies. The filter ends the walk only if it fails every
+/// request.
 pub(super) fn abort(request: &Routed<'_>, trace: &mut Trace) -> Flow {
     let mut filters = request.filters().abort.sourced(&request.input);
     let Some(filter) = filters.find(|it| request.applies(it, trace)) else { return Ok(()) };
+
     let step = request.described(filter.source);
     if *filter.does >= 1.0 {
         return Err(step.refuses("abort", Failure::Aborted));
@@ -129,12 +138,14 @@ pub(super) fn abort(request: &Routed<'_>, trace: &mut Trace) -> Flow {
     Ok(())
 }
 
-/// The `mirror` filters. Only a node is known to have all rules.
+/// Explains the `mirror` filters. A missing receiver is reported only at a node, because elsewhere
+/// the route table may be incomplete.
 pub(super) fn mirrors(request: &Routed<'_>, trace: &mut Trace) {
     for filter in request.filters().mirrors.sourced(&request.input) {
         if !request.applies(&filter, trace) {
             continue;
         }
+
         let mut step = request.described(filter.source);
         if filter.does.rule == request.route.id {
             "copies nothing: a rule never mirrors to itself".clone_into(&mut step.text);
@@ -146,10 +157,12 @@ pub(super) fn mirrors(request: &Routed<'_>, trace: &mut Trace) {
     }
 }
 
-/// The answer of a `ready` rule, which only a node knows.
+/// Explains the answer of a `ready` rule. Only a node knows its readiness, so an orchestrator
+/// assumes it.
 fn report_readiness(request: &Routed<'_>, trace: &mut Trace) -> Box<Verdict> {
     let Routed { routes, route, .. } = *request;
     let step = |text: String| Step::new("ready", Some(route), text);
+
     if request.node.is_none() {
         trace.assume("the node is ready and its region is not drained".to_owned());
     } else if let Some(NotReady { cause, failed_rule, .. }) = routes.readiness.answer(routes, route)
@@ -161,14 +174,16 @@ fn report_readiness(request: &Routed<'_>, trace: &mut Trace) -> Box<Verdict> {
         let verdict = step(text).responds("ready", StatusCode::SERVICE_UNAVAILABLE);
         return verdict.with_next("tradewind check");
     }
+
     step("the node reports `ready`".to_owned()).responds("ready", StatusCode::OK)
 }
 
-/// `limits.maxRequestBody`, `limits.maxInFlight`, and the edits of the request's headers.
+/// Explains `limits.maxRequestBody`, `limits.maxInFlight`, and the edits of the request's headers.
 pub(super) fn prepare_attempts(request: &Routed<'_>, trace: &mut Trace) -> Flow {
-    // Further protection adds no limits.
+    // Only the rule and its sites set limits. The later levels contribute only protecting filters.
     let sites = request.routes.sites_at(request.asked.port, request.asked.host).len();
     let levels = || request.levels.iter().take(1 + sites);
+
     let body = levels().find_map(|level| Some((level, level.rule.limits.max_request_body?)));
     if let Some((level, room)) = body {
         let step = |text: String| Step::new("limits", Some(level), text);
@@ -179,6 +194,7 @@ pub(super) fn prepare_attempts(request: &Routed<'_>, trace: &mut Trace) -> Flow 
         }
         trace.steps.push(step(format!("allows a body of up to {size}")));
     }
+
     for level in levels() {
         let Some(limit) = level.rule.limits.max_in_flight else { continue };
         let step = |text: String| Step::new("limits", Some(level), text);
@@ -189,14 +205,16 @@ pub(super) fn prepare_attempts(request: &Routed<'_>, trace: &mut Trace) -> Flow 
         }
         trace.steps.push(step(format!("allows {requests} at once at each node")));
     }
+
     edit_headers(request, &request.filters().request, trace);
     Ok(())
 }
 
-/// The verdict for a request that has passed all phases. Only a node has `known` targets.
+/// The verdict for a request that has passed all phases. `known` is empty except at a node.
 pub(super) fn choose_target(request: &Routed<'_>, known: &[ExplainedTarget]) -> Box<Verdict> {
     let step = |text: String| Step::new(TARGETS, Some(request.route), text);
     let rule = request.route.rule_with_targets();
+
     if rule.targets().is_empty() {
         let pools: Vec<&str> = rule.pool_names().map(PoolName::as_str).collect();
         let pools = pools.join(" or ");
@@ -209,6 +227,7 @@ pub(super) fn choose_target(request: &Routed<'_>, known: &[ExplainedTarget]) -> 
         };
         return step(text).refuses(TARGETS, Failure::NoTarget).with_next("tradewind check");
     }
+
     let is_available = match request.node {
         Some(_) => targets::is_any_available(known),
         None => rule.targets().iter().any(|target| target.weight > 0),
@@ -225,9 +244,11 @@ pub(super) fn choose_target(request: &Routed<'_>, known: &[ExplainedTarget]) -> 
             };
             return step(text).refuses(TARGETS, Failure::NoAllowedTarget);
         }
+
         let text = "no target is available: each one fails its health check or has weight 0";
         return step(text.to_owned()).refuses(TARGETS, Failure::NoTarget);
     }
+
     let policy = match rule.balance {
         Balance::Latency => "by latency",
         Balance::LeastRequests => "by the fewest requests in progress",
@@ -242,18 +263,20 @@ pub(super) fn choose_target(request: &Routed<'_>, known: &[ExplainedTarget]) -> 
         [only] => format!("sends the request to {}", only.address),
         several => format!("chooses one of {} {policy}", plural(several.len(), "target")),
     };
+
     if known.iter().any(|target| target.level.is_some()) {
         text.push_str(", from the first level that has an available one");
     }
     step(with_sticky_cookie(request, text)).decides(TARGETS)
 }
 
-/// What `retry.hedge` does, if it is on.
+/// Explains `retry.hedge`. Returns `None` if hedging is off.
 pub(super) fn hedging(request: &Routed<'_>) -> Option<Step> {
     let (rule, fields) = (&request.route.payload, &request.parts.headers);
     if rule.policy.hedge != Some(true) {
         return None;
     }
+
     let source = request.levels.iter().find(|level| level.payload.policy.hedge.is_some())?;
     let sends_data = headers::content_length(fields).is_some_and(|length| length > 0)
         || fields.contains_key(TRANSFER_ENCODING)
@@ -263,6 +286,7 @@ pub(super) fn hedging(request: &Routed<'_>) -> Option<Step> {
     let hedging = Hedging(&rule.stats.selector);
     let delay = rule.upstreams.iter().filter_map(|it| hedging.delay(&it.known.cell)).min();
     let groups: BTreeSet<_> = rule.upstreams.iter().map(|it| it.set).collect();
+
     let copies = "sends a copy to a second target if the response is late";
     let text = match (hedge::exclusion(rule, request.parts, sends_data, visit), delay) {
         (Some(reason), _) => format!("sends no copy, because {reason}"),
@@ -278,10 +302,12 @@ pub(super) fn hedging(request: &Routed<'_>) -> Option<Step> {
     Some(Step::new("hedge", Some(source), text))
 }
 
-/// What the sticky cookie of a rule changes about the choice that `by_policy` describes.
+/// Amends `by_policy`, the description of the target selection, with the effect of the rule's
+/// sticky cookie.
 fn with_sticky_cookie(request: &Routed<'_>, by_policy: String) -> String {
     let rule = &request.route.payload;
     let Some(sticky) = rule.upstreams.sticky() else { return by_policy };
+
     let cookie = &sticky.settings.cookie;
     let now = request.node.map_or(Moment::START, |node| node.clock.now());
     let (visit, tag) = rule.visit(&request.parts.headers, now);
@@ -289,10 +315,12 @@ fn with_sticky_cookie(request: &Routed<'_>, by_policy: String) -> String {
         let why = if visit.has_cookie { ", which names no target of the rule now" } else { "" };
         return format!("{by_policy}, and sets the cookie `{cookie}`{why}");
     };
+
     let replica =
         rule.bound_target(index, visit, tag).and_then(|at| rule.upstreams[at].known.endpoint.ip());
     let mut target = rule.upstreams[index].known.text.to_string();
     target.extend(replica.map(|ip| format!(" at {ip}")));
+
     if request.node.is_none() {
         format!(
             "sends the request to {target}, which the cookie `{cookie}` names, if the node uses it"

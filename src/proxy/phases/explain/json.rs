@@ -7,7 +7,8 @@ use tradewind_rules::wire::explanation::{ExplanationDocument, OtherRule, StepEnt
 
 use crate::phases::explain::explanation::{Explanation, Step, StepResult};
 
-/// The document of an explanation. `level` finds the data of a rule or site, without its passwords.
+/// Converts an explanation to its JSON document. `level` looks up the data of a rule or site,
+/// without its passwords.
 pub fn explanation_document(
     found: &Explanation,
     level: impl Fn(&RuleId) -> Option<Level>,
@@ -16,6 +17,7 @@ pub fn explanation_document(
     let status = verdict.status_code();
     let other =
         |(rule, why): &(RuleId, String)| OtherRule { rule: rule.to_string(), why: why.clone() };
+
     let mut document = ExplanationDocument {
         rule: found.rule.as_ref().map(RuleId::to_string),
         version: found.version.map(|version| version.get()),
@@ -36,6 +38,7 @@ pub fn explanation_document(
         notes: found.trace.notes.clone(),
         ..ExplanationDocument::default()
     };
+
     if found.rule.is_some() {
         document.alternative = Some(found.alternative);
         document.action = Some(verdict.action.to_owned());
@@ -45,6 +48,7 @@ pub fn explanation_document(
             document.location = Some(verdict.location.clone());
         }
     }
+
     document
 }
 
@@ -65,7 +69,7 @@ fn step_entry(step: &Step) -> StepEntry {
     }
 }
 
-/// Why the request has this rule, or none.
+/// Describes why the rule was chosen, or why none was.
 fn why(found: &Explanation) -> String {
     let text = match (found.verdict.action, &found.rule) {
         ("invalid", None) => {
@@ -81,11 +85,13 @@ fn why(found: &Explanation) -> String {
     text.to_owned()
 }
 
-/// The settings of the rule and its sites together, each with its source; empty without a site.
+/// The combined settings of the rule and its sites, each with its source. Empty if there is no
+/// site.
 fn settings(found: &Explanation, level: impl Fn(&RuleId) -> Option<Level>) -> Vec<Setting> {
     if found.sites.is_empty() {
         return Vec::new();
     }
+
     let rule = found.rule.iter().filter(|rule| !found.sites.contains(rule));
     let mut levels: Vec<Level> = rule.chain(&found.sites).filter_map(&level).collect();
     let protecting = found.protecting.iter().filter_map(level);

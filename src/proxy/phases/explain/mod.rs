@@ -4,10 +4,12 @@
 //! results into words. Nodes and orchestrators both explain with it.
 //!
 //! - `explanation` is the result, and `walk` follows the order of `pipeline.rs`.
-//! - `request` is the request that is asked about, and `routed` adds its rule and its sites.
-//! - `protection` has access rules, rate limits and authentication, and `forwarding` what follows.
-//! - `cache` has the key and the entries of the cache.
-//! - `response` has the filters that change the response, and `targets` and `places` the choice.
+//! - `request` is the request to explain, and `routed` adds its rule and its sites.
+//! - `protection` explains access rules, rate limits and authentication.
+//! - `forwarding` explains the phases after authentication.
+//! - `cache` explains the cache key and the stored entries.
+//! - `response` explains the filters that change the response.
+//! - `targets` and `places` explain target selection.
 
 mod cache;
 pub mod described_request;

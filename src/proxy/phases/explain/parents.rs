@@ -1,4 +1,5 @@
-//! Explains which parent would get a miss of the cache, or why it would go to the target.
+//! Explains which parent would receive a cache miss, or why the miss would go directly to the
+//! target.
 
 use tradewind_routing::balance::hash;
 use tradewind_routing::cache::parents::NoParent;
@@ -9,10 +10,11 @@ use crate::cache::store::CacheKey;
 use crate::forward::parent_choice::TargetParents;
 use crate::routes::active::ActiveRoute;
 
-/// Different ways of a rule's targets that are described.
+/// The maximum number of distinct paths that are described for a rule.
 const MAX_PATHS: usize = 8;
 
-/// One sentence for each way that a miss can take. None in a fleet that neither has nor names parents.
+/// Returns one sentence for each path that a cache miss can take. Returns nothing if the fleet has
+/// no parents and the filter names no parent region.
 pub(super) fn describe(
     route: &ActiveRoute,
     choice: &ParentChoice,
@@ -22,8 +24,9 @@ pub(super) fn describe(
     if node.parents.is_empty() && !matches!(choice, ParentChoice::Region(_)) {
         return Vec::new();
     }
+
     let usable = route.payload.upstreams.iter().enumerate().filter(|(_, it)| it.weight > 0);
-    // Each way with the first target that takes it.
+    // Each distinct path is listed with the first target that uses it.
     let mut paths: Vec<(String, &str)> = Vec::new();
     for (index, upstream) in usable {
         let of_target = TargetParents::new(node.parents, node.region, route, index, choice);
@@ -34,10 +37,12 @@ pub(super) fn describe(
             }
             Err(reason) => format!("uses no parent, because {}", explanation(reason)),
         };
+
         if paths.len() < MAX_PATHS && !paths.iter().any(|(known, _)| *known == path) {
             paths.push((path, &upstream.known.text));
         }
     }
+
     match &paths[..] {
         [(path, _)] => vec![format!("a miss {path}")],
         paths => paths.iter().map(|(path, target)| format!("a miss for {target} {path}")).collect(),

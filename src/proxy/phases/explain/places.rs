@@ -12,10 +12,10 @@ use super::targets::explanation;
 use crate::routes::active::{ActiveRoute, RouteTargets};
 use crate::routes::sites::Routes;
 
-/// `of_all_rules` lists at most so many.
+/// The maximum number of rules that `of_all_rules` lists.
 const MAX_RULES: usize = 100;
 
-/// The places of a rule by set, the nearest first.
+/// The places of a rule, sorted by set and then by distance.
 pub fn of_rule(route: &ActiveRoute, now: Moment) -> Vec<PlaceEntry> {
     let upstreams = &route.payload.upstreams;
     let entry = |place: ExplainedPlace| {
@@ -45,13 +45,13 @@ pub fn of_rule(route: &ActiveRoute, now: Moment) -> Vec<PlaceEntry> {
     places
 }
 
-/// The same for the rules that have chosen between several places lately, by their ids.
+/// The places of each rule that has recently chosen between several places, by rule id.
 pub fn of_all_rules(routes: &Routes, now: Moment) -> BTreeMap<String, Vec<PlaceEntry>> {
     let comparing = routes.routes().filter(|it| it.payload.stats.selector.compares_places(now));
     comparing.take(MAX_RULES).map(|route| (route.id.to_string(), of_rule(route, now))).collect()
 }
 
-/// A number as JSON shows it.
+/// Rounds a number to three decimals for JSON output.
 pub fn round(number: f64) -> f64 {
     (number * 1e3).round() / 1e3
 }
@@ -64,10 +64,12 @@ fn text(place: &ExplainedPlace) -> String {
     };
     let service = figure(cost.svc, place.is_time_assumed);
     let distance = figure(cost.est - cost.svc, place.is_distance_assumed);
+
     let mut text = match cost.svc {
         0.0 => format!("has not answered yet, and is {distance} ms away"),
         _ => format!("takes {service} + {distance} ms"),
     };
+
     if open_requests > 0 {
         text += &format!(" with {}", plural(open_requests as usize, "open request"));
     }
@@ -79,6 +81,7 @@ fn text(place: &ExplainedPlace) -> String {
     if cost.err >= 1.0 {
         text += &format!(", plus {:.0} ms for its errors", cost.err);
     }
+
     text
 }
 

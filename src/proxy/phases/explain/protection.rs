@@ -1,4 +1,4 @@
-//! Explains the phases that can keep a request out: access rules, rate limits and authentication.
+//! Explains the phases that protect a rule: access rules, rate limits and authentication.
 
 use http::StatusCode;
 use http::header::{AUTHORIZATION, HeaderValue, LOCATION};
@@ -16,19 +16,21 @@ use crate::phases::auth::preview::{Pending, preview};
 use crate::phases::{access, rate_limit};
 use crate::transport::failure::Failure;
 
-/// The action of a request that authentication ends.
+/// The verdict's action when authentication refuses a request.
 const AUTHENTICATION: &str = "authentication";
 
-/// What a rule with `passthrough` or `tcp` does with a connection.
+/// Explains what a rule with `passthrough` or `tcp` does with a connection.
 pub(super) fn check_passthrough(request: &Routed<'_>, trace: &mut Trace) -> Flow {
     let policy = &request.route.payload.policy;
     let Some(carried) = policy.carried() else { return Ok(()) };
+
     let step = |text: String| Step::new(carried.filter(), Some(request.route), text);
     if let Some((site, filter)) = policy.closed_by(request.asked) {
         let text =
             format!("closes the connection, because the {filter} of site `{site}` needs a request");
         return Err(step(text).refuses("access", Failure::Closed).with_next("tradewind check"));
     }
+
     let text = match carried {
         Carried::Tls => "passes the whole TLS connection through, whatever its requests are",
         Carried::Tcp => "forwards every connection of the port, whatever its protocol is",
@@ -38,17 +40,18 @@ pub(super) fn check_passthrough(request: &Routed<'_>, trace: &mut Trace) -> Flow
     Ok(())
 }
 
-/// `access`, the filter `redirect`, and the preflights of `cors`.
+/// Explains the `access` and `redirect` filters, and the preflights of `cors`.
 pub(super) fn check_access(request: &Routed<'_>, trace: &mut Trace) -> Flow {
     let headers = request.received_headers();
     let filler = request.filler(&headers);
     for filter in request.filters().answer.sourced(&request.input) {
         let source = filter.source;
-        // `cors` has a step among those of the response, unless it answers a preflight.
+        // `cors` is listed with the response steps, unless it answers a preflight.
         let is_cors = request.described(source).phase == "cors";
         if is_cors && !filter.applies || !request.applies(&filter, trace) {
             continue;
         }
+
         let reason = access_reason(request.filter(source), request.asked);
         match access::reply_of(filter.does, request.prefix, &filler, &request.parts.method) {
             Some(reply) => return Err(verdict_of(request, source, &reply, reason)),
@@ -59,6 +62,7 @@ pub(super) fn check_access(request: &Routed<'_>, trace: &mut Trace) -> Flow {
             }),
         }
     }
+
     Ok(())
 }
 
@@ -88,7 +92,8 @@ fn verdict_of(
     }
 }
 
-/// `rateLimit`. A node also says whether the client has reached a limit at this moment.
+/// Explains the `rateLimit` filters. A node also reports whether the client has currently reached a
+/// limit.
 pub(super) fn check_limits(request: &Routed<'_>, trace: &mut Trace) -> Flow {
     let address = request.asked.client.map(|address| address.to_canonical().to_string());
     let client = HeaderValue::try_from(address.unwrap_or_default());
@@ -99,10 +104,12 @@ pub(super) fn check_limits(request: &Routed<'_>, trace: &mut Trace) -> Flow {
         input: &request.input,
         template_headers: &request.received_headers(),
     };
+
     for filter in request.filters().limits.sourced(&request.input) {
         if !request.applies(&filter, trace) {
             continue;
         }
+
         let limit = filter.does;
         let rate = request.described(filter.source).text;
         let client = limit.client(&received);
@@ -113,6 +120,7 @@ pub(super) fn check_limits(request: &Routed<'_>, trace: &mut Trace) -> Flow {
                 .push(request.step(filter.source, format!("counts toward a limit of {rate}")));
             continue;
         };
+
         let quota = rate_limit::quota(limit.limit, wait);
         let text = format!("the client has used up its {rate}, and has to wait {} s", quota.wait);
         let step = request.step(filter.source, text);
@@ -121,22 +129,25 @@ pub(super) fn check_limits(request: &Routed<'_>, trace: &mut Trace) -> Flow {
         }
         trace.steps.push(step);
     }
+
     Ok(())
 }
 
-/// The authentication methods, as far as they decide without verifying credentials.
+/// Explains the authentication methods, as far as that is possible without verifying credentials.
 pub(super) fn authenticate(request: &Routed<'_>, trace: &mut Trace) -> Flow {
     let methods = &request.filters().auth;
     for filter in methods.sourced(&request.input) {
         if !request.applies(&filter, trace) {
             continue;
         }
+
         let method = filter.does;
         let sources = &request.route.payload.policy.auth_sources;
         let lacks_source = request.node.is_some() && sources.lacks_source_of(method);
         let step = |text: String| request.step(filter.source, text);
         let pending =
             preview(method, methods, &request.parts.headers, request.routes, lacks_source);
+
         let (text, assumption) = match pending.map_err(|why| refusal(method, why, step))? {
             Pending::Certificate if matches!(method, AuthMethod::Certificate(it) if it.is_optional) => {
                 (
@@ -172,13 +183,16 @@ pub(super) fn authenticate(request: &Routed<'_>, trace: &mut Trace) -> Flow {
                     let text = format!("no target of the auth service `{id}` is available");
                     return Err(unavailable(step(text)));
                 }
+
                 let text = format!("asks the auth service `{id}`; a refusal goes to the client");
                 (text, format!("the auth service `{id}` approves"))
             }
         };
+
         trace.steps.push(step(text).with_result(StepResult::Depends));
         trace.assume(assumption);
     }
+
     Ok(())
 }
 
@@ -204,18 +218,20 @@ fn refusal(method: &AuthMethod, why: AuthFailure, step: impl Fn(String) -> Step)
         ),
         (AuthMethod::Token(token), _) => token_needed(&token.source),
     };
+
     let next = format!("to see what follows authentication, add the header `{example}`");
     step(text).refuses(AUTHENTICATION, Failure::Denied(StatusCode::UNAUTHORIZED)).with_next(next)
 }
 
-/// A header with credentials that can be decoded: `x:x`.
+/// An example header with well-formed Basic credentials (`x:x`).
 const ANY_PASSWORD: &str = "authorization: Basic eDp4";
 
-/// Says where a token has to be, and gives a header that has one.
+/// Returns a description of where the token is expected, and an example header that carries one.
 fn token_needed(source: &TokenSource) -> (String, String) {
     let header = source.header.as_ref().map(|name| format!("the header `{name}`"));
     let cookie = source.cookie.as_ref().map(|name| format!("the cookie `{name}`"));
     let locations: Vec<String> = header.into_iter().chain(cookie).collect();
+
     let example = match (&source.header, &source.cookie) {
         (None, Some(cookie)) => format!("cookie: {cookie}=x"),
         (header, _) => format!("{}: Bearer x", header.as_ref().unwrap_or(&AUTHORIZATION)),

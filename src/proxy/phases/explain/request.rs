@@ -16,16 +16,16 @@ use crate::transport::headers::REQUEST_ID;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClientAddress(pub(crate) IpAddr);
 
-/// The address of the proxy through which the client comes, likewise.
+/// The address of the proxy in front of the node, as an extension of a described request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PeerAddress(pub(super) IpAddr);
 
-/// The named port at which it arrives, likewise.
+/// The named port at which a described request arrives, as an extension of that request.
 #[derive(Clone, Debug)]
 pub(super) struct PortName(pub(super) String);
 
-/// The headers of a described request for templates. Values that only a real request has are replaced
-/// by the name of their header in upper case.
+/// The headers that templates read from a described request. If only a real request would have a
+/// value, the header's name in upper case serves as a placeholder.
 pub(super) struct DescribedHeaders<'r> {
     received: &'r HeaderMap,
     auth: &'r Stage<AuthMethod>,
@@ -68,7 +68,8 @@ pub(super) fn match_input<'r>(
 }
 
 impl<'r> DescribedHeaders<'r> {
-    /// The headers after the methods in `succeeded`, which are some of those in `auth`.
+    /// Builds the headers as they are after the methods in `succeeded`, a subset of `auth`, have
+    /// run.
     pub(super) fn new<'m>(
         received: &'r HeaderMap,
         auth: &'r Stage<AuthMethod>,
@@ -78,6 +79,7 @@ impl<'r> DescribedHeaders<'r> {
             |name: &HeaderName| HeaderValue::try_from(name.as_str().to_uppercase()).ok();
         let names = succeeded.flat_map(AuthMethod::headers);
         let identity = names.filter_map(|name| Some((name.clone(), placeholder(name)?))).collect();
+
         let generated_id =
             if received.contains_key(REQUEST_ID) { None } else { placeholder(&REQUEST_ID) };
         DescribedHeaders { received, auth, identity, generated_id }

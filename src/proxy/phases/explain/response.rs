@@ -24,9 +24,11 @@ pub(super) fn edit_response(request: &Routed<'_>, verdict: &Verdict, trace: &mut
             edit_headers(request, &filters.response, trace);
         }
     }
+
     if let Some(cors) = filters.cors.sourced(&request.input).find(|it| request.applies(it, trace)) {
         trace.steps.push(request.described(cors.source));
     }
+
     let may_have_body =
         verdict.failure.is_none() && !matches!(verdict.action, "redirect" | "preflight");
     if may_have_body {
@@ -43,6 +45,7 @@ pub(super) fn edit_headers(request: &Routed<'_>, stage: &Stage<dyn EditHead>, tr
         if same[0].does.for_group().is_some() && request.applies(&same[0], trace) {
             trace.steps.push(request.described(source));
         }
+
         let (Filter::RequestHeaders(edits) | Filter::ResponseHeaders(edits)) =
             request.filter(source).parts().0
         else {
@@ -51,10 +54,12 @@ pub(super) fn edit_headers(request: &Routed<'_>, stage: &Stage<dyn EditHead>, tr
         if !request.applies(&same[0], trace) {
             continue;
         }
+
         let edited: Vec<_> = same.iter().flat_map(|step| step.does.names()).collect();
         let written = edits.set.iter().chain(&edits.add).map(|(name, _)| name).chain(&edits.remove);
         let overridden: Vec<&str> =
             written.map(String::as_str).filter(|name| edited.iter().all(|it| it != name)).collect();
+
         let mut step = request.described(source);
         if !overridden.is_empty() {
             let names = overridden.join(", ");
@@ -72,6 +77,7 @@ fn replace_error(request: &Routed<'_>, failure: Failure, trace: &mut Trace) {
         detail: failure.detail(),
         request_id: "",
     };
+
     let mut pages = request.filters().errors.sourced(&request.input);
     if let Some(filter) = pages.find(|it| it.applies && it.does.page(&error).is_some()) {
         let text = format!("has the error page for {}", error.status.as_u16());
@@ -82,6 +88,7 @@ fn replace_error(request: &Routed<'_>, failure: Failure, trace: &mut Trace) {
 fn compress(request: &Routed<'_>, trace: &mut Trace) {
     let mut filters = request.filters().compression.sourced(&request.input);
     let Some(filter) = filters.find(|it| request.applies(it, trace)) else { return };
+
     let text = match AcceptEncoding::of(&request.parts.headers).best(filter.does.codings()) {
         Some(coding) => format!("compresses a suitable response with {}", coding.name()),
         None => "compresses nothing: `accept-encoding` names none of its codings".to_owned(),

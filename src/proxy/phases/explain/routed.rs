@@ -1,4 +1,5 @@
-//! A described request with its rule and its sites: what an `Exchange` is to the real phases.
+//! A described request with its rule and its sites. It is the counterpart of `Exchange` in an
+//! explanation.
 
 use std::sync::Arc;
 
@@ -24,7 +25,8 @@ use crate::routes::active::ActiveRoute;
 use crate::routes::sites::Routes;
 use crate::upstream::parents::Parents;
 
-/// What only a node knows. Without it, an explanation follows from the rules alone.
+/// The run-time state of a node that an explanation can use. Without it, an explanation follows
+/// from the rules alone.
 #[derive(Clone, Copy)]
 pub struct NodeState<'n> {
     pub limiter: &'n RateLimiter,
@@ -35,7 +37,7 @@ pub struct NodeState<'n> {
     pub clock: Clock,
     /// The port of `--redirect-https`.
     pub https_port: Option<u16>,
-    /// Those for clients, if the node serves HTTPS.
+    /// The certificates that the node presents to clients, if it serves HTTPS.
     pub certificates: Option<&'n Certificates>,
 }
 
@@ -48,7 +50,7 @@ pub(super) struct Routed<'r> {
     pub(super) asked: &'r MatchInput<'r>,
     /// The rule combined with its sites and with the further protection.
     pub(super) route: &'r ActiveRoute,
-    /// The rule, the sites and the further protection, as `FilterSource::level` numbers them.
+    /// The rule, its sites and the further protecting routes, indexed by `FilterSource::level`.
     pub(super) levels: Vec<&'r Arc<ActiveRoute>>,
     pub(super) prefix: Option<usize>,
     pub(super) input: FilterInput,
@@ -59,7 +61,7 @@ impl<'r> Routed<'r> {
         &self.route.payload.policy.filters
     }
 
-    /// The filter as its rule or site has it.
+    /// The settings of a filter, as written in its rule or site.
     pub(super) fn filter(&self, source: FilterSource) -> &'r Filter {
         &self.levels[source.level].rule.filters[source.index]
     }
@@ -85,8 +87,8 @@ impl<'r> Routed<'r> {
         Step::new(phase, Some(self.levels[source.level]), text)
     }
 
-    /// The step of a filter with this text. It says so if the filter applies only because of another
-    /// reading of the path.
+    /// Builds the step of a filter with this text. Appends a remark if the filter applies only
+    /// because of another reading of the path.
     pub(super) fn step(&self, source: FilterSource, text: impl Into<String>) -> Step {
         let mut text = text.into();
         let (filter, when) = self.filter(source).parts();
@@ -95,10 +97,11 @@ impl<'r> Routed<'r> {
         {
             text.push_str(&format!(" (`when` holds for the path read as `{path}`)"));
         }
+
         Step { text, ..self.described(source) }
     }
 
-    /// Whether a filter applies. One that does not is recorded as skipped.
+    /// Whether a filter applies to the request. If not, adds a skipped step to the trace.
     pub(super) fn applies<T: ?Sized>(&self, step: &SourcedStep<'_, T>, trace: &mut Trace) -> bool {
         if !step.applies {
             let when = condition_text::any_of(self.filter(step.source).parts().1);
@@ -106,6 +109,7 @@ impl<'r> Routed<'r> {
             let skipped = Step { text, ..self.described(step.source) };
             trace.steps.push(skipped.with_result(StepResult::Skipped));
         }
+
         step.applies
     }
 }

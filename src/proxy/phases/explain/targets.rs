@@ -21,31 +21,33 @@ use crate::routes::active::{ActiveRoute, ActiveRule, RouteTargets, Upstream};
 pub struct ExplainedTarget {
     pub address: Arc<TargetAddress>,
     pub weight: u32,
-    /// The name of its set, where the rule has several.
+    /// The name of the target's set, if the rule has several sets.
     pub set: Option<String>,
     pub region: String,
-    /// Its pool and the rule that added it, if it is from a pool.
+    /// The target's pool and the rule that added it, if it comes from a pool.
     pub added_by: Option<(PoolName, RuleId)>,
-    /// Its level, or why it is left out; none where the rule treats all of its targets alike.
+    /// The target's level, or why it is left out. `None` if the rule treats all of its targets
+    /// alike.
     pub level: Option<Result<Level, LeftOut>>,
     pub now: Explained,
-    /// Why its traffic goes to a farther target.
+    /// Why traffic goes to a more distant target instead of this one.
     pub handicap: Option<Handicap>,
-    /// Why it gets fewer requests than others that are as near.
+    /// Why the target receives fewer requests than equally near ones.
     pub reduced_by: Option<Handicap>,
-    /// What the last probe got, while it fails its health check.
+    /// Why the last probe failed, while the target fails its health check.
     pub check_failure: Option<String>,
-    /// For how long relays waited for it lately, in milliseconds; none where it is reached directly.
+    /// How long relays have recently waited for the target. `None` if it is reached directly.
     pub behind_relay_ms: Option<f64>,
-    /// Whether reachable relays did not forward a recent request for it.
+    /// Whether reachable relays have recently refused to forward a request to the target.
     pub is_refused_by_relays: bool,
-    /// The addresses of the relays at which its health check fails.
+    /// The addresses of the relays at which the target's health check fails.
     pub failing_at_relays: Vec<String>,
-    /// The replicas of its name, if there are several.
+    /// The replicas of the target's DNS name, if there are several.
     pub addresses: Vec<AddressLatency>,
 }
 
-/// The targets of a rule, in the rule's order. A name is shown like its busiest replica, with the sums of all.
+/// Explains the targets of a rule, in the rule's order. A DNS name shows the state of its busiest
+/// replica, with the share and the open requests of all its replicas.
 pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> {
     let running = &route.payload;
     let cells = running.cells();
@@ -65,6 +67,7 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
             && own.weight > 0
             && own.set == other.set
     };
+
     let handicaps = Handicap::of_rule(&explained, is_rival);
     let reductions = Handicap::beside_siblings(&explained, &candidates, is_rival, now);
     let has_sets = |upstream: &Upstream| {
@@ -101,10 +104,11 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
             addresses: running.replica_rows(replicas, now),
         })
     };
+
     running.upstreams.by_name().filter_map(of_name).collect()
 }
 
-/// The choice of a rule as it stands.
+/// Explains the current state of a rule's load balancing.
 pub(super) fn explanation(rule: &ActiveRule, now: Moment) -> Explanation {
     let (cells, policy) = (rule.cells(), &rule.policy);
     let candidates: Vec<_> = rule.upstreams.iter().map(|it| it.candidate(&cells)).collect();

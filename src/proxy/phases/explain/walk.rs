@@ -1,7 +1,7 @@
 //! Takes a described request through the phases, in the order of `Pipeline::before_target`.
 //!
-//! A comment names each phase that a line stands for. A test compares these comments with the
-//! pipeline, so that a new phase cannot be forgotten here.
+//! Each phase is marked by a `Phase:` comment. A test compares these comments with the pipeline, so
+//! that a new phase cannot be forgotten here.
 
 use std::sync::Arc;
 
@@ -29,10 +29,11 @@ use crate::routes::active::ActiveRoute;
 use crate::routes::sites::Routes;
 use crate::transport::failure::Failure;
 
-/// How many rules are named beside the one that matches.
+/// The maximum number of rules that are listed besides the matching one.
 const MAX_OTHER_RULES: usize = 20;
 
-/// What a node with these rules does with a request. This looks at every rule, so it takes a while.
+/// Explains what a node with these rules does with a request. This is slow, because it examines
+/// every rule.
 pub fn explain(routes: &Routes, request: &Request<()>, node: Option<NodeState<'_>>) -> Explanation {
     let (parts, ()) = request.clone().into_parts();
     let mut url = match url_of(&parts) {
@@ -44,46 +45,54 @@ pub fn explain(routes: &Routes, request: &Request<()>, node: Option<NodeState<'_
             return ending_with(*check_method(&parts).err().unwrap_or(malformed), Trace::default());
         }
     };
+
     if let Some(whole_port) = routes.passthrough(port_of(&parts.extensions), None) {
-        // This is how `listener/passthrough.rs` presents its connections.
+        // The URL must match the one that `listener/passthrough.rs` builds for such a connection.
         url.scheme = "https";
         if whole_port.carried == Carried::Tcp {
             url.authority.host = "".into();
         }
     }
+
     let mut trace = Trace::default();
     let asked = match_input(&parts, &url);
     let taken = route::rule_for(routes, &url, &parts.method, &asked).map(|it| it.route);
     let is_readiness_check = taken.is_some_and(|route| route.is_ready_rule());
+
     if let Some(certificates) = node
         .and_then(|it| it.certificates)
         .filter(|_| url.scheme == "https" && !routes.passes(asked.port, asked.host))
     {
         handshake(certificates, &url.authority.host, &mut trace);
     }
+
     let early = before_routing(routes, &parts, &url, node, is_readiness_check, &mut trace);
     let mut explanation = routed(routes, &parts, (&url, &asked), node, trace);
     if let Err(verdict) = early {
-        // The rule and its targets stay in the result: they are what a request over HTTPS gets.
+        // The rule and its targets stay in the result, because a request over HTTPS would use them.
         explanation.trace = Trace { steps: vec![verdict.step.clone()], ..Trace::default() };
         explanation.verdict = *verdict;
     }
+
     if ["x-forwarded-for", "forwarded"].iter().any(|name| parts.headers.contains_key(*name)) {
         explanation.trace.notes.push(FORWARDED_CLIENT.to_owned());
     }
+
     let header = |name: &str| parts.headers.get(name).and_then(|value| value.to_str().ok());
     let taken = taken.map(|route| &route.id);
     let others = rejected(routes.routes(), &asked, &header, taken, MAX_OTHER_RULES);
     explanation.other_rules = others.into_iter().map(|it| (it.rule, it.why.to_string())).collect();
+
     explanation
 }
 
-/// Which certificate a client gets for the host.
+/// Explains whether the node has a certificate for the host.
 fn handshake(certificates: &Certificates, host: &str, trace: &mut Trace) {
     let is_address =
         host.is_empty() || host.starts_with('[') || host.parse::<std::net::IpAddr>().is_ok();
     let name = Some(host).filter(|_| !is_address);
     let host = if host.is_empty() { "clients without a server name" } else { host };
+
     let step = match certificates.choose(name).filter(|identity| identity.suits(name)) {
         Some(_) => Step::new("tls", None, format!("the node has a certificate for {host}")),
         None => {
@@ -97,10 +106,11 @@ fn handshake(certificates: &Certificates, host: &str, trace: &mut Trace) {
             Step::new("tls", None, text).with_result(StepResult::Depends)
         }
     };
+
     trace.steps.push(step);
 }
 
-/// The phases that apply whichever rule would take the request.
+/// Explains the phases that run before a rule is matched.
 fn before_routing(
     routes: &Routes,
     parts: &request::Parts,
@@ -116,16 +126,20 @@ fn before_routing(
         trace.steps.push(Step::new("acme", None, text).with_result(StepResult::Depends));
         trace.assume("the fleet orders no certificate for this host".to_owned());
     }
+
     // Phase: admission::admit
     check_method(parts)?;
+
     // Phase: purge::answer
     if parts.method == purge::METHOD {
         answer_purge(routes, url, &match_input(parts, url))?;
     }
+
     // A readiness check is exempt from the next two phases.
     if is_readiness_check {
         return Ok(());
     }
+
     // Phase: redirect::require_https
     if let Some(response) = node.and_then(|node| redirect::to_https(node.https_port?, url))
         && port_of(&parts.extensions).is_none()
@@ -134,21 +148,25 @@ fn before_routing(
         let step = Step::new("--redirect-https", None, "the node redirects plain HTTP to");
         return Err(step.redirects(&response).with_next("explain the URL with https:// instead"));
     }
+
     // Phase: local::answer_last_hop
     if local::is_last_hop(parts) {
         let text = "the node answers OPTIONS itself, because `max-forwards` is 0";
         return Err(Step::new("admission", None, text).responds("respond", StatusCode::OK));
     }
+
     Ok(())
 }
 
 fn answer_purge(routes: &Routes, url: &RequestUrl<'_>, asked: &MatchInput<'_>) -> Flow {
     let Some(route) = purge::rule_for(routes, url, asked) else { return Ok(()) };
+
     let step = |text: &str| Step::new("cache", Some(&route), text);
     if asked.client.is_some_and(|client| purge::allows(&route, client)) {
         let text = "the client is in `purgeFrom`, so the URL is purged at all nodes";
         return Err(step(text).responds("respond", StatusCode::OK));
     }
+
     let text = "the client's address (`--from`) is not in `purgeFrom`";
     Err(step(text).refuses("access", Failure::PurgeDenied))
 }
@@ -176,8 +194,10 @@ fn routed<'r>(
     if let Some(rule) = further.rejected {
         return of_rejected(rule, trace);
     }
+
     let rule = matched.as_ref().map(|matched| matched.route);
     trace.steps.extend(matched.as_ref().map(|it| match_step(it.route, it.alternative)));
+
     let mut held = None;
     let Some(matched) = routes.with_sites(&sites, &further.routes, matched, &mut held) else {
         if asked.client.is_none() && routes.routes().any(|it| is_for_some_clients(it, asked)) {
@@ -185,6 +205,7 @@ fn routed<'r>(
         }
         return ending_with(*no_rule(), trace);
     };
+
     trace.steps.extend(further.routes.iter().map(|route| protection_step(route, asked)));
     let route = matched.route;
     let request = Routed {
@@ -198,11 +219,13 @@ fn routed<'r>(
         prefix: matched.prefix,
         input: route.payload.policy.filters.input(asked, route.capture(matched.alternative, asked)),
     };
+
     let targets = node.map_or_else(Vec::new, |node| targets::targets(route, node.clock.now()));
     let verdict = decide(&request, &targets, &mut trace);
     if depends_on_unknown_client(&request) {
         trace.notes.push(UNKNOWN_CLIENT.to_owned());
     }
+
     let is_found = verdict.failure != Some(Failure::NoRoute);
     let ids = |routes: &[&Arc<ActiveRoute>]| routes.iter().map(|route| route.id.clone()).collect();
     Explanation {
@@ -224,10 +247,12 @@ fn decide(request: &Routed<'_>, targets: &[ExplainedTarget], trace: &mut Trace) 
         Ok(()) => forwarding::choose_target(request, targets),
         Err(verdict) => verdict,
     };
+
     trace.steps.push(verdict.step.clone());
     if verdict.status.is_none() && verdict.action == TARGETS {
         trace.steps.extend(forwarding::hedging(request));
     }
+
     response::edit_response(request, &verdict, trace);
     *verdict
 }
@@ -235,25 +260,34 @@ fn decide(request: &Routed<'_>, targets: &[ExplainedTarget], trace: &mut Trace) 
 fn before_target(request: &Routed<'_>, trace: &mut Trace) -> Flow {
     // Phase: passthrough::check
     protection::check_passthrough(request, trace)?;
+
     // Phase: access::check
     protection::check_access(request, trace)?;
+
     // Phase: rate_limit::count
     protection::check_limits(request, trace)?;
+
     // Phase: route::require_rule
     if request.route.is_site() {
         return Err(no_rule());
     }
+
     // Phase: auth::authenticate
     protection::authenticate(request, trace)?;
+
     // Phase: rewrite::apply
     let rewritten = forwarding::rewrite(request, trace)?;
+
     // Phase: local::answer_without_targets
     forwarding::answer_without_targets(request, trace)?;
+
     // Phase: local::abort
     forwarding::abort(request, trace)?;
-    // These end no request.
+
+    // The next four phases never end a request.
     // Phase: mirror::send_copies
     forwarding::mirrors(request, trace);
+
     // Phase: affinity::set_hash_key
     // Phase: sticky::read_cookie
     // Phase: preconditions::restore_tags
@@ -269,10 +303,11 @@ fn match_step(route: &ActiveRoute, alternative: usize) -> Step {
     if route.rule.alternatives.len() > 1 {
         text.push_str(&format!(", because it matches `match.any[{alternative}]`"));
     }
+
     Step::new("match", Some(route), text)
 }
 
-/// Says why the protection of a rule or site applies that is neither the request's rule nor its site.
+/// Explains why the protecting filters of another rule or site also apply to the request.
 fn protection_step(route: &ActiveRoute, asked: &MatchInput<'_>) -> Step {
     let why = if route.is_site() {
         ", although an older site has the same host pattern".to_owned()
@@ -283,6 +318,7 @@ fn protection_step(route: &ActiveRoute, asked: &MatchInput<'_>) -> Step {
     } else {
         String::new()
     };
+
     Step::new("match", Some(route), format!("its protection applies, too{why}"))
 }
 
@@ -296,7 +332,7 @@ fn of_rejected(rule: RuleId, trace: Trace) -> Explanation {
     Explanation { rule: Some(rule), ..ending_with(*verdict.with_next("tradewind check"), trace) }
 }
 
-/// The explanation of a request that gets no rule.
+/// Builds the explanation of a request that ends without a rule.
 fn ending_with(verdict: Verdict, mut trace: Trace) -> Explanation {
     trace.steps.push(verdict.step.clone());
     Explanation {
@@ -316,6 +352,7 @@ fn depends_on_unknown_client(request: &Routed<'_>) -> bool {
     if request.asked.client.is_some() {
         return false;
     }
+
     let mut conditions = request.levels.iter().flat_map(|level| level.rule.conditions());
     conditions.any(has_client_address)
         || request.filters().limits.applying(&request.input).any(|limit| limit.is_by_address())

@@ -1,7 +1,9 @@
 //! The buckets of all rate limits, in shards that the traffic threads share.
 //!
-//! Invariants: the node has at most `NODE_BUCKETS`, and forgets those first that have used the least of their
-//! limit. A thread that needs several shards locks them in ascending order.
+//! Invariants:
+//! - The node has at most `NODE_BUCKETS` buckets. It first evicts those that have used the least of
+//!   their limit.
+//! - A thread that needs several shards locks them in ascending order.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard};
@@ -12,7 +14,6 @@ use tradewind_model::moment::Moment;
 use tradewind_model::rule::rate_limit::{BucketId, BucketLevel, RateLimit, Usage};
 use tradewind_routing::rate_limit::Bucket;
 
-/// All buckets of a node.
 #[derive(Debug)]
 pub(super) struct Buckets(Box<[Mutex<Shard>]>);
 
@@ -34,7 +35,7 @@ pub(super) struct Shard {
 struct Entry {
     bucket: Bucket,
     limit: RateLimit,
-    /// Whether it is listed in `Shard::used`.
+    /// Whether the bucket is listed in `Shard::used`.
     is_listed: bool,
 }
 
@@ -50,7 +51,6 @@ impl Buckets {
         lock(&self.0[shard_index(id)])
     }
 
-    /// Locks the shards of all these buckets.
     pub(super) fn lock(&self, ids: impl Iterator<Item = BucketId>) -> LockedBuckets<'_> {
         let mask = ids.fold(0_u64, |mask, id| mask | 1 << shard_index(id));
         let (mut shards, mut rest) = (Vec::new(), mask);
@@ -58,10 +58,12 @@ impl Buckets {
             shards.push(lock(&self.0[rest.trailing_zeros() as usize]));
             rest &= rest - 1;
         }
+
         LockedBuckets { mask, shards }
     }
 
-    /// What was used of shared limits since the last call, each with the used part of its bucket.
+    /// Takes the usage of shared limits since the last call. Each entry comes with the fraction of
+    /// its bucket that is used up.
     pub(super) fn take_usage(&self, now: Moment) -> Vec<(Usage, f64)> {
         let mut usage = Vec::new();
         for shard in &self.0 {
@@ -75,6 +77,7 @@ impl Buckets {
                 }
             }
         }
+
         usage
     }
 
@@ -91,12 +94,13 @@ impl Buckets {
             });
             levels.extend(all.filter(keep));
         }
+
         levels
     }
 }
 
 impl LockedBuckets<'_> {
-    /// The shard of a bucket that was named to `Buckets::lock`.
+    /// The shard of a bucket whose id was passed to `Buckets::lock`.
     pub(super) fn shard(&mut self, id: BucketId) -> &mut Shard {
         let below = self.mask & ((1 << shard_index(id)) - 1);
         &mut self.shards[below.count_ones() as usize]
@@ -104,12 +108,12 @@ impl LockedBuckets<'_> {
 }
 
 impl Shard {
-    /// The bucket, if the node has it.
     pub(super) fn get(&self, id: BucketId) -> Option<&Bucket> {
         self.buckets.get(&id).map(|entry| &entry.bucket)
     }
 
-    /// The bucket, which is created with this scope if the node does not have it.
+    /// Returns a bucket, and creates it if necessary. `limit` and `is_shared` apply only to a new
+    /// bucket.
     pub(super) fn get_or_create(
         &mut self,
         id: BucketId,
@@ -121,7 +125,8 @@ impl Shard {
         &mut self.buckets.entry(id).or_insert_with(|| Entry::new(limit, is_shared, now)).bucket
     }
 
-    /// The bucket of a shared limit, listed for the next report, and whether it was not listed before.
+    /// Returns the bucket of a shared limit and lists it for the next report. The flag is `true` if
+    /// the bucket was not listed before.
     pub(super) fn use_shared(
         &mut self,
         id: BucketId,
@@ -130,6 +135,7 @@ impl Shard {
     ) -> (&mut Bucket, bool) {
         self.make_room_for(id, now);
         let entry = self.buckets.entry(id).or_insert_with(|| Entry::new(limit, true, now));
+
         let is_first_use = !std::mem::replace(&mut entry.is_listed, true);
         if is_first_use {
             self.used.push(id);
@@ -137,17 +143,20 @@ impl Shard {
         (&mut entry.bucket, is_first_use)
     }
 
-    /// If there is no room for this bucket, forgets the full ones, which say nothing, and then the fullest
-    /// ones until a quarter is free.
+    /// Evicts buckets if the shard has no room for `id`. Completely refilled buckets go first,
+    /// because they hold no information. The least used ones follow until a quarter of the shard is
+    /// free.
     fn make_room_for(&mut self, id: BucketId, now: Moment) {
         if self.buckets.len() < SHARD_BUCKETS || self.buckets.contains_key(&id) {
             return;
         }
+
         self.buckets.retain(|_, entry| !entry.bucket.remaining(now).is_zero());
         let mut excess = self.buckets.len().saturating_sub(SHARD_BUCKETS * 3 / 4);
         if excess == 0 {
             return;
         }
+
         let mut parts: Vec<f64> = self.buckets.values().map(|it| it.used_part(now)).collect();
         let bound = *parts.select_nth_unstable_by(excess - 1, f64::total_cmp).1;
         self.buckets.retain(|_, entry| {
@@ -177,6 +186,7 @@ fn lock(shard: &Mutex<Shard>) -> MutexGuard<'_, Shard> {
     shard.locked()
 }
 
-/// So many that threads seldom wait for each other, and one for each bit of `LockedBuckets::mask`.
+/// The number of shards: enough to make contention rare, and one for each bit of
+/// `LockedBuckets::mask`.
 const SHARDS: usize = 64;
 const SHARD_BUCKETS: usize = NODE_BUCKETS / SHARDS;

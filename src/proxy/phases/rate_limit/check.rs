@@ -10,12 +10,14 @@ use crate::exchange::Exchange;
 use crate::phases::refusal;
 use crate::transport::failure::{Failure, Quota};
 
-/// Counts a request for the limits of its rule; fails, and uses none of them, if one is reached.
+/// Charges a request to the rate limits of its rule. If any limit is reached, the request fails and
+/// is charged to none.
 pub(crate) fn count(limiter: &RateLimiter, exchange: &Exchange) -> Result<(), Failure> {
     let Some(filters) = exchange.filters() else { return Ok(()) };
     if filters.limits.is_empty() {
         return Ok(());
     }
+
     let request = exchange.received();
     let limits = filters.limits.applying(&exchange.input);
     let mut key = None;
@@ -25,17 +27,19 @@ pub(crate) fn count(limiter: &RateLimiter, exchange: &Exchange) -> Result<(), Fa
         (limit, client)
     });
     let admitted = limiter.admit(clients, &exchange.worker.clock);
+
     if let (Some(route), Some(key)) = (&exchange.route, key) {
         let entry = ClientSample::entry(refusal::counted_address(exchange), key, admitted.is_err());
         route.payload.stats.counters.limited_clients().insert(entry);
     }
+
     admitted.map_err(|(refusing, wait)| {
         refusal::record_rate_limit(exchange, &refusing.rule);
         Failure::Limited(quota(refusing.limit, wait))
     })
 }
 
-/// What a client is told about a limit that it has reached.
+/// The quota that is reported to a client that has reached a limit.
 pub(crate) fn quota(limit: RateLimit, wait: Duration) -> Quota {
     Quota {
         count: limit.count,
@@ -44,7 +48,7 @@ pub(crate) fn quota(limit: RateLimit, wait: Duration) -> Quota {
     }
 }
 
-/// Rounds up.
+/// Rounds a duration up to whole seconds.
 fn whole_seconds(time: Duration) -> u32 {
     u32::try_from(time.as_secs() + u64::from(time.subsec_nanos() > 0)).unwrap_or(u32::MAX)
 }

@@ -20,33 +20,35 @@ use tradewind_rules::filters::{ActiveLimit, ClientBuckets, LimitClient};
 use super::buckets::{Buckets, LockedBuckets, Shard};
 use super::refusals::Refusals;
 
-/// Decides whether requests are within the limits of their rules.
 #[derive(Debug, Default)]
 pub struct RateLimiter {
     buckets: Buckets,
     refusals: Mutex<Refusals>,
-    /// Notified when there is something to report.
+    /// Notified when a shared limit has new usage to report.
     pub used: Notify,
-    /// Admitted requests that did not fit into a report.
+    /// The number of admitted requests that did not fit into a usage report.
     pub dropped: AtomicU64,
 }
 
-/// One limit of one request.
+/// The check of one request against one rate limit.
 struct Charge<'l> {
     limit: &'l ActiveLimit,
     client: LimitClient,
     buckets: ClientBuckets,
-    /// When the limit was edited, and what the client had used of it then.
+    /// The usage that is carried over from an earlier version of the limit, with the time of the
+    /// edit.
     inherited: Option<(Moment, Duration)>,
-    /// Present if the limit refuses the request.
+    /// How long the client has to wait, if the limit refuses the request.
     wait: Option<Duration>,
 }
 
 impl RateLimiter {
-    /// Admits a request that has these limits, each with the client that it sees.
+    /// Admits or refuses a request. `limits` pairs each of its limits with the client as that limit
+    /// identifies it.
     ///
     /// # Errors
-    /// A limit that is no dry run is reached. The error names the one with the longest wait.
+    /// Fails if a limit is reached and is not a dry run. The error has the limit with the longest
+    /// wait.
     pub(crate) fn admit<'l>(
         &self,
         limits: impl Iterator<Item = (&'l ActiveLimit, LimitClient)>,
@@ -57,6 +59,7 @@ impl RateLimiter {
             let inherited = self.inherited(limit, &client, clock, now);
             Charge { limit, buckets: limit.buckets(&client), client, inherited, wait: None }
         });
+
         let Some(first) = charges.next() else { return Ok(()) };
         match charges.next() {
             None if first.buckets.ambiguous.is_none() => self.admit_by_one(&first, now),
@@ -66,7 +69,7 @@ impl RateLimiter {
         }
     }
 
-    /// Admits the usual request, which has one bucket: with one lock and one look-up.
+    /// Admits a request with a single bucket. This common case needs only one lock and one lookup.
     fn admit_by_one<'l>(
         &self,
         charge: &Charge<'l>,
@@ -76,6 +79,7 @@ impl RateLimiter {
         let taken =
             self.bucket(charge, id, &mut self.buckets.shard(id), now).take(&limit.limit, now);
         let Err(wait) = taken else { return Ok(()) };
+
         self.count_refusal(charge);
         if limit.is_dry_run { Ok(()) } else { Err((limit, wait)) }
     }
@@ -90,12 +94,15 @@ impl RateLimiter {
         for charge in &mut charges {
             let id = deciding_id(charge.buckets, &mut locked);
             if id != charge.buckets.own {
-                // The existence of this bucket shows the client's namesake that both are in use.
+                // The client's own bucket must exist, so that `deciding_id` notices if another
+                // client has the same name.
                 self.bucket(charge, charge.buckets.own, locked.shard(charge.buckets.own), now);
             }
+
             let bucket = self.bucket(charge, id, locked.shard(id), now);
             charge.wait = bucket.check(&charge.limit.limit, now).err();
         }
+
         let enforced = charges.iter().filter(|charge| !charge.limit.is_dry_run);
         let refusing = enforced.filter_map(|charge| Some((charge.limit, charge.wait?)));
         let refusal = refusing.max_by_key(|(_, wait)| *wait);
@@ -106,7 +113,7 @@ impl RateLimiter {
         }
         drop(locked);
 
-        // A request that two limits of one rule refuse is one refusal.
+        // A request that two limits of one rule refuse is counted once.
         let mut refused: Vec<_> = charges.iter().filter(|charge| charge.wait.is_some()).collect();
         refused.dedup_by_key(|charge| (&charge.limit.rule, charge.limit.is_dry_run));
         refused.into_iter().for_each(|charge| self.count_refusal(charge));
@@ -127,11 +134,13 @@ impl RateLimiter {
     ) -> Option<Duration> {
         let now = clock.now();
         let inherited = self.inherited(limit, client, clock, now);
+
         let buckets = limit.buckets(client);
         let mut locked = self.buckets.lock(all_ids(buckets));
         let id = deciding_id(buckets, &mut locked);
         let mut copy = locked.shard(id).get(id).cloned().unwrap_or_else(|| Bucket::new(now));
         drop(locked);
+
         copy.set_shared(limit.is_shared.then_some(limit.limit));
         if let Some((edited_at, used)) = inherited {
             copy.inherit(edited_at, used);
@@ -139,8 +148,9 @@ impl RateLimiter {
         copy.check(&limit.limit, now).err()
     }
 
-    /// What was used of shared limits since the last call. If it does not fit into one report, clients with
-    /// admitted requests come first, and among them those that have used the largest part of their limit.
+    /// Takes the usage of shared limits since the last call. If it does not fit into one report,
+    /// clients with admitted requests take precedence, ordered by how much of their limit they have
+    /// used.
     pub fn report(&self, now: Moment) -> Vec<Usage> {
         let mut usage = self.buckets.take_usage(now);
         if usage.len() > REPORT_BUCKETS {
@@ -150,10 +160,11 @@ impl RateLimiter {
             let left_out = usage.drain(REPORT_BUCKETS..);
             self.dropped.fetch_add(left_out.map(|(it, _)| u64::from(it.passed)).sum(), Relaxed);
         }
+
         usage.into_iter().map(|(usage, _)| usage).collect()
     }
 
-    /// Counts what other nodes have used of shared limits.
+    /// Applies the usage of shared limits that other nodes have reported.
     pub fn learn(&self, usage: &[Usage], now: Moment) {
         for &Usage { bucket, limit, passed, tried } in usage {
             let mut shard = self.buckets.shard(bucket);
@@ -166,7 +177,7 @@ impl RateLimiter {
         self.buckets.levels(now, |level| level.remaining >= KEPT_REMAINING_MIN)
     }
 
-    /// Takes over levels that were read `age` ago, where they are higher than those of this node.
+    /// Restores bucket levels that were saved `age` ago, unless the current level is higher.
     pub fn restore(&self, levels: &[BucketLevel], age: Duration, now: Moment) {
         for level in levels.iter().filter(|level| level.remaining > age) {
             let mut shard = self.buckets.shard(level.bucket);
@@ -193,7 +204,8 @@ impl RateLimiter {
         }
     }
 
-    /// One of the client's buckets, brought up to date with its limit and listed for the next report.
+    /// Returns one of the client's buckets, updated to the current limit. A shared bucket is also
+    /// listed for the next report.
     fn bucket<'b>(
         &self,
         charge: &Charge<'_>,
@@ -211,6 +223,7 @@ impl RateLimiter {
         } else {
             shard.get_or_create(id, limit, false, now)
         };
+
         bucket.set_shared(is_shared.then_some(limit));
         if let Some((edited_at, used)) = charge.inherited {
             bucket.inherit(edited_at, used);
@@ -218,8 +231,10 @@ impl RateLimiter {
         bucket
     }
 
-    /// When the limit was edited, and how long the new rate takes to repay what the client had used then.
-    /// At most the new burst is carried over.
+    /// Computes the usage that a client carries over from before a recent edit of the limit.
+    ///
+    /// Returns the time of the edit, and how long the new rate takes to refill that usage. At most
+    /// the new burst is carried over.
     fn inherited(
         &self,
         limit: &ActiveLimit,
@@ -229,11 +244,13 @@ impl RateLimiter {
     ) -> Option<(Moment, Duration)> {
         let recent = limit
             .earlier_buckets(client, |it| clock.at(it.replaced_at) + limit.limit.filling() > now);
+
         let carried = recent.filter_map(|(earlier, buckets)| {
             let edited_at = clock.at(earlier.replaced_at);
             let mut locked = self.buckets.lock(all_ids(buckets));
             let id = deciding_id(buckets, &mut locked);
             let remaining = locked.shard(id).get(id)?.remaining(edited_at);
+
             let requests = remaining.div_duration_f64(earlier.limit.interval());
             let requests = requests.min(f64::from(limit.limit.burst));
             Some((edited_at, limit.limit.interval().mul_f64(requests)))
@@ -251,8 +268,10 @@ fn all_ids(buckets: ClientBuckets) -> impl Iterator<Item = BucketId> {
     std::iter::once(buckets.own).chain(further)
 }
 
-/// The bucket that decides about a client's request. The common bucket also counts the requests at nodes of
-/// release 870e675, so it decides unless a key and an address with the same text are both in use.
+/// Selects the bucket against which a client's request is checked.
+///
+/// The common bucket is preferred, because it also counts the requests at nodes of release 870e675.
+/// The client's own bucket is used if a key and an address with the same text are both in use.
 fn deciding_id(buckets: ClientBuckets, locked: &mut LockedBuckets<'_>) -> BucketId {
     match buckets.ambiguous {
         Some(it) if locked.shard(it.namesake).get(it.namesake).is_none() => it.common,
@@ -260,7 +279,8 @@ fn deciding_id(buckets: ClientBuckets, locked: &mut LockedBuckets<'_>) -> Bucket
     }
 }
 
-/// A bucket that fills in less time is full again by the end of a restart.
+/// The minimum refill time of a bucket that is saved across a restart. Other buckets are full again
+/// by the time the restart ends.
 const KEPT_REMAINING_MIN: Duration = Duration::from_secs(2);
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Rate limits: the phase, the decision, the buckets that it counts in, and the record of refusals.
+//! Rate limits: `check` is the phase, `limiter` decides, `buckets` holds the state, and `refusals`
+//! counts refused requests.
 
 mod buckets;
 mod check;

@@ -7,17 +7,17 @@ use tradewind_model::reports::traffic::RefusedClient;
 use tradewind_platform::telemetry::metric_text;
 use tradewind_rules::filters::ActiveLimit;
 
-/// The refusals of one node.
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
-    /// The most frequent clients since the last summary.
+    /// The most frequently refused clients since the last traffic summary.
     clients: Vec<RefusedClient>,
-    /// Since the start, by rule and by whether the limit is a dry run. `None` stands for all further rules.
+    /// The total refusals by rule and by whether the limit is a dry run. Rules beyond `SERIES_MAX`
+    /// are counted under `None`.
     rules: BTreeMap<(Option<RuleId>, bool), u64>,
 }
 
 impl Refusals {
-    /// Counts a request of this client, which is named as in reports.
+    /// Counts a refused request. `client` is the client's name as reports show it.
     pub(super) fn count(&mut self, limit: &ActiveLimit, client: String) {
         let mut series = (Some(limit.rule.clone()), limit.is_dry_run);
         if self.rules.len() >= SERIES_MAX && !self.rules.contains_key(&series) {
@@ -32,6 +32,7 @@ impl Refusals {
             known.requests += 1;
             return;
         }
+
         let new = RefusedClient {
             rule: limit.rule.clone(),
             limit: limit.rate.clone(),
@@ -42,7 +43,8 @@ impl Refusals {
         if self.clients.len() < CLIENTS_MAX {
             self.clients.push(new);
         } else if let Some(least) = self.clients.iter_mut().min_by_key(|one| one.requests) {
-            // This keeps a client that is refused often, however many others come between.
+            // The new client inherits the evicted count. A frequently refused client thus stays
+            // listed, however many others appear in between.
             *least = RefusedClient { requests: least.requests + 1, ..new };
         }
     }
@@ -66,7 +68,7 @@ impl Refusals {
     }
 }
 
-/// Clients that are counted between two summaries.
+/// The maximum number of clients that are tracked between two summaries.
 const CLIENTS_MAX: usize = 32;
-/// Series of the metric, before further rules are counted together.
+/// The maximum number of metric series. Further rules are counted together.
 const SERIES_MAX: usize = 1_000;

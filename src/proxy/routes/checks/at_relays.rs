@@ -1,8 +1,9 @@
-//! What the relays of a region say about a health check, and whether its target counts as down.
+//! Derives the state of a health check from the verdicts of a region's relays.
 //!
-//! A relay gives its verdict in its health report, or by refusing a request. That verdict is about one path,
-//! and goes to the target's `PathHealth`. The target is down only if it fails at all relays.
-//! Every verdict expires, because relays of release 870e675 send no reports and so never revoke one.
+//! A relay sends its verdict in its health report, or by refusing a request. A verdict concerns one
+//! path, and is recorded in the target's `PathHealth`. The target is down only if it fails at all
+//! relays. Every verdict expires, because relays of release 870e675 send no reports and so never
+//! revoke one.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,14 +21,15 @@ use crate::upstream::relays::Relay;
 /// How long a verdict is valid at the most: three times the longest interval between reports.
 const VERDICT_TTL: Duration = Duration::from_secs(15);
 
-/// What follows for a target from the verdicts of all its relays.
+/// The combined verdicts of all relays about a target.
 #[derive(Debug, Default)]
 pub(super) struct RelayConsensus {
-    /// The target counts as down until this moment, unless a report says otherwise.
+    /// The target is considered down until this moment, unless a later report contradicts that.
     down_until: Moment,
-    /// The check passes at a relay until this moment, unless the next round of reports lacks that.
+    /// The check is considered to pass at some relay until this moment. Each round of reports
+    /// overwrites it.
     passes_until: Moment,
-    /// The last round in which all reports said the same.
+    /// The time of the last round in which all reports agreed.
     agreed: Moment,
 }
 
@@ -48,18 +50,22 @@ impl Check {
         addresses
     }
 
-    /// A relay has refused a request because the check fails. That is valid until its next probe.
+    /// Records that a relay has refused a request because the check fails there. The verdict is
+    /// valid until the relay's next probe.
     pub(crate) fn refused_by(&self, relay: &Relay, now: Moment) {
         self.path_over(relay).failed(Evidence::CheckFails(self.refusal_ttl()), now);
     }
 
-    /// No relay is left at which the check might pass.
+    /// Marks the target as down, because no relay is left at which the check might pass.
     pub(crate) fn refused_by_all_relays(&self, now: Moment) {
         self.follow_relays(now, |consensus| consensus.down_until = now + self.refusal_ttl());
     }
 
-    /// Applies one round of reports: each relay that has sent one, and whether the check fails there.
-    /// At the reachable relays that are `too_old` to send reports, it passes unless they refuse requests.
+    /// Applies one round of health reports.
+    ///
+    /// `reports` lists each relay that has sent one, and whether the check fails there. `too_old`
+    /// lists the reachable relays whose release sends no reports. The check passes at those unless
+    /// they refuse requests.
     pub(crate) fn apply_reports(
         &self,
         reports: &[(&Relay, bool)],
@@ -78,6 +84,7 @@ impl Check {
                 path.reached(now);
                 continue;
             }
+
             path.failed(Evidence::CheckFails(VERDICT_TTL), now);
             if is_lasting {
                 path.log_failure(
@@ -99,13 +106,16 @@ impl Check {
         });
     }
 
-    /// Updates what relays say, and applies the result at once: they have waited for `THRESHOLD`.
+    /// Updates the consensus of the relays and applies it at once, because the relays have already
+    /// waited for `THRESHOLD` results.
     fn follow_relays(&self, now: Moment, update: impl FnOnce(&mut RelayConsensus)) {
         let mut consensus = self.at_relays.locked();
         update(&mut consensus);
         let down = now < consensus.down_until;
+
         if self.endpoint.fallback.is_some() {
-            // This node has results of its own.
+            // This node probes a fallback target itself, so the relays do not overwrite its
+            // results.
             return self
                 .results
                 .passes_at_relay
@@ -144,7 +154,7 @@ impl Check {
 }
 
 impl RelayConsensus {
-    /// Whether a relay has said in the last round of reports that the check passes.
+    /// Whether the check passed at any relay in the last round of reports.
     pub(super) fn passes_anywhere(&self, now: Moment) -> bool {
         now < self.passes_until
     }

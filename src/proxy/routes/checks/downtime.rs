@@ -1,4 +1,4 @@
-//! Tells a planned deployment from a failure, by how a health check began to fail.
+//! Distinguishes a planned deployment from an outage by the way in which a health check fails.
 
 use http::StatusCode;
 use tradewind_model::moment::Moment;
@@ -21,7 +21,8 @@ impl Downtime {
             failure;
     }
 
-    /// Whether the server has announced it before its restart, or says now that it is starting.
+    /// Whether the downtime is planned: the server announced it before its restart, or now reports
+    /// that it is starting.
     pub(super) fn is_planned(&self, now: Moment) -> bool {
         let announcements =
             [ProbeFailure::Status(StatusCode::SERVICE_UNAVAILABLE), ProbeFailure::NotServing];

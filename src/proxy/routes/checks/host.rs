@@ -1,6 +1,7 @@
-//! A health check as the rules of one host use it.
+//! The view of a health check for the rules of one host.
 //!
-//! The target is down for a host if the check is down, or if the host fails while others of the check pass.
+//! The target is down for a host if the whole check is down, or if that host fails while other
+//! hosts of the check pass.
 
 use std::ops::Deref;
 use std::sync::atomic::Ordering::Relaxed;
@@ -13,15 +14,15 @@ use tradewind_routing::readiness::Usability;
 use super::{Check, Downtime, Results};
 use crate::routes::probe_failure::ProbeFailure;
 
-/// One host of a check.
+/// The state of a health check for one of its hosts.
 #[derive(Debug)]
 pub(crate) struct HostCheck {
-    /// The same at every node that checks this target in this way, and for all replicas of the target.
-    /// Health reports list it.
+    /// The id of the check in health reports. It is the same for all replicas of the target, and at
+    /// every node that checks the target with the same settings.
     pub(crate) id: u64,
     pub(crate) host: Option<String>,
     pub(crate) check: Arc<Check>,
-    /// They have no failures that the other hosts of the check have had too.
+    /// The results for this host alone. They exclude failures that all hosts of the check share.
     pub(super) own_results: Results,
     pub(super) last_probe: Mutex<LastProbe>,
 }
@@ -29,19 +30,19 @@ pub(crate) struct HostCheck {
 /// The latest probe for a host.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LastProbe {
-    /// Its round, counted from 1. It is 0 before the first probe.
+    /// The round of the probe, counted from 1. It is 0 before the first probe.
     pub(super) round: u64,
     pub(super) has_passed: bool,
     pub(super) downtime: Option<Downtime>,
 }
 
 impl HostCheck {
-    /// Whether the target gets no requests of this host.
+    /// Whether the target is down for this host, and so receives none of its requests.
     pub(crate) fn is_down(&self) -> bool {
         self.is_down_here() && !self.check.passes_at_fallback()
     }
 
-    /// The same without regard to the relays of a target with `via: fallback`.
+    /// Like `is_down`, but ignores that a target with `via: fallback` may pass at its relays.
     pub(crate) fn is_down_here(&self) -> bool {
         self.check.is_down() || self.own_results.down.load(Relaxed)
     }
@@ -51,7 +52,7 @@ impl HostCheck {
         !self.is_unchecked() && !self.is_down()
     }
 
-    /// Why it is down, if this node probes it.
+    /// Why the target is down for this host. `None` if it is up, or if this node does not probe it.
     pub(crate) fn failure(&self) -> Option<ProbeFailure> {
         if !self.is_down() {
             return None;
@@ -59,8 +60,10 @@ impl HostCheck {
         self.check.failure().or(self.last_probe.locked().downtime.map(|it| it.last))
     }
 
-    /// Whether the target answers, but has another role than the check selects. Relays do not say why a check
-    /// fails, and report a dead target themselves.
+    /// Whether the target answers, but has a different role than the check selects.
+    ///
+    /// This is assumed for a check that fails at relays: they send no reason, and report a dead
+    /// target themselves.
     pub(crate) fn has_other_role(&self) -> bool {
         self.options.selects_role
             && self.is_down()
@@ -82,12 +85,14 @@ impl HostCheck {
         if self.is_down() { Usability::Down } else { self.check.usability(region, now) }
     }
 
-    /// Whether it has failed alone and has not recovered yet, so that it gets probes of its own.
+    /// Whether this host is probed separately, because it has failed while others passed and has
+    /// not recovered yet.
     pub(super) fn is_separate(&self) -> bool {
         self.own_results.down.load(Relaxed) || self.own_results.streak.load(Relaxed) < 0
     }
 
-    /// Whether its last result agrees with its state, so that the next one cannot change that.
+    /// Whether the host's last result agrees with its state. If so, one more result cannot change
+    /// the state.
     pub(super) fn is_steady(&self) -> bool {
         self.own_results.down.load(Relaxed) == (self.own_results.streak.load(Relaxed) < 0)
     }

@@ -1,8 +1,9 @@
 //! The health checks of all active rules, and which rules share one.
 //!
-//! Rules that check a target in the same way and with the same `Host` share a check. The probes must not
-//! grow with the number of hosts, so only `SEPARATE_HOSTS` of them and those in `health.active.host` have
-//! a check of their own. All further hosts share one, which asks for them in turn (`rounds`).
+//! Rules that check a target in the same way and with the same `Host` share a check. The number of
+//! probes must not grow with the number of hosts. Therefore only the first `SEPARATE_HOSTS` hosts,
+//! and those named in `health.active.host`, have their own check. All further hosts share one
+//! check, which probes them in turn (see `rounds`).
 //!
 //! A new check starts with the state of a similar one, so that editing a rule does not reset it.
 
@@ -39,15 +40,16 @@ pub(crate) struct Checks {
 /// How a rule checks a target.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Settings {
-    /// With the `Host` that is asked for.
+    /// The probe settings, with `host` set to the `Host` that probes send.
     health: ActiveHealth,
     options: CheckOptions,
     is_host_given: bool,
-    /// Whether a missing `Host` is the target's name as its requests have it.
+    /// Whether the `Host` defaults to the target's own name, as it does in the rule's requests.
     sends_target_host: bool,
 }
 
-/// Checks with the same key are shared. Similar ones, with the same question, are adjacent.
+/// Identifies a check that rules can share. Similar checks, which have the same `question`, sort
+/// next to each other.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
     question: (TargetKey, Probe, CheckOptions),
@@ -63,7 +65,8 @@ enum Hosts {
 }
 
 impl Checks {
-    /// The check of one of a rule's targets, if the rule has active checks. `is_here`: this node probes it.
+    /// Finds or starts the check of one of a rule's targets, if the rule has active checks.
+    /// `is_here` means that this node probes the target itself.
     pub(crate) fn of_rule(
         &mut self,
         rule: &Rule,
@@ -93,7 +96,8 @@ impl Checks {
         let ActiveHealth { probe, interval, timeout, host } = settings.health.clone();
         let question = (endpoint.key(), probe, settings.options.clone());
         let mut key = Key { question, timeout, interval, hosts: Hosts::Only(host.clone()) };
-        // Relays may judge each host separately, and their reports cost no probes here.
+        // Only hosts that this node probes share a check. Relays may judge each host separately,
+        // and their reports cost no probes here.
         if is_here
             && !settings.is_host_given
             && self.get(&key).is_none()
@@ -101,8 +105,10 @@ impl Checks {
         {
             key.hosts = Hosts::Further;
         }
+
         let own_results = self.initial_host_results(&key, &host);
         let check = self.get(&key).unwrap_or_else(|| self.start(key, endpoint, settings));
+
         let mut hosts = check.hosts.locked();
         let known = hosts.entry(host.clone()).or_default();
         known.upgrade().unwrap_or_else(|| {
@@ -123,7 +129,7 @@ impl Checks {
         self.all.get(key)?.upgrade()
     }
 
-    /// The checks with the same question.
+    /// The checks with the same target, probe and options as `key`.
     fn similar(&self, key: &Key) -> impl Iterator<Item = (&Key, Arc<Check>)> {
         let (timeout, interval) = (Duration::ZERO, Duration::ZERO);
         let least =
@@ -141,6 +147,7 @@ impl Checks {
             *replica = ip;
             key
         };
+
         let of_name = self.all.range(at(None)..=at(Some([u8::MAX; 16].into())));
         let checks = of_name.filter_map(|(other, check)| Some((other, check.upgrade()?)));
         let mut same =
@@ -148,7 +155,8 @@ impl Checks {
         same.peek().is_some() && same.all(|(_, check)| check.is_down())
     }
 
-    /// Whether a host without a check of its own shares one already, or has to.
+    /// Whether a host belongs to the shared check: either it already uses that check, or all
+    /// separate checks are taken.
     fn is_further(&self, key: &Key, host: &Option<String>) -> bool {
         let mut separate = 0;
         let is_alike = |other: &Key| (other.timeout, other.interval) == (key.timeout, key.interval);
@@ -176,20 +184,25 @@ impl Checks {
             first_result: Notify::new(),
             hurry: Arc::default(),
         });
+
         self.all.insert(key, Arc::downgrade(&check));
         self.new.push(Arc::downgrade(&check));
         self.added.notify_one();
+
         if self.all.len() >= self.sweep_at {
             self.all.retain(|_, check| check.strong_count() > 0);
             self.new.retain(|check| check.strong_count() > 0);
             self.sweep_at = SWEEP_MIN.max(self.all.len() * 2);
         }
+
         check
     }
 
-    /// Those of the most similar check for the same host. With another timeout the result may differ, so
-    /// the first one then takes effect at once. Another host only shows that the target has started: it may
-    /// fail for a reason of its own.
+    /// The initial results of a new check, copied from the most similar check for the same host.
+    ///
+    /// If the timeouts differ, the results may differ too, so the first new result takes effect at
+    /// once. A check for another host can only show that the target has started, because that host
+    /// may fail for its own reasons.
     fn initial_results(&self, key: &Key) -> Results {
         let same_host = self.similar(key).filter(|(other, _)| other.hosts == key.hosts);
         let difference =
@@ -201,13 +214,15 @@ impl Checks {
             let has_passed = self.similar(key).any(|(_, check)| check.has_passed());
             return Results { unchecked: (!has_passed).into(), ..Results::default() };
         };
+
         let streak =
             if other.timeout == key.timeout { check.results.streak.load(Relaxed) } else { 0 };
         let (down, unchecked) = (check.is_down().into(), check.is_unchecked().into());
         Results { down, unchecked, streak: streak.into(), ..Results::default() }
     }
 
-    /// A host that is down alone in a similar shared check stays down until its first result.
+    /// The initial results of a host. If the host alone is down in a similar shared check, it stays
+    /// down until its first result.
     fn initial_host_results(&self, key: &Key, host: &Option<String>) -> Results {
         let is_down = key.hosts == Hosts::Further
             && self.similar(key).any(|(_, check)| {
@@ -223,7 +238,7 @@ impl Checks {
         Pending(alive.filter(|check| check.results.streak.load(Acquire) == 0).collect())
     }
 
-    /// Notified of each new check.
+    /// The signal that is notified of each new check.
     pub(crate) fn added(&self) -> Arc<Notify> {
         self.added.clone()
     }
@@ -233,7 +248,8 @@ impl Checks {
         std::mem::take(&mut self.new)
     }
 
-    /// Each target and probe, and whether each of the checks with this probe passes at one replica.
+    /// Returns a row `(target, probe, passes)` for each target and probe. `passes` means that every
+    /// check with this probe passes at one replica or more.
     pub(crate) fn verdicts(&self) -> Vec<(String, String, bool)> {
         let mut found: BTreeMap<_, BTreeMap<u64, bool>> = BTreeMap::new();
         let alive = self.all.values().filter_map(Weak::upgrade);
@@ -244,6 +260,7 @@ impl Checks {
                 *passes.entry(host.id).or_default() |= !host.is_down() || host.has_other_role();
             }
         }
+
         let rows = found.into_iter().map(|((target, probe), passes)| {
             (target.to_string(), probe.to_string(), passes.into_values().all(|passes| passes))
         });
@@ -258,6 +275,7 @@ fn check_id(endpoint: &Endpoint, Settings { health, options, .. }: &Settings) ->
         Probe::Grpc(service) => ("grpc", service.as_str()),
         Probe::Tcp => ("tcp", ""),
     };
+
     let parts: [&str; 8] = [
         &endpoint.address.to_string(),
         kind,
@@ -268,6 +286,7 @@ fn check_id(endpoint: &Endpoint, Settings { health, options, .. }: &Settings) ->
         endpoint.server_name.as_deref().unwrap_or_default(),
         if endpoint.http1_only { "http1" } else { "" },
     ];
+
     let mut text = parts.join("\n") + endpoint.trust.as_ref().map_or("", TargetTrust::as_str);
     text.extend(options.port.map(|port| format!("\nport {port}")));
     text.extend(options.scheme.map(|scheme| format!("\nscheme {}", scheme.as_str())));
@@ -278,6 +297,7 @@ fn check_id(endpoint: &Endpoint, Settings { health, options, .. }: &Settings) ->
         text.push_str(&format!("\nsend {}\nexpect {}", options.send, options.expect));
     }
     text.extend(options.selects_role.then_some("\nrole"));
+
     hash::identity(text.as_bytes())
 }
 
@@ -294,9 +314,10 @@ pub(crate) fn settings(rule: &Rule, priority: u8, server_name: Option<&str>) -> 
         Probe::Tcp => None,
         _ => health.host.clone().or_else(|| request_host(rule, server_name)),
     };
-    // Another port is another service.
+    // A separate check port belongs to another service, so it receives no PROXY protocol header.
     options.announces =
         options.port.is_none() && Passthrough::of(rule).is_some_and(|it| it.proxy_protocol);
+
     Some(Settings {
         health: ActiveHealth { host, ..health.clone() },
         options,
@@ -305,9 +326,9 @@ pub(crate) fn settings(rule: &Rule, priority: u8, server_name: Option<&str>) -> 
     })
 }
 
-/// The Host of the rule's requests to such a target, if the rule determines it.
+/// The `Host` that the rule sends to a target with this TLS server name, if the rule determines it.
 fn request_host(rule: &Rule, server_name: Option<&str>) -> Option<String> {
-    // One for some requests only says nothing about the others.
+    // Conditional rewrites are ignored, because they apply only to some requests.
     let rewritten = rule.filters.iter().find_map(|filter| match filter {
         Filter::Rewrite(rewrite) => rewrite.host.clone(),
         _ => None,
@@ -326,9 +347,9 @@ fn request_host(rule: &Rule, server_name: Option<&str>) -> Option<String> {
     rewritten.or_else(|| server_name.map(str::to_owned)).or_else(exact)
 }
 
-/// The hosts of a target that have a check of their own although no rule asks for that.
+/// How many hosts of a target get their own check without being named in `health.active.host`.
 const SEPARATE_HOSTS: usize = 4;
-/// Checks below which the registry is never swept.
+/// The minimum size of the registry at which ended checks are swept out.
 const SWEEP_MIN: usize = 64;
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
-//! Which hosts a check asks for in one interval, and what their results mean.
+//! Selects the hosts that a check probes in one interval, and interprets their results.
 //!
-//! A check asks for its hosts in turn. If one fails, others show whether the whole target is down. A host
-//! that fails alone is probed separately until it has recovered. Whatever the number of hosts, an interval
-//! takes one probe while all pass, and `MAX_SHARED_PROBES + MAX_SEPARATE_PROBES` at the most.
+//! A check probes its hosts in turn. If one host fails, probes of other hosts show whether the
+//! whole target is down. A host that fails alone is probed separately until it has recovered.
+//! Whatever the number of hosts, an interval takes one probe while all pass, and at most
+//! `MAX_SHARED_PROBES + MAX_SEPARATE_PROBES`.
 
 use std::sync::Arc;
 
@@ -12,9 +13,9 @@ use tradewind_platform::telemetry::clock::Clock;
 use super::{Check, Downtime, HostCheck};
 use crate::routes::probe_failure::ProbeFailure;
 
-/// So many hosts have to fail in one round before the target counts as failing for all.
+/// How many hosts have to fail in one round before the failure applies to all hosts.
 pub(super) const MAX_SHARED_PROBES: usize = 3;
-/// If more hosts than this fail alone, they take turns.
+/// The maximum number of separate probes in one round. If more hosts fail alone, they take turns.
 pub(super) const MAX_SEPARATE_PROBES: usize = 8;
 
 /// The result of a probe; `None` if this node could not send it.
@@ -24,7 +25,7 @@ pub(crate) type Probed = Option<Result<(), ProbeFailure>>;
 #[derive(Clone)]
 pub(crate) struct Round {
     pub(crate) check: Arc<Check>,
-    /// Counted from 1.
+    /// The number of the round, counted from 1.
     pub(crate) number: u64,
     pub(crate) clock: Clock,
 }
@@ -43,13 +44,15 @@ impl Round {
                 return self.record_for_all(true);
             }
         }
+
         if let Some(failure) = failure {
             Downtime::record(&mut self.check.downtime.locked(), failure, self.clock.now());
             self.record_for_all(false);
         }
     }
 
-    /// The hosts that have failed alone and are due. Those whose state may change come first.
+    /// The hosts that are due for a separate probe. Hosts whose state the next result may change
+    /// come first.
     pub(crate) fn separate_hosts(&self) -> Vec<Arc<HostCheck>> {
         let mut hosts = self.check.hosts();
         hosts.retain(|host| host.is_separate());
@@ -69,8 +72,11 @@ impl Round {
         }
     }
 
-    /// The hosts to ask for until one passes. They are those that have waited longest, but the one that
-    /// has passed last comes second, so that failing neighbours do not look like a failing target.
+    /// The hosts to probe, in order, until one passes.
+    ///
+    /// The hosts that have waited longest come first. However, the host that passed most recently
+    /// moves to second place, so that a few failing hosts in a row do not look like a failing
+    /// target.
     fn shared_hosts(&self) -> Vec<Arc<HostCheck>> {
         let mut hosts = self.check.hosts();
         hosts.retain(|host| !host.is_separate());
@@ -84,6 +90,7 @@ impl Round {
 
     async fn ask(&self, host: &HostCheck, probe: &impl AsyncFn(&HostCheck) -> Probed) -> Probed {
         let result = probe(host).await?;
+
         let mut last = host.last_probe.locked();
         last.round = self.number;
         last.has_passed = result.is_ok();
@@ -93,6 +100,7 @@ impl Round {
         if let Err(failure) = result {
             Downtime::record(&mut last.downtime, failure, self.clock.now());
         }
+
         Some(result)
     }
 
@@ -104,11 +112,13 @@ impl Round {
                 *self.check.downtime.locked() = None;
             }
         }
+
         if changed {
             self.log_change(None, healthy, self.check.failure());
         }
 
-        // Writes fail until a second probe has confirmed a change of roles.
+        // The next probe is sent early, because writes fail until it has confirmed a change of
+        // roles.
         let has_answered =
             healthy || self.check.downtime.locked().is_some_and(|it| it.last.is_answer());
         if self.check.options.selects_role && has_answered && healthy == self.check.is_down() {
@@ -120,6 +130,7 @@ impl Round {
         if !host.own_results.record(healthy) {
             return;
         }
+
         if healthy {
             self.check.passed(true, self.clock.now());
         }
@@ -130,6 +141,7 @@ impl Round {
     fn log_change(&self, host: Option<&str>, healthy: bool, failure: Option<ProbeFailure>) {
         let (url, check) = (&self.check.endpoint.address, &self.check.health.probe);
         let ip = self.check.endpoint.ip().map(tracing::field::display);
+
         if healthy {
             tracing::info!(%url, ip, host, %check, "the target passes its health check");
         } else if self.check.options.selects_role && failure.is_some_and(ProbeFailure::is_answer) {

@@ -1,8 +1,9 @@
-//! Keeps the routes of rules whose targets have host names up to date with the replicas of those names.
+//! Updates routes when the replicas behind the DNS names of their targets change.
 //!
-//! A name is like a pool that the node fills itself. It is resolved for the first connection to it, and
-//! then for as long as there are connections. A name is *watched*, with or without requests, if a rule
-//! checks its replicas, binds clients to them, or ends connections with them.
+//! A name is like a pool that the node fills itself. It is resolved for the first connection, and
+//! kept up to date for as long as there are connections. A *watched* name is resolved even without
+//! requests. A name is watched if a rule checks its replicas, binds clients to them, or closes
+//! connections when a replica goes away.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
@@ -27,12 +28,14 @@ pub(super) struct NameState {
     active: PoolUsers<(), NameKey>,
     /// The versions that a relay serves only to other nodes.
     relayed: PoolUsers<(Option<Version>, Vec<Rule>), NameKey>,
-    /// The replicas that names have lost, and when. Some resolvers return only a part of them each time.
+    /// The replicas that have disappeared from DNS, and when. Their state is kept, because some
+    /// resolvers return only a subset of the addresses each time.
     departed: BTreeMap<TargetKey, (Arc<TargetState>, Instant)>,
 }
 
 impl NameState {
-    /// The name of a target and its replicas, unless it has an IP address or only a relay resolves it.
+    /// The DNS name of a target with its current replicas. `None` if the target is an IP address,
+    /// or only a relay resolves it.
     pub(super) fn resolved(
         &mut self,
         address: &TargetAddress,
@@ -41,6 +44,7 @@ impl NameState {
         if address.literal().is_some() || !address.is_reached_from(region) {
             return None;
         }
+
         let key = Name::key_of(address);
         let known = self.all.entry(key.clone()).or_default();
         let name = known.upgrade().unwrap_or_else(|| Name::new(key, self.changes.clone()));
@@ -59,7 +63,8 @@ impl NameState {
         self.active.remove(id);
     }
 
-    /// Records the routes that a relay serves only to other nodes, and what they were made from.
+    /// Records the routes that a relay serves only to other nodes. `source` returns the rules that
+    /// they were compiled from.
     pub(super) fn set_relayed(
         &mut self,
         id: &RuleId,
@@ -75,10 +80,12 @@ impl NameState {
         self.all.retain(|_, name| name.strong_count() > 0);
     }
 
-    /// The names of a route's targets, which are watched from now on if it needs that.
+    /// Returns the DNS names of a route's targets, and starts watching them if the route needs
+    /// that.
     fn used_by(&mut self, route: &ActiveRoute) -> Vec<NameKey> {
         let mut names: Vec<_> = route.payload.upstreams.names().collect();
         names.dedup_by_key(|name| Arc::as_ptr(name));
+
         let Rule { health, balance, .. } = &*route.rule;
         if health.active.is_some()
             || route.payload.policy.forwarding.closes_with_target
@@ -90,12 +97,13 @@ impl NameState {
                 self.changes.notify.notify_one();
             }
         }
+
         names.into_iter().map(|name| name.key.clone()).collect()
     }
 }
 
 impl RoutesState {
-    /// Notifies of changed replicas, and of further names to watch.
+    /// The signal for changed replicas and for new names to watch.
     pub(crate) fn name_changes(&self) -> Arc<NameChanges> {
         self.names.changes.clone()
     }
@@ -106,15 +114,17 @@ impl RoutesState {
         self.names.watched.values().filter_map(Weak::upgrade).collect()
     }
 
-    /// Gives the rules whose names have changed their new replicas, and publishes them.
+    /// Rebuilds and publishes the routes whose DNS names have changed replicas.
     pub(crate) fn follow_names(&mut self, now: Instant) {
         let names = &mut self.names;
         names.departed.retain(|_, (_, since)| now.duration_since(*since) < KEPT);
+
         let changed = names.changes.take();
         let active: BTreeSet<_> =
             changed.iter().flat_map(|it| names.active.of(it)).cloned().collect();
         let relayed: BTreeSet<_> =
             changed.iter().flat_map(|it| names.relayed.of(it)).cloned().collect();
+
         for id in &active {
             let Some(route) = self.table.route(id).cloned() else { continue };
             for known in route.payload.upstreams.iter().map(|upstream| &upstream.known) {
@@ -124,12 +134,14 @@ impl RoutesState {
             }
             self.renew_targets(&route);
         }
+
         for id in relayed {
             if let Some((version, rules)) = self.names.relayed.source(&id).cloned() {
                 self.set_other_versions(&id, version, &rules);
             }
         }
-        // A change of rules that is under way publishes these routes when it is complete.
+
+        // If a change of rules is under way, it will publish these routes when it is complete.
         if !active.is_empty() && !self.is_changing.load(Relaxed) {
             let mut routes = self.snapshot();
             routes.published = self.published.load().published;

@@ -30,13 +30,14 @@ pub(super) struct PoolState {
     relayed: PoolUsers<(Option<Version>, Vec<Rule>)>,
     /// The rules of `active` whose pools have changed since they were joined.
     outdated_active: BTreeSet<RuleId>,
-    /// The same for `relayed`.
+    /// The rules of `relayed` whose pools have changed since they were joined.
     outdated_relayed: BTreeSet<RuleId>,
 }
 
 impl PoolState {
-    /// Takes the pools out of `changes`. What remains of a pool rule is the removal of a route with
-    /// its id. This comes first, so that the other rules are joined only once.
+    /// Applies the pool rules in `changes`, and turns each into the removal of any route with its
+    /// id. Call this before applying the other changes, so that each rule is joined with its pools
+    /// only once.
     pub(super) fn take_pools(&mut self, changes: &mut [RouteChange]) {
         for change in changes {
             match change.rule.as_deref() {
@@ -52,6 +53,7 @@ impl PoolState {
                 Some(_) => continue,
                 None => self.set_pool(&change.id, None),
             }
+
             change.rule = None;
             self.active.remove(&change.id);
         }
@@ -76,6 +78,7 @@ impl PoolState {
     ) -> Vec<Rule> {
         let names = rules.iter().flat_map(Rule::pool_names).cloned().collect();
         self.relayed.set(id, names, || (version, rules.to_vec()));
+
         let served = |rule: &Rule| {
             let mut rule = self.join(rule, region).unwrap_or_else(|| rule.clone());
             let extensions = RuleExtensions::of(&rule).clone();
@@ -87,7 +90,8 @@ impl PoolState {
         rules.iter().map(served).filter(|rule| !rule.targets().is_empty()).collect()
     }
 
-    /// Like `Pools::join`, which does not know which targets have a fallback.
+    /// Joins a rule with its pools like `Pools::join`, and also records which pool targets have a
+    /// fallback.
     fn join(&self, rule: &Rule, region: &str) -> Option<Rule> {
         let mut joined = self.pools.join(rule, region)?;
         let mut extensions = RuleExtensions::of(rule).clone();
@@ -97,6 +101,7 @@ impl PoolState {
                 .fallbacks
                 .extend(of_source.and_then(|all| all.get(&target.address)).cloned());
         }
+
         joined.filters = rule.listed_filters().cloned().chain(extensions.into_entry()).collect();
         Some(joined)
     }
@@ -105,6 +110,7 @@ impl PoolState {
         if pool.is_none() {
             self.fallbacks.remove(id);
         }
+
         for name in self.pools.set(id, pool) {
             self.lists.sweep(Some(&name));
             self.outdated_active.extend(self.active.of(&name).cloned());
@@ -114,27 +120,29 @@ impl PoolState {
 }
 
 impl RoutesState {
-    /// Whether any rule uses a pool, so that a small change may compile many rules.
+    /// Whether any rule uses a pool. If so, a small change may recompile many rules.
     pub fn has_pool_users(&self) -> bool {
         !self.pools.active.is_empty() || !self.pools.relayed.is_empty()
     }
 
-    /// The targets of a rule with those of its pools. Similar rules get the same list.
+    /// The target list of a rule, including the targets of its pools. Similar rules share one list.
     pub(super) fn target_list(&mut self, id: &RuleId, rule: &Rule) -> Arc<TargetList> {
         if let Some(list) = self.pools.lists.find(rule) {
             return list;
         }
+
         let mut joined = self.pools.join(rule, &self.region).map(Box::new);
         if let Some(Rule { action: Action::Forward(targets), .. }) = joined.as_deref_mut() {
             expect_distances(targets, &self.region);
         }
+
         let list = self.compile_targets(id, joined.as_deref().unwrap_or(rule));
         let list = Arc::new(TargetList { joined, ..list });
         self.pools.lists.add(rule, &list);
         list
     }
 
-    /// Gives the rules whose pools have changed their new targets.
+    /// Updates the targets of the rules whose pools have changed.
     pub(super) fn join_changed_pools(&mut self) {
         for id in std::mem::take(&mut self.pools.outdated_active) {
             if let Some(held) = self.table.route(&id).filter(|it| it.rule.pools.is_some()).cloned()
@@ -142,6 +150,7 @@ impl RoutesState {
                 self.renew_targets(&held);
             }
         }
+
         for id in std::mem::take(&mut self.pools.outdated_relayed) {
             if let Some((version, rules)) = self.pools.relayed.source(&id).cloned() {
                 self.set_other_versions(&id, version, &rules);
@@ -159,6 +168,7 @@ impl RoutesState {
         {
             pools.departed = Some(Box::new(departed));
         }
+
         let ActiveRule { stats, policy, version, .. } = &held.payload;
         let payload = ActiveRule {
             upstreams: Upstreams::new(list, stats),
@@ -166,17 +176,19 @@ impl RoutesState {
             policy: policy.clone(),
             version: *version,
         };
+
         let route = Arc::new(held.with_targets_of(rule, payload));
         self.table.insert(route.clone());
         self.announce(&route);
     }
 }
 
-/// The rule as a node in `region` uses it, knowing whether it is at home.
+/// Adapts a rule that has a `home` to a node in `region`. Other rules are returned unchanged.
 pub(super) fn localized(written: &Arc<Rule>, region: &str) -> Arc<Rule> {
     if written.home.is_none() {
         return written.clone();
     }
+
     let mut rule = Rule::clone(written);
     rule.locate_home(region);
     if let Action::Forward(targets) = &mut rule.action {

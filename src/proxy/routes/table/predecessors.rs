@@ -1,5 +1,5 @@
-//! What a rule's targets have shown before they were replaced. That decides how their successors are
-//! used until their first health check.
+//! Records which of a rule's targets were in service before they were replaced. This decides how
+//! the new targets are used until their first health check.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use tradewind_routing::balance::pick::Scope;
 
 use crate::routes::active::{ActiveRoute, RouteTargets, Unchecked};
 
-/// The parts of a rule that were in service.
+/// The names, the pools and the first level that were in service in a rule's previous route.
 #[derive(Default)]
 pub(super) struct Predecessors<'r> {
     names: BTreeSet<&'r TargetAddress>,
@@ -22,14 +22,17 @@ impl<'r> Predecessors<'r> {
         let mut found = Predecessors::default();
         let upstreams = &route.payload.upstreams;
         let cells = route.payload.cells();
+
         for (index, upstream) in upstreams.iter().enumerate() {
             let candidate = upstream.candidate(&cells);
             if candidate.weight == 0 || candidate.is_out_of_service() {
                 continue;
             }
+
             let level =
                 upstreams.steering().and_then(|it| it.placed[index].ok()).unwrap_or_default();
             found.first_level = found.first_level.into_iter().chain([level]).min();
+
             let target = route.target(index);
             if candidate.last_resort < Some(Scope::Set) {
                 found.names.insert(&target.address);
@@ -41,8 +44,10 @@ impl<'r> Predecessors<'r> {
         found
     }
 
-    /// A name or a pool that was in service keeps its requests, and one that had lost them to a later level
-    /// gets none back.
+    /// Decides how a new target is used until its first health check.
+    ///
+    /// A name or pool that was in service keeps its requests. If requests had failed over to a
+    /// later level, they stay there.
     pub(super) fn unchecked(&self, target: &Target, level: Level) -> Unchecked {
         if self.names.contains(&target.address) {
             Unchecked::LastResort(Scope::Name)

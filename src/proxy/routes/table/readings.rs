@@ -1,4 +1,4 @@
-//! What the state of the targets shows, for people and for peers. A host name has one row, however many
+//! Reports the state of the targets to operators and peers. A host name has one row, however many
 //! replicas it has.
 
 use std::collections::BTreeMap;
@@ -19,8 +19,8 @@ use crate::routes::unmeasured::Unmeasured;
 use crate::routes::whole_targets::WholeTargets;
 
 impl RoutesState {
-    /// The latency estimates of all targets, one row per address. Of several server names or replicas, that
-    /// with the most samples is reported.
+    /// The latency estimates of all targets, one row per address. If an address has several server
+    /// names or replicas, the one with the most samples is reported.
     pub fn latency_rows(&self, now: Moment) -> Vec<LatencyInfoRow> {
         let all: Vec<_> = self.states().collect();
         let row = |same: &[Arc<TargetState>]| {
@@ -30,10 +30,12 @@ impl RoutesState {
             let (_, readings) = read.max_by_key(|(is_current, it)| (*is_current, it.samples))?;
             Some(readings.row(same[0].endpoint.address.to_string()))
         };
+
         all.chunk_by(|a, b| a.endpoint.address == b.endpoint.address).filter_map(row).collect()
     }
 
-    /// The replicas of targets where they differ: one of them is out of service, or much slower.
+    /// Lists the replicas of each target that has one out of service, or one much slower than the
+    /// fastest.
     pub fn address_rows(&self, now: Moment) -> BTreeMap<String, Vec<AddressLatency>> {
         let mut found = BTreeMap::new();
         for rule in self.table.routes().map(|route| &route.payload) {
@@ -48,10 +50,11 @@ impl RoutesState {
                 }
             }
         }
+
         found
     }
 
-    /// What speaks against targets, in plain words, by the target.
+    /// Describes why targets are avoided, by target address.
     pub fn handicaps(&self, now: Moment) -> BTreeMap<String, String> {
         let found = self.find_in_cells(|target| match target.standing(now) {
             Standing::Ejected | Standing::HalfOpen => Some(Handicap::Ejected),
@@ -60,14 +63,16 @@ impl RoutesState {
         found.into_iter().map(|(address, it)| (address.to_string(), it.to_string())).collect()
     }
 
-    /// The targets that are ejected for any rule, or on trial after that; in order, once per address.
+    /// The addresses of the targets that are ejected or half-open for any rule, sorted and without
+    /// duplicates.
     pub fn ejected(&self, now: Moment) -> Vec<Arc<TargetAddress>> {
         let is_out =
             |it: Candidate<'_>| matches!(it.standing(now), Standing::Ejected | Standing::HalfOpen);
         self.find_in_cells(|target| is_out(target).then_some(())).into_keys().collect()
     }
 
-    /// Looks at each target as all rules see it, and then as those see it that have ejected it.
+    /// Applies `find` to the shared state of each target, and then to the view of each rule that
+    /// has ejected a target. An address is returned only if all its replicas have a finding.
     fn find_in_cells<T>(
         &self,
         find: impl Fn(Candidate<'_>) -> Option<T>,
@@ -78,6 +83,7 @@ impl RoutesState {
                 targets.add(&known.endpoint, finding);
             }
         };
+
         self.states().for_each(|known| visit(&known, Candidate::new(&known.cell)));
         for route in self.table.routes() {
             let cells = route.payload.cells();
@@ -89,16 +95,16 @@ impl RoutesState {
                     .for_each(|it| visit(&it.known, Candidate::seen_by(&cells, &it.known.cell)));
             }
         }
+
         targets.found
     }
 
-    /// In the order of their addresses.
+    /// The states of all live targets, sorted by address.
     fn states(&self) -> impl Iterator<Item = Arc<TargetState>> {
         self.targets.values().filter_map(Weak::upgrade)
     }
 
-    /// The remaining retry budget of each rule that has used some of it recently; `limit` rules at
-    /// the most.
+    /// The remaining retry budgets of up to `limit` rules that have recently used some of theirs.
     pub fn retry_budgets(&self, limit: usize, now: Moment) -> Vec<(RuleId, f64)> {
         let left = |route: &Arc<ActiveRoute>| {
             let policy = &route.rule.retry.budget;
@@ -107,7 +113,7 @@ impl RoutesState {
         self.table.routes().filter_map(left).take(limit).collect()
     }
 
-    /// Targets without a recent sample of this node; in order, once per address.
+    /// The targets for which this node has no recent latency sample, sorted by address.
     pub fn unknown_targets(&self, now: Moment) -> Unmeasured {
         let unknown = self.states().filter(|known| !known.cell.is_sampled(now));
         Unmeasured(unknown.map(|known| Arc::downgrade(&known)).collect())
@@ -118,7 +124,7 @@ impl RoutesState {
         Unmeasured(std::mem::take(&mut self.new_targets))
     }
 
-    /// Targets without recent traffic; `limit` at the most.
+    /// Up to `limit` directly reachable targets without recent traffic.
     pub(crate) fn unvisited(&self, limit: usize, now: Moment) -> Vec<Arc<TargetState>> {
         let known = self.states().filter(|known| known.endpoint.is_current());
         let is_here =
@@ -126,13 +132,15 @@ impl RoutesState {
         known.filter(is_here).filter(|known| known.cell.is_unvisited(now)).take(limit).collect()
     }
 
-    /// Uses the estimates of peers for targets without samples here; returns for how many.
+    /// Imports the latency estimates of peers for targets without local samples. Returns the number
+    /// of imported estimates.
     pub fn import(&self, priors: &BTreeMap<Arc<TargetAddress>, Prior>, now: Moment) -> usize {
         let mut taken = 0;
         if priors.is_empty() {
-            // The usual case, in which the loop over all rules is skipped.
+            // This is the usual case, so the loop over all rules is worth skipping.
             return taken;
         }
+
         for route in self.table.routes() {
             let ActiveRule { upstreams, stats, .. } = &route.payload;
             let (mut told, mut sum) = (0u32, 0.0);
@@ -142,10 +150,12 @@ impl RoutesState {
                     (told, sum) = (told + 1, sum + prior.svc_ms);
                 }
             }
+
             if told > 0 {
                 stats.selector.import(sum / f64::from(told));
             }
         }
+
         taken
     }
 }

@@ -1,4 +1,5 @@
-//! Lets rules that use the same pools or host names alike share one list of targets.
+//! Lets rules share one target list if they use the same pools or host names with the same
+//! settings.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Weak};
@@ -12,14 +13,15 @@ use tradewind_model::rule::{Rule, Target, TargetAddress};
 use crate::routes::active::TargetList;
 use crate::routes::checks;
 
-/// The lists of one pool or name that further rules can share. Rules of one operator follow few patterns.
+/// The maximum number of shareable lists for one pool or name. The rules of one operator follow few
+/// patterns.
 const MAX_LISTS: usize = 32;
 
-/// The latest target lists.
+/// The most recent target lists, which further rules can share.
 #[derive(Default)]
 pub(super) struct SharedLists(BTreeMap<Source, VecDeque<(ListKey, Weak<TargetList>)>>);
 
-/// The first pool of a rule, or else the host of its first target.
+/// The key by which lists are grouped: a rule's first pool, or else the host of its first target.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Source {
     Pool(PoolName),
@@ -38,7 +40,7 @@ struct ListKey {
 }
 
 impl SharedLists {
-    /// The list of a similar rule, if it has the present replicas.
+    /// Finds the list of a rule with the same settings, unless its DNS replicas are outdated.
     pub(super) fn find(&self, rule: &Rule) -> Option<Arc<TargetList>> {
         let lists = self.0.get(&Source::of(rule)?)?;
         let key = ListKey::of(rule);
@@ -46,7 +48,7 @@ impl SharedLists {
         list.names.iter().all(|(name, replicas)| name.replicas() == *replicas).then_some(list)
     }
 
-    /// Offers the list of a rule to others, if it has pools or several replicas.
+    /// Makes a rule's list available for sharing, if it has pools or several replicas.
     pub(super) fn add(&mut self, rule: &Rule, list: &Arc<TargetList>) {
         if (rule.pools.is_some() || !list.target_indexes.is_empty())
             && let Some(source) = Source::of(rule)
@@ -57,7 +59,7 @@ impl SharedLists {
         }
     }
 
-    /// Forgets the lists that no rule has any more, and those with a pool that has `changed`.
+    /// Removes the lists that no rule uses any more, and those that contain the pool `changed`.
     pub(super) fn sweep(&mut self, changed: Option<&PoolName>) {
         let is_outdated = |key: &ListKey| key.entries.iter().any(|it| Some(&it.name) == changed);
         self.0.retain(|_, lists| {

@@ -20,15 +20,17 @@ use crate::upstream::endpoint::{Endpoint, Fallback, TargetKey};
 use crate::upstream::names::Replica;
 
 impl RoutesState {
-    /// The list of a rule that has the targets of its pools.
+    /// Compiles the target list of a rule, which must already be joined with its pools.
     pub(super) fn compile_targets(&mut self, id: &RuleId, rule: &Rule) -> TargetList {
         let resolve = |target: &Target| self.names.resolved(&target.address, &self.region);
         let names: Vec<_> = rule.targets().iter().map(resolve).collect();
+
         let steering = RuleSteering::of(rule, &self.region);
         let weights = steering.as_ref().map(|it| levels::weights(rule, &it.placed));
         // A relay also checks the targets that only other nodes use, and reports the results.
         let serves_others = self.relay_routes.is_some()
             && is_used_from_elsewhere(rule.region_preferences(), &self.region);
+
         let sets = sets::number(rule.targets());
         let rule_hash = hash::identity(id.as_str().as_bytes());
         let replaced = rule.health.active.as_ref().and_then(|_| self.table.route(id)).cloned();
@@ -41,6 +43,7 @@ impl RoutesState {
             let is_relayed =
                 serves_others && RuleExtensions::of(rule).is_relayed_by(target, &self.region);
             let replicas = replicas(names[index].as_ref());
+
             for replica in &replicas {
                 let (known, check) = if level.is_ok() || is_relayed {
                     let known = self.state_of(target, replica, rule);
@@ -55,10 +58,12 @@ impl RoutesState {
                     );
                     (known, check)
                 } else {
-                    // It is not among `targets`, so that nothing probes it or asks peers about it.
+                    // A left-out target is not added to `self.targets`, so that nothing probes it
+                    // or asks peers about it.
                     let cell = TargetCell::new(target.latency_hint);
                     (new_state(endpoint(target, None, None), cell), None)
                 };
+
                 upstreams.push(Upstream {
                     known,
                     check,
@@ -75,13 +80,16 @@ impl RoutesState {
         if upstreams.len() == sets.len() {
             target_indexes.clear();
         }
+
         let endpoints = upstreams.iter().map(|it| &it.known.endpoint);
         if let Some(sticky) = steering.as_ref().and_then(|it| it.sticky.as_ref()) {
             sticky.set_values(endpoints.clone(), &self.cookie_key);
         }
+
         let mut addresses: Vec<_> = endpoints.map(|it| it.address.clone()).collect();
         addresses.sort();
         addresses.dedup();
+
         TargetList {
             has_relayed: addresses.iter().any(|it| it.via.is_some()),
             upstreams: upstreams.into(),
@@ -128,6 +136,7 @@ impl RoutesState {
             self.new_targets.push(Arc::downgrade(&known));
             known
         });
+
         known.endpoint.learned.idle_limit.state(target.idle_timeout);
         if !target.region.is_empty() {
             known.cell.set_region(hash::quick(target.region.to_lowercase().as_bytes()));
@@ -135,11 +144,15 @@ impl RoutesState {
         if let Some(hint) = target.latency_hint {
             known.cell.hint(hint);
         }
+
         known
     }
 
-    /// The only replica of a name takes over what was learned before the name was resolved. Any other one
-    /// shares the state of the name with its siblings, and is assumed to be as far away.
+    /// Creates the load balancing state of a new replica.
+    ///
+    /// If it is the name's only replica, it inherits what was learned before the name was resolved.
+    /// Otherwise it shares the name's state with its siblings, and is assumed to be as far away as
+    /// they are.
     fn cell_of_new_replica(&self, endpoint: &Endpoint) -> TargetCell {
         let with = |ip: Option<IpAddr>| -> TargetKey {
             let (address, server_name, http1_only, trust, fallback, _) = endpoint.key();
@@ -147,12 +160,14 @@ impl RoutesState {
         };
         let of_name = self.targets.range(with(None)..=with(Some([u8::MAX; 16].into())));
         let others: Vec<_> = of_name.filter_map(|(_, known)| known.upgrade()).collect();
+
         if let [only] = &others[..]
             && only.endpoint.ip().is_none()
             && endpoint.replica_count() == 1
         {
             return only.cell.share();
         }
+
         let name = others.iter().find_map(|it| it.cell.name());
         let cell = name.unwrap_or(&TargetCell::new(None)).new_replica();
         let net_ms = others.iter().map(|it| it.cell.net_ms()).find(|ms| *ms > 0.0);
@@ -169,7 +184,8 @@ fn pool_identities(joined: &Rule) -> Box<[Option<u64>]> {
     pools.map(|pool| Some(hash::identity(pool?.as_bytes()))).collect()
 }
 
-/// One entry for each endpoint of a target with this name, or with an IP address.
+/// Returns one entry for each endpoint of a target. A target without a DNS name has a single
+/// `None`, and an unresolved name has one replica without an address.
 fn replicas(name: Option<&ResolvedName>) -> Vec<Option<Arc<Replica>>> {
     let Some((name, ips)) = name else { return vec![None] };
     let ips = ips.iter().copied().map(Some).chain(ips.is_empty().then_some(None));
@@ -191,6 +207,7 @@ fn new_state(endpoint: Endpoint, cell: TargetCell) -> Arc<TargetState> {
     let text = endpoint.address.to_string();
     let identity = hash::identity(text.as_bytes());
     let of_replica = |ip| hash::identity(format!("{text} {ip}").as_bytes());
+
     Arc::new(TargetState {
         identity,
         replica_identity: endpoint.ip().map_or(identity, of_replica),

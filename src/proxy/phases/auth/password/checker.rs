@@ -13,19 +13,21 @@ use super::pool::{Check, HashPool, Requester};
 use crate::exchange::Exchange;
 use crate::phases::auth::results::{Digest, Key, Results};
 
-/// How long a right password is remembered after its last use. Users who are active therefore never
-/// wait in the queue again. A changed hash takes effect at once, because it is part of the key.
+/// How long a correct password is remembered after its last use. Active users therefore never wait
+/// in the queue again. A changed hash takes effect at once, because it is part of the key.
 const RIGHT_LIFETIME: Duration = Duration::from_secs(60);
-/// How long a wrong password is not checked again.
+/// How long a wrong password is refused without a new check.
 const WRONG_LIFETIME: Duration = Duration::from_secs(5);
 
 /// Checks passwords for all traffic threads of a node.
 #[derive(Debug)]
 pub(crate) struct PasswordChecker {
-    /// A random key, without which no password can be recovered from what is remembered.
+    /// The random key of the digests. Without it, no password can be recovered from the remembered
+    /// results.
     secret: [u8; 32],
     right: Arc<Results<()>>,
-    /// These are kept apart, so that guesses cannot displace the right passwords.
+    /// The wrong passwords. They are stored separately, so that guesses cannot evict the correct
+    /// ones.
     wrong: Arc<Results<()>>,
     pool: HashPool,
 }
@@ -60,6 +62,7 @@ impl PasswordChecker {
         if password.len() > MAX_PASSWORD_BYTES {
             return Err(AuthFailure::PasswordTooLong);
         }
+
         let clock = exchange.worker.clock;
         let hash = users.hash_of(name);
         let failure = hash.map_or(AuthFailure::UnknownUser, |_| AuthFailure::WrongPassword);
@@ -67,15 +70,18 @@ impl PasswordChecker {
         if self.right.renew(&credentials, clock.now(), RIGHT_LIFETIME) {
             return Ok(());
         }
-        // If lists shared refusals, a quick one would reveal that a name is unknown in both.
+
+        // Each user list has its own refusals. If they were shared, a quick refusal would reveal
+        // that a name is unknown in both lists.
         let key = self.key(&(credentials, Arc::as_ptr(&users.in_rule).addr()));
         if self.wrong.get(&key, clock.now()).is_some() {
             return Err(failure);
         }
+
         let hash = hash.map(str::to_owned);
         let (right, wrong) = (self.right.clone(), self.wrong.clone());
         let work = Box::new(move || {
-            // An equal check may have ended since the lookup above.
+            // An identical check may have finished since the lookup above.
             let is_right = right.get(&credentials, clock.now()).is_some()
                 || equal_time::verify(&password, hash.as_deref(), users.all().map(|it| &*it.hash));
             if is_right {
@@ -85,6 +91,7 @@ impl PasswordChecker {
             }
             is_right
         });
+
         let requester = self.requester(exchange, name);
         match self.pool.submit(Check { key, requester, work }).result().await {
             Some(true) => Ok(()),
@@ -122,7 +129,8 @@ impl UserList {
     }
 }
 
-/// What counts as one client: an IPv4 address, or the /64 that a subscriber of IPv6 usually has.
+/// The network that is treated as one client: an IPv4 address, or the /64 that an IPv6 subscriber
+/// usually has.
 fn client_network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),

@@ -1,8 +1,8 @@
 //! Verifies a password in such a way that the time of a refusal does not reveal who is in the list.
 //!
-//! A list may mix kinds of hashes and costs. For each kind in it, every refusal does the work of the
-//! most expensive hash of that kind. The user's own hash is a part of that work, and hashes whose
-//! results are discarded are the rest. A right password costs only its own hash.
+//! A list may mix hash kinds and costs. For each kind in the list, every refusal does the work of
+//! the most expensive hash of that kind. The user's own hash is a part of that work, and decoy
+//! hashes make up the rest. A correct password costs only its own hash.
 
 use std::collections::BTreeMap;
 
@@ -21,19 +21,22 @@ pub(super) fn verify<'h>(
         Some(false) => hash.and_then(HashCost::of),
         None => None,
     };
+
     for cost in padding(spent, list.filter_map(HashCost::of)) {
         passwords::compute_decoy(password, cost);
     }
     false
 }
 
-/// The hashes that a refusal still has to compute, after one of the cost `spent`.
+/// The decoy hashes that a refusal has to compute. `spent` is the cost of the hash that it has
+/// already computed.
 fn padding(spent: Option<HashCost>, list: impl Iterator<Item = HashCost>) -> Vec<HashCost> {
     let mut highest: BTreeMap<HashKind, u32> = BTreeMap::new();
     for cost in list.filter(|cost| cost.is_allowed()) {
         let work = highest.entry(cost.kind).or_default();
         *work = cost.work.max(*work);
     }
+
     let mut padding = Vec::new();
     for (kind, most) in highest {
         let done = match spent {
@@ -43,6 +46,7 @@ fn padding(spent: Option<HashCost>, list: impl Iterator<Item = HashCost>) -> Vec
                 most
             }
         };
+
         match kind {
             // Each cost doubles the work: 2^done + (2^done + … + 2^(most - 1)) = 2^most.
             HashKind::Bcrypt => padding.extend((done..most).map(|work| HashCost { kind, work })),
@@ -53,6 +57,7 @@ fn padding(spent: Option<HashCost>, list: impl Iterator<Item = HashCost>) -> Vec
             }
         }
     }
+
     padding
 }
 

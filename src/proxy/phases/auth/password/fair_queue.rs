@@ -1,11 +1,13 @@
 //! A queue in which groups take turns, and within each group its subgroups (round robin).
 //!
-//! An item is added under a path such as rule, host and client. However many items one group has,
-//! each other group of its level gets the next turn after at most one of them.
+//! An item is added under a path such as rule, host and client. However many items a group has, at
+//! most one of them is served before each other group of its level has had a turn.
 
 use std::collections::VecDeque;
 
-/// Items by paths of keys. Invariant: all paths have the same length, and no group is empty.
+/// A round-robin queue whose items are grouped by paths of keys.
+///
+/// Invariant: all paths have the same length, and no group is empty.
 pub(super) struct FairQueue<K, T> {
     /// The subgroups, in the order of their next turns.
     groups: VecDeque<(K, FairQueue<K, T>)>,
@@ -27,6 +29,7 @@ impl<K: Copy + PartialEq, T> FairQueue<K, T> {
     pub(super) fn push(&mut self, path: &[K], item: T) {
         self.len += 1;
         let Some((key, rest)) = path.split_first() else { return self.items.push_back(item) };
+
         let index = self.groups.iter().position(|(known, _)| known == key).unwrap_or_else(|| {
             self.groups.push_back((*key, FairQueue::new()));
             self.groups.len() - 1
@@ -40,9 +43,11 @@ impl<K: Copy + PartialEq, T> FairQueue<K, T> {
             self.len -= 1;
             return self.items.pop_front();
         }
+
         let mut groups = self.groups.iter_mut().enumerate();
         let (index, item) =
             groups.find_map(|(index, (_, group))| Some((index, group.pop(is_ready)?)))?;
+
         self.len -= 1;
         let served = self.groups.remove(index);
         self.groups.extend(served.filter(|(_, group)| group.len > 0));
@@ -56,6 +61,7 @@ impl<K: Copy + PartialEq, T> FairQueue<K, T> {
             Some(index) => self.groups[index].1.evict()?,
             None => self.items.pop_back()?,
         };
+
         self.len -= 1;
         self.groups.retain(|(_, group)| group.len > 0);
         Some(item)

@@ -17,34 +17,37 @@ use tradewind_model::lock::Locked;
 use super::fair_queue::FairQueue;
 use crate::phases::auth::results::Key;
 
-/// The most checks that wait. With bcrypt's usual cost, one thread needs half a minute for them.
+/// The maximum number of queued checks. With bcrypt's usual cost, one thread needs half a minute
+/// for that many.
 const MAX_WAITING: usize = 512;
 
 /// Runs password checks on threads of its own. Clones share the threads.
 #[derive(Clone)]
 pub(super) struct HashPool(Arc<Mutex<State>>);
 
-/// One computation, and for whom it is made.
+/// A password check for the pool to run.
 pub(super) struct Check {
-    /// Equal for checks that have the same result.
+    /// Identifies the check. Checks with the same key have the same result, and run only once.
     pub(super) key: Key,
     pub(super) requester: Requester,
     /// Returns whether the password is right.
     pub(super) work: Box<dyn FnOnce() -> bool + Send>,
 }
 
-/// The groups that take turns, from the widest to the narrowest.
+/// The groups of the fair queue that a check belongs to, from the widest to the narrowest.
 #[derive(Clone, Copy)]
 pub(super) struct Requester {
-    /// This comes before the host, because a client can invent any number of hosts for a wildcard.
+    /// The rule is the widest group, because a client can invent any number of hosts for a
+    /// wildcard.
     pub(super) rule: Key,
     pub(super) host: Key,
     pub(super) client: Key,
-    /// Behind a NAT, many users have one address.
+    /// The user name separates users who share one address behind a NAT.
     pub(super) user: Key,
 }
 
-/// The result of a check that waits or runs. A check whose tickets are all dropped is skipped.
+/// A handle to the result of a queued or running check. A check whose tickets are all dropped is
+/// skipped.
 pub(super) struct Ticket(watch::Receiver<Option<bool>>);
 
 struct State {
@@ -67,16 +70,18 @@ impl HashPool {
         })))
     }
 
-    /// Queues a check, unless an equal one waits or runs already.
+    /// Queues a check, unless one with the same key is already queued or running.
     pub(super) fn submit(&self, check: Check) -> Ticket {
         let mut state = self.state();
         if let Some(result) = state.results.get(&check.key) {
             return Ticket(result.subscribe());
         }
+
         let (sender, receiver) = watch::channel(None);
         state.results.insert(check.key, sender);
         let Requester { rule, host, client, user } = check.requester;
         state.waiting.push(&[rule, host, client, user], check);
+
         let first = state.start_next();
         if state.waiting.len() > MAX_WAITING
             && let Some(evicted) = state.waiting.evict()
@@ -84,6 +89,7 @@ impl HashPool {
             state.results.remove(&evicted.key);
         }
         drop(state);
+
         if let Some(first) = first {
             self.spawn(first);
         }
@@ -123,7 +129,8 @@ impl fmt::Debug for HashPool {
 }
 
 impl Ticket {
-    /// Whether the password is right; `None` if the check was dropped because too many wait.
+    /// Waits for the check and returns whether the password is correct. Returns `None` if the check
+    /// was dropped because the queue was full.
     pub(super) async fn result(mut self) -> Option<bool> {
         *self.0.wait_for(Option::is_some).await.ok()?
     }
@@ -135,11 +142,13 @@ impl State {
         if self.running.len() > self.threads_per_host {
             return None;
         }
+
         loop {
             let check = self.waiting.pop(&|check| {
                 let of_host = self.running.iter().filter(|host| **host == check.requester.host);
                 of_host.count() < self.threads_per_host
             })?;
+
             if self.results.get(&check.key).is_some_and(|result| !result.is_closed()) {
                 self.running.push(check.requester.host);
                 return Some(check);
