@@ -96,12 +96,9 @@ impl Token<'_> {
         // `crit` lists extensions that the recipient must understand, and we support none (RFC
         // 7515, section 4.1.11).
         let header = decode(header).filter(|header| header["crit"].is_null())?;
-        BASE64.decode(signature).is_ok().then_some(Token {
-            header,
-            message,
-            encoded_claims,
-            signature,
-        })
+        BASE64.decode(signature).ok()?;
+
+        Some(Token { header, message, encoded_claims, signature })
     }
 }
 

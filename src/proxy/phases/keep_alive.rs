@@ -27,10 +27,14 @@ pub(crate) async fn discard_body(exchange: &mut Exchange, failure: Option<Failur
     let progress = Progress::new(worker.clock, Instant::now());
     exchange.client.activity.reads(progress.clone());
 
-    let stays = !must_close(worker, failure) && !is_crowded(worker);
-    // The future is boxed because it is rarely needed: most requests have no body, or send it to a
-    // target.
-    if stays && Box::pin(unused_body::discard(&mut body, &exchange.parts.headers)).await {
+    if must_close(worker, failure) || is_crowded(worker) {
+        return;
+    }
+
+    // The future is boxed because it is rarely needed: most requests have no body, or send it
+    // to a target.
+    let is_discarded = Box::pin(unused_body::discard(&mut body, &exchange.parts.headers)).await;
+    if is_discarded {
         progress.set_discarded();
     }
 }
@@ -113,7 +117,8 @@ fn ends_for_drain(exchange: &Exchange, status: StatusCode) -> bool {
         return false;
     }
 
-    let (since, spread) = (worker.clock.instant(since).into(), worker.bounds.drain_spread);
+    let since = worker.clock.instant(since).into();
+    let spread = worker.bounds.drain_spread;
     let draw = || worker.rng.borrow_mut().random();
     client.activity.drain_deadline(since, spread, draw) <= Instant::now()
 }

@@ -131,7 +131,14 @@ impl RequestCopy {
 
         let mut body = None;
         if let Some(awaited) = awaited {
-            body = Some(awaited.await.ok()?.map_err(|why| *result = why).ok()?);
+            match awaited.await.ok()? {
+                Ok(copied) => body = Some(copied),
+                Err(failure) => {
+                    *result = failure;
+                    return None;
+                }
+            }
+
             // A new exchange restarts the timeouts, so that a slow upload does not shorten the
             // target's time.
             exchange = exchange.for_mirror(exchange.parts.clone(), exchange.route.clone()?);
@@ -152,7 +159,10 @@ impl RequestCopy {
         *result = result_of(outcome::of_head(head.status, &head.headers, exchange.call.is_some()));
 
         while let Some(frame) = body.frame().await {
-            let frame = frame.map_err(|_| *result = MirrorResult::Failed).ok()?;
+            let Ok(frame) = frame else {
+                *result = MirrorResult::Failed;
+                return None;
+            };
             if let (Some(trailers), Some(_)) = (frame.trailers_ref(), exchange.call) {
                 *result = result_of(outcome::of_grpc_status(trailers));
             }

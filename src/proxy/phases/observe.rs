@@ -34,7 +34,8 @@ pub(crate) fn begin(exchange: &mut Exchange) {
 pub(super) fn begin_trace(exchange: &mut Exchange) {
     if let Some(tracer) = &exchange.worker.tracer {
         let rng = &mut *exchange.worker.rng.borrow_mut();
-        let (scheme, client) = (exchange.scheme(), exchange.client_text());
+        let scheme = exchange.scheme();
+        let client = exchange.client_text();
         let id = exchange.request_id();
         let trace = RequestTrace::begin(tracer, &exchange.parts, scheme, client, id, rng);
         exchange.trace = Some(exchange.recorder.trace(trace));

@@ -18,7 +18,8 @@ use crate::routes::active::ActiveRoute;
 
 /// Whether the request matches a `ready` rule. This also works before admission has parsed the URL.
 pub(crate) fn is_check(exchange: &Exchange) -> bool {
-    let (routes, parts) = (exchange.worker.routes.load(), &exchange.parts);
+    let routes = exchange.worker.routes.load();
+    let parts = &exchange.parts;
     let Ok(path) = url::path(&parts.uri, &parts.method) else { return false };
     if !routes.may_be_readiness_check(&path) {
         return false;

@@ -96,7 +96,11 @@ pub(crate) fn respond_elsewhere(
 /// Requests at a named port and HTTP/1.0 requests without a host are exempt, because they have no
 /// such URL.
 pub(crate) fn require_https(port: Option<u16>, exchange: &Exchange) -> Result<(), Reply> {
-    let (Some(port), None) = (port, exchange.client.port) else { return Ok(()) };
+    let Some(port) = port else { return Ok(()) };
+    if exchange.client.port.is_some() {
+        return Ok(());
+    }
+
     let url = exchange.url();
     match to_https(port, &url) {
         Some(response) if !acme::is_for_passed_host(&exchange.worker.routes.load(), &url) => {
@@ -166,8 +170,8 @@ impl<'r> Location<'r> {
 
         // By default, the request's port is kept only if the scheme and the host stay the same.
         let received = || {
-            let same = rule.host.is_none() && scheme == url.scheme;
-            url.authority.port().filter(|_| same)
+            let is_same_origin = rule.host.is_none() && scheme == url.scheme;
+            if is_same_origin { url.authority.port() } else { None }
         };
         let port = match rule.port {
             Some(REQUESTED_PORT) => url.authority.port(),

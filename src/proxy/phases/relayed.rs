@@ -137,9 +137,12 @@ fn is_admitted(exchange: &Exchange) -> bool {
 /// Finds the rule and the target index that a request names. Returns `None` if this node does not
 /// relay to that target.
 fn relayed_target(exchange: &Exchange) -> Option<(Arc<ActiveRoute>, usize)> {
-    let (worker, headers) = (&exchange.worker, &exchange.parts.headers);
+    let worker = &exchange.worker;
+    let headers = &exchange.parts.headers;
     let text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
-    let (rule, target) = (text(relay_headers::RULE)?, text(relay_headers::TARGET)?);
+
+    let rule = text(relay_headers::RULE)?;
+    let target = text(relay_headers::TARGET)?;
     let digest = text(relay_headers::SETTINGS).and_then(|text| u64::from_str_radix(text, 16).ok());
     worker.routes.load().relay_routes.as_ref()?.find(&RuleId::parse(rule)?, target, digest)
 }
@@ -251,16 +254,16 @@ fn outgoing_url(parts: &request::Parts) -> OutgoingUrl {
 
 /// Reads the sending node's timeout for the response head, and its deadline for the whole response.
 fn deadlines(headers: &HeaderMap, begun: Instant) -> (Duration, Option<Instant>) {
-    let said = headers.get(relay_headers::DEADLINE).and_then(|value| value.to_str().ok());
-    let mut said = said.unwrap_or_default().split(' ').map(|text| {
+    let header = headers.get(relay_headers::DEADLINE).and_then(|value| value.to_str().ok());
+    let mut timeouts = header.unwrap_or_default().split(' ').map(|text| {
         let millis = text.parse().unwrap_or(MAX_DEADLINE_MS).min(MAX_DEADLINE_MS);
         // The margin lets the sending node time out first, so that it knows the cause of the
         // failure.
         Duration::from_millis(millis) + DEADLINE_MARGIN
     });
 
-    let head = said.next().unwrap_or(Duration::from_millis(MAX_DEADLINE_MS));
-    (head, said.next().map(|left| begun + left))
+    let head = timeouts.next().unwrap_or(Duration::from_millis(MAX_DEADLINE_MS));
+    (head, timeouts.next().map(|left| begun + left))
 }
 
 /// The longest timeout that a sending node may ask for: one day.

@@ -32,8 +32,11 @@ pub(crate) fn set_cookie(exchange: &Exchange, response: &mut Response<ProxyBody>
         return;
     }
 
-    let (rule, visit, values) = (&route.payload, exchange.sticky, sticky.values.load());
-    let (clock, named_tag) = (exchange.worker.clock, exchange.replica_tag);
+    let rule = &route.payload;
+    let visit = exchange.sticky;
+    let values = sticky.values.load();
+    let clock = exchange.worker.clock;
+    let named_tag = exchange.replica_tag;
     let bound = visit.target.and_then(|named| rule.bound_target(named, visit, named_tag));
 
     // A visitor does not move to a target that was only chosen for a comparison, or that has

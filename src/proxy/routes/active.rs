@@ -367,9 +367,8 @@ impl ActiveRule {
                 let all = state.counters.get_or_init(|| vec![OnceLock::new(); targets].into());
                 Some(all.get(list.target_index(index))?.get_or_init(|| {
                     let histograms = MIN_HISTOGRAMS.max(HISTOGRAMS / Arc::strong_count(list));
-                    self.stats
-                        .counters
-                        .target(&list.upstreams[index].known.endpoint.address, histograms)
+                    let address = &list.upstreams[index].known.endpoint.address;
+                    self.stats.counters.target(address, histograms)
                 }))
             }
             Upstreams::None => None,
@@ -417,8 +416,12 @@ impl ActiveRule {
             return Some(index);
         }
 
-        let values =
-            self.upstreams.sticky().filter(|_| tag != ReplicaTag::default())?.values.load();
+        let sticky = self.upstreams.sticky()?;
+        if tag == ReplicaTag::default() {
+            return None;
+        }
+
+        let values = sticky.values.load();
         self.upstreams.replicas_of(index).find(|at| values.tag(*at) == tag)
     }
 
@@ -514,7 +517,10 @@ impl Upstream {
     /// The target's current error. If `fails` is false, the last recorded error is cleared.
     pub fn error(&self, fails: bool) -> Option<TargetError> {
         let mut last = self.known.last_error.locked();
-        *last = last.filter(|_| fails);
+        if !fails {
+            *last = None;
+        }
+
         if self.has_lost_name() { Some(TargetError::NameGone) } else { *last }
     }
 

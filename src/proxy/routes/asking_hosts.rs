@@ -53,11 +53,15 @@ impl AskingHosts {
         let authorities = CertificateAuth::of(rule).flat_map(|it| &it.authorities);
         let names: Vec<Authority> = authorities.map(|der| (name(der), Ports::of(rule))).collect();
         let mut keys: Vec<String> = rule.hosts.iter().map(key).collect();
-        keys.extend(rule.hosts.is_empty().then(|| ANY_NAME.to_owned()));
+        if rule.hosts.is_empty() {
+            keys.push(ANY_NAME.to_owned());
+        }
 
         for key in &keys {
             let counts = self.counts.entry(key.clone()).or_default();
-            names.iter().for_each(|name| *counts.entry(name.clone()).or_default() += 1);
+            for name in &names {
+                *counts.entry(name.clone()).or_default() += 1;
+            }
         }
         self.rules.insert(id.clone(), Arc::new(AskingRule { keys, names }));
     }

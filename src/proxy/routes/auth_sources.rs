@@ -277,7 +277,8 @@ impl Dependency {
 
 /// Returns a fault if all targets of an auth service's rule fail.
 fn outage(rule: &ActiveRule, now: Moment) -> Option<Fault> {
-    let (targets, cells) = (&rule.upstreams, rule.cells());
+    let targets = &rule.upstreams;
+    let cells = rule.cells();
     let fails = |target: &Upstream| {
         let cell = cells.of(&target.known.cell);
         !matches!(target.standing(&cells, now), Standing::Ready | Standing::Unknown)

@@ -27,9 +27,9 @@ pub(crate) fn question(service: &str) -> Bytes {
 /// Whether a response body is exactly one message with the status SERVING.
 pub(crate) fn is_serving(frame: &[u8]) -> bool {
     let Some((&[0, a, b, c, d], message)) = frame.split_first_chunk() else { return false };
-    let whole = usize::try_from(u32::from_be_bytes([a, b, c, d])) == Ok(message.len());
-    let said = HealthCheckResponse::decode(message).map(|answer| answer.status);
-    whole && said == Ok(i32::from(ServingStatus::Serving))
+    let is_whole = usize::try_from(u32::from_be_bytes([a, b, c, d])) == Ok(message.len());
+    let status = HealthCheckResponse::decode(message).map(|response| response.status);
+    is_whole && status == Ok(i32::from(ServingStatus::Serving))
 }
 
 const PREFIX: usize = 5;

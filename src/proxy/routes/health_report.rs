@@ -55,14 +55,18 @@ impl FailingChecks {
     /// The checks that fail now at all replicas of their target.
     pub(crate) fn report(&self) -> HealthReport {
         self.prune();
-        let (mut replicas, mut report) = (BTreeMap::<u64, usize>::new(), HealthReport::default());
+
+        let mut replicas = BTreeMap::<u64, usize>::new();
+        let mut report = HealthReport::default();
         let failing: Vec<_> = self.0.locked().values().filter_map(Weak::upgrade).collect();
         for check in failing.iter().filter(|check| check.endpoint.is_current()) {
             let all = check.endpoint.replica_count();
             for host in check.hosts().iter().filter(|host| host.is_down_here()) {
                 let failing = replicas.entry(host.id).or_default();
                 *failing += 1;
-                report.0.extend((*failing >= all).then_some(host.id));
+                if *failing >= all {
+                    report.0.insert(host.id);
+                }
             }
         }
 

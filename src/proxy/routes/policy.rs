@@ -83,8 +83,9 @@ pub(crate) struct RecentPolicies(VecDeque<Weak<RulePolicy>>);
 
 impl RulePolicy {
     fn of(id: &RuleId, rule: &Rule, sources: &AuthSources) -> RulePolicy {
-        let (filters, extensions) =
-            (filters::activate(id, &rule.filters), RuleExtensions::of(rule));
+        let filters = filters::activate(id, &rule.filters);
+        let extensions = RuleExtensions::of(rule);
+
         RulePolicy {
             balance: rule.balance.clone(),
             has_bounded_load: extensions.has_bounded_load,
@@ -171,8 +172,8 @@ impl RulePolicy {
 
         // Passed-through connections are exempt from site limits. They last for hours, and would
         // use up the limit for the requests of the site's other hosts.
-        let limiting = sites.iter().filter(|_| first.passthrough.is_none());
-        let site_limits = limiting.filter_map(|site| {
+        let limiting = if first.passthrough.is_none() { sites } else { &[] };
+        let site_limits = limiting.iter().filter_map(|site| {
             let most = site.payload.policy.limits.max_in_flight?;
             Some(SiteLimit { most, stats: site.payload.stats.clone() })
         });

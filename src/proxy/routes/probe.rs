@@ -29,7 +29,9 @@ use crate::upstream::pool::{Lease, Pool};
 /// Probes the target for one host. Returns `None` if this node lacks the resources for a probe, or
 /// if the target is no longer a replica of its name.
 pub(crate) async fn probe(check: &HostCheck, pool: &Rc<Pool>, clock: Clock) -> Probed {
-    let (endpoint, longest) = (probed_endpoint(check), check.health.timeout);
+    let endpoint = probed_endpoint(check);
+    let longest = check.health.timeout;
+
     let resolved = timeout(longest, pool.addresses(&endpoint)).await;
     if endpoint.ip().is_some() && !endpoint.is_current() {
         return None;
@@ -49,7 +51,8 @@ pub(crate) async fn probe(check: &HostCheck, pool: &Rc<Pool>, clock: Clock) -> P
 /// The endpoint that probes connect to. An HTTP probe at a separate port does not inherit h2c,
 /// because such a port of a gRPC server usually speaks HTTP/1.1.
 fn probed_endpoint(check: &Check) -> Endpoint {
-    let (mut endpoint, options) = (check.endpoint.clone(), &check.options);
+    let mut endpoint = check.endpoint.clone();
+    let options = &check.options;
     let own = &*endpoint.address;
 
     let has_tls =
@@ -176,7 +179,8 @@ pub(crate) async fn send(
 
 /// Whether a gRPC response is successful and reports SERVING; `None` where it is incomplete.
 async fn is_serving(mut lease: Lease) -> Option<bool> {
-    let (mut message, mut trailers) = (Vec::new(), HeaderMap::new());
+    let mut message = Vec::new();
+    let mut trailers = HeaderMap::new();
     while let Some(frame) = poll_fn(|cx| lease.poll_frame(cx)).await {
         match frame.ok()?.into_data() {
             Ok(data) if message.len() + data.len() > grpc_health::MOST_BYTES => return None,

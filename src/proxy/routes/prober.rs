@@ -89,7 +89,9 @@ impl Prober {
                     if let Some(fallback) = &check.endpoint.fallback {
                         poller.follow(&fallback.region, &check);
                     }
-                    let (check, pool) = (Arc::downgrade(&check), pool.clone());
+
+                    let check = Arc::downgrade(&check);
+                    let pool = pool.clone();
                     let probing =
                         run_check(check, gap * number, pool, self.clock, relay_routes.clone());
                     tokio::task::spawn_local(probing);
@@ -191,7 +193,9 @@ async fn run_check(
     };
 
     // An edited check may be down before its first probe.
-    check.upgrade().iter().for_each(report);
+    if let Some(check) = check.upgrade() {
+        report(&check);
+    }
     sleep(delay).await;
 
     for number in 1.. {
@@ -202,7 +206,8 @@ async fn run_check(
         // up.
         let mut separate = JoinSet::new();
         for host in round.separate_hosts() {
-            let (round, pool) = (round.clone(), pool.clone());
+            let round = round.clone();
+            let pool = pool.clone();
             separate.spawn_local(async move {
                 round.run_separate(&host, async |host| probe(host, &pool, clock).await).await;
             });

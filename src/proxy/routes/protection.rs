@@ -101,8 +101,9 @@ impl Protection {
             None => self.active.remove(id),
             Some(route) => {
                 let created = (!route.is_site()).then_some(route.created);
-                let (id, rule) = (id.clone(), route.rule.clone());
-                let guard = Guard::new(id, rule, created, Expressions::Compiled, route.clone());
+                let rule = route.rule.clone();
+                let guard =
+                    Guard::new(id.clone(), rule, created, Expressions::Compiled, route.clone());
                 self.active.insert(guard);
             }
         }

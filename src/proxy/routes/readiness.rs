@@ -120,7 +120,8 @@ impl ReadinessWatch {
             let Some(best) = best else { continue };
 
             let mut hysteresis = before.get(id).copied().unwrap_or(unobserved);
-            if hysteresis.observe(best, now) {
+            let has_failed = hysteresis.observe(best, now);
+            if has_failed {
                 failed.insert(id.clone());
             }
             self.required.insert(id.clone(), hysteresis);

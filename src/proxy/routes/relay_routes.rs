@@ -79,8 +79,10 @@ impl RelayRoutes {
 
         let first = found.next()?;
         let same = found.find(|(route, index)| Some(settings_digest(route, *index)) == digest);
-        let better = same.filter(|_| Some(settings_digest(first.0, first.1)) != digest);
-        let (route, index) = better.unwrap_or(first);
+        let (route, index) = match same {
+            Some(same) if Some(settings_digest(first.0, first.1)) != digest => same,
+            _ => first,
+        };
         Some((route.clone(), index))
     }
 

@@ -120,7 +120,9 @@ impl Region {
 
         let mut polls = JoinSet::new();
         for relay in self.relaying.relays.load().of_region(&self.name) {
-            let (endpoint, pool, clock) = (relay.endpoint.clone(), self.pool.clone(), self.clock);
+            let endpoint = relay.endpoint.clone();
+            let pool = self.pool.clone();
+            let clock = self.clock;
             let is_used = relay.is_reachable() && (!relay.is_detour() || relay.is_taken());
             if is_used && !self.unsupported.borrow().contains_key(&relay.address) {
                 let relay = relay.clone();
@@ -168,7 +170,8 @@ impl Region {
 
     /// The reachable relays whose release has no health reports.
     fn reachable_without_reports(&self) -> Vec<Arc<Relay>> {
-        let (relays, unsupported) = (self.relaying.relays.load(), self.unsupported.borrow());
+        let relays = self.relaying.relays.load();
+        let unsupported = self.unsupported.borrow();
         let reachable = relays.of_region(&self.name).iter().filter(|relay| relay.is_reachable());
         reachable.filter(|relay| unsupported.contains_key(&relay.address)).cloned().collect()
     }

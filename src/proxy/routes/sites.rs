@@ -138,7 +138,9 @@ impl Routes {
         let long: Key;
         let key = match usual.get_mut(..1 + sites.len() + protecting.len() + rule.iter().len()) {
             Some(key) => {
-                key.iter_mut().zip(numbers).for_each(|(address, number)| *address = number);
+                for (slot, number) in key.iter_mut().zip(numbers) {
+                    *slot = number;
+                }
                 &*key
             }
             None => {

@@ -132,10 +132,11 @@ impl RoutesState {
     /// Sets the node's cluster, and recomputes the values of sticky cookies. All nodes of a cluster
     /// use the same values.
     pub fn set_cluster(&mut self, cluster: Option<ClusterId>) {
-        if std::mem::replace(&mut self.cluster, cluster) == cluster {
+        if self.cluster == cluster {
             return;
         }
 
+        self.cluster = cluster;
         self.cookie_key = CookieKey::of(cluster);
         for route in self.table.routes() {
             if let Some(sticky) = route.payload.upstreams.sticky() {
@@ -224,26 +225,38 @@ impl RoutesState {
     pub fn set_other_versions(&mut self, id: &RuleId, version: Option<Version>, rules: &[Rule]) {
         let Some(relay_routes) = self.relay_routes() else { return };
         let joined = self.pools.set_relayed(id, version, rules, &self.region);
-        let route = |rule: &Rule| {
-            // The sender has matched and filtered the request: a relay needs no expressions or keys.
-            let alternatives = vec![Alternative::default()];
-            let for_targets = rule.filters.iter().filter(|it| {
-                it.settings::<Passthrough>().is_some() || it.settings::<RuleExtensions>().is_some()
-            });
-            let bare = Arc::new(Rule {
-                alternatives,
-                filters: for_targets.cloned().collect(),
-                ..rule.clone()
-            });
-            let stats: Arc<RuleStats> = Arc::default();
-            let upstreams = Upstreams::new(self.target_list(id, rule), &stats);
-            let policy = self.policies.of(id, &bare, &self.auth_sources);
-            let payload = ActiveRule { upstreams, stats, policy, version };
-            Route::compile(id.clone(), bare, WallTime(0), |_| payload).ok().map(Arc::new)
-        };
-        let routes: Vec<_> = joined.iter().filter_map(route).collect();
+        let routes: Vec<_> =
+            joined.iter().filter_map(|rule| self.compile_relayed(id, version, rule)).collect();
+
         self.names.set_relayed(id, &routes, || (version, rules.to_vec()));
         relay_routes.set_others(id, routes, Instant::now());
+    }
+
+    /// Compiles a version of a rule that serves only relayed requests.
+    fn compile_relayed(
+        &mut self,
+        id: &RuleId,
+        version: Option<Version>,
+        rule: &Rule,
+    ) -> Option<Arc<ActiveRoute>> {
+        // The sender has matched and filtered the request: a relay needs no expressions or keys.
+        let alternatives = vec![Alternative::default()];
+        let for_targets = rule.filters.iter().filter(|filter| {
+            filter.settings::<Passthrough>().is_some()
+                || filter.settings::<RuleExtensions>().is_some()
+        });
+        let bare = Arc::new(Rule {
+            alternatives,
+            filters: for_targets.cloned().collect(),
+            ..rule.clone()
+        });
+
+        let stats: Arc<RuleStats> = Arc::default();
+        let upstreams = Upstreams::new(self.target_list(id, rule), &stats);
+        let policy = self.policies.of(id, &bare, &self.auth_sources);
+        let payload = ActiveRule { upstreams, stats, policy, version };
+
+        Route::compile(id.clone(), bare, WallTime(0), |_| payload).ok().map(Arc::new)
     }
 
     /// Records in the next snapshot that the newest version of a rule is rejected, so that the requests
@@ -273,10 +286,9 @@ impl RoutesState {
     }
 
     fn snapshot(&self) -> Routes {
-        let (table, protection) = (self.table.clone(), self.protection.clone());
         Routes::new(
-            table,
-            protection,
+            self.table.clone(),
+            self.protection.clone(),
             self.former.rules(),
             self.relay_routes(),
             self.readiness.clone(),

@@ -43,9 +43,12 @@ pub(super) async fn run(
     while memmem::find(&answer, check.expect.as_bytes()).is_none() {
         let until =
             if check.selects_role { deadline.min(Instant::now() + silence) } else { deadline };
-        if answer.len() >= MAX_ANSWER_BYTES
-            || !matches!(timeout_at(until, stream.read_buf(&mut answer)).await, Ok(Ok(1..)))
-        {
+        if answer.len() >= MAX_ANSWER_BYTES {
+            return Err(ProbeFailure::UnexpectedAnswer);
+        }
+
+        let read = timeout_at(until, stream.read_buf(&mut answer)).await;
+        if !matches!(read, Ok(Ok(1..))) {
             return Err(ProbeFailure::UnexpectedAnswer);
         }
     }

@@ -28,7 +28,9 @@ impl Unmeasured {
     /// Removes the targets that have been measured or deleted, and returns the addresses of the
     /// rest. A DNS name is returned only if all its replicas remain.
     pub fn remaining(&mut self, now: Moment) -> Vec<Arc<TargetAddress>> {
-        let (mut addresses, mut names) = (Vec::new(), WholeTargets::default());
+        let mut addresses = Vec::new();
+        let mut names = WholeTargets::default();
+
         self.0.retain(|target| {
             let Some(target) = target.upgrade().filter(|it| !it.cell.is_sampled(now)) else {
                 return false;

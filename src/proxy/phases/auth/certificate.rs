@@ -29,7 +29,9 @@ pub(super) fn check(
     settings: &Arc<CertificateAuth>,
     exchange: &Exchange,
 ) -> Result<Identity, Failure> {
-    let (client, now) = (&exchange.client, UnixTime::now());
+    let client = &exchange.client;
+    let now = UnixTime::now();
+
     let decision = match client.chain() {
         Some(chain) => {
             let decision = chain.decision(settings, now.as_secs(), |it| decide(settings, it, now));

@@ -127,10 +127,8 @@ impl OpenRequest {
         };
 
         let filters = &matched.route.payload.policy.filters;
-        applying(
-            filters,
-            &filters.input(&asked, matched.route.capture(matched.alternative, &asked)),
-        )
+        let captures = matched.route.capture(matched.alternative, &asked);
+        applying(filters, &filters.input(&asked, captures))
     }
 }
 

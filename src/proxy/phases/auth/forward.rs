@@ -150,10 +150,8 @@ async fn refusal(
 fn sign_in(page: &SignInUrl, refusal: &HeaderMap, exchange: &Exchange) -> Reply {
     let url = exchange.url();
     let uri = url.uri.path_and_query().map_or("/", PathAndQuery::as_str);
-    let Ok(location) = HeaderValue::try_from(
-        page.fill(exchange.parts.method.as_str(), url.scheme, url.authority.whole, uri)
-            .into_bytes(),
-    ) else {
+    let location = page.fill(exchange.parts.method.as_str(), url.scheme, url.authority.whole, uri);
+    let Ok(location) = HeaderValue::try_from(location.into_bytes()) else {
         return Failure::Internal.into();
     };
 

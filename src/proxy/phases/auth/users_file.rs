@@ -7,7 +7,9 @@ use tradewind_rules::filters::kinds::passwords::read_line;
 /// Parses an `htpasswd` file. Returns its users, and an error message for each invalid line.
 pub fn read(content: &[u8]) -> (Vec<User>, Vec<String>) {
     let content = content.strip_prefix("\u{feff}".as_bytes()).unwrap_or(content);
-    let (mut users, mut faults) = (Vec::new(), Vec::new());
+
+    let mut users = Vec::new();
+    let mut faults = Vec::new();
     for (index, line) in content.split(|byte| *byte == b'\n').enumerate() {
         let line = line.trim_ascii();
         if line.is_empty() || line.starts_with(b"#") {

@@ -39,7 +39,8 @@ pub(super) fn look_up(
     let filters = request.filters();
     let mut caches = filters.cache.sourced(&request.input);
     let Some(filter) = caches.find(|it| request.applies(it, trace)) else { return Ok(()) };
-    let (source, settings) = (filter.source, filter.does);
+    let source = filter.source;
+    let settings = filter.does;
     if settings.off {
         trace.steps.push(request.described(source));
         return Ok(());
@@ -53,11 +54,7 @@ pub(super) fn look_up(
         return Ok(());
     }
 
-    let mut outgoing = rewritten.unwrap_or_else(|| OutgoingUrl {
-        uri: rewrite::unchanged_path(request.parts).map(Uri::from).unwrap_or_default(),
-        host: request.url.authority.field(),
-        removed_prefix: None,
-    });
+    let mut outgoing = rewritten.unwrap_or_else(|| unchanged_url(request));
     key::remove_ignored_query(settings, &mut outgoing);
 
     let template_headers = request.authenticated_headers();
@@ -79,7 +76,9 @@ pub(super) fn look_up(
     if key::has_only_sticky_cookie(request.route.payload.visit(&fields, Moment::START).0, &fields) {
         fields.remove(COOKIE);
     }
-    filters.request.applying(&request.input).for_each(|it| it.edit(&mut fields, &received));
+    for filter in filters.request.applying(&request.input) {
+        filter.edit(&mut fields, &received);
+    }
 
     let methods: Vec<&AuthMethod> = filters.auth.applying(&request.input).collect();
     let added = methods.iter().flat_map(|method| method.headers());
@@ -114,6 +113,14 @@ pub(super) fn look_up(
 
     stored_under(key, &asked, request, source, node, trace)?;
     without_targets(key, &asked, request, source, node, settings.stale_if_error)
+}
+
+fn unchanged_url(request: &Routed<'_>) -> OutgoingUrl {
+    OutgoingUrl {
+        uri: rewrite::unchanged_path(request.parts).map(Uri::from).unwrap_or_default(),
+        host: request.url.authority.field(),
+        removed_prefix: None,
+    }
 }
 
 fn describe_key(source: &KeySource<'_>, credentials: Credentials) -> String {

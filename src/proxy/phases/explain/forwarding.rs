@@ -272,7 +272,8 @@ pub(super) fn choose_target(request: &Routed<'_>, known: &[ExplainedTarget]) -> 
 
 /// Explains `retry.hedge`. Returns `None` if hedging is off.
 pub(super) fn hedging(request: &Routed<'_>) -> Option<Step> {
-    let (rule, fields) = (&request.route.payload, &request.parts.headers);
+    let rule = &request.route.payload;
+    let fields = &request.parts.headers;
     if rule.policy.hedge != Some(true) {
         return None;
     }

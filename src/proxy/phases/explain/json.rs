@@ -73,8 +73,8 @@ fn step_entry(step: &Step) -> StepEntry {
 fn why(found: &Explanation) -> String {
     let text = match (found.verdict.action, &found.rule) {
         ("invalid", None) => {
-            let (why, status) =
-                (&found.verdict.step.text, found.verdict.status_code().unwrap_or(0));
+            let why = &found.verdict.step.text;
+            let status = found.verdict.status_code().unwrap_or(0);
             return format!("rejected before a rule is looked up, {why}: {status}");
         }
         (_, None) => "no rule matches this request: 404",

@@ -17,30 +17,8 @@ const MAX_RULES: usize = 100;
 
 /// The places of a rule, sorted by set and then by distance.
 pub fn of_rule(route: &ActiveRoute, now: Moment) -> Vec<PlaceEntry> {
-    let upstreams = &route.payload.upstreams;
-    let entry = |place: ExplainedPlace| {
-        let url = |index: &usize| upstreams[*index].known.endpoint.address.to_string();
-        let first = place.targets[0];
-        let region = &route.target(first).region;
-        let mut targets: Vec<String> = place.targets.iter().map(url).collect();
-        // The replicas of a name.
-        targets.dedup();
-        PlaceEntry {
-            name: if region.is_empty() { url(&first) } else { region.clone() },
-            set: upstreams[first].set.map(|_| SetName::of(route.target(first)).to_string()),
-            targets,
-            share: round(place.share),
-            cost_ms: round(place.cost.total),
-            svc_ms: round(place.cost.svc),
-            net_ms: round(place.cost.est - place.cost.svc),
-            open_requests: place.open_requests,
-            svc_is_default: place.is_time_assumed,
-            net_is_default: place.is_distance_assumed,
-            text: text(&place),
-        }
-    };
-    let mut places: Vec<_> =
-        explanation(&route.payload, now).places.into_iter().map(entry).collect();
+    let explained = explanation(&route.payload, now).places;
+    let mut places: Vec<_> = explained.iter().map(|place| place_entry(route, place)).collect();
     places.sort_by(|a, b| a.set.cmp(&b.set).then(a.net_ms.total_cmp(&b.net_ms)));
     places
 }
@@ -54,6 +32,31 @@ pub fn of_all_rules(routes: &Routes, now: Moment) -> BTreeMap<String, Vec<PlaceE
 /// Rounds a number to three decimals for JSON output.
 pub fn round(number: f64) -> f64 {
     (number * 1e3).round() / 1e3
+}
+
+fn place_entry(route: &ActiveRoute, place: &ExplainedPlace) -> PlaceEntry {
+    let upstreams = &route.payload.upstreams;
+    let url = |index: &usize| upstreams[*index].known.endpoint.address.to_string();
+    let first = place.targets[0];
+    let region = &route.target(first).region;
+
+    let mut targets: Vec<String> = place.targets.iter().map(url).collect();
+    // The replicas of a DNS name all have the same URL.
+    targets.dedup();
+
+    PlaceEntry {
+        name: if region.is_empty() { url(&first) } else { region.clone() },
+        set: upstreams[first].set.map(|_| SetName::of(route.target(first)).to_string()),
+        targets,
+        share: round(place.share),
+        cost_ms: round(place.cost.total),
+        svc_ms: round(place.cost.svc),
+        net_ms: round(place.cost.est - place.cost.svc),
+        open_requests: place.open_requests,
+        svc_is_default: place.is_time_assumed,
+        net_is_default: place.is_distance_assumed,
+        text: text(place),
+    }
 }
 
 fn text(place: &ExplainedPlace) -> String {

@@ -115,9 +115,8 @@ pub(super) fn check_limits(request: &Routed<'_>, trace: &mut Trace) -> Flow {
         let client = limit.client(&received);
         let wait = request.node.and_then(|node| node.limiter.wait_of(limit, &client, &node.clock));
         let Some(wait) = wait else {
-            trace
-                .steps
-                .push(request.step(filter.source, format!("counts toward a limit of {rate}")));
+            let text = format!("counts toward a limit of {rate}");
+            trace.steps.push(request.step(filter.source, text));
             continue;
         };
 

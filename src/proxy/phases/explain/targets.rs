@@ -61,7 +61,8 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
     let explained = explanation(running, now).targets;
     let is_rival = |own: usize, other: usize| {
         let is_same_level = level(own) == level(other);
-        let (own, other) = (&candidates[own], &candidates[other]);
+        let own = &candidates[own];
+        let other = &candidates[other];
         policy.balance == Balance::Latency
             && is_same_level
             && own.weight > 0
@@ -81,8 +82,12 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
             let by_share = explained[*a].share.total_cmp(&explained[*b].share);
             by_share.then(is_in_service(*a).cmp(&is_in_service(*b)))
         })?;
-        let (upstream, target) = (&running.upstreams[index], route.target(index));
-        let (all, learned) = (&explained[replicas.clone()], &upstream.known.endpoint.learned);
+
+        let upstream = &running.upstreams[index];
+        let target = route.target(index);
+        let all = &explained[replicas.clone()];
+        let learned = &upstream.known.endpoint.learned;
+
         Some(ExplainedTarget {
             address: upstream.known.endpoint.address.clone(),
             weight: upstream.weight,
@@ -110,7 +115,8 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
 
 /// Explains the current state of a rule's load balancing.
 pub(super) fn explanation(rule: &ActiveRule, now: Moment) -> Explanation {
-    let (cells, policy) = (rule.cells(), &rule.policy);
+    let cells = rule.cells();
+    let policy = &rule.policy;
     let candidates: Vec<_> = rule.upstreams.iter().map(|it| it.candidate(&cells)).collect();
     let how = Criteria { balance: &policy.balance, outlier: &policy.outlier, key: None };
     let levels = rule.upstreams.steering().and_then(|steering| steering.levels.as_ref());

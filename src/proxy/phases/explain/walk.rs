@@ -59,9 +59,9 @@ pub fn explain(routes: &Routes, request: &Request<()>, node: Option<NodeState<'_
     let taken = route::rule_for(routes, &url, &parts.method, &asked).map(|it| it.route);
     let is_readiness_check = taken.is_some_and(|route| route.is_ready_rule());
 
-    if let Some(certificates) = node
-        .and_then(|it| it.certificates)
-        .filter(|_| url.scheme == "https" && !routes.passes(asked.port, asked.host))
+    if let Some(certificates) = node.and_then(|node| node.certificates)
+        && url.scheme == "https"
+        && !routes.passes(asked.port, asked.host)
     {
         handshake(certificates, &url.authority.host, &mut trace);
     }
@@ -90,7 +90,7 @@ pub fn explain(routes: &Routes, request: &Request<()>, node: Option<NodeState<'_
 fn handshake(certificates: &Certificates, host: &str, trace: &mut Trace) {
     let is_address =
         host.is_empty() || host.starts_with('[') || host.parse::<std::net::IpAddr>().is_ok();
-    let name = Some(host).filter(|_| !is_address);
+    let name = if is_address { None } else { Some(host) };
     let host = if host.is_empty() { "clients without a server name" } else { host };
 
     let step = match certificates.choose(name).filter(|identity| identity.suits(name)) {
@@ -230,7 +230,7 @@ fn routed<'r>(
     let ids = |routes: &[&Arc<ActiveRoute>]| routes.iter().map(|route| route.id.clone()).collect();
     Explanation {
         rule: is_found.then(|| route.id.clone()),
-        version: route.payload.version.filter(|_| is_found),
+        version: if is_found { route.payload.version } else { None },
         alternative: matched.alternative,
         sites: ids(&sites),
         protecting: ids(&further.routes),

@@ -53,7 +53,9 @@ impl Buckets {
 
     pub(super) fn lock(&self, ids: impl Iterator<Item = BucketId>) -> LockedBuckets<'_> {
         let mask = ids.fold(0_u64, |mask, id| mask | 1 << shard_index(id));
-        let (mut shards, mut rest) = (Vec::new(), mask);
+
+        let mut shards = Vec::new();
+        let mut rest = mask;
         while rest != 0 {
             shards.push(lock(&self.0[rest.trailing_zeros() as usize]));
             rest &= rest - 1;

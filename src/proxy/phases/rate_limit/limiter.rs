@@ -75,7 +75,8 @@ impl RateLimiter {
         charge: &Charge<'l>,
         now: Moment,
     ) -> Result<(), (&'l ActiveLimit, Duration)> {
-        let (limit, id) = (charge.limit, charge.buckets.own);
+        let limit = charge.limit;
+        let id = charge.buckets.own;
         let taken =
             self.bucket(charge, id, &mut self.buckets.shard(id), now).take(&limit.limit, now);
         let Err(wait) = taken else { return Ok(()) };
@@ -116,7 +117,10 @@ impl RateLimiter {
         // A request that two limits of one rule refuse is counted once.
         let mut refused: Vec<_> = charges.iter().filter(|charge| charge.wait.is_some()).collect();
         refused.dedup_by_key(|charge| (&charge.limit.rule, charge.limit.is_dry_run));
-        refused.into_iter().for_each(|charge| self.count_refusal(charge));
+        for charge in refused {
+            self.count_refusal(charge);
+        }
+
         refusal.map_or(Ok(()), Err)
     }
 
@@ -197,7 +201,9 @@ impl RateLimiter {
     }
 
     fn commit(&self, charge: &Charge<'_>, locked: &mut LockedBuckets<'_>, now: Moment) {
-        let (deciding, own) = (deciding_id(charge.buckets, locked), charge.buckets.own);
+        let deciding = deciding_id(charge.buckets, locked);
+        let own = charge.buckets.own;
+
         self.bucket(charge, deciding, locked.shard(deciding), now).commit(&charge.limit.limit, now);
         if deciding != own {
             self.bucket(charge, own, locked.shard(own), now).commit(&charge.limit.limit, now);

@@ -116,10 +116,9 @@ impl Check {
         if self.endpoint.fallback.is_some() {
             // This node probes a fallback target itself, so the relays do not overwrite its
             // results.
-            return self
-                .results
-                .passes_at_relay
-                .store(!down && consensus.passes_anywhere(now), Relaxed);
+            let passes_at_relay = !down && consensus.passes_anywhere(now);
+            self.results.passes_at_relay.store(passes_at_relay, Relaxed);
+            return;
         }
 
         let changed = self.results.down.swap(down, Relaxed) != down;

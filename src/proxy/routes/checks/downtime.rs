@@ -17,8 +17,9 @@ pub(super) struct Downtime {
 impl Downtime {
     /// Adds a failed probe.
     pub(super) fn record(downtime: &mut Option<Downtime>, failure: ProbeFailure, now: Moment) {
-        downtime.get_or_insert(Downtime { since: now, first: failure, last: failure }).last =
-            failure;
+        let downtime =
+            downtime.get_or_insert(Downtime { since: now, first: failure, last: failure });
+        downtime.last = failure;
     }
 
     /// Whether the downtime is planned: the server announced it before its restart, or now reports

@@ -131,9 +131,12 @@ impl Checks {
 
     /// The checks with the same target, probe and options as `key`.
     fn similar(&self, key: &Key) -> impl Iterator<Item = (&Key, Arc<Check>)> {
-        let (timeout, interval) = (Duration::ZERO, Duration::ZERO);
-        let least =
-            Key { question: key.question.clone(), timeout, interval, hosts: Hosts::Further };
+        let least = Key {
+            question: key.question.clone(),
+            timeout: Duration::ZERO,
+            interval: Duration::ZERO,
+            hosts: Hosts::Further,
+        };
         let similar =
             self.all.range(least..).take_while(|(other, _)| other.question == key.question);
         similar.filter_map(|(other, check)| Some((other, check.upgrade()?)))
@@ -217,7 +220,8 @@ impl Checks {
 
         let streak =
             if other.timeout == key.timeout { check.results.streak.load(Relaxed) } else { 0 };
-        let (down, unchecked) = (check.is_down().into(), check.is_unchecked().into());
+        let down = check.is_down().into();
+        let unchecked = check.is_unchecked().into();
         Results { down, unchecked, streak: streak.into(), ..Results::default() }
     }
 
@@ -291,12 +295,16 @@ fn check_id(endpoint: &Endpoint, Settings { health, options, .. }: &Settings) ->
     text.extend(options.port.map(|port| format!("\nport {port}")));
     text.extend(options.scheme.map(|scheme| format!("\nscheme {}", scheme.as_str())));
     text.extend(options.statuses.iter().map(|(first, last)| format!("\nstatus {first}-{last}")));
-    text.extend(options.announces.then_some("\nproxy protocol"));
+    if options.announces {
+        text.push_str("\nproxy protocol");
+    }
     text.extend(options.headers.iter().map(|(name, value)| format!("\nheader {name}: {value}")));
     if options.has_dialogue() {
         text.push_str(&format!("\nsend {}\nexpect {}", options.send, options.expect));
     }
-    text.extend(options.selects_role.then_some("\nrole"));
+    if options.selects_role {
+        text.push_str("\nrole");
+    }
 
     hash::identity(text.as_bytes())
 }

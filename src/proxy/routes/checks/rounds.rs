@@ -39,7 +39,9 @@ impl Round {
             let Some(result) = self.ask(host, &probe).await else { return };
             failure = result.err();
             if failure.is_none() {
-                hosts[..at].iter().for_each(|failed| self.record_for_host(failed, false));
+                for failed in &hosts[..at] {
+                    self.record_for_host(failed, false);
+                }
                 self.record_for_host(host, true);
                 return self.record_for_all(true);
             }
@@ -127,7 +129,8 @@ impl Round {
     }
 
     fn record_for_host(&self, host: &HostCheck, healthy: bool) {
-        if !host.own_results.record(healthy) {
+        let changed = host.own_results.record(healthy);
+        if !changed {
             return;
         }
 
@@ -139,7 +142,8 @@ impl Round {
     }
 
     fn log_change(&self, host: Option<&str>, healthy: bool, failure: Option<ProbeFailure>) {
-        let (url, check) = (&self.check.endpoint.address, &self.check.health.probe);
+        let url = &self.check.endpoint.address;
+        let check = &self.check.health.probe;
         let ip = self.check.endpoint.ip().map(tracing::field::display);
 
         if healthy {

@@ -97,9 +97,8 @@ impl PoolState {
         let mut extensions = RuleExtensions::of(rule).clone();
         for (index, target) in joined.targets().iter().enumerate() {
             let of_source = joined.added_by(index).and_then(|(_, id)| self.fallbacks.get(id));
-            extensions
-                .fallbacks
-                .extend(of_source.and_then(|all| all.get(&target.address)).cloned());
+            let fallback = of_source.and_then(|all| all.get(&target.address));
+            extensions.fallbacks.extend(fallback.cloned());
         }
 
         joined.filters = rule.listed_filters().cloned().chain(extensions.into_entry()).collect();
@@ -161,7 +160,9 @@ impl RoutesState {
     /// Replaces a route by one that has the present targets of its pools and names.
     pub(super) fn renew_targets(&mut self, held: &ActiveRoute) {
         let list = self.target_list(&held.id, &held.rule);
-        let (mut rule, mut departed) = (held.rule.clone(), held.departed_figures());
+
+        let mut rule = held.rule.clone();
+        let mut departed = held.departed_figures();
         held.payload.stats.counters.add_figures(&mut departed, |address| !list.includes(address));
         if departed != held.departed_figures()
             && let Some(pools) = &mut Arc::make_mut(&mut rule).pools

@@ -39,8 +39,11 @@ impl RoutesState {
     pub fn address_rows(&self, now: Moment) -> BTreeMap<String, Vec<AddressLatency>> {
         let mut found = BTreeMap::new();
         for rule in self.table.routes().map(|route| &route.payload) {
-            let has_names = rule.upstreams.names().next().is_some();
-            for replicas in rule.upstreams.by_name().take_while(|_| has_names) {
+            if rule.upstreams.names().next().is_none() {
+                continue;
+            }
+
+            for replicas in rule.upstreams.by_name() {
                 let rows = rule.replica_rows(replicas.clone(), now);
                 let is_out = |row: &AddressLatency| !matches!(row.state, "ready" | "unknown");
                 let latencies = || rows.iter().filter_map(|row| row.latency_ms);
@@ -84,15 +87,16 @@ impl RoutesState {
             }
         };
 
-        self.states().for_each(|known| visit(&known, Candidate::new(&known.cell)));
+        for known in self.states() {
+            visit(&known, Candidate::new(&known.cell));
+        }
+
         for route in self.table.routes() {
             let cells = route.payload.cells();
             if cells.has_ejected() {
-                route
-                    .payload
-                    .upstreams
-                    .iter()
-                    .for_each(|it| visit(&it.known, Candidate::seen_by(&cells, &it.known.cell)));
+                for Upstream { known, .. } in route.payload.upstreams.iter() {
+                    visit(known, Candidate::seen_by(&cells, &known.cell));
+                }
             }
         }
 
@@ -143,16 +147,18 @@ impl RoutesState {
 
         for route in self.table.routes() {
             let ActiveRule { upstreams, stats, .. } = &route.payload;
-            let (mut told, mut sum) = (0u32, 0.0);
+            let mut count = 0u32;
+            let mut sum = 0.0;
             for Upstream { known, .. } in upstreams.iter() {
                 if let Some(prior) = priors.get(&known.endpoint.address) {
                     taken += usize::from(known.cell.import(prior, now));
-                    (told, sum) = (told + 1, sum + prior.svc_ms);
+                    count += 1;
+                    sum += prior.svc_ms;
                 }
             }
 
-            if told > 0 {
-                stats.selector.import(sum / f64::from(told));
+            if count > 0 {
+                stats.selector.import(sum / f64::from(count));
             }
         }
 

@@ -116,8 +116,8 @@ impl RoutesState {
         let trust = TargetTrust::of(rule);
         let has_fallback = RuleExtensions::of(rule).fallbacks.contains(&target.address);
         let fallback = has_fallback.then(|| Arc::<str>::from(target.region.as_str()));
-        let (address, ip) =
-            (Arc::new(target.address.clone()), replica.as_ref().and_then(|it| it.ip));
+        let address = Arc::new(target.address.clone());
+        let ip = replica.as_ref().and_then(|replica| replica.ip);
         let key = (
             address,
             target.server_name.clone(),

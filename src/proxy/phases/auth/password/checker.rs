@@ -79,7 +79,8 @@ impl PasswordChecker {
         }
 
         let hash = hash.map(str::to_owned);
-        let (right, wrong) = (self.right.clone(), self.wrong.clone());
+        let right = self.right.clone();
+        let wrong = self.wrong.clone();
         let work = Box::new(move || {
             // An identical check may have finished since the lookup above.
             let is_right = right.get(&credentials, clock.now()).is_some()

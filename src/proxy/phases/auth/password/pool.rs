@@ -97,7 +97,9 @@ impl HashPool {
     }
 
     fn spawn(&self, first: Check) {
-        let (key, host) = (first.key, first.requester.host);
+        let key = first.key;
+        let host = first.requester.host;
+
         let pool = self.clone();
         let thread = std::thread::Builder::new().name("passwords".to_owned());
         if let Err(error) = thread.spawn(move || pool.run(first)) {
