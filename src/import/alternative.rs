@@ -1,6 +1,7 @@
-//! Compares alternatives of `match.any` in the form in which drafts hold them.
+//! Compares the alternatives of `match.any`, which drafts hold as JSON objects.
 //!
-//! Invariant: where an answer is uncertain, alternatives overlap, and neither implies the other.
+//! Invariant: when in doubt, two alternatives are assumed to overlap, and neither to imply the
+//! other.
 
 use serde_json::{Map, Value};
 
@@ -9,12 +10,12 @@ use super::syntax::expression::literal_start;
 /// The conditions of one alternative.
 pub(super) type Alternative = Map<String, Value>;
 
-/// A condition on the path. Rules with a greater one take precedence.
+/// A condition on the path of a request. The variants are listed from lowest to highest precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Path<'a> {
     Any,
     Regex(&'a str),
-    /// Without a trailing slash.
+    /// A prefix without a trailing slash.
     Prefix(&'a str),
     Exact(&'a str),
 }
@@ -27,7 +28,7 @@ impl<'a> Path<'a> {
         path.or(prefix.map(Path::Prefix)).unwrap_or(Path::Any)
     }
 
-    /// The text that every matching path begins with, apart from its case.
+    /// The text that every matching path begins with, ignoring case.
     pub(super) fn start(self) -> String {
         match self {
             Path::Any => String::new(),
@@ -36,7 +37,7 @@ impl<'a> Path<'a> {
         }
     }
 
-    /// Of two rules for the same host, the one with the greater rank takes a request.
+    /// The precedence of this condition. Among rules for the same host, the highest rank wins.
     pub(super) fn rank(self) -> (u8, usize) {
         match self {
             Path::Any => (0, 0),
@@ -61,25 +62,29 @@ impl<'a> Path<'a> {
         if !matches!(self, Path::Regex(_)) && !matches!(other, Path::Regex(_)) {
             return self.includes(other) || other.includes(self);
         }
+
         let [one, other] = [self, other].map(|path| path.start().to_lowercase());
         one.starts_with(&other) || other.starts_with(&one)
     }
 }
 
-/// Whether a request can meet both alternatives.
+/// Whether one request can match both alternatives.
 pub(super) fn overlap(one: &Alternative, other: &Alternative) -> bool {
     let schemes_differ =
         matches!((one.get("scheme"), other.get("scheme")), (Some(a), Some(b)) if a != b);
+
     let (methods, other_methods) = (list(one, "methods"), list(other, "methods"));
     let methods_differ = !methods.is_empty()
         && !other_methods.is_empty()
         && !methods.iter().any(|method| other_methods.contains(method));
+
     let values_differ = ["headers", "query"].into_iter().any(|key| {
         let mut values = one.get(key).and_then(Value::as_object).into_iter().flatten();
         values.any(|(name, value)| {
             other.get(key).and_then(|it| it.get(name)).is_some_and(|it| it != value)
         })
     });
+
     !schemes_differ
         && !methods_differ
         && !values_differ
@@ -88,13 +93,14 @@ pub(super) fn overlap(one: &Alternative, other: &Alternative) -> bool {
         && !negations(other).any(|not| unmet(not, one).is_empty())
 }
 
-/// Those `conditions` that do not follow from `given`, apart from `not`.
+/// Returns the `conditions` that `given` does not imply. The key `not` is never returned.
 pub(super) fn unmet(conditions: &Alternative, given: &Alternative) -> Alternative {
     let follows = |key: &str, value: &Value| match key {
         "not" => true,
         "path" => Path::of(conditions).includes(Path::of(given)),
         _ => given.get(key) == Some(value),
     };
+
     let unmet = conditions.iter().filter(|(key, value)| !follows(key, value));
     unmet.map(|(key, value)| (key.clone(), value.clone())).collect()
 }
@@ -104,17 +110,21 @@ pub(super) fn negations(alternative: &Alternative) -> impl Iterator<Item = &Alte
     list(alternative, "not").iter().filter_map(Value::as_object)
 }
 
-/// Decides between rules with the same host and path, as `routing::matching::matcher::Rank` does: the greater one
-/// takes a request. The second part is the number of further conditions, which each `not` raises.
+/// The rank that decides between rules with the same host and path, like
+/// `routing::matching::matcher::Rank`. The higher rank wins.
+///
+/// The second element is the number of further conditions, including each entry of `not`.
 pub(super) fn condition_rank(alternative: &Alternative) -> ((bool, bool, usize, usize), usize) {
     let count = |key: &str| match alternative.get(key) {
         Some(Value::Array(items)) => items.len(),
         Some(Value::Object(entries)) => entries.len(),
         other => usize::from(other.is_some()),
     };
+
     let further = count("clientAddress").min(1)
         + count("peerAddress").min(1)
         + ["hostRegex", "headerText", "queryText", "not"].into_iter().map(count).sum::<usize>();
+
     ((count("methods") > 0, count("scheme") > 0, count("headers"), count("query")), further)
 }
 

@@ -1,8 +1,8 @@
-//! Rules for the auth services that `forwardAuth` asks.
+//! Creates rules for the auth services that `forwardAuth` calls.
 //!
 //! Other proxies name an auth service by its URL, while `forwardAuth` names a rule. Drafts hold the
-//! URL until this step replaces it. With `--pools`, sources that name the same URL have the same
-//! service, so a region that has lost its auth service uses that of another one.
+//! URL until this step replaces it. With `--pools`, sources that name the same URL share a pool, so
+//! a region that has lost its auth service uses another region's.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,8 @@ use super::ids::at_port;
 use super::placement::Regions;
 use super::weights::Set;
 
-/// Replaces the URLs by ids of new rules, which match a host that no client requests.
+/// Replaces each auth service URL in `drafts` by the id of a new rule, and returns these rules with
+/// their ids. The new rules match a host that no client requests.
 pub(super) fn extract_rules(
     drafts: &mut [Draft],
     mut new_id: impl FnMut(&str) -> String,
@@ -30,14 +31,17 @@ pub(super) fn extract_rules(
                     Draft { port: draft.port.clone(), ..service_draft(&url, draft.regions) };
                 (new_id(&at_port(&service.name, service.port.as_deref())), service)
             });
+
             *rule = json!(id);
             service.source.extend([" ", &draft.source]);
         }
     }
+
     rules.into_values().collect()
 }
 
-/// The auth service gets the client's headers, so it keeps to the regions of the route.
+/// Builds the draft for an auth service. The service receives the client's headers, so it is
+/// restricted to the same `regions` as the route.
 fn service_draft(url: &str, regions: Regions) -> Draft {
     let host = url.rsplit("://").next().unwrap_or_default();
     let hash = blake3::hash(url.as_bytes()).to_hex();
@@ -46,6 +50,7 @@ fn service_draft(url: &str, regions: Regions) -> Draft {
         Regions::OwnFirst => "-own-first",
         Regions::Own => "-own",
     };
+
     let mut service = Draft {
         name: format!("login-{}{suffix}", host.replace([':', '[', ']'], "-")),
         source: format!("auth service {url} of"),
@@ -53,12 +58,14 @@ fn service_draft(url: &str, regions: Regions) -> Draft {
         regions,
         ..Draft::default()
     };
+
     service.set_services(vec![Set {
-        // Long enough that nobody can choose another URL with the same pool.
+        // The hash is long enough that nobody can craft another URL with the same pool.
         service: format!("auth/{}", &hash[..32]),
         weight: 1,
         targets: vec![json!({ "url": url })],
         ..Set::default()
     }]);
+
     service
 }

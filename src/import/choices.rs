@@ -1,7 +1,8 @@
 //! Which entrances of another proxy this fleet serves: entry points, ingress classes and Gateways.
 //!
-//! Operators keep applications private by giving them a second entrance. Wherever there is more than
-//! one, the user has to say which are served at the ordinary ports, and which at named ones.
+//! Operators keep applications private by putting them behind a second entrance. If there are
+//! several entrances, the user must therefore choose which are served at the ordinary ports, and
+//! which at named ports.
 
 pub mod gateway_verdict;
 
@@ -16,28 +17,31 @@ use super::placement::Placement;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Choices {
     pub entry_points: Vec<String>,
-    /// `--map-entry-point`, by names in lower case.
+    /// The node ports from `--map-entry-point`, keyed by the entry point's name in lower case.
     pub mapped_entry_points: BTreeMap<String, NodePort>,
-    /// `--map-listener`, by the `NAMESPACE/NAME` of a Gateway and the port of its listeners.
+    /// The node ports from `--map-listener`, keyed by a Gateway's `NAMESPACE/NAME` and listener
+    /// port.
     pub mapped_listeners: BTreeMap<(String, u16), NodePort>,
-    /// `--map-tcp-service`, by the port of ingress-nginx.
+    /// The node ports from `--map-tcp-service`, keyed by the port of ingress-nginx.
     pub mapped_tcp_services: BTreeMap<u16, NodePort>,
     pub ingress_classes: Vec<String>,
     pub gateway_classes: Vec<String>,
-    /// Each as `NAMESPACE/NAME` or `NAME`.
+    /// The Gateways to serve, each as `NAMESPACE/NAME` or `NAME`.
     pub gateways: Vec<String>,
-    /// `sync` has completed `ingress_classes` and `gateways`, so an empty one means that none is served.
+    /// Whether `sync` has completed `ingress_classes` and `gateways`. An empty list then means that
+    /// none is served.
     pub are_final: bool,
     /// The ports of the Gateway listeners that are served; empty for 80 and 443.
     pub listener_ports: Vec<u16>,
-    /// The Gateways that `sync` has seen listening both at port 80 or 443 and at another port, as
-    /// `NAMESPACE/NAME`. Their other ports may be private, even once they are the only ones.
+    /// The `NAMESPACE/NAME` of each Gateway that `sync` has seen listening both at port 80 or 443
+    /// and at another port. The other ports may be private, even after ports 80 and 443 are
+    /// removed.
     pub mixed_gateways: BTreeSet<String>,
-    /// Whether `sync` gives Gateways Services of their own, and follows the Gateway API where earlier
-    /// releases differ from it.
+    /// Whether `sync` creates a Service for each Gateway. In this mode, `sync` also follows the
+    /// Gateway API in the cases where earlier releases deviate from it.
     pub has_gateway_services: bool,
-    /// What `sync` has decided about each Gateway, by `NAMESPACE/NAME`. `mapped_listeners` has the
-    /// assigned ports of those with an address of their own.
+    /// The decision of `sync` for each Gateway, keyed by `NAMESPACE/NAME`. If a Gateway has its own
+    /// address, its assigned ports are in `mapped_listeners`.
     pub verdicts: BTreeMap<String, Verdict>,
     /// Whether mirrors are left out, because a second backend may not expect their requests.
     pub ignores_mirrors: bool,
@@ -49,7 +53,6 @@ pub struct Choices {
     pub placement: Placement,
 }
 
-/// A kind of entrance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Entrance {
     EntryPoint,
@@ -57,7 +60,7 @@ pub(crate) enum Entrance {
     Gateway,
 }
 
-/// A choice that the input needs and the user has not made.
+/// The input has several entrances of one kind, and the user has not chosen which to serve.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MissingChoice {
     pub(crate) kind: Entrance,

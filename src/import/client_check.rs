@@ -1,4 +1,5 @@
-//! What another proxy requires of client certificates, as the filter `clientCertificate`.
+//! Translates another proxy's requirements for client certificates into the filter
+//! `clientCertificate`.
 
 use serde_json::json;
 
@@ -7,19 +8,19 @@ use crate::draft::Draft;
 const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 const END: &str = "-----END CERTIFICATE-----";
 
-/// The settings of the filter.
+/// The settings of a `clientCertificate` filter.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ClientCheck {
     ca: String,
     pub(crate) common_names: Vec<String>,
     pub(crate) is_optional: bool,
-    /// Fields of the certificate, and the headers for them.
+    /// Pairs of a certificate field and the header into which it is copied.
     pub(crate) copied: Vec<(&'static str, &'static str)>,
 }
 
 impl ClientCheck {
-    /// Trusts the certificates in these texts, and leaves out whatever else they hold, such as a key.
-    /// None unless there are texts, and each has a certificate.
+    /// Creates a check that trusts the certificates in these PEM texts. Other content, such as a
+    /// private key, is dropped. Returns `None` if `texts` is empty or any text has no certificate.
     pub(crate) fn trusting(texts: &[String]) -> Option<ClientCheck> {
         let certificates = |text: &String| {
             let bodies = text.split(BEGIN).skip(1).filter_map(|rest| rest.split_once(END));
@@ -27,6 +28,7 @@ impl ClientCheck {
             let all = bodies.map(|(body, _)| format!("{BEGIN}\n{}\n{END}\n", lines(body)));
             Some(String::from_iter(all)).filter(|all| !all.is_empty())
         };
+
         let ca: String = texts.iter().map(certificates).collect::<Option<_>>()?;
         (!ca.is_empty()).then(|| ClientCheck { ca, ..ClientCheck::default() })
     }
@@ -43,6 +45,7 @@ impl ClientCheck {
         for (field, header) in &self.copied {
             filter["copyFields"][field] = json!(header);
         }
+
         if spares_http {
             draft.filters.add_when("clientCertificate", filter, json!([{ "scheme": "https" }]));
         } else {

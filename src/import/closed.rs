@@ -1,7 +1,8 @@
-//! The rule for a route of which no valid rule can be made: it takes the route's requests and refuses them.
+//! Builds a closed rule for a route that cannot be translated into a valid rule. A closed rule
+//! matches the route's requests and refuses them.
 //!
-//! Without it, a more general rule would serve those requests. Invariant: the rule matches at least the
-//! requests of the route, and of its conditions it loses only those that are not valid.
+//! Without the closed rule, a more general rule would serve those requests. Invariant: the closed
+//! rule matches at least the requests of the route, and only invalid conditions are dropped.
 
 use serde_json::{Value, json};
 use tradewind_rules::schema::problems::Problems;
@@ -12,8 +13,8 @@ use super::draft::Draft;
 use super::filters::Filters;
 use super::missing::Note;
 
-/// The rule for a draft that gives no valid one. None if it has hosts and none of them is valid, so that
-/// no request is its own.
+/// Builds a rule that refuses the requests of an invalid draft. Returns `None` if the draft has
+/// only invalid hosts, because it then matches no request.
 pub(super) fn refusing_rule(draft: &Draft, id: &str) -> Option<ParsedRule> {
     let mut closed = Draft { filters: Filters::default(), ..draft.clone() };
     closed.data.retain(|key, _| key == "site" || key == "home");
@@ -21,10 +22,13 @@ pub(super) fn refusing_rule(draft: &Draft, id: &str) -> Option<ParsedRule> {
     if let Ok(rule) = closed.check(id) {
         return Some(rule);
     }
+
     closed.hosts.retain(|host| check_match(std::slice::from_ref(host), &[]).is_ok());
     if closed.hosts.is_empty() && !draft.hosts.is_empty() {
         return None;
     }
+
+    // The match is widened until it is valid. As a last resort, only the hosts remain.
     widen(&mut closed.alternatives);
     closed.check(id).ok().or_else(|| {
         Draft { alternatives: Vec::new(), exclusions: Vec::new(), ..closed }.check(id).ok()
@@ -44,10 +48,12 @@ pub(super) fn widen(alternatives: &mut [Alternative]) {
     let is_valid = |key: &str, value: &Value| {
         check_match(&[], &[Alternative::from_iter([(key.to_owned(), value.clone())])]).is_ok()
     };
+
     for alternative in alternatives {
         let start = Path::of(alternative).start();
         alternative.retain(|key, value| is_valid(key, value));
-        // Only whole segments, because a prefix matches those.
+
+        // The start is cut back to whole segments, because a prefix matches only whole segments.
         let prefix = json!({ "prefix": &start[..start.rfind('/').unwrap_or(0)] });
         if !alternative.contains_key("path") && is_valid("path", &prefix) {
             alternative.insert("path".to_owned(), prefix);

@@ -1,6 +1,6 @@
-//! A condition of a status, as translations find it out.
+//! Kubernetes status conditions that result from a translation.
 
-/// Whether it holds, with reason and message.
+/// The outcome of a Kubernetes status condition, such as `Accepted`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Condition {
     pub holds: bool,

@@ -1,5 +1,5 @@
-//! Files of other proxies: recognised by what they hold, gathered, and translated together, so that
-//! one may refer to another.
+//! Collects the files of other proxies, and detects the kind of each from its content. The files
+//! are translated together, so that they can refer to each other.
 
 use std::path::PathBuf;
 
@@ -22,7 +22,7 @@ use super::syntax::fields::Fields;
 use super::template;
 use super::translation::Translation;
 
-/// What the files hold.
+/// The contents of all files that have been read so far.
 #[derive(Debug, Default)]
 pub struct Documents {
     traefik: Setup,
@@ -34,7 +34,8 @@ pub struct Documents {
 /// The result of translating documents.
 pub struct Translated {
     pub translation: Translation,
-    /// Notes about files that Traefik reads and that were not given. They close all of its routes.
+    /// Notes about files that Traefik reads but that are missing from the inputs. These notes close
+    /// all of Traefik's routes.
     pub unread_files: Vec<Note>,
 }
 
@@ -43,7 +44,8 @@ impl Documents {
         Documents { translation: Translation::new(choices), ..Documents::default() }
     }
 
-    /// Reads a text. `name` is the path of its file, and `variables` are those for `{{ env }}`.
+    /// Parses a file and adds its documents. `name` is the file's path, and `variables` provides
+    /// the values for `{{ env }}`.
     pub fn read(
         &mut self,
         name: &str,
@@ -54,6 +56,7 @@ impl Documents {
         if is_blank(text) {
             return Ok(());
         }
+
         let text =
             if looks_dynamic(text) { rendered(text, variables)? } else { with_tags_in_keys(text) };
         let documents = if name.to_ascii_lowercase().ends_with(".toml") {
@@ -62,6 +65,7 @@ impl Documents {
             parse_text(&text)
                 .or_else(|problems| parse_toml(&text).map(|one| vec![one]).map_err(|_| problems))?
         };
+
         let mut is_known = false;
         for document in documents {
             let document = Value::from(document);
@@ -74,33 +78,36 @@ impl Documents {
         if is_known {
             return Ok(());
         }
+
         let detail = "neither a dynamic file of Traefik, a Compose file, nor objects of Kubernetes";
         Err(Problems::whole(ProblemCode::Unsupported, detail))
     }
 
-    /// Leaves out a text that `read` has refused, with a note. Returns false for what seems to be a
-    /// dynamic file of Traefik, because its routers may protect others.
+    /// Skips a file that `read` has refused, and adds a note. Returns false if the file looks like
+    /// a dynamic file of Traefik, which must not be skipped because its routers may protect other
+    /// routes.
     pub fn skip(&mut self, name: &str, text: &str) -> bool {
         if looks_dynamic(text) {
             return false;
         }
+
         let what = "it is skipped, because it cannot be read as the configuration of a proxy";
         self.translation.note(name, Note::new(what, "name the file to see the reason"));
         true
     }
 
-    /// Adds the containers of a daemon, and how those that run Traefik were started.
+    /// Adds the containers of a Docker daemon, and the Traefik instances among them.
     pub fn add_containers(&mut self, containers: Vec<Container>, instances: Vec<Instance>) {
         self.traefik.containers.extend(containers);
         self.traefik.instances.extend(instances);
     }
 
-    /// Whether one of the texts was a static configuration of Traefik.
+    /// Whether a static file of Traefik has been read.
     pub fn has_static_file(&self) -> bool {
         !self.traefik.static_files.is_empty()
     }
 
-    /// Adds a document; false if it is none of these.
+    /// Adds a Kubernetes, Compose or Traefik document. Returns false if its kind is not recognised.
     fn add(&mut self, document: Value, name: &str) -> bool {
         if let Value::Array(items) = document {
             let mut is_known = false;
@@ -109,6 +116,7 @@ impl Documents {
             }
             return is_known;
         }
+
         if document["kind"].is_string() && document["apiVersion"].is_string() {
             if let Some(object) = AnyObject::read(None, document.clone(), name) {
                 self.note_installation(&object, name);
@@ -116,10 +124,12 @@ impl Documents {
             self.cluster.add(document, name, &mut self.translation);
             return true;
         }
+
         if document["services"].is_object() || document["include"].is_array() {
             self.compose_files.push(projects::File { path: PathBuf::from(name), document });
             return true;
         }
+
         let has = |keys: &[&str]| {
             let mut own = document.as_object().into_iter().flat_map(|entries| entries.keys());
             own.any(|own| keys.iter().any(|key| own.eq_ignore_ascii_case(key)))
@@ -129,17 +139,20 @@ impl Documents {
         if !is_dynamic && !is_static {
             return false;
         }
+
         let mut root = Fields::of(document);
         if is_dynamic {
             self.traefik.configuration.add(&mut root, name, &mut self.translation);
             self.traefik.dynamic_files.push(PathBuf::from(name));
         }
-        // People keep their anchors below keys that start with `x-`.
+
+        // By convention, keys that start with `x-` only hold YAML anchors.
         let rest = root.rest().into_iter().filter(|(key, _)| !key.starts_with("x-"));
         if is_static {
             self.traefik.static_files.push((name.to_owned(), Value::Object(rest.collect())));
             return true;
         }
+
         for (key, _) in rest {
             let note = Note::new(format!("{key}: not known"), "see docs/reference/rules.md");
             self.translation.note(name, note);
@@ -147,7 +160,8 @@ impl Documents {
         true
     }
 
-    /// Notes an object that installs a proxy, because the settings in it are not read.
+    /// Records a Kubernetes object that installs Traefik or ingress-nginx, because its settings are
+    /// not read.
     fn note_installation(&mut self, object: &Object, file: &str) {
         let kind = object.key.0.as_str();
         let is_chart = ["HelmChart", "HelmChartConfig", "HelmRelease"].contains(&kind);
@@ -169,13 +183,16 @@ impl Documents {
     pub fn translate_on(self, host: &dyn Host) -> Result<Translated, Problems> {
         let Documents { mut traefik, mut cluster, compose_files, mut translation } = self;
         cluster.has_traefik = !traefik.static_files.is_empty() || !traefik.installations.is_empty();
+
         let projects = projects::resolve(compose_files, host, &mut translation)?;
         let (containers, instances) = services::read(&projects, host)?;
         traefik.containers.extend(containers);
         traefik.instances.extend(instances);
+
         kubernetes::add_traefik_objects(&cluster, &mut traefik.configuration, &mut translation);
         let unread_files = traefik.translate(host, &mut translation);
         kubernetes::translate(&cluster, &mut translation);
+
         Ok(Translated { translation, unread_files })
     }
 
@@ -186,29 +203,34 @@ impl Documents {
     }
 }
 
-/// A mistake in the outline of a dynamic file. The routers that it hides cannot be closed, because their
-/// hosts are not known, so the whole file is refused.
+/// Describes a structural mistake in a dynamic file, if there is one. Such a mistake may hide
+/// routers, which cannot be closed because their hosts are unknown. The whole file is therefore
+/// refused.
 fn misplaced_key(document: &Value) -> Option<String> {
     const SECTIONS: [&str; 4] = ["routers", "middlewares", "services", "serversTransports"];
     let has_http = document.as_object()?.keys().any(|key| key.eq_ignore_ascii_case("http"));
     if !has_http {
         return None;
     }
+
     let mut root = Fields::of(document.clone());
     if let Some(key) = SECTIONS.iter().find(|key| root.take(key).is_some()) {
         return Some(format!("{key} has to be inside of http"));
     }
+
     let mut http = root.section("http")?;
     for (name, router) in http.entries("routers") {
         if Fields::of(router).take("rule").is_none() {
             return Some(format!("the router {name} has no rule"));
         }
     }
+
     http.ignore(&SECTIONS);
     http.rest().first().map(|(key, _)| format!("http.{key} is not known"))
 }
 
-/// Whether a text, which templates may have made invalid, has a section of a dynamic file.
+/// Whether a text has a top-level section of a dynamic file. The text is not parsed, because
+/// templates may make it invalid.
 fn looks_dynamic(text: &str) -> bool {
     text.lines().any(|line| {
         let is_table = line.trim_start().starts_with('[');
@@ -223,11 +245,12 @@ fn looks_dynamic(text: &str) -> bool {
 fn rendered(text: &str, variables: Variables<'_>) -> Result<String, Problems> {
     let mut rendered = String::new();
     for (index, line) in text.split_inclusive('\n').enumerate() {
-        // A file can have the static configuration too, whose `defaultRule` is for containers.
+        // The file may also hold static settings, whose `defaultRule` is rendered per container.
         if line.trim_start().starts_with('#') || line.to_ascii_lowercase().contains("defaultrule") {
             rendered.push_str(line);
             continue;
         }
+
         let line = template::render(line, &Value::Null, variables).map_err(|why| {
             let detail = format!("line {} has a Go template, and {why}", index + 1);
             let hint = "export the variables that Traefik has, or write the result into the file";
@@ -235,6 +258,7 @@ fn rendered(text: &str, variables: Variables<'_>) -> Result<String, Problems> {
         })?;
         rendered.push_str(&line);
     }
+
     Ok(rendered)
 }
 

@@ -1,4 +1,4 @@
-//! A rule in the making: what is known of it before it is checked.
+//! Drafts: rules that are still being assembled and have not been validated.
 
 use serde_json::{Map, Value, json};
 use tradewind_model::rule::passthrough::Carried;
@@ -16,40 +16,46 @@ use super::placement::Regions;
 use super::sticky::cookie_name;
 use super::weights::{Set, targets};
 
-/// A named port of the nodes. None stands for their ordinary ports.
+/// A named port of the nodes, or `None` for their ordinary ports.
 pub type NodePort = Option<String>;
 
-/// A rule that another configuration stands for.
+/// An unvalidated rule, translated from the configuration of another proxy.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Draft {
-    /// What its id is made from.
+    /// The name from which the rule's id is derived.
     pub(super) name: String,
-    /// Where it comes from, for people.
+    /// The origin of the draft, as shown in messages.
     pub(super) source: String,
     pub(super) port: NodePort,
-    /// Whether it names the ordinary ports. Otherwise a site without `port` applies at every port.
+    /// Whether the rule lists the ordinary ports explicitly. Otherwise a site without `port`
+    /// applies at every port.
     pub(super) names_ordinary_ports: bool,
-    /// Sorted; none for all.
+    /// The host patterns, sorted. An empty list matches every host.
     pub(super) hosts: Vec<String>,
     pub(super) alternatives: Vec<Alternative>,
-    /// Conditions for the `not` of every alternative, which play no part in the order of routes.
+    /// Conditions that are added to the `not` of every alternative. They are ignored when routes
+    /// are ordered.
     pub(super) exclusions: Vec<Value>,
     pub(super) filters: Filters,
-    /// The settings of each `mirror` filter, and the targets of its rule, which has no id yet.
+    /// The settings of each `mirror` filter, with the draft of the rule that receives the copies.
     pub(super) mirrors: Vec<(Value, Draft)>,
-    /// None if it is for requests.
+    /// The kind of connections that the rule forwards, or `None` for an HTTP rule.
     pub(super) carried: Option<Carried>,
-    /// `targets`, `redirect`, `respond` or `site`, and settings beside it.
+    /// The remaining fields of the rule: `targets`, `redirect`, `respond` or `site`, and other
+    /// settings.
     pub(super) data: Map<String, Value>,
     /// The services from which `targets` is made.
     pub(super) sets: Vec<Set>,
     pub(super) regions: Regions,
     pub(super) notes: Vec<Note>,
-    /// Its place in the order of the other proxy; none if the order of rules is the same.
+    /// The route's position in the order of the other proxy. `None` if rule precedence already
+    /// yields that order.
     pub(super) order: Option<Order>,
-    /// None if it keeps no host from TLS passthrough, as a rule that only accompanies a route.
+    /// The route's claim to the TLS connections of its hosts. `None` if the rule does not compete
+    /// with TLS passthrough, such as a helper rule for another route.
     pub(super) claim: Option<HostClaim>,
-    /// The path at which its auth service redirects by itself, for releases without `signInUrl`.
+    /// The path at which the auth service redirects clients by itself. Used for releases without
+    /// `signInUrl`.
     pub(super) redirecting_auth_path: Option<&'static str>,
 }
 
@@ -65,12 +71,12 @@ impl Draft {
         section[key] = value;
     }
 
-    /// Removes a field of a section.
     pub(super) fn remove_in(&mut self, section: &str, key: &str) {
         remove_in(&mut self.data, section, key);
     }
 
-    /// Sends the requests to these services. A sticky cookie without a name gets that of the first.
+    /// Sets the services that receive the requests. An unnamed sticky cookie is named after the
+    /// first service.
     pub(super) fn set_services(&mut self, sets: Vec<Set>) {
         let sticky = self.data.get_mut("balance").and_then(|balance| balance.get_mut("sticky"));
         if let (Some(sticky), Some(first)) = (sticky, sets.first())
@@ -78,12 +84,13 @@ impl Draft {
         {
             sticky["cookie"] = json!(cookie_name(&first.service));
         }
+
         self.sets = sets;
         self.write_targets();
     }
 
-    /// Makes `targets` from the services. Without any endpoint, clients get the proxy's own 503, which
-    /// counts as a failure.
+    /// Builds `targets` from the services. If there is no endpoint, the proxy itself responds with
+    /// 503 and records a failure.
     pub(super) fn write_targets(&mut self) {
         let all = if self.has_endpoints() {
             json!(targets(&self.sets, self.is_sticky()))
@@ -106,7 +113,8 @@ impl Draft {
         self.filters.set("targetTls", json!({ "insecureSkipVerify": true }));
     }
 
-    /// Keeps its requests out of the access log, unless it has that filter already.
+    /// Keeps the rule's requests out of the access log, unless it already has an `accessLog`
+    /// filter.
     pub(super) fn disable_access_log(&mut self) {
         if !self.filters.0.iter().any(|filter| filter.contains_key("accessLog")) {
             self.filters.add("accessLog", json!({ "off": true }));
@@ -119,7 +127,7 @@ impl Draft {
         }
     }
 
-    /// Whether a target answers, and not the proxy itself.
+    /// Whether requests are forwarded to targets, rather than answered by the proxy.
     pub(super) fn has_targets(&self) -> bool {
         self.data.contains_key("targets")
     }
@@ -128,7 +136,7 @@ impl Draft {
         self.data.contains_key("site")
     }
 
-    /// Its alternatives; one without conditions if it has none.
+    /// Returns the alternatives, or a single unconditional alternative if the draft has none.
     pub(super) fn all_alternatives(&self) -> Vec<Alternative> {
         if self.alternatives.is_empty() {
             vec![Alternative::new()]
@@ -147,7 +155,7 @@ impl Draft {
         alternatives
     }
 
-    /// The rule, checked like one from a file.
+    /// Converts the draft into a rule, with the same validation as for a rules file.
     pub(super) fn check(&self, id: &str) -> Result<ParsedRule, Problems> {
         let mut rules = rules_from_yaml_or_json(&self.document(id).to_string())?;
         Ok(rules.remove(0))
@@ -158,6 +166,7 @@ impl Draft {
         let mut filters = self.filters.clone();
         let mut data = self.data.clone();
         let is_site = self.is_site();
+
         if self.notes.iter().any(|note| note.closes) {
             filters.close();
             if !["targets", "redirect", "respond", "site"].iter().any(|key| data.contains_key(*key))
@@ -165,8 +174,9 @@ impl Draft {
                 data.insert("respond".to_owned(), json!({ "status": 403 }));
             }
         }
+
         if !self.has_targets() {
-            // What only matters for targets has no effect, and is refused.
+            // Without targets, validation refuses the settings that only affect targets.
             filters.0.retain(|one| !one.contains_key("rewrite") && !one.contains_key("targetTls"));
             let kept: &[&str] = match is_site {
                 true => &["site", "limits", "timeouts", "retry", "home"],
@@ -178,14 +188,16 @@ impl Draft {
                 !["clientHeaders", "passthrough", "tcp"].iter().any(|key| one.contains_key(*key))
             });
         }
+
         for set in self.sets.iter().filter(|set| self.has_targets() && !set.active().is_empty()) {
             set.add_headers("group", &set.name, &mut filters);
         }
         if data.get("targets") == Some(&no_endpoints()) {
-            // A health check would look the name up.
+            // A health check would try to resolve the placeholder host.
             remove_in(&mut data, "health", "active");
             remove_in(&mut data, "health", "standby");
         }
+
         let mut matching = Map::new();
         if let Some(port) =
             self.port.as_deref().or(self.names_ordinary_ports.then_some(DEFAULT_PORT))
@@ -200,6 +212,7 @@ impl Draft {
         if !is_any {
             matching.insert("any".to_owned(), json!(alternatives));
         }
+
         if !matching.is_empty() {
             data.insert("match".to_owned(), Value::Object(matching));
         }
@@ -210,7 +223,8 @@ impl Draft {
     }
 }
 
-/// The targets of a rule without endpoints. No release contacts a target whose weight is 0.
+/// The placeholder `targets` of a rule without endpoints. No release contacts a target whose weight
+/// is 0.
 fn no_endpoints() -> Value {
     json!([{ "url": format!("http://{NO_ENDPOINTS_HOST}"), "weight": 0 }])
 }

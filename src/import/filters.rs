@@ -1,15 +1,15 @@
-//! The filters of a rule as they are gathered from settings of several places.
+//! Collects the filters of a rule, which may come from settings in several places.
 //!
-//! Invariant: no key occurs twice without `when`, unless its kind allows that.
+//! Invariant: each kind of filter occurs at most once without `when`, unless the kind may be
+//! repeated.
 
 use serde_json::{Map, Value, json};
 
-/// A list of filters.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Filters(pub(super) Vec<Map<String, Value>>);
 
 impl Filters {
-    /// Adds a filter for every request. Settings of several rewrites come together.
+    /// Adds a filter that applies to every request. Several `rewrite` filters are merged into one.
     pub(super) fn add(&mut self, key: &str, settings: Value) {
         let mut general =
             self.0.iter_mut().filter(|one| key == "rewrite" && !one.contains_key("when"));
@@ -17,6 +17,8 @@ impl Filters {
         if let (Some(Value::Object(known)), Value::Object(further)) = (known, &settings) {
             return known.extend(further.clone());
         }
+
+        // A second filter of the same kind needs a `when`, so it gets one that always matches.
         if self.0.iter().any(|one| one.contains_key(key) && !one.contains_key("when")) {
             return self.add_when(key, settings, json!([{ "path": { "prefix": "/" } }]));
         }
@@ -48,12 +50,14 @@ impl Filters {
             self.0.push(Map::from_iter([(key.to_owned(), json!({}))]));
             self.0.len() - 1
         });
+
         let name = name.to_ascii_lowercase();
         let (list, entry) = match edit {
             HeaderEdit::Set => ("set", json!({ "name": name, "value": value })),
             HeaderEdit::Add => ("add", json!({ "name": name, "value": value })),
             HeaderEdit::Remove => ("remove", json!(name)),
         };
+
         let settings = &mut self.0[index][key];
         match settings[list].as_array_mut() {
             Some(entries) => {
@@ -67,12 +71,12 @@ impl Filters {
         }
     }
 
-    /// Whether a condition of a filter is about the client's address.
+    /// Whether any filter has a condition on the client's address.
     pub(super) fn reads_client_address(&self) -> bool {
         json!(self.0).to_string().contains(r#""clientAddress":"#)
     }
 
-    /// Refuses every request.
+    /// Adds a filter that refuses every request.
     pub(super) fn close(&mut self) {
         self.add("access", deny_all());
     }
@@ -83,7 +87,6 @@ pub fn deny_all() -> Value {
     json!({ "deny": [{ "path": { "prefix": "/" } }] })
 }
 
-/// What becomes of a header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HeaderEdit {
     Set,

@@ -1,18 +1,19 @@
-//! The files and variables that a configuration refers to. The caller reads them, because this layer
-//! does no IO.
+//! Access to the files and variables that a configuration refers to. The caller implements it,
+//! because this crate does no IO.
 
 use std::path::{Path, PathBuf};
 
-/// The value of an environment variable.
+/// Looks up an environment variable by name.
 pub(crate) type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// The machine on which the configuration is stored.
 pub trait Host {
     /// The value of an environment variable.
     fn variable(&self, name: &str) -> Option<String>;
-    /// The text of a file, or none if the file does not exist.
+    /// Reads a file. Returns `None` if the file does not exist.
     fn read(&self, path: &Path) -> std::io::Result<Option<String>>;
-    /// The YAML, TOML and JSON files below a directory, or none if it cannot be listed.
+    /// Lists the YAML, TOML and JSON files below a directory. Returns `None` if it cannot be
+    /// listed.
     fn list(&self, directory: &Path) -> Option<Vec<PathBuf>>;
     /// The absolute form of a path, without `.` and `..`.
     fn absolute(&self, path: &Path) -> PathBuf;
@@ -23,7 +24,8 @@ pub fn is_blank(text: &str) -> bool {
     text.lines().map(str::trim).all(|line| matches!(line, "" | "---") || line.starts_with('#'))
 }
 
-/// Files by their paths, for tests. Names that start with `$` are variables.
+/// An in-memory `Host` for tests, as pairs of path and content. Names that start with `$` are
+/// variables.
 #[cfg(test)]
 #[derive(Default)]
 pub(super) struct MemoryHost<'a>(pub(super) &'a [(&'a str, &'a str)]);

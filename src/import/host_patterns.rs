@@ -8,16 +8,16 @@ use tradewind_model::limits::REGEX_BYTES;
 use super::draft::Draft;
 use super::syntax::expression::literal;
 
-/// Stands for a rule without hosts.
+/// The pattern of a rule without hosts, which matches every host.
 pub(super) const ANY_HOST: &str = "";
 
-/// The patterns of a draft. An empty host, as an unset variable leaves it, matches nothing.
+/// The host patterns of a draft. An empty host, which an unset variable can produce, is skipped.
 pub(super) fn of(draft: &Draft) -> impl Iterator<Item = &str> {
     let any = draft.hosts.is_empty().then_some(ANY_HOST);
     draft.hosts.iter().map(String::as_str).filter(|host| !host.is_empty()).chain(any)
 }
 
-/// All patterns that match every host of this one, from itself to `ANY_HOST`.
+/// All patterns that cover `pattern`, from the most specific (`pattern` itself) to `ANY_HOST`.
 pub(super) fn covering(pattern: &str) -> Vec<String> {
     let mut patterns = vec![pattern.to_owned()];
     patterns.extend(pattern.match_indices('.').map(|(at, _)| format!("*{}", &pattern[at..])));
@@ -31,7 +31,8 @@ pub(super) fn is_exact(pattern: &str) -> bool {
     pattern != ANY_HOST && !pattern.starts_with('*')
 }
 
-/// The conditions of which a request meets one if it has this scheme, and one of these patterns.
+/// Builds `hostRegex` alternatives that together match all `patterns`, optionally for one scheme
+/// only.
 pub(super) fn conditions(patterns: &BTreeSet<String>, scheme: Option<&str>) -> Vec<Value> {
     let mut joined: Vec<String> = Vec::new();
     for one in patterns.iter().map(|pattern| expression(pattern)) {
@@ -40,6 +41,7 @@ pub(super) fn conditions(patterns: &BTreeSet<String>, scheme: Option<&str>) -> V
             _ => joined.push(one),
         }
     }
+
     let condition = |regex| match scheme {
         Some(scheme) => json!({ "hostRegex": regex, "scheme": scheme }),
         None => json!({ "hostRegex": regex }),

@@ -2,32 +2,34 @@
 
 use std::collections::BTreeSet;
 
-/// The longest id.
 const ID_BYTES: usize = 128;
 
-/// The name of a rule at a port. Each port has ids of its own, so no version of a rule is at another one.
+/// Appends a named port to the name of a rule. Each port has its own ids, so all versions of a rule
+/// are at the same port.
 pub(super) fn at_port(name: &str, port: Option<&str>) -> String {
     port.map_or_else(|| name.to_owned(), |port| format!("{name}.at-{port}"))
 }
 
-/// What the ids of one route have in common at all ports.
+/// Strips the port suffix from an id. The result is the same for all ports of a route.
 pub fn without_port<'a>(id: &'a str, port: Option<&str>) -> &'a str {
     id.strip_suffix(&at_port("", port)).unwrap_or(id)
 }
 
-/// An id that nobody else has. The same name gives the same id again; names that differ in nothing
-/// an id can have are told apart by a hash.
+/// Derives a unique rule id from `name`, and adds it to `taken`. The result is deterministic. If
+/// two names map to the same id, the later one gets a hash as a suffix.
 pub(super) fn id(prefix: &str, name: &str, taken: &mut BTreeSet<String>) -> String {
     let fits = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-._".contains(c);
     let lower = format!("{prefix}{name}").to_ascii_lowercase();
     let text: String = lower.chars().map(|c| if fits(c) { c } else { '-' }).collect();
     let text = text.trim_matches(['-', '.', '_']);
+
     let hash = || blake3::hash(name.as_bytes()).to_hex()[..8].to_owned();
     let mut id = match text.len() {
         0 => format!("rule-{}", hash()),
         1..=ID_BYTES => text.to_owned(),
         _ => format!("{}-{}", &text[..ID_BYTES - 9], hash()),
     };
+
     if taken.contains(&id) {
         id = format!("{}-{}", &id[..id.len().min(ID_BYTES - 9)], hash());
     }
@@ -36,6 +38,7 @@ pub(super) fn id(prefix: &str, name: &str, taken: &mut BTreeSet<String>) -> Stri
         id = format!("{}.{number}", &id[..id.len().min(ID_BYTES - 6)]);
         number += 1;
     }
+
     id
 }
 

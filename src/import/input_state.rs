@@ -1,4 +1,4 @@
-//! What a translation has found out about its input, besides rules and notes.
+//! Facts about the input that a translation reports besides rules and notes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,32 +9,33 @@ use tradewind_model::protocol::report_details::BalancerSettings;
 /// What `sync` needs to know of the input in order to write the rules safely.
 #[derive(Debug, Default)]
 pub struct InputState {
-    /// A part could not be read, so the protection of a route may be missing.
+    /// Whether part of the input could not be read, so that a route may lack its protection.
     pub is_incomplete: bool,
-    /// The paths of Ingresses may be missing altogether.
+    /// Whether entire paths of Ingresses may be missing from the input.
     pub hides_ingresses: bool,
-    /// Routes of other kinds may be missing altogether.
+    /// Whether entire routes, other than Ingresses, may be missing from the input.
     pub hides_routes: bool,
     /// Whether an Ingress relies on the defaults of ingress-nginx.
     pub has_nginx_class: bool,
-    /// Whether the ConfigMap of an nginx class is missing, so that the fleet's rules stand in for it.
+    /// Whether the ConfigMap of an nginx class is missing, so that the fleet's rules are used in
+    /// its place.
     pub lacks_nginx_config_map: bool,
     /// How ingress-nginx found the client's address for the Ingresses that have an address list.
     pub balancer: BalancerSettings,
     pub stored: StoredInput,
 }
 
-/// The part of its input that `sync` stores with the rules, for when it cannot be read any more.
+/// The part of the input that `sync` stores with the rules, in case the source becomes unreadable.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct StoredInput {
-    /// For each ingress class its ConfigMap, with the keys that affect rules.
+    /// The ConfigMap of each ingress class, reduced to the keys that affect rules.
     pub config_maps: BTreeMap<String, Value>,
-    /// The Services in other namespaces that routes were allowed to use, each with its route.
-    /// None if there was no route, or an earlier release wrote the rules.
+    /// The cross-namespace references from routes to Services that were allowed. `None` if there
+    /// was no route, or an earlier release wrote the rules.
     pub granted: Option<BTreeSet<String>>,
-    /// Whether the ConfigMap was missing before the first route was written, so that no rule has
-    /// protection from it.
+    /// Whether the ConfigMap was already missing when the first route was written. In that case, no
+    /// rule relies on the ConfigMap for protection.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub began_without_config_map: bool,
     /// The uid of each Gateway that is served at the shared address, by `NAMESPACE/NAME`. None if no

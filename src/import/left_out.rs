@@ -5,7 +5,7 @@
 
 use crate::missing::Note;
 
-/// The place in a rule where settings would belong, and the settings that rules lack there.
+/// Settings that have no equivalent in rules, grouped by the rule field where they would belong.
 const LACKING: [(&str, &str); 7] = [
     ("health.active", "method"),
     ("limits", "maxResponseBodyBytes limit-rate"),
@@ -16,7 +16,7 @@ const LACKING: [(&str, &str); 7] = [
     ("filters.targetTls", "peerCertURI peerCertSANs spiffe"),
 ];
 
-/// Fields of rules, and the settings that a user can express with them.
+/// Untranslated settings that a user can write by hand, grouped by the rule field to use.
 const BY_HAND: [(&str, &str); 10] = [
     ("filters.compression.types", "excludedContentTypes"),
     ("retry.on", "status disableRetryOnNetworkError retryExpression errors"),
@@ -30,7 +30,7 @@ const BY_HAND: [(&str, &str); 10] = [
     ("filters.forwardAuth.signInUrl", "authSigninURL"),
 ];
 
-/// The note about the setting `key`, which messages call `location`.
+/// Builds the note for the untranslated setting `key`. `location` names the setting in the message.
 pub(crate) fn note(location: &str, key: &str) -> Note {
     let instead = match find(&BY_HAND, key) {
         Some(field) => format!("write it with {}", field.replace("filters.", "the filter ")),

@@ -1,12 +1,12 @@
-//! Rules from configurations of other proxies: Traefik's files and labels, and objects of
-//! Kubernetes.
+//! Translates the configurations of other proxies into rules: Traefik's files and labels, and
+//! Kubernetes objects.
 //!
 //! Begin with [`translation`], which collects the routes of all sources and turns them into rules and
 //! notes. [`docker`] and [`kubernetes`] translate one kind of source each.
 //!
 //! The crate translates what its callers have read, and does no IO. Invariant: every setting is
-//! translated, known to be harmless, or named in a note. A route with a setting that may protect it and
-//! is not translated still takes its requests, and refuses them.
+//! translated, known to be harmless, or named in a note. If an untranslated setting may protect a
+//! route, the route is *closed*: its rule still matches the requests, but refuses them.
 //!
 //! This crate is internal and may change in any release. The crate `tradewind` has the stable API.
 

@@ -1,4 +1,5 @@
-//! Rules for the services that get copies of requests, because the filter `mirror` names a rule.
+//! Creates rules for the services that receive mirrored requests, because the filter `mirror` names
+//! a rule.
 //!
 //! Invariant: such a rule refuses every client, and a mirror that cannot be translated never closes its route.
 
@@ -10,7 +11,8 @@ use tradewind_rules::wire::pools::MIRROR_HOST_SUFFIX;
 use super::draft::Draft;
 use super::missing::Note;
 
-/// Replaces the mirrors of drafts by filters, and returns the rules that these name.
+/// Turns the mirrors of `drafts` into `mirror` filters. Returns the rules that the filters refer
+/// to, with their ids.
 pub(super) fn extract_rules(
     drafts: &mut [Draft],
     is_ignored: bool,
@@ -27,7 +29,8 @@ pub(super) fn extract_rules(
                 draft.note(left_out(&why));
                 continue;
             }
-            // The copies have the data of clients, so they keep to the regions of the route.
+
+            // Mirrored requests contain client data, so they are restricted to the route's regions.
             service.regions = draft.regions;
             let (id, _) = rules.entry(name(&service)).or_insert_with_key(|name| {
                 let id = new_id(name);
@@ -36,10 +39,12 @@ pub(super) fn extract_rules(
                 service.filters.close();
                 (id, service)
             });
+
             settings["rule"] = json!(id);
             draft.filters.push("mirror", settings);
         }
     }
+
     rules.into_values().collect()
 }
 
@@ -60,10 +65,12 @@ fn flaw(service: &Draft) -> Option<String> {
     if !service.has_targets() {
         return Some("it has no servers".to_owned());
     }
+
     service.check("mirror").err()?.list().first().map(ToString::to_string)
 }
 
-/// The same for equal mirrors, whatever endpoints they have at present.
+/// The name of a mirror's rule. Equal mirrors get the same name, regardless of their current
+/// endpoints.
 fn name(service: &Draft) -> String {
     let shares: Vec<_> = service.sets.iter().map(|set| (&set.service, set.weight)).collect();
     let settings = json!([shares, service.filters.0, service.regions as u8]);
@@ -71,7 +78,7 @@ fn name(service: &Draft) -> String {
     format!("mirror-{first}-{}", digest(&settings.to_string()))
 }
 
-/// Long enough that nobody can choose another mirror with the same one.
+/// Hashes a text. The hash is long enough that nobody can craft a colliding mirror.
 pub(super) fn digest(text: &str) -> String {
     blake3::hash(text.as_bytes()).to_hex()[..20].to_owned()
 }

@@ -1,22 +1,24 @@
-//! What other proxies can do and rules can't say: the reason, and what to do instead.
+//! Notes about features of other proxies that rules cannot express, each with a reason and a
+//! workaround.
 //!
-//! The one place to change when a feature arrives. Translators ask here by feature, so that files,
-//! labels and annotations get the same advice.
+//! This is the only place to change when a feature is added. Translators look notes up by feature,
+//! so that files, labels and annotations get the same advice.
 
-/// A setting that became no part of a rule.
+/// A message to the user about a setting that was not translated.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Note {
-    /// Which setting, and why.
+    /// The setting, and why it was not translated.
     pub what: String,
-    /// What to do.
+    /// What the user can do instead.
     pub instead: String,
-    /// Without it the rule would let in whom it should not: it refuses everybody until it is
+    /// Whether the setting may protect the route. If so, the rule refuses all requests until it is
     /// edited.
     pub closes: bool,
-    /// It says how to set up something beside the rules, such as certificates. Requests are routed and
-    /// protected as before, so the route still counts as whole.
+    /// Whether the note only explains how to set up something outside the rules, such as
+    /// certificates. Routing and protection are unchanged, so the route is still considered fully
+    /// translated.
     pub is_advice: bool,
-    /// Something that it needs does not exist or cannot be used, such as a Service.
+    /// Whether something that the route needs, such as a Service, is missing or unusable.
     pub is_fault: bool,
 }
 
@@ -31,17 +33,18 @@ impl Note {
         }
     }
 
-    /// For a setting that is a matter of the fleet's setup, and not of its rules.
+    /// Creates a note about a setting that belongs to the fleet's setup rather than to its rules.
     pub(super) fn advice(what: impl Into<String>, instead: impl Into<String>) -> Note {
         Note { is_advice: true, ..Note::new(what, instead) }
     }
 
-    /// For a reference to something that does not exist or cannot be used.
+    /// Creates a note about a reference to something that is missing or unusable.
     pub fn fault(what: impl Into<String>, instead: impl Into<String>) -> Note {
         Note { is_fault: true, ..Note::new(what, instead) }
     }
 
-    /// For a setting that is neither translated nor known to be harmless.
+    /// Creates a note that closes the route, for a setting that is neither translated nor known to
+    /// be harmless.
     pub(super) fn unknown(setting: &str) -> Note {
         let instead = "check what it does, and write that as a filter if the route needs it";
         Note::closing(
@@ -50,12 +53,12 @@ impl Note {
         )
     }
 
-    /// What messages about this note begin with.
+    /// The words with which a message about this note begins.
     pub fn heading(&self) -> &'static str {
         if self.is_advice { "set up" } else { "not taken over" }
     }
 
-    /// For a setting that protects.
+    /// Creates a note that closes the route, for a setting that may protect it.
     pub(super) fn closing(what: impl Into<String>, instead: impl Into<String>) -> Note {
         Note { closes: true, ..Note::new(what, instead) }
     }
@@ -83,7 +86,7 @@ impl Missing {
         Note { closes, ..Note::new(format!("{setting}: {why}"), instead) }
     }
 
-    /// Why it is not expressed, what to do instead, and whether it protects.
+    /// Returns the reason, the workaround, and whether the route must be closed.
     fn texts(self) -> (&'static str, &'static str, bool) {
         match self {
             Missing::ClientShare => (

@@ -1,8 +1,8 @@
 //! What `sync` writes in place of sticky cookies, priorities and regions while a fleet has nodes or
 //! an orchestrator of an earlier release.
 //!
-//! Such a node would reject the rule and keep its former endpoints, and the orchestrator refuses
-//! some of these rules together with all others of the commit.
+//! An older node would reject a rule with these fields and keep its former endpoints. The
+//! orchestrator refuses some of these rules, which fails the whole commit.
 
 use serde_json::json;
 use tradewind_rules::wire::document::ParsedRule;
@@ -12,30 +12,33 @@ use super::missing::Note;
 
 const WHY: &str = "the fleet has nodes or an orchestrator of an earlier release";
 const INSTEAD: &str = "upgrade them, or `tradewind forget` nodes that are gone";
-/// The weight of a primary target against 1 of its standby.
+/// The factor by which a primary target outweighs its standby.
 const PRIMARY_WEIGHT: u64 = 999_999;
 
 /// A rule without the fields that earlier releases lack.
 #[derive(Debug)]
 pub struct Substitute {
     pub rule: ParsedRule,
-    /// How it differs.
+    /// How the substitute differs from the original rule.
     pub notes: Vec<Note>,
 }
 
-/// The substitute for a valid draft; none if it needs none.
+/// Builds the substitute for a valid draft. Returns `None` if earlier releases accept the draft as
+/// it is.
 pub(super) fn substitute(draft: &Draft, id: &str) -> Option<Substitute> {
     let has_regions = draft.data.get("balance").is_some_and(|it| !it["regions"].is_null());
     let has_standby = draft.sets.iter().any(|set| set.priority > 0);
     if !draft.has_targets() || !(has_regions || has_standby || draft.is_sticky()) {
         return None;
     }
+
     let mut older = draft.clone();
     let mut notes = Vec::new();
     if has_regions {
         older.remove_in("balance", "regions");
         notes.extend(draft.regions.note(WHY, INSTEAD));
     }
+
     if has_standby {
         for set in &mut older.sets {
             if std::mem::take(&mut set.priority) == 0 {
@@ -45,14 +48,17 @@ pub(super) fn substitute(draft: &Draft, id: &str) -> Option<Substitute> {
         if older.sets.iter().all(|set| set.targets.len() == 1) {
             older.set_in("balance", "policy", json!("first"));
         }
+
         let what = format!("failover: the fallback gets one request in a million, because {WHY}");
         notes.push(Note::new(what, INSTEAD));
     }
+
     if draft.is_sticky() {
         older.set("balance", json!({ "policy": "hash", "hash": { "clientIp": true } }));
         let what = format!("sticky cookie: clients keep their target by address, because {WHY}");
         notes.push(Note::new(what, INSTEAD));
     }
+
     older.write_targets();
     older.notes.extend(notes.iter().cloned());
     Some(Substitute { rule: older.check(id).ok()?, notes })

@@ -1,8 +1,9 @@
-//! Keeps the order in which another proxy tries its routes.
+//! Preserves the order in which another proxy tries its routes.
 //!
-//! Here the most specific rule takes a request; Traefik goes by priority, and ingress-nginx by the length
-//! of an expression. Where a later route would take requests of an earlier one, its rule gets the
-//! conditions of the earlier route in `not`. An index by host and path keeps the cost near linear.
+//! In Tradewind, the most specific rule wins. Traefik orders routes by priority, and ingress-nginx
+//! by the length of their expression. If a later route would take requests from an earlier route,
+//! its rule gets the earlier route's conditions in `not`. An index by host and path keeps the cost
+//! near linear.
 
 use std::cell::OnceCell;
 use std::cmp::{Ordering, Reverse};
@@ -22,17 +23,17 @@ use super::syntax::expression::literal;
 /// The position of a route in the order of its proxy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Order {
-    /// Only routes of the same kind of proxy are compared, such as `traefik`.
+    /// The kind of proxy, such as `traefik`. Only routes of the same kind are compared.
     pub(super) proxy: &'static str,
-    /// Of two routes that match a request, the one with the higher priority takes it. The lists are
-    /// compared element by element.
+    /// The route's priority, compared lexicographically. The matching route with the highest
+    /// priority wins.
     pub(super) priority: Vec<i64>,
 }
 
-/// One alternative of a route with a higher priority, as its proxy had it.
+/// One alternative of a route with a higher priority, before any exclusions were added.
 struct Earlier {
     source: String,
-    /// Sorted.
+    /// The host patterns of the route, sorted.
     hosts: Vec<String>,
     alternative: Alternative,
     host_regex: OnceCell<Option<Regex>>,
@@ -42,7 +43,8 @@ struct Earlier {
 #[derive(Default)]
 struct Index(BTreeMap<String, BTreeMap<String, Vec<Rc<Earlier>>>>);
 
-/// Adds the exclusions, and returns the drafts that they leave no request.
+/// Excludes the requests of earlier routes from each draft. Removes and returns the drafts that are
+/// completely shadowed.
 pub(super) fn apply(drafts: &mut Vec<Draft>) -> Vec<Draft> {
     let ordered = drafts.iter().enumerate().filter(|(_, draft)| !draft.is_site());
     let mut ordered: Vec<_> = ordered
@@ -52,10 +54,12 @@ pub(super) fn apply(drafts: &mut Vec<Draft>) -> Vec<Draft> {
         })
         .collect();
     ordered.sort();
+
     let mut is_shadowed = vec![false; drafts.len()];
     for of_proxy in ordered.chunk_by(|one, next| one.0 == next.0) {
         let mut index = Index::default();
         for equals in of_proxy.chunk_by(|one, next| one.1 == next.1) {
+            // Routes of equal priority do not exclude each other, so they are indexed afterwards.
             let originals: Vec<_> =
                 equals.iter().flat_map(|it| Earlier::all(&drafts[it.2])).collect();
             for &(_, _, position) in equals {
@@ -64,6 +68,7 @@ pub(super) fn apply(drafts: &mut Vec<Draft>) -> Vec<Draft> {
             originals.into_iter().for_each(|earlier| index.insert(earlier));
         }
     }
+
     let mut is_shadowed = is_shadowed.into_iter();
     drafts.extract_if(.., |_| is_shadowed.next() == Some(true)).collect()
 }
@@ -84,15 +89,18 @@ fn give_way(draft: &mut Draft, index: &Index) -> bool {
                     "add an alternative for them to this rule; tradewind explain URL names the rule",
                 ));
             }
+
             is_shadowed |= condition.is_empty();
             if !excluded.contains(&condition) {
                 excluded.push(condition);
             }
         }
+
         notes.into_iter().for_each(|note| draft.note(note));
         if is_shadowed {
             continue;
         }
+
         if excluded.len() > CONDITIONS {
             excluded = join_paths(excluded);
         }
@@ -101,12 +109,13 @@ fn give_way(draft: &mut Draft, index: &Index) -> bool {
         }
         kept.push(alternative);
     }
+
     draft.alternatives = kept;
     !draft.alternatives.is_empty()
 }
 
-/// The earlier alternatives that this one would take requests from, each with the draft's host pattern
-/// at which that happens.
+/// Finds the earlier alternatives from which `alternative` would take requests. Each is returned
+/// with the affected host pattern of `draft`.
 fn overtaken<'a>(
     draft: &'a Draft,
     alternative: &Alternative,
@@ -114,6 +123,7 @@ fn overtaken<'a>(
 ) -> Vec<(&'a str, &'a Earlier)> {
     let (path, (conditions, further)) = (Path::of(alternative), condition_rank(alternative));
     let start = path.start().to_lowercase();
+
     let (mut overtaken, mut close) = (Vec::new(), Vec::new());
     for host in host_patterns::of(draft) {
         for (level, pattern) in host_patterns::covering(host).iter().enumerate() {
@@ -126,20 +136,24 @@ fn overtaken<'a>(
                     Ordering::Equal if further < earlier_further => &mut close,
                     Ordering::Equal | Ordering::Greater => &mut overtaken,
                 };
+
                 if earlier.may_match(host) && overlap(alternative, &earlier.alternative) {
                     list.push((host, earlier));
                 }
             }
         }
     }
-    // Exclusions raise the rank of this alternative, so that it can overtake these too.
+
+    // Exclusions raise the rank of `alternative`, so it may then also overtake the entries of
+    // `close`.
     if !overtaken.is_empty() {
         overtaken.append(&mut close);
     }
     overtaken
 }
 
-/// Joins the conditions that have only a path into few expressions, because `not` is limited.
+/// Joins path-only conditions into a few regular expressions, because the length of `not` is
+/// limited.
 fn join_paths(conditions: Vec<Alternative>) -> Vec<Alternative> {
     let (mut joined, mut expressions) = (Vec::new(), Vec::<String>::new());
     for condition in conditions {
@@ -152,6 +166,7 @@ fn join_paths(conditions: Vec<Alternative>) -> Vec<Alternative> {
                 continue;
             }
         };
+
         match expressions.last_mut() {
             Some(last) if last.len() + expression.len() < JOINED_BYTES_MAX => {
                 last.push_str(&format!("|(?:{expression})"));
@@ -159,12 +174,13 @@ fn join_paths(conditions: Vec<Alternative>) -> Vec<Alternative> {
             _ => expressions.push(format!("(?:{expression})")),
         }
     }
+
     let path = |regex| Alternative::from_iter([("path".to_owned(), json!({ "regex": regex }))]);
     joined.extend(expressions.into_iter().map(path));
     joined
 }
 
-/// One expression cannot have the same name of a group twice.
+/// Makes named groups non-capturing, because a joined expression must not repeat a group name.
 fn without_group_names(regex: &str) -> String {
     let regex = regex.replace("(?P<", "(?<");
     let mut parts = regex.split("(?<");
@@ -185,7 +201,7 @@ impl Earlier {
         draft.all_alternatives().into_iter().map(earlier).collect()
     }
 
-    /// Whether its `hostRegex`, if any, can match a host of this pattern.
+    /// Whether the alternative's `hostRegex`, if any, can match a host of the pattern `host`.
     fn may_match(&self, host: &str) -> bool {
         !host_patterns::is_exact(host) || self.host_regex().is_none_or(|regex| regex.is_match(host))
     }
@@ -198,13 +214,15 @@ impl Earlier {
         self.host_regex.get_or_init(compile).as_ref()
     }
 
-    /// What a request for `host` that meets the `later` alternative must also meet to belong to this one.
+    /// Builds the entry for the `not` of `later` that leaves this alternative's requests for `host`
+    /// alone. Conditions that `later` already implies are omitted.
     fn exclusion(&self, host: &str, draft: &Draft, later: &Alternative) -> Alternative {
         let mut condition = unmet(&self.alternative, later);
         let is_decided = host_patterns::is_exact(host) && self.host_regex().is_some();
         if is_decided {
             condition.remove("hostRegex");
         }
+
         let has = |pattern: &String| self.hosts.binary_search(pattern).is_ok();
         let applies = |other: &str| {
             host_patterns::covering(other).iter().any(has)
@@ -227,7 +245,8 @@ impl Index {
         }
     }
 
-    /// The alternatives with this host pattern whose path starts with a part of `start`, or with all of it.
+    /// Returns the alternatives with this host pattern whose path start is a prefix of `start`, or
+    /// begins with `start`.
     fn near(&self, pattern: &str, start: &str) -> Vec<&Earlier> {
         let Some(by_start) = self.0.get(pattern) else { return Vec::new() };
         let shorter = start.char_indices().filter_map(|(end, _)| by_start.get(&start[..end]));
@@ -237,5 +256,5 @@ impl Index {
     }
 }
 
-/// The length of an expression that joins several paths.
+/// The maximum length of an expression that joins several paths.
 const JOINED_BYTES_MAX: usize = 900;

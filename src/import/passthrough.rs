@@ -1,8 +1,8 @@
-//! Drafts for TLS passthrough and TCP. Each source makes them like drafts for requests, and this module reduces
-//! them to what applies to connections.
+//! Drafts for TLS passthrough and TCP. Sources build them like HTTP drafts, and this module removes
+//! the settings that do not apply to connections.
 //!
-//! Invariant: no protecting filter is dropped. One that needs a request makes the rule invalid, which
-//! closes it.
+//! Invariant: no protecting filter is dropped. A protecting filter that needs an HTTP request makes
+//! the rule invalid, which closes the route.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,23 +15,24 @@ use super::alternative::Alternative;
 use super::draft::Draft;
 use super::missing::Note;
 
-/// A route's claim to the TLS connections of its hosts. At nodes, passthrough takes a host at all ordinary ports,
-/// whereas other proxies can serve a website for the same host at another one.
+/// A route's claim to the TLS connections of its hosts. Claims can conflict, because nodes pass a
+/// host through at all ordinary ports, whereas other proxies can also serve it over HTTPS at a
+/// different port.
 #[derive(Clone, Debug, Default)]
 pub(super) struct HostClaim {
-    /// When its Ingress or its route of the Gateway API was created, as a text that sorts by time.
+    /// The creation time of the Ingress or Gateway API route, as a text that sorts chronologically.
     pub(super) created: Option<String>,
 }
 
 impl HostClaim {
-    /// False unless both ages are known.
+    /// Whether this claim was created before `other`. Returns false if either time is unknown.
     fn is_older_than(&self, other: &HostClaim) -> bool {
         self.created.is_some() && self.created < other.created
     }
 }
 
 impl Draft {
-    /// Makes it give whole connections to its targets.
+    /// Makes the rule forward whole connections instead of requests.
     pub(super) fn carry(&mut self, carried: Carried) {
         let terminates = carried == Carried::TerminatedTls;
         let settings = if terminates { json!({ "terminateTls": true }) } else { json!({}) };
@@ -64,17 +65,20 @@ impl Draft {
     }
 }
 
-/// Leaves a draft that takes all connections alone at its port, or else removes it. Returns the removed
-/// drafts, and the reason.
+/// Resolves conflicts with a TCP draft that takes all connections of a port. Either that draft is
+/// removed, or all other drafts are. Returns the removed drafts and the reason.
 pub(super) fn settle_whole_port(drafts: &mut Vec<Draft>) -> Option<(Vec<Draft>, Note)> {
     let claimants = drafts.iter().enumerate().filter(|(_, it)| it.takes_whole_port());
     let (index, first) =
         claimants.min_by_key(|(_, it)| Reverse(it.order.as_ref().map(|it| &it.priority)))?;
-    // With TLS, it gets only the server names that no other route has, which a rule cannot say.
+
+    // A catch-all that terminates TLS gets only the server names that no other route has. A rule
+    // cannot express that.
     let has_name = |it: &Draft| {
         !it.hosts.is_empty() && (it.passes() || it.claim.is_some() && it.serves_https())
     };
     let gives_way = first.carried == Some(Carried::TerminatedTls) && drafts.iter().any(has_name);
+
     let instead =
         "give it a named port of its own: docs/guides/ports.md#from-traefik-and-kubernetes";
     if let Some(port) = &first.port
@@ -84,20 +88,25 @@ pub(super) fn settle_whole_port(drafts: &mut Vec<Draft>) -> Option<(Vec<Draft>, 
         let owner = drafts.remove(index);
         return Some((std::mem::replace(drafts, vec![owner]), Note::fault(what, instead)));
     }
+
     let what = "it is left out, because TCP without a server name cannot share a port";
     Some((drafts.extract_if(.., |it| it.takes_whole_port()).collect(), Note::fault(what, instead)))
 }
 
-/// Reduces the drafts that pass TLS through. A host stays with a route that serves it over HTTPS, unless
-/// that is known to be newer. Otherwise the first draft in the order of its proxy gets it. Returns the
-/// drafts that are left without a host.
+/// Assigns hosts to the drafts that pass TLS through, and strips their HTTP settings. Removes and
+/// returns the drafts that are left without a host.
+///
+/// A route that serves a host over HTTPS keeps the host, unless that route is known to be newer.
+/// Otherwise the passthrough draft with the highest priority gets the host.
 pub(super) fn settle(drafts: &mut Vec<Draft>) -> Vec<Draft> {
     let mut passing: Vec<Draft> = drafts.extract_if(.., |draft| draft.passes()).collect();
     if passing.is_empty() {
         return Vec::new();
     }
+
     passing.sort_by_cached_key(|it| Reverse(it.order.clone().map(|it| it.priority)));
     let websites = websites(drafts);
+
     let (mut taken, mut kept, mut shadowed) = (BTreeSet::new(), Vec::new(), Vec::new());
     for mut draft in passing {
         let had_hosts = !draft.hosts.is_empty();
@@ -109,14 +118,17 @@ pub(super) fn settle(drafts: &mut Vec<Draft>) -> Vec<Draft> {
             }
             _ => taken.insert(host.clone()),
         });
+
         reduce(&mut draft);
         if had_hosts && draft.hosts.is_empty() { &mut shadowed } else { &mut kept }.push(draft);
     }
+
     drafts.extend(kept);
     shadowed
 }
 
-/// The note of a route for passthrough whose host stays with the route from the source `website`.
+/// The note for a passthrough route that loses `host` to an HTTPS route. `website` is the source of
+/// the HTTPS route.
 pub(super) fn left_out_note(host: &str, website: &str) -> Note {
     Note::new(
         format!(
@@ -134,7 +146,7 @@ fn websites(drafts: &[Draft]) -> BTreeMap<&str, (&HostClaim, &str)> {
         for host in &draft.hosts {
             let own = (claim, draft.source.as_str());
             let oldest = websites.entry(host.as_str()).or_insert(own);
-            // A claim of unknown age sorts first, because no other one displaces it.
+            // A claim of unknown age sorts first, because no other claim can displace it.
             if claim.created < oldest.0.created {
                 *oldest = own;
             }
@@ -145,17 +157,21 @@ fn websites(drafts: &[Draft]) -> BTreeMap<&str, (&HostClaim, &str)> {
 
 fn reduce(draft: &mut Draft) {
     draft.order = None;
+
     let is_kept = |key: &String| {
         ["passthrough", "tcp", "abort", "accessLog"].contains(&key.as_str())
             || named(key).is_some_and(Kind::protects)
     };
     draft.filters.0.retain(|filter| filter.keys().any(is_kept));
+
     // The other timeouts of the source are for requests, and would end connections.
     let connect = draft.data.get("timeouts").and_then(|it| it.get("connect")).cloned();
     draft.data.retain(|key, _| ["targets", "respond", "home", "health"].contains(&key.as_str()));
     if let Some(time) = connect {
         draft.set_in("timeouts", "connect", time);
     }
+
+    // The conditions of the route become `access` filters.
     draft.alternatives.iter_mut().for_each(|it| _ = it.remove("scheme"));
     if !draft.all_alternatives().iter().any(Alternative::is_empty) {
         draft.filters.add("access", json!({ "allow": draft.alternatives }));
@@ -163,6 +179,7 @@ fn reduce(draft: &mut Draft) {
     if !draft.exclusions.is_empty() {
         draft.filters.add("access", json!({ "deny": draft.exclusions }));
     }
-    // It counts only if the rule is closed, and so has to answer requests after all.
+
+    // This alternative is only used if the rule is closed, and therefore has to answer requests.
     draft.alternatives = vec![Alternative::from_iter([("scheme".to_owned(), json!("https"))])];
 }

@@ -1,4 +1,5 @@
-//! Where the targets of a source are, and whether they join those of other sources.
+//! The region of a source's targets, and whether they share pools with the targets of other
+//! sources.
 
 use serde_json::{Value, json};
 
@@ -10,19 +11,21 @@ use super::weights::Set;
 /// The flags `--pools`, `--region` and `--via` of `sync`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Placement {
-    /// What the names of the pools begin with. Without it, routes list their own targets.
+    /// The prefix of pool names. Without it, routes list their own targets.
     pub pools: Option<String>,
     pub region: Option<String>,
-    /// Only the nodes of the region reach the targets. Invariant: only with a region.
+    /// Whether only the nodes in `region` can reach the targets. Invariant: if true, `region` is
+    /// set.
     pub is_relayed: bool,
 }
 
-/// The regions whose targets may get the requests that arrive at a node. The stricter is greater.
+/// The regions to which a node may send requests. The variants are ordered from least to most
+/// strict.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Regions {
     #[default]
     Any,
-    /// Other regions only while the node's own has no available target.
+    /// Other regions are used only while the node's own region has no available target.
     OwnFirst,
     Own,
 }
@@ -32,7 +35,7 @@ impl Placement {
         self.pools.is_some()
     }
 
-    /// Gives the targets of a service their region.
+    /// Sets `region` and `via` on the targets of a service.
     pub(super) fn locate(&self, set: &mut Set) {
         let Some(region) = &self.region else { return };
         for target in set.targets.iter_mut().chain(&mut set.leaving) {
@@ -43,7 +46,7 @@ impl Placement {
         }
     }
 
-    /// Writes what depends on the region into a draft: its targets, `balance.regions` and `home`.
+    /// Writes the region-dependent fields of a draft: `targets`, `balance.regions` and `home`.
     pub(super) fn apply(&self, draft: &mut Draft) {
         if let (true, Some(region)) = (self.has_pools() && !is_acme_solver(draft), &self.region) {
             draft.set("home", json!(region));
@@ -51,10 +54,12 @@ impl Placement {
         if !draft.has_targets() {
             return;
         }
+
         draft.sets.iter_mut().for_each(|set| self.locate(set));
         if !draft.sets.is_empty() {
             draft.write_targets();
         }
+
         if self.region.is_none() {
             return note_missing_region(draft);
         }
@@ -62,7 +67,7 @@ impl Placement {
         if self.has_pools() || draft.has_endpoints() {
             draft.set_in("balance", "regions", json!([{ "use": steps }]));
         } else {
-            // Without a pool or a target, no region has anything to allow.
+            // Without a pool or an endpoint, there are no targets to restrict.
             draft.remove_in("balance", "regions");
         }
     }
@@ -77,8 +82,8 @@ impl Regions {
         }
     }
 
-    /// The note for a route whose regions cannot be written. Requests that must stay in their region
-    /// are refused.
+    /// The note for a route whose region restriction cannot be written. The note closes the route
+    /// if its requests must stay in their region.
     pub(super) fn note(self, why: &str, instead: &str) -> Option<Note> {
         let note = Note::new(format!("tradewind.dev/regions: {why}"), instead);
         (self != Regions::Any).then_some(Note { closes: self == Regions::Own, ..note })
@@ -92,8 +97,8 @@ fn note_missing_region(draft: &mut Draft) {
     }
 }
 
-/// Whether a route takes only HTTP challenges, as those of cert-manager do. Only one cluster has such a
-/// route, but the certificate authority may ask any node, so it gets no `home`.
+/// Whether a route matches only ACME HTTP challenges, like a solver of cert-manager. Such a route
+/// gets no `home`: it exists in only one cluster, but the CA may connect to any node.
 fn is_acme_solver(draft: &Draft) -> bool {
     draft.all_alternatives().iter().all(|alternative| match Path::of(alternative) {
         Path::Any => false,

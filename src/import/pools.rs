@@ -1,6 +1,6 @@
 //! Moves the targets of routes into one pool rule for each service.
 //!
-//! Invariant: a route then says nothing about endpoints, so it stays the same while they change.
+//! Invariant: a route that uses pools lists no endpoints, so it does not change when they do.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,9 +17,9 @@ use super::weights::{Set, scaled};
 /// The longest part of a pool's name that is taken from the name of a service.
 const MAX_SEGMENT_BYTES: usize = 128;
 
-/// The services of one source.
+/// Collects the services of one source, each of which becomes a pool.
 pub(super) struct Pools<'a> {
-    /// What the names of the pools begin with.
+    /// The prefix of pool names.
     name: &'a str,
     services: BTreeMap<String, Set>,
 }
@@ -38,6 +38,7 @@ impl<'a> Pools<'a> {
         if !draft.has_targets() || draft.sets.is_empty() {
             return;
         }
+
         // A rule can name a pool only once.
         let mut shares: BTreeMap<String, (u8, u64)> = BTreeMap::new();
         draft.sets.sort_by_key(|set| set.priority);
@@ -46,9 +47,11 @@ impl<'a> Pools<'a> {
             if *priority == set.priority {
                 *weight = weight.saturating_add(set.weight);
             }
+
             set.add_headers("pool", &format!("{}/{}", self.name, set.service), &mut draft.filters);
             self.add(set);
         }
+
         let highest = shares.values().map(|(_, weight)| *weight).max().unwrap_or_default();
         let mut entries = Vec::new();
         for (service, (priority, weight)) in &shares {
@@ -61,10 +64,11 @@ impl<'a> Pools<'a> {
             }
             entries.push(entry);
         }
+
         draft.set("targets", json!(entries));
     }
 
-    /// A rule for each service, also for one without endpoints.
+    /// Builds a pool rule for each service, even if it has no endpoints.
     pub(super) fn into_rules(self, mut new_id: impl FnMut(&str) -> String) -> Vec<Imported> {
         let rule = |set: Set| {
             let id = new_id(&format!("pool.{}", set.service.replace('/', ".")));
@@ -74,38 +78,43 @@ impl<'a> Pools<'a> {
     }
 }
 
-/// A name as one segment of the name of a pool. Different names give different segments.
+/// Converts a name into a valid segment of a pool name. Different names yield different segments.
 pub(super) fn segment(name: &str) -> String {
     let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     let fitting = |c: char| if is_plain(c) || "-_.".contains(c) { c } else { '-' };
     let text: String =
         name.to_ascii_lowercase().chars().map(fitting).take(MAX_SEGMENT_BYTES).collect();
     let text = text.trim_matches(|c| !is_plain(c));
+
     if text == name && !text.is_empty() {
         return name.to_owned();
     }
+
     let hash = blake3::hash(name.as_bytes()).to_hex();
     format!("{text}-{}", &hash[..8]).trim_start_matches('-').to_owned()
 }
 
-/// The rule of a pool. An endpoint that no rule can have is left out, and the others stay.
+/// Builds the rule of a pool. Invalid or surplus endpoints are left out with a note.
 pub(super) fn pool_rule(id: &str, name: &str, set: Set) -> Option<Imported> {
     let source = format!("pool {name}");
     let mut targets: Vec<Value> = set.targets.iter().cloned().chain(set.marked_leaving()).collect();
     let recipe = Recipe::of(Draft { sets: vec![set], ..Draft::default() });
+
     let mut urls = BTreeSet::new();
     targets.retain(|target| urls.insert(target["url"].to_string()));
     if let Some(rule) = check(id, name, &targets) {
         return Some(Imported { recipe, ..Imported::new(rule, source, Vec::new()) });
     }
+
     let count = targets.len();
     targets.retain(|target| check(id, name, std::slice::from_ref(target)).is_some());
     targets.truncate(TARGETS_PER_RULE);
-    // Two spellings of one address are valid only one at a time.
+    // Targets that are valid on their own can still conflict, such as two spellings of one address.
     let rule = check(id, name, &targets).or_else(|| {
         targets.clear();
         check(id, name, &targets)
     })?;
+
     let what = format!("{} of its {count} endpoints are left out", count - targets.len());
     let instead = format!(
         "give the service at most {TARGETS_PER_RULE} different addresses that rules allow: \

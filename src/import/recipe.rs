@@ -1,4 +1,5 @@
-//! What is kept of a rule's draft, so that a change of endpoints needs no new translation.
+//! Keeps the draft of a rule, so that the rule can be rebuilt with new endpoints without a new
+//! translation.
 
 use serde_json::Value;
 
@@ -10,11 +11,13 @@ use super::weights::Set;
 pub(super) struct Recipe(Box<Draft>);
 
 impl Recipe {
-    /// None if no target of the draft is an endpoint.
+    /// Strips the endpoints from a draft. Returns `None` if no target is an endpoint of a
+    /// Kubernetes Service.
     pub(super) fn of(mut draft: Draft) -> Option<Recipe> {
         if draft.sets.iter().all(|set| set.origin.is_none()) {
             return None;
         }
+
         for set in draft.sets.iter_mut().filter(|set| set.origin.is_some()) {
             (set.targets, set.leaving) = Default::default();
         }
@@ -26,7 +29,7 @@ impl Recipe {
         self.0.sets.iter().filter_map(|set| Some(&set.origin.as_ref()?.service))
     }
 
-    /// The draft, with the endpoints that `fill` gives to each set.
+    /// Rebuilds the draft. `fill` adds the current endpoints to each set.
     pub(super) fn draft(&self, fill: impl FnMut(&mut Set)) -> Draft {
         let mut draft = Draft::clone(&self.0);
         draft.sets.iter_mut().for_each(fill);

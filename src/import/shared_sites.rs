@@ -1,7 +1,8 @@
-//! Sites for what all rules of a host have in common, so that it is written once.
+//! Moves the filters that all rules of a host have in common into a site, so that they are written
+//! once.
 //!
-//! Invariant: no request is treated otherwise than before: a filter only moves to a site if every
-//! rule that could take requests of its hosts has it, and each host has at most one site.
+//! Invariant: requests are treated exactly as before. A filter moves to a site only if every rule
+//! that could match the site's hosts has that filter. Each host has at most one site.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +17,7 @@ pub(super) fn gather(drafts: &mut Vec<Draft>) {
     for (index, draft) in drafts.iter().enumerate().filter(|(_, draft)| !draft.is_site()) {
         groups.entry(draft.hosts.clone()).or_default().push(index);
     }
+
     let overlapping = Overlapping::of(drafts);
     let mut sites = Vec::new();
     for (hosts, members) in
@@ -25,6 +27,7 @@ pub(super) fn gather(drafts: &mut Vec<Draft>) {
         let Some(first) = members.iter().find(|index| !is_redirect(&drafts[**index])) else {
             continue;
         };
+
         let can_move = |filter: &&Map<String, Value>| {
             let is_shared = all().all(|index| drafts[index].filters.0.contains(filter));
             let has_templates = Value::Object((*filter).clone()).to_string().contains("emplate\"");
@@ -36,15 +39,18 @@ pub(super) fn gather(drafts: &mut Vec<Draft>) {
         };
         let common: Vec<Map<String, Value>> =
             drafts[*first].filters.0.iter().filter(can_move).cloned().collect();
+
         let sources: BTreeSet<&str> =
             members.iter().map(|index| drafts[*index].source.as_str()).collect();
         if common.is_empty() || sources.len() < 2 {
             continue;
         }
+
         let sources = sources.into_iter().collect::<Vec<_>>().join("; ");
         for index in members {
             drafts[*index].filters.0.retain(|filter| !common.contains(filter));
         }
+
         let mut site = Draft {
             name: format!("{}-site", hosts[0].trim_start_matches("*.")),
             source: format!("what they have in common: {sources}"),
@@ -55,26 +61,31 @@ pub(super) fn gather(drafts: &mut Vec<Draft>) {
         site.filters.0 = common;
         sites.push(site);
     }
+
     drafts.extend(sites);
 }
 
-/// Joins the sites of each host, because the younger one would apply only with its protection.
+/// Merges all sites of each host into one. Otherwise only the protecting filters of the newer site
+/// would apply.
 pub(super) fn join_sites(drafts: &mut Vec<Draft>) {
     let (sites, rules): (Vec<Draft>, Vec<Draft>) =
         std::mem::take(drafts).into_iter().partition(Draft::is_site);
     *drafts = rules;
+
     let mut by_host: BTreeMap<Option<String>, Draft> = BTreeMap::new();
     for site in sites {
         let hosts: Vec<Option<String>> = match site.hosts.is_empty() {
             true => vec![None],
             false => site.hosts.iter().cloned().map(Some).collect(),
         };
+
         for host in hosts {
             let one = Draft { hosts: host.clone().into_iter().collect(), ..site.clone() };
             let Some(known) = by_host.get_mut(&host) else {
                 by_host.insert(host, one);
                 continue;
             };
+
             known.source = format!("{}; {}", known.source, one.source);
             for filter in one.filters.0 {
                 let Some((key, settings)) = filter.iter().find(|(key, _)| *key != "when") else {
@@ -89,6 +100,8 @@ pub(super) fn join_sites(drafts: &mut Vec<Draft>) {
             known.notes.extend(one.notes);
         }
     }
+
+    // Hosts whose sites are equal share one site again.
     let mut joined: Vec<Draft> = Vec::new();
     let mut by_name: BTreeMap<String, Vec<usize>> = BTreeMap::new();
     for site in by_host.into_values() {
@@ -101,6 +114,7 @@ pub(super) fn join_sites(drafts: &mut Vec<Draft>) {
                 && !known.hosts.is_empty()
                 && !site.hosts.is_empty()
         });
+
         if let Some(index) = same {
             joined[index].hosts.extend(site.hosts);
         } else {
@@ -108,15 +122,18 @@ pub(super) fn join_sites(drafts: &mut Vec<Draft>) {
             joined.push(site);
         }
     }
+
     drafts.extend(joined);
 }
 
-/// A redirect shows nothing of a site, whatever filters it has.
+/// Whether a draft only redirects. Such a rule serves no content, so it need not have the shared
+/// filters.
 fn is_redirect(draft: &Draft) -> bool {
     draft.data.contains_key("redirect")
 }
 
-/// The places of rules by their host patterns, and by the patterns that cover those.
+/// An index from host patterns to positions of drafts. `at` lists a draft under its own patterns,
+/// and `below` under the wider patterns that cover them.
 #[derive(Default)]
 struct Overlapping {
     at: BTreeMap<String, Vec<usize>>,
@@ -146,6 +163,6 @@ impl Overlapping {
     }
 }
 
-/// Filters that do the same in a site.
+/// The filters that have the same effect in a site as in a rule.
 const MOVED: [&str; 6] =
     ["access", "redirect", "cors", "requestHeaders", "responseHeaders", "errors"];

@@ -1,7 +1,6 @@
-//! The sticky cookies of other proxies as `balance.sticky`.
+//! Translates the sticky cookies of other proxies into `balance.sticky`.
 //!
-//! Invariant: no setting of a cookie closes a route. One that rules cannot have is left out with a
-//! note.
+//! Invariant: no cookie setting closes a route. An unsupported setting is left out with a note.
 
 use std::time::Duration;
 
@@ -14,15 +13,15 @@ use super::missing::Note;
 
 /// The longest `maxAge` that rules allow.
 const MAX_AGE: Duration = Duration::from_secs(86_400);
-/// Browsers ignore a longer path.
+/// The longest cookie path that browsers accept.
 const MAX_PATH_BYTES: usize = 1_024;
 
-/// The settings of a cookie, as another proxy has them.
+/// Another proxy's settings for a sticky cookie.
 #[derive(Debug, Default)]
 pub(super) struct Cookie {
-    /// Without a name, the cookie gets one that is made from the route's service.
+    /// The cookie's name. The default is derived from the route's service.
     pub(super) name: Option<String>,
-    /// None or zero for a cookie that lasts until the browser ends.
+    /// The cookie's lifetime. `None` or zero means a session cookie.
     pub(super) max_age: Option<Duration>,
     pub(super) path: Option<String>,
     pub(super) same_site: Option<String>,
@@ -30,17 +29,19 @@ pub(super) struct Cookie {
 }
 
 impl Cookie {
-    /// Makes a draft sticky, in place of any hash. `setting` names the source in notes.
+    /// Adds the cookie to a draft, replacing any hash policy. `setting` names the source in notes.
     pub(super) fn apply(self, setting: &str, draft: &mut Draft) {
         let mut sticky = json!({});
         let mut ignore = |what: &str, instead: &str| {
             draft.note(Note::new(format!("{setting}: {what}"), instead));
         };
+
         match &self.name {
             Some(name) if text::cookie_name(name).is_ok() => sticky["cookie"] = json!(name),
             Some(_) => ignore("the cookie's name is not valid, so it gets another", "correct it"),
             None => {}
         }
+
         if let Some(age) = self.max_age.filter(|age| age.as_secs() > 0) {
             if age > MAX_AGE {
                 let what = "the cookie expires after 24 hours without a request";
@@ -49,20 +50,24 @@ impl Cookie {
             let seconds = Duration::from_secs(age.min(MAX_AGE).as_secs());
             sticky["maxAge"] = json!(show_duration(seconds));
         }
+
         match self.path.as_deref() {
             None | Some("/") => {}
             Some(path) if allows_path(self.name.as_deref(), path) => sticky["path"] = json!(path),
             Some(_) => ignore("the cookie's path is not valid, so it is /", "correct it"),
         }
+
         match self.same_site.map(|word| word.to_ascii_lowercase()).as_deref() {
             None | Some("lax") => {}
             Some(word @ ("strict" | "none")) => sticky["sameSite"] = json!(word),
             Some(_) => ignore("SameSite is not known, so it is lax", "write lax, strict or none"),
         }
+
         if self.has_domain {
             let what = "the cookie has no domain, so each host has its own";
             ignore(what, "use balance.hash with a cookie of the application");
         }
+
         if draft.data.get("balance").is_some_and(|balance| balance["policy"] == "hash") {
             draft.data.remove("balance");
         }
@@ -70,8 +75,9 @@ impl Cookie {
     }
 }
 
-/// The name of the cookie of a service. It is the same in every cluster, and differs between the
-/// services of a host, whose cookies would overwrite each other. Visitors do not learn the service.
+/// The default cookie name for a service. The name is the same in every cluster, and differs
+/// between services so that their cookies do not overwrite each other. It is a hash, which hides
+/// the service from visitors.
 pub(super) fn cookie_name(service: &str) -> String {
     format!("tw-{}", &blake3::hash(service.as_bytes()).to_hex()[..8])
 }

@@ -1,4 +1,4 @@
-//! Counts the routes of an import that came out whole, changed and closed.
+//! Counts the routes of an import by outcome.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,13 +7,13 @@ use tradewind_model::text::plural::plural;
 
 use super::missing::Note;
 
-/// What became of the routes.
+/// How many routes were translated completely, translated with changes, or closed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
     pub(crate) whole: usize,
     pub(crate) changed: usize,
     pub(crate) closed: usize,
-    /// Settings that were not taken over and belong to no single route.
+    /// The number of untranslated settings that belong to no single route.
     pub(crate) other_settings: usize,
 }
 
@@ -25,7 +25,8 @@ enum Outcome {
 }
 
 impl Summary {
-    /// Counts the routes with these sources by the notes at their places.
+    /// Classifies each route by its notes. Both `routes` and `notes` identify a route by its
+    /// source.
     pub(super) fn of<'a>(
         routes: impl Iterator<Item = &'a str>,
         notes: impl Iterator<Item = (&'a str, &'a Note)>,
@@ -39,13 +40,14 @@ impl Summary {
                 None => other_settings += 1,
             }
         }
+
         let count = |wanted| outcomes.values().filter(|outcome| **outcome == wanted).count();
         let [whole, changed, closed] =
             [Outcome::Whole, Outcome::Changed, Outcome::Closed].map(count);
         Summary { whole, changed, closed, other_settings }
     }
 
-    /// Whether the rules do everything that the input says.
+    /// Whether the input was translated completely.
     pub fn is_whole(&self) -> bool {
         self.changed + self.closed + self.other_settings == 0
     }

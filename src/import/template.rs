@@ -1,7 +1,8 @@
-//! The part of Go's templates that is common in Traefik's `defaultRule` and dynamic files.
+//! Evaluates the subset of Go templates that is common in Traefik's `defaultRule` and dynamic
+//! files.
 //!
-//! Supports fields, strings, parentheses, pipes and a few functions. Anything else, such as `if` and
-//! `range`, is an error that names it.
+//! Supports fields, strings, parentheses, pipes and a few functions. Any other construct, such as
+//! `if` or `range`, is reported as an error.
 
 use serde_json::{Value, json};
 
@@ -17,12 +18,14 @@ pub(super) fn render(text: &str, data: &Value, variables: Variables<'_>) -> Resu
         let (action, next) = after.split_once("}}").ok_or("{{ is not closed")?;
         rendered.push_str(if action.starts_with("- ") { before.trim_end() } else { before });
         rest = if action.ends_with(" -") { next.trim_start() } else { next };
+
         let mut reader = Reader { rest: action.trim_matches('-'), data, variables };
         match reader.pipeline(0)? {
             Value::String(value) if reader.rest.is_empty() => rendered.push_str(&value),
             _ => return Err(format!("{{{{{action}}}}} does not result in a string")),
         }
     }
+
     Ok(rendered + rest)
 }
 
@@ -37,6 +40,7 @@ impl<'a> Reader<'a> {
         if depth > MAX_DEPTH {
             return Err("the parentheses are nested too deeply".to_owned());
         }
+
         let mut value = self.command(None, depth)?;
         while self.takes('|') {
             value = self.command(Some(value), depth)?;
@@ -44,18 +48,20 @@ impl<'a> Reader<'a> {
         Ok(value)
     }
 
-    /// An operand, or a function with its arguments. A piped value is the last argument.
+    /// Evaluates an operand or a function call. A piped value becomes the last argument.
     fn command(&mut self, piped: Option<Value>, depth: usize) -> Result<Value, String> {
         self.rest = self.rest.trim_start();
         if piped.is_none() && !self.rest.starts_with(char::is_alphabetic) {
             return self.operand(depth);
         }
+
         let function = self.word();
         let mut arguments = Vec::new();
         while self.rest.trim_start().starts_with(['.', '"', '`', '(']) {
             arguments.push(self.operand(depth)?);
         }
         arguments.extend(piped);
+
         self.call(function, &arguments)
     }
 
@@ -64,6 +70,7 @@ impl<'a> Reader<'a> {
             let value = self.pipeline(depth + 1)?;
             return self.takes(')').then_some(value).ok_or_else(|| "( is not closed".to_owned());
         }
+
         for quote in ['"', '`'] {
             if self.takes(quote) {
                 let (text, rest) = self.rest.split_once(quote).ok_or("a quote is not closed")?;
@@ -71,6 +78,7 @@ impl<'a> Reader<'a> {
                 return Ok(json!(text));
             }
         }
+
         let word = self.word();
         let field = self.data.pointer(&word.replace('.', "/")).filter(|_| word.starts_with('.'));
         field.cloned().ok_or_else(|| format!("{word} is not supported"))

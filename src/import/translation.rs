@@ -1,6 +1,6 @@
 //! The result of a translation: valid rules with stable ids, and notes about everything else.
 //!
-//! Invariant: each rule has passed the same checks as one from a file.
+//! Invariant: each rule has passed the same validation as a rule from a file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,17 +23,17 @@ use super::summary::Summary;
 use super::weights::Set;
 use super::{auth_services, closed, mirrors, order, passthrough, shared_sites};
 
-/// What was translated so far.
+/// The drafts and notes that have been collected from all sources so far.
 #[derive(Debug, Default)]
 pub struct Translation {
     pub(super) drafts: Vec<Draft>,
     /// Services that get a pool even if no route uses them.
     pub(super) services: Vec<Set>,
-    /// About settings that belong to no rule, each with its place.
+    /// Notes that belong to no rule, each with its location in the input.
     pub(super) notes: BTreeSet<(String, Note)>,
     /// The entrances that this fleet serves.
     pub(super) choices: Choices,
-    /// Choices without which some routes are closed.
+    /// The choices that the user still has to make. The affected routes are closed.
     pub(super) missing_choices: BTreeSet<MissingChoice>,
     pub(super) input: InputState,
 }
@@ -41,20 +41,21 @@ pub struct Translation {
 /// The source of a route, and one of the ports at which it is served.
 pub type SourceAtPort = (String, NodePort);
 
-/// The port of a translated rule, which never has several.
+/// Returns the port of a translated rule. Such a rule never has more than one port.
 pub fn port_of(rule: &Rule) -> NodePort {
     Ports::of(rule).names().find(|name| *name != DEFAULT_PORT).map(str::to_owned)
 }
 
-/// A rule and what could not be expressed of its source.
+/// A translated rule, with notes about the settings that it could not express.
 #[derive(Debug)]
 pub struct Imported {
     pub rule: ParsedRule,
     pub source: String,
     pub notes: Vec<Note>,
-    /// What `sync` writes in its place while the fleet has earlier releases.
+    /// The rule that `sync` writes instead while part of the fleet runs an earlier release.
     pub substitute: Option<Substitute>,
-    /// The path at which its auth service redirects by itself, for releases without `signInUrl`.
+    /// The path at which the auth service redirects clients by itself. Used for releases without
+    /// `signInUrl`.
     pub redirecting_auth_path: Option<&'static str>,
     pub(super) recipe: Option<Recipe>,
 }
@@ -71,14 +72,15 @@ impl Imported {
         }
     }
 
-    /// The rule of a draft, or else one that refuses its requests. If even that is invalid, returns its
-    /// source and notes.
+    /// Validates a draft. An invalid draft becomes a rule that refuses its requests. If that rule
+    /// is invalid too, the error holds the draft's source and notes.
     pub(super) fn of_draft(
         id: &str,
         draft: Draft,
         placement: &Placement,
     ) -> Result<Imported, (String, Vec<Note>)> {
         let (source, mut notes) = (draft.source.clone(), draft.notes.clone());
+
         let imported = match draft.check(id) {
             Ok(rule) => Imported {
                 // Earlier releases have no pools at all.
@@ -96,6 +98,7 @@ impl Imported {
                 Imported::new(rule, source, notes)
             }
         };
+
         Ok(Imported { recipe: Recipe::of(draft), ..imported })
     }
 
@@ -108,12 +111,12 @@ impl Imported {
     }
 }
 
-/// Everything that was found, checked.
+/// The finished translation: validated rules, notes and a summary.
 #[derive(Debug, Default)]
 pub struct Import {
     pub rules: Vec<Imported>,
     pub(crate) notes: Vec<(String, Note)>,
-    /// The routes that are left out at a port which they cannot share.
+    /// The routes that are left out because they cannot share their port with another route.
     pub displaced: BTreeMap<SourceAtPort, Note>,
     pub missing_choices: Vec<MissingChoice>,
     pub summary: Summary,
@@ -137,15 +140,18 @@ impl Translation {
         self.note(location, Note::fault(what, instead));
     }
 
-    /// Gives each rule its id, and checks it. Ids begin with `prefix`.
+    /// Assigns ids that begin with `prefix`, and validates all drafts.
     pub fn finish(mut self, prefix: &str) -> Import {
-        // A site is no route, but it counts as one if it changes or closes the routes of its hosts.
+        // The summary counts a site as a route only if it changes or closes the routes of its
+        // hosts.
         let routes = self
             .drafts
             .iter()
             .filter(|it| !it.is_site() || it.notes.iter().any(|note| !note.is_advice));
         let routes: BTreeSet<String> = routes.map(|it| it.source.clone()).collect();
+
         let displaced = self.arrange_ports();
+
         let mut ids = BTreeSet::new();
         let mut drafts =
             auth_services::extract_rules(&mut self.drafts, |name| id(prefix, name, &mut ids));
@@ -156,10 +162,12 @@ impl Translation {
             new_id,
         ));
         drafts.extend(self.drafts.drain(..).map(|it| (id(prefix, &it.name, &mut ids), it)));
+
         let pools = self.location(&mut drafts, |name| id(prefix, name, &mut ids));
         let mut rules: Vec<Imported> =
             drafts.into_iter().filter_map(|(id, draft)| self.check(&id, draft)).collect();
         rules.extend(pools);
+
         let mut import = Import {
             rules,
             notes: self.notes.into_iter().collect(),
@@ -172,12 +180,13 @@ impl Translation {
         import
     }
 
-    /// Arranges the drafts of each port apart from all others. Returns `Import::displaced`.
+    /// Arranges the drafts separately for each port. Returns the value for `Import::displaced`.
     fn arrange_ports(&mut self) -> BTreeMap<SourceAtPort, Note> {
         let mut by_port: BTreeMap<NodePort, Vec<Draft>> = BTreeMap::new();
         for draft in self.drafts.drain(..) {
             by_port.entry(draft.port.clone()).or_default().push(draft);
         }
+
         let mut displaced = BTreeMap::new();
         let mut shadowed = Vec::new();
         for (port, mut drafts) in by_port {
@@ -185,6 +194,7 @@ impl Translation {
                 displaced
                     .extend(removed.into_iter().map(|it| ((it.source, it.port), note.clone())));
             }
+
             shadowed.extend(self.arrange(&mut drafts));
             for mut draft in drafts {
                 draft.name = at_port(&draft.name, port.as_deref());
@@ -193,18 +203,25 @@ impl Translation {
                 self.drafts.push(draft);
             }
         }
+
         self.note_shadowed(shadowed);
-        // A router that names no entry point is at all of them, and is not missed at one for TCP.
+
+        // A router without `entryPoints` is at every port, including TCP ports. It needs a note
+        // only if no port serves it.
         let served: BTreeSet<&String> = self.drafts.iter().map(|it| &it.source).collect();
         let lost = displaced.iter().filter(|((source, _), _)| !served.contains(source));
         self.notes.extend(lost.map(|((source, _), note)| (source.clone(), note.clone())));
+
         displaced
     }
 
-    /// Orders the drafts of one port, and makes their sites. Returns those that never get a request.
+    /// Orders the drafts of one port, and builds their sites. Removes and returns the drafts that
+    /// can never match.
     fn arrange(&self, drafts: &mut Vec<Draft>) -> Vec<Draft> {
         let mut shadowed = passthrough::settle(drafts);
-        // Conditions are copied into the `not` of other rules, which must not become invalid by that.
+
+        // Invalid conditions are removed first, because ordering would copy them into the `not` of
+        // other rules.
         for draft in
             drafts.iter_mut().filter(|it| it.order.is_some() && !it.alternatives.is_empty())
         {
@@ -214,6 +231,7 @@ impl Translation {
             }
         }
         shadowed.extend(order::apply(drafts));
+
         // A site would also apply to the routes of other sources, which may differ.
         if !self.choices.placement.has_pools() {
             shared_sites::gather(drafts);
@@ -222,7 +240,8 @@ impl Translation {
         shadowed
     }
 
-    /// Gives the targets their region. With `--pools`, moves them into pool rules, and returns those.
+    /// Sets the region of all targets. With `--pools`, also moves the targets into pools, and
+    /// returns the pool rules.
     fn location(
         &mut self,
         drafts: &mut [(String, Draft)],
@@ -230,6 +249,7 @@ impl Translation {
     ) -> Vec<Imported> {
         let placement = &self.choices.placement;
         drafts.iter_mut().for_each(|(_, draft)| placement.apply(draft));
+
         let Some(name) = &placement.pools else { return Vec::new() };
         let mut pools = Pools::new(name);
         drafts.iter_mut().for_each(|(_, draft)| pools.take_targets(draft));
@@ -237,22 +257,25 @@ impl Translation {
             placement.locate(&mut service);
             pools.add(service);
         }
+
         pools.into_rules(new_id)
     }
 
-    /// The rule of a draft. Without one, its notes are kept.
+    /// Turns a draft into a rule. If not even a closed rule is possible, only the draft's notes are
+    /// kept.
     fn check(&mut self, id: &str, draft: Draft) -> Option<Imported> {
         let (source, notes) = match Imported::of_draft(id, draft, &self.choices.placement) {
             Ok(imported) => return Some(imported),
             Err(left) => left,
         };
+
         let what = "it has no rule at all, because none of its hosts is valid";
         let why = Note::advice(what, "replace variables such as ${DOMAIN} by their values");
         self.notes.extend(notes.into_iter().chain([why]).map(|note| (source.clone(), note)));
         None
     }
 
-    /// Keeps the notes of drafts that never get a request, and names the routes that have no other draft.
+    /// Keeps the notes of shadowed drafts, and adds a note for each route that has no draft left.
     fn note_shadowed(&mut self, shadowed: Vec<Draft>) {
         let remaining: BTreeSet<&str> = self.drafts.iter().map(|it| it.source.as_str()).collect();
         for Draft { source, mut notes, .. } in shadowed {
@@ -276,7 +299,7 @@ fn invalid(problems: &Problems) -> Note {
 }
 
 impl Import {
-    /// A file of rules. Comments name the source of each, and what it could not take over.
+    /// Renders a rules file, with the source and the notes of each rule as comments.
     pub fn to_yaml(&self) -> Result<String, Problems> {
         let mut documents = Vec::new();
         if !self.notes.is_empty() {
@@ -284,16 +307,18 @@ impl Import {
                 self.notes.iter().map(|(location, note)| comment(&format!("{location}: "), note));
             documents.push(format!("# Not taken over:\n{}", lines.collect::<String>()));
         }
+
         for Imported { rule, source, notes, .. } in &self.rules {
             let notes: String =
                 notes.iter().map(|note| comment(&format!("{}: ", note.heading()), note)).collect();
             let rule = rule_to_yaml(&rule.id, &rule.data)?;
             documents.push(format!("# {}\n{notes}{rule}", one_line(source)));
         }
+
         Ok(documents.join("---\n"))
     }
 
-    /// Every note with its place.
+    /// All notes, each with its location in the input.
     pub fn all_notes(&self) -> impl Iterator<Item = (&str, &Note)> {
         let of_rules = self
             .rules
@@ -309,7 +334,8 @@ fn comment(before: &str, note: &Note) -> String {
     format!("# {before}{}. {step}: {}{closed}\n", one_line(&note.what), one_line(&note.instead))
 }
 
-/// A text from a file cannot end a comment.
+/// Replaces line breaks and other invisible characters, so that input cannot escape from a YAML
+/// comment.
 fn one_line(text: &str) -> String {
     text.chars().map(|c| if is_invisible(c) { ' ' } else { c }).collect()
 }

@@ -1,4 +1,4 @@
-//! Marks for variables without a value.
+//! Marks the places in a text where an unset variable was interpolated.
 //!
 //! Compose replaces such a variable with nothing, but the real deployment probably has a value. The
 //! mark stays in the text through `.env` files and overrides, so that exactly the routes that
@@ -6,10 +6,10 @@
 
 use super::missing::Note;
 
-/// No environment variable or label can contain this character.
+/// Encloses the variable's name in a mark. No environment variable or label can contain NUL.
 const DELIMITER: char = '\0';
 
-/// The text that stands for a variable without a value.
+/// Returns the placeholder for the unset variable `name`.
 pub(super) fn mark(name: &str) -> String {
     format!("{DELIMITER}{name}{DELIMITER}")
 }
@@ -22,7 +22,7 @@ pub(super) fn is_in(text: &str) -> bool {
     text.contains(DELIMITER)
 }
 
-/// The note for a text with marks.
+/// Builds a note that lists the unset variables in `text`, and closes the route.
 pub(super) fn note(text: &str) -> Note {
     let mut names: Vec<&str> = text.split(DELIMITER).skip(1).step_by(2).collect();
     names.sort_unstable();
@@ -31,7 +31,8 @@ pub(super) fn note(text: &str) -> Note {
     Note::closing(format!("variables without a value: {}", names.join(", ")), instead)
 }
 
-/// Replaces each mark. The function receives the text before it and the name of the variable.
+/// Replaces each mark. `replacement` receives the text before the mark, and the name of the
+/// variable.
 pub(super) fn replace(text: &str, replacement: impl Fn(&str, &str) -> String) -> String {
     let mut replaced = String::new();
     for (index, part) in text.split(DELIMITER).enumerate() {

@@ -1,4 +1,4 @@
-//! The services of a route, and their shares as weights of their targets.
+//! Converts the weights of a route's services into weights of their targets.
 
 use serde_json::{Value, json};
 use tradewind_model::limits::TARGET_WEIGHT;
@@ -8,27 +8,28 @@ use super::filters::Filters;
 /// Targets that share a weight, such as the servers of a service.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Set {
-    /// The group of its targets.
+    /// The name for the `group` field of the targets.
     pub(super) name: String,
-    /// What identifies the service in every cluster, such as `default/shop/80`. Invariant: it is
-    /// valid as the name of a pool.
+    /// The name that identifies the service in every cluster, such as `default/shop/80`. Invariant:
+    /// it is a valid pool name.
     pub(super) service: String,
     pub(super) weight: u64,
-    /// Above 0 for a standby.
+    /// The priority level: 0 for primary targets, and higher for standbys.
     pub(super) priority: u8,
     pub(super) targets: Vec<Value>,
     /// Targets that are shutting down and still serve.
     pub(super) leaving: Vec<Value>,
-    /// Edits of the requests that only these targets get.
+    /// Request header edits that apply only to these targets.
     pub(super) request_headers: Option<Value>,
-    /// None unless its targets are endpoints, which change more often than anything else.
+    /// The Kubernetes Service whose endpoints are the targets, if any. It is recorded because
+    /// endpoints change often.
     pub(super) origin: Option<Origin>,
 }
 
 /// The port of a service whose endpoints are the targets of a set.
 #[derive(Clone, Debug)]
 pub(super) struct Origin {
-    /// Its namespace and name.
+    /// The namespace and name of the Service.
     pub(super) service: (String, String),
     pub(super) port_name: String,
     pub(super) scheme: String,
@@ -46,12 +47,13 @@ impl Origin {
 }
 
 impl Set {
-    /// The targets that take new clients. Those that shut down do so only if there are no others.
+    /// The targets that accept new clients. Leaving targets are used only if there are no others.
     pub(super) fn active(&self) -> &[Value] {
         if self.targets.is_empty() { &self.leaving } else { &self.targets }
     }
 
-    /// Adds the filter for its `request_headers`, which selects its targets by this `group` or `pool`.
+    /// Adds a `groupHeaders` filter for `request_headers`. `key` is `group` or `pool`, and selects
+    /// the targets by `name`.
     pub(super) fn add_headers(&self, key: &str, name: &str, filters: &mut Filters) {
         if let Some(mut settings) = self.request_headers.clone() {
             settings[key] = json!(name);
@@ -59,7 +61,7 @@ impl Set {
         }
     }
 
-    /// The targets that shut down, marked as `leaving`.
+    /// The targets that are shutting down, each with `leaving: true`.
     pub(super) fn marked_leaving(&self) -> impl Iterator<Item = Value> {
         self.leaving.iter().cloned().map(|mut target| {
             target["leaving"] = json!(true);
@@ -68,26 +70,32 @@ impl Set {
     }
 }
 
-/// The targets of all sets: each set gets its share of its priority, however many targets it has. No
-/// address comes twice. With `keeps_leaving`, targets that shut down stay for their visitors.
+/// Builds the `targets` of a rule from its sets, without duplicate URLs.
+///
+/// Within a priority level, each set receives its share regardless of how many targets it has. With
+/// `keeps_leaving`, targets that are shutting down are kept for their sticky clients.
 pub(super) fn targets(sets: &[Set], keeps_leaving: bool) -> Vec<Value> {
     let mut sets: Vec<&Set> = sets.iter().filter(|set| !set.active().is_empty()).collect();
     sets.sort_by_key(|set| set.priority);
+
     let mut all: Vec<Value> = Vec::new();
     for level in sets.chunk_by(|one, next| one.priority == next.priority) {
         let size = |set: &Set| set.active().len() as u64;
         let product = level.iter().fold(1, |all, set| common_multiple(all, size(set)));
         let weight = |set: &Set| set.weight.saturating_mul(product / size(set));
         let highest = level.iter().map(|set| weight(set)).max().unwrap_or_default();
+
         for set in level {
             let mut own = set.active().to_vec();
             if keeps_leaving && !set.targets.is_empty() {
                 own.extend(set.marked_leaving());
             }
+
             for mut target in own {
                 if all.iter().any(|known| known["url"] == target["url"]) {
                     continue;
                 }
+
                 if level.len() > 1 || set.request_headers.is_some() {
                     target["weight"] = json!(scaled(weight(set), highest));
                     target["group"] = json!(set.name);
@@ -99,10 +107,11 @@ pub(super) fn targets(sets: &[Set], keeps_leaving: bool) -> Vec<Value> {
             }
         }
     }
+
     all
 }
 
-/// A weight within the range that rules allow. `highest` is the highest one of the rule.
+/// Scales a weight into the range that rules allow. `highest` is the highest weight in the rule.
 pub(super) fn scaled(weight: u64, highest: u64) -> u64 {
     if highest <= u64::from(TARGET_WEIGHT) || weight == 0 {
         return weight;
@@ -116,7 +125,9 @@ fn common_multiple(a: u64, b: u64) -> u64 {
     while y != 0 {
         (x, y) = (y, x % y);
     }
-    // Numbers of targets are small; beyond this the shares are nearly right all the same.
+
+    // Sets are small, so the cap is rarely reached. Beyond it, the shares are still approximately
+    // right.
     (a / x.max(1)).checked_mul(b).filter(|all| *all < 1 << 40).unwrap_or(a)
 }
 

@@ -1,10 +1,10 @@
-//! What `sync` has decided about a Gateway. Its routes, its Service and its status all follow from that.
+//! The decision of `sync` for a Gateway, which determines its routes, its Service and its status.
 //!
 //! Invariant: a Gateway with an obstacle publishes no new route.
 
 use crate::condition::Condition;
 
-/// Where a Gateway is served, and whether it takes new routes.
+/// Where a Gateway is served, and whether it accepts new routes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Verdict {
     pub place: Place,
@@ -14,31 +14,34 @@ pub struct Verdict {
 /// The addresses at which the routes of a Gateway are served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// Those that `--gateway` and `--map-listener` choose, which may be none.
+    /// The addresses that `--gateway` and `--map-listener` choose, if any.
     ByFlags,
-    /// That of its own Service.
+    /// The address of the Gateway's own Service.
     Own,
-    /// That of its own Service. Routes that were published at the shared address also stay there.
+    /// The address of the Gateway's own Service. Routes that were published at the shared address
+    /// also stay there.
     OwnAndShared,
 }
 
-/// Why a Gateway takes no new routes.
+/// Why a Gateway accepts no new routes.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Obstacle {
-    /// Another release of the chart owns its class. This obstacle also withdraws what is published.
+    /// Another release of the chart owns the Gateway's class. Published routes are withdrawn too.
     OtherRelease,
-    /// `--gateway-class` does not name its class, which has this name.
+    /// The Gateway has this class, which `--gateway-class` does not list.
     UnlistedClass(String),
-    /// Its settings cannot be followed. This is its condition `Accepted`.
+    /// The Gateway's settings cannot be applied. Holds its `Accepted` condition.
     Refused(Condition),
-    /// It lacks an address that it asks for. This is its condition `Programmed`.
+    /// The Gateway lacks an address that it requests. Holds its `Programmed` condition.
     MissingAddress(Condition),
-    /// Its Service does not have its new annotations or source ranges yet, which may make it private.
+    /// The Gateway's Service still lacks new annotations or source ranges, which may be meant to
+    /// make it private.
     OutdatedService,
 }
 
 impl Verdict {
-    /// The verdict of a Gateway about which only the flags decide, as about all those in manifests.
+    /// The default verdict, which leaves the decision to the flags. All Gateways in manifests have
+    /// it.
     pub const BY_FLAGS: &Verdict = &Verdict { place: Place::ByFlags, obstacle: None };
 
     pub fn has_own_address(&self) -> bool {
@@ -50,7 +53,7 @@ impl Verdict {
         matches!(self.obstacle, Some(Obstacle::OtherRelease | Obstacle::UnlistedClass(_)))
     }
 
-    /// The condition `Accepted` of a Gateway whose settings cannot be followed.
+    /// Returns the `Accepted` condition if the Gateway's settings cannot be applied.
     pub fn refusal(&self) -> Option<&Condition> {
         match &self.obstacle {
             Some(Obstacle::Refused(condition)) => Some(condition),
@@ -58,19 +61,19 @@ impl Verdict {
         }
     }
 
-    /// Whether the Service of the Gateway is created, and follows its settings.
+    /// Whether `sync` creates the Gateway's Service and keeps it up to date.
     pub fn updates_service(&self) -> bool {
         self.has_own_address() && !self.is_of_other_class() && self.refusal().is_none()
     }
 
-    /// Whether the rules of the Gateway depend on those that are already published.
+    /// Whether the Gateway's rules depend on which rules are already published.
     pub fn relies_on_published(&self) -> bool {
         self.place == Place::OwnAndShared || self.obstacle.is_some()
     }
 }
 
 impl Obstacle {
-    /// The reason and the cause, for a status.
+    /// Describes the obstacle as a failed status condition.
     pub fn condition(&self) -> Condition {
         match self {
             Obstacle::OtherRelease => {

@@ -13,9 +13,9 @@ use super::variables::{interpolate_all, read_env};
 use crate::host::{Host, Variables};
 use crate::unset;
 
-/// The longest chain of `include` or `extends`. A longer one is a cycle.
+/// The longest chain of `include` or `extends`. A longer chain is treated as a cycle.
 const MAX_DEPTH: usize = 16;
-/// The most `include` entries that are followed, so that repeated ones cannot multiply for ever.
+/// The maximum number of `include` entries to follow, because repeated includes can multiply.
 const MAX_INCLUDES: usize = 20_000;
 /// The key under which a resolved service keeps the name of the file that defines it.
 pub(super) const DEFINED_IN: &str = "x-defined-in";
@@ -33,10 +33,10 @@ pub(super) struct Loader<'a> {
     includes: Cell<usize>,
 }
 
-/// What the files of one project, or of one `include` entry, have in common.
+/// The context in which the files of one project, or of one `include` entry, are resolved.
 #[derive(Clone, Copy)]
 pub(super) struct Scope<'a> {
-    /// Relative paths start here.
+    /// The base directory for relative paths.
     pub(super) directory: &'a Path,
     pub(super) variables: Variables<'a>,
     pub(super) depth: usize,
@@ -55,6 +55,7 @@ impl<'a> Loader<'a> {
             for include in list(&file.document["include"]) {
                 merge(&mut project, self.include(include, &file.path, scope)?);
             }
+
             let mut services = json!({});
             for name in file.document["services"].as_object().into_iter().flat_map(|all| all.keys())
             {
@@ -64,11 +65,13 @@ impl<'a> Loader<'a> {
                     services[name][DEFINED_IN] = json!(file.path.display().to_string());
                 }
             }
+
             merge(
                 &mut project,
                 json!({ "services": services, "configs": file.document["configs"] }),
             );
         }
+
         Ok(project)
     }
 
@@ -77,6 +80,7 @@ impl<'a> Loader<'a> {
         if scope.depth > MAX_DEPTH || self.includes.get() > MAX_INCLUDES {
             return Err(problem(from, "include: the files include each other"));
         }
+
         let paths = |value: &Value| -> Vec<PathBuf> {
             list(value)
                 .iter()
@@ -87,6 +91,7 @@ impl<'a> Loader<'a> {
         let named = paths(entry.get("path").unwrap_or(entry));
         let first = named.first().ok_or_else(|| problem(from, "include: an entry has no path"))?;
         let directory = paths(&entry["project_directory"]).pop().unwrap_or(directory_of(first));
+
         let mut own = BTreeMap::new();
         if entry["env_file"].is_null() {
             self.default_env(&directory, scope.variables, &mut own)?;
@@ -95,6 +100,7 @@ impl<'a> Loader<'a> {
             read_env(&self.text(&path)?, scope.variables, &mut own);
         }
         let variables = |name: &str| (scope.variables)(name).or_else(|| own.get(name).cloned());
+
         let files = named.iter().map(|path| self.file(path)).collect::<Result<_, _>>()?;
         self.load(
             files,
@@ -102,11 +108,13 @@ impl<'a> Loader<'a> {
         )
     }
 
-    /// A service of a prepared file, merged into the service that it extends.
+    /// Returns a service merged with the service that it extends. `file` must have passed through
+    /// `prepare`.
     fn service(&self, file: &File, name: &str, scope: Scope<'_>) -> Result<Value, Problems> {
         let service = file.document["services"].get(name);
         let service = service
             .ok_or_else(|| problem(&file.path, &format!("extends: there is no service {name}")))?;
+
         let extends = &service["extends"];
         let Some(base_name) = extends.as_str().or(extends["service"].as_str()) else {
             return Ok(service.clone());
@@ -114,6 +122,7 @@ impl<'a> Loader<'a> {
         if scope.depth > MAX_DEPTH {
             return Err(problem(&file.path, "extends: the services extend each other"));
         }
+
         let scope = Scope { depth: scope.depth + 1, ..scope };
         let base = match extends["file"].as_str() {
             None => self.service(file, base_name, scope)?,
@@ -125,6 +134,7 @@ impl<'a> Loader<'a> {
                 self.service(&other, base_name, scope)?
             }
         };
+
         let mut merged = Value::Null;
         merge(&mut merged, base);
         merge(&mut merged, service.clone());
@@ -146,6 +156,7 @@ impl<'a> Loader<'a> {
     pub(super) fn file(&self, path: &Path) -> Result<File, Problems> {
         let trees = parse_text(&with_tags_in_keys(&self.text(path)?));
         let mut trees = trees.map_err(|problems| problem(path, &problems.to_string()))?.into_iter();
+
         let mut document = trees.next().map(Value::from).unwrap_or_default();
         trees.for_each(|tree| merge(&mut document, Value::from(tree)));
         Ok(File { path: path.to_owned(), document })
@@ -164,6 +175,7 @@ impl<'a> Loader<'a> {
 /// Interpolates a file, and resolves its relative paths before it is merged with other files.
 fn prepare(file: &mut File, scope: Scope<'_>) {
     interpolate_all(&mut file.document, scope.variables);
+
     let resolve = |path: &mut Value| {
         if let Value::String(text) = path {
             *text = scope.directory.join(text.trim_start_matches("./")).display().to_string();
@@ -172,12 +184,14 @@ fn prepare(file: &mut File, scope: Scope<'_>) {
     for config in values_mut(&mut file.document, "configs") {
         config.get_mut("file").into_iter().for_each(resolve);
     }
+
     for service in values_mut(&mut file.document, "services") {
         for (key, value) in service.as_object_mut().into_iter().flatten() {
             let key = key.split('!').next().unwrap_or_default();
             if !matches!(key, "label_file" | "env_file" | "volumes") {
                 continue;
             }
+
             let mut entries = list(value).to_vec();
             for entry in &mut entries {
                 match (key, entry) {
@@ -201,6 +215,7 @@ fn long_volume(volume: &Value) -> Value {
     let Some(short) = volume.as_str() else { return volume.clone() };
     let mut parts = short.split(':');
     let (source, target) = (parts.next().unwrap_or_default(), parts.next());
+
     let is_bind = source.contains(['/', '.']) || unset::is_in(source);
     match target {
         Some(target) if is_bind => json!({ "type": "bind", "source": source, "target": target }),

@@ -24,6 +24,7 @@ pub(crate) fn with_tags_in_keys(text: &str) -> String {
         }
         text = rewritten;
     }
+
     text
 }
 
@@ -35,21 +36,25 @@ pub(super) fn merge(base: &mut Value, over: Value) {
         (Value::Array(items), Value::Array(further)) => return items.extend(further),
         (_, over) => return *base = over,
     };
+
     if !base.is_object() {
         *base = json!({});
     }
     let Value::Object(base) = base else { return };
+
     for (key, value) in entries {
         if let Some(key) = key.strip_suffix(RESET) {
             base.remove(key);
             continue;
         }
+
         let name = key.strip_suffix(OVERRIDE).unwrap_or(&key);
         let slot = base.entry(name).or_insert(Value::Null);
         let is_command = matches!(name, "command" | "entrypoint") && !value.is_object();
         if name != key || is_command {
             *slot = Value::Null;
         }
+
         if matches!(name, "labels" | "environment") && !slot.is_null() {
             merge_pairs(slot, &value);
         } else {
@@ -66,6 +71,7 @@ fn merge_pairs(base: &mut Value, over: &Value) {
             base.remove(name);
         }
     }
+
     *base = Value::Array([as_list(base), as_list(over)].concat());
 }
 
@@ -74,6 +80,7 @@ fn as_list(pairs: &Value) -> Vec<Value> {
         let name = name.strip_suffix(OVERRIDE).unwrap_or(name);
         json!(text_of(value).map_or(name.to_owned(), |value| format!("{name}={value}")))
     };
+
     match pairs {
         Value::Array(items) => items.clone(),
         Value::Object(map) => {

@@ -26,43 +26,49 @@ const OVERRIDE_FILES: [&str; 4] = [
 /// A resolved project.
 #[derive(Debug)]
 pub(crate) struct Project {
-    /// Empty if neither the files nor their directory give a name.
+    /// The project name. Empty if neither the files nor their directory provide one.
     pub(super) name: String,
     /// The merged `services` and `configs`.
     pub(super) document: Value,
-    /// The entries of its `.env` file.
+    /// The entries of the project's `.env` file.
     pub(super) variables: BTreeMap<String, String>,
 }
 
-/// Resolves the files that the user has named.
+/// Groups the files that the user has named into projects, and resolves each project.
 pub(crate) fn resolve(
     mut files: Vec<File>,
     host: &dyn Host,
     all: &mut Translation,
 ) -> Result<Vec<Project>, Problems> {
-    // In a directory, `compose.prod.yaml` is listed before the file that it overrides.
+    // Default files must come first, but a directory lists `compose.prod.yaml` before the
+    // `compose.yaml` that it overrides.
     files.sort_by_key(|file| !is_default(&file.path));
+
     let mut groups: Vec<Vec<File>> = Vec::new();
     let mut by_directory: BTreeMap<PathBuf, usize> = BTreeMap::new();
     let mut by_service: BTreeMap<String, usize> = BTreeMap::new();
     for file in files {
+        // Files in one directory form one project, unless they have different `name`s.
         let directory = host.absolute(&directory_of(&file.path));
         let beside = by_directory.get(&directory).copied().filter(|index| {
             let names = (groups[*index][0].document.get("name"), file.document.get("name"));
             !matches!(names, (Some(one), Some(other)) if one != other)
         });
+
         let services = || file.document["services"].as_object().into_iter().flatten();
         // A service that has no image of its own overrides one that is defined in an earlier file.
         let mut partial = services().filter(|(_, service)| {
             ["image", "build", "extends"].iter().all(|key| service[key].is_null())
         });
         let index = beside.or_else(|| partial.find_map(|(name, _)| by_service.get(name).copied()));
+
         let index = index.unwrap_or_else(|| {
             by_directory.insert(directory, groups.len());
             groups.push(Vec::new());
             groups.len() - 1
         });
         by_service.extend(services().map(|(name, _)| (name.clone(), index)));
+
         if let Some(base) = groups[index].first().filter(|base| base.path != file.path) {
             let what =
                 format!("it is merged into {}, as by docker compose -f", base.path.display());
@@ -71,6 +77,7 @@ pub(crate) fn resolve(
         }
         groups[index].push(file);
     }
+
     let loader = Loader::new(host);
     groups.into_iter().map(|files| project(files, &loader, all)).collect()
 }
@@ -85,6 +92,7 @@ fn project(
     let mut own = BTreeMap::new();
     loader.default_env(&directory, &exported, &mut own)?;
     let variables = |name: &str| exported(name).or_else(|| own.get(name).cloned());
+
     if files.len() == 1 && is_default(&files[0].path) {
         for path in unnamed_files(&files[0].path, variables("COMPOSE_FILE"), loader)? {
             let what = "this file was not named, but is merged because docker compose uses it";
@@ -93,6 +101,7 @@ fn project(
             files.push(loader.file(&path)?);
         }
     }
+
     let written = files.iter().rev().find_map(|file| file.document.get("name"));
     let mut written = written.cloned().unwrap_or_default();
     super::variables::interpolate_all(&mut written, &variables);
@@ -102,6 +111,7 @@ fn project(
     let name = name.as_deref().or(written.as_str()).unwrap_or(&folder);
     let mut name = unset::removed(name).to_ascii_lowercase();
     name.retain(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_');
+
     let with_name = |key: &str| match key {
         "COMPOSE_PROJECT_NAME" => Some(name.clone()),
         key => variables(key),
@@ -122,6 +132,7 @@ fn unnamed_files(
         let base = loader.host.absolute(base);
         return Ok(paths.filter(|path| loader.host.absolute(path) != base).collect());
     }
+
     for path in OVERRIDE_FILES.map(|name| base.with_file_name(name)) {
         if loader.optional_text(&path)?.is_some_and(|text| !is_blank(&text)) {
             return Ok(vec![path]);

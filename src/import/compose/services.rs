@@ -1,4 +1,4 @@
-//! The services of resolved Compose projects as containers.
+//! Converts the services of resolved Compose projects into containers.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ use crate::unset;
 /// The longest chain of `network_mode: service:` that is followed.
 const MAX_NETWORK_HOPS: usize = 8;
 
-/// The containers of all projects, and those among them that run Traefik.
+/// Returns the containers of all projects, and the Traefik instances among them.
 pub(crate) fn read(
     projects: &[Project],
     host: &dyn Host,
@@ -28,6 +28,7 @@ pub(crate) fn read(
     for (name, _) in projects.iter().flat_map(services) {
         *uses.entry(name).or_default() += 1;
     }
+
     let loader = Loader::new(host);
     let mut containers = Vec::new();
     let mut instances = Vec::new();
@@ -36,11 +37,13 @@ pub(crate) fn read(
             let file = service[DEFINED_IN].as_str().unwrap_or_default();
             let source = format!("service {name} of {file}");
             instances.extend(instance(project, service, &source, host));
+
             let mut labels = labels(service, &loader)?;
             labels.insert(SERVICE_LABEL.to_owned(), name.clone());
             if !project.name.is_empty() {
                 labels.insert(PROJECT_LABEL.to_owned(), project.name.clone());
             }
+
             let ports = list(&service["expose"]).iter().chain(list(&service["ports"]));
             let (address, note) = address(project, name, &uses);
             containers.push(Container {
@@ -54,6 +57,7 @@ pub(crate) fn read(
             });
         }
     }
+
     Ok((containers, instances))
 }
 
@@ -67,6 +71,7 @@ fn labels(service: &Value, loader: &Loader<'_>) -> Result<BTreeMap<String, Strin
         // Compose does not use the project's variables in these files.
         read_env(&loader.text(Path::new(path))?, &|_| None, &mut labels);
     }
+
     labels.extend(labels_of(&service["deploy"]["labels"]));
     labels.extend(labels_of(&service["labels"]));
     Ok(labels)
@@ -77,7 +82,8 @@ fn container_name(project: &Project, service: &str) -> String {
     written.map_or_else(|| format!("{}-{service}-1", project.name), str::to_owned)
 }
 
-/// The name at which nodes reach a service. `uses` counts the projects that have each service name.
+/// The host name at which nodes reach a service. `uses` maps each service name to the number of
+/// projects that define it.
 fn address(
     project: &Project,
     service: &str,
@@ -90,11 +96,13 @@ fn address(
     for _ in 0..MAX_NETWORK_HOPS {
         owner = mode(owner).strip_prefix("service:").unwrap_or(owner);
     }
+
     if mode(owner) == "host" {
         let what = "network_mode: host: the target is 127.0.0.1";
         let instead = "unless nodes run in the network of that machine, write its address";
         return ("127.0.0.1".to_owned(), Some(Note::new(what, instead)));
     }
+
     let (address, note) = match mode(owner).strip_prefix("container:") {
         Some(container) => (container.to_owned(), None),
         None if uses.get(owner).is_some_and(|projects| *projects > 1) => {
@@ -105,19 +113,21 @@ fn address(
         }
         None => (owner.to_owned(), None),
     };
+
     if unset::is_in(&address) || unset::is_in(mode(owner)) {
         return (owner.to_owned(), Some(unset::note(&format!("{address}{}", mode(owner)))));
     }
     (address, note)
 }
 
-/// The port in the container: of `8080:80/tcp` the last one.
+/// The container side of a TCP port mapping, such as 80 for `8080:80/tcp`.
 fn container_port(port: &Value) -> Option<u16> {
     let text = text_of(port.get("target").unwrap_or(port))?;
     let (number, protocol) = text.split_once('/').unwrap_or((&text, "tcp"));
     if port["protocol"].as_str().unwrap_or(protocol) != "tcp" {
         return None;
     }
+
     number.rsplit(':').next()?.split('-').next()?.parse().ok()
 }
 
@@ -131,6 +141,7 @@ fn instance(project: &Project, service: &Value, source: &str, host: &dyn Host) -
     if !is_traefik(service["image"].as_str().unwrap_or_default(), &arguments) {
         return None;
     }
+
     let mut instance = Instance { source: source.to_owned(), arguments, ..Instance::default() };
     let variables =
         |name: &str| host.variable(name).or_else(|| project.variables.get(name).cloned());
@@ -142,22 +153,26 @@ fn instance(project: &Project, service: &Value, source: &str, host: &dyn Host) -
             _ => instance.unread_env_files.push(unset::removed(path)),
         }
     }
+
     for (name, value) in labels_of(&service["environment"]) {
-        // A name without a value passes the variable on.
+        // A name without a value takes its value from the host or from the project's `.env` file.
         let value = if value.is_empty() { variables(&name) } else { Some(value) };
         instance.environment.extend(value.map(|value| (name, value)));
     }
+
     for volume in list(&service["volumes"]) {
         let source = volume["source"].as_str().filter(|_| volume["type"] == "bind");
         let target = volume["target"].as_str().unwrap_or_default();
         instance.mounts.insert(PathBuf::from(target), source.map(PathBuf::from));
     }
+
     for config in list(&service["configs"]) {
         let name = config.as_str().or(config["source"].as_str()).unwrap_or_default();
         let target = Path::new("/").join(config["target"].as_str().unwrap_or(name));
         let source = project.document["configs"][name]["file"].as_str();
         instance.mounts.insert(target, source.map(PathBuf::from));
     }
+
     Some(instance)
 }
 

@@ -26,6 +26,7 @@ fn interpolate(text: &str, variables: Variables<'_>, depth: usize) -> String {
     let mut rest = text;
     while let Some((before, after)) = rest.split_once('$') {
         filled.push_str(before);
+
         let (expression, next) = braced(after).unwrap_or_else(|| split_name(after));
         if expression.is_empty() {
             filled.push('$');
@@ -35,6 +36,7 @@ fn interpolate(text: &str, variables: Variables<'_>, depth: usize) -> String {
             rest = next;
         }
     }
+
     filled + rest
 }
 
@@ -44,6 +46,7 @@ fn evaluate(expression: &str, variables: Variables<'_>, depth: usize) -> String 
         Some(operator) => (operator, variables(name).filter(|value| !value.is_empty())),
         None => (operator, variables(name)),
     };
+
     let argument = || interpolate(&operator[1..], variables, depth + 1);
     match (operator.chars().next(), value) {
         _ if name.is_empty() || depth > MAX_DEPTH => unset::mark(&unset::removed(expression)),
@@ -54,9 +57,10 @@ fn evaluate(expression: &str, variables: Variables<'_>, depth: usize) -> String 
     }
 }
 
-/// The text in the braces at the start, and the text after them.
+/// Splits `{inner}rest` into `inner` and `rest`. Braces may be nested.
 fn braced(text: &str) -> Option<(&str, &str)> {
     let inner = text.strip_prefix('{')?;
+
     let mut open = 1_usize;
     for (at, c) in inner.char_indices() {
         match c {
@@ -66,6 +70,7 @@ fn braced(text: &str) -> Option<(&str, &str)> {
             _ => {}
         }
     }
+
     None
 }
 
@@ -73,6 +78,7 @@ fn split_name(text: &str) -> (&str, &str) {
     if text.starts_with(|c: char| c.is_ascii_digit()) {
         return ("", text);
     }
+
     let end = text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     text.split_at(end.unwrap_or(text.len()))
 }
@@ -92,17 +98,21 @@ pub(super) fn read_env(text: &str, outer: Variables<'_>, entries: &mut BTreeMap<
                 }
                 None => line[at + 1..].split(" #").next().unwrap_or_default().trim().to_owned(),
             };
+
             let value = interpolate(&value, &variables, 0);
             entries.insert(name.to_owned(), value);
         }
+
         rest = next.trim_start();
     }
 }
 
-/// The quoted value at the start, with `$$` for each literal dollar sign, and the text after it.
+/// Parses the quoted value at the start of `text`, and returns it with the remaining text. Literal
+/// dollar signs are escaped as `$$`.
 fn quoted(text: &str) -> Option<(String, &str)> {
     let mut characters = text.char_indices();
     let (_, quote) = characters.next().filter(|(_, c)| matches!(c, '"' | '\''))?;
+
     let mut value = String::new();
     while let Some((at, c)) = characters.next() {
         match c {
@@ -121,6 +131,7 @@ fn quoted(text: &str) -> Option<(String, &str)> {
             c => value.push(c),
         }
     }
+
     None
 }
 

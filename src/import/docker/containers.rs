@@ -1,4 +1,4 @@
-//! The labels of a container as Traefik's dynamic configuration.
+//! Converts the labels of a container into Traefik's dynamic configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,28 +27,30 @@ const HARMLESS_LABELS: [&str; 9] = [
     "weight",
 ];
 
-/// A container as far as rules need it.
+/// The properties of a container that the translation needs.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Container {
-    /// Its name in Docker.
+    /// The container's name in Docker.
     pub name: String,
-    /// Its name in messages.
+    /// How messages refer to the container.
     pub source: String,
     pub labels: BTreeMap<String, String>,
-    /// A name or an address at which nodes reach it.
+    /// A host name or address at which nodes reach the container.
     pub host: Option<String>,
-    /// Addresses by network. The one in the provider's `network` takes precedence over `host`.
+    /// The container's address in each network. The address in the provider's `network` takes
+    /// precedence over `host`.
     pub networks: BTreeMap<String, String>,
-    /// The lowest port that it declares.
+    /// The lowest port that the container declares.
     pub port: Option<u16>,
-    /// Where `host` is a machine: its port for each port of the container.
+    /// Maps container ports to published ports. Only set if `host` is the machine that runs the
+    /// container.
     pub published: Option<BTreeMap<u16, u16>>,
-    /// Notes for all of its routers.
+    /// Notes that apply to all routers of the container.
     pub notes: Vec<Note>,
 }
 
 impl Container {
-    /// The name of its default router and service, such as `whoami-shop`.
+    /// The name of the container's default router and service, such as `whoami-shop`.
     pub fn service_name(&self) -> String {
         let name = match [SERVICE_LABEL, PROJECT_LABEL].map(|key| self.labels.get(key)) {
             [Some(service), Some(project)] => format!("{service}-{project}"),
@@ -59,7 +61,7 @@ impl Container {
     }
 }
 
-/// The network that labels name for a container.
+/// The Docker network that a container's labels select.
 pub fn network(labels: &BTreeMap<String, String>) -> Option<&str> {
     label(labels, "traefik.docker.network").or_else(|| label(labels, "traefik.swarm.network"))
 }
@@ -68,7 +70,7 @@ fn label<'a>(labels: &'a BTreeMap<String, String>, name: &str) -> Option<&'a str
     labels.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
 }
 
-/// The name of a label without `traefik.`, if it is one of Traefik's.
+/// Strips `traefik.` from the name of a label. Returns `None` for other labels.
 fn setting(name: &str) -> Option<&str> {
     let (start, rest) = name.split_at_checked(PREFIX.len())?;
     start.eq_ignore_ascii_case(PREFIX).then_some(rest)
@@ -84,17 +86,20 @@ pub(super) fn add(
     let Some((provider, mut notes)) = provider_of(container, providers, all) else {
         return BTreeMap::new();
     };
+
     let usable = usable_labels(container, providers, &mut notes, all);
     let tree = labels::tree(usable.iter().map(|(name, value)| (name.as_str(), *value)));
     let mut root = Fields::of(tree);
     let (mut http, tcp) = (root.section("http").unwrap_or_default(), root.section("tcp"));
     let others = root.rest();
+
     let mut routers = http.entries("routers");
     if routers.is_empty() && others.is_empty() && tcp.is_none() {
         routers.insert(container.service_name(), json!({}));
     }
     let (http, mut by_router) = complete(http, routers, (container, provider), &notes);
     let mut whole = json!({ "http": http });
+
     if let Some(mut tcp) = tcp {
         let routers = tcp.entries("routers");
         let (tcp, of_tcp) = complete(tcp, routers, (container, provider), &notes);
@@ -102,6 +107,7 @@ pub(super) fn add(
         by_router
             .extend(of_tcp.into_iter().map(|(name, it)| (format!("{}{name}", tcp::PREFIX), it)));
     }
+
     for (key, value) in others {
         whole[key] = value;
     }
@@ -109,7 +115,8 @@ pub(super) fn add(
     by_router
 }
 
-/// A section `http` or `tcp` with what labels may leave out, and the notes for each of its routers.
+/// Fills in the defaults that labels may omit from an `http` or `tcp` section. Returns the section,
+/// and the notes for each of its routers.
 fn complete(
     mut section: Fields,
     mut routers: BTreeMap<String, Value>,
@@ -120,14 +127,17 @@ fn complete(
     if services.is_empty() {
         services.insert(container.service_name(), json!({ "loadBalancer": {} }));
     }
+
     let mut address_notes = BTreeMap::new();
     for (name, service) in &mut services {
         address_notes.insert(name.clone(), add_address(name, service, container, provider));
     }
+
     let mut by_router = BTreeMap::new();
     for (name, router) in &mut routers {
         let mut notes = notes.to_vec();
         complete_router(router, container, provider, &mut notes);
+
         let named = Fields::of(router.clone()).text("service");
         match (&named, services.keys().next()) {
             (None, Some(only)) if services.len() == 1 => router["service"] = json!(only),
@@ -137,11 +147,13 @@ fn complete(
             }
             _ => {}
         }
+
         let service = named.as_deref().or(router["service"].as_str()).unwrap_or_default();
         let own = address_notes.get(service.trim_end_matches("@docker"));
         notes.extend(own.cloned().flatten());
         by_router.insert(name.clone(), notes);
     }
+
     let mut whole = json!({ "routers": routers, "services": services });
     for (key, value) in section.rest() {
         whole[key] = value;
@@ -164,6 +176,7 @@ fn provider_of<'a>(
             true
         })
     });
+
     let exposing: Vec<&DockerProvider> =
         providers.iter().filter(|one| one.exposes(enable, &container.labels)).collect();
     let has_labels = container.labels.keys().any(|name| setting(name).is_some());
@@ -174,6 +187,7 @@ fn provider_of<'a>(
         }
         return None;
     };
+
     if !has_labels {
         if provider.default_rule.is_some() {
             let what = "it is left out, although Traefik may serve it with defaultRule";
@@ -181,6 +195,7 @@ fn provider_of<'a>(
         }
         return None;
     }
+
     if exposing.len() < providers.len() {
         let what = "there are several Traefik configurations, and only some serve this container";
         let instead =
@@ -191,7 +206,8 @@ fn provider_of<'a>(
     Some((provider, notes))
 }
 
-/// The labels that are dynamic configuration, without `traefik.`. Unknown ones close the routers.
+/// Returns the labels that hold dynamic configuration, without the prefix `traefik.`. An unknown
+/// label adds a note that closes the container's routers.
 fn usable_labels<'a>(
     container: &'a Container,
     providers: &[DockerProvider],
@@ -202,6 +218,7 @@ fn usable_labels<'a>(
         let name = name.to_ascii_lowercase();
         Some(name.strip_prefix("http.middlewares.")?.split('.').next()?.to_owned())
     };
+
     let mut usable = Vec::new();
     let mut incomplete = BTreeSet::new();
     for (full_name, value) in &container.labels {
@@ -210,6 +227,7 @@ fn usable_labels<'a>(
         if is_read && unset::is_in(value) {
             notes.push(unset::note(value));
         }
+
         let Some(written) = setting(full_name) else { continue };
         let name = unset::replace(written, |_, variable| variable.to_ascii_lowercase());
         let lower = name.to_ascii_lowercase();
@@ -219,7 +237,8 @@ fn usable_labels<'a>(
             }
             continue;
         }
-        // `complete_router` deals with the values of a router.
+
+        // Unset variables in the values of a router are left to `complete_router`.
         let is_of_router = lower.starts_with("http.routers.") && !unset::is_in(written);
         if unset::is_in(&both) && !is_of_router {
             match middleware(&name) {
@@ -233,14 +252,17 @@ fn usable_labels<'a>(
                 continue;
             }
         }
+
         usable.push((name, value.as_str()));
     }
+
     // A missing middleware closes every router that uses it, also in other containers.
     usable.retain(|(name, _)| middleware(name).is_none_or(|name| !incomplete.contains(&name)));
     usable
 }
 
-/// Gives a router the default rule if it has none, and removes what depends on unset variables.
+/// Gives a router the default rule if it has none, and removes settings that depend on unset
+/// variables.
 fn complete_router(
     router: &mut Value,
     container: &Container,
@@ -250,12 +272,14 @@ fn complete_router(
     if !router.is_object() {
         *router = json!({});
     }
+
     let rule = Fields::of(router.clone()).text("rule").filter(|rule| !rule.is_empty());
     let rule = rule.map_or_else(|| default_rule(container, provider), Ok).unwrap_or_else(|why| {
         let instead = "give the container the label …routers.NAME.rule";
         notes.push(Note::closing(format!("defaultRule: {why}"), instead));
         format!("Host(`{}.invalid`)", container.service_name())
     });
+
     if let Value::Object(entries) = router {
         entries.retain(|key, value| {
             let text = texts(value).into_iter().find(|text| unset::is_in(text));
@@ -266,7 +290,9 @@ fn complete_router(
     if unset::is_in(&rule) {
         notes.push(unset::note(&rule));
     }
-    // An unknown host must not become every host. An unknown path becomes a shorter one.
+
+    // An unset variable in a host must not make the rule match every host. In a path, the variable
+    // is dropped, which shortens the path.
     router["rule"] = json!(unset::replace(&rule, |before, _| match before.rsplit_once('(') {
         Some((matcher, _)) if matcher.ends_with("Host") => "unset.invalid".to_owned(),
         Some(_) => String::new(),
@@ -289,7 +315,7 @@ fn default_rule(container: &Container, provider: &DockerProvider) -> Result<Stri
     template::render(rule, &data, &|name| provider.environment.get(name).cloned())
 }
 
-/// Writes the address of the container where a file would have the servers.
+/// Writes the container's address into `loadBalancer.servers`, as in a dynamic file.
 fn add_address(
     name: &str,
     service: &mut Value,
@@ -300,10 +326,12 @@ fn add_address(
     let key = entries.keys().find(|key| key.eq_ignore_ascii_case("loadBalancer")).cloned()?;
     let mut balancer = Fields::of(entries.remove(&key).unwrap_or_default());
     let mut server = balancer.section("server").unwrap_or_default();
+
     let (url, note) = match server.text("url") {
         Some(url) => (Some(url), None),
         None => url_of(name, &mut server, container, provider),
     };
+
     let mut settings = json!({ "servers": [] });
     if let Some(url) = url {
         let mut one = json!({ "url": url });
@@ -315,6 +343,7 @@ fn add_address(
     for (key, value) in balancer.rest() {
         settings[key] = value;
     }
+
     entries.insert(key, settings);
     note
 }
@@ -330,6 +359,7 @@ fn url_of(
         let what = format!("service {name}: the container has no address");
         return (None, Some(Note::new(what, "start it, and connect it to a network")));
     };
+
     let how = "name it in the label …services.NAME.loadbalancer.server.port";
     let (port, note) = match (server.text("port").map(|port| port.trim().parse()), container.port) {
         (Some(Ok(port)), _) | (None, Some(port)) => (port, None),
@@ -344,16 +374,18 @@ fn url_of(
             Some(Note::new(format!("service {name}: the port is unknown, so 80 is used"), how)),
         ),
     };
+
     let outside = container.published.as_ref().map_or(Some(&port), |ports| ports.get(&port));
     let Some(outside) = outside else {
         let what = format!("service {name}: port {port} is not published");
         return (None, Some(Note::new(what, format!("publish it: ports: [\"{port}\"]"))));
     };
+
     let scheme = server.text("scheme").unwrap_or_else(|| "http".to_owned());
     (Some(format!("{scheme}://{host}:{outside}")), note)
 }
 
-/// Labels of a Compose file or of the API: a mapping, or a list of `NAME=VALUE`.
+/// Parses labels from a Compose file or the Docker API: a mapping, or a list of `NAME=VALUE`.
 pub fn labels_of(value: &Value) -> BTreeMap<String, String> {
     match value {
         Value::Object(entries) => {

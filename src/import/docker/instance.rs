@@ -29,7 +29,7 @@ const SECTIONS: [&str; 17] = [
     "tcpserverstransport",
     "tracing",
 ];
-/// Flags that are lists, to which a repeated flag adds an entry.
+/// The suffixes of flags that hold lists. Repeating such a flag appends an entry.
 const LIST_FLAGS: [&str; 3] = [".middlewares", ".trustedips", ".sans"];
 
 /// How a Traefik container is started.
@@ -41,19 +41,21 @@ pub struct Instance {
     pub environment: BTreeMap<String, String>,
     /// Files with further variables that could not be read.
     pub unread_env_files: Vec<String>,
-    /// For each path in the container, the path on the host if it is known.
+    /// Maps each mount point in the container to its path on the host, if that is known.
     pub mounts: BTreeMap<PathBuf, Option<PathBuf>>,
 }
 
 impl Instance {
-    /// Its flags as names and values. They are written `--name=value`, `--name value` or `--name`.
+    /// Parses the arguments into flag names and values. Accepts `--name=value`, `--name value` and
+    /// `--name`.
     pub(super) fn flags(&self) -> Vec<(String, String)> {
         let arguments = self.arguments.iter().flat_map(|word| {
-            // The script of `sh -c`.
+            // With `sh -c`, a single argument holds the whole command line.
             let is_script = !word.starts_with('-') && word.contains(" --");
             if is_script { words(word) } else { vec![word.clone()] }
         });
         let mut arguments = arguments.peekable();
+
         let mut flags: Vec<(String, String)> = Vec::new();
         while let Some(word) = arguments.next() {
             let Some(flag) = word.strip_prefix("--") else { continue };
@@ -64,16 +66,18 @@ impl Instance {
                     (flag, value.unwrap_or_else(|| "true".to_owned()))
                 }
             };
+
             let is_list = LIST_FLAGS.iter().any(|end| name.to_ascii_lowercase().ends_with(end));
             match flags.iter_mut().find(|(known, _)| is_list && known.eq_ignore_ascii_case(name)) {
                 Some((_, list)) => *list = format!("{list},{value}"),
                 None => flags.push((name.to_owned(), value)),
             }
         }
+
         flags
     }
 
-    /// Its `TRAEFIK_…` variables, with the names that the flags would have.
+    /// Returns the `TRAEFIK_…` variables under the names of the equivalent flags.
     pub(super) fn variables(&self) -> Vec<(String, String)> {
         let setting = |(name, value): (&String, &String)| {
             let name = name.strip_prefix("TRAEFIK_")?.to_ascii_lowercase().replace('_', ".");
@@ -83,12 +87,14 @@ impl Instance {
         self.environment.iter().filter_map(setting).collect()
     }
 
-    /// The static file that this Traefik reads or may read, by its path on the host if possible.
+    /// Finds the static file that this Traefik may read. Returns the path on the host if it is
+    /// known, and otherwise the path in the container.
     pub(super) fn static_file(&self, host: &dyn Host) -> Option<PathBuf> {
         let mut flags = self.flags().into_iter();
         if let Some((_, path)) = flags.find(|(name, _)| name.eq_ignore_ascii_case("configFile")) {
             return Some(self.on_host(Path::new(&path)).unwrap_or_else(|| PathBuf::from(&path)));
         }
+
         let names = STATIC_FILES.iter().flat_map(|base| {
             ["toml", "yaml", "yml"].map(|end| Path::new(base).with_extension(end))
         });
@@ -98,9 +104,12 @@ impl Instance {
             else {
                 continue;
             };
+
+            // A mount that cannot be inspected is assumed to hold the file.
             let Some(source) = source else { return Some(target.clone()) };
             let listed = if *target == name { None } else { host.list(source) };
             let Some(listed) = listed else { return Some(source.clone()) };
+
             // The file may be in a subdirectory of the mount.
             let path = self.on_host(&name)?;
             let is_listed = listed.iter().any(|file| host.absolute(file) == host.absolute(&path));
@@ -108,10 +117,11 @@ impl Instance {
                 return Some(path);
             }
         }
+
         None
     }
 
-    /// The path on the host of a path in the container.
+    /// Maps a path in the container to the path on the host.
     pub(super) fn on_host(&self, path: &Path) -> Option<PathBuf> {
         let path = Path::new("/").join(path);
         let (target, source) = self.mounts.iter().rfind(|(target, _)| path.starts_with(target))?;
@@ -120,7 +130,7 @@ impl Instance {
     }
 }
 
-/// Whether a container runs Traefik, also from an image with another name.
+/// Whether a container runs Traefik, judging by its image name or its flags.
 pub fn is_traefik(image: &str, arguments: &[String]) -> bool {
     let name = image.rsplit('/').next().unwrap_or_default();
     let is_flag = |word: &String| {
@@ -149,6 +159,7 @@ pub fn words(line: &str) -> Vec<String> {
             (_, c) => word.get_or_insert_default().push(c),
         }
     }
+
     words.extend(word);
     words
 }

@@ -37,7 +37,7 @@ pub(crate) struct Providers {
 /// The settings that turn containers into routes.
 #[derive(Debug, Default)]
 pub(crate) struct DockerProvider {
-    /// `exposedByDefault` is false.
+    /// Whether `exposedByDefault` is false.
     needs_enable_label: bool,
     constraints: Option<Constraints>,
     pub(super) default_rule: Option<String>,
@@ -52,10 +52,12 @@ impl Providers {
     pub(super) fn read(section: Value) -> Providers {
         let mut providers = Providers::default();
         let Value::Object(entries) = section else { return providers };
+
         for (name, settings) in entries {
             if text_of(&settings).and_then(|text| boolean(&text)) == Some(false) {
                 continue;
             }
+
             let mut settings = Fields::of(settings);
             match name.to_ascii_lowercase().as_str() {
                 "docker" | "swarm" => providers.docker.push(DockerProvider::read(&name, settings)),
@@ -69,7 +71,7 @@ impl Providers {
                     let what = "providers.precedence: it does not order routers of equal priority";
                     providers.notes.push(Note::new(what, "give such routers a priority"));
                 }
-                // Their objects are imported separately, and have their own entrances.
+                // Kubernetes objects are imported separately, and have their own entrances.
                 other if other.starts_with("kubernetes") => {}
                 _ => {
                     let what = format!(
@@ -80,6 +82,7 @@ impl Providers {
                 }
             }
         }
+
         providers
     }
 }
@@ -87,6 +90,7 @@ impl Providers {
 impl DockerProvider {
     fn read(name: &str, mut settings: Fields) -> DockerProvider {
         let mut provider = DockerProvider::default();
+
         let mut text = |key: &str| {
             let value = settings.take(key)?;
             let text = text_of(&value);
@@ -99,6 +103,7 @@ impl DockerProvider {
             ["exposedByDefault", "constraints", "defaultRule", "network"].map(&mut text);
         provider.default_rule = default_rule;
         provider.network = network;
+
         match exposed.as_deref().map_or(Some(true), boolean) {
             Some(is_exposed) => provider.needs_enable_label = !is_exposed,
             None => {
@@ -106,6 +111,7 @@ impl DockerProvider {
                 provider.notes.push(Note::closing(what, "write true or false"));
             }
         }
+
         match constraints.as_deref().map(Constraints::parse).transpose() {
             Ok(constraints) => provider.constraints = constraints,
             Err(why) => {
@@ -113,6 +119,7 @@ impl DockerProvider {
                 provider.notes.push(Note::closing(what, "correct the expression"));
             }
         }
+
         if settings.flag("useBindPortIP") {
             let what =
                 format!("providers.{name}.useBindPortIP: published ports are not the targets");
@@ -124,13 +131,15 @@ impl DockerProvider {
             let instead = "write a rule with `respond` for their hosts if clients need a 503";
             provider.notes.push(Note::advice(what, instead));
         }
+
         provider.notes.extend(unknown(name, settings));
         provider
     }
 
     /// Whether Traefik may serve a container. `enable` is the value of its label `traefik.enable`.
     pub(super) fn exposes(&self, enable: Option<bool>, labels: &BTreeMap<String, String>) -> bool {
-        // The routes of such a container are closed because of the variable.
+        // If a relevant label has an unset variable, the container is kept and its routes are
+        // closed.
         let is_unknown = labels.iter().any(|(name, value)| self.uses(name) && unset::is_in(value));
         let is_selected = self.constraints.as_ref().is_none_or(|one| one.select(labels));
         enable.unwrap_or(!self.needs_enable_label) && (is_selected || is_unknown)
@@ -146,6 +155,7 @@ impl DockerProvider {
 
 fn unknown(provider: &str, mut settings: Fields) -> Vec<Note> {
     settings.ignore(&HARMLESS_SETTINGS);
-    // An unknown key counts even if it is switched off, because it may be a misspelt `exposedByDefault`.
+    // An unknown key is reported even if it is false, because it may be a misspelt
+    // `exposedByDefault`.
     settings.into_keys().map(|key| Note::unknown(&format!("providers.{provider}.{key}"))).collect()
 }

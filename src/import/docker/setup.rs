@@ -1,7 +1,8 @@
 //! Everything that configures Traefik, translated together: static files, dynamic files, the flags
 //! and variables of its containers, and the labels of all containers.
 //!
-//! Invariant: if Traefik reads configuration that is not here, all of its routes are closed.
+//! Invariant: if Traefik reads configuration that is missing from the inputs, all of its routes are
+//! closed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -18,7 +19,8 @@ use crate::traefik::Configuration;
 use crate::translation::Translation;
 use crate::{syntax::labels, traefik, unset};
 
-/// Parts of the names of static settings whose values do not decide who reaches a target.
+/// Name segments of static settings that do not affect access to targets. An unset variable in such
+/// a setting closes no route.
 const HARMLESS_IF_UNSET: [&str; 12] = [
     "accesslog",
     "address",
@@ -36,7 +38,7 @@ const HARMLESS_IF_UNSET: [&str; 12] = [
 const HOW_TO_ADD_FILES: &str = "name it in the same import, or give it to sync docker with \
                                 --traefik-config (static) or --traefik-dynamic";
 
-/// The inputs for Traefik.
+/// All inputs that configure Traefik.
 #[derive(Debug, Default)]
 pub(crate) struct Setup {
     pub(crate) configuration: Configuration,
@@ -56,8 +58,8 @@ pub(crate) struct Setup {
 }
 
 impl Setup {
-    /// Adds the drafts of all routers. Returns the notes about files that Traefik reads, and that
-    /// are not among the inputs.
+    /// Adds the drafts of all routers to `all`. Returns a note for each file that Traefik reads but
+    /// that is missing from the inputs.
     pub(crate) fn translate(mut self, host: &dyn Host, all: &mut Translation) -> Vec<Note> {
         if let (Some(object), []) = (self.installations.first(), &self.static_files[..]) {
             let what = format!("{object}: its settings are not read, and may protect the route");
@@ -65,10 +67,13 @@ impl Setup {
                 "write its entry points into a static file of Traefik, and import that too";
             self.notes.push(Note::closing(what, instead));
         }
+
         self.configuration.read_ca_files(|path| {
             let mounted = self.instances.iter().find_map(|it| it.on_host(Path::new(path)));
             host.read(mounted.as_deref().unwrap_or(Path::new(path))).ok()?
         });
+
+        // Each instance takes its static settings either from a file, or from flags or variables.
         let mut file_reader = None;
         for instance in std::mem::take(&mut self.instances) {
             match instance.static_file(host) {
@@ -79,10 +84,12 @@ impl Setup {
                 None => self.add_instance(&instance, host, all),
             }
         }
+
         let file_reader = file_reader.unwrap_or_default();
         for (name, settings) in self.static_files.clone() {
             self.add_static(settings, &name, &file_reader, host, all);
         }
+
         if self.providers.is_empty() {
             let mut provider = DockerProvider::default();
             if self.has_other_providers {
@@ -91,6 +98,7 @@ impl Setup {
             }
             self.providers.push(provider);
         }
+
         // Containers can share a router, which then gets the notes of all of them.
         let mut by_router: BTreeMap<String, BTreeSet<Note>> = BTreeMap::new();
         let mut router_of_source = BTreeMap::new();
@@ -102,8 +110,10 @@ impl Setup {
                 by_router.entry(name).or_default().extend(notes);
             }
         }
+
         self.configuration.has_pools = all.choices.placement.has_pools();
         traefik::translate(&self.configuration, all);
+
         // A closed site would also close the rules of the fleet that do not come from Traefik.
         for draft in all.drafts.iter_mut().filter(|draft| !draft.is_site()) {
             let router = router_of_source.get(&draft.source);
@@ -112,6 +122,7 @@ impl Setup {
                 draft.note(note.clone());
             }
         }
+
         self.unread_files
     }
 
@@ -141,23 +152,28 @@ impl Setup {
             let what = "Traefik ignores its TRAEFIK_ variables, because it has flags";
             all.note(&instance.source, Note::advice(what, "write those that you need as flags"));
         }
-        // A variable can also stand for whole flags.
+
+        // An unset variable may also have expanded to entire flags.
         let unknown_flags =
             instance.arguments.iter().filter(|word| word.starts_with(unset::is_mark));
         self.notes.extend(unknown_flags.map(|word| unset::note(word)));
+
         for (name, value) in &mut settings {
             let is_harmless = |part: &str| HARMLESS_IF_UNSET.contains(&&*part.to_ascii_lowercase());
-            // The second part is a name that the user has chosen.
+            // The second segment is skipped, because it is a name that the user has chosen.
             let mut parts = name.split('.');
             let is_harmless =
                 parts.next().is_some_and(is_harmless) || parts.skip(1).any(is_harmless);
+
             let setting = format!("{name}={value}");
             if unset::is_in(&setting) && !is_harmless {
                 self.notes.push(unset::note(&setting));
             }
+
             *name = unset::removed(name);
             *value = unset::removed(value);
         }
+
         if !settings.is_empty() {
             let tree = labels::tree(settings.iter().map(|(name, value)| (&**name, &**value)));
             self.add_static(tree, source, instance, host, all);
@@ -177,6 +193,7 @@ impl Setup {
             entries.retain(|key, _| !key.eq_ignore_ascii_case("providers"));
         }
         self.configuration.add_static(settings, source, all);
+
         self.has_other_providers |= section.is_some();
         let providers = Providers::read(section.unwrap_or_default());
         self.notes.extend(providers.notes);
@@ -184,6 +201,7 @@ impl Setup {
             provider.environment.clone_from(&instance.environment);
             self.providers.push(provider);
         }
+
         if let Some(path) = providers.dynamic_path {
             let path = instance.on_host(Path::new(&path)).unwrap_or_else(|| PathBuf::from(&path));
             self.require_dynamic_files(source, &path, host);
@@ -199,6 +217,7 @@ impl Setup {
             }
             return;
         };
+
         let static_files = self.static_files.iter().map(|(name, _)| Path::new(name));
         let given = self.dynamic_files.iter().map(PathBuf::as_path).chain(static_files);
         let names: BTreeSet<_> = given.filter_map(Path::file_name).collect();
@@ -207,6 +226,7 @@ impl Setup {
                 && file.extension().is_some_and(|extension| extension != "json")
                 && !is_empty(file)
         });
+
         for file in unread.collect::<Vec<_>>() {
             self.note_unread(source, &file);
         }

@@ -1,7 +1,8 @@
-//! Regular expressions of other proxies, which match a part of a text, as those of rules, which
-//! match all of it.
+//! Converts regular expressions. In other proxies they may match any part of a text, whereas in
+//! rules they must match the whole text.
 
-/// The same for the whole text. Each branch has its own ends.
+/// Converts an expression that may match anywhere into one that matches the whole text. The anchors
+/// of each top-level branch are handled separately.
 pub(crate) fn whole(expression: &str) -> String {
     let (flags, expression) = flags(expression);
     let branches = branches(expression).into_iter().map(|branch| {
@@ -19,7 +20,7 @@ pub(crate) fn whole(expression: &str) -> String {
     format!("{flags}{}", branches.collect::<Vec<_>>().join("|"))
 }
 
-/// An expression that matches this text only.
+/// Escapes a text for use in a regular expression.
 pub(crate) fn literal(text: &str) -> String {
     let mut escaped = String::new();
     for c in text.chars() {
@@ -31,11 +32,12 @@ pub(crate) fn literal(text: &str) -> String {
     escaped
 }
 
-/// The text that an expression begins with, and the rest of the expression.
+/// Splits an expression into its unescaped literal prefix and the rest.
 pub(crate) fn literal_start(expression: &str) -> (String, &str) {
     if branches(expression).len() > 1 {
         return (String::new(), expression);
     }
+
     let mut start = String::new();
     let mut rest = expression;
     while let Some(first) = rest.chars().next() {
@@ -47,22 +49,25 @@ pub(crate) fn literal_start(expression: &str) -> (String, &str) {
             c if ".+*?()|[]{}^$".contains(c) => break,
             c => (c, c.len_utf8()),
         };
-        // What is repeated belongs to the repetition.
+
+        // A character with a quantifier is not part of the literal prefix.
         if rest[length..].starts_with(['*', '+', '?', '{']) {
             break;
         }
         start.push(c);
         rest = &rest[length..];
     }
+
     (start, rest)
 }
 
-/// The same with names for its groups: `part1`, `part2` …
+/// Names the unnamed capture groups of an expression `part1`, `part2` and so on.
 pub(crate) fn with_named_groups(expression: &str) -> String {
     let mut named = String::new();
     let mut count = 0;
     let mut in_class = false;
     let mut chars = expression.chars().peekable();
+
     while let Some(c) = chars.next() {
         named.push(c);
         match c {
@@ -76,15 +81,18 @@ pub(crate) fn with_named_groups(expression: &str) -> String {
             _ => {}
         }
     }
+
     named
 }
 
-/// `$1` and `${1}` as places of a template. None where it names something else.
+/// Converts a replacement into a template: `$1` and `${1}` become `{part1}`. Returns `None` if a
+/// `$` is not followed by a group number.
 pub(crate) fn template(replacement: &str) -> Option<String> {
     let mut template = String::new();
     let mut rest = replacement;
     while let Some(at) = rest.find('$') {
         template.push_str(&escaped_braces(&rest[..at]));
+
         let after = &rest[at + 1..];
         let (name, next) = match after.strip_prefix('{') {
             Some(inner) => inner.split_once('}')?,
@@ -94,6 +102,7 @@ pub(crate) fn template(replacement: &str) -> Option<String> {
         template.push_str(&format!("{{part{number}}}"));
         rest = next;
     }
+
     template.push_str(&escaped_braces(rest));
     Some(template)
 }
@@ -102,7 +111,7 @@ fn escaped_braces(text: &str) -> String {
     text.replace('{', "{{").replace('}', "}}")
 }
 
-/// `(?i)` and the like at the beginning.
+/// Splits off leading flags such as `(?i)`.
 fn flags(expression: &str) -> (&str, &str) {
     let inner = expression.strip_prefix("(?");
     let end = inner.and_then(|inner| inner.find(|c: char| !c.is_ascii_alphabetic()));
@@ -112,10 +121,11 @@ fn flags(expression: &str) -> (&str, &str) {
     }
 }
 
-/// The parts between `|` that stand in no group.
+/// Splits an expression at each top-level `|`.
 pub(crate) fn branches(expression: &str) -> Vec<&str> {
     let (mut depth, mut in_class, mut escaped, mut start) = (0usize, false, false, 0);
     let mut found = Vec::new();
+
     for (at, c) in expression.char_indices() {
         match c {
             _ if escaped => escaped = false,
@@ -132,6 +142,7 @@ pub(crate) fn branches(expression: &str) -> Vec<&str> {
             _ => {}
         }
     }
+
     found.push(&expression[start..]);
     found
 }

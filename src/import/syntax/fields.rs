@@ -1,18 +1,18 @@
-//! A mapping of which every key is either used or reported.
+//! Reads a mapping of settings key by key, so that unused keys can be reported.
 //!
-//! Files, labels and flags write the same settings in different forms: names in any case, and numbers
-//! and flags in quotes. This reads all of them.
+//! Files, labels and flags write the same settings in different forms. Names are therefore
+//! case-insensitive, and numbers and booleans may be quoted.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 
-/// The keys that nobody has taken yet.
+/// The entries of a mapping that have not been read yet.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Fields(Map<String, Value>);
 
 impl Fields {
-    /// Of a mapping. Labels write `tls=true` for an empty one.
+    /// Wraps a mapping. Any other value is treated as an empty mapping, as in the label `tls=true`.
     pub(crate) fn of(value: Value) -> Fields {
         match value {
             Value::Object(entries) => Fields(entries),
@@ -20,13 +20,13 @@ impl Fields {
         }
     }
 
-    /// Takes a value out, if it says anything.
+    /// Removes and returns a value. Null is treated as absent.
     pub(crate) fn take(&mut self, name: &str) -> Option<Value> {
         let key = self.0.keys().find(|key| key.eq_ignore_ascii_case(name))?.clone();
         self.0.remove(&key).filter(|value| !value.is_null())
     }
 
-    /// A text; numbers and flags are texts without quotes.
+    /// Takes a string, number or boolean as text.
     pub(crate) fn text(&mut self, name: &str) -> Option<String> {
         self.take(name).and_then(|value| text_of(&value))
     }
@@ -35,14 +35,14 @@ impl Fields {
         self.text(name).is_some_and(|text| text.eq_ignore_ascii_case("true"))
     }
 
-    /// A mapping; also an empty one that is only switched on.
+    /// Takes a nested mapping. `true` yields an empty mapping, and `false` yields `None`.
     pub(crate) fn section(&mut self, name: &str) -> Option<Fields> {
         let value = self.take(name)?;
         let is_off = text_of(&value).is_some_and(|text| text.eq_ignore_ascii_case("false"));
         (!is_off).then(|| Fields::of(value))
     }
 
-    /// The entries of a mapping by their names.
+    /// Takes a nested mapping, and returns its entries.
     pub(crate) fn entries(&mut self, name: &str) -> BTreeMap<String, Value> {
         match self.take(name) {
             Some(Value::Object(entries)) => entries.into_iter().collect(),
@@ -50,14 +50,14 @@ impl Fields {
         }
     }
 
-    /// Takes keys that say nothing here.
+    /// Discards keys that do not matter for the translation.
     pub(crate) fn ignore(&mut self, names: &[&str]) {
         for name in names {
             self.take(name);
         }
     }
 
-    /// What is left and would have an effect: keys that are off or empty have none.
+    /// Returns the unread entries, except those that are false or empty and so have no effect.
     pub(crate) fn rest(self) -> Vec<(String, Value)> {
         let has_effect = |value: &Value| match value {
             Value::Null | Value::Bool(false) => false,
@@ -69,13 +69,13 @@ impl Fields {
         self.0.into_iter().filter(|(_, value)| has_effect(value)).collect()
     }
 
-    /// The keys that are left, whatever their values are.
+    /// Returns all unread keys, regardless of their values.
     pub(crate) fn into_keys(self) -> impl Iterator<Item = String> {
         self.0.into_iter().map(|(key, _)| key)
     }
 }
 
-/// A boolean in one of the spellings of Go's `strconv.ParseBool`.
+/// Parses a boolean in one of the spellings of Go's `strconv.ParseBool`.
 pub(crate) fn boolean(text: &str) -> Option<bool> {
     match text.trim().to_ascii_lowercase().as_str() {
         "true" | "t" | "1" => Some(true),

@@ -1,36 +1,43 @@
-//! Labels and flags such as `http.routers.shop.rule=…` as the mapping that a file would have.
+//! Converts labels and flags such as `http.routers.shop.rule=…` into the nested mapping that a file
+//! would have.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-/// The mapping that these names and values stand for. `a[0].b` is the first entry of a list.
+/// Builds a nested mapping from dotted names. A list index becomes a key, so `a[0].b` is read as
+/// `a.0.b`.
 pub(crate) fn tree<'a>(entries: impl IntoIterator<Item = (&'a str, &'a str)>) -> Value {
     let mut root = Value::Object(Map::new());
-    // The first spelling of each part, by the path up to it in lower case.
+    // Names are case-insensitive, so the first spelling of each segment is kept, keyed by its
+    // lower-case path.
     let mut spellings: BTreeMap<String, String> = BTreeMap::new();
+
     for (name, value) in entries {
         let mut path = String::new();
         let name = name.replace('[', ".").replace(']', "");
         let mut slot = &mut root;
         for part in name.split('.').filter(|part| !part.is_empty()).take(DEPTH) {
-            // `tls=true` beside `tls.certResolver=x`.
+            // A mapping replaces a scalar, such as `tls=true` when `tls.certResolver=x` follows.
             if !slot.is_object() {
                 *slot = json!({});
             }
             let Value::Object(entries) = slot else { break };
+
             path.extend([".", &part.to_ascii_lowercase()]);
             let key = spellings.entry(path.clone()).or_insert_with(|| part.to_owned());
             slot = entries.entry(key.clone()).or_insert(Value::Null);
         }
+
         if !slot.is_object() {
             *slot = json!(value);
         }
     }
+
     root
 }
 
-/// Parts of a name that are read: the longest setting has nine.
+/// The maximum number of segments that are read from a name. The longest setting has nine.
 const DEPTH: usize = 16;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Middlewares that limit clients, or ask who they are, as filters.
+//! Translates the middlewares for rate limits, authentication and compression into filters.
 
 use serde_json::{Value, json};
 use tradewind_rules::filters::SignInUrl;
@@ -13,7 +13,7 @@ use crate::left_out;
 use crate::missing::{Missing, Note};
 use crate::syntax::fields::text_of;
 
-/// `rateLimit`: so many requests per `period`, of each client.
+/// Translates `rateLimit`, which allows each client `average` requests per `period`.
 pub(super) fn rate_limit(mut settings: Settings, location: &str, route: &mut Route) {
     let average = settings.number("average").unwrap_or(0);
     let period = settings.read("period", |value| parse_duration(&duration(&text_of(value)?)).ok());
@@ -21,7 +21,8 @@ pub(super) fn rate_limit(mut settings: Settings, location: &str, route: &mut Rou
     let burst = settings.number("burst").unwrap_or(1).clamp(1, MAX_COUNT);
     let key = settings.section("sourceCriterion").and_then(|key| client(key, location, route));
     let is_shared = settings.section("redis").is_some();
-    // Zero is no limit.
+
+    // An average or period of zero disables the limit.
     if average > 0 && period > 0.0 {
         let mut limit = json!({ "rate": rate(average, period), "burst": burst });
         if let Some(key) = key {
@@ -32,10 +33,12 @@ pub(super) fn rate_limit(mut settings: Settings, location: &str, route: &mut Rou
         }
         route.draft.filters.add("rateLimit", limit);
     }
+
     route.close_for_unknown(settings, location);
 }
 
-/// In the largest unit that keeps the number whole.
+/// Formats a rate such as `30/min`, in the shortest unit that yields a whole number. Otherwise the
+/// rate per hour is rounded.
 fn rate(average: u64, period: f64) -> String {
     let units = [("s", 1.0), ("min", 60.0), ("h", 3600.0)];
     let counts = units.map(|(unit, length)| (average as f64 * length / period, unit));
@@ -44,7 +47,7 @@ fn rate(average: u64, period: f64) -> String {
     format!("{}/{unit}", (count.round() as u64).clamp(1, MAX_COUNT))
 }
 
-/// What counts as one client, unless it is the address.
+/// Translates `sourceCriterion` into the key of a rate limit. `None` means the client's address.
 fn client(mut criterion: Settings, location: &str, route: &mut Route) -> Option<Value> {
     let header = criterion.text("requestHeaderName").map(|name| json!({ "header": name }));
     let host = criterion.flag("requestHost").then(|| json!({ "template": "{host}" }));
@@ -66,18 +69,20 @@ pub(super) fn ip_strategy(
     let reads_header = ["depth", "excludedIPs"].map(|key| strategy.is_set(key)).contains(&true);
     route.note_untranslated(&mut strategy, &["ipv6Subnet"], &location);
     route.close_for_unknown(strategy, &location);
+
     let what = format!("{location}: nodes find the client's address themselves");
     let instead = "start nodes with --trusted-proxies, and remove ipStrategy";
     reads_header.then(|| Note::new(what, instead))
 }
 
-/// `basicAuth`. Traefik passes `Authorization` on unless told not to.
+/// Translates `basicAuth`. Traefik forwards `Authorization` unless `removeHeader` is set.
 pub(super) fn basic_auth(mut settings: Settings, location: &str, route: &mut Route) {
     if settings.text("usersFile").is_some() {
         let what = format!("{location}, usersFile: its lines are not here");
         let instead = "filters: [{ basicAuth: { usersFile: … } }], with the file in the directory `logins` of each node";
         return route.draft.note(Note::closing(what, instead));
     }
+
     let users = settings.texts("users");
     if let Some(flaw) = users.iter().find_map(|line| passwords::read_line(line).err()) {
         let instead = "make a line for the filter basicAuth with: tradewind password NAME";
@@ -87,6 +92,7 @@ pub(super) fn basic_auth(mut settings: Settings, location: &str, route: &mut Rou
         let instead = "filters: [{ basicAuth: { users: … } }]";
         return route.draft.note(Note::closing(format!("{location}: it has no users"), instead));
     }
+
     let mut login = json!({ "users": users });
     for (key, field) in [("realm", "realm"), ("headerField", "userHeader")] {
         if let Some(text) = settings.text(key) {
@@ -96,23 +102,26 @@ pub(super) fn basic_auth(mut settings: Settings, location: &str, route: &mut Rou
     if !settings.flag("removeHeader") {
         login["forward"] = json!(true);
     }
+
     route.draft.filters.add("basicAuth", login);
     route.close_for_unknown(settings, location);
 }
 
-/// `forwardAuth`: the auth service becomes a rule of its own, for a host that nobody asks for.
+/// Translates `forwardAuth`. The URL of the auth service is later replaced by a rule of its own.
 pub(super) fn forward_auth(mut settings: Settings, location: &str, route: &mut Route) {
     let address = settings.text("address").unwrap_or_default();
     let (url, path) = split_url(&address);
     if url.is_empty() {
         return route.draft.note(Missing::LoginService.note(location));
     }
+
     let mut login = json!({ "rule": url });
     login["path"] = json!(if path.is_empty() { "/" } else { path });
     let copied = settings.texts("authResponseHeaders");
     if !copied.is_empty() {
         login["copyHeaders"] = json!(copied);
     }
+
     let cookies = settings.texts("addAuthCookiesToResponse");
     if settings.text("addAuthCookiesToResponseRegex").is_some_and(|regex| !regex.is_empty()) {
         let what = format!("{location}, addAuthCookiesToResponseRegex: clients get all cookies");
@@ -120,6 +129,7 @@ pub(super) fn forward_auth(mut settings: Settings, location: &str, route: &mut R
     } else if !cookies.is_empty() {
         login["copyCookies"] = json!(cookies);
     }
+
     if settings.flag("preserveRequestMethod") {
         let what = format!("{location}, preserveRequestMethod: the auth service always gets a GET");
         route.draft.note(Note::new(what, "let the service read X-Forwarded-Method"));
@@ -132,6 +142,7 @@ pub(super) fn forward_auth(mut settings: Settings, location: &str, route: &mut R
         None => {}
     }
     route.note_untranslated(&mut settings, &["tls", "headerField"], location);
+
     if settings.is_set("authResponseHeadersRegex") {
         let what =
             format!("{location}, authResponseHeadersRegex: clients could send these headers");
@@ -142,6 +153,7 @@ pub(super) fn forward_auth(mut settings: Settings, location: &str, route: &mut R
             format!("{location}, forwardBody: the auth service would decide without the body");
         route.draft.note(Note::closing(what, "remove it, if the service needs only the headers"));
     }
+
     // The service gets all headers and no body, and its `Location` is always preserved.
     settings.ignore(&[
         "trustForwardHeader",
@@ -150,11 +162,12 @@ pub(super) fn forward_auth(mut settings: Settings, location: &str, route: &mut R
         "maxResponseBodySize",
         "preserveLocationHeader",
     ]);
+
     route.draft.filters.add("forwardAuth", login);
     route.close_for_unknown(settings, location);
 }
 
-/// `compress`.
+/// Translates the middleware `compress`.
 pub(super) fn compression(mut settings: Settings, location: &str, route: &mut Route) {
     let mut compression = json!({});
     let types = settings.texts("includedContentTypes");
@@ -164,16 +177,18 @@ pub(super) fn compression(mut settings: Settings, location: &str, route: &mut Ro
     if let Some(bytes) = settings.number("minResponseBodyBytes") {
         compression["minSize"] = json!(format!("{bytes}B"));
     }
+
     let mut codings = settings.texts("encodings");
     codings.retain(|coding| ["zstd", "br", "gzip"].contains(&&**coding));
     if !codings.is_empty() {
         compression["codings"] = json!(codings);
     }
+
     settings.ignore(&["defaultEncoding"]);
     route.note_untranslated(&mut settings, &["excludedContentTypes"], location);
     route.draft.filters.add("compression", compression);
     route.close_for_unknown(settings, location);
 }
 
-/// The largest number in a limit.
+/// The highest rate or burst of a rate limit.
 const MAX_COUNT: u64 = 1_000_000;

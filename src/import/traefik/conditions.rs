@@ -1,14 +1,14 @@
-//! The matchers of a router as hosts and alternatives of a rule.
+//! Translates the matchers of a router into the hosts and alternatives of rules.
 
 use serde_json::{Map, Value, json};
 
 use super::rule_syntax::{Matcher, conjunctions, hosts_and_paths};
 use crate::syntax::expression::{branches, literal, literal_start, whole};
 
-/// One alternative as a document.
+/// One alternative of `match.any`, as a JSON object.
 pub(super) type Alternative = Map<String, Value>;
 
-/// Alternatives that have their hosts in common: one rule.
+/// The `match` of one rule: alternatives that apply to the same hosts.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Conditions {
     pub(super) hosts: Vec<String>,
@@ -21,8 +21,8 @@ impl Conditions {
     }
 }
 
-/// Reads the `rule` of a router. Several rules come of it where a path is for one of its hosts
-/// only, and none if no request can match.
+/// Translates the `rule` of a router. The result has several entries if a path applies to only some
+/// of the hosts, and none if no request can match.
 ///
 /// Conditions that cannot be translated are left out, and the second list gives the reasons. The
 /// result then matches more requests than the router, and never fewer.
@@ -31,10 +31,13 @@ pub(super) fn conditions(rule: &str) -> (Vec<Conditions>, Vec<String>) {
     if rule.trim().is_empty() {
         return (Vec::new(), problems);
     }
+
     let conjunctions = conjunctions(rule).unwrap_or_else(|why| {
         problems.push(why);
         vec![hosts_and_paths(rule)]
     });
+
+    // Hosts are first collected for each distinct alternative.
     let mut by_alternative: Vec<(Alternative, Vec<String>)> = Vec::new();
     for conjunction in conjunctions {
         for Building { host, alternative } in combinations(&conjunction, &mut problems) {
@@ -47,6 +50,8 @@ pub(super) fn conditions(rule: &str) -> (Vec<Conditions>, Vec<String>) {
             }
         }
     }
+
+    // Alternatives with the same hosts then form one rule.
     let mut rules: Vec<Conditions> = Vec::new();
     for (alternative, mut hosts) in by_alternative {
         hosts.sort();
@@ -56,10 +61,12 @@ pub(super) fn conditions(rule: &str) -> (Vec<Conditions>, Vec<String>) {
             None => rules.push(Conditions { hosts, alternatives: vec![alternative] }),
         }
     }
+
     (rules, problems)
 }
 
-/// What a conjunction stands for: a matcher may have several values, of which one has to hold.
+/// Expands a conjunction into alternatives, because a matcher with several values matches any of
+/// them.
 fn combinations(conjunction: &[Matcher], problems: &mut Vec<String>) -> Vec<Building> {
     let mut found = vec![Building::default()];
     for matcher in conjunction {
@@ -71,6 +78,7 @@ fn combinations(conjunction: &[Matcher], problems: &mut Vec<String>) -> Vec<Buil
                     true => building.exclude(&matcher.name, &values).map(|()| true),
                     false => building.require(&matcher.name, &values),
                 };
+
                 match holds {
                     Ok(true) => next.push(building),
                     Ok(false) => {}
@@ -83,17 +91,19 @@ fn combinations(conjunction: &[Matcher], problems: &mut Vec<String>) -> Vec<Buil
         }
         found = next;
     }
+
     found
 }
 
-/// The arguments of each alternative that a matcher has: `Host("a", "b")` has two.
+/// Splits a matcher's arguments into one list per alternative. `Host("a", "b")` yields two lists.
 fn values(matcher: &Matcher) -> Vec<Vec<String>> {
     let is_pair = matches!(
         &*matcher.name.to_ascii_lowercase(),
         "header" | "headers" | "headerregexp" | "headersregexp" | "query" | "queryregexp"
     );
-    // One list has all of these.
+    // A single condition can list several methods or addresses.
     let is_list = matches!(&*matcher.name.to_ascii_lowercase(), "method" | "clientip");
+
     if is_pair || is_list || matcher.is_negated || matcher.arguments.is_empty() {
         return vec![matcher.arguments.clone()];
     }
@@ -107,16 +117,17 @@ struct Building {
 }
 
 impl Building {
-    /// Adds a condition; false where it contradicts another one.
+    /// Adds a condition. Returns `Ok(false)` if it contradicts an earlier condition.
     fn require(&mut self, name: &str, arguments: &[String]) -> Result<bool, String> {
         let first = arguments.first().map(String::as_str).unwrap_or_default();
+
         match &*name.to_ascii_lowercase() {
             _ if arguments.is_empty() => return Err(format!("{name} has no argument")),
             "host" | "hostheader" => return self.host(first.to_ascii_lowercase()),
             "hostregexp" => {
                 let expression = whole(&braces_to_expression(first, "[^.]+"));
                 self.host = self.host.take().or_else(|| wildcard(&expression));
-                // An expression for any host is no condition.
+                // An expression that matches every host needs no condition.
                 if !matches!(&*expression, ".*" | ".+" | ".*.+.*") {
                     self.only("hostRegex", json!(expression))?;
                 }
@@ -128,6 +139,7 @@ impl Building {
                 if let Some(Value::Array(known)) = self.alternative.get("methods") {
                     methods.retain(|method| known.contains(method));
                 }
+
                 let holds = !methods.is_empty();
                 self.alternative.insert("methods".to_owned(), Value::Array(methods));
                 return Ok(holds);
@@ -140,27 +152,31 @@ impl Building {
                 }
             }
         }
+
         Ok(true)
     }
 
-    /// Adds `Host`. Its `*` stands for one label, or alone for every host.
+    /// Adds a `Host` matcher. A leading `*` matches one DNS label, and `*` alone matches every
+    /// host.
     fn host(&mut self, host: String) -> Result<bool, String> {
         if host == "*" {
             return Ok(true);
         }
+
         if let Some(suffix) = host.strip_prefix('*') {
             self.only("hostRegex", json!(format!("[^.]+{}", literal(suffix))))?;
             self.host.get_or_insert(host);
             return Ok(true);
         }
-        // A wildcard comes with an expression, which remains as a condition.
+
+        // An earlier wildcard can be replaced, because its `hostRegex` remains as a condition.
         let known = self.host.as_ref().filter(|known| !known.starts_with('*'));
         let is_other = known.is_some_and(|known| *known != host);
         self.host = Some(host);
         Ok(!is_other)
     }
 
-    /// Adds a condition that may not hold: each value by itself.
+    /// Adds a negated matcher, with one entry in `not` for each of its alternatives.
     fn exclude(&mut self, name: &str, arguments: &[String]) -> Result<(), String> {
         let positive =
             Matcher { name: name.to_owned(), arguments: arguments.to_vec(), is_negated: false };
@@ -172,6 +188,7 @@ impl Building {
             {
                 excluded.alternative.insert("hostRegex".to_owned(), json!(literal(&host)));
             }
+
             let list = self.alternative.entry("not").or_insert_with(|| json!([]));
             let list = list.as_array_mut().into_iter();
             list.for_each(|list| list.push(Value::Object(excluded.alternative.clone())));
@@ -179,7 +196,8 @@ impl Building {
         Ok(())
     }
 
-    /// Sets a condition of which there can be only one.
+    /// Sets a condition that an alternative can have only once. Fails if it already has a different
+    /// value.
     fn only(&mut self, key: &str, value: Value) -> Result<(), String> {
         match self.alternative.insert(key.to_owned(), value.clone()) {
             Some(other) if other != value => {
@@ -189,7 +207,8 @@ impl Building {
         }
     }
 
-    /// Adds a path. Of a prefix and a path below it, the path says it all.
+    /// Adds a path matcher. If one condition is a prefix of the other, only the more specific one
+    /// is kept.
     fn path(&mut self, name: &str, path: &str) -> Result<bool, String> {
         let path = path_condition(name, path)?;
         let Some(known) = self.alternative.get("path").cloned() else {
@@ -199,6 +218,7 @@ impl Building {
         if known == path {
             return Ok(true);
         }
+
         for (prefix, other) in [(&known, &path), (&path, &known)] {
             if text_prefix(Some(prefix))
                 .is_some_and(|prefix| path_start(other).starts_with(&prefix))
@@ -207,6 +227,7 @@ impl Building {
                 return Ok(true);
             }
         }
+
         let is_literal =
             |path: &Value| path["exact"].is_string() || text_prefix(Some(path)).is_some();
         if is_literal(&known) && is_literal(&path) {
@@ -216,8 +237,10 @@ impl Building {
     }
 }
 
-/// The condition for paths that begin with a text. Traefik's `/api` also matches `/api-docs`, and its
-/// `/api/` does not match `/api`, so `path.prefix` is the same only for the root.
+/// Builds the path condition for Traefik's `PathPrefix`.
+///
+/// Traefik compares text, not segments: `/api` matches `/api-docs`, and `/api/` does not match
+/// `/api`. `path.prefix` is therefore equivalent only for the root.
 pub(super) fn starts_with(text: &str) -> Value {
     match text {
         "/" => json!({ "prefix": "/" }),
@@ -225,7 +248,7 @@ pub(super) fn starts_with(text: &str) -> Value {
     }
 }
 
-/// The reverse of [`starts_with`]: the text, if the condition asks for nothing else.
+/// The inverse of [`starts_with`]. Returns `None` unless the condition is a plain text prefix.
 pub(super) fn text_prefix(path: Option<&Value>) -> Option<String> {
     let Some(path) = path.filter(|path| path["prefix"] != "/") else { return Some("/".to_owned()) };
     let (start, rest) = literal_start(path["regex"].as_str()?);
@@ -240,7 +263,7 @@ pub(super) fn path_start(path: &Value) -> String {
     }
 }
 
-/// Traefik compares decoded paths, and rules compare percent-encoded ones.
+/// Percent-encodes a path, because Traefik compares decoded paths while rules compare encoded ones.
 pub(super) fn encoded(path: &str) -> String {
     let encode = |byte: u8| {
         if byte.is_ascii_graphic() { char::from(byte).to_string() } else { format!("%{byte:02X}") }
@@ -248,7 +271,7 @@ pub(super) fn encoded(path: &str) -> String {
     path.bytes().map(encode).collect()
 }
 
-/// `path` of an alternative.
+/// Translates `Path`, `PathPrefix` or `PathRegexp` into the `path` of an alternative.
 fn path_condition(matcher: &str, path: &str) -> Result<Value, String> {
     let kind = matcher.to_ascii_lowercase();
     let is_expression = kind == "pathregexp" || (path.contains('{') && path.contains('}'));
@@ -258,6 +281,7 @@ fn path_condition(matcher: &str, path: &str) -> Result<Value, String> {
     if is_expression && encoded(path) != path {
         return Err(format!("the expression {path} has to match the percent-encoded path"));
     }
+
     Ok(match &*kind {
         "pathregexp" => json!({ "regex": whole(path) }),
         "path" if is_expression => json!({ "regex": whole(&braces_to_expression(path, "[^/]+")) }),
@@ -275,11 +299,13 @@ pub(super) fn has_placeholders(text: &str) -> bool {
     text.split('{').skip(1).any(|part| part.starts_with(|c: char| c.is_ascii_alphabetic()))
 }
 
-/// The placeholders of the older syntax as groups of an expression.
+/// Converts Traefik 2 placeholders into groups of a regular expression. `any` is the pattern for a
+/// bare `{name}`.
 fn braces_to_expression(text: &str, any: &str) -> String {
     if !has_placeholders(text) {
         return text.to_owned();
     }
+
     let (mut expression, mut rest) = ("^".to_owned(), text);
     while let Some((before, after)) = rest.split_once('{') {
         expression.push_str(&literal(before));
@@ -288,6 +314,7 @@ fn braces_to_expression(text: &str, any: &str) -> String {
             depth += i32::from(c == '{') - i32::from(c == '}');
             depth == 0
         });
+
         let (inner, next) = after.split_at(end.unwrap_or(after.len()));
         let (name, pattern) = inner.split_once(':').unwrap_or((inner, any));
         let is_name = !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric());
@@ -296,23 +323,26 @@ fn braces_to_expression(text: &str, any: &str) -> String {
         expression.push_str(&group);
         rest = next.strip_prefix('}').unwrap_or(next);
     }
+
     expression.push_str(&literal(rest));
     format!("{expression}$")
 }
 
-/// The wildcard pattern that includes what an expression for hosts matches: it makes the rule as
-/// specific as its author meant it.
+/// Derives a wildcard such as `*.example.com` that covers a host expression. The wildcard makes the
+/// rule as specific as its author intended.
 fn wildcard(expression: &str) -> Option<String> {
     let plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-' || c == '.';
     let unescaped = expression.replace("[.]", ".").replace(r"\.", ".");
     let start = unescaped.len() - unescaped.chars().rev().take_while(|c| plain(*c)).count();
     let end = &unescaped[start..];
     let suffix = &end[end.find('.')?..];
+
     let is_one = branches(expression).len() == 1;
     (suffix.matches('.').count() > 1 && is_one).then(|| format!("*{suffix}"))
 }
 
-/// Conditions on headers and query parameters: a key of an alternative with an entry of its list.
+/// Translates a header or query matcher into entries of `headerText` or `queryText`, each paired
+/// with that key.
 fn texts(name: &str, arguments: &[String]) -> Result<Vec<(String, Value)>, String> {
     let (key, is_expression) = match &*name.to_ascii_lowercase() {
         "header" | "headers" => ("headerText", false),
@@ -321,7 +351,8 @@ fn texts(name: &str, arguments: &[String]) -> Result<Vec<(String, Value)>, Strin
         "queryregexp" => ("queryText", true),
         _ => return Err(format!("there is no condition like {name}")),
     };
-    // `Query("a=1", "b=2")` of the older syntax.
+
+    // The older syntax is `Query("a=1", "b=2")`.
     let is_older = name.eq_ignore_ascii_case("query")
         && arguments.first().is_some_and(|one| one.contains('='));
     let pairs: Vec<(&str, Option<&str>)> = match arguments {
@@ -333,11 +364,12 @@ fn texts(name: &str, arguments: &[String]) -> Result<Vec<(String, Value)>, Strin
         [name, value] => vec![(name, Some(value))],
         _ => return Err(format!("{name} has a name and a value")),
     };
+
     let entry = |(name, value): (&str, Option<&str>)| {
         let entry = match value {
             None | Some("") if is_older => json!({ "name": name, "present": true }),
             Some("") if is_expression => json!({ "name": name, "present": true }),
-            // Without a value, Traefik matches only an empty one.
+            // If the matcher has no value, Traefik matches only an empty value.
             None | Some("") => json!({ "name": name, "regex": "^$" }),
             Some(value) if is_expression => json!({ "name": name, "regex": value }),
             Some(value) => json!({ "name": name, "exact": value }),

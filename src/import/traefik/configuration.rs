@@ -17,7 +17,7 @@ pub(super) const FILE_PROVIDER: &str = "file";
 /// The name of the TLS options that apply unless others are named. All providers share it.
 pub(super) const DEFAULT_OPTIONS: &str = "default";
 
-/// What rules are made of.
+/// Traefik's static and dynamic configuration, merged from all sources.
 #[derive(Debug, Default)]
 pub(crate) struct Configuration {
     pub(super) routers: Parts,
@@ -25,12 +25,12 @@ pub(crate) struct Configuration {
     pub(super) middlewares: Parts,
     pub(super) transports: Parts,
     pub(super) tls_options: Parts,
-    /// The contents of the files that they name as CAs, by their paths.
+    /// The contents of the CA files that `tls_options` refer to, keyed by path.
     pub(super) ca_files: BTreeMap<String, String>,
     pub(super) static_settings: StaticSettings,
     /// For each file or container, the unknown settings that close all its routers.
     pub(super) unknown: BTreeMap<String, Vec<Note>>,
-    /// Whether services are joined with those of other machines.
+    /// Whether services form pools with the services of other machines.
     pub(crate) has_pools: bool,
 }
 
@@ -38,12 +38,13 @@ pub(crate) struct Configuration {
 #[derive(Debug, Default)]
 pub(super) struct Parts(pub(super) BTreeMap<(String, String), Vec<Part>>);
 
-/// A router, a service or the like, and the file or container that has it.
+/// The definition of a router, service, middleware or similar, and the file or container it comes
+/// from.
 #[derive(Clone, Debug)]
 pub(super) struct Part {
     pub(super) settings: Value,
     pub(super) source: String,
-    /// The provider in which the names that it refers to are looked up.
+    /// The provider in which references without `@provider` are resolved.
     pub(super) provider: String,
     /// The servers of further containers of the same service.
     pub(super) further_servers: Vec<Value>,
@@ -70,10 +71,12 @@ impl Configuration {
             provider: canonical(provider).to_owned(),
             further_servers: Vec::new(),
         };
+
         for name in section("udp").entries("routers").keys() {
             all.note(source, Missing::Udp.note(&format!("udp router {name}")));
         }
         let mut tcp = tcp::as_http(section("tcp"), source, all);
+
         let mut tls = section("tls");
         for key in ["certificates", "stores"] {
             if tls.is_set(key) {
@@ -83,6 +86,7 @@ impl Configuration {
                 all.note(source, Note::advice(what, instead));
             }
         }
+
         for (name, settings) in tls.entries("options") {
             let mut part = part(settings);
             if name == DEFAULT_OPTIONS {
@@ -90,6 +94,7 @@ impl Configuration {
             }
             self.tls_options.insert(name, part);
         }
+
         let mut http = section("http");
         for (key, parts) in [
             ("routers", &mut self.routers),
@@ -104,6 +109,7 @@ impl Configuration {
         {
             self.services.insert_service(name, part(settings));
         }
+
         for note in [tls.unknown("tls"), http.unknown("http")].concat() {
             all.note(source, note.clone());
             self.unknown.entry(source.to_owned()).or_default().push(note);
@@ -117,7 +123,8 @@ impl Configuration {
 }
 
 impl Parts {
-    /// Finds what a part of `provider` refers to as `auth` or `auth@file`. The note closes the router.
+    /// Resolves a reference such as `auth` or `auth@file`, where `provider` is the default. The
+    /// error is a note that closes the router.
     pub(super) fn find(&self, kind: &str, reference: &str, provider: &str) -> Result<&Part, Note> {
         let (name, provider) = reference.split_once('@').unwrap_or((reference, provider));
         let key = (name.to_owned(), canonical(provider).to_owned());
@@ -126,6 +133,7 @@ impl Parts {
             Some([one, other, ..]) => return Err(conflict(&format!("{kind} {name}"), one, other)),
             _ => {}
         }
+
         let next = self.0.range((name.to_owned(), String::new())..).next();
         let instead = match next {
             Some(((known, other), _)) if known == name => {
@@ -144,14 +152,15 @@ impl Parts {
 
     fn insert(&mut self, name: String, part: Part) {
         let known = self.0.entry((name, part.provider.clone())).or_default();
-        // Replicas repeat their labels. A conflict stays one however many definitions follow.
+        // Replicas repeat their labels. Comparing with the first and the last definition is enough,
+        // because further duplicates only add to an existing conflict.
         let is_same = |one: &Part| lower_keys(&one.settings) == lower_keys(&part.settings);
         if !known.first().is_some_and(is_same) && !known.last().is_some_and(is_same) {
             known.push(part);
         }
     }
 
-    /// Containers whose services differ only in their servers form one service.
+    /// Inserts a service. Services of containers are merged if they differ only in their servers.
     fn insert_service(&mut self, name: String, part: Part) {
         let key = (name, part.provider.clone());
         if part.provider != FILE_PROVIDER
@@ -162,6 +171,7 @@ impl Parts {
         {
             return known.further_servers.extend(servers);
         }
+
         self.insert(key.0, part);
     }
 }
@@ -172,7 +182,8 @@ pub(super) fn conflict(name: &str, one: &Part, other: &Part) -> Note {
     Note::closing(what, "make the definitions equal, or give one of them another name")
 }
 
-/// The labels of a Compose file do not show whether Traefik reads them from Docker or from Swarm.
+/// Maps the provider `swarm` to `docker`, because a Compose file does not show which of them reads
+/// its labels.
 fn canonical(provider: &str) -> &str {
     if provider == "swarm" { "docker" } else { provider }
 }

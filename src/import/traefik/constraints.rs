@@ -6,7 +6,7 @@ use regex_automata::meta::Regex;
 
 use super::rule_syntax::{Matcher, conjunctions};
 
-/// Alternatives of which one has to hold, each with conditions that all have to hold.
+/// A parsed `constraints` expression, as an OR of ANDs.
 #[derive(Debug)]
 pub(crate) struct Constraints(Vec<Vec<Condition>>);
 

@@ -1,10 +1,11 @@
-//! The durations of Traefik.
+//! Converts Traefik's durations.
 
 use std::time::Duration;
 
 use tradewind_rules::schema::quantity::show_duration;
 
-/// A duration as rules write it: a number alone means seconds, and there are no fractions.
+/// Converts a duration into the notation of rules, which has no fractions. A bare number means
+/// seconds.
 pub(crate) fn duration(text: &str) -> String {
     let digits = text.bytes().take_while(|byte| byte.is_ascii_digit() || *byte == b'.').count();
     let (number, unit) = text.split_at(digits);

@@ -1,7 +1,8 @@
 //! Decides which entry points this fleet serves, and over which scheme each router is reached.
 //!
-//! The entry points at the ordinary ports, and those at each named port, become two: HTTP and
-//! HTTPS. In Traefik, a router with TLS gets only HTTPS, and a router without TLS only HTTP.
+//! The entry points at the ordinary ports are merged into one listener for HTTP and one for HTTPS,
+//! and likewise at each named port. In Traefik, a router with TLS receives only HTTPS, and a router
+//! without TLS only HTTP.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,8 +18,8 @@ use crate::translation::Translation;
 
 /// The entry points for HTTP and HTTPS that are served without `--entry-point`.
 const PUBLIC: [&str; 2] = ["web", "websecure"];
-/// These are served without the flag only if Traefik has no others. Beside `https-external`, the
-/// entry point `https` is the private one.
+/// Entry points that are served without `--entry-point` only if Traefik has no others. For example,
+/// `https` is private if there is also an `https-external`.
 const USUAL: [&str; 2] = ["http", "https"];
 /// The entry point of Traefik's own API and metrics.
 const INTERNAL: &str = "traefik";
@@ -29,37 +30,39 @@ pub(super) enum Scheme {
     Https,
 }
 
-/// The entry points of the input, and those that are served at one port of the nodes.
+/// All entry points of the input, and which of them are served at one port of the nodes.
 #[derive(Clone)]
 pub(super) struct EntryPoints {
-    /// Without a static configuration, these are the ones that routers name.
+    /// All entry points by name. Without a static configuration, they are inferred from the
+    /// routers.
     all: BTreeMap<String, EntryPoint>,
-    /// Whether a static configuration defines them.
+    /// Whether a static configuration defines the entry points.
     are_defined: bool,
     served: BTreeSet<String>,
     pub(super) port: NodePort,
     mapped: BTreeMap<String, NodePort>,
-    /// The entry points of routers that name none.
+    /// The entry points that a router uses if it has no `entryPoints`.
     defaults: Vec<String>,
 }
 
-/// How the requests of a router arrive.
+/// Whether and how the fleet serves a router.
 pub(super) enum Placement {
-    /// At most one listener for each scheme.
+    /// The router is served at these listeners, at most one for each scheme.
     Served(Vec<Listener>),
-    /// It is not known to be public. It refuses the requests that no other router takes.
+    /// The router is not known to be public. Its rule refuses the requests that no other router
+    /// takes.
     Closed(Note),
-    /// It gets no requests at the served entry points.
+    /// The router receives no requests at the served entry points.
     LeftOut(Note),
 }
 
-/// What the entry points of one scheme add to a router.
+/// The settings that a router inherits from its entry points of one scheme.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Listener {
-    /// None stands for both schemes.
+    /// The scheme of the requests, or `None` for both schemes.
     pub(super) scheme: Option<Scheme>,
-    /// Whether the router may get HTTPS too: the entry point is not known, or a proxy in front
-    /// terminates TLS.
+    /// Whether an HTTP router may also receive HTTPS requests, because its entry point is unknown
+    /// or a proxy in front terminates TLS.
     pub(super) may_get_https: bool,
     pub(super) middlewares: Vec<String>,
     pub(super) tls: Vec<Tls>,
@@ -88,7 +91,8 @@ impl Scheme {
 }
 
 impl EntryPoints {
-    /// `named` are the entry points that routers name, in lower case.
+    /// Determines which entry points exist and which are served. `named` lists the entry points
+    /// that routers refer to, in lower case.
     pub(super) fn new(
         settings: &StaticSettings,
         named: BTreeSet<&str>,
@@ -98,6 +102,7 @@ impl EntryPoints {
         all.retain(|_, entry_point| !entry_point.is_udp);
         let own: Vec<String> = all.keys().filter(|name| *name != INTERNAL).cloned().collect();
         let are_defined = !own.is_empty();
+
         if !are_defined && !named.is_empty() {
             let what =
                 "it is not here, so middlewares and TLS options of entry points are not known";
@@ -108,18 +113,21 @@ impl EntryPoints {
                 all.entry(name.to_owned()).or_insert(EntryPoint { tls, ..EntryPoint::default() });
             }
         }
+
         let chosen = translation.choices.entry_points.iter();
         let mut served: BTreeSet<String> = chosen.map(|name| name.to_ascii_lowercase()).collect();
         for name in served.iter().filter(|name| !all.contains_key(*name)) {
             let note = Note::new("Traefik has no entry point of this name", "check its spelling");
             translation.note(&format!("--entry-point {name}"), note);
         }
+
         if served.is_empty() {
             served.extend(PUBLIC.map(str::to_owned));
             if own.len() == 1 || own == USUAL {
                 served.extend(own.clone());
             }
         }
+
         let mapped = translation.choices.mapped_entry_points.clone();
         for name in mapped.keys().filter(|name| !all.contains_key(*name)) {
             let known = Vec::from_iter(all.keys().map(String::as_str)).join(", ");
@@ -129,10 +137,12 @@ impl EntryPoints {
             translation.note(&format!("--map-entry-point {name}"), note);
         }
         served.extend(mapped.keys().cloned());
+
         let mut defaults = own;
         if all.values().any(|entry_point| entry_point.is_default) {
             defaults.retain(|name| all[name].is_default);
         }
+
         EntryPoints { all, are_defined, served, port: None, mapped, defaults }
     }
 
@@ -152,9 +162,11 @@ impl EntryPoints {
         self.or_defaults(names).iter().filter_map(|name| self.mapped.get(*name)).collect()
     }
 
-    /// Whether a router that names these entry points belongs to this port. Without any mapped
-    /// entry point it belongs to the ordinary ports, even if it is closed or left out there. One that
-    /// names none is at all entry points, unless a static configuration says otherwise.
+    /// Whether a router with the entry points `names` belongs to this port.
+    ///
+    /// A router without a mapped entry point belongs to the ordinary ports, even if it is closed or
+    /// left out there. An empty `names` means all entry points, unless a static configuration says
+    /// otherwise.
     pub(super) fn includes(&self, names: &[String]) -> bool {
         self.or_defaults(names).iter().any(|name| self.served.contains(*name))
             || self.port.is_none() && self.mapped_ports(names).is_empty()
@@ -169,7 +181,7 @@ impl EntryPoints {
         }
     }
 
-    /// Places a router that names these entry points, and has these TLS settings of its own.
+    /// Decides how a router is served, given its entry points and its own TLS settings.
     pub(super) fn assign(
         &self,
         names: &[String],
@@ -184,9 +196,11 @@ impl EntryPoints {
                 ..Listener::default()
             }]);
         }
+
         let names = if names.is_empty() { &self.defaults[..] } else { names };
         let mut listeners: Vec<Listener> = Vec::new();
         let mut obstacle = None;
+
         for (name, entry_point) in self.served().filter(|(name, _)| names.contains(name)) {
             let tls = tls.or(entry_point.tls.as_ref());
             let scheme = Scheme::of(tls);
@@ -210,6 +224,7 @@ impl EntryPoints {
                 }
             }
         }
+
         if !listeners.is_empty() {
             return Placement::Served(listeners);
         }
@@ -225,11 +240,13 @@ impl EntryPoints {
             let instead = "correct the name, or import the file that defines it";
             return Placement::Closed(Note::closing(what, instead));
         }
+
         if is_internal || !translation.choices.entry_points.is_empty() {
             let what =
                 format!("{location}: the router is left out, because the fleet serves others");
             return Placement::LeftOut(Note::advice(what, "to serve it, add --entry-point NAME"));
         }
+
         let choice =
             MissingChoice { kind: Entrance::EntryPoint, names: self.all.keys().cloned().collect() };
         let note = Note::closing(format!("{location}: {choice}"), choice.next_step());
@@ -245,6 +262,7 @@ impl EntryPoints {
             if self.scheme(name).is_some_and(|own| own != from) {
                 continue;
             }
+
             let mapping = self.mapped.get(&redirection.to).unwrap_or(&None);
             let changes_port = self.all.contains_key(&redirection.to) && *mapping != self.port;
             if redirection.scheme == from.name() && !changes_port {
@@ -254,25 +272,30 @@ impl EntryPoints {
                 translation.note(&entry_point.source, note);
                 continue;
             }
+
             let status = if redirection.is_permanent { 308 } else { 307 };
             let mut redirect = json!({ "scheme": redirection.scheme, "status": status });
             let port = redirection.to.strip_prefix(':').and_then(|port| port.parse::<u16>().ok());
             let port =
                 port.or(mapping.as_ref().and(self.all.get(&redirection.to)).and_then(|it| it.port));
-            // Within one scheme, a redirect that names no port keeps that of the request.
+
+            // A redirect within one scheme needs an explicit port, or it keeps the port of the
+            // request.
             let usual = if from == Scheme::Https { 443 } else { 80 };
             let port = port.filter(|port| *port != 443);
             let port = port.or((redirection.scheme == from.name()).then_some(usual));
-            // So does one to HTTPS at a named port.
+            // A redirect from a named port to HTTPS also needs an explicit port.
             let leaves_port = self.port.is_some() && redirection.scheme == "https";
             if let Some(port) = port.or(leaves_port.then_some(443)) {
                 redirect["port"] = json!(port);
             }
+
             let mut draft = Draft {
                 name: format!("entry-point-{name}"),
                 source: entry_point.source.clone(),
                 ..Draft::default()
             };
+
             let mut others = self
                 .served()
                 .filter(|(other, _)| self.scheme(other).is_none_or(|scheme| scheme == from));
@@ -280,7 +303,8 @@ impl EntryPoints {
                 draft.set("site", json!({}));
                 draft.filters.add_when("redirect", redirect, json!([{ "scheme": from.name() }]));
             } else {
-                // Some routers keep their requests: those of a higher priority, or of another port.
+                // A site would also redirect routers that have a higher priority or another entry
+                // point.
                 draft.set("redirect", redirect);
                 draft
                     .alternatives
@@ -288,6 +312,7 @@ impl EntryPoints {
                 let priority = redirection.priority.unwrap_or(i64::MIN + 1);
                 draft.order = Some(super::rules::order(vec![priority]));
             }
+
             translation.drafts.push(draft);
         }
     }
@@ -316,6 +341,7 @@ impl EntryPoints {
             self.redirection(from).is_some_and(|one| one.scheme == "https" && one.to == to)
         };
         let others = || self.all.iter().filter(|(other, _)| *other != name);
+
         if entry_point.tls.is_some() || entry_point.port == Some(443) {
             return Some(Scheme::Https);
         }
@@ -325,18 +351,21 @@ impl EntryPoints {
         if others().any(|(_, from)| redirects_to(from, name)) {
             return Some(Scheme::Https);
         }
+
         // The only port of a Traefik may get both schemes, whatever its name.
         if self.are_defined && self.all.len() == 1 { None } else { Scheme::of_name(name) }
     }
 
-    /// Whether a load balancer may end TLS in front of an entry point for HTTP. Traefik chooses
-    /// routers by the connection, whereas `scheme` goes by the balancer's `X-Forwarded-Proto`.
+    /// Whether a load balancer may terminate TLS in front of an HTTP entry point. Traefik chooses
+    /// routers by the connection, whereas a rule's `scheme` follows the balancer's
+    /// `X-Forwarded-Proto`.
     fn may_get_https(&self, entry_point: &EntryPoint) -> bool {
         let is_https = |other: &String| self.scheme(other) == Some(Scheme::Https);
         !self.are_defined || entry_point.trusts_proxies || !self.all.keys().any(is_https)
     }
 
-    /// The redirection of an entry point. Traefik ignores one that leads to no entry point.
+    /// Returns the redirection of an entry point, unless it leads to an unknown entry point, which
+    /// Traefik ignores.
     fn redirection<'a>(&self, entry_point: &'a EntryPoint) -> Option<&'a Redirection> {
         let redirection = entry_point.redirection.as_ref()?;
         let is_valid = redirection.to.starts_with(':') || self.all.contains_key(&redirection.to);
@@ -360,11 +389,13 @@ impl Listener {
             );
             self.notes.push(Note::new(what, "import each entry point for a fleet of its own"));
         }
+
         for middleware in other.middlewares {
             if !self.middlewares.contains(&middleware) {
                 self.middlewares.push(middleware);
             }
         }
+
         self.may_get_https &= other.may_get_https;
         self.tls.extend(other.tls);
         self.notes.extend(other.notes);

@@ -1,4 +1,4 @@
-//! The middleware `headers`: headers, CORS and the headers that browsers protect pages by.
+//! Translates the middleware `headers`: custom headers, CORS and security headers.
 
 use serde_json::{Value, json};
 
@@ -8,7 +8,6 @@ use crate::filters::HeaderEdit;
 use crate::missing::Note;
 use crate::syntax::expression::literal;
 
-/// Adds what the middleware does to a route.
 pub(super) fn apply(mut headers: Settings, location: &str, route: &mut Route) {
     for (key, target) in
         [("customRequestHeaders", "requestHeaders"), ("customResponseHeaders", "responseHeaders")]
@@ -22,8 +21,10 @@ pub(super) fn apply(mut headers: Settings, location: &str, route: &mut Route) {
             }
         }
     }
+
     cors(&mut headers, location, route);
     security(&mut headers, route);
+
     let status = if headers.flag("sslTemporaryRedirect") { 307 } else { 308 };
     if headers.flag("sslRedirect") {
         let redirect = json!({ "scheme": "https", "status": status });
@@ -34,12 +35,14 @@ pub(super) fn apply(mut headers: Settings, location: &str, route: &mut Route) {
             format!("{location}, headers of a proxy in front: nodes trust a proxy by its address");
         route.draft.note(Note::new(what, "start nodes with --trusted-proxies"));
     }
+
     let hosts = headers.texts("allowedHosts");
     if !hosts.is_empty() {
         let names: Vec<String> =
             hosts.iter().map(|host| literal(&host.to_ascii_lowercase())).collect();
         route.draft.filters.add("access", json!({ "allow": [{ "hostRegex": names.join("|") }] }));
     }
+
     route.note_untranslated(&mut headers, &["publicKey", "sslHost"], location);
     headers.ignore(&["isDevelopment", "sslForceHost"]);
     route.close_for_unknown(headers, location);
@@ -48,6 +51,7 @@ pub(super) fn apply(mut headers: Settings, location: &str, route: &mut Route) {
 fn cors(headers: &mut Settings, location: &str, route: &mut Route) {
     let origins = headers.texts("accessControlAllowOriginList");
     let expressions = headers.texts("accessControlAllowOriginListRegex");
+
     let mut cors = json!({});
     for (key, field) in [
         ("accessControlAllowMethods", "methods"),
@@ -59,6 +63,7 @@ fn cors(headers: &mut Settings, location: &str, route: &mut Route) {
             cors[field] = json!(names);
         }
     }
+
     let is_any = origins.iter().any(|origin| origin == "*");
     let credentials = headers.flag("accessControlAllowCredentials");
     if credentials && !is_any {
@@ -67,11 +72,13 @@ fn cors(headers: &mut Settings, location: &str, route: &mut Route) {
     if let Some(seconds) = headers.number("accessControlMaxAge").filter(|seconds| *seconds > 0) {
         cors["maxAge"] = json!(super::durations::duration(&seconds.min(86_400).to_string()));
     }
+
     headers.ignore(&["addVaryHeader"]);
     if !expressions.is_empty() {
         let what = format!("{location}, accessControlAllowOriginListRegex: origins are listed");
         route.draft.note(Note::new(what, "cors: { origins: [\"https://*.shop.example\"] }"));
     }
+
     if origins.is_empty() {
         return;
     }
@@ -83,6 +90,7 @@ fn security(headers: &mut Settings, route: &mut Route) {
     let mut set = |name: &str, value: &str| {
         route.draft.filters.header("responseHeaders", HeaderEdit::Set, name, value);
     };
+
     let frame = headers.text("customFrameOptionsValue");
     let denies = headers.flag("frameDeny");
     if let Some(value) = frame.or(denies.then(|| "DENY".to_owned())) {
@@ -91,11 +99,13 @@ fn security(headers: &mut Settings, route: &mut Route) {
     if headers.flag("contentTypeNosniff") {
         set("x-content-type-options", "nosniff");
     }
+
     let filter = headers.text("customBrowserXSSValue");
     let filters = headers.flag("browserXssFilter");
     if let Some(value) = filter.or(filters.then(|| "1; mode=block".to_owned())) {
         set("x-xss-protection", &value);
     }
+
     for (key, name) in [
         ("contentSecurityPolicy", "content-security-policy"),
         ("contentSecurityPolicyReportOnly", "content-security-policy-report-only"),
@@ -107,11 +117,13 @@ fn security(headers: &mut Settings, route: &mut Route) {
             set(name, &value);
         }
     }
+
     let seconds = headers.number("stsSeconds").filter(|seconds| *seconds > 0);
     let parts = [("stsIncludeSubdomains", "; includeSubDomains"), ("stsPreload", "; preload")];
     let parts: String =
         parts.iter().filter(|(key, _)| headers.flag(key)).map(|part| part.1).collect();
     let always = headers.flag("forceSTSHeader");
+
     if let Some(seconds) = seconds {
         let value = format!("max-age={seconds}{parts}");
         let entry = json!({ "set": [{ "name": "strict-transport-security", "value": value }] });

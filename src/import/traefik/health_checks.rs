@@ -1,4 +1,4 @@
-//! The `healthCheck` of Traefik's services as `health.active` and `health.standby`.
+//! Translates the `healthCheck` of Traefik's services into `health.active` and `health.standby`.
 //!
 //! Invariant: a check that cannot be translated is left out with a note, because a wrong check would
 //! take healthy servers out.
@@ -17,7 +17,7 @@ use crate::weights::Set;
 /// The check of one service of a route.
 #[derive(Debug)]
 pub(super) struct ServiceCheck {
-    /// Null for a service without a check.
+    /// The value for `health.active`, or null if the service has no check.
     pub(super) active: Value,
     is_fallback: bool,
 }
@@ -55,6 +55,7 @@ pub(super) fn apply(service: &str, sets: &[Set], route: &mut Route) {
         let sets = sets.iter().filter(|set| wanted.contains(&(set.priority > 0)));
         common_check(&Vec::from_iter(checks.map(|it| &it.active)), sets)
     };
+
     match (of(&[false, true]), of(&[false]), of(&[true])) {
         (Ok(of_all), ..) => route.draft.set_in("health", "active", of_all),
         (_, Ok(of_main), Ok(of_fallbacks)) => {
@@ -65,7 +66,8 @@ pub(super) fn apply(service: &str, sets: &[Set], route: &mut Route) {
     }
 }
 
-/// The check that suits all of these services. If none has one, their servers only have to accept connections.
+/// Finds a check that suits all of these services. If none of them has a check, the result is a TCP
+/// check.
 fn common_check<'s>(
     checks: &[&Value],
     sets: impl Iterator<Item = &'s Set>,
@@ -84,7 +86,7 @@ fn common_check<'s>(
     Ok(last.clone())
 }
 
-/// Whether a check suits a service that has the `other` one, or none.
+/// Whether the check `one` can replace `other`. `other` is null for a service without a check.
 fn are_alike(one: &Value, other: &Value) -> bool {
     let agree = |keys: &[&str]| keys.iter().all(|key| one[key] == other[key]);
     agree(&["port", "scheme", "statuses", "headers", "send", "expect"])
@@ -98,12 +100,13 @@ fn note(service: &str, why: &str) -> Note {
     )
 }
 
-/// Takes all known settings, and returns the check or why there is none.
+/// Builds `health.active` from all known settings. The error explains why the check is left out.
 fn translate(check: &mut Settings, carried: Option<Carried>) -> Result<Value, String> {
     let mut active = match carried {
         Some(carried) => dialogue(check, carried),
         None => request(check),
     };
+
     for key in ["interval", "timeout"] {
         if let Some(time) = check.text(key) {
             active[key] = json!(duration(&time));
@@ -124,34 +127,36 @@ fn translate(check: &mut Settings, carried: Option<Carried>) -> Result<Value, St
     Ok(active)
 }
 
-/// The fields that only checks of TCP services have.
+/// Translates the settings that are specific to TCP checks.
 fn dialogue(check: &mut Settings, carried: Carried) -> Value {
     let mut active = json!({ "tcp": true });
     for key in ["send", "expect"] {
         if let Some(text) = check.text(key) {
             active[key] = json!(text);
-            // Traefik checks in clear text, also where it passes TLS through.
+            // Traefik checks in clear text, even if it passes TLS through.
             if carried == Carried::Tls {
                 active["scheme"] = json!("http");
             }
         }
     }
+
     active
 }
 
-/// The fields that only checks over HTTP or gRPC have.
+/// Translates the settings that are specific to HTTP and gRPC checks.
 fn request(check: &mut Settings) -> Value {
     let path = check.text("path").unwrap_or_else(|| "/".to_owned());
     let follows_redirects = check.optional_flag("followRedirects") != Some(false);
     let mut active = match (check.text("mode").as_deref(), number(check, "status")) {
         (Some("grpc"), _) => json!({ "grpc": {} }),
-        // Traefik compares the status behind a redirect, which nodes do not follow.
+        // Traefik checks the status after following redirects, but nodes do not follow them.
         (_, Some(status)) if follows_redirects => {
             json!({ "path": path, "statuses": [status, "3xx"] })
         }
         (_, Some(status)) => json!({ "path": path, "statuses": [status] }),
         (_, None) => json!({ "path": path }),
     };
+
     if let Some(host) = check.text("hostname") {
         active["host"] = json!(host);
     }
@@ -164,10 +169,12 @@ fn request(check: &mut Settings) -> Value {
     if let Some(scheme) = check.text("scheme") {
         active["scheme"] = json!(if scheme == "h2c" { "http" } else { &scheme });
     }
+
     active
 }
 
-/// Takes a number, of which 0 means none. Any other text is kept, and makes the check invalid.
+/// Takes a number, and treats 0 as unset. A non-numeric text is kept, so that the check fails
+/// validation.
 fn number(check: &mut Settings, key: &str) -> Option<Value> {
     let text = check.text(key).filter(|text| text != "0")?;
     Some(text.parse::<u64>().map_or(json!(text), Value::from))

@@ -13,7 +13,7 @@ use super::tls::{Tls, read_options};
 use crate::draft::Draft;
 use crate::host_patterns::{covering, is_exact};
 
-/// For each host pattern, the names of its TLS options with their provider. None is the default.
+/// The TLS options of each host pattern, as `name@provider`. `None` means the default options.
 #[derive(Default)]
 pub(super) struct HttpsHosts(BTreeMap<String, BTreeSet<Option<String>>>);
 
@@ -40,13 +40,15 @@ impl HttpsHosts {
         covering(host).iter().any(|pattern| self.0.contains_key(pattern))
     }
 
-    /// Traefik uses the default options if a router names no host, or if those of a host disagree.
+    /// Whether Traefik uses the default TLS options for a host pattern. It does if the pattern is
+    /// no exact host, or if the host's routers have different options.
     pub(super) fn falls_back_to_default(&self, host: &str) -> bool {
         !is_exact(host) || self.0.get(host).is_some_and(|options| options.len() > 1)
     }
 
-    /// Protects the hosts whose options refuse clients, where a router for several hosts would serve
-    /// them: with a site, or with a closed rule if the options cannot be translated.
+    /// Builds drafts that enforce a host's TLS options on wildcard and catch-all routers, which
+    /// would otherwise serve clients that the options refuse. Each draft is a site, or a closed
+    /// rule if the options cannot be translated.
     pub(super) fn protected_hosts(&self, configuration: &Configuration) -> Vec<Draft> {
         let mut drafts = Vec::new();
         for (host, options) in &self.0 {
@@ -55,6 +57,7 @@ impl HttpsHosts {
             if !is_covered || self.falls_back_to_default(host) {
                 continue;
             }
+
             let mut notes = Vec::new();
             let check = read_options(Some(name), "", configuration, &mut notes);
             notes.retain(|note| note.closes);
@@ -64,6 +67,7 @@ impl HttpsHosts {
                 hosts: vec![host.clone()],
                 ..Draft::default()
             };
+
             if !notes.is_empty() {
                 let alternatives = vec![Map::from_iter([("scheme".to_owned(), json!("https"))])];
                 drafts.push(Draft {
@@ -78,6 +82,7 @@ impl HttpsHosts {
                 drafts.push(draft);
             }
         }
+
         drafts
     }
 }

@@ -1,4 +1,4 @@
-//! Middlewares as filters and limits of a rule.
+//! Translates middlewares into the filters and limits of a rule.
 
 use serde_json::json;
 
@@ -11,7 +11,7 @@ use super::settings::Settings;
 use super::{clients, headers};
 use crate::missing::{Missing, Note};
 
-/// Adds what a middleware does to a route. `provider` is that of the part that names it.
+/// Applies the middleware `name` to a route. A name without `@provider` is resolved in `provider`.
 pub(super) fn apply(
     name: &str,
     provider: &str,
@@ -22,16 +22,19 @@ pub(super) fn apply(
     if route.always_redirects() || !route.may_follow(depth) {
         return;
     }
+
     let part = match configuration.middlewares.find("middleware", name, provider) {
         Ok(part) => part,
         Err(note) => return route.draft.note(note),
     };
+
     let kinds = Settings::of(part.settings.clone()).switched_on();
     let Ok([(kind, settings)]) = <[_; 1]>::try_from(kinds) else {
         let what =
             format!("middleware {name}: Traefik accepts only a middleware of exactly one kind");
         return route.draft.note(Note::closing(what, "define one middleware for each kind"));
     };
+
     let mut settings = Settings::of(settings);
     let location = format!("middleware {name}, {kind}");
     if kind.eq_ignore_ascii_case("chain") {
@@ -40,13 +43,14 @@ pub(super) fn apply(
         }
         return route.close_for_unknown(settings, &location);
     }
+
     match missing(&kind) {
         Some(missing) => route.draft.note(missing.note(&location)),
         None => one(&kind.to_ascii_lowercase(), settings, &location, route),
     }
 }
 
-/// Middlewares for which rules have nothing.
+/// Returns the feature that rules lack for this kind of middleware, if any.
 fn missing(kind: &str) -> Option<Missing> {
     Some(match &*kind.to_ascii_lowercase() {
         "digestauth" => Missing::Digest,
@@ -58,7 +62,7 @@ fn missing(kind: &str) -> Option<Missing> {
     })
 }
 
-/// A middleware that rules have, by its name in lower case.
+/// Applies a single middleware. `kind` must be in lower case.
 fn one(kind: &str, mut settings: Settings, location: &str, route: &mut Route) {
     match kind {
         "addprefix" | "stripprefix" | "replacepath" | "replacepathregex" => {
@@ -81,6 +85,7 @@ fn one(kind: &str, mut settings: Settings, location: &str, route: &mut Route) {
                 route.draft.note(Note::closing(format!("{location}: {why}"), instead));
             }
         },
+
         "headers" => return headers::apply(settings, location, route),
         "ratelimit" => return clients::rate_limit(settings, location, route),
         "basicauth" => return clients::basic_auth(settings, location, route),
@@ -95,10 +100,12 @@ fn one(kind: &str, mut settings: Settings, location: &str, route: &mut Route) {
             if let Some(time) = settings.text("timeout") {
                 route.draft.set_in("timeouts", "perTry", json!(duration(&time)));
             }
-            // A pause between attempts belongs to every retry.
+
+            // Nodes choose the pause between attempts themselves.
             settings.ignore(&["initialInterval"]);
             route.note_untranslated(&mut settings, &RETRY_CONDITIONS, location);
         }
+
         // Failing targets are always ejected, and content types are never guessed.
         "circuitbreaker" | "contenttype" => return,
         "stripprefixregex" => {
@@ -115,6 +122,7 @@ fn one(kind: &str, mut settings: Settings, location: &str, route: &mut Route) {
             return;
         }
     }
+
     route.close_for_unknown(settings, location);
 }
 
@@ -143,10 +151,12 @@ fn redirect_scheme(settings: &mut Settings, location: &str, route: &mut Route) {
     let Some(scheme) = settings.text("scheme").map(|scheme| scheme.to_ascii_lowercase()) else {
         return route.draft.note(incomplete(location));
     };
+
     let mut redirect = json!({ "scheme": scheme, "status": status });
     if let Some(port) = port {
         redirect["port"] = json!(port);
     }
+
     if route.scheme.is_some_and(|own| own.name() != scheme) {
         route.draft.set("redirect", redirect);
     } else {
@@ -160,11 +170,13 @@ fn allow(settings: &mut Settings, location: &str, route: &mut Route) {
     if let Some(status) = settings.number("rejectStatusCode") {
         access["status"] = json!(status);
     }
+
     if networks.is_empty() {
         let what = format!("{location}: it lists no network");
         return route.draft.note(Note::closing(what, "filters: [{ access: { allow: … } }]"));
     }
     route.draft.filters.add("access", access);
+
     // The address of the proxy in front may itself be in an allowed network.
     if let Some(note) = clients::ip_strategy(settings, location, route) {
         let instead =
@@ -181,6 +193,7 @@ fn in_flight(settings: &mut Settings, location: &str, route: &mut Route) {
         criterion.ignore(&["requestHost"]);
         route.close_for_unknown(criterion, location);
     }
+
     let amount = settings.number("amount");
     match amount {
         _ if by_client => route.draft.note(Missing::ClientShare.note(location)),
@@ -199,6 +212,7 @@ fn buffering(settings: &mut Settings, location: &str, route: &mut Route) {
             route.draft.set_in("buffering", field, size(bytes));
         }
     }
+
     let others = [
         "maxResponseBodyBytes",
         "retryExpression",

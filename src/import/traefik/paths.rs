@@ -1,7 +1,7 @@
-//! Middlewares that change the path, one after another, as one `rewrite`.
+//! Combines a sequence of path-changing middlewares into one `rewrite` filter.
 //!
-//! A middleware changes only those requests whose path has what it looks for. Where the rule takes
-//! others, too, it becomes several: invariant: together they take the same requests as before.
+//! A middleware changes only the paths that it matches. If a rule also matches other paths, it is
+//! split into several rules. Invariant: together, these rules match the same requests as before.
 
 use serde_json::{Value, json};
 
@@ -10,33 +10,33 @@ use crate::syntax::expression::{
     branches, literal, literal_start, template, whole, with_named_groups,
 };
 
-/// What a middleware does.
+/// How a middleware changes the path.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum PathEdit {
-    /// Replaces the first of these texts with which the path begins, even within a segment.
+    /// Replaces the first matching prefix by `to`. A prefix may end within a segment.
     Move { prefixes: Vec<String>, to: String },
     /// Puts a prefix in front.
     Add(String),
     /// Replaces the path.
     Replace(String),
-    /// Replaces what matches; groups are `$1`.
+    /// Replaces the match of a regular expression. `replacement` refers to groups as `$1`.
     Expression { expression: String, replacement: String },
 }
 
-/// The path that the target is asked for.
+/// The path that is sent to the target.
 #[derive(Clone, Debug, PartialEq)]
 enum Path {
     AsReceived,
-    /// In place of the prefix that matched.
+    /// The replacement for the matched prefix.
     Prefix(String),
     Whole(String),
     Template(String),
 }
 
-/// Alternatives with the same settings of `rewrite`.
+/// A group of alternatives, and the `rewrite` settings that they share.
 pub(crate) type Variant = (Vec<Alternative>, Option<Value>);
 
-/// Applies the edits to what each alternative takes.
+/// Applies the edits to each alternative, and groups the resulting alternatives by their `rewrite`.
 pub(crate) fn variants(
     alternatives: &[Alternative],
     edits: &[PathEdit],
@@ -48,6 +48,7 @@ pub(crate) fn variants(
             let edited = parts.into_iter().map(|(alternative, path)| edit.apply(alternative, path));
             parts = edited.collect::<Result<Vec<_>, _>>()?.concat();
         }
+
         for (alternative, path) in parts {
             match found.iter_mut().find(|(known, _)| *known == path) {
                 Some((_, all)) => all.push(alternative),
@@ -55,6 +56,7 @@ pub(crate) fn variants(
             }
         }
     }
+
     Ok(found.into_iter().map(|(path, alternatives)| (alternatives, path.settings())).collect())
 }
 
@@ -87,10 +89,12 @@ impl PathEdit {
         }
     }
 
-    /// An expression that only replaces a prefix is simpler as one.
+    /// Builds the edit for a regex replacement. An expression that only replaces a prefix becomes
+    /// the simpler `Move`.
     pub(crate) fn of_expression(expression: &str, replacement: &str) -> PathEdit {
         let (start, rest) = literal_start(expression.strip_prefix('^').unwrap_or(expression));
         let to = ["/$1", "/${1}"].iter().find_map(|end| replacement.strip_suffix(end));
+
         match (start.strip_suffix('/'), to) {
             (Some(prefix), Some(to))
                 if expression.starts_with('^')
@@ -127,6 +131,7 @@ fn moved(alternative: Alternative, prefixes: &[String], to: &str) -> Result<Edit
     let Some(taken) = text_prefix(alternative.get("path")) else {
         return moved_in_pattern(alternative, &prefixes, to).map(|edited| vec![edited]);
     };
+
     let mut found = Vec::new();
     let mut earlier: Vec<&String> = Vec::new();
     let except_earlier = |start: &str, earlier: &[&String]| {
@@ -135,6 +140,7 @@ fn moved(alternative: Alternative, prefixes: &[String], to: &str) -> Result<Edit
             without(rest, json!({ "path": starts_with(prefix) }))
         })
     };
+
     for prefix in &prefixes {
         if taken.starts_with(prefix) {
             let new = replace_start(&taken, prefix, to);
@@ -146,6 +152,7 @@ fn moved(alternative: Alternative, prefixes: &[String], to: &str) -> Result<Edit
             earlier.push(prefix);
         }
     }
+
     // Any condition on the path takes precedence over the root, which therefore needs no exceptions.
     let rest = if taken == "/" { alternative.clone() } else { except_earlier(&taken, &earlier) };
     found.push((rest, Path::AsReceived));
@@ -158,25 +165,27 @@ fn replace_start(path: &str, prefix: &str, to: &str) -> String {
     format!("{to}/{}", rest.strip_prefix('/').unwrap_or(rest))
 }
 
-/// The alternatives that replace the text `start` by `new`. Whole segments use `rewrite.prefix`, because
-/// only that sends `X-Forwarded-Prefix`.
+/// Builds the alternatives that replace the prefix `start` by `new`. Whole segments use
+/// `rewrite.prefix`, because no other rewrite sends `X-Forwarded-Prefix`.
 fn moved_start(alternative: Alternative, start: &str, new: &str) -> Edited {
     let with = |path: Value| {
         let mut alternative = alternative.clone();
         alternative.insert("path".to_owned(), path);
         alternative
     };
+
     let prefix = start.trim_end_matches('/');
     let segments = with(json!({ "prefix": prefix }));
     let new_prefix = Path::Prefix(new.trim_end_matches('/').to_owned());
     if prefix != start {
         return vec![(without(segments, json!({ "path": { "exact": prefix } })), new_prefix)];
     }
+
     let within = with(json!({ "regex": format!("{}(?<rest>[^/].*)", literal(start)) }));
     vec![(within, Path::Template(format!("{new}{{rest}}"))), (segments, new_prefix)]
 }
 
-/// Replaces a prefix in what an exact path or an expression matches.
+/// Replaces a prefix for an alternative whose path condition is an exact path or an expression.
 fn moved_in_pattern(
     mut alternative: Alternative,
     prefixes: &[String],
@@ -188,15 +197,18 @@ fn moved_in_pattern(
         let path = prefix.map(|prefix| Path::Whole(replace_start(exact, prefix, to)));
         return Ok((alternative, path.unwrap_or(Path::AsReceived)));
     }
+
     let (start, rest) = literal_start(condition["regex"].as_str().unwrap_or_default());
     let overlaps = |prefix: &&String| start.starts_with(*prefix) || prefix.starts_with(&start);
     let Some(prefix) = prefixes.iter().find(overlaps) else {
         return Ok((alternative, Path::AsReceived));
     };
+
     if start == *prefix && rest == "(/.*)?" {
         alternative.insert("path".to_owned(), json!({ "prefix": prefix }));
         return Ok((alternative, Path::Prefix(to.to_owned())));
     }
+
     let segments = format!("{}/", prefix.trim_end_matches('/'));
     let Some(below) = start.strip_prefix(&segments) else {
         return Err(format!("{prefix} is removed from what an expression matches"));
@@ -217,6 +229,7 @@ fn replaced(
     if branches(expression).len() > 1 || !is_anchored {
         return Err(unclear());
     }
+
     let named = with_named_groups(expression.strip_prefix('^').unwrap_or(expression));
     let mut path = template(replacement).ok_or_else(unclear)?;
     let is_open = !named.ends_with('$') && !named.ends_with(".*)") && !named.ends_with(".*");
@@ -227,7 +240,8 @@ fn replaced(
         }
         false => whole(&format!("^{named}")),
     };
-    // A group that begins with the slash of the new path.
+
+    // The template must begin with a slash, so a leading slash is moved out of its first group.
     if let Some((group, rest)) = path.strip_prefix("{part").and_then(|rest| rest.split_once('}')) {
         let (with, without) = (format!("(?<part{group}>/"), format!("/(?<part{group}>"));
         if !regex.contains(&with) || regex.ends_with(")?") {
@@ -239,6 +253,7 @@ fn replaced(
     if !path.starts_with('/') {
         return Err(unclear());
     }
+
     let start = literal_start(&regex).0;
     let taken = text_prefix(alternative.get("path")).ok_or_else(unclear)?;
     if !start.starts_with(&taken) && taken != "/" {
@@ -249,6 +264,7 @@ fn replaced(
             Err(unclear())
         };
     }
+
     let condition = json!({ "regex": regex });
     let mut changed = alternative.clone();
     changed.insert("path".to_owned(), condition.clone());
@@ -256,7 +272,7 @@ fn replaced(
     Ok(vec![(changed, Path::Template(path)), (others, Path::AsReceived)])
 }
 
-/// The alternative for all other requests.
+/// Adds `condition` to the `not` of an alternative.
 pub(crate) fn without(mut alternative: Alternative, condition: Value) -> Alternative {
     let list = alternative.entry("not").or_insert_with(|| json!([]));
     list.as_array_mut().into_iter().for_each(|list| list.push(condition.clone()));

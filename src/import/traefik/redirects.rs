@@ -1,5 +1,5 @@
-//! The middleware `redirectRegex`: an expression for the whole URL as conditions on scheme, host
-//! and path.
+//! Translates the middleware `redirectRegex`, by splitting its URL expression into conditions on
+//! scheme, host and path.
 
 use serde_json::{Value, json};
 
@@ -8,12 +8,12 @@ use super::paths::without;
 use super::settings::Settings;
 use crate::syntax::expression::{literal, literal_start, template, whole, with_named_groups};
 
-/// A redirect for those URLs that match.
+/// A redirect, and the conditions on the URL under which it applies.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct UrlRedirect {
     scheme: Option<&'static str>,
     host: HostPart,
-    /// None for any path, which stays as it is.
+    /// The expression for the path, or `None` for any path.
     path: Option<String>,
     settings: Value,
 }
@@ -25,7 +25,8 @@ enum HostPart {
     Expression(String),
 }
 
-/// How expressions begin, whose scheme they ask for, and how many groups that has.
+/// The recognised beginnings of an expression, each with the scheme that it requires and its number
+/// of capture groups.
 const SCHEMES: [(&str, Option<&str>, usize); 8] = [
     ("https?://", None, 0),
     ("http://", Some("http"), 0),
@@ -43,6 +44,7 @@ impl UrlRedirect {
         let replacement = settings.text("replacement").unwrap_or_default();
         let status = if settings.flag("permanent") { 308 } else { 307 };
         let unclear = || format!("{regex} cannot be taken apart into host and path");
+
         let expression = regex.strip_prefix('^').unwrap_or(&regex);
         let (scheme, groups, rest) = SCHEMES
             .iter()
@@ -50,21 +52,25 @@ impl UrlRedirect {
                 Some((*scheme, *groups, expression.strip_prefix(start)?))
             })
             .ok_or_else(unclear)?;
-        // Groups keep their numbers.
+
+        // Empty groups replace those of the scheme, so that the other groups keep their numbers.
         let named = with_named_groups(&format!("{}{rest}", "()".repeat(groups)));
         let named = named.split_at("(?<part1>)".len() * groups).1;
         let is_open = !["$", ".*", ".*)", ".+)"].iter().any(|end| named.ends_with(end));
         let (host, path) = split_host(named.trim_end_matches('$'));
+
         let (new_scheme, new_rest) = replacement.split_once("://").ok_or_else(unclear)?;
         let (new_host, new_path) = match new_rest.find('/') {
             Some(at) => new_rest.split_at(at),
             None => (new_rest, ""),
         };
+
         let mut redirect = json!({ "status": status });
         if !new_scheme.contains('$') {
             redirect["scheme"] = json!(new_scheme);
         }
-        // A last group that includes the path: `^https?://www[.](.+)`.
+
+        // The last group of the host may also capture the path, as in `^https?://www[.](.+)`.
         let last = host
             .rsplit_once("(?<part")
             .and_then(|(_, group)| group.strip_suffix(">.*)").or(group.strip_suffix(">.+)")));
@@ -78,6 +84,7 @@ impl UrlRedirect {
                 new_path.len() <= "/${9}".len() && is_placeholder(new_path, group)
             }),
         };
+
         let mut condition = (!kept && !path.is_empty()).then(|| path.to_owned());
         if !kept {
             let new_path = if new_path.is_empty() { "/" } else { new_path };
@@ -93,15 +100,18 @@ impl UrlRedirect {
             }
             redirect["pathTemplate"] = json!(new_path);
         }
+
         let new_host = template(new_host).ok_or_else(unclear)?;
         let key = if new_host.contains('{') { "hostTemplate" } else { "host" };
         redirect[key] = json!(new_host);
+
         let path = condition.map(|path| whole(&format!("^{path}$")));
         Ok(UrlRedirect { scheme, host: HostPart::of(host), path, settings: redirect })
     }
 
-    /// Whether it may lead to the requested URL itself. Traefik serves such a request, and so does a
-    /// rule with the filter `redirect`, whereas a redirect rule passes it on to another rule.
+    /// Whether the redirect may lead to the requested URL itself. Traefik serves such a request,
+    /// and so does a rule with the filter `redirect`. A redirect rule would pass the request on to
+    /// another rule.
     pub(super) fn may_keep_url(&self) -> bool {
         let keeps_host = match &self.host {
             HostPart::Any => true,
@@ -112,11 +122,13 @@ impl UrlRedirect {
         keeps_host && keeps_scheme && self.settings.get("pathTemplate").is_none()
     }
 
-    /// The `when` of a filter that replaces the redirect rule. Templates cannot use its groups.
+    /// Returns the `when` for a `redirect` filter, or `None` if a redirect rule is used instead. A
+    /// filter's templates cannot use the capture groups of its `when`.
     pub(super) fn as_filter(&self) -> Option<Value> {
         if !self.may_keep_url() || self.settings.get("hostTemplate").is_some() {
             return None;
         }
+
         let mut condition = self.condition();
         if condition.is_empty() {
             condition.insert("path".to_owned(), json!({ "prefix": "/" }));
@@ -136,8 +148,8 @@ impl UrlRedirect {
         conditions.map(|(key, value)| (key.to_owned(), value)).collect()
     }
 
-    /// The rule that redirects, for the hosts and paths of a router; and what its other rule leaves
-    /// out. None if the redirect matches no request of the router.
+    /// Returns the match of the redirect rule for a router, and the condition to exclude from the
+    /// router's main rule. Returns `None` if the redirect matches no request of the router.
     pub(super) fn rule(
         &self,
         router: &Conditions,
@@ -150,11 +162,13 @@ impl UrlRedirect {
             }
             hosts = vec![name.clone()];
         }
+
         let mut alternatives = Vec::new();
         for alternative in &router.alternatives {
             if alternative.get("scheme").zip(self.scheme).is_some_and(|(own, asked)| own != asked) {
                 continue;
             }
+
             if let (Some(taken), Some(path)) = (alternative.get("path"), condition.get("path")) {
                 let start = path_start(path);
                 let own_start = path_start(taken);
@@ -167,6 +181,7 @@ impl UrlRedirect {
                     );
                 }
             }
+
             let mut joined = alternative.clone();
             joined.extend(condition.clone());
             if matches!(self.host, HostPart::Name(_)) {
@@ -174,6 +189,7 @@ impl UrlRedirect {
             }
             alternatives.push(joined);
         }
+
         Ok((!alternatives.is_empty()).then_some((Conditions { hosts, alternatives }, condition)))
     }
 
@@ -186,9 +202,9 @@ fn includes(pattern: &str, host: &str) -> bool {
     pattern == host || pattern.strip_prefix('*').is_some_and(|suffix| host.ends_with(suffix))
 }
 
-/// Takes the requests of a redirect out of a rule.
+/// Excludes the requests of a redirect from a rule.
 pub(super) fn exclude(rule: &mut Conditions, redirect: &Conditions, condition: &Alternative) {
-    // All requests of a host.
+    // If all requests for a host are redirected, removing that host is enough.
     if let ([host], 1) = (&redirect.hosts[..], condition.len())
         && condition.contains_key("hostRegex")
         && rule.hosts.len() > 1
@@ -196,6 +212,7 @@ pub(super) fn exclude(rule: &mut Conditions, redirect: &Conditions, condition: &
     {
         return rule.hosts.retain(|one| one != host);
     }
+
     for alternative in &mut rule.alternatives {
         *alternative = without(std::mem::take(alternative), Value::Object(condition.clone()));
     }
@@ -229,10 +246,12 @@ fn split_host(expression: &str) -> (&str, &str) {
             _ => {}
         }
     }
+
     (expression, "")
 }
 
-/// The number of the group in `/(.*)`.
+/// Returns the group number if the whole path expression is `/(.*)` or `/(.+)`, with its group
+/// named `partN`.
 fn rest_group(path: &str) -> Option<&str> {
     let inner = path.strip_prefix("/(?<part")?;
     let (number, end) = inner.split_once('>')?;

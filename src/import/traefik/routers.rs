@@ -1,6 +1,7 @@
 //! Joins each router with its entry points, its middlewares and its service.
 //!
-//! Invariant: a router that gets requests takes them, even if nothing else of it can be translated.
+//! Invariant: if a router receives requests, a rule matches them, even if nothing else about the
+//! router can be translated.
 
 use serde_json::{Map, Value, json};
 use tradewind_model::rule::passthrough::Carried;
@@ -18,25 +19,24 @@ use crate::missing::{Missing, Note};
 use crate::passthrough::HostClaim;
 use crate::translation::Translation;
 
-/// The service of routers whose middlewares respond.
+/// Traefik's placeholder service for routers whose middlewares send the response.
 const NO_SERVICE: &str = "noop@internal";
 
-/// The settings of a router.
 #[derive(Clone)]
 struct Router {
     name: String,
     source: String,
     provider: String,
     groups: Vec<Conditions>,
-    /// None if it takes only the requests that no other router takes.
+    /// The router's priority, or `None` if it takes only the requests that no other router takes.
     priority: Option<i64>,
     entry_points: Vec<String>,
     middlewares: Vec<String>,
     service: Option<String>,
     tls: Option<Tls>,
-    /// None for a router of `http`.
+    /// The kind of connections that a TCP router forwards, or `None` for an HTTP router.
     carried: Option<Carried>,
-    /// None if its entry points decide.
+    /// Whether requests are logged, or `None` to use the setting of the entry points.
     access_logs: Option<bool>,
     notes: Vec<Note>,
 }
@@ -46,16 +46,19 @@ pub(crate) fn translate(configuration: &Configuration, all: &mut Translation) {
     let routers = read_all(configuration, all);
     let named = routers.iter().flat_map(|router| &router.entry_points).map(String::as_str);
     let entry_points = EntryPoints::new(&configuration.static_settings, named.collect(), all);
+
     for router in &routers {
         if router.is_tcp() && entry_points.mapped_ports(&router.entry_points).is_empty() {
             all.note(&router.source, Missing::Tcp.note("entryPoints"));
         }
     }
+
     for entry_points in entry_points.by_port() {
         let first = all.drafts.len();
         add_port(&routers, &entry_points, configuration, all);
         all.drafts[first..].iter_mut().for_each(|it| it.port.clone_from(&entry_points.port));
     }
+
     used_by_nobody(configuration, all);
 }
 
@@ -76,8 +79,9 @@ fn add_port(
             }
             continue;
         }
+
         let listeners = match entry_points.assign(&router.entry_points, router.tls.as_ref(), all) {
-            // What an entry point does with requests does not apply to connections.
+            // The HTTP settings of an entry point do not apply to forwarded connections.
             Placement::Served(_) if router.passes() => vec![Listener::default()],
             Placement::Served(listeners) => listeners,
             Placement::Closed(note) | Placement::LeftOut(note) if router.passes() => {
@@ -95,15 +99,19 @@ fn add_port(
                 continue;
             }
         };
+
         for tls in listeners.iter().flat_map(|listener| &listener.tls) {
             https_hosts.add(router.hosts(), tls, &router.provider);
         }
         placed.push((router, listeners));
     }
+
+    // Drafts are built in a second pass, because they depend on the HTTPS hosts of all routers.
     for (router, listeners) in placed {
-        // Traefik prefers a router for HTTPS to a TCP router, whatever their ages are.
+        // Traefik prefers an HTTPS router to a TCP router, regardless of which is older.
         let has_tls = listeners.iter().any(|it| it.scheme == Some(Scheme::Https));
         let listeners = router.complete(listeners, &https_hosts, configuration);
+
         for listener in &listeners {
             let mut route = router.route(listener, configuration);
             if !router.access_logs.unwrap_or_else(|| entry_points.log(&router.entry_points)) {
@@ -113,6 +121,7 @@ fn add_port(
             if listeners.len() > 1 && listener.scheme == Some(Scheme::Http) {
                 route.draft.name.push_str("-http");
             }
+
             let mut drafts = rules::drafts(route, router.groups.clone(), router.priority);
             if entry_points.trust_proxies() {
                 drafts.iter_mut().for_each(match_by_connection);
@@ -120,17 +129,19 @@ fn add_port(
             all.drafts.extend(drafts);
         }
     }
+
     all.drafts.extend(https_hosts.protected_hosts(configuration));
     entry_points.add_redirections(all);
 }
 
-/// `ClientIP` and `ipAllowList` mean the address of the connection. That is the client's, unless the
-/// nodes trust a proxy in front.
+/// Changes `clientAddress` conditions to `peerAddress`. Traefik's `ClientIP` and `ipAllowList`
+/// check the peer of the connection, which differs from the client if nodes trust a proxy in front.
 fn match_by_connection(draft: &mut Draft) {
     fn rename(conditions: &mut Map<String, Value>) {
         if let Some(networks) = conditions.remove("clientAddress") {
             conditions.insert("peerAddress".to_owned(), networks);
         }
+
         for (key, value) in conditions {
             match (key.as_str(), value) {
                 ("access", Value::Object(inner)) => rename(inner),
@@ -141,6 +152,7 @@ fn match_by_connection(draft: &mut Draft) {
             }
         }
     }
+
     draft.alternatives.iter_mut().chain(&mut draft.filters.0).for_each(rename);
 }
 
@@ -153,6 +165,7 @@ fn read_all(configuration: &Configuration, all: &mut Translation) -> Vec<Router>
             if provider != FILE_PROVIDER && configuration.routers.has(name, FILE_PROVIDER) {
                 router.name = format!("{name}-{provider}");
             }
+
             if let [one, other, ..] = &parts[..] {
                 router.notes.push(conflict(&format!("router {name}"), one, other));
             }
@@ -160,6 +173,7 @@ fn read_all(configuration: &Configuration, all: &mut Translation) -> Vec<Router>
                 .notes
                 .extend(configuration.unknown.get(&part.source).cloned().unwrap_or_default());
             router.notes.extend(common_notes.clone());
+
             if router.groups.is_empty() {
                 let what = "rule: no request can match it, so the router is left out";
                 all.note(&router.source, Note::new(what, "correct its rule"));
@@ -168,6 +182,7 @@ fn read_all(configuration: &Configuration, all: &mut Translation) -> Vec<Router>
             routers.push(router);
         }
     }
+
     routers
 }
 
@@ -179,19 +194,24 @@ impl Router {
         let instead = "write this condition by hand: docs/reference/rules.md#match";
         let mut notes: Vec<Note> =
             problems.iter().map(|why| Note::closing(format!("rule: {why}"), instead)).collect();
+
         let length = i64::try_from(rule.len()).unwrap_or(i64::MAX);
         let given = settings.parsed("priority").filter(|priority: &i64| *priority != 0);
         let mut priority = Some(given.unwrap_or(length));
-        // If nothing is left of its conditions, it would otherwise close every site.
+
+        // A closed router that has lost all its conditions must come last, or it would close every
+        // site.
         if !problems.is_empty() && groups.iter().any(Conditions::is_unconditional) {
             priority = None;
         }
-        // Its parent has no service, so the parent is closed and takes these requests.
+
+        // A parent router has no service, so its closed rule takes the requests of its children.
         if settings.is_set("parentRefs") {
             let what = "parentRefs: rules do not pass requests on to other rules";
             notes.push(Note::closing(what, "write one rule with the conditions of both routers"));
             priority = None;
         }
+
         let mut router = Router {
             name: name.to_owned(),
             source: format!("router {name} of {}", part.source),
@@ -206,8 +226,9 @@ impl Router {
             carried: None,
             notes,
         };
+
         if name.starts_with(tcp::PREFIX) {
-            // The only path is the one that stands for `HostSNI(*)`.
+            // The only path in a TCP router is the placeholder for `HostSNI(*)`.
             for alternative in router.groups.iter_mut().flat_map(|it| &mut it.alternatives) {
                 alternative.remove("path");
             }
@@ -217,7 +238,9 @@ impl Router {
                 None => Carried::Tcp,
             });
         }
+
         router.entry_points.iter_mut().for_each(|name| name.make_ascii_lowercase());
+
         let is_older = settings.text("ruleSyntax").is_some_and(|syntax| syntax == "v2");
         if !is_older && !rule.contains("${") && super::conditions::has_placeholders(&rule) {
             let what =
@@ -227,6 +250,7 @@ impl Router {
                 "if you run Traefik 3, check that this route should be served",
             ));
         }
+
         router.notes.extend(settings.unknown("router"));
         router
     }
@@ -239,14 +263,15 @@ impl Router {
         self.carried.is_some_and(Carried::is_tcp)
     }
 
-    /// Its host patterns, with an empty one for conditions without hosts.
+    /// The router's host patterns. Conditions without hosts yield an empty pattern.
     fn hosts(&self) -> impl Iterator<Item = &str> {
         self.groups.iter().flat_map(|group| {
             group.hosts.iter().map(String::as_str).chain(group.hosts.is_empty().then_some(""))
         })
     }
 
-    /// Adds the TLS options to the listeners, and makes one of two that do the same.
+    /// Adds the TLS options to the listeners, and merges the HTTP and HTTPS listeners if they
+    /// behave alike.
     fn complete(
         &self,
         mut listeners: Vec<Listener>,
@@ -262,7 +287,9 @@ impl Router {
             let tls = vec![Tls::default()];
             listeners.push(Listener { scheme: Some(Scheme::Https), tls, ..listener.clone() });
         }
+
         listeners.iter_mut().for_each(|it| self.add_tls_options(it, https_hosts, configuration));
+
         let closes = |listener: &Listener| listener.notes.iter().any(|note| note.closes);
         if let [one, other] = &listeners[..]
             && one.middlewares == other.middlewares
@@ -284,6 +311,7 @@ impl Router {
     ) {
         let Listener { tls, client_checks, notes, .. } = listener;
         let falls_back = self.hosts().any(|host| https_hosts.falls_back_to_default(host));
+
         for tls in tls {
             let mut read = |name| read_options(name, &self.provider, configuration, notes);
             let own = read(tls.options.as_deref());
@@ -297,6 +325,7 @@ impl Router {
                     "remove tls.options if these clients have no certificate",
                 ));
             }
+
             client_checks.extend(own.into_iter().chain(applied.filter(|_| falls_back)));
             if tls.has_resolver {
                 let hosts = self.hosts().collect::<Vec<_>>().join(" ");
@@ -312,6 +341,7 @@ impl Router {
         if let Some(carried) = self.carried {
             route.draft.carry(carried);
         }
+
         route.add_notes(self.notes.iter().chain(&listener.notes).cloned());
         listener.client_checks.iter().for_each(|check| check.apply(&mut route.draft, false));
         for middleware in listener.middlewares.iter().chain(&self.middlewares) {
@@ -320,6 +350,7 @@ impl Router {
         if route.always_redirects() {
             return route;
         }
+
         match self.service.as_deref() {
             None => {
                 let note = Note::closing("the router names no service", "name its service");
@@ -333,6 +364,7 @@ impl Router {
             }
             Some(service) => services::answer(service, &self.provider, configuration, &mut route),
         }
+
         route
     }
 }
@@ -341,6 +373,7 @@ fn used_by_nobody(configuration: &Configuration, all: &mut Translation) {
     if !configuration.routers.0.is_empty() {
         return;
     }
+
     let parts = configuration.services.0.iter().chain(&configuration.middlewares.0);
     let of_http = parts.filter(|((name, _), _)| !name.starts_with(tcp::PREFIX));
     for Part { source, .. } in of_http.flat_map(|(_, parts)| parts) {

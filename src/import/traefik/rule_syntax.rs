@@ -1,12 +1,13 @@
-//! The expression in `rule` of a router, such as ``Host(`a`) && !Path(`/b`)``, as a list of
+//! Parses the `rule` of a router, such as ``Host(`a`) && !Path(`/b`)``, into a list of
 //! conjunctions.
 //!
-//! Knows no matcher by name. Invariant: depth and number of what comes out are bounded.
+//! This module does not interpret matchers. Invariant: the nesting depth and the number of
+//! conjunctions are bounded.
 
 use std::iter::Peekable;
 use std::str::CharIndices;
 
-/// One condition: `Path("/b")`, or that it does not hold.
+/// A single condition such as `Path("/b")`, which may be negated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Matcher {
     pub(super) name: String,
@@ -14,7 +15,7 @@ pub(super) struct Matcher {
     pub(super) is_negated: bool,
 }
 
-/// Reads an expression: one of the conjunctions has to hold.
+/// Parses an expression into disjunctive normal form: an OR of ANDs of matchers.
 pub(super) fn conjunctions(text: &str) -> Result<Vec<Vec<Matcher>>, String> {
     let mut reader = Reader { text, rest: text.char_indices().peekable(), depth: 0 };
     let expression = reader.any()?;
@@ -24,8 +25,8 @@ pub(super) fn conjunctions(text: &str) -> Result<Vec<Vec<Matcher>>, String> {
     }
 }
 
-/// What can be recognised in an expression that cannot be read: its hosts, and a path that all its
-/// requests have.
+/// Recovers matchers from an expression that cannot be parsed: its hosts, and a path if it applies
+/// to all requests.
 pub(super) fn hosts_and_paths(text: &str) -> Vec<Matcher> {
     let named = |start: &'static str| {
         text.match_indices(start).filter_map(|(at, _)| {
@@ -33,6 +34,7 @@ pub(super) fn hosts_and_paths(text: &str) -> Vec<Matcher> {
             Reader { text, rest: text.char_indices().peekable(), depth: 0 }.matcher().ok()
         })
     };
+
     let mut found = Vec::new();
     let arguments: Vec<String> = named("Host(").flat_map(|matcher| matcher.arguments).collect();
     if !arguments.is_empty() && !text.contains("!Host(") {
@@ -41,6 +43,7 @@ pub(super) fn hosts_and_paths(text: &str) -> Vec<Matcher> {
     if !text.contains(['|', '!']) {
         found.extend(named("Path").next());
     }
+
     found
 }
 
@@ -63,7 +66,7 @@ impl Reader<'_> {
         self.rest.peek().copied()
     }
 
-    /// Takes a mark if it comes next.
+    /// Consumes the token `mark` if it comes next, and returns whether it did.
     fn takes(&mut self, mark: &str) -> bool {
         let is_next = self.next().is_some_and(|(at, _)| self.text[at..].starts_with(mark));
         if is_next {
@@ -93,6 +96,7 @@ impl Reader<'_> {
         if self.depth > DEPTH {
             return Err(format!("it is nested more than {DEPTH} levels deep"));
         }
+
         let read = if self.takes("!") {
             self.one().map(|inner| Expression::Not(Box::new(inner)))
         } else if self.takes("(") {
@@ -101,6 +105,7 @@ impl Reader<'_> {
         } else {
             self.matcher().map(Expression::One)
         };
+
         self.depth -= 1;
         read
     }
@@ -114,11 +119,13 @@ impl Reader<'_> {
         if name.is_empty() || !self.takes("(") {
             return Err("a matcher such as Host(`shop.example`) is expected".to_owned());
         }
+
         let mut arguments = Vec::new();
         while !self.takes(")") {
             arguments.push(self.quoted()?);
             self.takes(",");
         }
+
         Ok(Matcher { name, arguments, is_negated: false })
     }
 
@@ -126,6 +133,7 @@ impl Reader<'_> {
         let wrong = || "the arguments of a matcher stand in backticks or quotes".to_owned();
         let (_, quote) = self.next().filter(|(_, c)| "`\"'".contains(*c)).ok_or_else(wrong)?;
         self.rest.next();
+
         let mut value = String::new();
         while let Some((_, c)) = self.rest.next() {
             match c {
@@ -138,11 +146,12 @@ impl Reader<'_> {
                 c => value.push(c),
             }
         }
+
         Err("a quote is not closed".to_owned())
     }
 }
 
-/// Multiplies an expression out. `!(a && b)` is `!a || !b`.
+/// Converts an expression to disjunctive normal form. `!(a && b)` becomes `!a || !b`.
 fn spread(expression: &Expression, negated: bool) -> Result<Vec<Vec<Matcher>>, String> {
     let (parts, is_all) = match expression {
         Expression::One(matcher) => {
@@ -153,6 +162,7 @@ fn spread(expression: &Expression, negated: bool) -> Result<Vec<Vec<Matcher>>, S
         Expression::All(parts) => (parts, !negated),
         Expression::Any(parts) => (parts, negated),
     };
+
     let mut found: Vec<Vec<Matcher>> = if is_all { vec![Vec::new()] } else { Vec::new() };
     for part in parts {
         let part = spread(part, negated)?;
@@ -164,16 +174,18 @@ fn spread(expression: &Expression, negated: bool) -> Result<Vec<Vec<Matcher>>, S
         } else {
             found.extend(part);
         }
+
         if found.len() > CONJUNCTIONS {
             return Err(format!("it stands for more than {CONJUNCTIONS} alternatives"));
         }
     }
+
     Ok(found)
 }
 
-/// Parentheses within each other.
+/// The maximum nesting of parentheses and negations.
 const DEPTH: usize = 64;
-/// Alternatives of one router; a rule has at most 1,024.
+/// The maximum number of conjunctions of a router, because a rule has at most 1,024 alternatives.
 const CONJUNCTIONS: usize = 1_024;
 
 #[cfg(test)]

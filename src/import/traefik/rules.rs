@@ -15,10 +15,11 @@ use crate::order::Order;
 
 /// How deep chains and services may be nested.
 const MAX_DEPTH: usize = 8;
-/// How many middlewares and services one router may use. It bounds the work for wide cycles.
+/// How many middlewares and services one router may use. This bounds the work for cycles with many
+/// branches.
 const MAX_REFERENCES: usize = 1_000;
 
-/// A router for one scheme or for both, as middlewares and services add to it.
+/// Accumulates the effects of a router's middlewares and services, for one scheme or for both.
 #[derive(Debug, Default)]
 pub(super) struct Route {
     pub(super) draft: Draft,
@@ -28,7 +29,7 @@ pub(super) struct Route {
     /// The `Host` that targets receive.
     pub(super) host: Option<String>,
     pub(super) checks: Vec<ServiceCheck>,
-    /// The services with `passHostHeader: false`, unless `host` stands for that.
+    /// The services with `passHostHeader: false`, except where setting `host` has the same effect.
     pub(super) with_own_host: Vec<String>,
     references: usize,
 }
@@ -43,12 +44,12 @@ impl Route {
         notes.into_iter().for_each(|note| self.draft.note(note));
     }
 
-    /// Closes the route if any of these settings are left.
+    /// Closes the route if `settings` has unread or unreadable keys.
     pub(super) fn close_for_unknown(&mut self, settings: Settings, location: &str) {
         self.add_notes(settings.unknown(location));
     }
 
-    /// Notes those of these keys that are set. They are not translated, and protect nothing.
+    /// Adds a note for each of `keys` that is set. Use it only for settings that protect nothing.
     pub(super) fn note_untranslated(
         &mut self,
         settings: &mut Settings,
@@ -60,7 +61,8 @@ impl Route {
         }
     }
 
-    /// Counts a reference to a middleware or service. Beyond the limits, it closes the route.
+    /// Counts a reference to a middleware or service. If a limit is exceeded, closes the route and
+    /// returns false.
     pub(super) fn may_follow(&mut self, depth: usize) -> bool {
         self.references += 1;
         let is_allowed = depth < MAX_DEPTH && self.references <= MAX_REFERENCES;
@@ -86,7 +88,7 @@ pub(super) fn order(priority: Vec<i64>) -> Order {
     Order { proxy: "traefik", priority }
 }
 
-/// Makes the rules of a route. Without a priority, they come after all other routers.
+/// Builds the drafts of a route. Without a priority, they come after all other routers.
 pub(super) fn drafts(
     mut route: Route,
     mut groups: Vec<Conditions>,
@@ -97,39 +99,45 @@ pub(super) fn drafts(
             alternative.insert("scheme".to_owned(), json!(scheme.name()));
         }
     }
+
     let mut redirects = Vec::new();
     let mut rules = Vec::new();
     for mut group in groups {
         redirects.extend(split_redirects(&mut route, &mut group));
         rules.extend(split_by_path(&mut route, &group));
     }
+
     for (index, draft) in redirects.iter_mut().enumerate() {
         draft.name.push_str("-redirect");
         if index > 0 {
             draft.name.push_str(&format!("-{}", index + 1));
         }
     }
+
     // The last rule is the most general one, and keeps the plain id.
     for (index, draft) in rules.iter_mut().enumerate().rev().skip(1) {
         draft.name.push_str(&format!("-{}", index + 1));
     }
+
     // Traefik leaves the order of equal priorities to chance. Here, the protected router wins.
     let priority = match priority {
         Some(priority) => vec![priority, i64::from(route.is_protected())],
         None => vec![i64::MIN],
     };
+
     for draft in &mut redirects {
         draft.notes = route.draft.notes.iter().filter(|note| note.closes).cloned().collect();
     }
     for draft in &mut rules {
         draft.notes.clone_from(&route.draft.notes);
     }
+
     redirects.extend(rules);
     redirects.iter_mut().for_each(|draft| draft.order = Some(order(priority.clone())));
     redirects
 }
 
-/// Makes a rule for each `redirectRegex`, and takes its requests out of the group.
+/// Builds a draft for each `redirectRegex`, and excludes the redirected requests from `group`.
 fn split_redirects(route: &mut Route, group: &mut Conditions) -> Vec<Draft> {
     let mut drafts = Vec::new();
     for redirect in route.redirects.clone() {
@@ -144,6 +152,7 @@ fn split_redirects(route: &mut Route, group: &mut Conditions) -> Vec<Draft> {
                     }
                     continue;
                 }
+
                 let mut draft = route.draft.clone();
                 draft.data.clear();
                 draft.set("redirect", redirect.settings().clone());
@@ -157,21 +166,25 @@ fn split_redirects(route: &mut Route, group: &mut Conditions) -> Vec<Draft> {
             }
         }
     }
+
     drafts
 }
 
 fn split_by_path(route: &mut Route, group: &Conditions) -> Vec<Draft> {
     let edits = if route.draft.has_targets() { &route.edits[..] } else { &[] };
     let variants = variants(&group.alternatives, edits).unwrap_or_else(|why| {
-        // A prefix may be all that keeps clients out of the other paths of the target.
+        // The route is closed, because the rewrite may be all that keeps clients from the target's
+        // other paths.
         let instead = "write the filter rewrite by hand: docs/reference/filters.md#rewrite";
         route.draft.note(Note::closing(format!("path for the target: {why}"), instead));
         vec![(group.alternatives.clone(), None)]
     });
+
     let mut drafts = Vec::new();
     for (alternatives, rewrite) in variants {
         let mut draft = Draft { hosts: group.hosts.clone(), alternatives, ..route.draft.clone() };
         draft.filters.0.insert(0, Map::from_iter([("clientHeaders".to_owned(), json!({}))]));
+
         let mut rewrite = rewrite.unwrap_or_else(|| json!({}));
         if let Some(host) = &route.host {
             rewrite["host"] = json!(host);
@@ -179,7 +192,9 @@ fn split_by_path(route: &mut Route, group: &Conditions) -> Vec<Draft> {
         if rewrite != json!({}) {
             draft.filters.add("rewrite", rewrite);
         }
+
         drafts.push(draft);
     }
+
     drafts
 }

@@ -1,4 +1,5 @@
-//! A service of Traefik as targets, with the settings that rules have beside them.
+//! Translates a Traefik service into targets, and into related settings such as balancing and
+//! timeouts.
 
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use crate::pools::segment;
 use crate::sticky::{Cookie, cookie_name};
 use crate::weights::Set;
 
-/// The settings of a `serversTransport` that check or identify a side of the TLS connection.
+/// The TLS settings of a `serversTransport` that are not translated.
 const TRANSPORT_TLS: [&str; 7] = [
     "certificates",
     "cipherSuites",
@@ -33,16 +34,17 @@ const TRANSPORT_TLS: [&str; 7] = [
 const POSTGRES_PORTS: [&str; 5] = ["5432", "5433", "6432", "26257", "25060"];
 const POSTGRES_NAMES: [&str; 5] = ["postg", "pg", "psql", "db", "database"];
 
-/// A service as a router or another service names it.
+/// A reference to a service from a router or from another service.
 #[derive(Clone, Copy)]
 struct Reference<'a> {
     name: &'a str,
-    /// The provider of the part that names it.
+    /// The provider of the referring router or service.
     provider: &'a str,
     weight: u64,
-    /// Above 0 below the `fallback` of a failover service.
+    /// The priority level of the targets. It is above 0 within the `fallback` of a failover
+    /// service.
     priority: u8,
-    /// How many services lie between it and the router.
+    /// The number of services between the router and the referenced service.
     depth: usize,
 }
 
@@ -55,6 +57,7 @@ pub(super) fn answer(name: &str, provider: &str, configuration: &Configuration, 
     if route.always_redirects() {
         return;
     }
+
     if sets.iter().all(|set| set.targets.is_empty()) {
         if route.draft.notes.iter().any(|note| note.closes) {
             return;
@@ -62,6 +65,7 @@ pub(super) fn answer(name: &str, provider: &str, configuration: &Configuration, 
         let instead = "name the addresses of its servers in `targets`";
         route.draft.note(Note::new(format!("service {name}: it has no servers"), instead));
     }
+
     if sets.is_empty() {
         route.draft.set("respond", json!({ "status": 503 }));
     } else {
@@ -75,9 +79,11 @@ pub(super) fn answer(name: &str, provider: &str, configuration: &Configuration, 
     }
 }
 
-/// `passHostHeader: false`, which a rule has either for all targets or for none.
+/// Applies `passHostHeader: false`. A rule can only apply it to all of its targets, so a mix of
+/// services gets a note.
 fn apply_own_hosts(sets: &[Set], route: &mut Route) {
     let Some(name) = route.with_own_host.first() else { return };
+
     if route.with_own_host.len() == sets.len() {
         route.host = None;
         route.draft.set("hostHeader", json!("target"));
@@ -89,15 +95,15 @@ fn apply_own_hosts(sets: &[Set], route: &mut Route) {
     }
 }
 
-/// Traefik answers PostgreSQL clients at every router with TLS. A rule does so if the name or a port of its
-/// service suggests a database.
+/// Whether the name or a port of a service suggests a PostgreSQL database. Traefik accepts
+/// PostgreSQL's STARTTLS at every TLS router, whereas rules enable it only for such services.
 fn may_be_postgres(service: &Set) -> bool {
     let has_usual_port = |url: &str| POSTGRES_PORTS.iter().any(|port| url.ends_with(port));
     POSTGRES_NAMES.iter().any(|part| service.name.contains(part))
         || service.targets.iter().filter_map(|it| it["url"].as_str()).any(has_usual_port)
 }
 
-/// Adds the targets of a service, and of those that it refers to.
+/// Adds the targets of a service to `sets`, following references to other services.
 fn collect(
     reference: Reference<'_>,
     configuration: &Configuration,
@@ -112,6 +118,7 @@ fn collect(
         Ok(part) => part,
         Err(note) => return route.draft.note(note),
     };
+
     let mut service = Settings::of(part.settings.clone());
     let location = format!("service {name}");
     for middleware in service.texts("middlewares") {
@@ -122,13 +129,17 @@ fn collect(
             route.draft.note(Note::closing(what, "move the middlewares to the router"));
         }
     }
-    // A service has one kind. Traefik refuses a second one, which remains as an unknown key.
+
     let short_name = name.split('@').next().unwrap_or_default();
     let mut identity = identity(short_name, &part.provider);
     if route.draft.is_tcp() {
-        // Its targets have another scheme than for passthrough, so they need a pool of their own.
+        // TCP targets have a different scheme than passthrough targets, so they need their own
+        // pool.
         identity.push_str("/tcp");
     }
+
+    // Only one kind of service is read. Traefik refuses a second kind, which is reported as unknown
+    // here.
     if let Some(mut balancer) = service.section("loadBalancer") {
         sticky(&mut balancer, &identity, route);
         let targets = servers(balancer, reference, part, configuration, route);
@@ -142,6 +153,7 @@ fn collect(
             let own = Reference { provider: &part.provider, ..reference };
             add_mirrors(&mut settings, own, configuration, route);
         }
+
         let children = children(kind, settings, &format!("{location}, {kind}"), route);
         let first = sets.len();
         for (name, share) in &children {
@@ -151,10 +163,12 @@ fn collect(
                 Some(lowest) if kind == "failover" => (lowest + 1).min(MAX_PRIORITY),
                 _ => priority,
             };
+
             let (weight, provider) = (weight.saturating_mul(*share), part.provider.as_str());
             let child = Reference { name, provider, weight, priority, depth: depth + 1 };
             collect(child, configuration, route, sets);
         }
+
         let has_fallback = sets[first..].iter().any(|set| set.priority > priority);
         if kind != "failover" && children.len() > 1 && has_fallback {
             let what =
@@ -162,10 +176,10 @@ fn collect(
             route.draft.note(Note::new(what, "put the weighted service inside the failover one"));
         }
     }
+
     route.close_for_unknown(service, &location);
 }
 
-/// Adds the mirrors of a service.
 fn add_mirrors(
     settings: &mut Settings,
     own: Reference<'_>,
@@ -178,6 +192,7 @@ fn add_mirrors(
         (_, Some(size)) => json!({ "maxBody": show_size(size.unsigned_abs()) }),
         (_, None) => json!({}),
     };
+
     for mut mirror in settings.list("mirrors").into_iter().map(Settings::of) {
         // Without a percentage, Traefik copies nothing.
         let Some(percent @ 1..) = mirror.number("percent") else { continue };
@@ -185,17 +200,19 @@ fn add_mirrors(
             let why = format!("service {} is a part of another service", own.name);
             return route.draft.note(mirrors::left_out(&why));
         }
+
         let (mut copy, mut sets) = (Route::default(), Vec::new());
         let name = &mirror.text("name").unwrap_or_default();
         collect(Reference { name, depth: 1, ..own }, configuration, &mut copy, &mut sets);
         apply_own_hosts(&sets, &mut copy);
         copy.draft.set_services(sets);
+
         filter["percent"] = json!(format!("{}%", percent.min(100)));
         route.draft.mirrors.push((filter.clone(), copy.draft));
     }
 }
 
-/// What identifies a service on every machine. Each provider has names of its own.
+/// The name that identifies a service across machines. Each provider has its own namespace.
 fn identity(name: &str, provider: &str) -> String {
     match provider {
         "docker" => segment(name),
@@ -203,7 +220,7 @@ fn identity(name: &str, provider: &str) -> String {
     }
 }
 
-/// The names and weights of the services that a service consists of.
+/// Returns the names and weights of the children of a composite service.
 fn children(
     kind: &str,
     mut settings: Settings,
@@ -230,12 +247,13 @@ fn children(
             }
         }
     }
+
     settings.ignore(&["healthCheck"]);
     route.close_for_unknown(settings, location);
     children
 }
 
-/// The servers of a load balancer, and its settings.
+/// Returns the servers of a load balancer as targets, and applies its other settings to the route.
 fn servers(
     mut balancer: Settings,
     reference: Reference<'_>,
@@ -246,18 +264,21 @@ fn servers(
     let Reference { name, depth, .. } = reference;
     let mut found = Vec::new();
     let mut hosts = Vec::new();
+
     let mut servers = balancer.list("servers");
     if !part.further_servers.is_empty() {
-        // The rule is the same whatever the order of the containers.
+        // Sorting makes the rule independent of the order of the containers.
         servers.extend(part.further_servers.iter().cloned());
         servers.sort_by_cached_key(|server| server["url"].to_string());
         servers.dedup();
     }
+
     for mut server in servers.into_iter().map(Settings::of) {
         let Some(url) = server.text("url") else {
             route.close_for_unknown(server, &format!("service {name}, server"));
             continue;
         };
+
         let url = if route.draft.is_tcp() { url.replacen("https://", "tcp://", 1) } else { url };
         let (address, path) = split_url(&url);
         // Traefik ignores the path of a server unless it is told to preserve it.
@@ -265,15 +286,18 @@ fn servers(
             let instead = "move the path into the middleware addPrefix";
             route.draft.note(Note::closing(format!("{url}: a target has no path"), instead));
         }
+
         let mut target = json!({ "url": address });
         if let Some(weight) = server.number("weight") {
             target["weight"] = json!(weight);
         }
+
         server.ignore(&["port", "scheme"]);
         route.close_for_unknown(server, &format!("service {name}, server"));
         hosts.extend(address.split_once("://").map(|(_, host)| host.to_owned()));
         found.push(target);
     }
+
     if balancer.optional_flag("passHostHeader") == Some(false) {
         // A pool also has the containers of other machines.
         let has_others = configuration.has_pools && part.provider != FILE_PROVIDER;
@@ -282,14 +306,17 @@ fn servers(
             _ => route.with_own_host.push(name.to_owned()),
         }
     }
+
     health_checks::add(balancer.section("healthCheck"), name, reference.priority > 0, route);
     proxy_protocol(&mut balancer, &format!("service {name}"), route);
+
     let transport_name = balancer.text("serversTransport");
     match find_transport(transport_name.as_deref(), &part.provider, configuration) {
         Ok(Some((settings, location))) => transport(settings, &location, &mut found, route),
         Ok(None) => {}
         Err(note) => route.draft.note(note),
     }
+
     match balancer.text("strategy").map(|strategy| strategy.to_ascii_lowercase()).as_deref() {
         Some("p2c") => route.draft.set_in("balance", "policy", json!("least_requests")),
         Some("hrw") => client_address(route),
@@ -298,6 +325,7 @@ fn servers(
             route.draft.note(Note::unknown(&format!("service {name}, strategy {other}")))
         }
     }
+
     // Responses are never held back, and failing servers are always ejected.
     balancer.ignore(&["responseForwarding", "passiveHealthCheck"]);
     route.close_for_unknown(balancer, &format!("service {name}"));
@@ -310,14 +338,15 @@ pub(super) fn split_url(url: &str) -> (&str, &str) {
     url.split_at(end)
 }
 
-/// The cookie that Traefik sets. One cookie names the target at all levels, so that of the outermost
-/// service is used.
+/// Translates the sticky cookie of a service. For nested services, the outermost cookie is used,
+/// because a single cookie identifies the target.
 fn sticky(settings: &mut Settings, service: &str, route: &mut Route) {
     let cookie = settings.section("sticky").and_then(|mut sticky| sticky.section("cookie"));
     let Some(mut cookie) = cookie else { return };
     if route.draft.is_sticky() {
         return;
     }
+
     let cookie = Cookie {
         name: cookie.text("name").or_else(|| Some(cookie_name(service))),
         max_age: cookie.number("maxAge").map(Duration::from_secs),
@@ -334,7 +363,8 @@ fn client_address(route: &mut Route) {
     }
 }
 
-/// The named transport or else that of the static configuration, and how notes refer to it.
+/// Returns the settings of a transport, and its name for notes. Without `name`, returns the
+/// transport of the static configuration.
 fn find_transport<'a>(
     name: Option<&str>,
     provider: &str,
@@ -349,7 +379,7 @@ fn find_transport<'a>(
     Ok(Some((&part.settings, format!("{kind} {name}"))))
 }
 
-/// A TCP service or its transport can have `proxyProtocol`.
+/// Translates `proxyProtocol` of a TCP service or of its transport.
 fn proxy_protocol(settings: &mut Settings, location: &str, route: &mut Route) {
     if route.draft.passes()
         && let Some(mut header) = settings.section("proxyProtocol")
@@ -366,6 +396,7 @@ fn proxy_protocol(settings: &mut Settings, location: &str, route: &mut Route) {
 fn transport(settings: &Value, location: &str, targets: &mut [Value], route: &mut Route) {
     let mut transport = Settings::of(settings.clone());
     proxy_protocol(&mut transport, location, route);
+
     let server_name = transport.text("serverName");
     let mut has_tls = route.checks.last().is_some_and(|check| check.active["scheme"] == "https");
     for target in targets {
@@ -376,6 +407,7 @@ fn transport(settings: &Value, location: &str, targets: &mut [Value], route: &mu
             }
         }
     }
+
     if transport.flag("insecureSkipVerify") && has_tls {
         route.draft.accept_any_certificate();
         let what = format!("{location}, insecureSkipVerify: the rule accepts every certificate");
@@ -391,6 +423,7 @@ fn transport(settings: &Value, location: &str, targets: &mut [Value], route: &mu
     if has_tls {
         route.note_untranslated(&mut transport, &TRANSPORT_TLS, location);
     }
+
     if let Some(mut times) = transport.section("forwardingTimeouts") {
         for (key, field) in [("dialTimeout", "connect"), ("responseHeaderTimeout", "perTry")] {
             if let Some(time) = times.text(key) {
@@ -400,12 +433,14 @@ fn transport(settings: &Value, location: &str, targets: &mut [Value], route: &mu
         times.ignore(&["idleConnTimeout", "readIdleTimeout", "pingTimeout"]);
         route.close_for_unknown(times, &format!("{location}, forwardingTimeouts"));
     }
+
     transport.ignore(&TRANSPORT_TLS);
     transport.ignore(&["maxIdleConnsPerHost", "disableHTTP2"]);
     route.close_for_unknown(transport, location);
 }
 
-/// The group of its targets: a region or label has the same letters.
+/// Derives the `group` of targets from a service name. Groups allow the same characters as regions
+/// and labels.
 fn group(name: &str) -> String {
     let fits = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
     name.chars().take(60).map(fits).collect::<String>().trim_matches('-').to_owned()

@@ -1,8 +1,8 @@
-//! A mapping of Traefik's settings that remembers what was not understood.
+//! Reads a mapping of Traefik's settings, and tracks the keys that were not understood.
 //!
-//! Files, labels and flags write the same settings in different forms: names in any case, lists as
-//! text with commas, numbers in quotes. Invariant: a key that nobody takes, or whose value has the
-//! wrong type, is part of [`Settings::unknown`].
+//! Files, labels and flags write the same settings in different forms: names in any case,
+//! comma-separated lists, and quoted numbers. Invariant: [`Settings::unknown`] reports every key
+//! that was not read, or whose value has the wrong type.
 
 use std::str::FromStr;
 
@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 use crate::missing::Note;
 use crate::syntax::fields::{boolean, text_of};
 
-/// The keys that nobody has taken yet.
+/// A mapping of Traefik's settings. Reading a key removes it, so that unknown keys remain.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Settings {
     entries: Map<String, Value>,
@@ -20,7 +20,7 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    /// Reads a mapping. Labels write `tls=true` for an empty one.
+    /// Wraps a mapping. `true` is treated as an empty mapping, as in the label `tls=true`.
     pub(super) fn of(value: Value) -> Settings {
         let mut settings = Settings::default();
         match value {
@@ -36,7 +36,7 @@ impl Settings {
         self.entries.remove(&key).filter(|value| !value.is_null())
     }
 
-    /// Takes a value and converts it. A value that cannot be converted is remembered.
+    /// Takes a value and converts it. If the conversion fails, the key is recorded as unreadable.
     pub(super) fn read<T>(
         &mut self,
         name: &str,
@@ -49,7 +49,7 @@ impl Settings {
         converted
     }
 
-    /// Takes a text. An empty text is the same as none.
+    /// Takes a text. An empty text is treated as absent.
     pub(super) fn text(&mut self, name: &str) -> Option<String> {
         self.read(name, text_of).filter(|text| !text.is_empty())
     }
@@ -86,7 +86,7 @@ impl Settings {
         }
     }
 
-    /// Takes a list of texts, also where it is written with commas.
+    /// Takes a list of texts, and splits comma-separated entries.
     pub(super) fn texts(&mut self, name: &str) -> Vec<String> {
         let mut texts = Vec::new();
         for item in self.list(name) {
@@ -144,13 +144,13 @@ impl Settings {
         }
     }
 
-    /// Takes all keys that are not switched off, also those without settings: `compress: {}`.
+    /// Takes all keys that are not switched off, including empty ones such as `compress: {}`.
     pub(super) fn switched_on(&mut self) -> Vec<(String, Value)> {
         let entries = std::mem::take(&mut self.entries).into_iter();
         entries.filter(|(_, value)| !value.is_null() && flag_of(value) != Some(false)).collect()
     }
 
-    /// A closing note for each key that is left, or that could not be read.
+    /// Returns a note that closes the route for each unread or unreadable key.
     pub(super) fn unknown(self, location: &str) -> Vec<Note> {
         let left = self.entries.iter().filter(|(_, value)| !value.is_null());
         let left = left.map(|(key, _)| Note::unknown(&format!("{location}, {key}")));

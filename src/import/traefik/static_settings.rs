@@ -1,4 +1,5 @@
-//! Reads Traefik's static configuration: its entry points, and what applies to all routers.
+//! Reads Traefik's static configuration: its entry points, and the settings that apply to all
+//! routers.
 //!
 //! Providers are read together with the containers, and not here.
 
@@ -36,16 +37,16 @@ const HARMLESS_IN_ENTRY_POINT: [&str; 6] =
 /// The static configuration of all sources together.
 #[derive(Debug, Default)]
 pub(super) struct StaticSettings {
-    /// By their names in lower case, because variables have no other case.
+    /// The entry points by lower-case name, because environment variables do not preserve case.
     pub(super) entry_points: BTreeMap<String, EntryPoint>,
-    /// The `serversTransport` of services that name none.
+    /// The default `serversTransport` of services.
     pub(super) transport: Option<Value>,
     /// The value of `--configFile`.
     file: Option<String>,
     unknown: Vec<Note>,
 }
 
-/// A port of Traefik, and what it does with the requests of its routers.
+/// A port of Traefik, with the settings that its routers inherit.
 #[derive(Clone, Debug, Default)]
 pub(super) struct EntryPoint {
     pub(super) source: String,
@@ -53,13 +54,13 @@ pub(super) struct EntryPoint {
     pub(super) is_udp: bool,
     pub(super) is_default: bool,
     pub(super) disables_access_log: bool,
-    /// Whether it believes the `X-Forwarded-Proto` of a proxy in front.
+    /// Whether the entry point trusts the `X-Forwarded-Proto` of a proxy in front.
     pub(super) trusts_proxies: bool,
-    /// The TLS settings of those routers that have none of their own.
+    /// The default TLS settings of the entry point's routers.
     pub(super) tls: Option<Tls>,
     pub(super) middlewares: Vec<String>,
     pub(super) redirection: Option<Redirection>,
-    /// Notes that each of its routers gets.
+    /// Notes that apply to every router at this entry point.
     pub(super) notes: Vec<Note>,
 }
 
@@ -70,16 +71,17 @@ pub(super) struct Redirection {
     pub(super) to: String,
     pub(super) scheme: String,
     pub(super) is_permanent: bool,
-    /// Without one, the redirection comes before all routers.
+    /// The redirection's priority among routers. Without a priority, it comes before all routers.
     pub(super) priority: Option<i64>,
 }
 
 impl StaticSettings {
     pub(super) fn add(&mut self, mut settings: Value, source: &str, all: &mut Translation) {
         if let Some(entries) = settings.as_object_mut() {
-            // People keep their YAML anchors below keys of this kind.
+            // By convention, such keys only hold YAML anchors.
             entries.retain(|key, _| !key.starts_with("x-") && !key.starts_with('.'));
         }
+
         let mut settings = Settings::of(settings);
         for (name, value) in settings.entries("entryPoints") {
             let name = name.to_ascii_lowercase();
@@ -88,6 +90,7 @@ impl StaticSettings {
             entry_point.source = format!("{location} of {source}");
             entry_point.read(Settings::of(value), &location, all);
         }
+
         if settings.is_set("certificatesResolvers") {
             let instead = "tradewind orchestrator --acme …, and tradewind certificate add HOST";
             let what = "certificatesResolvers: the orchestrator orders certificates";
@@ -97,6 +100,7 @@ impl StaticSettings {
             let what = "hostResolver: rules match the host of the request, and not its CNAME";
             all.note(source, Note::new(what, "add the aliases to match.hosts"));
         }
+
         self.transport = settings.take("serversTransport").or(self.transport.take());
         self.file = settings.text("configFile").or(self.file.take());
         settings.ignore(&HARMLESS);
@@ -117,7 +121,8 @@ impl StaticSettings {
 }
 
 impl EntryPoint {
-    /// Adds settings. If several sources define the entry point, the protection of all applies.
+    /// Merges settings into the entry point. If several sources define it, the protection from each
+    /// of them applies.
     fn read(&mut self, mut settings: Settings, location: &str, all: &mut Translation) {
         if let Some(address) = settings.text("address") {
             let (address, protocol) = address.split_once('/').unwrap_or((&address, "tcp"));
@@ -126,6 +131,7 @@ impl EntryPoint {
         }
         self.disables_access_log |= settings.access_logs() == Some(false);
         self.is_default |= settings.flag("asDefault");
+
         for key in ["forwardedHeaders", "proxyProtocol"] {
             let Some(mut proxies) = settings.section(key) else { continue };
             let has_networks = proxies.is_set("trustedIPs");
@@ -135,9 +141,11 @@ impl EntryPoint {
                 let instead = "see docs/guides/access-rules.md#client-addresses";
                 all.note(&self.source, Note::advice(what, instead));
             }
+
             proxies.ignore(&["connection", "notAppendXForwardedFor", "addXForwardedSchemeHeaders"]);
             self.notes.extend(proxies.unknown(&format!("{location}, {key}")));
         }
+
         if let Some(http) = settings.section("http") {
             self.read_http(http, &format!("{location}, http"));
         }
@@ -151,6 +159,7 @@ impl EntryPoint {
                 self.middlewares.push(middleware);
             }
         }
+
         if let Some(settings) = http.section("tls") {
             let mut tls = Tls::read(settings, &format!("{location}.tls"), &mut self.notes);
             let earlier = self.tls.take().and_then(|earlier| earlier.options);
@@ -162,6 +171,7 @@ impl EntryPoint {
             tls.options = tls.options.or(earlier);
             self.tls = Some(tls);
         }
+
         if let Some(mut redirections) = http.section("redirections") {
             let location = format!("{location}.redirections");
             if let Some(mut settings) = redirections.section("entryPoint") {
@@ -175,6 +185,7 @@ impl EntryPoint {
             }
             self.notes.extend(redirections.unknown(&location));
         }
+
         for (key, value) in http.pairs("encodedCharacters") {
             if !value.eq_ignore_ascii_case("true") {
                 let what = format!("{location}.encodedCharacters, {key}: rules accept such paths");
@@ -187,6 +198,7 @@ impl EntryPoint {
             let instead = "list the headers that the target trusts in requestHeaders.remove";
             self.notes.push(Note::closing(what, instead));
         }
+
         // Protection applies to every spelling of a path, and nodes limit the size of headers.
         http.ignore(&["sanitizePath", "encodeQuerySemicolons", "maxHeaderBytes"]);
         self.notes.extend(http.unknown(location));

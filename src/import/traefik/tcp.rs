@@ -1,5 +1,5 @@
-//! Rewrites the TCP routers, with their services and middlewares, in the terms of `http`, so that
-//! they are translated in the same way.
+//! Rewrites TCP routers, services and middlewares as their `http` counterparts, so that the same
+//! code translates both.
 
 use serde_json::{Map, Value, json};
 use tradewind_model::rule::passthrough::Carried;
@@ -9,18 +9,20 @@ use super::settings::Settings;
 use crate::missing::Missing;
 use crate::translation::Translation;
 
-/// Begins their names, because `tcp` and `http` may use the same ones.
+/// The prefix for the names of TCP definitions, because `tcp` and `http` may use the same names.
 pub(crate) const PREFIX: &str = "tcp/";
 /// The setting of a rewritten router that says whether it passes TLS through by server name.
 pub(super) const PASSES_BY_NAME: &str = "passesByName";
 
-/// The routers, middlewares, services and transports of a section `tcp`. Other routers get a note.
+/// Rewrites a `tcp` section as an `http` section. Routers that cannot be translated are left out
+/// with a note.
 pub(super) fn as_http(mut tcp: Settings, source: &str, all: &mut Translation) -> Settings {
     let mut rewritten = |key: &str, rewrite: &mut dyn FnMut(&str, Value) -> Option<Value>| {
         let one =
             |(name, it): (String, Value)| Some((format!("{PREFIX}{name}"), rewrite(&name, it)?));
         tcp.entries(key).into_iter().filter_map(one).collect::<Map<_, _>>()
     };
+
     let routers = rewritten("routers", &mut |name, settings| {
         let translated = router(settings, !all.choices.mapped_entry_points.is_empty());
         if translated.is_none() {
@@ -31,6 +33,7 @@ pub(super) fn as_http(mut tcp: Settings, source: &str, all: &mut Translation) ->
     let middlewares = rewritten("middlewares", &mut |_, settings| Some(settings));
     let services = rewritten("services", &mut |_, settings| Some(service(settings)));
     let transports = rewritten("serversTransports", &mut |_, settings| Some(transport(settings)));
+
     Settings::of(json!({
         "routers": routers,
         "middlewares": middlewares,
@@ -39,17 +42,20 @@ pub(super) fn as_http(mut tcp: Settings, source: &str, all: &mut Translation) ->
     }))
 }
 
-/// What the connections of a router are; none if no rule can select them.
+/// Determines the kind of connections that a TCP router forwards. Returns `None` if rules cannot
+/// express its matchers.
 fn carried(rule: &str, tls: Option<&mut Settings>) -> Option<Carried> {
     let is_server_name = |it: &Matcher| it.name == "HostSNI" && !it.is_negated;
     let is_name = |it: &Matcher| is_server_name(it) && !it.arguments.iter().any(|host| host == "*");
     let is_known = |it: &Matcher| {
         is_name(it) || is_server_name(it) && it.arguments == ["*"] || it.name == "ClientIP"
     };
+
     let alternatives = conjunctions(rule).ok()?;
     if !alternatives.iter().flatten().all(is_known) {
         return None;
     }
+
     match tls.map(|tls| tls.flag("passthrough")) {
         Some(false) => Some(Carried::TerminatedTls),
         Some(true) if alternatives.iter().all(|all| all.iter().any(is_name)) => Some(Carried::Tls),
@@ -57,15 +63,18 @@ fn carried(rule: &str, tls: Option<&mut Settings>) -> Option<Carried> {
     }
 }
 
-/// None if it cannot be translated. Only passthrough by server name needs no mapped entry point.
+/// Rewrites a TCP router, or returns `None` if it cannot be translated. Except for passthrough by
+/// server name, a TCP router needs a mapped entry point.
 fn router(settings: Value, has_mapping: bool) -> Option<Value> {
     let mut settings = Settings::of(settings);
     let rule = settings.text("rule")?;
     let mut tls = settings.section("tls");
     let carried = carried(&rule, tls.as_mut()).filter(|it| has_mapping || !it.is_tcp())?;
+
     let service = settings.text("service").map(|name| format!("{PREFIX}{name}"));
     let middlewares = settings.texts("middlewares").into_iter().map(|it| format!("{PREFIX}{it}"));
     let middlewares = Vec::from_iter(middlewares);
+
     let mut router = Value::Object(settings.switched_on().into_iter().collect());
     let rule = rule.replace("\"*\"", "`*`").replace("HostSNI(`*`)", "PathPrefix(`/`)");
     router["rule"] = json!(rule.replace("HostSNI", "Host"));
@@ -76,14 +85,17 @@ fn router(settings: Value, has_mapping: bool) -> Option<Value> {
         Carried::TerminatedTls => router["tls"] = tls?.switched_on().into_iter().collect(),
         Carried::Tcp => {}
     }
+
     Some(router)
 }
 
-/// Nodes always use TCP keepalive, and pass the end of each direction on.
+/// Rewrites a TCP transport. `dialKeepAlive` and `terminationDelay` are dropped, because nodes
+/// always use TCP keepalive and forward half-closes.
 fn transport(settings: Value) -> Value {
     let mut settings = Settings::of(settings);
     settings.ignore(&["dialKeepAlive", "terminationDelay"]);
     let (timeout, header) = (settings.take("dialTimeout"), settings.take("proxyProtocol"));
+
     let mut transport = Value::Object(settings.switched_on().into_iter().collect());
     if let Some(timeout) = timeout {
         transport["forwardingTimeouts"] = json!({ "dialTimeout": timeout });
@@ -94,13 +106,15 @@ fn transport(settings: Value) -> Value {
     transport
 }
 
-/// Its addresses become URLs, and the names of further services and of transports get the prefix.
+/// Rewrites a TCP service. Addresses become URLs, and references to services and transports get
+/// `PREFIX`.
 fn service(settings: Value) -> Value {
     let Value::Object(entries) = settings else {
         return settings
             .as_array()
             .map_or(settings.clone(), |it| it.iter().cloned().map(service).collect());
     };
+
     let rewritten =
         |(key, value): (String, Value)| match (&*key.to_ascii_lowercase(), value.as_str()) {
             ("address" | "url", Some(text)) => {

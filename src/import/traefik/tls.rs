@@ -5,7 +5,7 @@ use super::settings::Settings;
 use crate::client_check::ClientCheck;
 use crate::missing::{Missing, Note};
 
-/// Options that choose protocols and ciphers, and say nothing about who the client is.
+/// TLS options that choose protocols and ciphers, and do not authenticate clients.
 const HARMLESS_OPTIONS: [&str; 8] = [
     "minVersion",
     "maxVersion",
@@ -17,10 +17,10 @@ const HARMLESS_OPTIONS: [&str; 8] = [
     "preferServerCipherSuites",
 ];
 
-/// `tls` of a router or of an entry point.
+/// The `tls` section of a router or an entry point.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Tls {
-    /// The name of its TLS options, unless they are the default ones.
+    /// The name of the TLS options, or `None` for the default options.
     pub(super) options: Option<String>,
     pub(super) has_resolver: bool,
 }
@@ -37,8 +37,8 @@ impl Tls {
     }
 }
 
-/// The client certificates that a router of `provider` requires with these TLS options, or else with
-/// the default ones. Adds the notes about the options.
+/// Returns the client certificate check that the TLS options `name` require, and adds their notes
+/// to `notes`. `name` is resolved in `provider`, and `None` means the default options.
 pub(super) fn read_options(
     name: Option<&str>,
     provider: &str,
@@ -58,6 +58,7 @@ pub(super) fn read_options(
     let check = settings.section("clientAuth").and_then(|client_auth| {
         client_check(client_auth, &format!("{location}, clientAuth"), configuration, notes)
     });
+
     if HARMLESS_OPTIONS.map(|key| settings.is_set(key)).contains(&true) {
         let what = format!("{location}: nodes choose versions and ciphers of TLS themselves");
         notes.push(Note::advice(what, "see docs/guides/https.md"));
@@ -75,6 +76,7 @@ fn client_check(
     let files = settings.texts("caFiles");
     let kind = settings.text("clientAuthType");
     notes.extend(settings.unknown(location));
+
     let is_optional = match kind.as_deref() {
         None if files.is_empty() => return None,
         Some("NoClientCert") => return None,
@@ -88,6 +90,7 @@ fn client_check(
             return None;
         }
     };
+
     // An entry is the path of a file, or its content.
     let text = |file: &String| configuration.ca_files.get(file).unwrap_or(file).clone();
     let Some(mut check) = ClientCheck::trusting(&Vec::from_iter(files.iter().map(text))) else {
@@ -97,12 +100,13 @@ fn client_check(
         notes.push(Note { closes: !is_optional, ..Note::new(what, instead) });
         return None;
     };
+
     check.is_optional = is_optional;
     Some(check)
 }
 
 impl Configuration {
-    /// Reads the files that TLS options name as CAs of clients.
+    /// Loads the client CA files that TLS options refer to.
     pub(crate) fn read_ca_files(&mut self, read: impl Fn(&str) -> Option<String>) {
         let options = self.tls_options.0.values().flatten();
         let sections =

@@ -20,15 +20,16 @@ use tradewind_platform::http_client::dialer::Dialer;
 use super::connection::{OPTIONS, TIMEOUT};
 use super::exec_plugin::{Credential, ExecPlugin};
 
-/// A server, and how to authenticate there.
+/// A client for one JSON API server, with its credentials.
 #[derive(Clone)]
 pub(crate) struct Api {
     client: HttpClient,
-    /// A token, read anew for each request: Kubernetes replaces those of service accounts.
+    /// The bearer token. It is read again for each request, because Kubernetes rotates service
+    /// account tokens.
     token: Token,
     /// Further headers of every request, such as those for impersonation.
     pub(super) headers: HeaderMap,
-    /// The URL before each path. It has a path itself for clusters behind a common server.
+    /// The base URL of all requests. It includes a path if several clusters are behind one server.
     base: String,
     /// Whether Kubernetes is asked to send only the metadata of objects.
     omits_content: bool,
@@ -41,23 +42,24 @@ pub(super) enum Token {
     None,
     Text(String),
     File(PathBuf),
-    /// A program prints it, or prints a client certificate instead.
+    /// An `exec` plugin provides a token or a client certificate.
     Plugin(Arc<ExecPlugin>),
 }
 
-/// A request that was not answered, or refused.
+/// The error for a request that was refused or received no response.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Refused {
-    /// None where no answer came.
+    /// The status of the error response, if there was one.
     pub(crate) status: Option<StatusCode>,
     pub(crate) why: String,
-    /// No request was sent, because the kubeconfig's `exec` plugin gave no credential.
+    /// Whether the request was never sent, because the kubeconfig's `exec` plugin provided no
+    /// credential.
     pub(super) is_of_plugin: bool,
     /// How long the server asks clients to wait.
     pub(super) retry_after: Option<Duration>,
 }
 
-/// How both servers describe an error.
+/// The body of an error response from Docker or Kubernetes.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct ErrorBody {
@@ -77,12 +79,11 @@ impl Api {
         Api { omits_content: true, ..self.clone() }
     }
 
-    /// GET a document.
     pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Refused> {
         self.json(Method::GET, path, None).await
     }
 
-    /// Changes a part of an object: a merge patch (RFC 7396).
+    /// Updates an object with a JSON merge patch (RFC 7396).
     pub(crate) async fn patch(&self, path: &str, change: &Value) -> Result<Value, Refused> {
         self.json(Method::PATCH, path, Some(change)).await
     }
@@ -92,13 +93,12 @@ impl Api {
         self.patch(&format!("{path}{APPLY}"), object).await.map(drop)
     }
 
-    /// Deletes an object, unless another one has taken its name.
+    /// Deletes an object, unless it has been replaced by an object with a different `uid`.
     pub(super) async fn delete(&self, path: &str, uid: &str) -> Result<Value, Refused> {
         let options = serde_json::json!({ "preconditions": { "uid": uid } });
         self.json(Method::DELETE, path, Some(&options)).await
     }
 
-    /// Creates an object.
     pub(super) async fn post(&self, path: &str, object: &Value) -> Result<Value, Refused> {
         self.json(Method::POST, path, Some(object)).await
     }
@@ -114,13 +114,13 @@ impl Api {
         serde_json::from_slice(&bytes).map_err(lost(path))
     }
 
-    /// Follows documents as the server writes them, one on each line.
+    /// Opens a stream of newline-delimited JSON documents.
     pub(super) async fn lines(&self, path: &str) -> Result<Lines, Refused> {
         Ok(Lines { body: self.send(Method::GET, path, None).await?, read: BytesMut::new() })
     }
 
-    /// Returns the body of a successful response. After a 401, it tries a new credential of the
-    /// plugin.
+    /// Sends a request, and returns the body of a successful response. With an `exec` plugin, a 401
+    /// is retried once with a fresh credential.
     async fn send(
         &self,
         method: Method,
@@ -132,6 +132,7 @@ impl Api {
             let token = self.token.read().map_err(lost(path))?;
             return exchange(&self.client, request, token.as_deref(), path).await;
         };
+
         let first = plugin.credential(None).await.map_err(Refused::by_plugin)?;
         match self.send_as(&first, request.clone(), path).await {
             Err(refused) if refused.status == Some(StatusCode::UNAUTHORIZED) => {
@@ -172,6 +173,7 @@ impl Api {
         } else {
             "application/json"
         };
+
         let mut request = Request::builder()
             .method(method)
             .uri(format!("{}{path}", self.base))
@@ -179,6 +181,7 @@ impl Api {
         if body.is_some() {
             request = request.header(CONTENT_TYPE, content_type);
         }
+
         let bytes = body.map_or_else(Bytes::new, |body| Bytes::from(body.to_string()));
         let mut request = request.body(bytes).map_err(lost(path))?;
         request.headers_mut().extend(self.headers.clone());
@@ -196,10 +199,12 @@ async fn exchange(
         let value = HeaderValue::try_from(format!("Bearer {token}")).map_err(lost(path))?;
         request.headers_mut().insert(AUTHORIZATION, value);
     }
+
     let (head, body) = client.send(request).await.map_err(lost(path))?.into_parts();
     if head.status.is_success() {
         return Ok(body);
     }
+
     // The status is reported even if the body with the message cannot be read.
     let refused =
         refusal(path, head.status, &read(body, MAX_ERROR_BYTES).await.unwrap_or_default());
@@ -213,12 +218,12 @@ async fn read(body: Incoming, max_bytes: usize) -> Result<Bytes, BoxError> {
 }
 
 fn lost<E: std::fmt::Display>(path: &str) -> impl Fn(E) -> Refused {
-    // An encoded query can be so long that it hides the cause.
+    // The query is left out, because it can be so long that it hides the cause of the error.
     let path = path.split_once('?').map_or(path, |(path, _)| path);
     move |error| Refused::lost(format!("{path}: {error}"))
 }
 
-/// The error for a response that is no success, with the message in its body.
+/// Builds the error for an unsuccessful response, using the message in its body.
 fn refusal(path: &str, status: StatusCode, body: &[u8]) -> Refused {
     let ErrorBody { message, .. } = serde_json::from_slice(body).unwrap_or_default();
     Refused { status: Some(status), ..Refused::lost(format!("{path}: {status}: {message}")) }
@@ -253,14 +258,14 @@ impl Refused {
     }
 }
 
-/// Documents that arrive one after another.
+/// A stream of newline-delimited JSON documents.
 pub(super) struct Lines {
     body: Incoming,
     read: BytesMut,
 }
 
 impl Lines {
-    /// The next one; none when the server has ended. Nothing is lost where this is dropped before.
+    /// Returns the next document, or `None` at the end of the stream. This method is cancel safe.
     pub(super) async fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Refused> {
         loop {
             if let Some(end) = memchr::memchr(b'\n', &self.read) {
@@ -271,6 +276,7 @@ impl Lines {
                 let read = serde_json::from_slice(&line);
                 return read.map(Some).map_err(|error| Refused::lost(error.to_string()));
             }
+
             if self.read.len() > MAX_DOCUMENT_BYTES {
                 return Err(Refused::lost("a line is too long"));
             }
@@ -285,12 +291,12 @@ impl Lines {
     }
 }
 
-/// The largest document: a list of all objects of a kind.
+/// The size limit of a document, which must fit the list of all objects of one kind.
 const MAX_DOCUMENT_BYTES: usize = 256 << 20;
 
 /// The query of a server-side apply.
 const APPLY: &str = "?fieldManager=tradewind&force=true";
-/// The largest error that is read.
+/// The size limit for the body of an error response.
 const MAX_ERROR_BYTES: usize = 64 << 10;
 
 #[cfg(test)]

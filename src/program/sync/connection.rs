@@ -10,14 +10,15 @@ use tradewind_platform::tls::client::{self, Trust};
 
 use crate::console::failure::Failure;
 
-/// How long an answer may take.
+/// How long a response may take.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
-/// Each kind of object has a watch, which opens again on the same connection.
+/// The options of the HTTP client. Many idle connections are kept, because each kind of object has
+/// a watch that reuses its connection when it restarts.
 pub(super) const OPTIONS: Options =
     Options { timeout: TIMEOUT, idle_connections: 32, follows_redirects: false };
 
-/// Trusts only this CA, or the public CAs without one. `certificate` is a chain and its key, as
-/// PEM.
+/// Builds the TLS configuration for an API server. It trusts only `server_ca` if given, and
+/// otherwise the public CAs. `certificate` is the client's chain and key, as PEM.
 pub(super) fn tls(
     server_ca: Option<&[u8]>,
     certificate: Option<(Vec<u8>, Vec<u8>)>,
@@ -27,15 +28,18 @@ pub(super) fn tls(
             "the certificates for the API server cannot be used: {error}"
         ))
     };
+
     let trust = server_ca.map_or(Ok(Trust::Public), |pem| {
         Trust::from_pem(&[("certificate-authority".into(), pem.to_vec())])
     });
     let trust = trust.map_err(|error| wrong(&error))?;
+
     let identity = certificate.map(|(chain, key)| {
         CertificateFiles::of_entries([("client-certificate", chain), ("client-key", key)])
             .client_key()
     });
     let identity =
         identity.transpose().map_err(|why| wrong(&format!("client-certificate {why}")))?;
+
     client::config(trust, identity).map(Arc::new).map_err(|error| wrong(&error))
 }

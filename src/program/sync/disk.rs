@@ -45,12 +45,13 @@ fn configuration_files(directory: &Path) -> io::Result<Vec<PathBuf>> {
             files.push(path);
         }
     }
+
     files.sort();
     Ok(files)
 }
 
-/// The same with subdirectories, which Traefik's file provider reads too. Links to directories are
-/// not followed.
+/// Lists the YAML, TOML and JSON files below a directory recursively, as Traefik's file provider
+/// does. Links to directories are not followed.
 pub(crate) fn files_below(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = configuration_files(directory)?;
     for entry in std::fs::read_dir(directory)? {

@@ -19,13 +19,13 @@ use tradewind_platform::http_client::dialer::Dialer;
 
 use super::connection;
 
-/// The `exec` section of a user.
+/// The `exec` section of a user in a kubeconfig.
 #[derive(Clone, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct ExecSettings {
     api_version: String,
     command: String,
-    /// YAML turns some of them into numbers.
+    /// The plugin's arguments. They are not strings, because YAML parses some arguments as numbers.
     args: Vec<Value>,
     env: Vec<Variable>,
     install_hint: String,
@@ -39,7 +39,7 @@ struct Variable {
     value: Value,
 }
 
-/// What the program prints.
+/// The JSON document that a plugin prints.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct ExecCredential {
@@ -57,35 +57,37 @@ struct Printed {
     expiration_timestamp: Option<String>,
 }
 
-/// A program, and the credential that it printed last.
+/// Runs a credential plugin, and caches its latest result.
 pub(super) struct ExecPlugin {
     command: PathBuf,
     settings: ExecSettings,
     /// The ExecCredential object that the program gets in `KUBERNETES_EXEC_INFO`.
     request: Value,
-    /// The way to the API server and its CA, for connections with a client certificate.
+    /// The dialer for the API server. It is used with `server_ca` if the plugin returns a client
+    /// certificate.
     dialer: Dialer,
     server_ca: Option<Vec<u8>>,
     /// Locked while the program runs, so that concurrent requests start it only once.
     last_run: Mutex<Option<Run>>,
 }
 
-/// What a plugin has printed.
+/// A token or client certificate from a plugin.
 pub(super) struct Credential {
     pub(super) token: Option<String>,
-    /// The connections with the client certificate, if there is one.
+    /// An HTTP client that presents the client certificate, if there is one.
     pub(super) client: Option<HttpClient>,
     expires: Option<SystemTime>,
 }
 
 struct Run {
     result: Result<Arc<Credential>, String>,
-    /// Until then, a failure or a 401 does not start the program again.
+    /// Until this time, the plugin is not run again after a failure or a 401.
     paused_until: Instant,
 }
 
 impl ExecPlugin {
-    /// `folder` is that of the kubeconfig, and `cluster` is what `provideClusterInfo` passes on.
+    /// Validates the settings of a plugin. `folder` is the directory of the kubeconfig. `cluster`
+    /// is passed to the plugin if `provideClusterInfo` is set.
     pub(super) fn new(
         settings: ExecSettings,
         folder: &Path,
@@ -103,6 +105,7 @@ impl ExecPlugin {
         if settings.interactive_mode == "Always" {
             return Err("exec.interactiveMode is Always, but sync has no terminal".to_owned());
         }
+
         let mut request = json!({
             "apiVersion": settings.api_version,
             "kind": "ExecCredential",
@@ -111,13 +114,14 @@ impl ExecPlugin {
         if settings.provide_cluster_info {
             request["spec"]["cluster"] = cluster;
         }
+
         // A name without a slash is looked up in PATH.
         let command = if command.contains('/') { folder.join(command) } else { command.into() };
         Ok(ExecPlugin { command, settings, request, dialer, server_ca, last_run: Mutex::new(None) })
     }
 
-    /// A credential that has not expired. `refused` is one that the server has just answered with
-    /// 401.
+    /// Returns the cached credential, or runs the plugin if a new one is needed. `refused` is a
+    /// credential that the server has just rejected with 401.
     pub(super) async fn credential(
         &self,
         refused: Option<&Arc<Credential>>,
@@ -134,9 +138,11 @@ impl ExecPlugin {
                 return result.clone();
             }
         }
+
         let result = self.run().await.map(Arc::new);
         let result =
             result.map_err(|why| format!("the exec plugin {}: {why}", self.command.display()));
+
         let pause = if refused.is_some() || result.is_err() { RERUN_PAUSE } else { Duration::ZERO };
         *last_run = Some(Run { result: result.clone(), paused_until: Instant::now() + pause });
         result
@@ -150,7 +156,7 @@ impl ExecPlugin {
             .env("KUBERNETES_EXEC_INFO", self.request.to_string())
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
-            // Plugins explain their failures there, and show the URL for a sign-in.
+            // Plugins print their errors and sign-in URLs to stderr.
             .stderr(Stdio::inherit())
             .kill_on_drop(true)
             .spawn()
@@ -158,12 +164,14 @@ impl ExecPlugin {
                 let hint = &self.settings.install_hint;
                 format!("it cannot be started: {error}. {hint}").trim_end().to_owned()
             })?;
+
         let output = tokio::time::timeout(RUN_TIMEOUT, child.wait_with_output()).await;
         let output = output.map_err(|_| "it did not finish in time")?;
         let output = output.map_err(|error| error.to_string())?;
         if !output.status.success() {
             return Err(format!("it failed ({})", output.status));
         }
+
         self.parse(&output.stdout)
     }
 
@@ -173,6 +181,7 @@ impl ExecPlugin {
         if printed.kind != "ExecCredential" || printed.api_version != *version {
             return Err(format!("it printed no ExecCredential of the version {version}"));
         }
+
         let given = |text: Option<String>| text.filter(|text| !text.is_empty());
         let (status, dialer) = (printed.status, self.dialer.clone());
         let token = given(status.token);
@@ -186,6 +195,7 @@ impl ExecPlugin {
             }
             _ => return Err("it printed neither a token nor a certificate with a key".to_owned()),
         };
+
         let expires = given(status.expiration_timestamp).map(|time| {
             let time = time.parse::<prost_types::Timestamp>().ok();
             let time = time.and_then(|time| SystemTime::try_from(time).ok());
@@ -199,5 +209,6 @@ const API_VERSIONS: [&str; 2] =
     ["client.authentication.k8s.io/v1", "client.authentication.k8s.io/v1beta1"];
 /// How long a plugin may run. It usually calls an identity provider.
 const RUN_TIMEOUT: Duration = Duration::from_secs(60);
-/// Keeps the retries of all watches from calling the identity provider many times a second.
+/// The pause before a plugin runs again after a failure or a 401. Without it, retrying watches
+/// would call the identity provider many times a second.
 const RERUN_PAUSE: Duration = Duration::from_secs(5);

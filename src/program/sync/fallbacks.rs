@@ -1,4 +1,4 @@
-//! What `sync` writes in place of the rules that its token does not allow, or whose port is refused.
+//! Chooses fallbacks for rules that the token of `sync` does not allow, or whose port is refused.
 //!
 //! Leaving such a rule out is not enough, because its former version or a more general rule would
 //! serve its requests. Invariant: no write opens requests that the source protects, and none deletes
@@ -28,14 +28,14 @@ use tradewind_rules::wire::protection::{has_passthrough, has_tcp};
 
 use crate::console::client::{Stored, Write};
 
-/// What the token is known not to allow, with the orchestrator's reasons.
+/// The writes and hosts that the orchestrator has denied, each with its reason.
 #[derive(Default)]
 pub(super) struct Denied {
     pub(super) writes: BTreeMap<(RuleId, Option<Bytes>), String>,
     pub(super) hosts: BTreeMap<HostPattern, String>,
 }
 
-/// Why a rule differs from its source, and how.
+/// Why a rule could not be written as translated, and which fallback is used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Refusal {
     why: String,
@@ -56,20 +56,20 @@ pub(super) struct Plan {
     pub(super) refused: BTreeMap<RuleId, Refusal>,
 }
 
-/// One write, and what becomes of it.
+/// A planned write, with the stored version of its rule and any refusal.
 struct Change<'a> {
     write: Write,
     former: Option<&'a Bytes>,
     refusal: Option<Refusal>,
 }
 
-/// The hosts for which a rule is missing, each with the id of that rule.
+/// The hosts that lack a rule because it was refused, each with the id of that rule.
 #[derive(Default)]
 struct Gaps {
-    /// The token has no right to them.
+    /// Hosts that the token does not allow.
     denied: Vec<(RuleId, HostPattern)>,
-    /// A site or a protecting route is missing, though other routes can be written. No patterns
-    /// means all hosts.
+    /// Hosts that lack a site or a protecting route, although their other routes can be written. An
+    /// empty list of patterns means all hosts.
     unguarded: Vec<(RuleId, Ports, Vec<HostPattern>)>,
 }
 
@@ -82,7 +82,7 @@ impl Refusal {
         self.fallback == Fallback::Absent
     }
 
-    /// Whether the rule works as its source says for some of its hosts.
+    /// Whether the rule was written as translated, but only for some of its hosts.
     pub(super) fn is_partial(&self) -> bool {
         self.fallback == Fallback::Narrowed
     }
@@ -101,7 +101,8 @@ impl fmt::Display for Refusal {
 }
 
 impl Denied {
-    /// The writes that come closest to the wanted ones. `is_due` selects those that may be made now.
+    /// Plans the allowed writes that come closest to `wanted`. `is_due` selects the rules that may
+    /// be changed now.
     pub(super) fn plan(
         &self,
         wanted: Vec<Write>,
@@ -115,17 +116,20 @@ impl Denied {
             Change { write, former, refusal: None }
         };
         let mut changes: Vec<Change<'_>> = wanted.into_iter().map(change).collect();
+
         if !self.writes.is_empty() {
             let mut gaps = Gaps::default();
             changes.iter_mut().for_each(|change| self.replace(change, &mut gaps));
             changes.iter_mut().for_each(|change| gaps.guard(change));
         }
+
         for change in &mut changes {
             if !is_due(change.write.data.as_ref().or(change.former)) {
                 change.keep(String::new());
             }
         }
         keep_used(&mut changes);
+
         let mut plan = Plan { writes: Vec::new(), refused: BTreeMap::new() };
         for mut change in changes {
             if change.is_needed()
@@ -133,6 +137,7 @@ impl Denied {
             {
                 change.keep(why);
             }
+
             if let Some(refusal) = change.refusal.clone() {
                 plan.refused.insert(change.write.id.clone(), refusal);
             }
@@ -140,6 +145,7 @@ impl Denied {
                 plan.writes.push(change.write);
             }
         }
+
         plan
     }
 
@@ -147,7 +153,7 @@ impl Denied {
         self.writes.get(&(id.clone(), data.cloned())).cloned()
     }
 
-    /// Replaces a write that is denied.
+    /// Replaces a denied write by a fallback, and records the affected hosts in `gaps`.
     fn replace(&self, change: &mut Change<'_>, gaps: &mut Gaps) {
         let id = change.write.id.clone();
         let why = self.why(&id, change.write.data.as_ref());
@@ -157,15 +163,18 @@ impl Denied {
             }
             return;
         };
+
         let (denied, allowed): (Vec<_>, Vec<_>) =
             rule.hosts.iter().cloned().partition(|host| self.hosts.contains_key(host));
         let of_host = |host: &HostPattern| format!("host {}: {}", host.normal(), self.hosts[host]);
         let Some(why) = denied.first().map(of_host).or(why) else { return };
+
         gaps.denied.extend(denied.iter().map(|host| (id.clone(), host.clone())));
         let is_site = matches!(rule.action, Action::Site);
         if is_site && (rule.hosts.is_empty() || rule.protects() && !denied.is_empty()) {
             gaps.unguarded.push((id.clone(), Ports::of(&rule), denied));
         }
+
         let can_stay = change.former_rule().is_some_and(|former| protects_alike(&former, &rule));
         if allowed.is_empty() {
             return if can_stay {
@@ -174,16 +183,21 @@ impl Denied {
                 change.set(None, Fallback::Absent, why)
             };
         }
+
+        // The best fallback is the same rule for the allowed hosts only.
         let is_allowed = |data: &Bytes| self.why(&id, Some(data)).is_none();
         let narrowed = with_hosts(&id, &data, &allowed).unwrap_or(data);
         if allowed.len() < rule.hosts.len() && is_allowed(&narrowed) {
             return change.set(Some(narrowed), Fallback::Narrowed, why);
         }
+
+        // Otherwise a route is closed, unless its former version protects it equally well.
         let closed =
             closed(&id, &narrowed).filter(|data| !is_site && !can_stay && is_allowed(data));
         if closed.is_some() {
             return change.set(closed, Fallback::Closed, why);
         }
+
         if is_site || rule.protects() && !can_stay {
             gaps.unguarded.push((id, Ports::of(&rule), allowed));
         }
@@ -197,8 +211,12 @@ impl Gaps {
         if !change.is_needed() {
             return;
         }
+
         let (former, new) = (change.former_rule(), change.new_rule());
         let needs = |id: &RuleId| format!("it depends on rule {id}, which was refused");
+
+        // A stored site or protecting route stays, because the refused rule may be meant to replace
+        // it.
         if let Some(former) = &former
             && (former.protects() || matches!(former.action, Action::Site))
             && !new.as_ref().is_some_and(|new| matches_alike(former, new))
@@ -206,6 +224,8 @@ impl Gaps {
         {
             return change.keep(needs(id));
         }
+
+        // A route must not be served without the protection of the refused rule.
         let Some(new) = new.filter(|new| !matches!(new.action, Action::Site)) else { return };
         let Some(id) = self.unguarded_for(&new) else { return };
         let can_stay = former.is_some_and(|former| protects_alike(&former, &new));
@@ -253,14 +273,14 @@ impl Change<'_> {
         route_or_site(self.write.data.as_ref()?)
     }
 
-    /// The former version of a route that stays although its source has changed.
+    /// Returns the stored route if it remains in force although its source has changed.
     fn outdated_route(&self) -> Option<Rule> {
         self.refusal.as_ref().filter(|refusal| refusal.fallback == Fallback::Unchanged)?;
         self.former_rule()
     }
 }
 
-/// Keeps the auth services and then the pools that outdated routes still use.
+/// Cancels the deletion of auth services and pools that outdated routes still use.
 fn keep_used(changes: &mut [Change<'_>]) {
     let routes: Vec<Rule> = changes.iter().filter_map(Change::outdated_route).collect();
     let filters = routes.iter().flat_map(|route| &route.filters);
@@ -272,6 +292,8 @@ fn keep_used(changes: &mut [Change<'_>]) {
             change.keep("a rule that was refused still uses this auth service".to_owned());
         }
     }
+
+    // The routes are collected again, because the auth services that were just kept use pools too.
     let routes: Vec<Rule> = changes.iter().filter_map(Change::outdated_route).collect();
     let used: BTreeSet<&str> =
         routes.iter().flat_map(Rule::pool_names).map(PoolName::as_str).collect();
@@ -284,14 +306,15 @@ fn keep_used(changes: &mut [Change<'_>]) {
     }
 }
 
-/// The pool of a service that is gone. Its IP addresses may be given to other pods or containers, so
-/// only targets with a DNS name stay.
+/// Removes the targets with IP addresses from the pool of a deleted service, because other pods or
+/// containers may reuse these addresses. Targets with DNS names stay.
 pub(super) fn without_addresses(id: &RuleId, pool: &Bytes) -> Option<ParsedRule> {
     let has_name = |target: &Value| {
         let url = target["url"].as_str().and_then(|url| url.parse::<http::Uri>().ok());
         let host = url.as_ref().and_then(http::Uri::host);
         host.is_some_and(|host| without_brackets(host).parse::<IpAddr>().is_err())
     };
+
     edited(id, pool, |data| {
         if let Some(Value::Array(targets)) = data.get_mut("targets") {
             targets.retain(has_name);
@@ -304,7 +327,7 @@ fn with_hosts(id: &RuleId, data: &Bytes, hosts: &[HostPattern]) -> Option<Bytes>
     edited(id, data, |data| data["match"]["hosts"] = json!(hosts)).map(|rule| rule.data)
 }
 
-/// A rule or site that takes the same requests, and refuses them.
+/// Returns the closed form of a rule or site, which matches the same requests and refuses them.
 pub(super) fn closed(id: &RuleId, data: &Bytes) -> Option<Bytes> {
     let takes_connections = has_passthrough(data) || has_tcp(data);
     let close = |data: &mut Value| {
@@ -319,6 +342,7 @@ pub(super) fn closed(id: &RuleId, data: &Bytes) -> Option<Bytes> {
             data["respond"] = json!({ "status": 403 });
         }
     };
+
     edited(id, data, close).map(|rule| rule.data)
 }
 
@@ -342,7 +366,7 @@ fn matches_alike(one: &Rule, other: &Rule) -> bool {
         && port_of(one) == port_of(other)
 }
 
-/// Whether two rules take the same requests, and let the same clients in.
+/// Whether two rules match the same requests and have the same protecting filters.
 fn protects_alike(one: &Rule, other: &Rule) -> bool {
     let protects = |filter: &&Filter| filter.parts().0.protects();
     matches_alike(one, other)

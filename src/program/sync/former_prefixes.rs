@@ -1,8 +1,8 @@
 //! Removes the rules that this source has left under another prefix.
 //!
-//! They are older and so take precedence, but nobody updates their targets. One source may also have
-//! several prefixes on purpose, such as one for each ingress class. Invariant: a prefix is removed
-//! only if it is older than this one, and if this one has all of its routes.
+//! Such rules are older and therefore take precedence, but their targets are no longer updated. One
+//! source may also have several prefixes on purpose, such as one for each ingress class. Invariant:
+//! a prefix is removed only if the current prefix is newer and has all of its routes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,20 +18,22 @@ use super::prefix::SharedPrefix;
 use crate::console::client::{Stored, Write};
 use crate::console::failure::Failure;
 
-/// Long enough for this prefix to upload its certificates, in most clusters.
+/// The pause after the first round. In most clusters, it is long enough for the current prefix to
+/// upload its certificates.
 const FIRST_PAUSE: Duration = Duration::from_secs(3);
-/// Longer than a replica with the former prefix takes to write its rules again.
+/// The pause between later rounds. It is longer than a replica with the former prefix needs to
+/// write its rules again.
 const CHECK_INTERVAL: Duration = Duration::from_secs(40);
 
-/// An older prefix of this source that has some of the same routes.
+/// An older prefix of this source that shares routes with the current prefix.
 pub(super) struct FormerPrefix<'a> {
     pub(super) text: &'a str,
     pub(super) rules: Vec<&'a Stored>,
-    /// Whether this prefix has all of its routes.
+    /// Whether the current prefix has all routes of this former prefix.
     pub(super) is_replaced: bool,
 }
 
-/// Runs until no former prefix is left.
+/// Deletes the rules and certificates of former prefixes, and repeats until none is left.
 pub(super) async fn remove(prefix: SharedPrefix) {
     let mut known = BTreeSet::new();
     for round in 0_u64.. {
@@ -42,32 +44,38 @@ pub(super) async fn remove(prefix: SharedPrefix) {
                 known.insert(former.text.to_owned());
                 warnings.extend(former.delete(&prefix).await.err());
             }
-            // The first attempt fails if a replica is faster.
+
+            // The first attempt fails if another replica is faster, so its warnings are not
+            // reported.
             if round > 0 {
                 warnings.iter().for_each(|warning| tracing::warn!("{}", warning.cause));
                 prefix.health.warn(Activity::Moving, warnings);
             }
+
             for former in known.iter().filter(|text| found.iter().all(|it| it.text != *text)) {
                 if let Err(failure) = remove_uploads(former, &prefix).await {
                     tracing::warn!(why = failure.summary(), "the certificates of {former} stay");
                 }
             }
+
             if found.is_empty() && (known.is_empty() || round > 1) {
                 return;
             }
         }
+
         tokio::time::sleep(if round == 0 { FIRST_PAUSE } else { CHECK_INTERVAL }).await;
     }
 }
 
-/// Removes the certificates of a former prefix for the names that this one has, too. They would
-/// displace a renewed certificate that does not last as long.
+/// Removes a former prefix's certificates for names that the current prefix has uploaded too.
+/// Otherwise they would take precedence over a renewed certificate that expires sooner.
 async fn remove_uploads(former: &str, prefix: &SharedPrefix) -> Result<(), Failure> {
     let held = prefix.client.certificates().await?.uploads;
     let of = |text: &str| {
         let start = format!("{text}secret/");
         held.iter().filter(move |row| row.source.starts_with(&start))
     };
+
     let own: BTreeSet<&String> = of(&prefix.text).map(|row| &row.name).collect();
     for row in of(former).filter(|row| own.contains(&row.name)) {
         prefix.client.remove_uploads(&row.source, std::slice::from_ref(&row.name)).await?;
@@ -75,7 +83,8 @@ async fn remove_uploads(former: &str, prefix: &SharedPrefix) -> Result<(), Failu
     Ok(())
 }
 
-/// The `known` prefixes were found to be older before, even if they have been written again.
+/// Finds the former prefixes of the prefix `own`. Prefixes in `known` are treated as older, even if
+/// their rules have since been written again.
 pub(super) fn find<'a>(
     all: &'a [Stored],
     own: &str,
@@ -86,7 +95,8 @@ pub(super) fn find<'a>(
     let Some((_, own_mark)) = marks.iter().find(|(text, _)| *text == own) else {
         return Vec::new();
     };
-    // One prefix can begin with another.
+
+    // One prefix can begin with another, so a rule belongs to the longest prefix that matches.
     let rules_of = |text: &str| -> Vec<&Stored> {
         let is_inner =
             |id: &str| marks.iter().any(|(it, _)| it.len() > text.len() && id.starts_with(it));
@@ -94,6 +104,7 @@ pub(super) fn find<'a>(
             .filter(|it| it.id.starts_with(text) && !is_inner(&it.id) && !is_drain_rule_id(&it.id))
             .collect()
     };
+
     let mut found = Vec::new();
     for (text, mark) in &marks {
         if mark.data != own_mark.data
@@ -101,6 +112,7 @@ pub(super) fn find<'a>(
         {
             continue;
         }
+
         let rules = rules_of(text);
         let theirs = routes(&rules, text);
         let ours = routes(&rules_of(own), own);
@@ -108,6 +120,7 @@ pub(super) fn find<'a>(
             found.push(FormerPrefix { text, rules, is_replaced: theirs.is_subset(&ours) });
         }
     }
+
     found
 }
 
@@ -129,6 +142,7 @@ impl FormerPrefix<'_> {
             tracing::info!("the rules of the former prefix {text} were deleted");
             return Ok(());
         }
+
         let cause = format!(
             "this source also has routes under the older prefix {text}, which take precedence and \
              may lead to targets that are gone"

@@ -1,8 +1,8 @@
-//! What currently keeps a `sync` from updating its rules. Its tasks write this, and its heartbeats
-//! report it.
+//! The current failures and warnings of a `sync` process. Its tasks record them, and its heartbeats
+//! report them.
 //!
-//! Invariant: no text quotes a label, a file or a credential, because every reader of the fleet
-//! sees it.
+//! Invariant: no message quotes a label, a file or a credential, because anyone with read access to
+//! the fleet can see the messages.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ pub(super) struct State {
     balancer: BalancerSettings,
 }
 
-/// Something that can fail by itself. Of several failures, the first in this order is reported.
+/// A part of `sync` that can fail independently. If several fail, the first variant is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Activity {
     /// The process as a whole, which is about to exit.
@@ -48,8 +48,8 @@ pub(super) enum Activity {
 }
 
 impl Health {
-    /// The health of a process that has not updated its rules yet. A process that never gets that
-    /// far must not look as if it worked.
+    /// Creates the initial state, in which `Updating` has failed. A process that never completes an
+    /// update must not appear healthy.
     pub(super) fn starting() -> Health {
         let cause = "it has not finished reading its source since it started".to_owned();
         let failure = SyncFailure { cause, next: SEE_LOG.to_owned() };
@@ -61,14 +61,14 @@ impl Health {
         }))
     }
 
-    /// The last attempt at an activity has failed.
+    /// Records that the last attempt at an activity has failed.
     pub(super) fn fails(&self, activity: Activity, failure: &Failure) {
         let next = failure.next_step().unwrap_or(SEE_LOG).to_owned();
         let failure = SyncFailure { cause: failure.summary(), next };
         self.0.send_if_modified(|all| all.failures.insert(activity, failure).is_none());
     }
 
-    /// The last attempt at an activity has succeeded.
+    /// Records that the last attempt at an activity has succeeded.
     pub(super) fn works(&self, activity: Activity) {
         self.0.send_if_modified(|all| all.failures.remove(&activity).is_some());
     }
@@ -78,7 +78,7 @@ impl Health {
         self.0.borrow().failures.values().next().cloned()
     }
 
-    /// Sets the flags of nodes that the address lists of the source need.
+    /// Records the load balancer flags that nodes need for the source's address lists to work.
     pub(super) fn rely_on(&self, balancer: BalancerSettings) {
         self.0.send_if_modified(|all| std::mem::replace(&mut all.balancer, balancer) != balancer);
     }
@@ -94,13 +94,14 @@ impl Health {
         });
     }
 
-    /// The warnings to report. A kind that cannot be listed is among them, because a failure is
-    /// reported only after the heartbeat timeout.
+    /// The warnings to report. A failure to list Kubernetes objects is included, because failures
+    /// are otherwise reported only after the heartbeat timeout.
     pub(super) fn warnings(&self) -> Vec<SyncFailure> {
         let state = self.0.borrow();
         let listing = state.failures.iter().find(|(it, _)| matches!(it, Activity::Listing(_)));
         let mut all = Vec::from_iter(listing.map(|(_, failure)| failure.clone()));
         all.extend(state.warnings.values().flatten().cloned());
+
         if all.len() > MAX_WARNINGS {
             let cause = format!("it has {} more warnings", all.split_off(MAX_WARNINGS - 1).len());
             all.push(SyncFailure { cause, next: SEE_LOG.to_owned() });
@@ -108,7 +109,8 @@ impl Health {
         all
     }
 
-    /// Signals each time that an activity begins to fail, works again, or has other warnings.
+    /// Returns a receiver that is notified when an activity starts failing, recovers, or changes
+    /// its warnings.
     pub(super) fn changes(&self) -> watch::Receiver<State> {
         self.0.subscribe()
     }

@@ -1,7 +1,7 @@
 //! Sends the heartbeats of a `sync`, and registers its source so that orchestrators expect them.
 //!
-//! A process registers its source only after it has run for the heartbeat timeout, so a short run
-//! by hand is never missed. Registering is one commit; heartbeats write nothing.
+//! A process registers its source only after it has run for the heartbeat timeout, so a short
+//! manual run is never reported as missing. Registering is one commit; heartbeats write nothing.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ pub(crate) struct Heartbeats {
     prefix: SharedPrefix,
     client: HeartbeatClient,
     started: Instant,
-    /// Whether this process has written the marker, with its own name and timeout.
+    /// Whether this process has written the heartbeat marker with its own name and timeout.
     has_registered: bool,
     /// The last error that was logged.
     logged: String,
@@ -33,19 +33,21 @@ impl Heartbeats {
         Heartbeats { prefix, client, started, has_registered: false, logged }
     }
 
-    /// Sends heartbeats until `following` ends. Its failure is sent last, so that `check` can say why
-    /// the process has exited.
+    /// Sends heartbeats until `following` ends. A final heartbeat carries its failure, so that
+    /// `tradewind check` can report why the process has exited.
     pub(crate) async fn send_during(mut self, following: impl Future<Output = Failure>) -> Failure {
         if !self.prefix.sends_heartbeats() {
             return following.await;
         }
+
         let failure = tokio::select! {
             failure = following => failure,
             never = self.send_periodically() => match never {},
         };
+
         self.prefix.health.fails(Activity::Process, &failure);
         let heartbeat = self.heartbeat();
-        // The failure itself is printed whether or not this arrives.
+        // An error is ignored, because the failure is printed anyway.
         drop(self.client.send(&heartbeat).await);
         failure
     }
@@ -54,6 +56,7 @@ impl Heartbeats {
         let interval = (self.prefix.source.timeout / HEARTBEATS_PER_TIMEOUT).min(MAX_INTERVAL);
         let pause = interval.min(MIN_PAUSE);
         let mut changes = self.prefix.health.changes();
+
         loop {
             // A change of health is reported at once, and so is the first update.
             drop(timeout(interval - pause, changes.changed()).await);
@@ -68,8 +71,10 @@ impl Heartbeats {
     async fn send(&mut self) -> Result<(), Failure> {
         let heartbeat = self.heartbeat();
         let acknowledgement = self.client.send(&heartbeat).await?;
-        // Nobody may wait for heartbeats that end at an older orchestrator.
+        // If the orchestrator does not support heartbeats, the marker that announces them must be
+        // deleted.
         self.prefix.set_sends_heartbeats(acknowledgement != Acknowledgement::Unsupported);
+
         match acknowledgement {
             Acknowledgement::Unsupported => Err(Failure::failed(
                 "the orchestrator's release has no heartbeats; the rules are updated all the same",
@@ -81,12 +86,13 @@ impl Heartbeats {
         }
     }
 
-    /// Writes the heartbeat marker. That is no commit if the marker is the same already.
+    /// Writes the heartbeat marker. An unchanged marker causes no commit.
     async fn register(&mut self) -> Result<(), Failure> {
         let SharedPrefix { client, text, source, .. } = &self.prefix;
         let marker = marker_rule(Marker::Heartbeat, text, source);
         let marker = marker.ok_or_else(|| Failure::failed("the heartbeat marker is not valid"))?;
         let writes = [Write::new(marker.id, Some(marker.data))];
+
         // A store that hangs must not hold up the heartbeats.
         let written = timeout(REGISTER_TIMEOUT, client.apply(&writes, false)).await;
         written.map_err(|_| Failure::failed("the heartbeat marker was not written in time"))??;
@@ -110,10 +116,12 @@ impl Heartbeats {
     }
 }
 
-/// Several heartbeats may be lost before a source is missed.
+/// The number of heartbeats per timeout, so that several can be lost before a source is reported as
+/// missing.
 const HEARTBEATS_PER_TIMEOUT: u32 = 6;
-/// Keeps the dashboard current when the timeout is long.
+/// The longest interval between heartbeats, which keeps the dashboard current when the timeout is
+/// long.
 const MAX_INTERVAL: Duration = Duration::from_secs(10);
-/// Limits the heartbeats of a process whose health changes all the time.
+/// The shortest pause between heartbeats, which limits their rate while the health keeps changing.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,9 +1,12 @@
-//! Keeps the rules and the protection that come from a part of the source that cannot be read, and
-//! of which `sync` has no stored copy.
+//! Preserves published rules and their protection while part of the source is unreadable, and
+//! `sync` has no stored copy of that part.
 //!
-//! A route is recognised by its port, host and path, because its id is a position that an edit can shift.
-//! Invariant: a rule is inherited until the readable part has explained it once. From then on it is
-//! changed and deleted as usual, so a role that lacks a permission does not freeze the other routes.
+//! A route is recognised by its port, host and path, because its id contains a position that an
+//! edit can shift.
+//!
+//! Invariant: a rule is inherited until it is *explained*, which means that the readable part of
+//! the source has produced it with all its protection. From then on it is changed and deleted as
+//! usual, so a role that lacks one permission does not freeze the other routes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,31 +28,33 @@ use super::node_writer::Documents;
 use super::stored_input;
 use crate::console::client::Stored;
 
-/// The rules as they were when the source became incomplete; none while it is complete.
+/// A snapshot of the rules from when the source became incomplete. Holds `None` while the source is
+/// complete.
 #[derive(Default)]
 pub(super) struct Inherited(Option<Vec<Former>>);
 
 struct Former {
     id: RuleId,
     data: Bytes,
-    /// None for a pool.
+    /// The decoded route or site, or `None` for a pool.
     rule: Option<Rule>,
-    /// Whether the source has shown this route since then.
+    /// Whether a translation has produced this route since the snapshot.
     was_seen: bool,
-    /// Whether it has shown it with all its protection.
+    /// Whether a translation has produced this route with all its protection.
     is_explained: bool,
 }
 
-/// A rule of the translation.
+/// A rule that the current translation has produced.
 pub(super) struct Wanted<'a> {
     pub(super) id: &'a RuleId,
     pub(super) rule: &'a Rule,
-    /// What is written.
+    /// The encoded rule to write, including any inherited protection.
     pub(super) data: Bytes,
 }
 
 impl Inherited {
-    /// Adds the inherited protection to the `wanted` rules, and returns the rules that stay besides.
+    /// Adds the inherited protection to the `wanted` rules. Returns the former rules that must be
+    /// kept in addition.
     pub(super) fn preserve(
         &mut self,
         input: &InputState,
@@ -70,6 +75,8 @@ impl Inherited {
             }
         }
 
+        // Each wanted route is paired with the former routes of its hosts (`beside`), and with its
+        // own former versions (`own`).
         let ids: BTreeSet<&RuleId> = wanted.iter().map(|it| it.id).collect();
         let mut routes = Vec::new();
         for one in wanted.iter_mut().filter(|it| is_route(it.rule)) {
@@ -78,11 +85,13 @@ impl Inherited {
             let has_moved = |it: &Former| !ids.contains(&it.id) && it.is_at_other_port(one);
             let has_port = |it: &Former| it.route().and_then(port_of) == port_of(one.rule);
             beside.retain(|it| has_port(&formers[*it]) || has_moved(&formers[*it]));
+
             let mut own = beside.clone();
             own.retain(|it| {
                 has_moved(&formers[*it])
                     || formers[*it].route().is_some_and(|it| shares_path(it, one.rule))
             });
+
             for index in &own {
                 let former = &mut formers[*index];
                 former.was_seen = true;
@@ -105,6 +114,7 @@ impl Inherited {
                 }
             }
         }
+
         remaining(formers, input, wanted)
     }
 }
@@ -115,7 +125,7 @@ impl Former {
         Some(Former { id, rule: route_or_site(&data), data, was_seen: false, is_explained: false })
     }
 
-    /// Whether it is the same route as a wanted one, but at another port.
+    /// Whether `wanted` is the same route as this former rule, but at another port.
     fn is_at_other_port(&self, wanted: &Wanted<'_>) -> bool {
         let before = self.route().and_then(port_of);
         let after = port_of(wanted.rule);
@@ -140,6 +150,7 @@ fn remaining(
     for former in formers.iter_mut().filter(|it| it.route().is_none()) {
         former.was_seen |= ids.contains(&former.id);
     }
+
     let filters = formers
         .iter()
         .filter(|it| !it.is_explained)
@@ -147,6 +158,7 @@ fn remaining(
         .flat_map(|it| &it.filters);
     let auth_services: BTreeSet<&RuleId> =
         filters.filter_map(|it| Some(&it.parts().0.settings::<ForwardAuth>()?.rule)).collect();
+
     let kept = |former: &Former| {
         let Some(rule) = &former.rule else {
             return without_addresses(&former.id, &former.data).map(|it| it.data);
@@ -157,6 +169,7 @@ fn remaining(
             || !is_route(rule) && rule.hosts.iter().any(|it| routed.contains(it));
         (is_hidden || is_used).then(|| former.data.clone())
     };
+
     let unseen = formers.iter().filter(|it| !it.was_seen && !ids.contains(&it.id));
     unseen.filter_map(|former| Some((former.id.clone(), kept(former)?))).collect()
 }
@@ -165,34 +178,40 @@ fn is_route(rule: &Rule) -> bool {
     !matches!(rule.action, Action::Site | Action::Pool(_))
 }
 
-/// None stands for all hosts.
+/// The host patterns of a rule. A rule for all hosts yields a single `None`.
 fn hosts(rule: &Rule) -> impl Iterator<Item = Option<HostPattern>> {
     rule.hosts.iter().cloned().map(Some).chain(rule.hosts.is_empty().then_some(None))
 }
 
-/// The further conditions are left out, because they change with the other routes of the host.
+/// Whether two rules have an alternative in common. `further` conditions are ignored, because they
+/// change with the other routes of the host.
 fn shares_path(one: &Rule, other: &Rule) -> bool {
     let plain = |it: &Alternative| Alternative { further: None, ..it.clone() };
     one.alternatives.iter().any(|own| other.alternatives.iter().any(|it| plain(it) == plain(own)))
 }
 
-/// The new version with the protection that only the former one has; none if there is no such
-/// protection. If both do not fit into one rule, or the new one has lost TLS to its targets, the
-/// former version stays. At another port, the route is closed instead.
+/// Returns `new` with the protection that only `former` has, or `None` if no protection is missing.
+///
+/// If the combined rule is invalid, or `new` has lost TLS to its targets, `former` is returned. If
+/// `former` is another route or at another port, `new` is closed instead.
 fn with_protection(new: &Wanted<'_>, former: &Bytes, is_same_route: bool) -> Option<Bytes> {
     let (after, before) = (rule_data_to_json(&new.data).ok()?, rule_data_to_json(former).ok()?);
+
     let can_stay = is_same_route && ports_of(former) == ports_of(&new.data);
     let fallback = || if can_stay { Some(former.clone()) } else { closed(new.id, &new.data) };
     if is_same_route && uses_tls(&before) && !uses_tls(&after) {
         return fallback();
     }
+
     let mut filters = list(&after["filters"]).to_vec();
-    // The route was closed for lack of a Secret, whose contents the former version has.
+    // A route that was closed for lack of a Secret is reopened, because the former version has the
+    // Secret's contents.
     let is_lost = |kind: &Kind| has_filter(&before, kind.name) && !has_filter(&after, kind.name);
     let mut of_secrets = KINDS.iter().filter(|it| it.kept_by_sync == KeptBySync::InPlaceOfSecret);
     if is_same_route && of_secrets.any(is_lost) {
         filters.retain(|filter| filter["access"] != deny_all());
     }
+
     let count = filters.len();
     let is_kept = |kind: &&Kind| match kind.kept_by_sync {
         KeptBySync::Nowhere => false,
@@ -200,9 +219,11 @@ fn with_protection(new: &Wanted<'_>, former: &Bytes, is_same_route: bool) -> Opt
         KeptBySync::OnItsHost => true,
     };
     let kinds: Vec<&str> = KINDS.iter().filter(is_kept).map(|kind| kind.name).collect();
+
     for mut filter in list(&before["filters"]).iter().cloned() {
         let Some(kind) = kinds.iter().find(|kind| !filter[**kind].is_null()) else { continue };
-        // An `access` filter of the route does not replace that of the controller.
+        // The route's own `access` filter does not replace an `access` filter from the controller's
+        // settings.
         let is_access = *kind == "access";
         let replaces =
             |own: &Value| own[kind] == filter[kind] || !is_access && !own[kind].is_null();
@@ -213,6 +234,7 @@ fn with_protection(new: &Wanted<'_>, former: &Bytes, is_same_route: bool) -> Opt
             filters.push(filter);
         }
     }
+
     (filters.len() > count).then(|| {
         let both = edited(new.id, &new.data, |data| data["filters"] = json!(filters));
         both.map(|it| it.data).or_else(fallback).unwrap_or_else(|| former.clone())
@@ -223,7 +245,8 @@ fn has_filter(data: &Value, kind: &str) -> bool {
     list(&data["filters"]).iter().any(|filter| filter[kind].is_object())
 }
 
-/// Whether a route reaches a Service over TLS. The name of such a pool has the scheme as a segment.
+/// Whether a route reaches a Service over TLS. For a pool, this shows as the segment `https` in its
+/// name.
 fn uses_tls(data: &Value) -> bool {
     let has_tls = |target: &Value| {
         target["url"].as_str().is_some_and(|url| url.starts_with("https:"))
@@ -232,16 +255,18 @@ fn uses_tls(data: &Value) -> bool {
     data["pool"].is_null() && list(&data["targets"]).iter().any(has_tls)
 }
 
-/// What the rules of a prefix serve.
+/// Summarises the hosts, paths and ports that the stored rules of a prefix serve.
 pub(super) fn published(prefix: &str, documents: Documents) -> Published {
     let mut published = Published { prefix: prefix.to_owned(), ..Published::default() };
     published.input =
         documents.get(&stored_input::id(prefix)).and_then(stored_input::read).unwrap_or_default();
+
     for (id, data) in documents {
         let is_closed = list(&data["filters"]).iter().any(|filter| filter["access"] == deny_all());
         let hosts = list(&data["match"]["hosts"]).iter().filter_map(Value::as_str);
         let hosts: Vec<String> = hosts.map(str::to_owned).collect();
         let port = data["match"]["ports"][0].as_str().filter(|it| *it != DEFAULT_PORT);
+
         if is_closed {
             let at_port = published.closed.entry(port.map(str::to_owned)).or_default();
             at_port.insert(id.clone(), hosts.clone());
@@ -252,6 +277,7 @@ pub(super) fn published(prefix: &str, documents: Documents) -> Published {
             }
             continue;
         }
+
         let is_for_all_hosts = hosts.is_empty() && data["pool"].is_null();
         for host in hosts.iter().cloned().chain(is_for_all_hosts.then(String::new)) {
             if !is_closed && data["site"].is_null() {
@@ -265,10 +291,12 @@ pub(super) fn published(prefix: &str, documents: Documents) -> Published {
                 *hsts = hsts_of_rule(&data).map(str::to_owned);
             }
         }
+
         if !is_closed {
             published.rules.insert(id, hosts);
         }
     }
+
     published
 }
 

@@ -1,7 +1,8 @@
-//! Keeps the rules of one prefix equal to what a Docker daemon runs or a Kubernetes cluster
-//! declares.
+//! Keeps the rules of one prefix in sync with the containers of a Docker daemon, or with the
+//! objects of a Kubernetes cluster.
 //!
-//! A client of both sides, and no part of a node: without it the rules stay as they are.
+//! `sync` is a client of both the source and the fleet, and is not part of a node. While it is not
+//! running, the rules stay as they are.
 
 pub(crate) mod api;
 pub(crate) mod disk;

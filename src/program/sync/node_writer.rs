@@ -1,8 +1,9 @@
 //! Writes pools at a node while no orchestrator answers.
 //!
-//! Routes wait for an orchestrator, which checks them against the whole fleet. Invariant: every write
-//! names a version above the overrides that came before it, also the first one at the orchestrator
-//! after the outage. An override that is adopted late therefore never undoes a newer state.
+//! Routes wait for an orchestrator, which checks them against the whole fleet. Invariant: every
+//! write has a higher version than all earlier overrides, including the first write at the
+//! orchestrator after the outage. An override that is adopted late therefore never undoes a newer
+//! state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,7 +26,8 @@ use crate::console::http::Http;
 const PATH: &str = "/v1/configuration";
 /// How long a node may take to list its rules.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
-/// A node first tries its orchestrators, and responds when the rules are active.
+/// How long a write may take. A node first tries its orchestrators, and responds only when the
+/// rules are active.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often the node's rules are read again: a replica or a person may have changed them.
 const READ_INTERVAL: Duration = Duration::from_secs(30);
@@ -35,14 +37,14 @@ const RECONNECT_INTERVAL: Duration = Duration::from_millis(500);
 /// The data of rules in JSON form, by their ids.
 pub(super) type Documents = BTreeMap<String, Value>;
 
-/// The nodes of `--node`, and what they hold of one prefix.
+/// Writes the pools of one prefix at the nodes of `--node`.
 pub(crate) struct NodeWriter {
-    /// The first one is used until it fails. Invariant: never empty.
+    /// The clients of the nodes. The first is used until it fails. Invariant: never empty.
     nodes: Vec<Http>,
-    /// The author and the message.
+    /// The request headers that carry the author and the message of a write.
     headers: Vec<(HeaderName, String)>,
     prefix: String,
-    /// Has a task while no orchestrator answers.
+    /// The task that tries to reach an orchestrator again. The set is empty outside an outage.
     reconnecting: JoinSet<()>,
     /// The rules of the prefix at the first node.
     held: Option<Held>,
@@ -65,7 +67,7 @@ struct HeldPool {
 }
 
 impl NodeWriter {
-    /// None without nodes.
+    /// Creates a writer, or returns `None` if `nodes` is empty.
     pub(crate) fn new(
         nodes: Vec<Http>,
         headers: Vec<(HeaderName, String)>,
@@ -82,11 +84,12 @@ impl NodeWriter {
         })
     }
 
-    /// Uses the nodes until the client has found an orchestrator again.
+    /// Switches to writing at the nodes until `client` reaches an orchestrator again.
     pub(super) fn begin_outage(&mut self, client: &Client, refused: BTreeSet<RuleId>) {
         tracing::warn!("no orchestrator answers, so pools are written at a node, and routes wait");
         self.held = None;
         self.refused = refused;
+
         let client = client.clone();
         self.reconnecting.spawn(async move {
             while !client.reconnect().await {
@@ -108,8 +111,9 @@ impl NodeWriter {
         !self.reconnecting.is_empty()
     }
 
-    /// The version with which a write at the orchestrator overtakes the override of a pool; none if
-    /// the ledger's version is high enough, or too far below for one write.
+    /// The version that a write at the orchestrator needs to supersede a pool's override. Returns
+    /// `None` if the ledger's version is already high enough, or is too far behind to catch up in
+    /// one write.
     pub(super) fn overtaking_version(&self, id: &RuleId, in_ledger: u64) -> Option<u64> {
         let version = self.overrides.get(id)? + 1;
         (2..=VERSION_JUMP).contains(&version.saturating_sub(in_ledger)).then_some(version)
@@ -132,18 +136,20 @@ impl NodeWriter {
         }
     }
 
-    /// Makes the pools at a node equal to those of the import.
+    /// Writes the pools of `import` that differ at a node, and tries the next node after a failure.
     pub(super) async fn write(
         &mut self,
         import: &Import,
         mark: &ParsedRule,
     ) -> Result<(), Failure> {
-        // One more attempt than nodes, because a replica may have raised a version.
+        // There is one more attempt than there are nodes, because a replica may have raised a
+        // version.
         let mut remaining = self.nodes.len();
         loop {
             if self.held.as_ref().is_none_or(|held| held.read_at.elapsed() > READ_INTERVAL) {
                 self.read(&mark.id).await?;
             }
+
             let Err(failure) = self.write_first(import, mark).await else { return Ok(()) };
             self.change_node();
             if remaining == 0 {
@@ -160,6 +166,7 @@ impl NodeWriter {
 
     async fn read_first(&mut self, mark: &RuleId) -> Result<Documents, Failure> {
         let rules = in_time(READ_TIMEOUT, self.nodes[0].get(PATH)).await?;
+
         let mut held = Held { read_at: Instant::now(), mark: None, pools: BTreeMap::new() };
         let mut documents = Documents::new();
         let entries = rules.as_object().into_iter().flatten();
@@ -169,11 +176,13 @@ impl NodeWriter {
             if pool.is_null() && id != mark.as_str() {
                 continue;
             }
+
             let Ok(rule) = rule_data_from_json(id, &entry["data"]) else { continue };
             if rule.id == *mark {
                 held.mark = Some(rule.data);
                 continue;
             }
+
             let version = entry["version"].as_u64().unwrap_or_default();
             if entry["origin"].as_str().is_some_and(|origin| origin.starts_with("override")) {
                 let known = self.overrides.entry(rule.id.clone()).or_default();
@@ -181,6 +190,7 @@ impl NodeWriter {
             }
             held.pools.insert(rule.id, HeldPool { data: rule.data, version });
         }
+
         self.held = Some(held);
         Ok(documents)
     }
@@ -193,11 +203,13 @@ impl NodeWriter {
                 self.prefix
             )));
         };
+
         let mut changed = held.changed_pools(import);
         changed.retain(|rule| !self.refused.contains(&rule.id));
         if changed.is_empty() {
             return Ok(());
         }
+
         let mut body = Map::new();
         for rule in &changed {
             let data = rule_data_to_json(&rule.data)
@@ -209,9 +221,11 @@ impl NodeWriter {
             }
             body.insert(rule.id.to_string(), entry);
         }
+
         let body = Value::Object(body);
         let sent = self.nodes[0].json_with(Method::POST, PATH, Some(&body), self.headers.clone());
         let response = in_time(WRITE_TIMEOUT, sent).await?;
+
         for ParsedRule { id, data, .. } in changed {
             let version = response["results"][id.as_str()]["version"].as_u64().unwrap_or_default();
             tracing::info!(rule = id.as_str(), version, "a pool was written at a node");
@@ -223,12 +237,13 @@ impl NodeWriter {
 }
 
 impl Held {
-    /// The pools that differ at the node. That of a service that is gone only loses its addresses,
-    /// because its routes stay, and one request cannot both write and delete rules.
+    /// Returns the pools that must be written at the node. The pool of a deleted service only loses
+    /// its addresses, because its routes stay, and one request cannot both write and delete rules.
     fn changed_pools(&self, import: &Import) -> Vec<ParsedRule> {
         let pools = import.rules.iter().filter(|one| one.is_pool());
         let wanted: BTreeMap<&RuleId, &ParsedRule> =
             pools.map(|one| (&one.rule.id, &one.rule)).collect();
+
         let differs =
             |rule: &ParsedRule| self.pools.get(&rule.id).is_none_or(|pool| pool.data != rule.data);
         let gone = self.pools.iter().filter(|(id, _)| !wanted.contains_key(id));

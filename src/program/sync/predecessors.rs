@@ -12,7 +12,8 @@ use tradewind_model::ids::NodeId;
 
 use super::api::Api;
 
-/// Nobody updates the rules for up to this long after the last old replica has ended.
+/// How often the old pods are listed. The rules are not updated for up to this long after the last
+/// pod has ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The pods of one namespace that match a label selector.
@@ -22,8 +23,8 @@ pub(crate) struct Predecessors {
 }
 
 impl Predecessors {
-    /// Returns when none of the pods is ready. It also returns if they cannot be listed, because
-    /// rules that alternate for a moment are better than rules that nobody updates.
+    /// Waits until none of the pods is ready. Gives up if the pods cannot be listed, because
+    /// briefly alternating rules are better than stale rules.
     pub(crate) async fn wait(&self, api: &Api) {
         let mut has_logged = false;
         loop {
@@ -35,6 +36,7 @@ impl Predecessors {
                     return;
                 }
             }
+
             if !std::mem::replace(&mut has_logged, true) {
                 tracing::info!("waiting until the pods of --after-pods have ended");
             }
@@ -52,13 +54,14 @@ impl FromStr for Predecessors {
         if NodeId::parse(namespace).is_none() || selector.is_empty() {
             return Err("give a namespace and a label selector, such as edge/app=sync,version!=2");
         }
+
         let selector = utf8_percent_encode(selector, NON_ALPHANUMERIC);
         let path = format!("/api/v1/namespaces/{namespace}/pods?labelSelector={selector}");
         Ok(Predecessors { path })
     }
 }
 
-/// A pod that crashes, or whose machine has failed, is not ready.
+/// Whether a pod is `Ready`. A pod that crashes, or whose machine has failed, is not.
 fn is_ready(pod: &Object) -> bool {
     pod.status.conditions.iter().any(|it| it.is_true("Ready"))
 }

@@ -1,7 +1,8 @@
-//! The rules of one prefix, and who keeps them.
+//! Writes the rules of one prefix, and guards the ownership of that prefix.
 //!
-//! Invariant: only one source writes rules of a prefix. Its mark is a site without effect, whose
-//! version is a condition of every commit, so that two sources never delete each other's rules.
+//! Invariant: only one source writes the rules of a prefix. The owner is recorded in the *mark*, a
+//! site without effect. Every commit is conditional on the mark's version, so two sources never
+//! delete each other's rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -36,36 +37,37 @@ use crate::console::client::{Applied, Client, Stored, Write};
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
 
-/// Where rules come from.
+/// The Docker daemon or Kubernetes cluster from which rules are translated.
 #[derive(Clone, Debug)]
 pub(crate) struct Source {
     pub(crate) kind: SourceKind,
-    /// What distinguishes the source from every other one of its kind.
+    /// A text that is unique among the sources of this kind.
     pub(crate) identity: String,
-    /// For people: the host name of a daemon, or the id of a cluster.
+    /// The display name: the host name of a daemon, or the id of a cluster.
     pub(crate) name: String,
 }
 
 impl Source {
-    /// The source as orchestrators know it.
+    /// Converts the source into the form that is reported to orchestrators, with its heartbeat
+    /// timeout.
     pub(crate) fn with_timeout(self, timeout: Duration) -> SyncSource {
         let Source { kind, identity, name } = self;
         SyncSource { kind, fingerprint: fingerprint(&identity), name, timeout }
     }
 }
 
-/// What a command line says about the prefix.
+/// The command-line options that control how a process claims its prefix.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Claim {
-    /// Others may keep the same rules from the same source.
+    /// Whether other processes may write the same rules from the same source.
     pub(crate) is_replica: bool,
-    /// The source that had the prefix before is gone.
+    /// Whether to take the prefix over from a previous owner that is gone.
     pub(crate) takes_over: bool,
-    /// The process sends heartbeats, so orchestrators may expect them.
+    /// Whether the process sends heartbeats, so that orchestrators may expect them.
     pub(crate) sends_heartbeats: bool,
 }
 
-/// Keeps the rules of a prefix.
+/// Keeps the stored rules of one prefix equal to the latest translation.
 pub(crate) struct Prefix {
     shared: SharedPrefix,
     mark: ParsedRule,
@@ -79,21 +81,21 @@ pub(crate) struct Prefix {
     releases: Releases,
     refusals: Refusals,
     inherited: Inherited,
-    /// Has the task that removes former prefixes, from the first commit on.
+    /// The task that removes former prefixes. It is started after the first commit.
     moving: JoinSet<()>,
-    /// When all rules were last compared and written, and the version of the mark since then.
+    /// The time of the last full comparison and write, and the mark's version after it.
     compared: Option<(Instant, u64)>,
-    /// The notes that were logged: each is logged once.
+    /// The notes that have been logged, so that each is logged only once.
     logged_notes: BTreeSet<String>,
-    /// Ends with the process.
+    /// The socket that locks the prefix on this machine until the process exits.
     _lock: Option<UnixListener>,
 }
 
-/// What the updates of the rules and the heartbeats have in common.
+/// The state of a prefix that is shared between rule updates and heartbeats.
 #[derive(Clone)]
 pub(super) struct SharedPrefix {
     pub(super) client: Client,
-    /// What the ids of the rules begin with.
+    /// The prefix of all rule ids.
     pub(super) text: String,
     pub(super) source: SyncSource,
     pub(super) health: Health,
@@ -101,7 +103,8 @@ pub(super) struct SharedPrefix {
 }
 
 impl SharedPrefix {
-    /// While this is false, the heartbeat marker is deleted like any other rule of the prefix.
+    /// Whether this process sends heartbeats. If not, the heartbeat marker is deleted like any
+    /// other unwanted rule.
     pub(super) fn sends_heartbeats(&self) -> bool {
         self.sends_heartbeats.load(Relaxed)
     }
@@ -114,13 +117,13 @@ impl SharedPrefix {
 /// Why rules were not written.
 #[derive(Debug)]
 pub(crate) enum NotWritten {
-    /// The prefix belongs to somebody else: trying again is wrong.
+    /// A permanent failure that must not be retried, such as another source owning the prefix.
     Refused(Failure),
-    /// The orchestrator did not take them this time.
+    /// The write has failed, but a later attempt may succeed.
     Failed(Failure),
 }
 
-/// Which rules an update has looked at.
+/// Which rules an update has compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Compared {
     All,
@@ -135,7 +138,7 @@ enum Scope {
 }
 
 impl Prefix {
-    /// Prepares to keep a prefix. Nothing is written yet.
+    /// Validates the prefix, and locks it unless the process is a replica. Nothing is written yet.
     pub(crate) fn new(
         client: Client,
         nodes: Option<NodeWriter>,
@@ -146,10 +149,12 @@ impl Prefix {
         let wrong = || Failure::usage(format!("--prefix {prefix}: ids of rules cannot begin so"));
         let mark = marker_rule(Marker::Owner, prefix, &source).ok_or_else(wrong)?;
         let heartbeat_marker = Marker::Heartbeat.id(prefix).ok_or_else(wrong)?;
+
         let lock = match claim.is_replica {
             true => None,
             false => lock(&format!("tradewind-sync/{prefix}/{}", source.fingerprint))?,
         };
+
         let shared = SharedPrefix {
             client,
             text: prefix.to_owned(),
@@ -179,35 +184,39 @@ impl Prefix {
         &self.shared
     }
 
-    /// Makes the rules of the prefix equal to these, in one commit; none where they are. Rules that
-    /// the token does not allow are reported, and are no failure.
+    /// Makes the rules of the prefix equal to `import`, in at most one commit. Rules that the token
+    /// does not allow are reported, but do not fail the call.
     pub(crate) async fn keep(&mut self, import: &Import) -> Result<(), NotWritten> {
         self.keep_changed(import, None).await.map(drop)
     }
 
-    /// The same for an import that was kept before, and in which the rules with these indices have
-    /// other targets now. The other rules are compared only if that cannot be avoided.
+    /// Writes an import like `keep`, but avoids a full comparison if possible. `changed` holds the
+    /// indices of the rules whose targets have changed since the same import was last written.
     pub(super) async fn keep_changed(
         &mut self,
         import: &Import,
         changed: Option<BTreeSet<usize>>,
     ) -> Result<Compared, NotWritten> {
-        // An entrance that appears later must not stop the updates of all other routes.
+        // A missing choice is fatal only at the start. An entrance that appears later must not stop
+        // the updates of all other routes.
         let is_first = !std::mem::replace(&mut self.has_started, true);
         if is_first && let Some(missing) = import.missing_choices.first() {
             let failure = Failure::usage(format!("no rule was changed, because {missing}"));
             return Err(NotWritten::Refused(failure.next(missing.next_step())));
         }
+
         if changed.is_none() {
             self.log_notes(import);
         }
-        // An earlier process or a replica may have written overrides, too.
+
+        // The node is read because an earlier process or a replica may also have written overrides.
         if let Some(nodes) = &mut self.nodes
             && (nodes.end_outage() || is_first)
             && let Err(failure) = nodes.read(&self.mark.id).await
         {
             tracing::warn!(why = failure.summary(), "no node of --node can be read");
         }
+
         if !self.is_in_outage() {
             let client = self.shared.client.clone();
             let is_watched = self.nodes.is_some();
@@ -219,6 +228,7 @@ impl Prefix {
                 }
                 self.commit(import).await.map(|()| Compared::All)
             };
+
             let written = while_answering(&client, is_watched, commit).await;
             match written {
                 Some(Err(NotWritten::Failed(_))) if is_watched && !client.is_answering().await => {}
@@ -226,10 +236,11 @@ impl Prefix {
                 None => {}
             }
         }
+
         Err(NotWritten::Failed(self.write_at_node(import).await))
     }
 
-    /// The sources whose rules the last commit could not write as they are.
+    /// The sources whose rules the last commit could not write as translated.
     pub(super) fn refused_sources(&self, import: &Import) -> BTreeMap<SourceAtPort, Refusal> {
         self.refusals.by_source(import)
     }
@@ -243,13 +254,15 @@ impl Prefix {
         self.nodes.as_ref().is_some_and(NodeWriter::is_in_outage)
     }
 
-    /// Writes the pools at a node, and returns what remains undone.
+    /// Writes the pools at a node. Always returns a failure, which describes what could not be
+    /// written.
     async fn write_at_node(&mut self, import: &Import) -> Failure {
         let Some(nodes) = &mut self.nodes else { return Failure::failed(NO_ORCHESTRATOR) };
         if !nodes.is_in_outage() {
             nodes.begin_outage(&self.shared.client, self.refusals.ids());
             self.compared = None;
         }
+
         match nodes.write(import, &self.mark).await {
             Ok(()) => Failure::failed(format!("{NO_ORCHESTRATOR}, so only pools are kept current")),
             Err(failure) => {
@@ -264,14 +277,17 @@ impl Prefix {
         let SharedPrefix { text, source, .. } = &self.shared;
         self.input_marker =
             stored_input::rule(&import.input.stored, text, source).map_err(NotWritten::Failed)?;
+
         self.releases.update(import, &self.shared).await.map_err(NotWritten::Failed)?;
         if self.releases.has_older() {
             self.log_notes(import);
         }
+
         self.refusals.forget_expired();
         let mut written = self.write(import, Scope::All).await;
         for retry in 0..MAX_DENIED_RETRIES {
-            // Mostly a replica was faster: then there is nothing left to write.
+            // A failure usually means that a replica was faster, so the retry finds nothing left to
+            // write.
             let Err(NotWritten::Failed(failure)) = &written else { break };
             let is_refused = failure.is_denied() || failure.is_configuration();
             if retry >= MAX_RETRIES && !(is_refused && self.refusals.has_denials()) {
@@ -280,13 +296,15 @@ impl Prefix {
             tokio::time::sleep(RETRY_INTERVAL).await;
             written = self.write(import, Scope::All).await;
         }
+
         if written.is_ok() && self.moving.is_empty() {
             self.moving.spawn(former_prefixes::remove(self.shared.clone()));
         }
+
         match written {
             Err(NotWritten::Failed(failure)) if import.rules.iter().any(Imported::is_pool) => {
-                // Routes that the fleet cannot take must not freeze the endpoints of all services. If
-                // this fails too, the first failure has the cause.
+                // Routes that the fleet refuses must not freeze the endpoints of all services. A
+                // second error is ignored, because the first one has the cause.
                 drop(self.write(import, Scope::Pools).await);
                 Err(NotWritten::Failed(self.releases.explain(failure, &self.shared).await))
             }
@@ -302,18 +320,21 @@ impl Prefix {
         if scope == Scope::Pools && !is_marked {
             return Ok(());
         }
+
         let refused = (scope == Scope::All).then_some(refused);
         if writes.is_empty() && is_marked {
             self.report(refused, import);
             self.compared = marked.map(|mark| (Instant::now(), mark.version));
             return Ok(());
         }
+
         let expected = Some(marked.map_or(0, |mark| mark.version));
         writes.push(Write { expected, ..self.mark_write() });
         let applied = self.apply(&writes).await.map_err(NotWritten::Failed)?;
         self.report(refused, import);
         log_writes(&applied);
         self.takes_over = false;
+
         // A pool that is new to the ledger gets its version from the orchestrator, and only a second
         // write can overtake its override.
         let is_behind = |write: &Write| {
@@ -324,6 +345,7 @@ impl Prefix {
             let cause = "a pool that was written at a node has not been adopted yet";
             return Err(NotWritten::Failed(Failure::failed(cause)));
         }
+
         let mark = applied.rules.iter().find(|rule| rule.id == self.mark.id.as_str());
         self.compared = mark.map(|mark| (Instant::now(), mark.version));
         Ok(())
@@ -359,19 +381,22 @@ impl Prefix {
         Ok(held)
     }
 
-    /// Writes some rules without reading any, and returns whether that has worked. They expect no version,
-    /// because a replica has often written the same already.
+    /// Writes only the `changed` rules, without listing the stored rules first. Returns whether it
+    /// succeeded. These rules are written without an expected version, because a replica has often
+    /// written the same data already.
     async fn write_changed(&self, import: &Import, changed: &BTreeSet<usize>) -> bool {
         let Some((_, mark_version)) = self.compared else { return false };
+
         let (refused, mut writes) = (self.refusals.ids(), Vec::new());
         for one in changed.iter().map(|index| &import.rules[*index]) {
-            // Such a rule is written as a fallback, or with inherited protection.
+            // A rule that needs a fallback or inherited protection requires a full commit.
             if refused.contains(&one.rule.id) || import.input.is_incomplete && !one.is_pool() {
                 return false;
             }
             let data = self.releases.data_of(one, self.shared.source.kind);
             writes.push(Write::new(one.rule.id.clone(), Some(data)));
         }
+
         if writes.is_empty() {
             return true;
         }
@@ -394,20 +419,23 @@ impl Prefix {
             .chain(marker)
             .map(|(it, data)| Wanted { id: &it.id, rule: &it.rule, data })
             .collect();
+
         let own: Vec<&Stored> = held.iter().filter(|it| it.id != self.mark.id.as_str()).collect();
         let kept = self.inherited.preserve(&import.input, &own, &mut wanted);
         let wanted = wanted.into_iter().map(|it| (it.id.clone(), it.data)).chain(kept);
         let wanted = wanted.filter(|(id, _)| !left_out.contains_key(id)).collect();
+
         let mut plan = self.refusals.denied.plan(self.differences(wanted, &own), held, is_due);
         plan.refused.extend(left_out);
         plan
     }
 
-    /// The writes that make the held rules equal to the wanted ones.
+    /// The writes that turn the stored rules in `held` into the `wanted` rules.
     fn differences(&self, wanted: Vec<(RuleId, Bytes)>, held: &[&Stored]) -> Vec<Write> {
         let mut held: BTreeMap<&str, &Stored> =
             held.iter().map(|rule| (rule.id.as_str(), *rule)).collect();
         let mut writes = Vec::new();
+
         for (id, data) in wanted {
             let known = held.remove(id.as_str());
             let version = known.and_then(|known| self.overtaking_version(&id, known.version));
@@ -417,11 +445,13 @@ impl Prefix {
                 writes.push(Write { expected, version, ..Write::new(id, Some(data)) });
             }
         }
+
         for rule in held.values() {
             let Some(id) = RuleId::parse(&rule.id) else { continue };
             let version = self.overtaking_version(&id, rule.version);
             writes.push(Write { expected: Some(rule.version), version, ..Write::new(id, None) });
         }
+
         writes
     }
 
@@ -449,6 +479,7 @@ impl Prefix {
             let own = markers.find(|it| it["match"]["hosts"][0] == stored_input::host(source));
             documents.extend(own.map(|data| (stored_input::id(text), data)));
         }
+
         Ok(published(&self.shared.text, documents))
     }
 
@@ -459,6 +490,7 @@ impl Prefix {
         {
             return nodes.read(&self.mark.id).await;
         }
+
         let document = |rule: Stored| Some((rule.id, rule_data_to_json(&rule.data?).ok()?));
         Ok(client.list(&self.shared.text).await?.into_iter().filter_map(document).collect())
     }
@@ -471,7 +503,8 @@ impl Prefix {
         Ok(state.connected > 0 && state.reached >= state.connected)
     }
 
-    /// The mark as it is held. Refuses a prefix that is somebody else's.
+    /// Returns the stored mark, if any. Fails if the prefix has another source's mark or unmarked
+    /// rules, unless `--take-over` is set.
     fn check_mark<'a>(&self, held: &'a [Stored]) -> Result<Option<&'a Stored>, NotWritten> {
         let mark = held.iter().find(|rule| rule.id == self.mark.id.as_str());
         let prefix = &self.shared.text;
@@ -488,12 +521,13 @@ impl Prefix {
                 held[0].id
             ),
         };
+
         let next = "give each source a prefix of its own: --prefix TEXT; if nobody keeps these \
                     rules any more: --take-over";
         Err(NotWritten::Refused(Failure::usage(cause).next(next)))
     }
 
-    /// Logs what the rules leave out, unless that was logged before.
+    /// Logs the notes of an import that have not been logged yet.
     fn log_notes(&mut self, import: &Import) {
         let mut now = BTreeSet::new();
         let substituted = import.rules.iter().filter(|_| self.releases.has_older());
@@ -501,6 +535,7 @@ impl Prefix {
             let notes = one.substitute.iter().flat_map(|substitute| &substitute.notes);
             notes.map(|note| (one.source.as_str(), note))
         });
+
         for (location, note) in import.all_notes().chain(of_substitutes) {
             let closed = if note.closes { " (until then the rule refuses everybody)" } else { "" };
             let text = format!("{location}: {}; instead: {}{closed}", note.what, note.instead);
@@ -509,6 +544,7 @@ impl Prefix {
             }
             now.insert(text);
         }
+
         self.logged_notes = now;
     }
 }
@@ -523,8 +559,8 @@ fn log_writes(applied: &Applied) {
     }
 }
 
-/// Runs a call to the orchestrator. If it `is_watched`, gives up once the orchestrator stops
-/// answering: a frozen one would hold up the pools for a minute.
+/// Runs a call to the orchestrator. With `is_watched`, returns `None` as soon as the orchestrator
+/// fails a health check, because a frozen orchestrator would delay pool updates for a minute.
 async fn while_answering<T>(
     client: &Client,
     is_watched: bool,
@@ -536,6 +572,7 @@ async fn while_answering<T>(
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
     };
+
     tokio::select! {
         result = call => Some(result),
         () = silence, if is_watched => None,
@@ -543,15 +580,17 @@ async fn while_answering<T>(
 }
 
 const NO_ORCHESTRATOR: &str = "no orchestrator answers";
-/// How long a call runs before, and between, the health checks of its orchestrator.
+/// The interval between health checks of the orchestrator while a call is pending.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// How often a failed commit is compared and made again at once.
+/// How many times a failed commit is immediately planned and sent again.
 const MAX_RETRIES: usize = 2;
-/// The same while the token does not allow it: each fallback of a rule can be denied in turn.
+/// How many times a commit is retried after denials. The limit is higher because each fallback of a
+/// rule can be denied in turn.
 const MAX_DENIED_RETRIES: usize = 6;
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Keeps a second process of this machine out, for as long as this one runs.
+/// Takes a machine-wide lock by binding an abstract socket. Returns `None` if the platform has no
+/// such sockets.
 fn lock(name: &str) -> Result<Option<UnixListener>, Failure> {
     match os::abstract_address(name).and_then(|address| UnixListener::bind_addr(&address)) {
         Ok(lock) => Ok(Some(lock)),

@@ -1,8 +1,8 @@
-//! The writes and hosts that the token of `sync` does not allow, the rules whose named port is
-//! unknown or taken, and their report.
+//! Finds and reports the rules that the orchestrator refuses, either because the token of `sync`
+//! does not allow them, or because their named port is unknown or taken.
 //!
-//! An orchestrator refuses a commit as a whole, and names no rule. Dry runs of its halves find the
-//! rules, which works with every release and with every kind of limit that a token has.
+//! An orchestrator refuses a commit as a whole, without naming a rule. The commit is therefore
+//! bisected with dry runs, which works with every release and with every kind of token limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,21 +25,22 @@ use crate::console::client::Write;
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
 
-/// How long a refusal is believed. A host becomes free when the rules of others stop naming it.
+/// How long a denial is cached. It expires because a host becomes available once the rules of
+/// others no longer name it.
 const LIFETIME: Duration = Duration::from_secs(60);
-/// How many rules a heartbeat names.
+/// The maximum number of refused rules that a heartbeat names.
 const MAX_NAMED: usize = 3;
 const MARK_DENIED: &str = "`sync` may not write its own record; it needs a writer's token for its \
                            --prefix, whose --host must include '*.invalid'";
 const NEXT_STEP: &str = "correct the routes that the log of `sync` names, or give it a token with \
                          their --host, --pool and --port";
 
-/// What the orchestrator has refused recently.
+/// Tracks the writes that the orchestrator has refused recently.
 #[derive(Default)]
 pub(super) struct Refusals {
     pub(super) denied: Denied,
     first_denied_at: Option<Instant>,
-    /// The rules that the last write left different from their source.
+    /// The rules that the last commit could not write as translated.
     reported: BTreeMap<RuleId, Refusal>,
 }
 
@@ -54,8 +55,8 @@ impl Refusals {
         }
     }
 
-    /// Finds out which writes of a denied commit are the cause. Fails if the `mark` is among them,
-    /// because every commit contains it.
+    /// Bisects a denied commit to find the denied writes. Fails if `mark` is denied, because every
+    /// commit contains the mark.
     pub(super) async fn find(
         &mut self,
         prefix: &SharedPrefix,
@@ -68,6 +69,7 @@ impl Refusals {
             }
             checked => checked?,
         };
+
         let mut parts = vec![writes];
         while let Some(part) = parts.pop() {
             let Some(why) = denial(prefix, part).await? else { continue };
@@ -81,6 +83,7 @@ impl Refusals {
                 parts.extend(part.chunks(part.len().div_ceil(2)));
             }
         }
+
         Ok(())
     }
 
@@ -108,6 +111,7 @@ impl Refusals {
             let text = format!("{}: {refusal}", rule.map_or(id.as_str(), |one| &one.source));
             tracing::warn!(rule = id.as_str(), "a rule was refused: {}", one_line(&text));
         }
+
         if let Some((first, refusal)) = refused.first_key_value() {
             let ids: Vec<&str> = refused.keys().take(MAX_NAMED).map(RuleId::as_str).collect();
             let more = if refused.len() > MAX_NAMED { " and more" } else { "" };
@@ -119,6 +123,7 @@ impl Refusals {
         } else {
             prefix.health.works(Activity::Authorizing);
         }
+
         self.reported = refused;
     }
 
@@ -132,36 +137,38 @@ impl Refusals {
             .collect()
     }
 
-    /// The rules that the last write left different from their source.
+    /// The ids of the rules that the last commit could not write as translated.
     pub(super) fn ids(&self) -> BTreeSet<RuleId> {
         self.reported.keys().cloned().collect()
     }
 }
 
-/// Whether a commit can succeed without some of its writes. Translated rules are valid, but only the
-/// orchestrator knows whether nodes have a named port, and whether it is free.
+/// Whether a failed commit could succeed without some of its writes, because of a token limit or a
+/// named port. Translated rules are valid, but only the orchestrator knows whether a named port
+/// exists and is free.
 pub(super) fn is_refusal(failure: &Failure, writes: &[Write]) -> bool {
     let mut claims = writes.iter().filter_map(|it| PortClaim::of(&it.id, it.data.as_ref()?));
     failure.is_denied() || failure.is_configuration() && claims.any(|it| !it.ports.is_empty())
 }
 
-/// Why these writes are refused, if they are.
+/// Sends the writes as a dry run, and returns the reason if they are refused.
 async fn denial(prefix: &SharedPrefix, writes: &[Write]) -> Result<Option<String>, Failure> {
     if writes.is_empty() {
         return Ok(None);
     }
+
     let plain = |write: &Write| Write::new(write.id.clone(), write.data.clone());
     let writes: Vec<Write> = writes.iter().map(plain).collect();
     match prefix.client.apply(&writes, true).await {
         Ok(_) => Ok(None),
         Err(failure) if is_refusal(&failure, &writes) => Ok(Some(failure.summary())),
-        // Rules are judged only after the rights of their author.
+        // The orchestrator checks rights before validity, so the token allows these writes.
         Err(failure) if failure.is_usage() || failure.is_configuration() => Ok(None),
         Err(failure) => Err(failure),
     }
 }
 
-/// A rule that needs no other right than that for its host.
+/// Builds a write that tests whether the token allows `host`, and needs no other right.
 fn probe(prefix: &SharedPrefix, host: &HostPattern) -> Result<Vec<Write>, Failure> {
     let data = json!({ "match": { "hosts": [host.normal()] }, "respond": { "status": 403 } });
     let rule = json!({ "id": format!("{}{MARKER}probe", prefix.text), "data": data });

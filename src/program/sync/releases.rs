@@ -1,8 +1,10 @@
-//! Finds out whether all nodes and the orchestrator know the newer fields that rules need.
+//! Finds out which rule formats the nodes and the orchestrator support, and adapts rules to earlier
+//! releases.
 //!
-//! An orchestrator reports the lowest rule format of its fleet. One up to 0.4.0 does not, and is asked by a
-//! dry run of a protecting rule for each format: it refuses the rule unless it and all nodes know the
-//! format. With `--force`, only the orchestrator's release matters.
+//! An orchestrator reports the lowest rule format of its fleet. Orchestrators up to 0.4.0 do not,
+//! so each format is probed with a dry run of a protecting rule. Such a rule is refused unless the
+//! orchestrator and all nodes know the format. With `--force`, only the orchestrator's release
+//! matters.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,34 +39,35 @@ use super::target_options::{self, replace_sign_in_url, take};
 use crate::console::client::Write;
 use crate::console::failure::Failure;
 
-/// How long an answer is used.
+/// How long the fleet's support for a format is cached.
 const ANSWER_LIFETIME: Duration = Duration::from_secs(10);
 
 const TARGET_TLS: u32 = kinds::target_tls::KIND.format;
-/// The groups of `when` in templates came with this filter.
+/// The rule format that added `clientHeaders`, and the use of `when` groups in templates.
 const CLIENT_HEADERS: u32 = kinds::client_headers::KIND.format;
-/// `peerAddress` came with this filter.
+/// The rule format that added `clientCertificate` and `peerAddress`.
 const PEERS: u32 = kinds::client_certificate::KIND.format;
 const PASSTHROUGH: u32 = kinds::passthrough::KIND.format;
 const ACCESS_LOG: u32 = kinds::access_log::KIND.format;
-/// The `port`, `scheme` and `statuses` of health checks came in the same release as that filter.
+/// The rule format that added `port`, `scheme` and `statuses` to health checks.
 const CHECK_OPTIONS: u32 = CLIENT_HEADERS;
-/// The format of `forwardAuth.signInUrl` and `clientCertificate.commonNames`.
+/// The rule format that added `forwardAuth.signInUrl` and `clientCertificate.commonNames`.
 const AUTH_FIELDS: u32 = 16;
-/// Named ports came with this filter.
+/// The rule format that added `tcp` and named ports.
 const PORTS: u32 = kinds::tcp::KIND.format;
 
-/// `abort`, `groupHeaders` and `redirect.keepPort` came with this filter.
+/// The rule format that added `mirror`, `abort`, `groupHeaders` and `redirect.keepPort`.
 const MIRROR: u32 = kinds::mirror::KIND.format;
 
-/// What is known about the releases in the fleet.
+/// Tracks which rule formats the releases in the fleet support.
 #[derive(Clone, Default)]
 pub(super) struct Releases {
-    /// The last answer about each rule format that was needed.
+    /// Whether the fleet supports each rule format that has been needed.
     answers: BTreeMap<u32, Answer>,
-    /// The published rules that keep their format although a node lacks it, each with that format.
+    /// The format of each published rule that is not downgraded, although a node lacks that format.
     kept: BTreeMap<RuleId, u32>,
-    /// Whether the orchestrator is of 0.4.0 or earlier, and so refuses every update of such a rule.
+    /// Whether the orchestrator's release is 0.4.0 or earlier. Such an orchestrator refuses to
+    /// update the rules that would be in `kept`.
     has_older_orchestrator: bool,
 }
 
@@ -84,7 +87,7 @@ impl Releases {
         self.answers.get(&format).is_some_and(|answer| !answer.is_known)
     }
 
-    /// Asks about the fields that the rules of an import have.
+    /// Queries the fleet's support for the formats that the rules of `import` need.
     pub(super) async fn update(
         &mut self,
         import: &Import,
@@ -93,8 +96,8 @@ impl Releases {
         self.ask(import.rules.iter().flat_map(needed_formats).collect(), prefix).await
     }
 
-    /// Finds the published rules that their older form would take out of service at all nodes. An older
-    /// node that joins later goes without them instead.
+    /// Exempts published rules from a downgrade that would take them out of service at all nodes.
+    /// Only an older node that joins later then lacks these rules.
     pub(super) fn keep_published(&mut self, import: &Import, held: &BTreeMap<&str, &Bytes>) {
         self.kept.clear();
         if self.has_older_orchestrator
@@ -115,7 +118,8 @@ impl Releases {
         }
     }
 
-    /// The releases that one rule has to suit.
+    /// The format support that applies to one rule. For a rule in `kept`, all formats up to its own
+    /// are treated as supported.
     fn for_rule(&self, one: &Imported) -> Cow<'_, Releases> {
         let Some(kept) = self.kept.get(&one.rule.id) else { return Cow::Borrowed(self) };
         let answers = self.answers.clone().split_off(&(kept + 1));
@@ -126,6 +130,7 @@ impl Releases {
     pub(super) fn warn_of_closed(&self, import: &Import, prefix: &SharedPrefix) {
         let obstacle = |one: &Imported| self.for_rule(one).obstacle(&one.rule.rule);
         let closed = import.rules.iter().find_map(|one| Some((one, obstacle(one)?)));
+
         let warning = closed.map(|(one, why)| SyncFailure {
             cause: format!(
                 "{}: closed, so clients get a 403: {why}, and the fleet has earlier releases",
@@ -138,7 +143,7 @@ impl Releases {
         prefix.health.warn(Activity::Adapting, Vec::from_iter(warning));
     }
 
-    /// Renews the answers about these formats, except recent ones.
+    /// Queries the fleet's support for these formats, unless a recent answer is cached.
     async fn ask(
         &mut self,
         mut formats: BTreeSet<u32>,
@@ -149,8 +154,10 @@ impl Releases {
         if formats.is_empty() {
             return Ok(());
         }
+
         let lowest = prefix.client.writable_format().await?;
         self.has_older_orchestrator = lowest.is_none();
+
         for format in formats {
             let refusal = match lowest {
                 Some(lowest) => (lowest < format).then(|| {
@@ -160,6 +167,7 @@ impl Releases {
                 }),
                 None => dry_run(format, prefix).await?,
             };
+
             if let Some(why) = &refusal
                 && !self.lacks(format)
             {
@@ -168,10 +176,12 @@ impl Releases {
             let answer = Answer { is_known: refusal.is_none(), asked_at: Instant::now() };
             self.answers.insert(format, answer);
         }
+
         Ok(())
     }
 
-    /// The rules that cannot even be written closed, because that would move them to the ordinary ports.
+    /// The rules that are left out because the fleet lacks named ports. They cannot even be written
+    /// closed, because they would then apply at the ordinary ports.
     pub(super) fn left_out(&self, import: &Import) -> BTreeMap<RuleId, Refusal> {
         let why = "named ports and TCP need the current release at the orchestrator and at all \
                    nodes; upgrade them, or `tradewind forget` nodes that are gone";
@@ -183,11 +193,13 @@ impl Releases {
         rules.map(|one| (one.rule.id.clone(), Refusal::left_out(why))).collect()
     }
 
-    /// Why a rule is closed: it has no form that the whole fleet knows, and is not `left_out`.
+    /// Returns the reason if a rule must be closed, because it has no form that the whole fleet
+    /// supports. Rules in `left_out` are not closed.
     fn obstacle(&self, rule: &Rule) -> Option<&'static str> {
         if self.lacks(PORTS) && port_of(rule).is_some() {
             return None;
         }
+
         if self.lacks(PORTS) && Passthrough::of(rule).is_some_and(|it| it.carried.is_tcp()) {
             return Some("it needs tcp");
         }
@@ -204,7 +216,8 @@ impl Releases {
         is_unknown.then_some("it needs clientCertificate or peerAddress")
     }
 
-    /// A rule in a form that the whole fleet knows. Without `targetTls`, nodes use their own CAs.
+    /// Encodes a rule in a form that the whole fleet supports. If `targetTls` is dropped, nodes
+    /// verify targets with their own CAs.
     pub(super) fn data_of(&self, one: &Imported, source: SourceKind) -> Bytes {
         self.for_rule(one).known_form(one, source)
     }
@@ -243,9 +256,11 @@ impl Releases {
                         filters.iter_mut().for_each(|filter| replace_auth_fields(filter, one));
                     }
                 }
+
                 if let Some(redirect) = data.get_mut("redirect").filter(|_| self.lacks(MIRROR)) {
                     take(redirect, "keepPort");
                 }
+
                 if self.lacks(target_options::FORMAT) {
                     target_options::remove(data, one, !self.lacks(CHECK_OPTIONS));
                 }
@@ -258,10 +273,11 @@ impl Releases {
         } else {
             None
         };
+
         older.unwrap_or_else(|| rule.data.clone())
     }
 
-    /// Says so if pools were not written because of earlier releases.
+    /// Adds an explanation to a failure if its cause is that earlier releases lack pools.
     pub(super) async fn explain(&mut self, failure: Failure, prefix: &SharedPrefix) -> Failure {
         let was_refused = failure.is_usage() || failure.is_configuration();
         if !was_refused
@@ -270,6 +286,7 @@ impl Releases {
         {
             return failure;
         }
+
         let cause = "the rules stay as they are, because --pools needs the current release at the \
                      orchestrator and at all nodes";
         Failure::failed(cause).evidence(failure.summary()).next(
@@ -278,7 +295,7 @@ impl Releases {
     }
 }
 
-/// The formats without which a rule is written in another form.
+/// The formats that the fleet must support for a rule to be written unchanged.
 fn needed_formats(one: &Imported) -> impl Iterator<Item = u32> {
     let rule = &one.rule.rule;
     let needs = [
@@ -307,7 +324,8 @@ fn needs_ports(one: &Imported) -> bool {
         || targets.iter().any(|target| target.address.is_tcp())
 }
 
-/// A site that names only the ordinary ports, in the form that earlier releases know.
+/// Removes `match.ports`, which earlier releases lack, from a site that lists only the ordinary
+/// ports. Returns `None` for any other ports.
 fn site_for_every_port(site: &ParsedRule) -> Option<ParsedRule> {
     if RuleExtensions::of(&site.rule).ports != [DEFAULT_PORT] {
         return None;
@@ -326,7 +344,7 @@ fn has_auth_fields(rule: &Rule) -> bool {
         || CertificateAuth::of(rule).any(|it| !it.common_names.is_empty())
 }
 
-/// Gives a filter the form that `sync` wrote before there were `commonNames` and `signInUrl`.
+/// Rewrites a filter for releases without `commonNames` and `signInUrl`.
 fn replace_auth_fields(filter: &mut Value, one: &Imported) {
     if let Some(settings) = filter.get_mut("clientCertificate")
         && let Some(names) = take(settings, "commonNames")
@@ -342,10 +360,11 @@ fn checks_peers(rule: &Rule) -> bool {
             further.networks(Party::Peer).next().is_some() || further.not.iter().any(names_peers)
         })
     }
+
     CertificateAuth::of(rule).next().is_some() || rule.conditions().any(names_peers)
 }
 
-/// Widens `match`, so that earlier releases can read it.
+/// Removes the `peerAddress` conditions from `match`, so that earlier releases can read the rule.
 fn match_all_peers(data: &mut Value) {
     let alternatives = data.pointer_mut("/match/any").and_then(Value::as_array_mut);
     for alternative in alternatives.into_iter().flatten().filter_map(Value::as_object_mut) {
@@ -360,7 +379,7 @@ fn has_filter<T: FilterSettings>(rule: &Rule) -> bool {
     rule.filters.iter().any(|it| it.parts().0.settings::<T>().is_some())
 }
 
-/// What earlier releases of `sync` wrote in place of `clientHeaders`.
+/// The filters that replace `clientHeaders` for earlier releases.
 fn header_filters(source: SourceKind) -> Vec<Value> {
     let filter = |(scheme, port)| {
         let set = json!([
@@ -369,21 +388,24 @@ fn header_filters(source: SourceKind) -> Vec<Value> {
         ]);
         json!({ "requestHeaders": { "set": set }, "when": [{ "scheme": scheme }] })
     };
+
     match source {
         SourceKind::Kubernetes => [("http", "80"), ("https", "443")].map(filter).into(),
         SourceKind::Docker => Vec::new(),
     }
 }
 
-/// A protecting route with `home`, and with a `filter` for its targets.
+/// Builds a protecting route for a dry run, with `home` and an optional further `filter`.
 fn route_probe(filter: Option<Value>) -> Value {
     let filters = Vec::from_iter([json!({ "access": deny_all() })].into_iter().chain(filter));
     json!({ "home": "probe", "filters": filters, "targets": [{ "url": "https://probe.invalid" }] })
 }
 
-/// Why an orchestrator up to 0.4.0 refuses a rule of this format, if it does.
+/// Probes an orchestrator up to 0.4.0 with a rule of this format. Returns the reason if the rule is
+/// refused.
 async fn dry_run(format: u32, prefix: &SharedPrefix) -> Result<Option<String>, Failure> {
-    // A site needs no right to targets, which a token for pools lacks.
+    // Sites are used where possible, because a token that is limited to pools may not write
+    // targets.
     let site = |filters: Value| json!({ "site": {}, "filters": filters });
     let mut data = match format {
         POOLS_FORMAT => route_probe(None),
@@ -394,9 +416,11 @@ async fn dry_run(format: u32, prefix: &SharedPrefix) -> Result<Option<String>, F
         ACCESS_LOG => site(json!([{ "accessLog": { "off": true } }])),
         _ => return Ok(Some("the orchestrator's release is 0.4.0 or older".to_owned())),
     };
+
     let host = format!("probe.{}.owner.invalid", prefix.source.fingerprint);
     data["match"] = json!({ "hosts": [host] });
     let rule = json!({ "id": format!("{}{MARKER}probe", prefix.text), "data": data });
+
     match prefix.client.apply(&Write::all_of(&rule.to_string())?, true).await {
         Ok(_) => Ok(None),
         Err(failure) if failure.is_usage() || failure.is_configuration() => {

@@ -1,7 +1,7 @@
 //! The marker rule `PREFIXsync.input`, which holds the input that `sync` must not forget.
 //!
-//! Every release stores it, because it is an ordinary site: the JSON text is in its error pages. Its
-//! selector fits no node, so no client can get these pages.
+//! The marker is an ordinary site with the JSON text in its error pages, so every release can store
+//! it. Its selector matches no node, so clients never see these pages.
 
 use serde_json::{Value, json};
 use tradewind_import::input_state::StoredInput;
@@ -20,7 +20,7 @@ pub(super) fn host(source: &SyncSource) -> String {
     format!("input.{}.{}.owner.invalid", source.fingerprint, source.kind.as_str())
 }
 
-/// None if there is nothing to store.
+/// Builds the marker rule. Returns `None` if there is nothing to store.
 pub(super) fn rule(
     input: &StoredInput,
     prefix: &str,
@@ -29,23 +29,26 @@ pub(super) fn rule(
     if *input == StoredInput::default() {
         return Ok(None);
     }
+
     let text: Vec<char> = json!(input).to_string().chars().collect();
     let bytes_per_char = if text.iter().all(char::is_ascii) { 1 } else { 4 };
     let page = |part: &[char]| json!({ "statuses": ["500"], "html": String::from_iter(part) });
     let pages: Vec<Value> = text.chunks(RESPOND_BODY_BYTES / bytes_per_char).map(page).collect();
+
     let data = json!({
         "site": {},
         "match": { "hosts": [host(source)] },
         "nodes": { "labels": { "sync/input": "stored" } },
         "filters": [{ "errors": { "pages": pages } }],
     });
+
     rule_data_from_json(&id(prefix), &data).map(Some).map_err(|_| {
         let failure = Failure::failed("the settings of the ConfigMap are too large to be stored");
         failure.next("shorten its address lists")
     })
 }
 
-/// The input in the JSON form of the marker.
+/// Extracts the stored input from the JSON form of the marker.
 pub(super) fn read(data: &Value) -> Option<StoredInput> {
     let pages = data.pointer("/filters/0/errors/pages")?.as_array()?;
     serde_json::from_str(&pages.iter().filter_map(|page| page["html"].as_str()).collect::<String>())

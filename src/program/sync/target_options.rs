@@ -1,4 +1,5 @@
-//! The fields for hosted services and databases (rule format 19), and what a fleet without them gets.
+//! Downgrades rules for fleets without rule format 19, which added the fields for hosted services
+//! and databases.
 
 use serde_json::{Value, json};
 use tradewind_import::translation::Imported;
@@ -24,7 +25,8 @@ pub(super) fn are_used(rule: &Rule) -> bool {
         || sign_in_urls.any(|url| SignInUrl::uses_path_or_method(url.as_str()))
 }
 
-/// Removes these fields. `knows_statuses` says whether the fleet has `health.active.statuses`.
+/// Removes the fields of format 19 from a rule. `knows_statuses` is true if the fleet supports
+/// `health.active.statuses`.
 pub(super) fn remove(data: &mut Value, one: &Imported, knows_statuses: bool) {
     take(data, "hostHeader");
     if let Some(health) = data.get_mut("health") {
@@ -41,8 +43,11 @@ pub(super) fn remove(data: &mut Value, one: &Imported, knows_statuses: bool) {
     }
 }
 
-/// Leaves the check that 0.4.0 wrote: that of the last service with one, without its headers. The statuses
-/// with which a healthy server refuses such a probe pass, so that an upgrade takes none out of service.
+/// Reduces the health checks to the single check that 0.4.0 wrote: the check of the last service
+/// that has one, without headers.
+///
+/// A healthy server may refuse the simplified probe. Such statuses are accepted, so that an upgrade
+/// takes no server out of service.
 fn simplify_check(health: &mut Value, knows_statuses: bool) {
     let Some(mut check) = take(health, "active") else { return };
     let mut refusals = Vec::new();
@@ -60,6 +65,7 @@ fn simplify_check(health: &mut Value, knows_statuses: bool) {
             return;
         }
     }
+
     if take(&mut check, "headers").is_some() && refusals.is_empty() {
         refusals = vec!["400", "401", "403"];
     }

@@ -1,4 +1,4 @@
-//! The running containers of a Docker daemon, as it reports them over its socket.
+//! Watches the containers of a Docker daemon over its socket, and keeps their rules up to date.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::sync::disk::Disk;
 use crate::sync::health::{Activity, Health};
 use crate::sync::prefix::{NotWritten, Prefix, Source};
 
-/// A Docker daemon, and how its containers become rules.
+/// A client of a Docker daemon, with the settings for translating its containers.
 pub(crate) struct Docker {
     api: Api,
     pub(crate) addressing: Addressing,
@@ -32,16 +32,18 @@ pub(crate) struct Docker {
 }
 
 impl Docker {
-    /// The daemon behind a socket, given as a path or as in `DOCKER_HOST`.
+    /// Creates a client for a daemon. `socket` is a path, or a `unix://` URL as in `DOCKER_HOST`.
     pub(crate) fn at(socket: &str) -> Result<Docker, Failure> {
         let path = socket.strip_prefix("unix://").unwrap_or(socket);
         if path.contains("://") {
             let cause = format!("{socket}: only the Unix socket of a daemon is followed");
             return Err(Failure::usage(cause).next("run this command on the machine of the daemon"));
         }
+
         let destination = Destination::Unix(PathBuf::from(path));
         let dialer = Dialer { destination, ..Dialer::default() };
         let api = Api::new(dialer, "http://localhost".to_owned(), Token::None);
+
         Ok(Docker {
             api,
             addressing: Addressing::default(),
@@ -52,26 +54,30 @@ impl Docker {
         })
     }
 
-    /// What distinguishes this daemon from others.
+    /// Queries the identity that distinguishes this daemon from others.
     pub(crate) async fn source(&self) -> Result<Source, Failure> {
         let info: Value = self.api.get("/info").await.map_err(|refused| {
             Failure::failed("the Docker daemon does not answer")
                 .evidence(refused.why)
                 .next("name its socket: --socket PATH; its group or root may use it")
         })?;
+
         let text = |key: &str| info[key].as_str().unwrap_or_default().to_owned();
-        // Podman reports a new random id each time. Each of its users has their own directory.
+        // Podman reports a new random id each time, so its per-user root directory is used instead.
         let is_podman = info.get("BuildahVersion").is_some();
         let id = text(if is_podman { "DockerRootDir" } else { "ID" });
-        // Copies of a virtual machine have the same id, and mostly another name.
+        // Clones of a virtual machine have the same id, but usually different names.
         let identity = format!("{id} {}", text("Name"));
+
         Ok(Source { kind: SourceKind::Docker, identity, name: text("Name") })
     }
 
-    /// Keeps the rules equal to the containers, until the prefix belongs to somebody else.
+    /// Keeps the rules in sync with the containers. Returns only after a permanent failure, such as
+    /// another source owning the prefix.
     pub(crate) async fn follow(&mut self, prefix: &mut Prefix, ids: &str) -> Failure {
         let (mut pause, mut logged) = (FIRST_PAUSE, String::new());
         let health = prefix.shared().health.clone();
+
         loop {
             let why = match self.follow_events(prefix, ids, &mut pause).await {
                 Ended::Refused(failure) => return failure,
@@ -85,10 +91,12 @@ impl Docker {
                     problems
                 }
             };
+
             if why != logged {
                 tracing::warn!(why, "the rules stay as they are until the next attempt");
                 logged = why;
             }
+
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(LONGEST_PAUSE);
         }
@@ -100,17 +108,19 @@ impl Docker {
         ids: &str,
         pause: &mut Duration,
     ) -> Ended {
-        // Before the containers are listed: what happens meanwhile is an event.
+        // Subscribing before the containers are listed ensures that no change is missed.
         let mut events = match self.events().await {
             Ok(events) => events,
             Err(refused) => return refused.into(),
         };
+
         let mut logged = String::new();
         loop {
             let import = match self.rules(prefix, ids).await {
                 Ok(import) => import,
                 Err(ended) => return ended,
             };
+
             let mut next_comparison = RESYNC_INTERVAL;
             match prefix.keep(&import).await {
                 Ok(()) => {
@@ -120,11 +130,13 @@ impl Docker {
                     prefix.shared().health.works(Activity::Updating);
                 }
                 Err(NotWritten::Refused(failure)) => return Ended::Refused(failure),
-                // The pools still follow each event.
+                // During an outage, pools are still written at a node, so events must still be
+                // handled.
                 Err(NotWritten::Failed(failure)) if prefix.is_in_outage() => {
                     self.has_started = true;
                     prefix.shared().health.fails(Activity::Updating, &failure);
                     next_comparison = OUTAGE_INTERVAL;
+
                     let why = failure.summary();
                     if why != logged {
                         tracing::warn!(why, "routes cannot be written yet");
@@ -133,6 +145,7 @@ impl Docker {
                 }
                 Err(NotWritten::Failed(failure)) => return Ended::Failed(failure),
             }
+
             let health = &prefix.shared().health;
             if let Err(refused) = wait(&mut events, &mut self.files, health, next_comparison).await
             {
@@ -142,7 +155,7 @@ impl Docker {
     }
 
     async fn events(&self) -> Result<Lines, Refused> {
-        // Not those of health checks, which come all the time.
+        // The filter leaves out the frequent events that each run of a health check causes.
         let filters = json!({
             "type": ["container", "network"],
             "event": [
@@ -153,22 +166,27 @@ impl Docker {
         self.api.lines(&format!("/events?filters={}", encoded(&filters.to_string()))).await
     }
 
-    /// The rules that the containers and Traefik's files stand for.
+    /// Translates the current containers and Traefik's files into rules.
     async fn rules(&mut self, prefix: &mut Prefix, ids: &str) -> Result<Import, Ended> {
         // Stopped containers are listed too, because Traefik's container may be among them.
         let listed: Value = self.api.get("/containers/json?all=1").await?;
         let listing = Listing::new(&listed, &self.addressing);
         self.traefiks.update(&listing, &self.api).await?;
+
         let mut containers = listing.applications();
         containers.extend(self.traefiks.containers());
         containers.sort_by(|one, other| one.source.cmp(&other.source));
+
         let mut documents = self.files.documents(self.choices.clone()).map_err(Ended::Refused)?;
         let has_static_file = documents.has_static_file();
         let instances = if has_static_file { Vec::new() } else { self.traefiks.instances() };
         documents.add_containers(containers, instances);
+
         let translated = documents.translate_on(&Disk);
         let translated = translated.map_err(|problems| Ended::Invalid(problems.to_string()))?;
         let markers = self.traefiks.markers(ids, has_static_file).map_err(Ended::Refused)?;
+
+        // A new process changes nothing if it lacks settings that may protect routes.
         if !self.has_started {
             if let Some(note) = translated.unread_files.first() {
                 let failure = Failure::usage(format!("no rule was changed: {}", note.what));
@@ -179,17 +197,18 @@ impl Docker {
                 Traefiks::check_markers(ids, &held, &markers).map_err(Ended::Refused)?;
             }
         }
+
         let mut import = translated.translation.finish(ids);
         import.rules.extend(markers);
         Ok(import)
     }
 }
 
-/// Why the events of a daemon are not followed any more.
+/// Why `follow_events` has stopped.
 enum Ended {
     Refused(Failure),
     Failed(Failure),
-    /// The problems may quote labels and files, so only the log has them.
+    /// The input cannot be translated. The text may quote labels and files, so it is only logged.
     Invalid(String),
 }
 
@@ -202,8 +221,8 @@ impl From<Refused> for Ended {
     }
 }
 
-/// Waits for an event and those that come with it, for a change of the files, or until the rules
-/// are compared anyway.
+/// Waits for a batch of events, for a change to Traefik's files, or until `next_comparison` has
+/// elapsed.
 async fn wait(
     events: &mut Lines,
     files: &mut TraefikFiles,
@@ -212,8 +231,10 @@ async fn wait(
 ) -> Result<(), Refused> {
     let ended = || Refused::lost("the Docker daemon has ended the events");
     let deadline = Instant::now() + next_comparison;
+
     let first = loop {
         let event = tokio::time::timeout(FILE_POLL_INTERVAL, events.next::<Value>()).await;
+
         let has_changed = files.reload();
         if files.are_rejected() {
             let cause = "Traefik's files have an error, so their previous contents remain in use";
@@ -221,6 +242,7 @@ async fn wait(
         } else {
             health.works(Activity::Reloading);
         }
+
         match event {
             Ok(first) => break first,
             Err(_) if has_changed || Instant::now() >= deadline => return Ok(()),
@@ -228,6 +250,8 @@ async fn wait(
         }
     };
     first?.ok_or_else(ended)?;
+
+    // Events that follow closely are handled in the same update.
     for _ in 0..MAX_BATCH {
         match tokio::time::timeout(BATCH_WINDOW, events.next::<Value>()).await {
             Ok(next) => drop(next?.ok_or_else(ended)?),
@@ -237,20 +261,22 @@ async fn wait(
     Ok(())
 }
 
-/// A value in a query.
+/// Percent-encodes a query value.
 pub(in crate::sync) fn encoded(text: &str) -> String {
     percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string()
 }
 
-/// Events of one `docker compose up` come within this time of each other.
+/// How long to wait for the next event of a batch, such as those of one `docker compose up`.
 const BATCH_WINDOW: Duration = Duration::from_millis(50);
-/// Events that are awaited together, so that they cannot delay the rules for long.
+/// The maximum number of further events in a batch, so that a stream of events cannot delay an
+/// update for long.
 const MAX_BATCH: usize = 10;
-/// How often the rules are compared without an event: somebody may have edited them.
+/// How often the rules are compared even without an event, in case somebody has edited them.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
-/// The same while no orchestrator answers, so that routes are written soon after its return.
+/// How often the rules are compared while no orchestrator answers, so that routes are written soon
+/// after it returns.
 const OUTAGE_INTERVAL: Duration = Duration::from_secs(1);
-/// How often Traefik's files are read. A change takes effect after two readings.
+/// How often Traefik's files are read. A change takes effect after two identical reads.
 const FILE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);

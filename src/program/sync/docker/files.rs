@@ -11,18 +11,18 @@ use tradewind_import::host::{Host, is_blank};
 use crate::console::failure::Failure;
 use crate::sync::disk::{Disk, files_below};
 
-/// The paths of files, and their texts or the reason why they cannot be read.
+/// The path of each file, with its text or the error from reading it.
 type Texts = Vec<(PathBuf, Result<String, String>)>;
 
-/// The files that the command line names.
+/// The Traefik files that are named on the command line.
 #[derive(Default)]
 pub(crate) struct TraefikFiles {
     static_file: Option<PathBuf>,
     dynamic: Vec<PathBuf>,
     in_use: Texts,
-    /// The result of the previous reading.
+    /// The result of the previous read.
     previous: Texts,
-    /// The texts whose problem was logged.
+    /// The last texts that could not be used, kept so that their error is logged only once.
     rejected: Texts,
 }
 
@@ -37,18 +37,19 @@ impl TraefikFiles {
             dynamic: dynamic.to_vec(),
             ..TraefikFiles::default()
         };
+
         files.in_use = files.texts();
         files.documents(Choices::default())?;
         Ok(files)
     }
 
-    /// The contents of the files.
+    /// Parses the texts that are in use.
     pub(super) fn documents(&self, choices: Choices) -> Result<Documents, Failure> {
         self.parse(&self.in_use, choices)
     }
 
-    /// Reads the files again, and returns whether new texts are in use. They have to be the same in
-    /// two consecutive readings, because the first part of a file can be valid without the rest.
+    /// Reads the files again, and returns whether new texts are now in use. A change is accepted
+    /// only after two identical reads, because a half-written file can be valid.
     pub(super) fn reload(&mut self) -> bool {
         let texts = self.texts();
         if texts != self.previous {
@@ -58,18 +59,20 @@ impl TraefikFiles {
         if texts == self.in_use || texts == self.rejected {
             return false;
         }
+
         if let Err(failure) = self.parse(&texts, Choices::default()) {
             tracing::warn!(why = failure.summary(), "Traefik's previous files remain in use");
             self.rejected = texts;
             return false;
         }
+
         tracing::info!("Traefik's files were reloaded");
         self.in_use = texts;
         self.rejected.clear();
         true
     }
 
-    /// Whether the files, as they were read last, cannot be used.
+    /// Whether the most recently read texts were rejected.
     pub(super) fn are_rejected(&self) -> bool {
         !self.rejected.is_empty() && self.rejected == self.previous
     }
@@ -79,12 +82,14 @@ impl TraefikFiles {
             let text = Disk.read(&path).map_err(|error| error.to_string());
             (path, text.and_then(|text| text.ok_or_else(|| "it does not exist".to_owned())))
         };
+
         let mut texts: Texts = self.static_file.iter().cloned().map(read).collect();
         for path in &self.dynamic {
             if !path.is_dir() {
                 texts.push(read(path.clone()));
                 continue;
             }
+
             match files_below(path) {
                 Ok(mut files) => {
                     // Traefik ignores JSON files there, such as `acme.json`.
@@ -95,6 +100,7 @@ impl TraefikFiles {
                 Err(error) => texts.push((path.clone(), Err(error.to_string()))),
             }
         }
+
         texts
     }
 
@@ -103,6 +109,7 @@ impl TraefikFiles {
         for (path, text) in texts {
             let name = path.display().to_string();
             let wrong = |why: &str| Failure::configuration(format!("{name} cannot be used: {why}"));
+
             let text = text.as_ref().map_err(|why| wrong(why))?;
             if !is_blank(text) {
                 let read = documents.read(&name, text, &|name| Disk.variable(name));
@@ -112,6 +119,7 @@ impl TraefikFiles {
                 return Err(wrong("it has neither entryPoints nor providers"));
             }
         }
+
         Ok(documents)
     }
 }

@@ -11,7 +11,8 @@ use tradewind_import::docker::instance::{is_traefik, words};
 pub(crate) struct Addressing {
     /// The network whose addresses are used, unless labels name one.
     pub(crate) network: Option<String>,
-    /// The machine, where nodes only reach published ports.
+    /// The address of the Docker host. If set, nodes reach containers through their published
+    /// ports.
     pub(crate) published_at: Option<String>,
 }
 
@@ -42,7 +43,7 @@ impl<'a> Listing<'a> {
         ready.map(|entry| self.container(entry)).collect()
     }
 
-    /// Traefik's containers with their ids, whether they run or not. The newest is the last.
+    /// Traefik's containers, including stopped ones, from oldest to newest.
     pub(super) fn traefiks(&self) -> Vec<ListedTraefik<'a>> {
         let entries = self.entries.iter().rev().filter(|entry| runs_traefik(entry));
         let listed = |entry: &'a Value| ListedTraefik {
@@ -60,13 +61,16 @@ impl<'a> Listing<'a> {
             labels: labels_of(&entry["Labels"]),
             ..Container::default()
         };
-        // A container in the network of another one has the addresses and ports of that one.
+
+        // A container that joins another container's network uses that container's addresses and
+        // ports.
         let owner = text(&entry["HostConfig"]["NetworkMode"]).strip_prefix("container:");
         let owner = owner.and_then(|key| self.by_id_or_name.get(key).copied()).unwrap_or(entry);
         container.port = ports(entry).map(|(inside, _)| inside).min();
         if !is_ready(entry) {
             return container;
         }
+
         if let Some(machine) = &self.addressing.published_at {
             let published = ports(owner).filter_map(|(inside, outside)| Some((inside, outside?)));
             container.published = Some(published.collect());
@@ -78,12 +82,14 @@ impl<'a> Listing<'a> {
             let owner_labels = labels_of(&owner["Labels"]);
             let wanted = network(&owner_labels).or(network(&container.labels));
             let wanted = wanted.or(self.addressing.network.as_deref());
+
             container.host = wanted.and_then(|name| networks.get(name)).cloned();
             if container.host.is_none() {
                 container.host = networks.values().next().cloned();
                 container.networks = networks;
             }
         }
+
         container
     }
 }
@@ -95,7 +101,8 @@ fn is_ready(entry: &Value) -> bool {
 }
 
 fn runs_traefik(entry: &Value) -> bool {
-    // The daemon lists the id of the image once its tag has moved, but the image's labels remain.
+    // Once a tag has moved, the daemon lists only the image's id. The image's labels still identify
+    // Traefik.
     entry["Labels"]["org.opencontainers.image.title"] == "Traefik"
         || is_traefik(text(&entry["Image"]), &words(text(&entry["Command"])))
 }

@@ -1,9 +1,9 @@
 //! Traefik's own containers, whose flags and labels protect the routes of other containers.
 //!
-//! Invariant: no route opens because such a container is gone. This process remembers every one
-//! that it has seen. Marker rules record which settings the rules depend on, and a later process
-//! that lacks these settings does not start. The settings themselves are not stored, because they
-//! can contain secrets.
+//! Invariant: no route loses its protection because a Traefik container is removed. This process
+//! remembers every Traefik container that it has seen. Marker rules record which settings the rules
+//! depend on, and a later process refuses to start without these settings. The settings themselves
+//! are not stored, because they can contain secrets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -18,12 +18,13 @@ use super::listing::Listing;
 use crate::console::failure::Failure;
 use crate::sync::api::{Api, Refused};
 
-/// What the ids of the markers begin with, after the prefix.
+/// The part of a marker's id that follows the prefix.
 const MARKER: &str = "sync.traefik";
 /// The longest part of a container's name that the id of a marker contains.
 const MAX_NAME_CHARS: usize = 48;
 
-/// The containers by their service names, which stay the same when Compose recreates them.
+/// The known Traefik containers, keyed by service name because that name survives when Compose
+/// recreates a container.
 #[derive(Default)]
 pub(super) struct Traefiks(BTreeMap<String, Traefik>);
 
@@ -37,7 +38,7 @@ struct Traefik {
 impl Traefiks {
     pub(super) async fn update(&mut self, listing: &Listing<'_>, api: &Api) -> Result<(), Refused> {
         let mut listed = listing.traefiks();
-        // A stopped container is the Traefik that `sync` replaces only if there is no other one.
+        // An unknown stopped container is used only if no other Traefik is running or known.
         if !self.0.is_empty() || listed.iter().any(|one| one.is_running) {
             listed
                 .retain(|one| one.is_running || self.0.contains_key(&one.container.service_name()));
@@ -46,6 +47,7 @@ impl Traefiks {
             .into_iter()
             .map(|one| (one.container.service_name(), (one.id, one.container)))
             .collect();
+
         for (name, known) in &mut self.0 {
             if !listed.contains_key(name) && !known.is_removed {
                 tracing::warn!(
@@ -58,6 +60,7 @@ impl Traefiks {
                 known.container.networks.clear();
             }
         }
+
         for (name, (id, container)) in listed {
             let instance = match self.0.get(&name).filter(|known| known.id == id) {
                 Some(known) => known.instance.clone(),
@@ -68,6 +71,7 @@ impl Traefiks {
                 Traefik { id: id.to_owned(), container, instance, is_removed: false },
             );
         }
+
         Ok(())
     }
 
@@ -79,7 +83,8 @@ impl Traefiks {
         self.0.values().map(|known| known.instance.clone()).collect()
     }
 
-    /// A site without effect for the static file, or else for each container.
+    /// Builds the marker rules, which are sites without effect: one for the static file if there is
+    /// one, and otherwise one for each container.
     pub(super) fn markers(
         &self,
         prefix: &str,
@@ -94,6 +99,7 @@ impl Traefiks {
         } else {
             self.0.keys().map(of_container).collect()
         };
+
         let marker = |id: String| {
             let hash = blake3::hash(id.as_bytes()).to_hex();
             let hosts = [format!("{}.traefik.owner.invalid", &hash[..32])];
@@ -105,7 +111,8 @@ impl Traefiks {
         ids.into_iter().map(marker).collect()
     }
 
-    /// Fails if the rules that are `held` depend on settings for which there is no marker now.
+    /// Fails if the stored rule ids in `held` include a marker that is missing from `markers`. The
+    /// stored rules then depend on settings that are gone.
     pub(super) fn check_markers(
         prefix: &str,
         held: &[String],
@@ -116,6 +123,7 @@ impl Traefiks {
             id.starts_with(&start) && !markers.iter().any(|marker| marker.rule.id.as_str() == *id)
         };
         let Some(id) = held.iter().find(is_lost) else { return Ok(()) };
+
         let cause = "no rule was changed, because the rules depend on settings of Traefik whose \
                      container or file is gone";
         Err(Failure::usage(cause).next(format!(
@@ -132,6 +140,7 @@ fn instance(inspected: &Value, container: &Container) -> Instance {
         let source = mount["Source"].as_str().map(PathBuf::from);
         Some((PathBuf::from(mount["Destination"].as_str()?), source))
     };
+
     Instance {
         source: container.source.clone(),
         arguments: arguments.filter_map(Value::as_str).map(str::to_owned).collect(),
