@@ -73,7 +73,8 @@ pub(super) fn overlap(one: &Alternative, other: &Alternative) -> bool {
     let schemes_differ =
         matches!((one.get("scheme"), other.get("scheme")), (Some(a), Some(b)) if a != b);
 
-    let (methods, other_methods) = (list(one, "methods"), list(other, "methods"));
+    let methods = list(one, "methods");
+    let other_methods = list(other, "methods");
     let methods_differ = !methods.is_empty()
         && !other_methods.is_empty()
         && !methods.iter().any(|method| other_methods.contains(method));

@@ -147,7 +147,11 @@ impl Draft {
 
     fn with_exclusions(&self) -> Vec<Alternative> {
         let mut alternatives = self.all_alternatives();
-        for alternative in alternatives.iter_mut().filter(|_| !self.exclusions.is_empty()) {
+        if self.exclusions.is_empty() {
+            return alternatives;
+        }
+
+        for alternative in &mut alternatives {
             if let Value::Array(not) = alternative.entry("not").or_insert(json!([])) {
                 not.extend_from_slice(&self.exclusions);
             }
@@ -178,9 +182,10 @@ impl Draft {
         if !self.has_targets() {
             // Without targets, validation refuses the settings that only affect targets.
             filters.0.retain(|one| !one.contains_key("rewrite") && !one.contains_key("targetTls"));
-            let kept: &[&str] = match is_site {
-                true => &["site", "limits", "timeouts", "retry", "home"],
-                false => &["redirect", "respond", "home"],
+            let kept: &[&str] = if is_site {
+                &["site", "limits", "timeouts", "retry", "home"]
+            } else {
+                &["redirect", "respond", "home"]
             };
             data.retain(|key, _| kept.contains(&key.as_str()));
             filters.0.retain(|one| is_site || !one.contains_key("requestHeaders"));

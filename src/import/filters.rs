@@ -11,11 +11,12 @@ pub(super) struct Filters(pub(super) Vec<Map<String, Value>>);
 impl Filters {
     /// Adds a filter that applies to every request. Several `rewrite` filters are merged into one.
     pub(super) fn add(&mut self, key: &str, settings: Value) {
-        let mut general =
-            self.0.iter_mut().filter(|one| key == "rewrite" && !one.contains_key("when"));
-        let known = general.find_map(|one| one.get_mut(key));
-        if let (Some(Value::Object(known)), Value::Object(further)) = (known, &settings) {
-            return known.extend(further.clone());
+        if key == "rewrite" {
+            let mut unconditional = self.0.iter_mut().filter(|filter| !filter.contains_key("when"));
+            let existing = unconditional.find_map(|filter| filter.get_mut(key));
+            if let (Some(Value::Object(existing)), Value::Object(further)) = (existing, &settings) {
+                return existing.extend(further.clone());
+            }
         }
 
         // A second filter of the same kind needs a `when`, so it gets one that always matches.

@@ -41,9 +41,10 @@ pub(super) fn substitute(draft: &Draft, id: &str) -> Option<Substitute> {
 
     if has_standby {
         for set in &mut older.sets {
-            if std::mem::take(&mut set.priority) == 0 {
+            if set.priority == 0 {
                 set.weight = set.weight.saturating_mul(PRIMARY_WEIGHT);
             }
+            set.priority = 0;
         }
         if older.sets.iter().all(|set| set.targets.len() == 1) {
             older.set_in("balance", "policy", json!("first"));

@@ -65,7 +65,9 @@ pub(super) fn apply(drafts: &mut Vec<Draft>) -> Vec<Draft> {
             for &(_, _, position) in equals {
                 is_shadowed[position] = !give_way(&mut drafts[position], &index);
             }
-            originals.into_iter().for_each(|earlier| index.insert(earlier));
+            for earlier in originals {
+                index.insert(earlier);
+            }
         }
     }
 
@@ -96,7 +98,9 @@ fn give_way(draft: &mut Draft, index: &Index) -> bool {
             }
         }
 
-        notes.into_iter().for_each(|note| draft.note(note));
+        for note in notes {
+            draft.note(note);
+        }
         if is_shadowed {
             continue;
         }
@@ -121,10 +125,12 @@ fn overtaken<'a>(
     alternative: &Alternative,
     index: &'a Index,
 ) -> Vec<(&'a str, &'a Earlier)> {
-    let (path, (conditions, further)) = (Path::of(alternative), condition_rank(alternative));
+    let path = Path::of(alternative);
+    let (conditions, further) = condition_rank(alternative);
     let start = path.start().to_lowercase();
 
-    let (mut overtaken, mut close) = (Vec::new(), Vec::new());
+    let mut overtaken = Vec::new();
+    let mut close = Vec::new();
     for host in host_patterns::of(draft) {
         for (level, pattern) in host_patterns::covering(host).iter().enumerate() {
             for earlier in index.near(pattern, &start) {
@@ -155,7 +161,8 @@ fn overtaken<'a>(
 /// Joins path-only conditions into a few regular expressions, because the length of `not` is
 /// limited.
 fn join_paths(conditions: Vec<Alternative>) -> Vec<Alternative> {
-    let (mut joined, mut expressions) = (Vec::new(), Vec::<String>::new());
+    let mut joined = Vec::new();
+    let mut expressions: Vec<String> = Vec::new();
     for condition in conditions {
         let expression = match Path::of(&condition) {
             Path::Regex(regex) if condition.len() == 1 => without_group_names(regex),

@@ -107,7 +107,9 @@ pub(super) fn settle(drafts: &mut Vec<Draft>) -> Vec<Draft> {
     passing.sort_by_cached_key(|it| Reverse(it.order.clone().map(|it| it.priority)));
     let websites = websites(drafts);
 
-    let (mut taken, mut kept, mut shadowed) = (BTreeSet::new(), Vec::new(), Vec::new());
+    let mut taken = BTreeSet::new();
+    let mut kept = Vec::new();
+    let mut shadowed = Vec::new();
     for mut draft in passing {
         let had_hosts = !draft.hosts.is_empty();
         let claim = draft.claim.clone().unwrap_or_default();
@@ -120,7 +122,11 @@ pub(super) fn settle(drafts: &mut Vec<Draft>) -> Vec<Draft> {
         });
 
         reduce(&mut draft);
-        if had_hosts && draft.hosts.is_empty() { &mut shadowed } else { &mut kept }.push(draft);
+        if had_hosts && draft.hosts.is_empty() {
+            shadowed.push(draft);
+        } else {
+            kept.push(draft);
+        }
     }
 
     drafts.extend(kept);
@@ -172,7 +178,9 @@ fn reduce(draft: &mut Draft) {
     }
 
     // The conditions of the route become `access` filters.
-    draft.alternatives.iter_mut().for_each(|it| _ = it.remove("scheme"));
+    for alternative in &mut draft.alternatives {
+        alternative.remove("scheme");
+    }
     if !draft.all_alternatives().iter().any(Alternative::is_empty) {
         draft.filters.add("access", json!({ "allow": draft.alternatives }));
     }

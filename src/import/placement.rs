@@ -48,14 +48,19 @@ impl Placement {
 
     /// Writes the region-dependent fields of a draft: `targets`, `balance.regions` and `home`.
     pub(super) fn apply(&self, draft: &mut Draft) {
-        if let (true, Some(region)) = (self.has_pools() && !is_acme_solver(draft), &self.region) {
+        if self.has_pools()
+            && !is_acme_solver(draft)
+            && let Some(region) = &self.region
+        {
             draft.set("home", json!(region));
         }
         if !draft.has_targets() {
             return;
         }
 
-        draft.sets.iter_mut().for_each(|set| self.locate(set));
+        for set in &mut draft.sets {
+            self.locate(set);
+        }
         if !draft.sets.is_empty() {
             draft.write_targets();
         }

@@ -19,7 +19,8 @@ impl Recipe {
         }
 
         for set in draft.sets.iter_mut().filter(|set| set.origin.is_some()) {
-            (set.targets, set.leaving) = Default::default();
+            set.targets = Vec::new();
+            set.leaving = Vec::new();
         }
         draft.data.entry("targets").and_modify(|targets| *targets = Value::Null);
         Some(Recipe(Box::new(draft)))
@@ -30,9 +31,11 @@ impl Recipe {
     }
 
     /// Rebuilds the draft. `fill` adds the current endpoints to each set.
-    pub(super) fn draft(&self, fill: impl FnMut(&mut Set)) -> Draft {
+    pub(super) fn draft(&self, mut fill: impl FnMut(&mut Set)) -> Draft {
         let mut draft = Draft::clone(&self.0);
-        draft.sets.iter_mut().for_each(fill);
+        for set in &mut draft.sets {
+            fill(set);
+        }
         draft
     }
 }

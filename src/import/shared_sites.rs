@@ -74,9 +74,10 @@ pub(super) fn join_sites(drafts: &mut Vec<Draft>) {
 
     let mut by_host: BTreeMap<Option<String>, Draft> = BTreeMap::new();
     for site in sites {
-        let hosts: Vec<Option<String>> = match site.hosts.is_empty() {
-            true => vec![None],
-            false => site.hosts.iter().cloned().map(Some).collect(),
+        let hosts: Vec<Option<String>> = if site.hosts.is_empty() {
+            vec![None]
+        } else {
+            site.hosts.iter().cloned().map(Some).collect()
         };
 
         for host in hosts {

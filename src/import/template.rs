@@ -68,7 +68,10 @@ impl<'a> Reader<'a> {
     fn operand(&mut self, depth: usize) -> Result<Value, String> {
         if self.takes('(') {
             let value = self.pipeline(depth + 1)?;
-            return self.takes(')').then_some(value).ok_or_else(|| "( is not closed".to_owned());
+            if !self.takes(')') {
+                return Err("( is not closed".to_owned());
+            }
+            return Ok(value);
         }
 
         for quote in ['"', '`'] {
@@ -80,7 +83,8 @@ impl<'a> Reader<'a> {
         }
 
         let word = self.word();
-        let field = self.data.pointer(&word.replace('.', "/")).filter(|_| word.starts_with('.'));
+        let field =
+            if word.starts_with('.') { self.data.pointer(&word.replace('.', "/")) } else { None };
         field.cloned().ok_or_else(|| format!("{word} is not supported"))
     }
 

@@ -79,7 +79,8 @@ impl Imported {
         draft: Draft,
         placement: &Placement,
     ) -> Result<Imported, (String, Vec<Note>)> {
-        let (source, mut notes) = (draft.source.clone(), draft.notes.clone());
+        let source = draft.source.clone();
+        let mut notes = draft.notes.clone();
 
         let imported = match draft.check(id) {
             Ok(rule) => Imported {
@@ -248,11 +249,15 @@ impl Translation {
         new_id: impl FnMut(&str) -> String,
     ) -> Vec<Imported> {
         let placement = &self.choices.placement;
-        drafts.iter_mut().for_each(|(_, draft)| placement.apply(draft));
+        for (_, draft) in drafts.iter_mut() {
+            placement.apply(draft);
+        }
 
         let Some(name) = &placement.pools else { return Vec::new() };
         let mut pools = Pools::new(name);
-        drafts.iter_mut().for_each(|(_, draft)| pools.take_targets(draft));
+        for (_, draft) in drafts {
+            pools.take_targets(draft);
+        }
         for mut service in self.services.drain(..) {
             placement.locate(&mut service);
             pools.add(service);

@@ -121,9 +121,12 @@ pub(super) fn scaled(weight: u64, highest: u64) -> u64 {
 }
 
 fn common_multiple(a: u64, b: u64) -> u64 {
-    let (mut x, mut y) = (a, b);
+    let mut x = a;
+    let mut y = b;
     while y != 0 {
-        (x, y) = (y, x % y);
+        let remainder = x % y;
+        x = y;
+        y = remainder;
     }
 
     // Sets are small, so the cap is rarely reached. Beyond it, the shares are still approximately

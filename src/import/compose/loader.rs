@@ -158,7 +158,10 @@ impl<'a> Loader<'a> {
         let mut trees = trees.map_err(|problems| problem(path, &problems.to_string()))?.into_iter();
 
         let mut document = trees.next().map(Value::from).unwrap_or_default();
-        trees.for_each(|tree| merge(&mut document, Value::from(tree)));
+        for tree in trees {
+            merge(&mut document, Value::from(tree));
+        }
+
         Ok(File { path: path.to_owned(), document })
     }
 
@@ -182,7 +185,9 @@ fn prepare(file: &mut File, scope: Scope<'_>) {
         }
     };
     for config in values_mut(&mut file.document, "configs") {
-        config.get_mut("file").into_iter().for_each(resolve);
+        if let Some(path) = config.get_mut("file") {
+            resolve(path);
+        }
     }
 
     for service in values_mut(&mut file.document, "services") {
@@ -201,7 +206,11 @@ fn prepare(file: &mut File, scope: Scope<'_>) {
                             resolve(&mut entry["source"]);
                         }
                     }
-                    (_, Value::Object(long)) => long.get_mut("path").into_iter().for_each(resolve),
+                    (_, Value::Object(long)) => {
+                        if let Some(path) = long.get_mut("path") {
+                            resolve(path);
+                        }
+                    }
                     (_, path) => resolve(path),
                 }
             }
@@ -214,7 +223,8 @@ fn prepare(file: &mut File, scope: Scope<'_>) {
 fn long_volume(volume: &Value) -> Value {
     let Some(short) = volume.as_str() else { return volume.clone() };
     let mut parts = short.split(':');
-    let (source, target) = (parts.next().unwrap_or_default(), parts.next());
+    let source = parts.next().unwrap_or_default();
+    let target = parts.next();
 
     let is_bind = source.contains(['/', '.']) || unset::is_in(source);
     match target {

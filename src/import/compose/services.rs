@@ -161,7 +161,7 @@ fn instance(project: &Project, service: &Value, source: &str, host: &dyn Host) -
     }
 
     for volume in list(&service["volumes"]) {
-        let source = volume["source"].as_str().filter(|_| volume["type"] == "bind");
+        let source = if volume["type"] == "bind" { volume["source"].as_str() } else { None };
         let target = volume["target"].as_str().unwrap_or_default();
         instance.mounts.insert(PathBuf::from(target), source.map(PathBuf::from));
     }

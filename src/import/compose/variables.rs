@@ -14,8 +14,16 @@ const MAX_DEPTH: usize = 32;
 pub(super) fn interpolate_all(document: &mut Value, variables: Variables<'_>) {
     match document {
         Value::String(text) => *text = interpolate(text, variables, 0),
-        Value::Array(items) => items.iter_mut().for_each(|one| interpolate_all(one, variables)),
-        Value::Object(map) => map.values_mut().for_each(|one| interpolate_all(one, variables)),
+        Value::Array(items) => {
+            for item in items {
+                interpolate_all(item, variables);
+            }
+        }
+        Value::Object(map) => {
+            for value in map.values_mut() {
+                interpolate_all(value, variables);
+            }
+        }
         _ => {}
     }
 }
@@ -88,7 +96,9 @@ pub(super) fn read_env(text: &str, outer: Variables<'_>, entries: &mut BTreeMap<
     let mut rest = text.trim_start();
     while !rest.is_empty() {
         let (line, mut next) = rest.split_once('\n').unwrap_or((rest, ""));
-        if let Some(at) = line.find(['=', ':']).filter(|_| !line.starts_with('#')) {
+        if !line.starts_with('#')
+            && let Some(at) = line.find(['=', ':'])
+        {
             let name = line[..at].strip_prefix("export ").unwrap_or(&line[..at]).trim();
             let variables = |name: &str| outer(name).or_else(|| entries.get(name).cloned());
             let value = match quoted(rest[at + 1..].trim_start_matches([' ', '\t'])) {

@@ -90,7 +90,8 @@ pub(super) fn add(
     let usable = usable_labels(container, providers, &mut notes, all);
     let tree = labels::tree(usable.iter().map(|(name, value)| (name.as_str(), *value)));
     let mut root = Fields::of(tree);
-    let (mut http, tcp) = (root.section("http").unwrap_or_default(), root.section("tcp"));
+    let mut http = root.section("http").unwrap_or_default();
+    let tcp = root.section("tcp");
     let others = root.rest();
 
     let mut routers = http.entries("routers");
@@ -102,10 +103,11 @@ pub(super) fn add(
 
     if let Some(mut tcp) = tcp {
         let routers = tcp.entries("routers");
-        let (tcp, of_tcp) = complete(tcp, routers, (container, provider), &notes);
+        let (tcp, tcp_notes) = complete(tcp, routers, (container, provider), &notes);
         whole["tcp"] = tcp;
-        by_router
-            .extend(of_tcp.into_iter().map(|(name, it)| (format!("{}{name}", tcp::PREFIX), it)));
+        for (name, notes) in tcp_notes {
+            by_router.insert(format!("{}{name}", tcp::PREFIX), notes);
+        }
     }
 
     for (key, value) in others {

@@ -5,19 +5,23 @@
 /// of each top-level branch are handled separately.
 pub(crate) fn whole(expression: &str) -> String {
     let (flags, expression) = flags(expression);
-    let branches = branches(expression).into_iter().map(|branch| {
-        let (has_start, branch) = match branch.strip_prefix('^') {
-            Some(rest) => (true, rest),
-            None => (branch.starts_with(".*"), branch),
-        };
-        let has_end = ends_with_anchor(branch);
-        let branch = if has_end { &branch[..branch.len() - 1] } else { branch };
-        let before = if has_start { "" } else { ".*" };
-        let is_open = !has_end && !branch.ends_with(".*") && !branch.ends_with(".*)");
-        let after = if is_open { ".*" } else { "" };
-        format!("{before}{branch}{after}")
-    });
-    format!("{flags}{}", branches.collect::<Vec<_>>().join("|"))
+    let branches: Vec<String> = branches(expression).into_iter().map(whole_branch).collect();
+    format!("{flags}{}", branches.join("|"))
+}
+
+/// Removes the anchors of a branch, and pads its unanchored ends with `.*`.
+fn whole_branch(branch: &str) -> String {
+    let (has_start, branch) = match branch.strip_prefix('^') {
+        Some(rest) => (true, rest),
+        None => (branch.starts_with(".*"), branch),
+    };
+    let has_end = ends_with_anchor(branch);
+    let branch = if has_end { &branch[..branch.len() - 1] } else { branch };
+
+    let before = if has_start { "" } else { ".*" };
+    let is_open = !has_end && !branch.ends_with(".*") && !branch.ends_with(".*)");
+    let after = if is_open { ".*" } else { "" };
+    format!("{before}{branch}{after}")
 }
 
 /// Escapes a text for use in a regular expression.
@@ -123,7 +127,10 @@ fn flags(expression: &str) -> (&str, &str) {
 
 /// Splits an expression at each top-level `|`.
 pub(crate) fn branches(expression: &str) -> Vec<&str> {
-    let (mut depth, mut in_class, mut escaped, mut start) = (0usize, false, false, 0);
+    let mut depth = 0usize;
+    let mut in_class = false;
+    let mut escaped = false;
+    let mut start = 0;
     let mut found = Vec::new();
 
     for (at, c) in expression.char_indices() {

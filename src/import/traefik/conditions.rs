@@ -74,9 +74,10 @@ fn combinations(conjunction: &[Matcher], problems: &mut Vec<String>) -> Vec<Buil
         for before in found {
             for values in values(matcher) {
                 let mut building = before.clone();
-                let holds = match matcher.is_negated {
-                    true => building.exclude(&matcher.name, &values).map(|()| true),
-                    false => building.require(&matcher.name, &values),
+                let holds = if matcher.is_negated {
+                    building.exclude(&matcher.name, &values).map(|()| true)
+                } else {
+                    building.require(&matcher.name, &values)
                 };
 
                 match holds {
@@ -148,7 +149,9 @@ impl Building {
             _ => {
                 for (key, entry) in texts(name, arguments)? {
                     let list = self.alternative.entry(key).or_insert_with(|| json!([]));
-                    list.as_array_mut().into_iter().for_each(|list| list.push(entry.clone()));
+                    if let Some(list) = list.as_array_mut() {
+                        list.push(entry);
+                    }
                 }
             }
         }
@@ -183,15 +186,16 @@ impl Building {
         for values in values(&positive) {
             let mut excluded = Building::default();
             excluded.require(name, &values)?;
-            if let Some(host) =
-                excluded.host.filter(|_| !excluded.alternative.contains_key("hostRegex"))
+            if let Some(host) = excluded.host
+                && !excluded.alternative.contains_key("hostRegex")
             {
                 excluded.alternative.insert("hostRegex".to_owned(), json!(literal(&host)));
             }
 
             let list = self.alternative.entry("not").or_insert_with(|| json!([]));
-            let list = list.as_array_mut().into_iter();
-            list.for_each(|list| list.push(Value::Object(excluded.alternative.clone())));
+            if let Some(list) = list.as_array_mut() {
+                list.push(Value::Object(excluded.alternative));
+            }
         }
         Ok(())
     }
@@ -306,7 +310,8 @@ fn braces_to_expression(text: &str, any: &str) -> String {
         return text.to_owned();
     }
 
-    let (mut expression, mut rest) = ("^".to_owned(), text);
+    let mut expression = "^".to_owned();
+    let mut rest = text;
     while let Some((before, after)) = rest.split_once('{') {
         expression.push_str(&literal(before));
         let mut depth = 1;

@@ -233,17 +233,17 @@ fn replaced(
     let named = with_named_groups(expression.strip_prefix('^').unwrap_or(expression));
     let mut path = template(replacement).ok_or_else(unclear)?;
     let is_open = !named.ends_with('$') && !named.ends_with(".*)") && !named.ends_with(".*");
-    let mut regex = match is_open {
-        true => {
-            path.push_str("{after}");
-            format!("{named}(?<after>.*)")
-        }
-        false => whole(&format!("^{named}")),
+    let mut regex = if is_open {
+        path.push_str("{after}");
+        format!("{named}(?<after>.*)")
+    } else {
+        whole(&format!("^{named}"))
     };
 
     // The template must begin with a slash, so a leading slash is moved out of its first group.
     if let Some((group, rest)) = path.strip_prefix("{part").and_then(|rest| rest.split_once('}')) {
-        let (with, without) = (format!("(?<part{group}>/"), format!("/(?<part{group}>"));
+        let with = format!("(?<part{group}>/");
+        let without = format!("/(?<part{group}>");
         if !regex.contains(&with) || regex.ends_with(")?") {
             return Err(unclear());
         }
@@ -275,7 +275,9 @@ fn replaced(
 /// Adds `condition` to the `not` of an alternative.
 pub(crate) fn without(mut alternative: Alternative, condition: Value) -> Alternative {
     let list = alternative.entry("not").or_insert_with(|| json!([]));
-    list.as_array_mut().into_iter().for_each(|list| list.push(condition.clone()));
+    if let Some(list) = list.as_array_mut() {
+        list.push(condition);
+    }
     alternative
 }
 

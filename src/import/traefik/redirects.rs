@@ -235,7 +235,8 @@ impl HostPart {
 
 /// Splits an expression at the first slash outside of groups and classes.
 fn split_host(expression: &str) -> (&str, &str) {
-    let (mut depth, mut in_class) = (0usize, false);
+    let mut depth = 0usize;
+    let mut in_class = false;
     for (at, c) in expression.char_indices() {
         match c {
             '[' => in_class = true,

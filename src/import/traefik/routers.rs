@@ -56,7 +56,9 @@ pub(crate) fn translate(configuration: &Configuration, all: &mut Translation) {
     for entry_points in entry_points.by_port() {
         let first = all.drafts.len();
         add_port(&routers, &entry_points, configuration, all);
-        all.drafts[first..].iter_mut().for_each(|it| it.port.clone_from(&entry_points.port));
+        for draft in &mut all.drafts[first..] {
+            draft.port.clone_from(&entry_points.port);
+        }
     }
 
     used_by_nobody(configuration, all);
@@ -124,7 +126,9 @@ fn add_port(
 
             let mut drafts = rules::drafts(route, router.groups.clone(), router.priority);
             if entry_points.trust_proxies() {
-                drafts.iter_mut().for_each(match_by_connection);
+                for draft in &mut drafts {
+                    match_by_connection(draft);
+                }
             }
             all.drafts.extend(drafts);
         }
@@ -146,14 +150,18 @@ fn match_by_connection(draft: &mut Draft) {
             match (key.as_str(), value) {
                 ("access", Value::Object(inner)) => rename(inner),
                 ("allow" | "when" | "not", Value::Array(list)) => {
-                    list.iter_mut().filter_map(Value::as_object_mut).for_each(rename);
+                    for inner in list.iter_mut().filter_map(Value::as_object_mut) {
+                        rename(inner);
+                    }
                 }
                 _ => {}
             }
         }
     }
 
-    draft.alternatives.iter_mut().chain(&mut draft.filters.0).for_each(rename);
+    for conditions in draft.alternatives.iter_mut().chain(&mut draft.filters.0) {
+        rename(conditions);
+    }
 }
 
 fn read_all(configuration: &Configuration, all: &mut Translation) -> Vec<Router> {
@@ -239,7 +247,9 @@ impl Router {
             });
         }
 
-        router.entry_points.iter_mut().for_each(|name| name.make_ascii_lowercase());
+        for entry_point in &mut router.entry_points {
+            entry_point.make_ascii_lowercase();
+        }
 
         let is_older = settings.text("ruleSyntax").is_some_and(|syntax| syntax == "v2");
         if !is_older && !rule.contains("${") && super::conditions::has_placeholders(&rule) {
@@ -288,7 +298,9 @@ impl Router {
             listeners.push(Listener { scheme: Some(Scheme::Https), tls, ..listener.clone() });
         }
 
-        listeners.iter_mut().for_each(|it| self.add_tls_options(it, https_hosts, configuration));
+        for listener in &mut listeners {
+            self.add_tls_options(listener, https_hosts, configuration);
+        }
 
         let closes = |listener: &Listener| listener.notes.iter().any(|note| note.closes);
         if let [one, other] = &listeners[..]
@@ -326,7 +338,11 @@ impl Router {
                 ));
             }
 
-            client_checks.extend(own.into_iter().chain(applied.filter(|_| falls_back)));
+            client_checks.extend(own);
+            if falls_back {
+                client_checks.extend(applied);
+            }
+
             if tls.has_resolver {
                 let hosts = self.hosts().collect::<Vec<_>>().join(" ");
                 let instead = format!("tradewind certificate add {hosts}");
@@ -343,7 +359,9 @@ impl Router {
         }
 
         route.add_notes(self.notes.iter().chain(&listener.notes).cloned());
-        listener.client_checks.iter().for_each(|check| check.apply(&mut route.draft, false));
+        for check in &listener.client_checks {
+            check.apply(&mut route.draft, false);
+        }
         for middleware in listener.middlewares.iter().chain(&self.middlewares) {
             middlewares::apply(middleware, &self.provider, configuration, &mut route, 0);
         }

@@ -41,7 +41,9 @@ impl Route {
     }
 
     pub(super) fn add_notes(&mut self, notes: impl IntoIterator<Item = Note>) {
-        notes.into_iter().for_each(|note| self.draft.note(note));
+        for note in notes {
+            self.draft.note(note);
+        }
     }
 
     /// Closes the route if `settings` has unread or unreadable keys.
@@ -133,7 +135,9 @@ pub(super) fn drafts(
     }
 
     redirects.extend(rules);
-    redirects.iter_mut().for_each(|draft| draft.order = Some(order(priority.clone())));
+    for draft in &mut redirects {
+        draft.order = Some(order(priority.clone()));
+    }
     redirects
 }
 

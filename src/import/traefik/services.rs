@@ -164,7 +164,8 @@ fn collect(
                 _ => priority,
             };
 
-            let (weight, provider) = (weight.saturating_mul(*share), part.provider.as_str());
+            let weight = weight.saturating_mul(*share);
+            let provider = part.provider.as_str();
             let child = Reference { name, provider, weight, priority, depth: depth + 1 };
             collect(child, configuration, route, sets);
         }
@@ -201,7 +202,8 @@ fn add_mirrors(
             return route.draft.note(mirrors::left_out(&why));
         }
 
-        let (mut copy, mut sets) = (Route::default(), Vec::new());
+        let mut copy = Route::default();
+        let mut sets = Vec::new();
         let name = &mirror.text("name").unwrap_or_default();
         collect(Reference { name, depth: 1, ..own }, configuration, &mut copy, &mut sets);
         apply_own_hosts(&sets, &mut copy);

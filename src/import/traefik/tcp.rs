@@ -78,7 +78,8 @@ fn router(settings: Value, has_mapping: bool) -> Option<Value> {
     let mut router = Value::Object(settings.switched_on().into_iter().collect());
     let rule = rule.replace("\"*\"", "`*`").replace("HostSNI(`*`)", "PathPrefix(`/`)");
     router["rule"] = json!(rule.replace("HostSNI", "Host"));
-    (router["service"], router["middlewares"]) = (json!(service), json!(middlewares));
+    router["service"] = json!(service);
+    router["middlewares"] = json!(middlewares);
     router[PASSES_BY_NAME] = json!(carried == Carried::Tls);
     match carried {
         Carried::Tls => router["tls"] = json!({}),
@@ -94,7 +95,8 @@ fn router(settings: Value, has_mapping: bool) -> Option<Value> {
 fn transport(settings: Value) -> Value {
     let mut settings = Settings::of(settings);
     settings.ignore(&["dialKeepAlive", "terminationDelay"]);
-    let (timeout, header) = (settings.take("dialTimeout"), settings.take("proxyProtocol"));
+    let timeout = settings.take("dialTimeout");
+    let header = settings.take("proxyProtocol");
 
     let mut transport = Value::Object(settings.switched_on().into_iter().collect());
     if let Some(timeout) = timeout {
@@ -115,17 +117,20 @@ fn service(settings: Value) -> Value {
             .map_or(settings.clone(), |it| it.iter().cloned().map(service).collect());
     };
 
-    let rewritten =
-        |(key, value): (String, Value)| match (&*key.to_ascii_lowercase(), value.as_str()) {
-            ("address" | "url", Some(text)) => {
-                let address = text.split_once("://").map_or(text, |(_, address)| address);
-                Some(("url".to_owned(), json!(format!("https://{address}"))))
-            }
-            ("name" | "serverstransport", Some(name)) if name != "default@internal" => {
-                Some((key, json!(format!("{PREFIX}{name}"))))
-            }
-            ("terminationdelay", _) => None,
-            _ => Some((key, service(value))),
-        };
-    Value::Object(entries.into_iter().filter_map(rewritten).collect())
+    let entries = entries.into_iter().filter_map(|(key, value)| service_entry(key, value));
+    Value::Object(entries.collect())
+}
+
+fn service_entry(key: String, value: Value) -> Option<(String, Value)> {
+    match (&*key.to_ascii_lowercase(), value.as_str()) {
+        ("address" | "url", Some(text)) => {
+            let address = text.split_once("://").map_or(text, |(_, address)| address);
+            Some(("url".to_owned(), json!(format!("https://{address}"))))
+        }
+        ("name" | "serverstransport", Some(name)) if name != "default@internal" => {
+            Some((key, json!(format!("{PREFIX}{name}"))))
+        }
+        ("terminationdelay", _) => None,
+        _ => Some((key, service(value))),
+    }
 }

@@ -53,7 +53,15 @@ pub(super) fn read_options(
         }
         None => return None,
     };
-    let mut settings = Settings::of(found.map_err(|note| notes.push(note)).ok()?.settings.clone());
+    let part = match found {
+        Ok(part) => part,
+        Err(note) => {
+            notes.push(note);
+            return None;
+        }
+    };
+
+    let mut settings = Settings::of(part.settings.clone());
     let location = format!("tls.options {}", name.unwrap_or(DEFAULT_OPTIONS));
     let check = settings.section("clientAuth").and_then(|client_auth| {
         client_check(client_auth, &format!("{location}, clientAuth"), configuration, notes)

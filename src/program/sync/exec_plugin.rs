@@ -183,7 +183,8 @@ impl ExecPlugin {
         }
 
         let given = |text: Option<String>| text.filter(|text| !text.is_empty());
-        let (status, dialer) = (printed.status, self.dialer.clone());
+        let status = printed.status;
+        let dialer = self.dialer.clone();
         let token = given(status.token);
         let client = match (given(status.client_certificate_data), given(status.client_key_data)) {
             (None, None) if token.is_some() => None,

@@ -119,8 +119,12 @@ impl Denied {
 
         if !self.writes.is_empty() {
             let mut gaps = Gaps::default();
-            changes.iter_mut().for_each(|change| self.replace(change, &mut gaps));
-            changes.iter_mut().for_each(|change| gaps.guard(change));
+            for change in &mut changes {
+                self.replace(change, &mut gaps);
+            }
+            for change in &mut changes {
+                gaps.guard(change);
+            }
         }
 
         for change in &mut changes {
@@ -212,7 +216,8 @@ impl Gaps {
             return;
         }
 
-        let (former, new) = (change.former_rule(), change.new_rule());
+        let former = change.former_rule();
+        let new = change.new_rule();
         let needs = |id: &RuleId| format!("it depends on rule {id}, which was refused");
 
         // A stored site or protecting route stays, because the refused rule may be meant to replace
@@ -230,9 +235,9 @@ impl Gaps {
         let Some(id) = self.unguarded_for(&new) else { return };
         let can_stay = former.is_some_and(|former| protects_alike(&former, &new));
         let closed = change.write.data.as_ref().and_then(|data| closed(&change.write.id, data));
-        match closed.filter(|_| !can_stay) {
-            Some(closed) => change.set(Some(closed), Fallback::Closed, needs(id)),
-            None => change.keep(needs(id)),
+        match closed {
+            Some(closed) if !can_stay => change.set(Some(closed), Fallback::Closed, needs(id)),
+            _ => change.keep(needs(id)),
         }
     }
 
@@ -275,7 +280,9 @@ impl Change<'_> {
 
     /// Returns the stored route if it remains in force although its source has changed.
     fn outdated_route(&self) -> Option<Rule> {
-        self.refusal.as_ref().filter(|refusal| refusal.fallback == Fallback::Unchanged)?;
+        if self.refusal.as_ref()?.fallback != Fallback::Unchanged {
+            return None;
+        }
         self.former_rule()
     }
 }

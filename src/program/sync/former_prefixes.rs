@@ -48,7 +48,9 @@ pub(super) async fn remove(prefix: SharedPrefix) {
             // The first attempt fails if another replica is faster, so its warnings are not
             // reported.
             if round > 0 {
-                warnings.iter().for_each(|warning| tracing::warn!("{}", warning.cause));
+                for warning in &warnings {
+                    tracing::warn!("{}", warning.cause);
+                }
                 prefix.health.warn(Activity::Moving, warnings);
             }
 

@@ -29,8 +29,13 @@ impl Heartbeats {
     pub(crate) fn new(prefix: &Prefix) -> Heartbeats {
         let prefix = prefix.shared().clone();
         let client = HeartbeatClient::new(prefix.client.clone());
-        let (started, logged) = (Instant::now(), String::new());
-        Heartbeats { prefix, client, started, has_registered: false, logged }
+        Heartbeats {
+            prefix,
+            client,
+            started: Instant::now(),
+            has_registered: false,
+            logged: String::new(),
+        }
     }
 
     /// Sends heartbeats until `following` ends. A final heartbeat carries its failure, so that

@@ -104,9 +104,8 @@ impl Inherited {
         for (one, own, beside) in routes {
             // A new path may take requests from any route of its host.
             let is_same_route = !own.is_empty();
-            for former in
-                if is_same_route { own } else { beside }.into_iter().map(|it| &formers[it])
-            {
+            let inherited_from = if is_same_route { own } else { beside };
+            for former in inherited_from.into_iter().map(|index| &formers[index]) {
                 if !former.is_explained
                     && let Some(data) = with_protection(one, &former.data, is_same_route)
                 {
@@ -121,7 +120,8 @@ impl Inherited {
 
 impl Former {
     fn of(stored: &Stored) -> Option<Former> {
-        let (id, data) = (RuleId::parse(&stored.id)?, stored.data.clone()?);
+        let id = RuleId::parse(&stored.id)?;
+        let data = stored.data.clone()?;
         Some(Former { id, rule: route_or_site(&data), data, was_seen: false, is_explained: false })
     }
 
@@ -195,7 +195,8 @@ fn shares_path(one: &Rule, other: &Rule) -> bool {
 /// If the combined rule is invalid, or `new` has lost TLS to its targets, `former` is returned. If
 /// `former` is another route or at another port, `new` is closed instead.
 fn with_protection(new: &Wanted<'_>, former: &Bytes, is_same_route: bool) -> Option<Bytes> {
-    let (after, before) = (rule_data_to_json(&new.data).ok()?, rule_data_to_json(former).ok()?);
+    let after = rule_data_to_json(&new.data).ok()?;
+    let before = rule_data_to_json(former).ok()?;
 
     let can_stay = is_same_route && ports_of(former) == ports_of(&new.data);
     let fallback = || if can_stay { Some(former.clone()) } else { closed(new.id, &new.data) };
@@ -235,10 +236,11 @@ fn with_protection(new: &Wanted<'_>, former: &Bytes, is_same_route: bool) -> Opt
         }
     }
 
-    (filters.len() > count).then(|| {
-        let both = edited(new.id, &new.data, |data| data["filters"] = json!(filters));
-        both.map(|it| it.data).or_else(fallback).unwrap_or_else(|| former.clone())
-    })
+    if filters.len() == count {
+        return None;
+    }
+    let combined = edited(new.id, &new.data, |data| data["filters"] = json!(filters));
+    Some(combined.map(|rule| rule.data).or_else(fallback).unwrap_or_else(|| former.clone()))
 }
 
 fn has_filter(data: &Value, kind: &str) -> bool {

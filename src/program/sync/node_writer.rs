@@ -73,7 +73,11 @@ impl NodeWriter {
         headers: Vec<(HeaderName, String)>,
         prefix: &str,
     ) -> Option<NodeWriter> {
-        (!nodes.is_empty()).then(|| NodeWriter {
+        if nodes.is_empty() {
+            return None;
+        }
+
+        Some(NodeWriter {
             nodes,
             headers,
             prefix: prefix.to_owned(),

@@ -37,7 +37,8 @@ impl Predecessors {
                 }
             }
 
-            if !std::mem::replace(&mut has_logged, true) {
+            if !has_logged {
+                has_logged = true;
                 tracing::info!("waiting until the pods of --after-pods have ended");
             }
             tokio::time::sleep(POLL_INTERVAL).await;

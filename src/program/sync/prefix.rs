@@ -150,9 +150,10 @@ impl Prefix {
         let mark = marker_rule(Marker::Owner, prefix, &source).ok_or_else(wrong)?;
         let heartbeat_marker = Marker::Heartbeat.id(prefix).ok_or_else(wrong)?;
 
-        let lock = match claim.is_replica {
-            true => None,
-            false => lock(&format!("tradewind-sync/{prefix}/{}", source.fingerprint))?,
+        let lock = if claim.is_replica {
+            None
+        } else {
+            lock(&format!("tradewind-sync/{prefix}/{}", source.fingerprint))?
         };
 
         let shared = SharedPrefix {
@@ -387,7 +388,8 @@ impl Prefix {
     async fn write_changed(&self, import: &Import, changed: &BTreeSet<usize>) -> bool {
         let Some((_, mark_version)) = self.compared else { return false };
 
-        let (refused, mut writes) = (self.refusals.ids(), Vec::new());
+        let refused = self.refusals.ids();
+        let mut writes = Vec::new();
         for one in changed.iter().map(|index| &import.rules[*index]) {
             // A rule that needs a fallback or inherited protection requires a full commit.
             if refused.contains(&one.rule.id) || import.input.is_incomplete && !one.is_pool() {
@@ -530,8 +532,8 @@ impl Prefix {
     /// Logs the notes of an import that have not been logged yet.
     fn log_notes(&mut self, import: &Import) {
         let mut now = BTreeSet::new();
-        let substituted = import.rules.iter().filter(|_| self.releases.has_older());
-        let of_substitutes = substituted.flat_map(|one| {
+        let substituted = if self.releases.has_older() { &import.rules[..] } else { &[] };
+        let of_substitutes = substituted.iter().flat_map(|one| {
             let notes = one.substitute.iter().flat_map(|substitute| &substitute.notes);
             notes.map(|note| (one.source.as_str(), note))
         });

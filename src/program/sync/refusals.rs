@@ -50,7 +50,8 @@ impl Refusals {
     }
 
     pub(super) fn forget_expired(&mut self) {
-        if self.first_denied_at.take_if(|at| at.elapsed() > LIFETIME).is_some() {
+        if self.first_denied_at.is_some_and(|at| at.elapsed() > LIFETIME) {
+            self.first_denied_at = None;
             self.denied = Denied::default();
         }
     }

@@ -238,10 +238,11 @@ impl Releases {
                 header_filters(source)
             } else if lacks_log && filter.get("accessLog").is_some()
                 || self.lacks(MIRROR) && filter.get("mirror").or(filter.get("abort")).is_some()
+                || lacks_tls && filter.get("targetTls").is_some()
             {
                 Vec::new()
             } else {
-                Vec::from_iter((!lacks_tls || filter.get("targetTls").is_none()).then_some(filter))
+                vec![filter]
             }
         };
 
@@ -253,11 +254,15 @@ impl Releases {
                 if let Some(filters) = data.get_mut("filters").and_then(Value::as_array_mut) {
                     *filters = filters.drain(..).flat_map(in_older_form).collect();
                     if self.lacks(AUTH_FIELDS) {
-                        filters.iter_mut().for_each(|filter| replace_auth_fields(filter, one));
+                        for filter in filters {
+                            replace_auth_fields(filter, one);
+                        }
                     }
                 }
 
-                if let Some(redirect) = data.get_mut("redirect").filter(|_| self.lacks(MIRROR)) {
+                if self.lacks(MIRROR)
+                    && let Some(redirect) = data.get_mut("redirect")
+                {
                     take(redirect, "keepPort");
                 }
 

@@ -35,7 +35,9 @@ pub(super) fn remove(data: &mut Value, one: &Imported, knows_statuses: bool) {
 
     for filter in data.get_mut("filters").and_then(Value::as_array_mut).into_iter().flatten() {
         for kind in ["passthrough", "tcp"] {
-            filter.get_mut(kind).and_then(|settings| take(settings, "startTls"));
+            if let Some(settings) = filter.get_mut(kind) {
+                take(settings, "startTls");
+            }
         }
         if filter["forwardAuth"]["signInUrl"].as_str().is_some_and(SignInUrl::uses_path_or_method) {
             replace_sign_in_url(filter, one);

@@ -75,7 +75,8 @@ impl Docker {
     /// Keeps the rules in sync with the containers. Returns only after a permanent failure, such as
     /// another source owning the prefix.
     pub(crate) async fn follow(&mut self, prefix: &mut Prefix, ids: &str) -> Failure {
-        let (mut pause, mut logged) = (FIRST_PAUSE, String::new());
+        let mut pause = FIRST_PAUSE;
+        let mut logged = String::new();
         let health = prefix.shared().health.clone();
 
         loop {

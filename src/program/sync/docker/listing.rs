@@ -117,16 +117,16 @@ fn ports(entry: &Value) -> impl Iterator<Item = (u16, Option<u16>)> {
 
 /// The address of a container in each of its networks.
 fn addresses(entry: &Value) -> BTreeMap<String, String> {
-    let address = |(name, network): (&String, &Value)| match (
-        text(&network["IPAddress"]),
-        text(&network["GlobalIPv6Address"]),
-    ) {
+    let networks = entry["NetworkSettings"]["Networks"].as_object().into_iter().flatten();
+    networks.filter_map(|(name, network)| address(network).map(|ip| (name.clone(), ip))).collect()
+}
+
+fn address(network: &Value) -> Option<String> {
+    match (text(&network["IPAddress"]), text(&network["GlobalIPv6Address"])) {
         ("", "") => None,
-        ("", v6) => Some((name.clone(), format!("[{v6}]"))),
-        (v4, _) => Some((name.clone(), v4.to_owned())),
-    };
-    let networks = entry["NetworkSettings"]["Networks"].as_object();
-    networks.into_iter().flatten().filter_map(address).collect()
+        ("", v6) => Some(format!("[{v6}]")),
+        (v4, _) => Some(v4.to_owned()),
+    }
 }
 
 fn name(entry: &Value) -> &str {
