@@ -1,5 +1,5 @@
-//! The byte stream of a client's connection as HTTP reads it: bytes that were read too early come
-//! first, and the connection's activity is recorded.
+//! The byte stream of a client's connection, as the HTTP server reads it. Replays bytes that were
+//! read too early, and records the connection's activity.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -16,7 +16,7 @@ use tokio_util::io::poll_read_buf;
 use crate::transport::activity::Activity;
 use crate::transport::splice::tunnel::TunnelEnd;
 
-/// A connection to which bytes can be returned after they were read.
+/// A client connection into which bytes can be pushed back after they were read.
 pub(crate) struct ClientStream<T> {
     unread: Bytes,
     inner: T,
@@ -25,12 +25,11 @@ pub(crate) struct ClientStream<T> {
 }
 
 impl<T> ClientStream<T> {
-    /// Wraps a connection from which nothing was read.
     pub(crate) fn new(inner: T, activity: Rc<Activity>) -> ClientStream<T> {
         ClientStream { unread: Bytes::new(), inner, activity, shuts_down: true }
     }
 
-    /// Returns bytes to the front of the stream.
+    /// Pushes bytes back to the front of the stream.
     pub(crate) fn unread(&mut self, bytes: Bytes) {
         self.unread = if self.unread.is_empty() {
             bytes
@@ -39,14 +38,15 @@ impl<T> ClientStream<T> {
         };
     }
 
-    /// Whether returned bytes were not read again.
+    /// Whether bytes that were pushed back are still waiting to be read.
     pub(crate) fn has_unread(&self) -> bool {
         !self.unread.is_empty()
     }
 
-    /// Sets whether `poll_shutdown` closes the sending direction. In clear text the drop that
-    /// follows does so with one system call less. It does not suffice for TLS, nor where the other
-    /// direction stays open.
+    /// Sets whether `poll_shutdown` closes the sending direction.
+    ///
+    /// In clear text, dropping the stream has the same effect and saves a system call. The shutdown
+    /// is needed for TLS, and if the receiving direction stays open.
     pub(crate) fn set_shuts_down(&mut self, shuts_down: bool) {
         self.shuts_down = shuts_down;
     }
@@ -58,12 +58,13 @@ impl<T> ClientStream<T> {
 }
 
 impl<T: AsyncRead + Unpin> ClientStream<T> {
-    /// Waits until the stream is readable; false at its end. Takes memory only for bytes that were
-    /// received.
+    /// Waits until the stream is readable. Returns false at the end of the stream. Allocates memory
+    /// only for bytes that were received.
     pub(crate) async fn readable(&mut self) -> io::Result<bool> {
         if !self.unread.is_empty() {
             return Ok(true);
         }
+
         self.unread = poll_fn(|cx| {
             let mut space = [MaybeUninit::uninit(); 512];
             let mut buffer = ReadBuf::uninit(&mut space);
@@ -71,6 +72,7 @@ impl<T: AsyncRead + Unpin> ClientStream<T> {
             Poll::Ready(io::Result::Ok(Bytes::copy_from_slice(buffer.filled())))
         })
         .await?;
+
         Ok(!self.unread.is_empty())
     }
 }
@@ -93,6 +95,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for ClientStream<T> {
             buffer.put_slice(&self.unread[..taken]);
             self.unread.advance(taken);
         }
+
         Poll::Ready(Ok(()))
     }
 }
@@ -152,6 +155,6 @@ impl<T: TunnelEnd> TunnelEnd for ClientStream<T> {
     }
 }
 
-/// Bytes per read, few enough that a piece is still in the processor's cache when it is written to
-/// the target, and the buffer when the next piece is read.
+/// The maximum size of one read. It is small enough that the data is still in the processor's cache
+/// when it is written to the target, and that the buffer is still there for the next read.
 const READ_BYTES_MAX: usize = 32 << 10;

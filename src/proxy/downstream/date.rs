@@ -1,4 +1,4 @@
-//! The Date field of responses, made once a second in each thread.
+//! The `Date` header of responses, which each thread formats once a second.
 
 use std::cell::RefCell;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

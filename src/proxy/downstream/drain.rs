@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-/// What the traffic threads do.
+/// The lifecycle phase of the traffic threads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     Serving,
@@ -21,11 +21,11 @@ pub(crate) enum Phase {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DrainCause {
     Shutdown,
-    /// Another process serves the sockets, and only that one receives new rules and purges.
+    /// A new process has taken over the sockets. This process receives no more rules or purges.
     HandOver,
 }
 
-/// Says how long a listener goes on accepting.
+/// Keeps a listener accepting until the grace period of a drain is over.
 pub(crate) struct AcceptGrace<F> {
     phase: watch::Receiver<Phase>,
     /// The end of the grace period, once it has begun.
@@ -34,15 +34,17 @@ pub(crate) struct AcceptGrace<F> {
 }
 
 impl<F: Fn()> AcceptGrace<F> {
-    /// `on_drain` is called once, when the grace period begins.
+    /// Watches `phase`, and calls `on_drain` once when the grace period begins.
     pub(crate) fn new(phase: watch::Receiver<Phase>, on_drain: F) -> AcceptGrace<F> {
         AcceptGrace { phase, until: None, on_drain }
     }
 
-    /// The next accepted connection; `None` once the grace period is over, even if more arrive.
+    /// Waits for the next connection. Returns `None` once the grace period is over, even if more
+    /// connections arrive.
     pub(crate) async fn next<T>(&mut self, accept: impl Future<Output = T>) -> Option<T> {
         let mut accept = pin!(accept);
-        // Checked each time: while connections keep arriving, `changed` is never awaited.
+        // The check comes first, because `changed` is never awaited while connections keep
+        // arriving.
         while !self.is_over() {
             tokio::select! {
                 biased;
@@ -53,11 +55,14 @@ impl<F: Fn()> AcceptGrace<F> {
         None
     }
 
-    /// Costs a lock that is hardly ever contended or, during the grace period, a look at the clock.
+    /// Whether the grace period is over. Starts the period if a drain has begun.
+    ///
+    /// Costs a rarely contended lock or, during the grace period, a clock read.
     fn is_over(&mut self) -> bool {
         if let Some(until) = self.until {
             return Instant::now() >= until;
         }
+
         // A dropped sender ends the traffic threads, too.
         let draining = *self.phase.borrow() != Phase::Serving || self.phase.has_changed().is_err();
         if draining {
@@ -67,7 +72,7 @@ impl<F: Fn()> AcceptGrace<F> {
         false
     }
 
-    /// Waits until `is_over` may return something else.
+    /// Waits until the result of `is_over` may have changed.
     async fn changed(&mut self) {
         match self.until {
             // An error is a change, too: the sender was dropped.
@@ -77,11 +82,11 @@ impl<F: Fn()> AcceptGrace<F> {
     }
 }
 
-/// Resolves when the connection is to be closed: to true after the grace period of a drain, to
-/// false at once where the control side has dropped the phase.
+/// A future that resolves when a connection should close. It yields true after the grace period of
+/// a drain, and false immediately if the control side has dropped the phase's sender.
 ///
-/// The inner future is polled only after a change: a connection's task is woken a few times per
-/// request, always as the same task, and a single registration is enough.
+/// The inner future is polled again only after a phase change. A connection's task is woken several
+/// times per request, but it is always the same task, so one registration is enough.
 pub(crate) struct DrainSignal<F> {
     signal: Pin<Box<F>>,
     phase: watch::Receiver<Phase>,
@@ -93,7 +98,7 @@ impl DrainSignal<()> {
         DrainSignal::with_hand_over_grace(phase, ACCEPT_GRACE)
     }
 
-    /// Like `new`, but the grace period has this length if the cause is a hand-over.
+    /// Like `new`, but the grace period lasts for `grace` if a hand-over causes the drain.
     pub(crate) fn with_hand_over_grace(
         phase: watch::Receiver<Phase>,
         grace: Duration,
@@ -109,6 +114,7 @@ impl<F: Future<Output = bool>> Future for DrainSignal<F> {
         if self.is_registered && matches!(self.phase.has_changed(), Ok(false)) {
             return Poll::Pending;
         }
+
         self.is_registered = true;
         self.signal.as_mut().poll(cx)
     }
@@ -120,13 +126,15 @@ async fn drained(mut phase: watch::Receiver<Phase>, hand_over_grace: Duration) -
         Ok(_) => ACCEPT_GRACE,
         Err(_) => return false,
     };
-    // A request may be on its way already; its response will say that the connection closes.
+
+    // A request may already be in flight. Its response will announce that the connection closes.
     tokio::time::sleep(grace).await;
     true
 }
 
-/// How long a draining node still accepts connections and requests; each response says that the
-/// connection closes. Requests that were sent before the client could know arrive within this time,
-/// and a client that sends two requests a second learns it from a response: only idle connections
-/// are closed without one.
+/// How long a draining node still accepts connections and requests.
+///
+/// Each response in this period announces that the connection closes. The period is long enough for
+/// requests in flight to arrive, and for a client that sends two requests a second to receive such
+/// a response. Only idle connections are closed without notice.
 pub(crate) const ACCEPT_GRACE: Duration = Duration::from_millis(500);

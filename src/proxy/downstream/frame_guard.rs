@@ -1,8 +1,7 @@
-//! Checks the frames of an HTTP/2 client for what h2 leaves open: the time for a field block.
+//! Limits the time that an HTTP/2 client may take to send a field block, which h2 does not limit.
 //!
-//! Until a field block is complete no other frame may be sent (RFC 9113, section 4.3), so a slow
-//! one blocks the whole connection. The timer exists only while the proxy waits for the rest of
-//! one.
+//! No other frame may be sent until a field block is complete (RFC 9113, section 4.3), so a slow
+//! block stalls the whole connection. The timer exists only while a block is incomplete.
 
 use std::future::Future;
 use std::io::{self, ErrorKind};
@@ -20,20 +19,20 @@ use crate::transport::http2_frames::{CONTINUATION, END_HEADERS, FrameScanner, HE
 /// A client's connection; reading fails once a field block takes too long.
 pub(crate) struct FrameGuard<T> {
     inner: T,
-    /// The time for a field block.
+    /// How long a field block may take to arrive.
     timeout: Duration,
     frames: FrameScanner,
-    /// Whether the last frame belongs to a field block, and whether another one continues it.
+    /// Whether the last frame belongs to a field block.
     in_block: bool,
+    /// Whether a CONTINUATION frame has to follow the last frame.
     continues: bool,
-    /// Field blocks that have begun.
+    /// The number of field blocks that have begun.
     blocks: u64,
-    /// The block that is waited for, and its timer.
+    /// The number of the incomplete block, and its timer.
     timer: Option<(u64, Pin<Box<Sleep>>)>,
 }
 
 impl<T> FrameGuard<T> {
-    /// Of a connection from which nothing was read.
     pub(crate) fn new(inner: T, timeout: Duration) -> FrameGuard<T> {
         FrameGuard {
             inner,
@@ -56,13 +55,14 @@ impl<T> FrameGuard<T> {
         Ok(())
     }
 
-    /// Nothing can be read at the moment; ready once the timeout is over.
+    /// Returns `Ready` once an incomplete field block has timed out. Called when a read is pending.
     fn poll_timeout(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let is_incomplete = self.continues || self.in_block && self.frames.is_in_payload();
         if !is_incomplete {
             self.timer = None;
             return Poll::Pending;
         }
+
         let (block, timeout) = (self.blocks, self.timeout);
         let timer = self.timer.take().filter(|(begun, _)| *begun == block);
         let start = || (block, Box::pin(tokio::time::sleep(timeout)));
@@ -83,6 +83,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for FrameGuard<T> {
                 Err(ErrorKind::TimedOut.into())
             });
         }
+
         Poll::Ready(self.scan(&buffer.filled()[before..]))
     }
 }

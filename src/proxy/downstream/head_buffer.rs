@@ -1,5 +1,6 @@
-//! Reads a complete request head before hyper does: one that arrives slowly, has more header fields
-//! than hyper has room for, or has characters in its target that hyper refuses.
+//! Buffers a complete request head before hyper reads it. This is needed if the head arrives
+//! slowly, has more header fields than hyper has room for, or has characters in its target that
+//! hyper refuses.
 //!
 //! This module looks only for line ends, and for the target between the spaces of the request line.
 //! hyper alone parses the head and decides where the request ends: it gets every byte as it was
@@ -18,30 +19,29 @@ use crate::transport::cuts::{self, Cut};
 use crate::transport::failure::Failure;
 use crate::transport::headers::REQUEST_HEAD_BYTES;
 
-/// Why there is no complete head.
+/// Why a complete head could not be read.
 pub(crate) enum ReadError {
-    /// The request is refused.
     Refused(Failure),
     /// The client has closed the connection.
     Closed,
 }
 
-/// Bytes that begin with a head, and what was found in them.
+/// The buffered bytes of a request head, and the state of the search for its end.
 #[derive(Default)]
 struct Head {
     bytes: BytesMut,
-    /// The request line, without its end.
+    /// The position of the request line, without its line feed.
     request_line: Option<Range<usize>>,
-    /// Where the line begins whose end was not found yet.
+    /// The offset at which the current, incomplete line begins.
     line: usize,
-    /// Bytes that were searched for line ends.
+    /// The number of bytes that were searched for line ends.
     scanned: usize,
     fields: usize,
     complete: bool,
 }
 
-/// Reads until the head is complete, or too large for hyper, and returns the bytes to the stream;
-/// returns the number of header fields.
+/// Reads until the head is complete or too large for hyper, then pushes the bytes back into the
+/// stream. Returns the number of header fields.
 pub(crate) async fn read<T>(
     stream: &mut ClientStream<T>,
     until: Instant,
@@ -61,6 +61,7 @@ where
             }
         }
     }
+
     let Some(request_line) = head.request_line else {
         return Err(ReadError::Refused(Failure::TargetTooLong));
     };
@@ -75,6 +76,7 @@ impl Head {
             let line = self.line..self.scanned + at;
             self.scanned = line.end + 1;
             self.line = self.scanned;
+
             let is_empty = matches!(self.bytes[line.clone()], [] | [b'\r']);
             match (&self.request_line, is_empty) {
                 // Empty lines may come first (RFC 9112, section 2.2).
@@ -87,6 +89,7 @@ impl Head {
                 }
             }
         }
+
         self.scanned = self.bytes.len();
     }
 }
@@ -101,10 +104,12 @@ fn encode_target(bytes: BytesMut, request_line: Range<usize>) -> Bytes {
     else {
         return bytes.freeze();
     };
+
     let target = line.get(before + 1..behind).unwrap_or_default();
     if Uri::try_from(target).is_ok() {
         return bytes.freeze();
     }
+
     let (start, end) = bytes.split_at(request_line.start + before + 1);
     let encoded = percent_encode(target, REFUSED_BY_URI).to_string();
     [start, encoded.as_bytes(), &end[target.len()..]].concat().into()
@@ -113,7 +118,6 @@ fn encode_target(bytes: BytesMut, request_line: Range<usize>) -> Bytes {
 /// Characters that `Uri` refuses in a path or query, besides controls, spaces and invalid UTF-8.
 /// Browsers encode them, and many other clients do not.
 const REFUSED_BY_URI: &AsciiSet = &AsciiSet::EMPTY.add(b'"').add(b'<').add(b'>').add(b'`');
-/// Bytes to read at once.
 const READ_BYTES: usize = 4 << 10;
 
 #[cfg(test)]

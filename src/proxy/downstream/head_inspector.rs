@@ -1,11 +1,12 @@
 //! Inspects the bytes of a request head while hyper reads them: for a request line that is too
 //! long, and for valid heads that hyper would refuse.
 //!
-//! hyper refuses a head that is too large without saying which part of it is; a request line that
-//! does not end has a status of its own (RFC 9112, section 3). hyper also has room for 100 header
-//! fields only, unless it allocates memory for more with each request, and its URI type refuses
-//! characters that some clients send. In these cases hyper gets an error instead of the bytes,
-//! which are returned to the stream: `head_buffer` reads such a head.
+//! hyper refuses an oversized head without reporting which part is too large, but an overlong
+//! request line has its own status (RFC 9112, section 3).
+//!
+//! hyper also has room for only 100 header fields, unless it allocates for each request, and its
+//! URI type refuses characters that some clients send. In these cases hyper receives a read error.
+//! The bytes are pushed back into the stream, and `head_buffer` reads the head.
 
 use std::cell::Cell;
 use std::error::Error;
@@ -28,16 +29,16 @@ pub(crate) struct HeadInspector<'a, T> {
     inner: ClientStream<T>,
     scan: HeadScan,
     activity: &'a Activity,
-    /// Why hyper reads no more.
+    /// Receives the reason when the inspector stops hyper from reading.
     stopped: &'a Cell<Option<io::Error>>,
 }
 
-/// What was read of a request head.
+/// The state of the scan of one request head.
 #[derive(Debug, Default)]
 struct HeadScan {
     /// The number of the request on its connection.
     request: u64,
-    /// Bytes of the request line.
+    /// The length of the request line so far.
     line_bytes: usize,
     /// Whether the method was read, so that the target follows.
     has_method: bool,
@@ -47,17 +48,16 @@ struct HeadScan {
     in_field: bool,
 }
 
-/// Why hyper is not to read on.
+/// Why the inspector stops hyper from reading.
 #[derive(Debug)]
 enum Stopped {
-    /// The request line is longer than the largest head.
+    /// The request line alone exceeds the size limit for heads.
     TooLong,
     /// hyper would refuse this head.
     Unusual,
 }
 
 impl<'a, T> HeadInspector<'a, T> {
-    /// Where hyper is stopped, the reason is stored in `stopped`.
     pub(crate) fn new(
         inner: ClientStream<T>,
         activity: &'a Activity,
@@ -66,20 +66,21 @@ impl<'a, T> HeadInspector<'a, T> {
         HeadInspector { inner, scan: HeadScan::default(), activity, stopped }
     }
 
-    /// Returns the connection.
     pub(crate) fn into_inner(self) -> ClientStream<T> {
         self.inner
     }
 }
 
 impl HeadScan {
-    /// Scans bytes that were read while `request` was expected. Fails if its request line is longer
-    /// than `line_bytes_max`, or if hyper would refuse the head. Bytes that arrive together with
-    /// the end of the request before are not scanned.
+    /// Scans the next bytes of the head of request number `request`. Fails if the request line is
+    /// longer than `line_bytes_max`, or if hyper would refuse the head.
+    ///
+    /// Bytes that arrive together with the end of the previous request are not scanned.
     fn scan(&mut self, request: u64, read: &[u8], line_bytes_max: usize) -> io::Result<()> {
         if self.request != request {
             *self = HeadScan { request, ..HeadScan::default() };
         }
+
         let (mut fields, mut in_field) = (read, self.in_field);
         if !self.line_ended {
             // Empty lines may come first (RFC 9112, section 2.2).
@@ -88,31 +89,36 @@ impl HeadScan {
                 0 => read.iter().position(|byte| !is_line_end(byte)).unwrap_or(read.len()),
                 _ => 0,
             };
+
             let line = &read[skipped..];
             let end = memchr(b'\n', line);
             self.line_ended = end.is_some();
             let (line, rest) = line.split_at(end.unwrap_or(line.len()));
             self.line_bytes += line.len();
+
             if self.line_bytes > line_bytes_max {
                 return Err(io::Error::other(Stopped::TooLong));
             }
             if self.has_unusual_target(line) {
                 return Err(io::Error::other(Stopped::Unusual));
             }
-            // Without the end of the line.
+
+            // The fields begin after the line feed of the request line.
             (fields, in_field) = (rest.get(1..).unwrap_or_default(), false);
             if fields.len() < FIELD_BYTES_MIN * USUAL_FIELDS && fields.ends_with(b"\r\n\r\n") {
                 // Most heads are complete by now, and too short for many fields.
                 return Ok(());
             }
         }
+
         self.in_field = fields.last().is_some_and(|byte| *byte != b'\n');
         let lines = memchr_iter(b'\n', fields).count();
-        // Usually there are fewer lines, whatever they contain.
+        // Usually even the number of lines is below the limit, so no exact count is needed.
         if self.fields + lines < USUAL_FIELDS {
             self.fields += lines;
             return Ok(());
         }
+
         self.fields += fields_of_head(fields, in_field);
         if self.fields < USUAL_FIELDS { Ok(()) } else { Err(io::Error::other(Stopped::Unusual)) }
     }
@@ -126,22 +132,24 @@ impl HeadScan {
         if self.line_ended && !has_unusual(line) {
             return false;
         }
+
         let mut target = line;
         if !self.has_method {
             let Some(end) = memchr(b' ', line) else { return false };
-            // hyper refuses at once what is not a method.
+            // hyper refuses an invalid method immediately.
             if !line[..end].iter().all(u8::is_ascii_graphic) {
                 return false;
             }
             self.has_method = true;
             target = &line[end..];
         }
+
         has_unusual(target)
     }
 }
 
-/// For each byte, whether hyper's URI type may refuse a target with it. Most request lines are too
-/// short for vectorised comparisons to beat a table.
+/// Marks the bytes that hyper's URI type may refuse in a target. Most request lines are too short
+/// for vectorised comparisons to beat a table.
 static IS_UNUSUAL: [bool; 256] = {
     let mut table = [false; 256];
     let mut byte = 0;
@@ -152,13 +160,15 @@ static IS_UNUSUAL: [bool; 256] = {
     table
 };
 
-/// Counts the lines before the empty one that ends a head, if that is there; a body may follow it.
-/// `in_field`: the first line is the rest of a field that the last read began.
+/// Counts the complete header lines in `bytes`. Stops at the empty line that ends the head, because
+/// a body may follow. With `in_field`, the first line is the rest of a field from the previous
+/// read.
 fn fields_of_head(mut bytes: &[u8], in_field: bool) -> usize {
     let end = memchr(b'\n', bytes).filter(|_| in_field);
     if let Some(end) = end {
         bytes = &bytes[end + 1..];
     }
+
     let lines = bytes.split_inclusive(|byte| *byte == b'\n');
     let fields =
         lines.take_while(|line| line.ends_with(b"\n") && !matches!(line, [b'\n'] | [b'\r', _]));
@@ -179,11 +189,13 @@ impl<T: AsyncRead + Unpin> AsyncRead for HeadInspector<'_, T> {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.inner).poll_read(cx, buffer))?;
+
         let Some(request) = self.activity.expected_request() else { return Poll::Ready(Ok(())) };
         let read = &buffer.filled()[before..];
         let Err(reason) = self.scan.scan(request, read, REQUEST_HEAD_BYTES as usize) else {
             return Poll::Ready(Ok(()));
         };
+
         // hyper ignores the buffer after an error.
         self.inner.unread(Bytes::copy_from_slice(read));
         self.stopped.set(Some(reason));
@@ -204,10 +216,10 @@ impl Display for Stopped {
 
 impl Error for Stopped {}
 
-/// Header fields for which hyper has room without allocating memory.
+/// The number of header fields that hyper can parse without allocating memory.
 pub(crate) const USUAL_FIELDS: usize = 100;
 
-/// Bytes of the shortest field, `a:` and the end of its line.
+/// The length of the shortest header field: `a:` and a line feed.
 const FIELD_BYTES_MIN: usize = 3;
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! A client's connection that speaks HTTP/1.1.
 //!
 //! hyper parses and writes HTTP. This module releases hyper's buffers while the connection is idle,
-//! reads heads that hyper cannot read by itself, closes the connection when the node drains, and
-//! hands it on where it becomes a tunnel or turns out to speak HTTP/2.
+//! reads heads that hyper cannot read by itself, and closes the connection when the node drains. It
+//! hands the connection on if it becomes a tunnel or turns out to speak HTTP/2.
 
 use std::cell::Cell;
 use std::future::{Future, poll_fn};
@@ -38,7 +38,7 @@ use crate::transport::headers::{MOST_FIELDS, REQUEST_HEAD_BYTES};
 use crate::transport::reused_timer::Timer;
 use crate::transport::splice::tunnel::TunnelEnd;
 
-/// Serves requests until the connection ends; a connection that speaks HTTP/2 is served as such.
+/// Serves requests until the connection ends. Switches to HTTP/2 if the client sends its preface.
 pub(crate) async fn serve<T>(stream: T, service: ConnectionService, phase: watch::Receiver<Phase>)
 where
     T: TunnelEnd + 'static,
@@ -49,9 +49,10 @@ where
     let mut check = Timer::new(Instant::now() + check_after);
     let mut stream = ClientStream::new(stream, service.client.activity.clone());
     let mut state = State { closing: false, fields_max: USUAL_FIELDS };
+
     loop {
         let serving = serve_requests(stream, &service, drain.as_mut(), &mut check, &mut state);
-        // An idle connection consists mostly of this future, so it holds the stream only once.
+        // This future is most of an idle connection's memory, so it must hold the stream only once.
         let is_idle;
         (stream, is_idle) = match Box::pin(serving).await {
             Next::Idle(stream) => (stream, true),
@@ -59,6 +60,7 @@ where
             Next::Close => return,
             last => return Box::pin(finish(last, service, phase)).await,
         };
+
         let is_open = if is_idle {
             wait_idle(&mut stream, &service, drain.as_mut(), &mut check).await
         } else {
@@ -67,11 +69,13 @@ where
         if !is_open {
             return;
         }
+
         check.reset(Instant::now() + check_after);
     }
 }
 
-/// Takes a step after which the connection carries no more HTTP/1.1.
+/// Takes the last step of a connection after HTTP/1.1 has ended: serves HTTP/2, shuts down or
+/// lingers.
 async fn finish<T>(last: Next<T>, service: ConnectionService, phase: watch::Receiver<Phase>)
 where
     T: TunnelEnd + 'static,
@@ -89,31 +93,31 @@ where
     }
 }
 
-/// What outlives hyper's connection, which is built anew after each idle period.
+/// The state that outlives hyper's connection, which is rebuilt after each idle period.
 struct State {
-    /// Whether the client was told that the connection closes.
+    /// Whether a graceful shutdown has begun.
     closing: bool,
-    /// For how many header fields of a request hyper has room.
+    /// The number of header fields per request for which hyper reserves room.
     fields_max: usize,
 }
 
-/// What is to be done with a connection that hyper no longer serves.
+/// The next step for a connection that hyper no longer serves.
 enum Next<T> {
-    /// It began with the preface of HTTP/2 (RFC 9113, section 3.4), which hyper reports as an
-    /// error: no other connection pays for the check.
+    /// The client has sent the HTTP/2 preface (RFC 9113, section 3.4). hyper reports the preface as
+    /// an error, so other connections need no extra check.
     Http2(ClientStream<T>),
-    /// It is idle: wait without buffers.
+    /// The connection is idle, and waits without buffers.
     Idle(ClientStream<T>),
     /// A request head has begun that hyper cannot read, or that arrives slowly.
     ReadHead(ClientStream<T>),
-    /// It was idle for too long.
+    /// The connection was idle for too long.
     Shutdown(ClientStream<T>),
     /// The last response was written, and the client may still be sending.
     Linger(ClientStream<T>),
     Close,
 }
 
-/// Has hyper serve requests. The connection's deadlines are checked whenever `check` elapses.
+/// Runs hyper on the connection, and checks the connection's deadlines whenever `check` elapses.
 async fn serve_requests<T>(
     mut stream: ClientStream<T>,
     service: &ConnectionService,
@@ -131,10 +135,12 @@ where
         let has_body = !body.is_end_stream();
         waiting.begin(service.answer(parts, ClientBody::Http1(body)), has_body)
     });
+
     stream.set_shuts_down(client.is_secured());
     let stopped = Cell::new(None);
     let stream = HeadInspector::new(stream, &client.activity, &stopped);
     let mut serving = builder(state.fields_max).serve_connection(TokioIo::new(stream), requests);
+
     let ended = loop {
         let driven = drive(&client.activity, &waiting, |cx| serving.poll_without_shutdown(cx));
         tokio::select! {
@@ -144,6 +150,7 @@ where
                 if !graceful {
                     return Next::Close;
                 }
+
                 state.closing = true;
                 Pin::new(&mut serving).graceful_shutdown();
             }
@@ -165,17 +172,20 @@ where
             }
         }
     };
-    // Taken in any case: a tunnel that is left in `client` keeps `client` alive.
+
+    // The tunnel is always taken, because it would keep `client` alive if it stayed there.
     let tunnel = client.take_tunnel();
     if let Some(why) = stopped.take() {
         let stream = take_stream(serving.into_parts());
         return Box::pin(next_when_stopped(why, stream, service)).await;
     }
-    // hyper is not polled again after an error: it might complete a body that is not complete.
+
+    // hyper is not polled after an error, because it might make a truncated body look complete.
     if let Err(error) = ended {
         let stream = take_stream(serving.into_parts());
         return next_after_error(&error, stream, service, state.closing);
     }
+
     if let Some(tunnel) = tunnel {
         let parts = serving.into_parts();
         let mut stream = parts.io.into_inner().into_inner();
@@ -183,6 +193,7 @@ where
         Box::pin(async move { tunnel.carry(&mut stream, parts.read_buf).await }).await;
         return Next::Close;
     }
+
     let complete = Pin::new(&mut serving).await.is_ok();
     let stream = take_stream(serving.into_parts());
     if complete && (stream.has_unread() || client.activity.may_send_on()) {
@@ -191,15 +202,16 @@ where
     Next::Close
 }
 
-/// Settings of hyper for requests with up to so many header fields.
+/// Configures hyper for requests with up to `fields_max` header fields.
 fn builder(fields_max: usize) -> http1::Builder {
     let mut builder = http1::Builder::new();
     // hyper would set a timer for each request; `check` covers the same deadline.
     builder.header_read_timeout(None).half_close(false);
     builder.max_header_size(REQUEST_HEAD_BYTES as usize);
     builder.max_buf_size(REQUEST_HEAD_BYTES as usize);
+
     if fields_max > USUAL_FIELDS {
-        // Each request allocates memory for so many from here on.
+        // With this setting, hyper allocates room for the fields on each request.
         builder.max_headers(fields_max);
     }
     builder
@@ -212,7 +224,7 @@ fn next_when_idle<T>(
     close_at: Instant,
     closing: bool,
 ) -> Next<T> {
-    // Bytes behind a head that was buffered before are not a head.
+    // Unread bytes that follow an already buffered head do not begin a new head.
     if stream.has_unread() && activity.expected_request().is_some() {
         Next::ReadHead(stream)
     } else if closing || stream.has_unread() || close_at <= Instant::now() {
@@ -238,7 +250,6 @@ where
     Next::ReadHead(stream)
 }
 
-/// The next step after an error of hyper.
 fn next_after_error<T>(
     error: &hyper::Error,
     stream: ClientStream<T>,
@@ -251,16 +262,18 @@ fn next_after_error<T>(
     if may_be_http2 && error.is_parse_version_h2() {
         return Next::Http2(stream);
     }
+
     if !error.is_parse() {
         return Next::Close;
     }
+
     cuts::note_client(Cut::ProtocolError, service.client.address(), error);
     // hyper has written the response.
     service.record_unreadable(if error.is_parse_too_large() { 431 } else { 400 });
     Next::Linger(stream)
 }
 
-/// Reads a complete request head for hyper; false where the connection ends instead.
+/// Buffers a complete request head for hyper. Returns false if the connection ends instead.
 async fn read_head<T>(
     stream: &mut ClientStream<T>,
     service: &ConnectionService,
@@ -272,7 +285,7 @@ where
     let bounds = &service.pipeline.worker.bounds;
     match head_buffer::read(stream, Instant::now() + bounds.head_transfer).await {
         Ok(fields) => {
-            // Without room for the fields hyper refuses the head.
+            // Above the limit hyper gets no extra room, so that it refuses the head.
             state.fields_max = if fields > MOST_FIELDS { USUAL_FIELDS } else { fields };
             service.client.activity.set_has_head();
             return true;
@@ -287,8 +300,10 @@ where
     false
 }
 
-/// Drives a connection to its end. Several pieces of a body are passed on per turn: after the turns
-/// of all other connections nothing of this one is left in the processor's cache.
+/// Polls hyper's connection until it ends.
+///
+/// Each turn of the task forwards several pieces of a request body, because the turns of other
+/// connections evict this connection's data from the processor's cache.
 fn drive<T>(
     activity: &Activity,
     waiting: &WaitingRequest<impl Future + Unpin>,
@@ -296,6 +311,7 @@ fn drive<T>(
 ) -> impl Future<Output = T> {
     poll_fn(move |_| {
         ready!(waiting.poll_alone());
+
         let cx = &mut Context::from_waker(&waiting.hyper_waker);
         for _ in 1..PIECES_PER_TURN {
             let polled = poll(cx);
@@ -307,7 +323,7 @@ fn drive<T>(
     })
 }
 
-/// Waits without buffers for the next request; false once the connection has ended.
+/// Waits for the next request without holding buffers. Returns false if the connection has ended.
 async fn wait_idle<T>(
     stream: &mut ClientStream<T>,
     service: &ConnectionService,
@@ -319,6 +335,7 @@ where
 {
     let _gauge = GaugeGuard::new(&service.pipeline.worker.metrics, |metrics| &metrics.resting);
     service.client.timer.clear();
+
     loop {
         tokio::select! {
             biased;
@@ -333,12 +350,13 @@ where
             }
         }
     }
+
     Box::pin(shut_down(stream)).await;
     false
 }
 
-/// Closes the sending direction. Over TLS this tells the client that nothing is missing (RFC 9112,
-/// section 9.8).
+/// Closes the sending direction. Over TLS this shows the client that no data was truncated (RFC
+/// 9112, section 9.8).
 async fn shut_down<T: AsyncWrite + Unpin>(stream: &mut ClientStream<T>) {
     let _ = timeout(SHUTDOWN_TIMEOUT, stream.shutdown()).await;
 }
@@ -346,10 +364,13 @@ async fn shut_down<T: AsyncWrite + Unpin>(stream: &mut ClientStream<T>) {
 /// Takes the connection back from hyper, with the bytes that hyper has read and not parsed.
 fn take_stream<T, S>(parts: http1::Parts<TokioIo<HeadInspector<'_, T>>, S>) -> ClientStream<T> {
     let (mut stream, mut unread) = (parts.io.into_inner().into_inner(), parts.read_buf);
-    // Some clients send an empty line behind a body; it belongs to no head (RFC 9112, section 2.2).
+
+    // Some clients send an empty line after a body. It is not part of the next head (RFC 9112,
+    // section 2.2).
     while let Some(end) = [&b"\r\n"[..], b"\n"].into_iter().find(|end| unread.starts_with(end)) {
         unread.advance(end.len());
     }
+
     // An empty `Bytes` may keep hyper's buffer allocated.
     if !unread.is_empty() {
         stream.unread(unread);
@@ -357,8 +378,8 @@ fn take_stream<T, S>(parts: http1::Parts<TokioIo<HeadInspector<'_, T>>, S>) -> C
     stream
 }
 
-/// Pieces of a body per turn of a connection: half a megabyte, which takes less than half a
-/// millisecond.
+/// The most pieces of a body that a connection forwards in one turn. They add up to half a
+/// megabyte, which takes less than half a millisecond.
 const PIECES_PER_TURN: usize = 16;
 /// How long closing the sending direction may take.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);

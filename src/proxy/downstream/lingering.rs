@@ -13,7 +13,8 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, timeout_at};
 
-/// Waits for the client to close, for `timeout` at the most and `SILENCE` without a byte.
+/// Waits for the client to close. Gives up after `timeout`, or if the client sends nothing for
+/// `SILENCE`.
 pub(crate) async fn linger<T>(stream: T, timeout: Duration)
 where
     T: AsyncRead + AsyncWrite + Unpin,
@@ -35,8 +36,9 @@ where
     T: AsyncRead + AsyncWrite + Unpin,
 {
     let end = Instant::now() + timeout;
-    // Where this fails, reading fails too.
+    // If the shutdown fails, the read below fails too.
     let _ = timeout_at(end, stream.shutdown()).await;
+
     while Instant::now() < end {
         let silent = (Instant::now() + silence).min(end);
         if !matches!(timeout_at(silent, discard(&mut stream)).await, Ok(true)) {
@@ -45,7 +47,7 @@ where
     }
 }
 
-/// Reads once; false at the end of the stream and after an error.
+/// Reads once and discards the bytes. Returns false at the end of the stream or on an error.
 async fn discard<T: AsyncRead + Unpin>(stream: &mut T) -> bool {
     poll_fn(|cx| {
         let mut space = [MaybeUninit::uninit(); 16 << 10];

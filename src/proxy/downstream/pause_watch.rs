@@ -1,7 +1,8 @@
 //! Keeps the kernel from ending the connection of a client that only pauses.
 //!
-//! The kernel's timeout begins when the client's window closes. A write blocks later, or never if the
-//! rest of the response fits into the socket. So a connection that sends much asks the kernel now and then.
+//! The kernel's timeout (`TCP_USER_TIMEOUT`) starts when the client's receive window closes. A
+//! write blocks only later, or never if the rest of the response fits into the socket. A connection
+//! that sends much data therefore checks the socket's state periodically.
 
 use std::pin::Pin;
 use std::task::Context;
@@ -15,7 +16,7 @@ use crate::transport::reused_timer::Timer;
 
 #[derive(Default)]
 pub(super) struct PauseWatch {
-    /// The bytes since the kernel was asked last.
+    /// The bytes written since the socket's state was last checked.
     written: usize,
     active: Option<Box<Active>>,
 }
@@ -32,7 +33,7 @@ impl PauseWatch {
         self.written = self.written.saturating_add(bytes);
     }
 
-    /// A write that was blocked has gone on.
+    /// Records that a blocked write has made progress.
     pub(super) fn resumed(&mut self, socket: &TcpStream) {
         if let Some(active) = &mut self.active {
             active.resume(socket);
@@ -44,7 +45,7 @@ impl PauseWatch {
         self.active.is_some()
     }
 
-    /// Whether `poll` has something to do. Ask whenever the connection waits.
+    /// Whether `poll` needs to be called. Check this whenever the connection waits.
     #[inline]
     pub(super) fn is_due(&self, cx: &Context<'_>) -> bool {
         match &self.active {
@@ -63,6 +64,7 @@ impl PauseWatch {
                 is_extended: false,
             }));
         }
+
         while let Some(active) = &mut self.active
             && Pin::new(&mut active.timer).poll(cx).is_ready()
         {
@@ -72,6 +74,7 @@ impl PauseWatch {
                 active.timer.reset(Instant::now() + PAUSED_INTERVAL);
                 continue;
             }
+
             active.resume(socket);
             active.timer.reset(active.reading + INTERVAL);
             if !has_written {
@@ -90,9 +93,9 @@ impl Active {
     }
 }
 
-/// Fewer bytes do not close a client's window.
+/// The smallest amount of data that can fill a client's receive window.
 const MIN_WINDOW: usize = 32 << 10;
-/// An idle connection sends no more than this in an interval.
+/// The most bytes that an idle connection sends between two checks.
 const PING_BYTES: usize = 128;
 const INTERVAL: Duration = Duration::from_secs(30);
 const PAUSED_INTERVAL: Duration = Duration::from_secs(10);

@@ -1,5 +1,5 @@
-//! The service that answers the requests of one client's connection, and when that connection is
-//! idle. Every request gets a response: one that panics gets a 500.
+//! The service that answers the requests of a client's connection and decides when the connection
+//! is idle. Every request gets a response, which is a 500 after a panic.
 
 use std::convert::Infallible;
 use std::future::{Future, poll_fn};
@@ -28,13 +28,13 @@ pub(crate) struct ConnectionService {
     pub(crate) client: Rc<Client>,
 }
 
-/// What a check of an HTTP/1.1 connection has found.
+/// The result of checking the deadlines of an HTTP/1.1 connection.
 pub(crate) enum Liveness {
     /// A response has passed its deadline.
     Late,
-    /// The connection is in use, or was until shortly before: check again at this time.
+    /// The connection is in use, or was used recently. The next check is due at `check_at`.
     Active { check_at: Instant },
-    /// It has been idle for a while, and is closed at this time if it stays so.
+    /// The connection has been idle for a while, and is closed at `close_at` if it stays idle.
     Idle { close_at: Instant },
 }
 
@@ -62,10 +62,12 @@ impl ConnectionService {
         let Some(since) = self.client.activity.idle_since() else {
             return Liveness::Active { check_at: now + bounds.rest.min(bounds.head) };
         };
+
         let (parks_at, close_at) = (since + bounds.rest, since + bounds.head);
         if close_at <= now {
             cuts::note(Cut::KeepAlive);
         }
+
         let check_at = parks_at.min(close_at);
         if check_at > now { Liveness::Active { check_at } } else { Liveness::Idle { close_at } }
     }
@@ -78,14 +80,18 @@ impl ConnectionService {
     ) -> impl Future<Output = Result<Response<ProxyBody>, Infallible>> + Unpin + use<> {
         self.client.activity.set_has_head();
         self.client.has_sent_request.set(true);
+
         let is_purge = parts.method == purge::METHOD;
-        // Built in place: the future has three kilobytes.
+        // The future takes three kilobytes, so it is built in place.
         let slot = Box::new_uninit();
         let serving =
             Box::write(slot, self.pipeline.clone().serve(self.client.clone(), parts, body));
         let mut serving = CatchPanic(Box::into_pin(serving));
-        // hyper drops a request unpolled if its client has closed already, as a CMS does after PURGE.
+
+        // A PURGE starts at once. A CMS may close the connection right after sending it, and hyper
+        // would then drop the request unpolled.
         let mut served = if is_purge { serving.start() } else { None };
+
         let pipeline = self.pipeline.clone();
         let respond = move |served: Result<_, ()>| {
             Ok(served.unwrap_or_else(|()| {
@@ -100,11 +106,12 @@ impl ConnectionService {
     }
 }
 
-/// A future whose panic is an error, so that a defect in one request ends no other one.
+/// Turns a panic of a future into an error, so that a bug in one request does not end other
+/// requests.
 struct CatchPanic<F>(Pin<Box<F>>);
 
 impl<F: Future> CatchPanic<F> {
-    /// Runs it until it waits for the first time, or returns its result.
+    /// Polls the future once, and returns its result if it is already complete.
     #[cold]
     fn start(&mut self) -> Option<Box<Result<F::Output, ()>>> {
         match Pin::new(self).poll(&mut Context::from_waker(Waker::noop())) {

@@ -1,5 +1,5 @@
-//! The socket of a client in clear text, which exchanges the bytes of spliced bodies for placeholders
-//! (`transport/splice`). Until its first large body it is a plain socket.
+//! A clear-text client socket that supports spliced bodies. hyper sees only placeholders for their
+//! bytes (see `transport/splice`). Until the first large body, it acts as a plain socket.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -27,7 +27,7 @@ impl SplicingStream {
     }
 }
 
-/// The responses of the client, if bytes of one wait in a pipe.
+/// Returns the client's spliced downloads if response bytes are waiting in a pipe.
 fn waiting(client: &Client) -> Option<&Downloads> {
     let downloads = &client.splicing.get()?.downloads;
     downloads.has_data().then_some(downloads)
@@ -79,14 +79,14 @@ impl AsyncWrite for SplicingStream {
         }
     }
 
-    /// hyper would copy placeholders into its own buffer otherwise.
+    /// Always true, because hyper would otherwise copy placeholders into its own buffer.
     fn is_write_vectored(&self) -> bool {
         true
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // hyper has written all that it has, so a placeholder was dropped, as after a deadline. Its
-        // bytes must not become part of another response.
+        // hyper has written all its data. If bytes are left in a pipe, their placeholder was
+        // dropped, for example after a deadline. They must not become part of another response.
         if waiting(&self.client).is_some() {
             return Poll::Ready(Err(io::Error::other("a spliced response is incomplete")));
         }

@@ -18,15 +18,16 @@ use crate::transport::splice::pipe::PIPE_BYTES;
 use crate::transport::splice::tunnel::TunnelEnd;
 use crate::transport::stall::Stall;
 
-/// Within this time, even a client that reads 2 kB a second makes room for another pipe.
+/// The allowed pause from which a socket may hold `SPLICED_UNSENT_BYTES`. In this time, even a
+/// client that reads 2 kB a second makes room for the content of another pipe.
 const LONG_PAUSE: Duration = Duration::from_secs(15 * 60);
-/// Leaves room for a whole pipe while a client keeps up. Sending each pipe in several parts costs half
-/// as much CPU time again.
+/// The limit of unsent bytes in a socket that is spliced to. It leaves room for a whole pipe while
+/// the client keeps up. Sending each pipe in several parts costs 50 % more CPU time.
 const SPLICED_UNSENT_BYTES: u32 = PIPE_BYTES as u32 * 3 / 2;
 
-/// What a client reads from.
+/// A byte stream to a client: a socket, or a stream of HTTP/2 or HTTP/3.
 pub(crate) trait ClientIo: AsyncRead + AsyncWrite + Unpin {
-    /// None for a stream within a connection.
+    /// Returns the TCP socket, or `None` for a stream within a multiplexed connection.
     fn socket(&self) -> Option<&TcpStream> {
         None
     }
@@ -38,7 +39,7 @@ impl ClientIo for TcpStream {
     }
 }
 
-/// Allows the pause that the responses of a connection allow.
+/// Fails writes once the client has read nothing for longer than the connection's responses allow.
 pub(crate) struct StallGuard<T: ClientIo> {
     pub(crate) inner: T,
     /// Whether the client is another node.
@@ -98,6 +99,7 @@ impl<T: ClientIo> StallGuard<T> {
             }
             return Poll::Ready(written.inspect_err(note_timeout));
         }
+
         self.watch_pause(cx);
         if !self.has_failed {
             let timeouts = BodyTimeouts { idle: self.activity.allowed_pause(), until: None };
@@ -129,6 +131,7 @@ impl<T: ClientIo> TunnelEnd for StallGuard<T> {
         {
             tcp::allow_unsent(socket, SPLICED_UNSENT_BYTES);
         }
+
         self.check_write(cx, sent)
     }
 }
@@ -143,7 +146,8 @@ impl<T: ClientIo> Drop for StallGuard<T> {
     }
 }
 
-/// The kernel reports once that it has given up on the client.
+/// Counts the client as unresponsive if the kernel has given up on it. The kernel reports that
+/// error only once.
 fn note_timeout(error: &io::Error) {
     if matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::HostUnreachable) {
         cuts::note(Cut::Unresponsive);
@@ -180,6 +184,7 @@ impl<T: ClientIo> AsyncWrite for StallGuard<T> {
         if let [only] = slices {
             return self.poll_write(cx, only);
         }
+
         let written = Pin::new(&mut self.inner).poll_write_vectored(cx, slices);
         self.check_write(cx, written)
     }

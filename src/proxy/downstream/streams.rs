@@ -1,5 +1,5 @@
-//! The streams of one connection that carries many requests at once, in HTTP/2 or HTTP/3: how many are
-//! open, since when there is none, and whether the client resets them too quickly (CVE-2023-44487).
+//! Tracks the streams of an HTTP/2 or HTTP/3 connection: how many are open, since when the
+//! connection is idle, and whether the client resets streams too quickly (CVE-2023-44487).
 
 use std::cell::Cell;
 use std::net::IpAddr;
@@ -16,25 +16,27 @@ use crate::transport::cuts::{self, Cut};
 
 /// The streams of one connection.
 pub(crate) struct Streams {
-    /// Includes tunnels, which outlive the responses that open them.
+    /// The connection's activity. It includes tunnels, which outlive the responses that open them.
     activity: Rc<Activity>,
     active: Cell<usize>,
     /// When the last stream ended.
     idle_since: Cell<Instant>,
-    /// The client, unless it is a node or a trusted proxy, which cancels for many others.
+    /// The address of the client whose resets are limited. `None` for a node or a trusted proxy,
+    /// which cancels streams on behalf of many clients.
     guarded: Option<IpAddr>,
-    /// A leaky bucket of the streams that the client has reset soon and before there was a response: when
-    /// it will be empty. Each answered stream takes one out.
+    /// When the leaky bucket of cancelled streams will be empty. A stream that is reset quickly and
+    /// before its response adds to the bucket, and an answered stream takes from it.
     forgiven_at: Cell<Instant>,
     is_warned: Cell<bool>,
     max_streams: u32,
-    /// Notified when the connection is to be closed at once, as for a client that resets too many streams.
+    /// Notified when the connection must close immediately, for example because the client resets
+    /// too many streams.
     pub(crate) abort: Notify,
-    /// Notified when the connection is to be closed after its streams.
+    /// Notified when the connection should close after its open streams have ended.
     pub(crate) shutdown: Notify,
 }
 
-/// One stream, from its request to the last byte of its response; counted until it is dropped.
+/// Counts a stream as open until it is dropped, from the request to the last byte of the response.
 pub(crate) struct OpenStream {
     streams: Rc<Streams>,
     answered: bool,
@@ -56,12 +58,12 @@ impl Streams {
         }
     }
 
-    /// How many are open.
+    /// The number of open streams.
     pub(crate) fn active(&self) -> usize {
         self.active.get()
     }
 
-    /// Returns once there was no stream for so long.
+    /// Waits until no stream has been open for `timeout`.
     pub(crate) async fn idle_for(&self, timeout: Duration) {
         loop {
             let since = self.activity.idle_since();
@@ -73,11 +75,12 @@ impl Streams {
         }
     }
 
-    /// A client that cancels too quickly is asked to use a new connection, which costs it no stream.
-    /// Only one that goes on regardless loses this one.
+    /// Records a cancelled stream. A client that cancels too quickly receives a GOAWAY, which lets
+    /// its open streams finish. If the client keeps cancelling, the connection is aborted.
     fn cancelled(&self, now: Instant) {
         let Some(client) = self.guarded else { return };
         self.forgiven_at.set(self.forgiven_at.get().max(now) + CANCEL_INTERVAL);
+
         let level = self.forgiven_at.get() - now;
         if level > CANCEL_INTERVAL * cancel_flood(self.max_streams) {
             self.abort.notify_one();
@@ -96,8 +99,10 @@ impl OpenStream {
         OpenStream { streams: streams.clone(), answered: false, opened: Instant::now() }
     }
 
-    /// There is a response. Where the connection is to be closed, that begins with the last one, but
-    /// in a drain at once: a busy connection may never be down to one stream.
+    /// Records that the stream has a response, and starts a graceful shutdown if one is due.
+    ///
+    /// A response that closes the connection does so only on the last open stream. In a drain the
+    /// shutdown starts at once, because a busy connection may never be down to one stream.
     pub(crate) fn answered(&mut self) {
         self.answered = true;
         let activity = &self.streams.activity;
@@ -120,6 +125,7 @@ impl Drop for OpenStream {
         streams.active.set(streams.active.get() - 1);
         let now = Instant::now();
         streams.idle_since.set(now);
+
         if self.answered && streams.forgiven_at.get() > now {
             streams.forgiven_at.set(streams.forgiven_at.get() - CANCEL_INTERVAL);
         } else if !self.answered && now - self.opened < CANCELLED_SOON {
@@ -128,19 +134,22 @@ impl Drop for OpenStream {
     }
 }
 
-/// The excess of cancelled streams at which a client gets a GOAWAY. It can cancel all that it may have open.
+/// The number of cancelled streams in the bucket above which a client receives a GOAWAY. It is high
+/// enough for a client to cancel all its open streams.
 fn cancel_burst(max_streams: u32) -> u32 {
     max_streams.max(DEFAULT_STREAMS) + 128
 }
 
-/// The excess of cancelled streams at which a client is disconnected.
+/// The number of cancelled streams in the bucket above which a client is disconnected.
 pub(crate) fn cancel_flood(max_streams: u32) -> u32 {
     cancel_burst(max_streams) + 512
 }
 
-/// A client may cancel one stream in this time for ever: 100 a second.
+/// The leak interval of the bucket of cancelled streams. It allows a sustained 100 cancellations a
+/// second.
 const CANCEL_INTERVAL: Duration = Duration::from_millis(10);
-/// A client that resets a stream later than this has waited for the response.
+/// The age below which a reset stream is counted as cancelled. A client that resets later has
+/// really waited for the response.
 const CANCELLED_SOON: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use crate::transport::flow_control::receiver::StreamReceiver;
 use crate::transport::http3::request_stream::RequestStream;
 use crate::transport::lent::Returned;
 
-/// The most bytes that are discarded of one upload.
+/// The maximum number of bytes to discard from one upload.
 const MAX_BYTES: u64 = 256 << 20;
 
 /// The receiving side of a request's stream. Dropping it before its end stops the stream.
@@ -29,9 +29,11 @@ pub(super) trait UploadStream {
     fn poll_discard(&mut self, cx: &mut Context<'_>) -> Poll<Option<usize>>;
 }
 
-/// Sends a response, and discards the upload as soon as nothing else reads it: some clients read
-/// nothing before they have sent everything. `sending` returns whether the response is complete; if
-/// it is not, the stream is dropped at once and the result is false.
+/// Sends a response, and discards the upload as soon as nothing else reads it. Some clients read
+/// nothing before they have sent everything.
+///
+/// Returns the result of `sending`, which is whether the response is complete. After an incomplete
+/// response, the stream is dropped immediately.
 pub(super) async fn discard_while<S: UploadStream>(
     sending: impl Future<Output = bool>,
     upload: Returned<S>,
@@ -43,23 +45,26 @@ pub(super) async fn discard_while<S: UploadStream>(
             discard(stream, timeout).await;
         }
     });
+
     let is_complete = tokio::select! {
         biased;
         is_complete = sending.as_mut() => is_complete,
         () = discarding.as_mut() => return sending.await,
     };
+
     if is_complete {
         discarding.await;
     }
     is_complete
 }
 
-/// Reads a stream to its end: `MAX_BYTES` and for `timeout` at the most, and for `SILENCE` without
-/// a byte.
+/// Reads a stream to its end and discards the data. Gives up after `MAX_BYTES`, after `timeout`, or
+/// if nothing arrives for `SILENCE`.
 pub(super) async fn discard(mut stream: impl UploadStream, timeout: Duration) {
     if stream.has_ended() {
         return;
     }
+
     let end = Instant::now() + timeout;
     let mut discarded = 0;
     while discarded <= MAX_BYTES && Instant::now() < end {

@@ -10,7 +10,7 @@ use tradewind_platform::telemetry::request_record::{Outcome, RequestRecord};
 
 use crate::exchange::worker::Worker;
 
-/// Records such a request: only its client is known, and no time.
+/// Records a request with an unreadable head. Only its client is known, and it has no duration.
 pub(super) fn record(worker: &Worker, client: &HeaderValue, status: u16) {
     let begun = worker.clock.now();
     let outcome = Outcome::Failed;
@@ -18,12 +18,15 @@ pub(super) fn record(worker: &Worker, client: &HeaderValue, status: u16) {
     let refusal = Some(Refusal { cause, filter: None });
     let record =
         RequestRecord { status, outcome, refusal, ..RequestRecord::new(begun, Version::HTTP_11) };
+
     worker.metrics.unrouted.request(Version::HTTP_11, "", status);
     worker.metrics.unrouted.symptoms().count(Symptom::Refused, status);
     worker.metrics.count_status(&worker.metrics.unrouted, status);
     worker.tally.answered(status);
+
     let reason = RefusalReason { cause, by: None };
     worker.tally.refusals.count(None, reason, ClientSet::default(), None);
+
     if let Some(access_log) = worker.access_log.as_ref().filter(|log| log.is_read()) {
         let texts = Texts { client: Some(client.as_bytes()), ..Texts::default() };
         access_log.send(&record, access_log.copy(&texts));

@@ -16,19 +16,20 @@ use std::task::{Context, Poll, Wake, Waker, ready};
 /// Holds the future of the current request. Hyper serves one request at a time.
 pub(super) struct WaitingRequest<F: Future> {
     request: RefCell<Option<F>>,
-    /// Its response, until hyper takes it.
+    /// The response to the current request, until hyper takes it.
     response: Cell<Option<F::Output>>,
-    /// Whether hyper waits for it, and it does not wait for hyper.
+    /// Whether the request can be polled without hyper: hyper waits for the response, and the
+    /// request has no body.
     is_independent: Cell<bool>,
     signal: Arc<Signal>,
-    /// Wakes `signal`.
+    /// The waker with which hyper is polled. It wakes `signal`.
     pub(super) hyper_waker: Waker,
 }
 
-/// The future that hyper gets. Dropping it cancels the request.
+/// The response future that hyper polls. Dropping it cancels the request.
 pub(super) struct Served<'w, F: Future> {
     waiting: &'w WaitingRequest<F>,
-    /// Reading a body needs hyper's turns.
+    /// Whether the request has a body, which arrives only while hyper is polled.
     has_body: bool,
 }
 
@@ -39,7 +40,7 @@ struct Signal {
 }
 
 impl<F: Future + Unpin> WaitingRequest<F> {
-    /// For the connection that this task serves.
+    /// Creates an empty slot. `task` wakes the task that serves the connection.
     pub(super) fn new(task: Waker) -> WaitingRequest<F> {
         let signal = Arc::new(Signal { is_woken: AtomicBool::new(true), task });
         WaitingRequest {
@@ -51,14 +52,14 @@ impl<F: Future + Unpin> WaitingRequest<F> {
         }
     }
 
-    /// Takes the next request.
+    /// Stores the next request, and returns the future for hyper.
     pub(super) fn begin(&self, request: F, has_body: bool) -> Served<'_, F> {
         *self.request.borrow_mut() = Some(request);
         Served { waiting: self, has_body }
     }
 
-    /// Polls the request if nothing else can have woken the task. Ready if hyper has to be polled, with
-    /// `hyper_waker`.
+    /// Polls only the request if hyper was not woken. Returns `Ready` if the caller has to poll
+    /// hyper, for which it must use `hyper_waker`.
     pub(super) fn poll_alone(&self) -> Poll<()> {
         if self.is_independent.get() && !self.signal.is_woken.load(Relaxed) {
             self.response.set(Some(ready!(self.poll_request())));

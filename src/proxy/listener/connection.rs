@@ -35,8 +35,9 @@ use crate::transport::node_identity::{
     OwnCertificate, RELAY_ALPN, RELAY_PADDED_PROBE_ALPN, RELAY_PROBE_ALPN, RELAY_TUNNEL_ALPN,
 };
 
-/// Serves one connection until either side closes it; the permit is dropped last. Parts that are
-/// seldom needed are boxed: for an idle connection this future is most of the memory.
+/// Serves one connection until either side closes it. The permit is dropped last.
+///
+/// Rarely needed parts are boxed, because this future is most of an idle connection's memory.
 pub(crate) async fn serve(
     _permit: OwnedSemaphorePermit,
     mut stream: TcpStream,
@@ -46,6 +47,7 @@ pub(crate) async fn serve(
     phase: watch::Receiver<Phase>,
 ) {
     let _gauge = GaugeGuard::new(&pipeline.worker.metrics, |metrics| &metrics.connections);
+
     let mut address = peer.ip();
     let is_trusted =
         |address| pipeline.worker.trusted_proxies.iter().any(|network| network.contains(address));
@@ -58,11 +60,13 @@ pub(crate) async fn serve(
         is_trusted: is_trusted(address),
         ..Gateway::default()
     };
-    // Other nodes send no PROXY header, and their certificates say who they are.
+
+    // Other nodes send no PROXY header. Their certificates identify them.
     let is_only_for_nodes = gateway.announces
         && port.serves_nodes
         && Box::pin(first_byte(&stream, &pipeline)).await == Some(HANDSHAKE_RECORD);
     gateway.announces &= !is_only_for_nodes;
+
     if gateway.announces {
         let header = Box::pin(proxy_protocol::read(&mut stream));
         match timeout(pipeline.worker.bounds.handshake, header).await {
@@ -80,9 +84,12 @@ pub(crate) async fn serve(
             }
         }
     }
+
     let mut client = Client::new(address, None, gateway);
     client.port = port.name;
     let client = Rc::new(client);
+
+    // A rule without a server name can take all connections of a named port.
     let of_whole_port = port.name.and_then(|_| {
         pipeline.worker.routes.load().passthrough(port.name, None).map(|it| it.carried)
     });
@@ -91,6 +98,7 @@ pub(crate) async fn serve(
         let stream = StallGuard::new(stream, client.activity.clone());
         return Box::pin(passthrough::serve_tcp(stream, &client, &pipeline)).await;
     }
+
     let uses_tls = of_whole_port.is_some()
         || !port.serves_http
         || port.serves_tls && Box::pin(asks_for_tls(&stream, &port, &pipeline)).await;
@@ -132,8 +140,10 @@ fn note_missing_header(pipeline: &Pipeline, address: IpAddr, has_hung_up: bool) 
     cuts::note_client(Cut::Handshake, address, "no PROXY header");
 }
 
-/// Returns what serves a connection after its handshake, and takes no more memory than that kind of
-/// connection needs. Closes the connection where the handshake fails or takes too long.
+/// Performs the TLS handshake, and returns the future that serves the connection. The future is
+/// boxed, so it takes only the memory that this kind of connection needs.
+///
+/// Closes the connection and returns `None` if the handshake fails or times out.
 async fn begin_tls(
     stream: StallGuard<TcpStream>,
     plain: Rc<Client>,
@@ -144,9 +154,11 @@ async fn begin_tls(
 ) -> Option<Pin<Box<dyn Future<Output = ()>>>> {
     let (address, metrics) = (plain.address(), &pipeline.worker.metrics);
     let outcomes = &metrics.connection_outcomes;
+
     let clock = SenderClock::new(tokio::time::Instant::now());
     let handshake = handshake(stream, port, is_only_for_nodes, &pipeline.worker);
     let handshake = timeout(pipeline.worker.bounds.handshake, handshake).await;
+
     match handshake.unwrap_or_else(|late| Err(late.into())) {
         Ok(Handshake::Secured(secured)) => {
             outcomes.usable();
@@ -154,8 +166,10 @@ async fn begin_tls(
         }
         Ok(Handshake::Node(mut stream, node, own)) => {
             stream.get_mut().0.is_shared = true;
-            // The reset of a node that has given up may have been lost with its link.
+            // If the link fails, the other node's reset may be lost too. Keep-alive probes detect
+            // that.
             tcp::enable_quick_keep_alive(&stream.get_ref().0.inner);
+
             let client = Client::of_node(address, node, clock).succeeding(&plain);
             let service = ConnectionService { pipeline, client };
             return Some(Box::pin(serve_node(stream, service, own, phase)));
@@ -169,6 +183,7 @@ async fn begin_tls(
         Ok(Handshake::PlainHttp(mut stream)) => {
             metrics.failed_handshakes.fetch_add(1, Relaxed);
             outcomes.failed(ConnectionFault::PlainHttp);
+
             let lingering = pipeline.worker.bounds.lingering;
             let service = ConnectionService { pipeline, client: plain };
             service.refuse(&mut stream, PLAIN_HTTP).await;
@@ -185,6 +200,7 @@ async fn begin_tls(
             }
         }
     }
+
     None
 }
 
@@ -197,24 +213,28 @@ async fn serve_secured(
     let (address, gateway) = (plain.address(), plain.gateway());
     let metrics = pipeline.worker.metrics.clone();
     let Secured { stream, identity, chain, is_tcp } = secured;
+
     // Some clients compare the names in a certificate only after the handshake, and then leave.
     let name = stream.get_ref().1.server_name();
     let doubtful =
         name.filter(|_| !identity.suits(name) && !identity.is_fallback()).map(str::to_owned);
+
     let activity = plain.activity.clone();
     let client = Client::new(address, Some(identity), gateway).with_chain(chain).succeeding(&plain);
     drop(plain);
+
     if is_tcp {
         Box::pin(passthrough::serve_terminated(stream, client, &pipeline)).await;
     } else {
         serve_http(stream, ConnectionService { pipeline, client }, phase).await;
     }
+
     if let Some(name) = doubtful {
         metrics.connection_outcomes.handshake(&name, activity.was_used());
     }
 }
 
-/// Health checks and scanners close the connection themselves.
+/// Whether the peer has closed the connection itself, as health checks and scanners do.
 fn is_hang_up(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset)
 }
@@ -228,6 +248,7 @@ async fn serve_node(
 ) {
     let client = service.client.clone();
     let Some(node) = client.node() else { return };
+
     if let Some(alpn @ (RELAY_PROBE_ALPN | RELAY_PADDED_PROBE_ALPN)) =
         stream.get_ref().1.alpn_protocol()
     {
@@ -235,6 +256,7 @@ async fn serve_node(
         let is_draining = &service.pipeline.worker.relaying.is_draining;
         return relay_probes::answer(stream, is_padded, node, is_draining, phase).await;
     }
+
     let serving = async {
         if stream.get_ref().1.alpn_protocol() == Some(RELAY_TUNNEL_ALPN) {
             return Box::pin(detours::carry(stream, node, &service.pipeline.worker, phase)).await;
@@ -242,6 +264,7 @@ async fn serve_node(
         if stream.get_ref().1.alpn_protocol() != Some(RELAY_ALPN) {
             return http1::serve(stream, service, phase).await;
         }
+
         let drain = pin!(async {
             tokio::select! {
                 is_graceful = DrainSignal::new(phase) => is_graceful,
@@ -250,6 +273,7 @@ async fn serve_node(
         });
         http2::serve(ClientStream::new(stream, client.activity.clone()), service, drain).await;
     };
+
     tokio::select! {
         () = serving => {}
         // A tunnel that has not begun yet would keep `client` alive.
@@ -260,7 +284,7 @@ async fn serve_node(
     }
 }
 
-/// Serves a client's requests in the protocol that was agreed on.
+/// Serves a client's requests in the HTTP version that ALPN has negotiated.
 async fn serve_http(
     stream: Box<TlsStream<StallGuard<TcpStream>>>,
     service: ConnectionService,

@@ -1,8 +1,9 @@
 //! Carries the detours of other nodes: tunnels of bytes to the relays of a third region.
 //!
 //! The two ends have their own TLS, so this node sees only ciphertext and needs no rule.
-//! Invariant: the caller names only a region. This node connects to one of the relays that it knows
-//! there, and only directly. So there is one hop, no loop, and no way to any other address.
+//!
+//! Invariant: the caller names only a region. This node connects directly to a known relay of that
+//! region. A detour therefore has one hop, cannot loop, and cannot reach any other address.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -31,24 +32,26 @@ use crate::upstream::path::Path;
 use crate::upstream::silence::{ConnectionWatch, Watched, WaysKey};
 use crate::upstream::stream::Stream;
 
-/// The tunnels that a relay carries, and those for one node. Each WebSocket has its own.
+/// The most tunnels that a relay carries in total. Each WebSocket needs its own tunnel.
 const TUNNELS_MAX: usize = 16_384;
 const TUNNELS_PER_NODE_MAX: usize = 4_096;
-/// Further ones for the probes of each node, which must not fail because of its requests.
+/// Additional tunnels for each node's probes, which must not fail when its requests reach the
+/// limit.
 const PROBES_PER_NODE_MAX: usize = 64;
-/// For a connection to one relay: a round trip between continents, and one lost packet.
+/// The timeout for connecting to one relay. It allows for an intercontinental round trip and one
+/// lost packet.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// A tunnel that should end is closed after this silence. The ends send a ping every second for
-/// as long as a request waits.
+/// The idle timeout of a tunnel that is half-closed or draining. Its ends send a ping every second
+/// for as long as a request waits.
 const LAST_SILENCE: Duration = Duration::from_secs(10);
 
-/// One of the permits for tunnels.
+/// Counts a node's tunnel against the limits until it is dropped.
 struct Permit<'a> {
     counts: &'a Mutex<BTreeMap<String, usize>>,
     node: &'a str,
 }
 
-/// Serves a node that asks for a tunnel. Closing the connection refuses it.
+/// Serves a node that requests a tunnel. The request is refused by closing the connection.
 pub(super) async fn carry(
     mut near: impl TunnelEnd,
     node: &NodePeer,
@@ -65,7 +68,7 @@ pub(super) async fn carry(
     let has_room = is_for_probes || !worker.shedding.refuses(&worker.metrics.in_flight);
     let Some(_permit) = Permit::take(counts, &node.name, is_for_probes).filter(|_| has_room) else {
         cuts::note(Cut::Overloaded);
-        // The node learns of the refusal either way.
+        // If the write fails, the closed connection still signals the refusal.
         let _ = near.write_u8(TUNNEL_FULL).await.and(near.shutdown().await);
         return;
     };
@@ -81,18 +84,22 @@ pub(super) async fn carry(
         let up = pass(&near_end, &far_end, (&moved, &has_half_closed), worker);
         tokio::try_join!(up, pass(&far_end, &near_end, (&moved, &has_half_closed), worker))
     };
+
+    // After a half-close or in a drain, the tunnel ends as soon as it falls silent.
     let ending = async {
         let mut silence = LAST_SILENCE;
         tokio::select! {
             () = has_half_closed.notified() => {}
             _ = phase.wait_for(|phase| *phase != Phase::Serving) => {
-                // When its probes are cut off, the node sends new requests over new connections. It
-                // needs one answer, though: during a hand-over this process still accepts connections.
+                // Closing the probe tunnel makes the other node use new connections for new
+                // requests. The delay lets one probe be answered, because this process still
+                // accepts connections during a hand-over.
                 if is_for_probes {
                     silence = Duration::from_secs(1);
                 }
             }
         }
+
         while moved.get().elapsed() < silence {
             sleep_until(moved.get() + silence).await;
         }
@@ -115,20 +122,24 @@ async fn read_request(near: &mut (impl AsyncRead + Unpin)) -> io::Result<(u8, St
     Ok((purpose, String::from_utf8(region).map_err(io::Error::other)?))
 }
 
-/// Connects to a relay of the region. All tunnels of one node lead to the same one while that works.
+/// Connects to a relay of `region`. All tunnels of one node use the same relay for as long as it
+/// works.
 async fn connect(region: &str, node: &NodePeer, worker: &Worker) -> Option<Watched> {
     if region == &*worker.relaying.region {
         return None;
     }
+
     let turn = BuildHasherDefault::<DefaultHasher>::default().hash_one(&node.name);
     let table = worker.relaying.relays.load_full();
     let relays = table.in_order(region, turn as usize);
+
     for relay in relays.iter().filter(|relay| !relay.is_detour()).take(MAX_FAILED_RELAYS) {
-        // It is probed often from now on, so that a frozen relay gives way to the next one.
+        // The relay is probed often from now on, so that it is skipped if it freezes.
         relay.note_tunnel();
         if !relay.is_reachable() {
             continue;
         }
+
         match timeout(CONNECT_TIMEOUT, worker.relaying.link_to(region, relay.address)).await {
             Ok(Ok(link)) => {
                 // The tunnel carries HTTP/2, whose requests would wait behind an upload.
@@ -140,21 +151,24 @@ async fn connect(region: &str, node: &NodePeer, worker: &Worker) -> Option<Watch
             _ => relay.note_failure(),
         }
     }
+
     None
 }
 
-/// The other node cannot see that an idle tunnel is dead behind this one, so a lasting silence ends it.
+/// Watches the link to the far relay, so that a lasting silence ends it. The requesting node cannot
+/// see that this part of an idle tunnel is dead.
 fn watched(link: Box<dyn Stream>, worker: &Worker) -> Watched {
     let watch = Rc::new(ConnectionWatch::of(&*link));
     watch.set_ways(WaysKey { is_for_node: true, ..WaysKey::default() }, || {
         Box::new(Finding::Untestable)
     });
+
     let is_relay = false;
     worker.pool.watcher.add(&watch, Path::default(), is_relay);
     Watched::new(link, watch)
 }
 
-/// Copies one direction, and passes its end on.
+/// Copies one direction of a tunnel, then forwards the half-close.
 async fn pass(
     from: &SharedEnd<'_>,
     to: &SharedEnd<'_>,
@@ -165,6 +179,7 @@ async fn pass(
     copy(Bytes::new(), (from, to), &worker.pipes, (moved, &Cell::default()), count)
         .await
         .map_err(drop)?;
+
     has_half_closed.notify_one();
     to.shutdown().await.map_err(drop)
 }
@@ -181,6 +196,7 @@ impl<'a> Permit<'a> {
             true => own < TUNNELS_PER_NODE_MAX + PROBES_PER_NODE_MAX,
             false => own < TUNNELS_PER_NODE_MAX && held.values().sum::<usize>() < TUNNELS_MAX,
         };
+
         has_room.then(|| {
             *held.entry(node.to_owned()).or_default() += 1;
             Permit { counts, node }

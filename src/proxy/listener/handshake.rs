@@ -1,5 +1,7 @@
-//! The TLS handshake at a traffic port: with another node, or with a client, for which the requested
-//! name selects the certificate and decides whether the client is asked for its own, or is passed through.
+//! The TLS handshake at a traffic port, with another node or with a client.
+//!
+//! A client's server name (SNI) selects the certificate. It also decides whether a client
+//! certificate is requested, and whether the connection is passed through.
 
 use std::io;
 use std::sync::Arc;
@@ -25,36 +27,37 @@ use crate::transport::node_identity::{NodePeer, OwnCertificate, RELAY_PROTOCOLS,
 
 type Stream = StallGuard<TcpStream>;
 
-/// What a listening socket serves.
+/// The protocols and peers that a listening socket serves.
 #[derive(Clone)]
 pub(crate) struct Port {
-    /// None for an ordinary port.
+    /// The name of a named port, or `None` for an ordinary port.
     pub(crate) name: Option<&'static str>,
-    /// Whether clients may use clear text, and whether they may use TLS.
+    /// Whether clients may use clear text.
     pub(crate) serves_http: bool,
+    /// Whether clients may use TLS.
     pub(crate) serves_tls: bool,
-    /// For clients over TLS.
+    /// The certificates that are presented to TLS clients.
     pub(crate) certificates: Option<Arc<Certificates>>,
     /// Whether other nodes send requests here for targets of this region.
     pub(crate) serves_nodes: bool,
 }
 
-/// How a connection to a port for HTTPS has begun.
+/// The outcome of the handshake at a TLS port.
 pub(super) enum Handshake {
     Secured(Secured),
-    /// By another node.
+    /// Another node has completed the handshake.
     Node(Box<TlsStream<Stream>>, NodePeer, OwnCertificate),
-    /// With a server name that is passed through.
+    /// The client has requested a server name whose TLS is passed through.
     Passed(Stream, PassedHello),
-    /// With a request instead of a handshake.
+    /// The client has sent an HTTP request instead of a handshake.
     PlainHttp(Stream),
-    /// By a client that lacks the PROXY header, which only nodes may omit.
+    /// A client has omitted the PROXY header, which only nodes may omit.
     MissingProxyHeader,
-    /// While too many other handshakes were waiting.
+    /// The connection was refused because too many handshakes were waiting.
     Shed,
 }
 
-/// How a connection that is passed through has begun.
+/// The ClientHello of a connection that is passed through.
 pub(super) struct PassedHello {
     pub(super) name: String,
     pub(super) bytes: Vec<u8>,
@@ -64,7 +67,7 @@ pub(super) struct PassedHello {
 
 /// A client with which this node has completed the handshake.
 pub(super) struct Secured {
-    /// Boxed: it has a kilobyte, and the callers move it more than once.
+    /// The TLS stream, boxed because it takes a kilobyte and is moved several times.
     pub(super) stream: Box<TlsStream<Stream>>,
     pub(super) identity: Identity,
     pub(super) chain: Option<ClientChain>,
@@ -79,7 +82,7 @@ pub(super) async fn handshake(
     worker: &Worker,
 ) -> io::Result<Handshake> {
     let mut first = [0];
-    // A method begins with a letter.
+    // An HTTP method begins with a letter, and a TLS record does not.
     if stream.inner.peek(&mut first).await? == 1 && first[0].is_ascii_uppercase() {
         return Ok(Handshake::PlainHttp(stream));
     }
@@ -102,13 +105,16 @@ pub(super) async fn handshake(
         let config = server_config(&**nodes).ok_or(io::ErrorKind::NotFound)?;
         let accepted = hello.accept(&mut stream).await?;
         let stream = StartHandshake::from_parts(accepted, stream).into_stream(config).await?;
+
         let node = nodes.peer(stream.get_ref().1.peer_certificates().unwrap_or_default());
         let node = node.ok_or(io::ErrorKind::PermissionDenied)?;
         return Ok(Handshake::Node(Box::new(stream), node, own));
     }
+
     if is_only_for_nodes {
         return Ok(Handshake::MissingProxyHeader);
     }
+
     if port.serves_tls
         && worker.routes.load().takes_connections(port.name)
         && let Some(name) = server_name(&hello.bytes)
@@ -119,6 +125,7 @@ pub(super) async fn handshake(
             PassedHello { name, bytes: hello.bytes, is_postgres },
         ));
     }
+
     let hello = StartHandshake::from_parts(hello.accept(&mut stream).await?, stream);
     with_client(hello, port, worker).await
 }
@@ -137,6 +144,7 @@ async fn postgres_hello(stream: &mut Stream, port: &Port, worker: &Worker) -> io
     {
         return Ok(hello);
     }
+
     let name = name.as_deref().unwrap_or("a client without a server name");
     Err(io::Error::other(format!("no rule with startTls: postgres takes {name}")))
 }
@@ -149,6 +157,7 @@ async fn with_client(
     let certificates = port.certificates.as_deref();
     let outcomes = &worker.metrics.connection_outcomes;
     let name = hello.client_hello().server_name().map(str::to_owned);
+
     if let Some(certificates) = certificates {
         certificates.wait_for(name.as_deref()).await;
     }
@@ -159,6 +168,7 @@ async fn with_client(
         outcomes.handshake(name, false);
         return Err(io::Error::new(io::ErrorKind::NotFound, format!("no rule takes {name}")));
     }
+
     let has_certificate = identity.as_ref().is_some_and(|identity| !identity.is_fallback());
     if !has_certificate {
         static LOGGED: std::sync::Once = std::sync::Once::new();
@@ -175,9 +185,11 @@ async fn with_client(
         hello.into_stream(refusal().map_err(io::Error::other)?).await?;
         return Err(io::ErrorKind::NotFound.into());
     };
+
     let Terms { config, asks, is_tcp } =
         terms(&worker.routes.load(), port.name, &identity, &hello.client_hello())
             .map_err(io::Error::other)?;
+
     let turn = tokio::select! {
         biased;
         turn = worker.handshakes.turn() => turn,
@@ -185,6 +197,8 @@ async fn with_client(
     };
     let Some(turn) = turn else { return Ok(Handshake::Shed) };
     let stream = turn.run(|| hello.into_stream(config)).await;
+
+    // The metrics record for each server name whether clients accept its certificate.
     if let Some(name) = name.as_ref().filter(|_| has_certificate) {
         match (&stream, identity.suits(Some(name))) {
             (Ok(_), true) => outcomes.handshake(name, true),
@@ -194,13 +208,14 @@ async fn with_client(
             _ => {}
         }
     }
+
     let stream = Box::new(stream?);
     let chain =
         asks.then(|| ClientChain::new(stream.get_ref().1.peer_certificates().unwrap_or_default()));
     Ok(Handshake::Secured(Secured { stream, identity, chain, is_tcp }))
 }
 
-/// Returns if the client closes its connection without another byte.
+/// Resolves only if the client closes its connection without sending another byte.
 async fn hang_up(socket: &TcpStream) {
     if matches!(socket.peek(&mut [0]).await, Ok(1..)) {
         std::future::pending().await
@@ -216,7 +231,7 @@ pub(super) fn note_refusal(worker: &Worker, reason: Cut) {
     cuts::note(reason);
 }
 
-/// Whether a port that routes connections by their server name has nothing for this one. The connection is
+/// Whether the port routes connections by server name and cannot serve `name`. The connection is
 /// then closed without an alert, as if the node did not speak TLS itself.
 fn is_unknown(name: &str, identity: Option<&Identity>, port: &Port, routes: &Routes) -> bool {
     let is_useful = |identity: &Identity| {
@@ -227,7 +242,7 @@ fn is_unknown(name: &str, identity: Option<&Identity>, port: &Port, routes: &Rou
     port.serves_tls && routes.takes_connections(port.name) && !identity.is_some_and(is_useful)
 }
 
-/// What the rules of a port demand of a handshake.
+/// The handshake settings that the rules of a port require.
 struct Terms {
     config: Arc<ServerConfig>,
     /// Whether the client is asked for a certificate.
@@ -248,11 +263,12 @@ fn terms(
     } else {
         identity.config()
     };
+
     let tcp = routes.passthrough(port, name).filter(|it| it.carried == Carried::TerminatedTls);
     if let Some(settings) = tcp {
         let mut protocols: Vec<_> =
             settings.alpn.iter().map(|name| name.as_bytes().to_vec()).collect();
-        // With `sslnegotiation=direct`, a client insists on its protocol.
+        // A client with `sslnegotiation=direct` requires PostgreSQL's ALPN protocol.
         if settings.answers_postgres
             && hello.alpn().is_some_and(|mut all| all.any(|it| it == postgres::ALPN))
         {
@@ -260,10 +276,11 @@ fn terms(
         }
         Arc::make_mut(&mut config).alpn_protocols = protocols;
     }
+
     Ok(Terms { config, asks, is_tcp: tcp.is_some() })
 }
 
-/// Why a handshake has failed.
+/// Classifies the error of a failed handshake.
 pub(super) fn fault(error: &io::Error) -> ConnectionFault {
     use rustls::AlertDescription::{
         BadCertificate, CertificateExpired, CertificateRevoked, CertificateUnknown, UnknownCA,

@@ -1,4 +1,5 @@
-//! The socket of a client whose rule has `passthrough` or `tcp`. The target gets exactly its bytes.
+//! Serves connections whose rule has `passthrough` or `tcp`. The target receives the client's bytes
+//! unchanged.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -24,7 +25,8 @@ const LEAVE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 type Socket = StallGuard<TcpStream>;
 
-/// Carries TLS to a target until either side ends it, or closes the connection at once.
+/// Passes a TLS connection through to a target until either side ends it. Closes the connection if
+/// no tunnel can be opened.
 pub(super) async fn serve_tls(
     mut stream: Socket,
     plain: Rc<Client>,
@@ -32,6 +34,7 @@ pub(super) async fn serve_tls(
     pipeline: Rc<Pipeline>,
 ) {
     let Some(header) = proxy_header(&stream.inner, &plain) else { return };
+
     // Several targets may get the hello, but early data (RFC 8446, section 2.3) must reach only one.
     let mut early = hello.split_off(handshake_length(&hello));
     if is_postgres {
@@ -52,12 +55,12 @@ pub(super) async fn serve_tls(
     }
 }
 
-/// The same for plain TCP.
+/// Forwards a plain TCP connection to a target until either side ends it.
 pub(super) async fn serve_tcp(stream: Socket, plain: &Client, pipeline: &Pipeline) {
     forward(stream, |it| &it.inner, passed(plain), Carried::Tcp, pipeline).await;
 }
 
-/// The same for TCP behind TLS that this node has terminated.
+/// Forwards the decrypted bytes of a connection whose TLS this node has terminated.
 pub(super) async fn serve_terminated(
     stream: Box<TlsStream<Socket>>,
     client: Rc<Client>,
@@ -72,8 +75,10 @@ pub(super) async fn serve_terminated(
     }
 }
 
-/// Connects at once, because many servers speak first. Nothing is read from the client until a target has
-/// accepted the connection, so no byte is ever repeated.
+/// Connects to a target and carries the client's bytes.
+///
+/// Connects immediately, because many servers speak first. Nothing is read from the client until a
+/// target has accepted the connection, so no byte is ever sent twice.
 async fn forward<S: TunnelEnd>(
     mut stream: S,
     socket: fn(&S) -> &TcpStream,
@@ -82,17 +87,20 @@ async fn forward<S: TunnelEnd>(
     pipeline: &Pipeline,
 ) {
     let Some(header) = proxy_header(socket(&stream), &client) else { return };
+
     let mut first = Vec::new();
     let without_hello = |settings: &Passthrough| {
         first = header(settings);
         Bytes::new()
     };
+
     // Boxed, so that an open connection does not keep the memory of its exchange.
     let tunnel = tokio::select! {
         biased;
         tunnel = Box::pin(pipeline.pass(client.clone(), client.server_name(), carried, without_hello)) => tunnel,
         () = Box::pin(left_during_wait(socket(&stream), &client)) => None,
     };
+
     if let Some(tunnel) = tunnel
         && !tunnel.carry(&mut stream, first).await
     {
@@ -100,11 +108,12 @@ async fn forward<S: TunnelEnd>(
     }
 }
 
-/// Returns if a client that waits for a target closes its sending direction. It has probably given up, and
-/// its commands must not arrive later.
+/// Resolves if the client closes its sending direction while it waits for a target. The client has
+/// probably given up, and its commands must not reach a target later.
 async fn left_during_wait(socket: &TcpStream, client: &Client) {
     loop {
-        // Unread bytes keep the socket readable, so its end wakes nobody.
+        // This loop polls, because unread bytes keep the socket readable and its close wakes no
+        // task.
         tokio::time::sleep(LEAVE_CHECK_INTERVAL).await;
         if client.activity.has_awaited_target.get()
             && socket.ready(Interest::READABLE).await.map_or(true, |it| it.is_read_closed())
@@ -114,13 +123,15 @@ async fn left_during_wait(socket: &TcpStream, client: &Client) {
     }
 }
 
-/// The client as rules see it. What sites say about plain HTTP does not concern it.
+/// Returns the `Client` that rules see for a forwarded connection. It is marked as using TLS, so
+/// that the settings of sites for plain HTTP do not apply.
 fn passed(plain: &Client) -> Rc<Client> {
     let gateway = Gateway { ended_tls: true, ..plain.gateway() };
     Client::new(plain.address(), None, gateway).succeeding(plain)
 }
 
-/// Makes the PROXY header, which is empty unless the rule asks for it. None if the client has left.
+/// Returns a function that builds the PROXY header, which is empty unless the rule enables it.
+/// Returns `None` if the client has disconnected.
 fn proxy_header(
     socket: &TcpStream,
     client: &Client,
@@ -128,6 +139,7 @@ fn proxy_header(
     let port = client.gateway().port.unwrap_or(socket.peer_addr().ok()?.port());
     let source = SocketAddr::new(client.address(), port);
     let destination = client.gateway().destination.unwrap_or(socket.local_addr().ok()?);
+
     Some(move |settings: &Passthrough| {
         if settings.proxy_protocol {
             proxy_header::of_client(source, destination)
@@ -142,8 +154,8 @@ fn reset_on_drop(socket: &TcpStream) {
     let _ = socket.set_zero_linger();
 }
 
-/// Keeps what the client sends behind its hello. Returns once the client has closed its sending direction,
-/// after which it cannot complete a handshake.
+/// Collects the bytes that follow the hello in `early`. Resolves once the client has closed its
+/// sending direction, after which it cannot complete a handshake.
 async fn read_until_gone(stream: &mut Socket, early: &mut Vec<u8>) {
     while early.len() < HELLO_MAX {
         if !matches!(stream.read_buf(early).await, Ok(1..)) {

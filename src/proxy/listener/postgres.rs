@@ -6,14 +6,16 @@ use std::io::{self, ErrorKind};
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// The messages are a length and a code (PostgreSQL manual, "Message Formats").
+/// The SSLRequest message, which consists of a length and a code (PostgreSQL manual, "Message
+/// Formats").
 pub(super) const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 const GSSENC_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x30];
-/// Neither TLS nor HTTP begins with this byte.
+/// The first byte of a PostgreSQL client. Neither TLS nor HTTP begins with this byte.
 pub(super) const FIRST_BYTE: u8 = 0;
 pub(super) const ALPN: &[u8] = b"postgresql";
 
-/// Agrees on TLS with a client. Fails for any other message, which names no server.
+/// Accepts a client's SSLRequest. Fails for any other message, because only TLS provides a server
+/// name.
 pub(super) async fn accept_tls(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
 ) -> io::Result<()> {
@@ -33,7 +35,7 @@ pub(super) async fn accept_tls(
     stream.write_all(b"S").await
 }
 
-/// Reads a request, together with the bytes that have arrived behind it.
+/// Reads a request, together with any bytes that have already arrived after it.
 async fn read_request(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     let mut request = Vec::with_capacity(2 * SSL_REQUEST.len());
     while request.len() < SSL_REQUEST.len() {

@@ -13,11 +13,11 @@ use tokio::net::TcpStream;
 
 use crate::transport::proxy_header::SIGNATURE;
 
-/// What a header says.
+/// The content of a PROXY header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Announced {
-    /// The client's address; `None` where the load balancer uses the connection itself, does not
-    /// know the client, or announces an address of another protocol than TCP.
+    /// The client's address. `None` if the connection is the load balancer's own, the client is
+    /// unknown, or the protocol is not TCP.
     pub(crate) client: Option<IpAddr>,
     pub(crate) port: Option<u16>,
     /// The address to which the client has connected.
@@ -26,10 +26,11 @@ pub(crate) struct Announced {
     pub(crate) uses_tls: bool,
 }
 
-/// Reads the header.
+/// Reads a PROXY header of version 1 or 2.
 pub(crate) async fn read(stream: &mut TcpStream) -> io::Result<Announced> {
     let mut start = [0u8; SIGNATURE.len()];
     stream.read_exact(&mut start).await?;
+
     if start == SIGNATURE {
         let mut fixed = [0u8; 4];
         stream.read_exact(&mut fixed).await?;
@@ -37,10 +38,13 @@ pub(crate) async fn read(stream: &mut TcpStream) -> io::Result<Announced> {
         if length > V2_BYTES_MAX {
             return Err(malformed());
         }
+
         let mut rest = vec![0u8; length];
         stream.read_exact(&mut rest).await?;
         return version_2(fixed[0], fixed[1], &rest).ok_or_else(malformed);
     }
+
+    // Version 1 is a single line of text.
     let mut line = start.to_vec();
     while !line.ends_with(b"\n") {
         let room = V1_BYTES_MAX - line.len();
@@ -48,30 +52,35 @@ pub(crate) async fn read(stream: &mut TcpStream) -> io::Result<Announced> {
         if room == 0 || !line.starts_with(b"PROXY ") {
             return Err(malformed());
         }
-        // Peeks first: bytes behind the line belong to the client.
+
+        // Peeking avoids consuming the client's bytes, which follow the line.
         let peeked = stream.peek(&mut ahead[..room]).await?;
         let end = ahead[..peeked].iter().position(|byte| *byte == b'\n');
         let length = end.map_or(peeked, |end| end + 1);
         if length == 0 {
             return Err(ErrorKind::UnexpectedEof.into());
         }
+
         stream.read_exact(&mut ahead[..length]).await?;
         line.extend_from_slice(&ahead[..length]);
     }
+
     std::str::from_utf8(&line).ok().and_then(version_1).ok_or_else(malformed)
 }
 
-/// Parses `PROXY TCP4 192.0.2.1 198.51.100.1 56324 443` and a line end; `None` where the line is
-/// malformed.
+/// Parses a line such as `PROXY TCP4 192.0.2.1 198.51.100.1 56324 443`, including its CRLF. Returns
+/// `None` if the line is malformed.
 fn version_1(line: &str) -> Option<Announced> {
     let words: Vec<&str> = line.strip_suffix("\r\n")?.split(' ').collect();
     if words.get(..2) == Some(&["PROXY", "UNKNOWN"]) {
         return Some(Announced::default());
     }
+
     let ["PROXY", family, source, destination, from, to] = words[..] else { return None };
     let port = from.parse().ok()?;
     let destination_port = to.parse().ok()?;
     let (source, destination): (IpAddr, IpAddr) = (source.parse().ok()?, destination.parse().ok()?);
+
     let matches_family = match family {
         "TCP4" => source.is_ipv4() && destination.is_ipv4(),
         "TCP6" => source.is_ipv6() && destination.is_ipv6(),
@@ -85,13 +94,14 @@ fn version_1(line: &str) -> Option<Announced> {
     })
 }
 
-/// Parses the binary header; `None` where it is malformed. Of the extensions behind the addresses
-/// only the one about TLS is read.
+/// Parses the binary header of version 2. Returns `None` if it is malformed. All extensions except
+/// the TLS extension are ignored.
 fn version_2(command: u8, family: u8, rest: &[u8]) -> Option<Announced> {
     match (command, family) {
-        // LOCAL: the load balancer's own connection; or a client with an unspecified address.
+        // The connection is the load balancer's own (LOCAL), or the client's address is
+        // unspecified.
         (0x20, _) | (0x21, 0x00) => Some(Announced::default()),
-        // UDP and UNIX sockets count as unspecified.
+        // UDP and UNIX sockets are treated as unspecified.
         (0x21, 0x12 | 0x22 | 0x31 | 0x32) => Some(Announced::default()),
         (0x21, 0x11) => tcp_addresses::<4>(rest),
         (0x21, 0x21) => tcp_addresses::<16>(rest),
@@ -142,7 +152,8 @@ fn malformed() -> io::Error {
 
 /// The longest line of version 1, including its end.
 const V1_BYTES_MAX: usize = 107;
-/// Addresses and extensions of version 2; common load balancers send far fewer bytes.
+/// The size limit for the addresses and extensions of version 2. Common load balancers send far
+/// fewer bytes.
 const V2_BYTES_MAX: usize = 2_048;
 
 #[cfg(test)]

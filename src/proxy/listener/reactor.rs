@@ -1,8 +1,8 @@
 //! The runtime of one traffic thread.
 //!
 //! A `LocalRuntime` schedules tasks directly. A `LocalSet` would be a second scheduler within the
-//! runtime, which every wake-up has to pass. It cannot move between threads, so each thread builds
-//! its own and reports whether that has succeeded.
+//! runtime, which every wake-up has to pass. A `LocalRuntime` cannot move between threads, so each
+//! thread builds its own and reports the result.
 
 use std::io;
 use std::sync::mpsc;
@@ -12,10 +12,13 @@ use tokio::net::TcpListener;
 use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
 use tradewind_platform::os;
 
-/// Every so many turns go to a task that another thread has woken. With Tokio's default of 31, a busy thread
-/// would receive megabytes for each stalled response that another thread has ended to free memory.
+/// The interval, in scheduler ticks, at which tasks run that another thread has woken.
+///
+/// Other threads end stalled responses to free memory. With Tokio's default of 31, a busy thread
+/// would receive megabytes of new data for each such response.
 const REMOTE_TURN: u32 = 2;
-/// The largest object that jemalloc caches for a traffic thread. It includes the parts of an upload.
+/// The largest allocation that jemalloc caches for a traffic thread. It is large enough for the
+/// pieces of an upload.
 const CACHED_BYTES_MAX: usize = 128 << 10;
 
 /// The runtime of a traffic thread, and the sockets from which it accepts.
@@ -24,7 +27,8 @@ pub(super) struct Reactor {
     pub(super) listeners: Vec<TcpListener>,
 }
 
-/// A thread that has its reactor and waits to be started. It ends if this is dropped.
+/// A thread that has built its reactor and waits to be started. Dropping this handle ends the
+/// thread.
 pub(super) struct PreparedThread {
     handle: JoinHandle<()>,
     start: mpsc::Sender<()>,
@@ -36,9 +40,11 @@ impl Reactor {
             .enable_all()
             .global_queue_interval(REMOTE_TURN)
             .build_local(LocalOptions::default())?;
+
         let context = runtime.enter();
         let listeners = sockets.into_iter().map(TcpListener::from_std).collect::<Result<_, _>>()?;
         drop(context);
+
         Ok(Reactor { runtime, listeners })
     }
 }
@@ -59,6 +65,7 @@ impl PreparedThread {
             }
             Err(error) => drop(report.send(Err(error))),
         };
+
         let handle = thread::Builder::new().name("traffic".to_string()).spawn(prepare)?;
         reported
             .recv()
@@ -66,9 +73,8 @@ impl PreparedThread {
         Ok(PreparedThread { handle, start })
     }
 
-    /// Lets the thread serve.
     pub(super) fn start(self) -> JoinHandle<()> {
-        // The thread waits for this message, so it is received.
+        // Sending cannot fail, because the thread is waiting for this message.
         let _ = self.start.send(());
         self.handle
     }

@@ -1,7 +1,7 @@
 //! Answers the probes of other nodes at a relay. `upstream::relay_probe` sends them.
 //!
-//! Probes are answered by a traffic thread, so a relay whose threads hang fails them. They are no
-//! requests: neither the access log nor the request metrics show them.
+//! A traffic thread answers the probes, so they fail if the relay's threads hang. Probes are not
+//! requests, and appear neither in the access log nor in the request metrics.
 
 use std::io;
 use std::sync::atomic::AtomicBool;
@@ -47,6 +47,7 @@ async fn answer_one(
     if !(node.counts)() {
         return false;
     }
+
     let state = if is_draining.load(Relaxed) { PROBE_DRAINING } else { PROBE_SERVING };
     let answer = [&[state], &padding[..]].concat();
     stream.write_all(&answer).await.is_ok() && stream.flush().await.is_ok()
@@ -57,10 +58,12 @@ async fn read_probe(stream: &mut (impl AsyncRead + Unpin), is_padded: bool) -> i
     if !is_padded {
         return stream.read_u8().await.map(|_| Vec::new());
     }
+
     let mut padding = vec![0; usize::from(stream.read_u16().await?)];
     stream.read_exact(&mut padding).await?;
     Ok(padding)
 }
 
-/// Several times the interval at which a node probes over a connection that it keeps.
+/// How long a probe connection may be idle. This is several times the probe interval on a
+/// persistent connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,4 +1,4 @@
-//! Finds a place for a new connection within `--max-connections` and the limit of open files.
+//! Admits a new connection within `--max-connections` and the limit of open files.
 
 use std::time::Duration;
 
@@ -8,10 +8,12 @@ use tokio::time::timeout;
 use crate::exchange::worker::Worker;
 use crate::transport::half_closed::Limit;
 
-/// How long the task of an ended tunnel may take to free its place. It may run on a busy thread.
+/// How long to wait for an evicted tunnel to release its permit. The tunnel's task may run on a
+/// busy thread.
 const RELEASE_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// The permit for a connection; none if the node is full, and has nothing that it can close.
+/// Acquires the permit for a new connection. Returns `None` if the node is full and cannot close
+/// another connection to make room.
 pub(super) async fn admit(
     worker: &Worker,
     lacks_descriptors: bool,

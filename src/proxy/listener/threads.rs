@@ -71,7 +71,7 @@ pub struct ProxyConfig {
     pub node: String,
     /// The listening sockets, with a row for each thread.
     pub sockets: Sockets,
-    /// Those of HTTP/3, which is served where there are some.
+    /// The UDP sockets for HTTP/3. `None` disables HTTP/3.
     pub http3: Option<Http3Sockets>,
     pub policy: Arc<AddressPolicy>,
     pub distance: Option<Distance>,
@@ -103,12 +103,13 @@ pub struct ProxyConfig {
 pub struct Tls {
     pub addresses: Vec<SocketAddr>,
     pub certificates: Arc<Certificates>,
-    /// The port to which requests over plain HTTP are redirected; none leaves them to the rules.
+    /// The port to which plain HTTP requests are redirected. With `None`, the rules handle those
+    /// requests.
     pub redirect_port: Option<u16>,
 }
 
 impl ProxyConfig {
-    /// What is served at each listening address.
+    /// Returns the `Port` settings of each listening address.
     fn ports(&self) -> HashMap<SocketAddr, Port> {
         let mut ports = HashMap::new();
         for address in &self.sockets.addresses {
@@ -123,9 +124,11 @@ impl ProxyConfig {
             };
             ports.insert(*address, port);
         }
+
         for named in self.sockets.named.iter().flat_map(NamedPort::singles) {
             let port = Port {
-                // A port is open as long as the process runs, and records copy its name without counting.
+                // The name is leaked, so that records can copy it without reference counting. A
+                // port stays open until the process exits.
                 name: Some(named.name.leak()),
                 serves_http: named.only != Some(PortProtocol::Tls),
                 serves_tls: named.only != Some(PortProtocol::Http),
@@ -134,24 +137,27 @@ impl ProxyConfig {
             };
             ports.insert(named.address, port);
         }
+
         ports
     }
 
-    /// What the endpoints of HTTP/3 have in common, if it is served.
+    /// Builds the shared settings of the QUIC endpoints. Returns `None` if HTTP/3 is disabled.
     fn endpoints(&self) -> std::io::Result<Option<Arc<EndpointSettings>>> {
         let Some((http3, tls)) = self.http3.as_ref().zip(self.tls.as_ref()) else {
             return Ok(None);
         };
+
         let (steering, certificates) = (http3.steering.clone(), tls.certificates.clone());
         EndpointSettings::new(steering, certificates, &self.bounds).map(|it| Some(Arc::new(it)))
     }
 }
 
-/// The running traffic threads; they end at once when it is dropped.
+/// A handle to the running traffic threads. Dropping it ends them immediately.
 pub struct ProxyHandle {
     addresses: Vec<SocketAddr>,
     named: Vec<NamedPort>,
-    /// For a process that takes over. A socket is closed with its last handle.
+    /// Duplicates of the listening sockets, for a process that takes over. A socket closes when its
+    /// last handle is dropped.
     sockets: Vec<std::net::TcpListener>,
     http3: Option<RunningSockets>,
     phase: watch::Sender<Phase>,
@@ -167,16 +173,19 @@ impl ProxyHandle {
         let address = addresses.first().copied();
         let address = address.unwrap_or(SocketAddr::from(([0, 0, 0, 0], 0)));
         let fail = |reason| ListenError { address, reason };
+
         let sockets = config.sockets.duplicates().map_err(fail)?;
         let rows = std::mem::take(&mut config.sockets.rows);
         let http3 = config.http3.as_ref().map(Http3Sockets::running).transpose().map_err(fail)?;
         let mut datagrams = config.http3.as_mut().map(|http3| std::mem::take(&mut http3.rows));
+
         let (phase, watched) = watch::channel(Phase::Serving);
         let tracer = config.tracer.clone();
         let cache = Arc::new(Cache::new(config.cache_store.clone()));
         let config = Arc::new(config);
         let endpoints = config.endpoints().map_err(fail)?;
         let ports = Arc::new(config.ports());
+
         let mut prepared = Vec::new();
         for sockets in rows {
             let (config, cache, watched) = (config.clone(), cache.clone(), watched.clone());
@@ -186,7 +195,8 @@ impl ProxyHandle {
             let serve = move |reactor| run(&config, &ports, cache, reactor, http3, watched);
             prepared.push(PreparedThread::new(sockets, serve).map_err(fail)?);
         }
-        // No thread serves before all can: a socket from which no thread accepts would still get its
+
+        // The threads start only when all are ready. A socket without a thread would still get its
         // share of the connections.
         let threads = prepared.into_iter().map(PreparedThread::start).collect();
         Ok(ProxyHandle {
@@ -201,12 +211,11 @@ impl ProxyHandle {
         })
     }
 
-    /// The listening addresses.
     pub fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
     }
 
-    /// The named ports, which are not among them.
+    /// The named ports, which `addresses` does not include.
     pub fn named_ports(&self) -> &[NamedPort] {
         &self.named
     }
@@ -216,7 +225,7 @@ impl ProxyHandle {
         &self.sockets
     }
 
-    /// The sockets of HTTP/3, for the same.
+    /// The HTTP/3 sockets, for a process that takes over.
     pub fn http3(&self) -> Option<&RunningSockets> {
         self.http3.as_ref()
     }
@@ -229,6 +238,7 @@ impl ProxyHandle {
             http3.steering.leave();
         }
         self.phase.send_replace(Phase::Draining(cause));
+
         let threads = std::mem::take(&mut self.threads);
         let mut joined = tokio::task::spawn_blocking(move || {
             for thread in threads {
@@ -236,16 +246,18 @@ impl ProxyHandle {
                 let _ = thread.join();
             }
         });
+
         let waiting = tokio::time::timeout(patience, &mut joined);
         if !matches!(hurry.run_until_cancelled(waiting).await, Some(Ok(_))) {
             let open = self.metrics.connections.get().unsigned_abs();
             self.metrics.cuts.add(Cut::DrainTimeout, open, None);
             self.phase.send_replace(Phase::Ended);
-            // Requests that were cut off are in the access log before the caller continues.
+            // Waiting lets the aborted requests reach the access log before the caller continues.
             let _ = tokio::time::timeout(END_TIMEOUT, joined).await;
         }
+
         if let Some(tracer) = self.tracer.take() {
-            // It has a time limit of its own.
+            // `flush` has its own timeout.
             let _ = tokio::task::spawn_blocking(move || tracer.flush()).await;
         }
     }
@@ -269,13 +281,16 @@ fn run(
     window::limit_budget(bounds.windows);
     cuts::count_in(config.metrics.clone());
     stall::configure(config.shedding.stalls.clone(), bounds.stalled);
+
     let connections = Arc::new(Semaphore::new(bounds.connections));
     let pipeline = pipeline(config, cache, connections.clone());
+
     runtime.block_on(async {
         tokio::task::spawn_local(pipeline.worker.pool.clone().keep());
         if let Some(log_sender) = pipeline.worker.access_log.clone() {
             tokio::task::spawn_local(log_sender.keep());
         }
+
         let mut tasks = Vec::new();
         for listener in listeners {
             let Some(port) = listener.local_addr().ok().and_then(|at| ports.get(&at)) else {
@@ -285,6 +300,7 @@ fn run(
             let accept = accept(acceptor, pipeline.clone(), phase.clone());
             tasks.push(tokio::task::spawn_local(accept));
         }
+
         let mut endpoints = Vec::new();
         for (settings, opened) in http3.into_iter().flat_map(ThreadSockets::open) {
             match opened {
@@ -297,20 +313,26 @@ fn run(
                 Err(error) => tracing::error!(%error, "a traffic thread cannot serve HTTP/3"),
             }
         }
+
+        // The accept tasks end after the grace period of a drain.
         for task in tasks {
-            // A task that panicked accepts nothing either.
+            // A task that has panicked has also stopped accepting.
             let _ = task.await;
         }
+
+        // All permits are free once the last connection has closed.
         let all = u32::try_from(bounds.connections).unwrap_or(u32::MAX);
         let mut ended = phase.clone();
         tokio::select! {
             _ = connections.acquire_many(all) => {}
             _ = ended.wait_for(|phase| *phase == Phase::Ended) => {}
         }
+
         for endpoint in &endpoints {
             endpoint::close(endpoint).await;
         }
     });
+
     // Drops the remaining tasks. Does not wait for blocking tasks, whose results are not needed any more.
     runtime.shutdown_background();
 }
@@ -322,11 +344,12 @@ pub(crate) fn pipeline(
     connections: Arc<Semaphore>,
 ) -> Rc<Pipeline> {
     let own = format!("tradewind-{}", config.node);
-    // A node name that is no header value is left out.
+    // The node's name is left out if it is not a valid header value.
     let via = |version: &str, without_name: &'static str| {
         HeaderValue::from_bytes(format!("{version} {own}").as_bytes())
             .unwrap_or(HeaderValue::from_static(without_name))
     };
+
     let tally = config.metrics.tally();
     let worker = Rc::new(Worker {
         #[cfg(test)]
@@ -363,6 +386,7 @@ pub(crate) fn pipeline(
         draining: Cell::new(false),
         is_handed_over: Cell::new(false),
     });
+
     Rc::new(Pipeline {
         worker,
         challenges: config.challenges.clone(),
@@ -377,6 +401,7 @@ pub(crate) fn pipeline(
 fn pool(config: &ProxyConfig, tally: Arc<Tally>) -> Rc<Pool> {
     let mut own = config.sockets.addresses.clone();
     own.extend(config.sockets.named.iter().flat_map(NamedPort::singles).map(|port| port.address));
+
     let dialer = Dialer {
         resolver: Resolver::new(config.policy.clone()).with_traffic_ports(own),
         distance: config.distance.clone(),
@@ -388,7 +413,6 @@ fn pool(config: &ProxyConfig, tally: Arc<Tally>) -> Rc<Pool> {
     Pool::new(dialer, IdleBudget::new(config.bounds.idle_connections, tally))
 }
 
-/// A listening socket, and what it serves.
 struct Acceptor {
     listener: TcpListener,
     port: Rc<Port>,
@@ -406,6 +430,7 @@ async fn accept(acceptor: Acceptor, pipeline: Rc<Pipeline>, phase: watch::Receiv
                     note_refusal(&pipeline.worker, Cut::MaxConnections);
                     continue;
                 };
+
                 let (port, pipeline) = (acceptor.port.clone(), pipeline.clone());
                 let phase = phase.clone();
                 let serving = connection::serve(permit, stream, peer, port, pipeline, phase);
@@ -419,13 +444,15 @@ async fn accept(acceptor: Acceptor, pipeline: Rc<Pipeline>, phase: watch::Receiv
             }
         }
     }
-    // This turns the cache off. During the grace period, that would send all traffic to the targets.
+
+    // This flag turns the cache off. It is set only after the grace period, whose traffic would
+    // otherwise all go to the targets.
     let is_handed_over = *phase.borrow() == Phase::Draining(DrainCause::HandOver);
     pipeline.worker.is_handed_over.set(is_handed_over);
     pipeline.worker.shedding.is_handed_over.store(is_handed_over, Relaxed);
 }
 
-/// After a failed accept: the process may have no file descriptors left.
+/// The pause after a failed accept, which may mean that the process has no file descriptors left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How long the threads may take to end.
 const END_TIMEOUT: Duration = Duration::from_secs(1);

@@ -1,7 +1,7 @@
 //! The activity of one client's connection, which decides when the connection is idle.
 //!
 //! A connection is idle while no request is in progress, no response bytes wait for the client, and
-//! the last request's body was read completely: the next bytes are the head of a request then.
+//! the last request's body was read completely. The next bytes are then the head of a request.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -13,35 +13,39 @@ use crate::transport::body::Progress;
 
 /// The activity of one client's connection.
 pub(crate) struct Activity {
-    /// Requests since the connection was accepted.
+    /// The number of requests since the connection was accepted.
     requests: Cell<u64>,
     in_progress: Cell<u32>,
     /// Whether response bytes wait for the client to read.
     write_blocked: Cell<bool>,
-    /// Whether some may wait in the socket.
+    /// Whether response bytes may be waiting in the socket's send buffer.
     has_backlog: Cell<bool>,
     /// Whether the last request had no body.
     bodiless: Cell<bool>,
-    /// Whether the next request's head was read, so that the next bytes are behind it.
+    /// Whether the head of the next request has already been read.
     has_head: Cell<bool>,
     /// Whether a request has waited because its rule had no target (`waitForTarget`).
     pub(crate) has_awaited_target: Cell<bool>,
     idle_since: Cell<Instant>,
-    /// When the response in progress has to be complete, in HTTP/1.1.
+    /// The deadline of the current HTTP/1.1 response.
     until: Cell<Option<Instant>>,
-    /// The longest pause that a response has allowed since the connection was last idle.
+    /// How long the client may read nothing. This is the maximum over all responses since the
+    /// connection was last idle.
     allowed_pause: Cell<Duration>,
-    /// Whether a response said that the connection closes, without the client's request for it.
+    /// Whether a response has announced that the connection closes, although the client did not ask
+    /// for that.
     closing: Cell<bool>,
     /// When the connection was accepted.
     opened: Instant,
-    /// How late in a drain the connection ends, from 0 to 1; drawn at its first response in a drain.
+    /// The connection's position within a drain, from 0 (closes first) to 1. It is drawn at random
+    /// for the first response in the drain.
     drain_share: Cell<Option<f32>>,
-    /// Whether a connection of HTTP/2 or HTTP/3 is to get GOAWAY, however many streams it has.
+    /// Whether an HTTP/2 or HTTP/3 connection should receive a GOAWAY, regardless of its open
+    /// streams.
     goes_away: Cell<bool>,
     /// Whether bytes were read since the last call of `is_reading_on`.
     has_read: Cell<bool>,
-    /// How far the last request's body was read; `None` where it had none.
+    /// The progress of the last request's body, or `None` if the request had no body.
     body: RefCell<Option<Rc<Progress>>>,
 }
 
@@ -83,11 +87,13 @@ impl Activity {
         if self.idle_since().is_some() {
             self.allowed_pause.take();
         }
+
         self.requests.set(self.requests.get() + 1);
         self.in_progress.set(self.in_progress.get() + 1);
         self.bodiless.set(bodiless);
         self.has_head.set(false);
-        // Until `reads` sets the progress, nothing of the body counts as read.
+
+        // The body is treated as unread until `reads` sets its progress.
         self.body.take();
         // The rest of the last request's body has a deadline of its own.
         self.until.set(None);
@@ -107,12 +113,14 @@ impl Activity {
         self.until.set(until);
     }
 
-    /// A response or a tunnel begins whose client may read nothing for this time.
+    /// Allows the client to read nothing for at least `pause`. Called when a response or a tunnel
+    /// begins.
     pub(crate) fn allow_pause(&self, pause: Duration) {
         self.allowed_pause.set(self.allowed_pause.get().max(pause));
     }
 
-    /// How long the client may read nothing. The end of the last response may still be in buffers.
+    /// How long the client may read nothing. This still applies after a response, whose end may be
+    /// waiting in buffers.
     pub(crate) fn allowed_pause(&self) -> Duration {
         self.allowed_pause.get()
     }
@@ -124,32 +132,31 @@ impl Activity {
             || has_unread && self.idle_since.get().max(sent).elapsed() < self.allowed_pause()
     }
 
-    /// Records whether response bytes may wait in the socket.
     pub(crate) fn set_has_backlog(&self, has_backlog: bool) {
         self.has_backlog.set(has_backlog);
     }
 
-    /// Whether the response in progress has passed its deadline. Its body fails then, too, but is
-    /// not polled while the client reads little.
+    /// Whether the current response has passed its deadline. The body checks the deadline too, but
+    /// is not polled while writes to the client are blocked.
     pub(crate) fn is_late(&self, now: Instant) -> bool {
         self.until.get().is_some_and(|until| until <= now)
     }
 
-    /// Records whether response bytes wait for the client to read.
     pub(crate) fn set_write_blocked(&self, blocked: bool) {
         if self.write_blocked.replace(blocked) && !blocked {
             self.idle_since.set(Instant::now());
         }
     }
 
-    /// Since when the connection is idle: since it was accepted, or the last byte of a response.
+    /// Returns when the connection became idle: when it was accepted, or when the last response was
+    /// written. Returns `None` while it is busy.
     pub(crate) fn idle_since(&self) -> Option<Instant> {
         let idle = self.in_progress.get() == 0 && !self.write_blocked.get();
         idle.then(|| self.idle_since.get())
     }
 
-    /// The number of the request whose head is read next; `None` while the next bytes may be
-    /// something else.
+    /// Returns the number of the next request, or `None` if the next bytes might not belong to a
+    /// request head.
     pub(crate) fn expected_request(&self) -> Option<u64> {
         (self.is_idle() && !self.has_head.get()).then(|| self.requests.get() + 1)
     }
@@ -159,14 +166,17 @@ impl Activity {
         self.closing.set(true);
     }
 
-    /// Whether the proxy closes this HTTP/2 connection with the response in progress, because it is
-    /// the only one. Resets what `set_closing` has recorded.
+    /// Whether the current response closes this HTTP/2 connection. That requires that `set_closing`
+    /// was called and no other request is in progress. Clears the flag of `set_closing`.
     pub(crate) fn take_closing(&self) -> bool {
         self.closing.replace(false) && self.in_progress.get() <= 1
     }
 
-    /// From when a response ends the connection, in a drain that began at `since`: a random moment within
-    /// `spread` of that, or of the connection's start if it is younger. `draw` returns 0 to 1.
+    /// Returns the time after which a response closes the connection, in a drain that began at
+    /// `since`.
+    ///
+    /// The time is random, and at most `spread` after the start of the drain or of the connection,
+    /// whichever is later. `draw` returns a number from 0 to 1.
     pub(crate) fn drain_deadline(
         &self,
         since: Instant,
@@ -178,7 +188,7 @@ impl Activity {
         since.max(self.opened) + spread.mul_f32(share)
     }
 
-    /// Records that the connection is to get GOAWAY with this response. Its open streams go on.
+    /// Requests a GOAWAY together with the current response. Open streams continue.
     pub(crate) fn set_goes_away(&self) {
         self.goes_away.set(true);
     }
@@ -188,7 +198,6 @@ impl Activity {
         self.goes_away.get()
     }
 
-    /// Sets the progress of the request's body.
     pub(crate) fn reads(&self, progress: Rc<Progress>) {
         self.body.replace(Some(progress));
     }
@@ -199,7 +208,6 @@ impl Activity {
         self.closing.get() || self.is_unread()
     }
 
-    /// Records that bytes were read.
     pub(crate) fn set_has_read(&self) {
         self.has_read.set(true);
     }

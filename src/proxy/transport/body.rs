@@ -1,5 +1,6 @@
-//! Request bodies on their way to targets: streamed frame by frame with an idle timeout, never
-//! buffered as a whole. Also the parts that response bodies share.
+//! Request bodies on their way to targets. They are streamed frame by frame with an idle timeout,
+//! and never buffered as a whole. Response bodies also use the deadlines and the progress defined
+//! here.
 //!
 //! Backpressure comes from the connection, which polls a frame only when the receiver can take it.
 
@@ -26,13 +27,13 @@ use crate::transport::replay::Replay;
 use crate::transport::reused_timer::Timer;
 use crate::transport::upload_stall::UploadStall;
 
-/// Only a body that announces more can stall before its first frame. This keeps small gRPC calls off the list
-/// of stalls.
+/// The announced length above which a body can be treated as stalled before its first frame. The
+/// threshold keeps small gRPC calls off the list of stalls.
 const LARGE_BODY_BYTES: u64 = 16 << 10;
 
 /// A request body on its way to a target.
 pub(crate) struct RequestBody {
-    /// The part that was sent before, to a target that did not process it.
+    /// The part to send again, after an earlier target did not process it.
     replay: Option<Box<Replay>>,
     source: Source,
     /// Bytes that the size limit still allows.
@@ -42,11 +43,10 @@ pub(crate) struct RequestBody {
 
 /// Where a request body comes from.
 enum Source {
-    /// The body is empty.
     Empty,
-    /// Boxed, so that requests without a body are small.
+    /// A client's body, boxed to keep requests without a body small.
     Client(Box<Received>),
-    /// A request of the proxy's own.
+    /// The body of a request that the proxy itself makes.
     Own(Option<Bytes>),
 }
 
@@ -58,22 +58,24 @@ struct Received {
     copies: Vec<BodyCopy>,
 }
 
-/// The progress of an exchange: of its request's body, for the task that waits for the response,
-/// and of both bodies, since progress of one of them extends the idle timeout of the other.
+/// The progress of the bodies of an exchange.
+///
+/// The task that waits for the response follows the request body here. Both bodies record their
+/// last activity, because progress in one direction extends the idle timeout of the other.
 pub(crate) struct Progress {
     clock: Clock,
-    /// When a frame of the request's body was passed on last.
+    /// When a frame of the request body was last forwarded.
     pub(crate) moved: Cell<Instant>,
-    /// The same for the response's body, while the request's body was not complete.
+    /// When a frame of the response body was last forwarded while the request body was incomplete.
     pub(crate) answered: Cell<Instant>,
-    /// Bytes of the request's body that were passed on.
+    /// The number of request body bytes that were forwarded.
     received: Cell<u64>,
     whole: Cell<bool>,
     ended: Cell<Option<Moment>>,
     waiting: Cell<bool>,
     /// Why the body ended before it was complete.
     failure: Cell<Option<Failure>>,
-    /// The task that waits for the response, where another one sends the body.
+    /// Wakes the task that waits for the response, if a different task sends the body.
     waker: Cell<Option<Waker>>,
     /// Whether the request's body is still being read from the client, and may be large.
     pub(crate) may_pile_up: Cell<bool>,
@@ -85,16 +87,16 @@ pub(crate) struct Progress {
 pub(crate) struct BodyTimeouts {
     /// The longest time without a byte.
     pub(crate) idle: Duration,
-    /// When it has to be complete.
+    /// When the transfer has to be complete.
     pub(crate) until: Option<Instant>,
 }
 
 /// Enforces the deadlines of a body and filters its trailers.
 pub(crate) struct Watch {
     pub(crate) timeouts: BodyTimeouts,
-    /// Trailers that are not passed on.
+    /// The names of trailers that are not forwarded.
     named: Vec<HeaderName>,
-    /// Since when the next frame is pending.
+    /// When the wait for the next frame began.
     since: Option<Instant>,
     timer: Option<Timer>,
 }
@@ -115,13 +117,13 @@ pub(crate) enum BodyError {
 }
 
 impl BodyTimeouts {
-    /// The next deadline after progress at this time.
+    /// Returns the next deadline, given that the last progress was at `moved`.
     pub(crate) fn deadline(&self, moved: Instant) -> Instant {
         let idle = moved + self.idle;
         self.until.map_or(idle, |until| until.min(idle))
     }
 
-    /// Counts a transfer that ends at its deadline, and returns which one that was.
+    /// Counts a timed-out transfer, and returns the error for the total or the idle timeout.
     pub(crate) fn expire(&self) -> BodyError {
         let (cut, error) = if self.is_over() {
             (Cut::TotalTimeout, BodyError::Late)
@@ -138,7 +140,6 @@ impl BodyTimeouts {
 }
 
 impl Progress {
-    /// The progress of an exchange that begins.
     pub(crate) fn new(clock: Clock, begun: Instant) -> Rc<Progress> {
         Rc::new(Progress {
             clock,
@@ -155,17 +156,17 @@ impl Progress {
         })
     }
 
-    /// Bytes of the request's body that were passed on.
+    /// The number of request body bytes that were forwarded.
     pub(crate) fn received(&self) -> u64 {
         self.received.get()
     }
 
-    /// When a frame was handed to a connection last.
+    /// When a frame of the request body was last handed to a connection.
     pub(crate) fn moved(&self) -> Instant {
         self.moved.get()
     }
 
-    /// Whether the whole body was.
+    /// Whether the whole request body was forwarded or discarded.
     pub(crate) fn is_complete(&self) -> bool {
         self.whole.get()
     }
@@ -175,19 +176,22 @@ impl Progress {
         self.waker.set(Some(cx.waker().clone()));
     }
 
-    /// Ready if the request has to end, because its body waits for the target while the node is short of
-    /// memory. Call it whenever the exchange waits. `elsewhere`: another task sends the body.
+    /// Returns `Ready` if the request has to end, because its body waits for the target while the
+    /// node is short of memory. Call this whenever the exchange waits, with `elsewhere` set if
+    /// another task sends the body.
     #[inline]
     pub(crate) fn poll_evicted(&self, elsewhere: bool, cx: &mut Context<'_>) -> Poll<()> {
         if !self.may_pile_up.get() || self.is_complete() {
             return Poll::Pending;
         }
+
         if elsewhere {
             self.wake_on_change(cx);
         }
         if self.waits_for_client() {
             return Poll::Pending;
         }
+
         if self.failure() != Some(Failure::Overloaded) {
             ready!(self.stall.poll(cx));
             self.failure.set(Some(Failure::Overloaded));
@@ -211,7 +215,7 @@ impl Progress {
         self.ended.get()
     }
 
-    /// Whether the next frame has to come from the client.
+    /// Whether the request body is waiting for the client's next frame.
     pub(crate) fn waits_for_client(&self) -> bool {
         self.waiting.get()
     }
@@ -223,8 +227,8 @@ impl Progress {
 }
 
 impl RequestBody {
-    /// A received body; trailers with the names in `named` are not passed on.
-    /// Fails at once if its announced length exceeds `room`.
+    /// Wraps a client's body. Trailers with the names in `named` are not forwarded. Fails
+    /// immediately if the announced length exceeds `room`.
     pub(crate) fn new(
         body: ClientBody,
         named: Vec<HeaderName>,
@@ -235,6 +239,7 @@ impl RequestBody {
         if body.size_hint().lower() > room {
             return Err(Failure::TooLarge);
         }
+
         let empty = body.is_end_stream();
         progress.whole.set(empty);
         let source = if empty {
@@ -249,6 +254,7 @@ impl RequestBody {
                 copies: Vec::new(),
             }))
         };
+
         Ok(RequestBody { replay: None, source, room, progress })
     }
 
@@ -258,7 +264,7 @@ impl RequestBody {
         RequestBody::of(Source::Empty, progress)
     }
 
-    /// A body of these bytes, for a request of the proxy's own.
+    /// Creates the body of a request that the proxy itself makes.
     pub(crate) fn own(bytes: Bytes, progress: &Rc<Progress>) -> RequestBody {
         RequestBody::of(Source::Own(Some(bytes)), progress)
     }
@@ -267,7 +273,7 @@ impl RequestBody {
         RequestBody { replay: None, source, room: 0, progress: progress.clone() }
     }
 
-    /// The same body from its beginning; `sent` is the part that was sent.
+    /// Rewinds the body for a retry. `sent` is the part that was already sent.
     pub(crate) fn repeated(mut self, mut sent: Replay) -> RequestBody {
         if let Some(unsent) = self.replay.take() {
             sent.append(*unsent);
@@ -278,30 +284,30 @@ impl RequestBody {
         RequestBody { replay: Some(Box::new(sent)), ..self }
     }
 
-    /// A copy of a body that was received completely and not sent yet.
+    /// Returns a copy of the body if it was received completely and has not been sent yet.
     pub(crate) fn copy(&self) -> Option<Replay> {
         let whole = self.replay.as_ref().filter(|replay| replay.is_complete());
         whole.map(|replay| Replay::clone(replay))
     }
 
-    /// Such a body, to be sent again.
+    /// Creates a body from the result of `copy`, to send it again.
     pub(crate) fn again(copy: Replay, progress: &Rc<Progress>) -> RequestBody {
         RequestBody { replay: Some(Box::new(copy)), ..RequestBody::empty(progress) }
     }
 
-    /// Gives these copies everything that is read from the client.
+    /// Adds every frame that is read from the client to `copies`.
     pub(crate) fn copy_to(&mut self, copies: Vec<BodyCopy>) {
         if let Source::Client(received) = &mut self.source {
             received.copies = copies;
         }
     }
 
-    /// Whether its rest is read from the client, and only the target needs it.
+    /// Whether the rest of the body can be spliced: it comes from the client, and no copy is being
+    /// made.
     pub(crate) fn may_be_spliced(&self) -> bool {
         matches!(&self.source, Source::Client(received) if received.copies.is_empty())
     }
 
-    /// The progress of its exchange.
     pub(crate) fn progress(&self) -> &Rc<Progress> {
         &self.progress
     }
@@ -319,8 +325,10 @@ impl Watch {
         Watch { timeouts, named, since: None, timer: None }
     }
 
-    /// Checks the result of polling a body. `elsewhere` is when the body in the other direction
-    /// made progress: an exchange in which one side only receives is not idle.
+    /// Applies the deadlines and the trailer filter to the result of polling a body.
+    ///
+    /// `elsewhere` is the time of the last progress in the other direction. An exchange is not idle
+    /// while either body moves.
     pub(crate) fn over(
         &mut self,
         polled: Poll<Option<Result<Frame<Bytes>, ExchangeError>>>,
@@ -332,6 +340,7 @@ impl Watch {
                 if self.timeouts.is_over() && !matches!(frame, None | Some(Err(_))) {
                     return Poll::Ready(Some(Err(self.timeouts.expire())));
                 }
+
                 self.since = None;
                 let passable = |frame| passable(frame, &self.named);
                 Poll::Ready(frame.map(|frame| frame.map(passable).map_err(BodyError::Exchange)))
@@ -374,6 +383,7 @@ impl Body for RequestBody {
         if body.progress.stall.clear() {
             body.progress.wake();
         }
+
         if let Some(replay) = &mut body.replay {
             if let Some(frame) = replay.next() {
                 body.progress.moved.set(Instant::now());
@@ -381,6 +391,7 @@ impl Body for RequestBody {
             }
             body.replay = None;
         }
+
         let Received { body: received, watch, copies, .. } = match &mut body.source {
             Source::Empty => return Poll::Ready(None),
             Source::Own(bytes) => {
@@ -389,16 +400,20 @@ impl Body for RequestBody {
             }
             Source::Client(client) => &mut **client,
         };
+
         let progress = &body.progress;
         let polled = Pin::new(&mut *received).poll_frame(cx);
         let polled = watch.over(polled, &progress.answered, cx);
         if progress.waiting.replace(polled.is_pending()) != polled.is_pending() {
             progress.wake();
         }
+
         let mut frame = ready!(polled);
         if !progress.may_pile_up.replace(true) {
             progress.wake();
         }
+
+        // The frame's data is charged against the size limit.
         let length = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
         let length = length.map_or(0, |data| data.len() as u64);
         match body.room.checked_sub(length) {
@@ -409,6 +424,7 @@ impl Body for RequestBody {
             None => frame = Some(Err(BodyError::TooLarge)),
         }
         progress.moved.set(Instant::now());
+
         if let Some(Err(error)) = &frame {
             progress.failure.set(Some(match error {
                 BodyError::Idle | BodyError::Late => Failure::SlowRequest,
@@ -416,18 +432,21 @@ impl Body for RequestBody {
                 _ => Failure::BadRequest("the request body broke off"),
             }));
         }
+
         let broken = matches!(frame, Some(Err(_)));
         if !copies.is_empty()
             && let Some(frame) = &frame
         {
             *copies = copies.drain(..).filter_map(|copy| copy.add(frame.as_ref().ok()?)).collect();
         }
+
         if !broken && (ends(&frame) || received.is_end_stream()) && !progress.is_complete() {
             progress.whole.set(true);
             progress.ended.set(Some(progress.clock.now()));
             copies.drain(..).for_each(BodyCopy::complete);
             progress.wake();
         }
+
         Poll::Ready(frame)
     }
 
@@ -450,6 +469,7 @@ impl Body for RequestBody {
                 SizeHint::with_exact(bytes.as_ref().map_or(0, |bytes| bytes.len() as u64))
             }
         };
+
         let Some(replay) = &self.replay else { return rest };
         let whole = replay.measured().zip(rest.exact()).map(|(sent, rest)| sent + rest);
         whole.map_or_else(SizeHint::default, SizeHint::with_exact)

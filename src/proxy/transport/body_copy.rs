@@ -1,6 +1,7 @@
-//! Keeps a copy of a request's body while that is read for its target.
+//! Copies a request body for a mirror while the body is forwarded to its target.
 //!
-//! Invariant: the body never waits for its copy. A copy that finds no memory is given up.
+//! Invariant: the body never waits for its copy. The copy is abandoned if there is no memory for
+//! it.
 
 use std::sync::Arc;
 
@@ -12,16 +13,17 @@ use tradewind_platform::telemetry::mirror_counters::MirrorResult;
 use crate::transport::buffers::{Buffers, Held};
 use crate::transport::replay::{PIECE_OVERHEAD, Replay};
 
-/// A copy that is not complete yet.
+/// A copy of a request body that is still being received.
 pub(crate) struct BodyCopy {
     kept: Replay,
     held: Held,
-    /// Whether its mirror has many other copies, as a slow one does.
+    /// Whether the mirror has many other copies outstanding, as a slow mirror does.
     is_one_of_many: bool,
     result: Sender<Result<Replay, MirrorResult>>,
 }
 
-/// The complete copy, or why there is none. It closes if the body is too large or breaks off.
+/// Receives the complete copy, or the reason for its failure. The channel closes if the body is too
+/// large or breaks off.
 pub(crate) type CopiedBody = Receiver<Result<Replay, MirrorResult>>;
 
 impl BodyCopy {
@@ -35,13 +37,14 @@ impl BodyCopy {
         if body.size_hint().lower() > limit {
             return Err(MirrorResult::Body);
         }
+
         let held = buffers.hold_for_long(0).ok_or(MirrorResult::Busy)?;
         let kept = Replay::up_to(body, usize::try_from(limit).unwrap_or(usize::MAX));
         let (result, copied) = channel();
         Ok((BodyCopy { kept, held, is_one_of_many, result }, copied))
     }
 
-    /// Adds a frame; none if the copy is given up.
+    /// Adds a frame to the copy. Returns `None` if the copy is abandoned.
     pub(crate) fn add(mut self, frame: &Frame<Bytes>) -> Option<BodyCopy> {
         let copy = match frame.data_ref() {
             Some(data)
@@ -55,10 +58,11 @@ impl BodyCopy {
             Some(data) => Frame::data(Bytes::copy_from_slice(data)),
             None => Frame::trailers(frame.trailers_ref()?.clone()),
         };
+
         (self.kept.keep::<()>(&Some(Ok(copy))) && !self.result.is_closed()).then_some(self)
     }
 
-    /// The body has ended.
+    /// Delivers the copy after the body has ended.
     pub(crate) fn complete(mut self) {
         self.kept.keep::<()>(&None);
         drop(self.result.send(Ok(self.kept.holding(self.held))));

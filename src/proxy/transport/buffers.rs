@@ -1,19 +1,19 @@
-//! The memory for bodies that are received ahead and for compression, which all traffic threads share.
+//! The memory budget for buffered bodies and for compression, which all traffic threads share.
 //!
-//! Where it is used up, bodies flow as they would without buffering.
+//! When the budget is used up, bodies are streamed without buffering.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// What is left of the memory for buffered bodies.
+/// The memory budget for buffered bodies.
 #[derive(Debug)]
 pub struct Buffers {
     left: AtomicUsize,
     total: usize,
 }
 
-/// A part of it, until it is dropped.
+/// A reserved part of the `Buffers` budget, which is released on drop.
 #[derive(Debug)]
 pub(crate) struct Held {
     buffers: Arc<Buffers>,
@@ -21,17 +21,18 @@ pub(crate) struct Held {
 }
 
 impl Buffers {
-    /// So many bytes for all bodies together.
+    /// Creates a budget of `bytes` for all bodies together.
     pub fn of(bytes: usize) -> Buffers {
         Buffers { left: AtomicUsize::new(bytes), total: bytes }
     }
 
-    /// Takes so many bytes, if they are left.
+    /// Reserves `bytes`, or returns `None` if too little is left.
     pub(crate) fn hold(self: &Arc<Self>, bytes: usize) -> Option<Held> {
         self.hold_leaving(bytes, 0)
     }
 
-    /// The same for a user that may keep them for hours, which leaves half of the memory to others.
+    /// Reserves `bytes` for a use that may last hours. Returns `None` unless half of the budget
+    /// stays free.
     pub(crate) fn hold_for_long(self: &Arc<Self>, bytes: usize) -> Option<Held> {
         self.hold_leaving(bytes, self.total / 2)
     }
@@ -50,12 +51,13 @@ impl Default for Buffers {
 }
 
 impl Held {
-    /// Takes so many bytes more; false if they are not left.
+    /// Reserves `bytes` more. Returns false if too little is left.
     pub(crate) fn grow(&mut self, bytes: usize) -> bool {
         self.join(self.buffers.hold(bytes))
     }
 
-    /// The same within the limit of `hold_for_long`. A user that `has_many` leaves a quarter of that to others.
+    /// Reserves `bytes` more within the limit of `hold_for_long`. A caller with many reservations
+    /// (`has_many`) may use only three quarters of that limit.
     pub(crate) fn grow_for_long(&mut self, bytes: usize, has_many: bool) -> bool {
         let total = self.buffers.total;
         self.join(
@@ -74,7 +76,7 @@ impl Drop for Held {
     }
 }
 
-/// Where nothing says how much memory the node may use.
+/// The budget of a node whose memory limit is unknown.
 const DEFAULT: usize = 256 << 20;
 
 #[cfg(test)]

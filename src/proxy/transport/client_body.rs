@@ -1,4 +1,4 @@
-//! The body of a client's request, whatever the client's connection speaks.
+//! The body of a client's request, in any HTTP version.
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -12,19 +12,19 @@ use crate::transport::exchange_error::ExchangeError;
 use crate::transport::http3::upload::Upload;
 use crate::transport::received_stream::{Interim, ReceivedStream};
 
-/// The body of a client's request.
 pub(crate) enum ClientBody {
     Empty,
     Http1(Incoming),
     Http2(ReceivedStream),
-    /// Boxed, so that the others need no room for it.
+    /// An HTTP/3 body, boxed to keep the enum small.
     Http3(Box<Upload>),
     /// A request over HTTP/2 or HTTP/3 that ended with its head. It can still receive interim responses.
     EmptyStream(Rc<Interim>),
 }
 
 impl ClientBody {
-    /// Where interim responses to the request go; over HTTP/1.1 hyper cannot send any.
+    /// Returns the queue for interim responses to the request. HTTP/1.1 has none, because hyper
+    /// cannot send them.
     pub(crate) fn interim(&self) -> Option<Rc<Interim>> {
         match self {
             ClientBody::Empty | ClientBody::Http1(_) => None,

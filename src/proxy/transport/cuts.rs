@@ -1,4 +1,4 @@
-//! Lets every part of a traffic thread say why it ends a connection or a transfer.
+//! Lets every part of a traffic thread report why it cuts a connection or a transfer.
 
 use std::cell::RefCell;
 use std::fmt::Display;
@@ -12,17 +12,17 @@ thread_local! {
     static METRICS: RefCell<Arc<RequestMetrics>> = RefCell::default();
 }
 
-/// Sets the metrics of this thread's node.
+/// Sets the metrics in which this thread counts its cuts.
 pub(crate) fn count_in(metrics: Arc<RequestMetrics>) {
     METRICS.set(metrics);
 }
 
-/// Counts and logs one. The access log has the client of a request.
+/// Counts and logs a cut without naming the client. For a request, the access log shows the client.
 pub(crate) fn note(cut: Cut) {
     METRICS.with_borrow(|metrics| metrics.cuts.add(cut, 1, None));
 }
 
-/// The same for the connection of this client, with what has happened.
+/// Counts and logs a cut of a connection, with the client's address and a description.
 pub(crate) fn note_client(cut: Cut, client: IpAddr, what: impl Display) {
     METRICS
         .with_borrow(|metrics| metrics.cuts.add(cut, 1, Some(&format_args!("{client}: {what}"))));

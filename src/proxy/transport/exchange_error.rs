@@ -4,7 +4,6 @@ use std::io::ErrorKind;
 
 use h2::Reason;
 
-/// Why an exchange failed.
 #[derive(Debug)]
 pub(crate) enum ExchangeError {
     /// The request's body ended before it was complete.
@@ -53,8 +52,10 @@ impl ExchangeError {
     }
 
     /// Whether the target reported that it has not processed the request, and never will (RFC 9113,
-    /// section 8.7). h2 returns a GOAWAY as the error of only those streams that are above the last
-    /// processed one, whatever its reason.
+    /// section 8.7).
+    ///
+    /// This includes a GOAWAY with any reason, because h2 returns that error only for streams above
+    /// the last processed stream.
     pub(crate) fn is_refusal(&self) -> bool {
         let ExchangeError::Http2(error) = self else { return false };
         error.is_remote() && (error.reason() == Some(Reason::REFUSED_STREAM) || error.is_go_away())

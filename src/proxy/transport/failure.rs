@@ -8,7 +8,7 @@ use tradewind_model::reports::outcome_counts::TargetError;
 pub enum Failure {
     /// The request is malformed or not acceptable.
     BadRequest(&'static str),
-    /// The request target is longer than the largest head.
+    /// The request target alone exceeds the size limit for heads.
     TargetTooLong,
     /// The connection's certificate does not cover the request's host.
     Misdirected,
@@ -26,9 +26,9 @@ pub enum Failure {
     Loop,
     /// No target is available.
     NoTarget,
-    /// The same where `balance.regions` leaves targets out at this node.
+    /// No target is available among those that `balance.regions` allows at this node.
     NoAllowedTarget,
-    /// Only another region reaches the target, and no node of it passes requests on.
+    /// Only another region can reach the target, and that region has no available relay.
     NoRelay,
     /// The target's name has no address.
     NameUnknown,
@@ -62,32 +62,33 @@ pub enum Failure {
     Overloaded,
     /// The rule's limit of concurrent requests is reached.
     RuleFull,
-    /// Nobody can say who the client is.
+    /// The client cannot be authenticated, because the users, the keys or the auth service are
+    /// unavailable.
     AuthUnavailable,
     /// The client of a `PURGE` is not in `cache.purgeFrom`.
     PurgeDenied,
-    /// This node cannot issue the purge of a `PURGE`.
+    /// This node cannot issue the purge that a `PURGE` request asks for.
     PurgeUnavailable,
-    /// A rule or site would protect the request, and this node has rejected it.
+    /// This node has rejected a rule or site that would protect the request.
     ProtectionRejected,
     /// The client has reached a rate limit of the rule.
     Limited(Quota),
-    /// A filter of the rule does not let the request in, and responds with this status.
+    /// A filter of the rule denies the request with this status.
     Denied(StatusCode),
-    /// The same without a response: the connection is closed.
+    /// A filter of the rule denies the request by closing the connection without a response.
     Closed,
-    /// The request is among those that the filter `abort` fails.
+    /// The `abort` filter has selected the request to fail.
     Aborted,
-    /// A defect in this proxy.
+    /// A bug in this proxy.
     Internal,
 }
 
 /// A rate limit that a client has reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Quota {
-    /// Requests in the window.
+    /// The number of requests allowed per window.
     pub(crate) count: u32,
-    /// In seconds.
+    /// The length of the window in seconds.
     pub(crate) window: u32,
     /// Seconds until the next request may come.
     pub(crate) wait: u32,
@@ -135,7 +136,8 @@ impl Failure {
         }
     }
 
-    /// What it says about the target, beyond that the target is late.
+    /// Returns the target error that this failure indicates, if any. A response timeout is not such
+    /// an error.
     pub(crate) fn of_target(self) -> Option<TargetError> {
         Some(match self {
             Failure::NameUnknown => TargetError::NameUnknown,
@@ -150,7 +152,8 @@ impl Failure {
         })
     }
 
-    /// Whether only a new handshake over TCP, for the request's host, helps the client.
+    /// Whether the client has to open a new TLS connection over TCP, with the request's host as
+    /// server name.
     pub(crate) fn needs_own_handshake(self) -> bool {
         matches!(self, Failure::CertificateNotRequested | Failure::PassedThrough)
     }

@@ -1,5 +1,5 @@
-//! The tunnels of a node that one side has closed and that are silent. They end first when a limit is
-//! reached, because many of them only wait for a peer that has forgotten its socket.
+//! Tracks the silent, half-closed tunnels of a node. They are ended first when a limit is reached,
+//! because many of them only wait for a peer that has forgotten its socket.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicU32;
@@ -12,26 +12,26 @@ use tradewind_model::lock::Locked;
 #[derive(Debug, Default)]
 pub(crate) struct HalfClosed(Mutex<Lists>);
 
-/// A limit of which a tunnel takes one place.
+/// A limit against which a tunnel is counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Limit {
     /// The connections, requests, descriptors and memory of the node.
     Node,
-    /// The `maxInFlight` of a rule or site, by the address of its counter.
+    /// The `maxInFlight` of a rule or site, identified by the address of its counter.
     Rule(usize),
 }
 
-/// Until when a tunnel keeps its place, and a random number.
+/// The time from which a tunnel may be evicted, and a random number that makes the key unique.
 type Key = (Instant, u64);
 
 #[derive(Debug, Default)]
 struct Lists {
-    /// Removing an entry ends its tunnel.
+    /// The waker and the limits of each tunnel. Removing an entry ends its tunnel.
     tunnels: BTreeMap<Key, (Waker, Vec<Limit>)>,
     by_limit: BTreeMap<Limit, BTreeSet<Key>>,
 }
 
-/// The entry of one tunnel, until it is dropped.
+/// Keeps a tunnel listed in `HalfClosed` until it is dropped.
 pub(crate) struct Listed {
     all: Arc<HalfClosed>,
     key: Key,
@@ -54,8 +54,8 @@ impl HalfClosed {
         Listed { all: self.clone(), key }
     }
 
-    /// Ends the tunnel that has been silent the longest, if that is long enough, and returns whether it
-    /// did. Its place is free as soon as its task has run.
+    /// Ends the tunnel under `limit` that has been silent the longest, if it may be evicted yet.
+    /// Returns whether a tunnel was ended. The capacity is freed when the tunnel's task next runs.
     #[cold]
     pub(crate) fn end_one(&self, limit: Limit) -> bool {
         let mut lists = self.0.locked();
@@ -89,7 +89,7 @@ impl Lists {
 }
 
 impl Listed {
-    /// Ready once the place of the tunnel is needed.
+    /// Returns `Ready` once the tunnel has been evicted.
     pub(crate) fn poll_ended(&self, cx: &mut Context<'_>) -> Poll<()> {
         let mut lists = self.all.0.locked();
         let Some((task, _)) = lists.tunnels.get_mut(&self.key) else { return Poll::Ready(()) };

@@ -1,9 +1,11 @@
 //! Shares a traffic thread between TLS handshakes and its open connections, which take precedence.
 //!
-//! A signature takes up to several milliseconds. After a slice of such work, the thread serves all other
-//! sockets, and further handshakes wait. As with CoDel, a burst may queue, but a queue that keeps growing
-//! is cut short once clients give up in it. Without that, the thread would sign only for clients that are
-//! about to leave. As long as all of them wait, shedding would only serve fewer.
+//! A signature takes up to several milliseconds. After a time slice of such work, the thread serves
+//! all other sockets, and further handshakes wait.
+//!
+//! As with CoDel, a burst may queue. A queue that keeps growing is shortened once waiting clients
+//! give up, because the thread would otherwise sign only for clients that are about to leave. While
+//! all clients keep waiting, shedding would only serve fewer of them.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -13,37 +15,38 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// The work on handshakes after which other tasks get their turn.
+/// The time that a thread spends on handshakes before other tasks get their turn.
 const SLICE: Duration = Duration::from_millis(2);
-/// On a busy thread, open connections get this many times as much time as handshakes.
+/// The ratio of time for open connections to time for handshakes on a busy thread.
 const PRECEDENCE: u32 = 3;
 /// How often the arrivals are compared with the handshakes that were served.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A queue that has grown in so many intervals is no burst.
+/// The number of intervals of growth after which a queue is treated as overload and not as a burst.
 const BURST_INTERVALS: u32 = 5;
-/// Waiting costs clients once one has left for so many that are served. Some always cancel.
+/// Shedding may begin when fewer than this many clients are served for each client that gives up. A
+/// few clients always cancel.
 const SERVED_PER_LEAVER: usize = 10;
-/// The wait to which such a queue is limited.
+/// The waiting time to which the queue is limited while it sheds handshakes.
 const TARGET_WAIT: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub(crate) struct HandshakeQueue {
     backlog: RefCell<Option<Backlog<oneshot::Sender<()>>>>,
-    /// Whether a task hands out turns.
+    /// Whether the task that hands out turns is running.
     is_queueing: Cell<bool>,
-    /// The work since other tasks have had their turn.
+    /// The time spent on handshakes since other tasks last ran.
     spent: Cell<Duration>,
-    /// The moving average of one handshake's work.
+    /// The moving average of the time that one handshake occupies the thread.
     cost: Cell<Duration>,
 }
 
-/// The handshakes that wait, and how their number has developed.
+/// The waiting handshakes, and the statistics that decide when to shed new ones.
 struct Backlog<T> {
     waiting: VecDeque<T>,
     limit: usize,
-    /// The intervals in which it has grown, less those in which it has not.
+    /// The number of intervals in which the queue has grown, minus those in which it has not.
     growths: u32,
-    /// When the present interval began, and its counts.
+    /// The start of the current interval, to which `arrived`, `served` and `left` refer.
     since: Instant,
     arrived: usize,
     served: usize,
@@ -58,6 +61,7 @@ impl Turn<'_> {
         let begun = Instant::now();
         let result = work();
         let took = begun.elapsed();
+
         self.0.spent.update(|spent| spent + took);
         self.0.cost.update(|cost| (7 * cost + took) / 8);
         result
@@ -65,7 +69,7 @@ impl Turn<'_> {
 }
 
 impl HandshakeQueue {
-    /// Waits for a turn. Returns none at once if the handshake is shed.
+    /// Waits for a turn. Returns `None` immediately if the handshake is shed.
     pub(crate) async fn turn(self: &Rc<Self>) -> Option<Turn<'_>> {
         if self.spent.get() >= SLICE || self.is_queueing.get() {
             self.enqueue().await.ok()?;
@@ -76,13 +80,16 @@ impl HandshakeQueue {
     fn enqueue(self: &Rc<Self>) -> oneshot::Receiver<()> {
         let (sender, turn) = oneshot::channel();
         let mut backlog = self.backlog.borrow_mut();
+
         if !self.is_queueing.replace(true) {
-            // Even under overload, the queue is empty for a moment when its clients give up together.
+            // The statistics of a recent overload are kept, because even an overloaded queue is
+            // briefly empty when its clients give up together.
             backlog.take_if(|it| {
                 it.growths < BURST_INTERVALS || it.since.elapsed() > INTERVAL * 3 / 2
             });
             tokio::task::spawn_local(self.clone().hand_out_turns());
         }
+
         backlog.get_or_insert_with(|| Backlog::new(Instant::now())).push(sender);
         turn
     }
@@ -94,6 +101,7 @@ impl HandshakeQueue {
             tokio::task::yield_now().await;
             let of_others = begun.elapsed().saturating_sub(self.spent.take());
             let turns = SLICE.max(of_others / PRECEDENCE).div_duration_f64(self.cost.get());
+
             let mut backlog = self.backlog.borrow_mut();
             let Some(backlog) = backlog.as_mut().filter(|it| !it.waiting.is_empty()) else {
                 return self.is_queueing.set(false);
@@ -116,7 +124,7 @@ impl<T> Backlog<T> {
         }
     }
 
-    /// Drops the handshake if the queue is full.
+    /// Queues a handshake, or drops it if the queue is full.
     fn push(&mut self, handshake: T) {
         self.arrived += 1;
         if self.waiting.len() <= self.limit {
@@ -124,7 +132,8 @@ impl<T> Backlog<T> {
         }
     }
 
-    /// Starts so many handshakes. `start` returns false for one whose client has left.
+    /// Starts up to `count` handshakes, and updates the queue's limit once per interval. `start`
+    /// returns false if the handshake's client has left.
     fn serve(&mut self, count: usize, now: Instant, mut start: impl FnMut(T) -> bool) {
         let goal = self.served.saturating_add(count);
         while self.served < goal
@@ -136,6 +145,7 @@ impl<T> Backlog<T> {
                 self.left += 1;
             }
         }
+
         if now - self.since < INTERVAL {
             return;
         }

@@ -1,5 +1,5 @@
-//! Which of the header fields that the proxy evaluates are present in a head: one pass over all
-//! names instead of one look-up per field. Does not evaluate their values.
+//! Finds out which of the header fields that the proxy evaluates are present in a head. One pass
+//! over all names replaces a look-up per field. The values are not examined.
 
 use http::header::{
     ACCEPT, ALT_SVC, AUTHORIZATION, CONNECTION, CONTENT_LENGTH, CONTENT_LOCATION, COOKIE,
@@ -37,7 +37,7 @@ pub(crate) struct HeaderPresence {
 }
 
 impl HeaderPresence {
-    /// The fields of a request. Joins a cookie that was split over HTTP/2.
+    /// Scans the fields of a request. Also joins a `Cookie` field that HTTP/2 or HTTP/3 has split.
     pub(crate) fn of_request(parts: &mut request::Parts) -> HeaderPresence {
         let presence = HeaderPresence::of(&parts.headers);
         if presence.cookie && parts.version >= Version::HTTP_2 {
@@ -46,9 +46,9 @@ impl HeaderPresence {
         presence
     }
 
-    /// The fields of a head.
     pub(crate) fn of(fields: &HeaderMap) -> HeaderPresence {
         let mut presence = HeaderPresence::default();
+
         for name in fields.keys() {
             match *name {
                 ACCEPT => presence.accept = true,
@@ -76,6 +76,7 @@ impl HeaderPresence {
                 },
             }
         }
+
         presence
     }
 }

@@ -1,8 +1,8 @@
 //! Header fields as an intermediary has to treat them (RFC 9110, sections 7.6 and 7.7; RFC 8586).
 //!
-//! Request headers are copied from the received ones, never edited in place, so that each attempt
-//! begins with the same. Content-Length and Transfer-Encoding of a request are never passed on:
-//! `upstream::http1` and hyper write their own.
+//! Request headers are copied and never edited in place, so that each attempt starts from the
+//! headers as they were received. Content-Length and Transfer-Encoding of a request are never
+//! forwarded: `upstream::http1` and hyper write their own.
 
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
@@ -18,21 +18,19 @@ use tradewind_rules::filters::header_spelling::{begins_as, is_misread_as, is_rea
 use crate::transport::header_presence::HeaderPresence;
 use crate::transport::relay_headers::is_between_nodes;
 
-/// See RFC 8586.
+/// Lists the proxies that a request has passed, for loop detection (RFC 8586).
 pub(crate) const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
 pub(crate) const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
-/// See RFC 9209.
+/// Reports how a proxy has handled a request (RFC 9209).
 pub(crate) const PROXY_STATUS: HeaderName = HeaderName::from_static("proxy-status");
-/// The id of a request through all its hops.
+/// Identifies a request across all its hops.
 pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
-/// The context of a trace.
 pub(crate) const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 pub(crate) const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 pub(crate) const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 pub(crate) const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 pub(crate) const X_FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
 
-/// Whether a field is hop-by-hop.
 #[inline]
 pub(crate) fn is_hop_by_hop(name: &HeaderName) -> bool {
     // The compiler compares lengths first, which is faster than comparing each name.
@@ -51,8 +49,8 @@ pub(crate) fn is_hop_by_hop(name: &HeaderName) -> bool {
     )
 }
 
-/// Whether only this proxy may write a field for a target: fields of message framing and about the
-/// path of the request.
+/// Whether a received field is dropped because only this proxy may write it. Such fields frame the
+/// message or describe the hops of the request.
 ///
 /// This includes every spelling that a target may take for such a field.
 #[inline]
@@ -75,24 +73,25 @@ pub(crate) fn is_passed_unchanged(name: &HeaderName) -> bool {
     !is_extended && !is_replaced(name) && !is_hop_by_hop(name)
 }
 
-/// Whether a target may take a field for a proxy's statement about the client.
+/// Whether a target may interpret this name as `X-Forwarded-*` or `X-Real-IP`.
 pub(crate) fn is_forwarding_header(name: &[u8]) -> bool {
     begins_as(name, b"x-forwarded-") || name.len() == REAL_IP.len() && begins_as(name, REAL_IP)
 }
 
-/// Whether a forwarding header is passed on from trusted proxies because this proxy does not write
-/// it itself, such as X-Forwarded-Port; only in the usual spelling. X-Real-IP is never passed on:
-/// many proxies leave it as their client has sent it.
+/// Whether a forwarding header from a trusted proxy is forwarded. This applies to the headers that
+/// this proxy does not write itself, such as X-Forwarded-Port, and only in their usual spelling.
+///
+/// X-Real-IP is never forwarded, because many proxies leave it as their client has sent it.
 fn is_passed_from_trusted(name: &HeaderName) -> bool {
     let own = [X_FORWARDED_FOR, X_FORWARDED_PROTO, X_FORWARDED_HOST];
     name.as_str().starts_with("x-forwarded-") && !own.contains(name)
 }
 
-/// The client's address, as nginx names it.
+/// The header in which nginx reports the client's address.
 const REAL_IP: &[u8] = b"x-real-ip";
 
-/// Whether a field frames, routes, authenticates or describes a message: never accepted in
-/// trailers.
+/// Whether a field is forbidden in trailers, because it frames, routes, authenticates or describes
+/// a message.
 fn is_for_heads(name: &HeaderName) -> bool {
     let described = matches!(
         name.as_str(),
@@ -109,7 +108,8 @@ fn is_for_heads(name: &HeaderName) -> bool {
     described || is_replaced(name)
 }
 
-/// The status of a gRPC call. Comparing the few names of its head or trailers costs less than a hash.
+/// Returns the `grpc-status` field. gRPC messages have few fields, so a linear search is cheaper
+/// than hashing.
 pub(crate) fn grpc_status(fields: &HeaderMap) -> Option<&HeaderValue> {
     fields.iter().find_map(|(name, value)| (*name == GRPC_STATUS).then_some(value))
 }
@@ -136,26 +136,28 @@ pub(crate) fn names_fields(headers: &HeaderMap) -> bool {
     headers.get_all(CONNECTION).iter().any(|said| !is_usual(said.as_bytes()))
 }
 
-/// What trusted proxies state about a request.
+/// The information in the forwarding headers of trusted proxies.
 #[derive(Clone, Debug)]
 pub(crate) struct TrustedForwarding {
-    /// The address of the client: the last hop before the trusted proxies, or the first proxy.
+    /// The client's address, which is the last hop before the trusted proxies. If there is no such
+    /// hop, it is the first proxy's address.
     pub(crate) client: HeaderValue,
     pub(crate) client_address: IpAddr,
     pub(crate) scheme: &'static str,
-    /// X-Forwarded-For for the target, with the hop before this node.
+    /// The X-Forwarded-For value for the target, including the hop before this node.
     pub(crate) forwarded_for: HeaderValue,
-    /// The host that the client requested, where a proxy has stated it.
+    /// The host that the client requested, if a proxy has sent X-Forwarded-Host.
     pub(crate) host: Option<HeaderValue>,
-    /// The same as `Forwarded` (RFC 7239), where no proxy has used X-Forwarded-For.
+    /// The `Forwarded` value (RFC 7239) for the target, if the proxies have used that header and
+    /// not X-Forwarded-For.
     pub(crate) forwarded: Option<HeaderValue>,
 }
 
-/// What the proxy states about the client and itself.
+/// The values of the headers that this proxy adds to a request for a target.
 pub(crate) struct Hop<'a> {
     /// The address at the other end of the connection.
     pub(crate) client: &'a HeaderValue,
-    /// What that peer states about hops before it, if it is trusted.
+    /// The earlier hops, if the connection comes from a trusted proxy.
     pub(crate) trusted: Option<&'a TrustedForwarding>,
     /// The scheme that the client used.
     pub(crate) scheme: &'static str,
@@ -165,18 +167,18 @@ pub(crate) struct Hop<'a> {
     pub(crate) received_host: Option<&'a HeaderValue>,
     /// This node's name in CDN-Loop.
     pub(crate) own: &'a HeaderValue,
-    /// The received protocol and this node's name.
+    /// This node's entry in Via: the received protocol and the node's name.
     pub(crate) via: &'a HeaderValue,
-    /// Generated where the client sent none.
+    /// A generated request id, if the client sent none.
     pub(crate) request_id: Option<&'a HeaderValue>,
-    /// The context of the trace, in place of the received one.
+    /// The trace context that replaces the received `traceparent`.
     pub(crate) traceparent: Option<&'a HeaderValue>,
     /// The path prefix that the rule removes.
     pub(crate) removed_prefix: Option<&'a HeaderValue>,
 }
 
-/// How many more proxies may pass on a request, capped at the largest number (RFC 9110, section
-/// 7.6.2).
+/// Parses Max-Forwards, the number of further proxies that may forward the request (RFC 9110,
+/// section 7.6.2). Saturates at `u32::MAX`.
 pub(crate) fn max_forwards(headers: &HeaderMap) -> Option<u32> {
     let value = headers.get(http::header::MAX_FORWARDS)?.as_bytes().trim_ascii();
     let is_number = !value.is_empty() && value.iter().all(u8::is_ascii_digit);
@@ -187,7 +189,6 @@ pub(crate) fn max_forwards(headers: &HeaderMap) -> Option<u32> {
 
 /// A destination for the fields of a head.
 pub(crate) trait Fields {
-    /// Appends a field.
     fn add(&mut self, name: &HeaderName, value: &HeaderValue);
 }
 
@@ -197,7 +198,7 @@ impl Fields for HeaderMap {
     }
 }
 
-/// The HTTP/1.1 format (RFC 9112, section 5).
+/// Serialises fields in the HTTP/1.1 format (RFC 9112, section 5).
 impl Fields for Vec<u8> {
     fn add(&mut self, name: &HeaderName, value: &HeaderValue) {
         let (name, value) = (name.as_str().as_bytes(), value.as_bytes());
@@ -218,6 +219,7 @@ pub(crate) fn for_target(
     if let Some(host) = hop.host {
         out.add(&HOST, host);
     }
+
     let names_fields = presence.connection && names_fields(received);
     for (name, value) in received {
         let passes = || {
@@ -233,6 +235,7 @@ pub(crate) fn for_target(
             out.add(name, value);
         }
     }
+
     out.add(&VIA, hop.via);
     out.add(&CDN_LOOP, hop.own);
     out.add(&X_FORWARDED_FOR, hop.trusted.map_or(hop.client, |trusted| &trusted.forwarded_for));
@@ -247,6 +250,7 @@ pub(crate) fn for_target(
     if let Some(prefix) = hop.removed_prefix {
         out.add(&X_FORWARDED_PREFIX, prefix);
     }
+
     if let Some(id) = hop.request_id {
         out.add(&REQUEST_ID, id);
     }
@@ -265,6 +269,7 @@ pub(crate) fn join_cookies(headers: &mut HeaderMap) {
     if crumbs.iter().any(has_surrounding_whitespace) {
         return;
     }
+
     let mut whole =
         Vec::with_capacity(crumbs.iter().map(|crumb| crumb.len() + 2).sum::<usize>() - 2);
     for (index, crumb) in crumbs.iter().filter(|crumb| !crumb.is_empty()).enumerate() {
@@ -273,13 +278,14 @@ pub(crate) fn join_cookies(headers: &mut HeaderMap) {
         }
         whole.extend_from_slice(crumb.as_bytes());
     }
-    // Parts of valid values make a valid value.
+
+    // Joining valid values always gives a valid value.
     if let Ok(whole) = HeaderValue::try_from(whole) {
         crumbs.insert(whole);
     }
 }
 
-/// Whether a value begins or ends with whitespace. That is malformed in HTTP/2 (RFC 9113, section
+/// Whether any value begins or ends with whitespace. That is malformed in HTTP/2 (RFC 9113, section
 /// 8.2.1), and in HTTP/1.1 the whitespace would not belong to the value.
 pub(crate) fn have_surrounding_whitespace(fields: &HeaderMap) -> bool {
     fields.values().any(has_surrounding_whitespace)
@@ -290,7 +296,8 @@ fn has_surrounding_whitespace(value: &HeaderValue) -> bool {
     matches!(value.as_bytes(), [b' ' | b'\t', ..] | [.., b' ' | b'\t'])
 }
 
-/// Removes such whitespace, as a parser of HTTP/1.1 does. gRPC servers leave it in their error messages.
+/// Trims the whitespace around all values, as an HTTP/1.1 parser does. gRPC servers leave such
+/// whitespace in their error messages.
 pub(crate) fn trim_values(fields: &mut HeaderMap) {
     for value in fields.values_mut() {
         let trimmed = value.as_bytes().trim_ascii();
@@ -311,8 +318,8 @@ pub(crate) fn for_trailers(trailers: &mut HeaderMap, named: &[HeaderName]) {
     });
 }
 
-/// The fields of head and trailers that Connection names as hop-by-hop (RFC 9110, section 7.6.1);
-/// usually none.
+/// Returns the field names that Connection declares hop-by-hop, for both head and trailers (RFC
+/// 9110, section 7.6.1). Usually there are none.
 pub(crate) fn named_by_connection(
     headers: &HeaderMap,
     presence: HeaderPresence,
@@ -352,8 +359,9 @@ impl Framing {
     pub(crate) const NONE: Framing = Framing { has_length: false, repeats_length: false };
 }
 
-/// How a response is framed; `None` where it cannot be passed on: with a transfer coding that was
-/// not requested (RFC 9112, section 6.1), or a length that is not a single number.
+/// Determines how a response is framed. Returns `None` if the response cannot be forwarded, because
+/// it has a transfer coding that was not requested (RFC 9112, section 6.1) or a length that is not
+/// a single number.
 pub(crate) fn framing(
     status: StatusCode,
     headers: &HeaderMap,
@@ -363,20 +371,23 @@ pub(crate) fn framing(
     if coded && !is_only_chunked(headers) {
         return None;
     }
-    // RFC 9112, section 6.3, and RFC 9110, section 8.6.
+
+    // A transfer coding overrides the length (RFC 9112, section 6.3), and a 204 has no length (RFC
+    // 9110, section 8.6).
     let has_length = sized && !coded && status != StatusCode::NO_CONTENT;
     let repeats_length = has_length && length(headers)?.1;
     Some(Framing { has_length, repeats_length })
 }
 
-/// Whether there is no transfer coding but a single `chunked` (RFC 9112, section 6.1).
+/// Whether Transfer-Encoding is absent or exactly `chunked` (RFC 9112, section 6.1).
 pub(crate) fn is_only_chunked(headers: &HeaderMap) -> bool {
     let mut codings = headers.get_all(TRANSFER_ENCODING).iter();
     let Some(coding) = codings.next() else { return true };
     coding.as_bytes().eq_ignore_ascii_case(b"chunked") && codings.next().is_none()
 }
 
-/// The announced length, which may be repeated; `None` where it is not a single number.
+/// Parses Content-Length, which may repeat the same number. Returns `None` if the field is missing
+/// or is not a single number.
 pub(crate) fn content_length(headers: &HeaderMap) -> Option<u64> {
     let (digits, _) = length(headers)?;
     digits.iter().try_fold(0_u64, |number, digit| {
@@ -384,8 +395,9 @@ pub(crate) fn content_length(headers: &HeaderMap) -> Option<u64> {
     })
 }
 
-/// The digits of Content-Length, and whether they are repeated; `None` where it is not a single
-/// number (RFC 9112, section 6.3). In a response to HEAD no other code checks the field.
+/// Returns the digits of Content-Length, and whether they are repeated. Returns `None` if the field
+/// is not a single number (RFC 9112, section 6.3). For a response to HEAD, this is the only check
+/// of the field.
 fn length(headers: &HeaderMap) -> Option<(&[u8], bool)> {
     let is_number = |said: &[u8]| !said.is_empty() && said.iter().all(u8::is_ascii_digit);
     let line = headers.get(CONTENT_LENGTH)?.as_bytes();
@@ -393,6 +405,7 @@ fn length(headers: &HeaderMap) -> Option<(&[u8], bool)> {
     if !has_repeated_fields && is_number(line) {
         return Some((line, false));
     }
+
     let mut said = members(headers, &CONTENT_LENGTH);
     let first = said.next().filter(|first| is_number(first))?;
     let mut repeats = false;
@@ -414,25 +427,27 @@ pub(crate) fn members<'h>(
     lines.flat_map(|line| line.split(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
 }
 
-/// How long a target asks not to be sent requests.
+/// Returns the delay that the Retry-After field of a 503 response asks for.
 pub(crate) fn retry_after(status: StatusCode, headers: &HeaderMap) -> Option<Duration> {
     if status != StatusCode::SERVICE_UNAVAILABLE {
         return None;
     }
+
     let said = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
     if let Ok(seconds) = said.parse() {
         return Some(Duration::from_secs(seconds));
     }
+
     let until = httpdate::parse_http_date(said).ok()?;
-    // By the target's own clock, if the response has a date.
+    // The delay is measured against the target's own clock if the response has a Date.
     let date =
         headers.get(DATE).and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok());
     let now = date.unwrap_or_else(SystemTime::now);
     Some(until.duration_since(now).unwrap_or_default())
 }
 
-/// Removes from a response the hop-by-hop fields, including those that Connection names, the
-/// target's Alt-Svc, and fields of its framing that do not hold for the client.
+/// Prepares response headers for the client. Removes the hop-by-hop fields, the fields that
+/// Connection names, the target's Alt-Svc, and framing fields that do not apply to the client.
 pub(crate) fn for_client(
     headers: &mut HeaderMap,
     presence: HeaderPresence,
@@ -444,9 +459,10 @@ pub(crate) fn for_client(
         headers.remove(name);
     }
     if presence.alt_svc {
-        // It names ports of the target, which a client would look for at this node (RFC 7838).
+        // Alt-Svc names ports of the target, which a client would look for at this node (RFC 7838).
         headers.remove(ALT_SVC);
     }
+
     if presence.hop_by_hop {
         let trailers =
             if framing.has_length { None } else { announcement(&names_of_trailers(headers)) };
@@ -455,6 +471,7 @@ pub(crate) fn for_client(
             headers.insert(TRAILER, trailers);
         }
     }
+
     if !framing.has_length {
         if presence.content_length {
             headers.remove(CONTENT_LENGTH);
@@ -471,8 +488,8 @@ pub(crate) fn for_client(
 pub(crate) const REQUEST_HEAD_BYTES: u32 = 64 << 10;
 /// The largest response head.
 pub(crate) const RESPONSE_HEAD_BYTES: usize = 128 << 10;
-/// The most fields of a head. `HeaderMap` panics if more than 6,553 names collide, so it cannot
-/// with this number. A head of 64 KiB has more only if they are shorter than 11 bytes.
+/// The maximum number of fields in a head. It stays below the 6,553 colliding names beyond which
+/// `HeaderMap` panics. A head of 64 KiB exceeds it only with fields shorter than 11 bytes.
 pub(crate) const MOST_FIELDS: usize = 6_000;
 
 #[cfg(test)]

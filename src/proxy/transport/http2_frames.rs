@@ -1,5 +1,5 @@
-//! The frames in the bytes of an HTTP/2 connection (RFC 9113, section 4.1), for what h2 does not
-//! report. Payloads are skipped; whether they are valid is decided by h2.
+//! Scans the bytes of an HTTP/2 connection for frames (RFC 9113, section 4.1), to observe events
+//! that h2 does not report. Payloads are skipped, and h2 validates them.
 
 use std::io::{self, ErrorKind};
 
@@ -19,7 +19,8 @@ pub(crate) struct Frame {
     pub(crate) kind: u8,
     pub(crate) flags: u8,
     pub(crate) stream: u32,
-    /// The error code of a RST_STREAM frame, whose last byte was read last.
+    /// The error code, if this is a RST_STREAM frame. The scan has then stopped right after the
+    /// code's last byte.
     pub(crate) error: Option<u32>,
 }
 
@@ -34,16 +35,17 @@ impl FrameScanner {
         FrameScanner { head: [0; HEAD + PREFIX_MAX], head_bytes: 0, skip: 0 }
     }
 
-    /// Returns the next frame whose head ends in `bytes`, and advances `at` behind the bytes that
-    /// were read; `None` once all were read.
+    /// Returns the next frame whose head ends in `bytes`, and advances `at` past the bytes that
+    /// were read. Returns `None` once all bytes were read.
     ///
-    /// Fails on a HEADERS frame that makes its stream depend on itself. h2 resets such a stream
-    /// without decoding the field block, and decodes all later ones with an outdated compression
-    /// table (RFC 9113, section 4.3): one message would get header fields of another one.
+    /// Fails on a HEADERS frame that makes its stream depend on itself. h2 would reset that stream
+    /// without decoding its field block, and then decode later blocks with an outdated compression
+    /// table (RFC 9113, section 4.3). A message could thus receive another message's header fields.
     pub(crate) fn next_frame(&mut self, bytes: &[u8], at: &mut usize) -> io::Result<Option<Frame>> {
         let skipped = (bytes.len() - *at).min(self.skip as usize);
         self.skip -= skipped as u32;
         *at += skipped;
+
         // Nearly always the head is in one piece.
         if let (0, Some(head)) = (self.head_bytes, bytes[*at..].first_chunk::<HEAD>()) {
             self.head[..HEAD].copy_from_slice(head);
@@ -59,12 +61,14 @@ impl FrameScanner {
             self.head_bytes += read;
             *at += read;
         }
+
         let [_, _, _, kind, flags, a, b, c, d, ..] = self.head;
         let stream = u32::from_be_bytes([a, b, c, d]) & !RESERVED;
         let prefix = self.head[HEAD..self.head_bytes].last_chunk().copied().map(u32::from_be_bytes);
         if kind == HEADERS && prefix.is_some_and(|dependency| dependency & !RESERVED == stream) {
             return Err(io::Error::new(ErrorKind::InvalidData, "a stream depends on itself"));
         }
+
         self.skip = self.payload() - (self.head_bytes - HEAD) as u32;
         self.head_bytes = 0;
         Ok(Some(Frame { kind, flags, stream, error: prefix.filter(|_| kind == RESET) }))
@@ -75,27 +79,31 @@ impl FrameScanner {
         self.skip > 0
     }
 
-    /// The bytes of padding, with its length field, if the frame that was just returned is a DATA
-    /// frame.
+    /// Returns the padding of the last returned frame in bytes, including the pad length field.
+    /// Returns 0 for frames other than DATA.
     pub(crate) fn padding(&self) -> u32 {
         let [_, _, _, kind, flags, ..] = self.head;
         let is_padded = kind == DATA && flags & PADDED != 0 && self.payload() > 0;
         if is_padded { 1 + u32::from(self.head[HEAD]) } else { 0 }
     }
 
-    /// The bytes of the payload of the frame that was just returned.
+    /// The payload length of the last returned frame.
     pub(crate) fn payload(&self) -> u32 {
         let [a, b, c, ..] = self.head;
         u32::from_be_bytes([0, a, b, c])
     }
 
-    /// Bytes to read before the frame is known: with a priority, up to the stream that it depends
-    /// on (RFC 9113, section 6.2), with a reset, the error code, and with padded data, the length
-    /// of the padding. Shorter payloads are refused by h2.
+    /// Returns how many bytes of the frame have to be read: the head, and for some frames a prefix
+    /// of the payload.
+    ///
+    /// The prefix ends with the stream dependency of HEADERS (RFC 9113, section 6.2), the error
+    /// code of RST_STREAM, or the pad length of DATA. h2 refuses a payload that is shorter than its
+    /// prefix.
     fn head_length(&self) -> usize {
         if self.head_bytes < HEAD {
             return HEAD;
         }
+
         let [_, _, _, kind, flags, ..] = self.head;
         let prefix = match kind {
             HEADERS if flags & (PRIORITY | PADDED) == PRIORITY | PADDED => PREFIX_MAX,
@@ -112,9 +120,9 @@ impl FrameScanner {
 pub(crate) const PREFACE: u32 = 24;
 /// Bytes of a frame head.
 pub(crate) const HEAD: usize = 9;
-/// Bytes of a padding's length and a stream.
+/// The longest payload prefix that is read: a pad length and a stream dependency.
 const PREFIX_MAX: usize = 5;
-/// The first bit of a stream's number, which belongs to something else or to nothing.
+/// The highest bit of a stream id field, which is not part of the id.
 const RESERVED: u32 = 1 << 31;
 pub(crate) const DATA: u8 = 0;
 pub(crate) const HEADERS: u8 = 1;

@@ -7,14 +7,15 @@ use std::ops::{Deref, DerefMut};
 
 use tokio::sync::oneshot;
 
-/// A value in the hands of its borrower.
+/// Holds a value, and sends it back to its owner on drop.
 pub(crate) struct Lent<T> {
-    /// `None` only during the drop.
+    /// The lent value, which is `None` only during the drop.
     value: Option<T>,
     owner: Option<oneshot::Sender<T>>,
 }
 
-/// Receives a lent value. Once this is dropped, the value is dropped with its `Lent`.
+/// Receives the value when its `Lent` is dropped. If this receiver is gone by then, the value is
+/// dropped too.
 pub(crate) type Returned<T> = oneshot::Receiver<T>;
 
 impl<T> Lent<T> {
@@ -23,7 +24,7 @@ impl<T> Lent<T> {
         (Lent { value: Some(value), owner: Some(owner) }, returned)
     }
 
-    /// A value that the owner does not want back.
+    /// Wraps a value that the owner does not want back.
     pub(crate) fn for_good(value: T) -> Lent<T> {
         Lent { value: Some(value), owner: None }
     }
@@ -46,7 +47,7 @@ impl<T> DerefMut for Lent<T> {
 impl<T> Drop for Lent<T> {
     fn drop(&mut self) {
         if let (Some(owner), Some(value)) = (self.owner.take(), self.value.take()) {
-            // Fails where the owner has ended.
+            // Sending fails if the owner has dropped the receiver.
             let _ = owner.send(value);
         }
     }

@@ -1,23 +1,23 @@
-//! Detects requests that go in circles, by Via (RFC 9110, section 7.6.3) and CDN-Loop (RFC 8586).
+//! Detects forwarding loops from Via (RFC 9110, section 7.6.3) and CDN-Loop (RFC 8586).
 //!
-//! A request may pass a node more than once: a front end calls another host, or another path of its
-//! own host, with the headers that it has received. So passes are counted. The entries are those
-//! that earlier releases write and look for, so loops end in mixed fleets, too.
+//! A request may legitimately pass a node more than once, as when a front end calls another host or
+//! path with the headers that it has received. Passes are therefore counted. Earlier releases write
+//! and check the same entries, so loops also end in fleets with mixed releases.
 
 use http::header::{HeaderMap, VIA};
 
 use crate::transport::headers::{CDN_LOOP, members};
 
-/// How often a request may pass one node. A loop whose target makes two requests for each that it
-/// receives ends after 2^5 of them.
+/// How often a request may pass one node. If a looping target makes two requests for each request
+/// that it receives, the loop ends after 2^5 requests.
 const MAX_PASSES: usize = 5;
 /// How many proxies a request may pass in all, which ends a loop through many nodes.
 const MAX_HOPS: usize = 16;
 
-/// Whether a request has passed the node with the name `own`, or proxies in general, too often.
-/// Each field is counted separately, because a proxy in the loop may drop one of them.
+/// Whether a request has passed this node (named `own`) too often, or has passed too many proxies.
+/// Via and CDN-Loop are counted separately, because a proxy in the loop may drop one of them.
 pub(crate) fn is_loop(headers: &HeaderMap, own: &[u8]) -> bool {
-    // A member of CDN-Loop is an id with parameters, one of Via a protocol followed by a name.
+    // A CDN-Loop entry is an id with parameters. A Via entry is a protocol followed by a name.
     let cdn_loop = members(headers, &CDN_LOOP).filter_map(|hop| hop.split(|b| *b == b';').next());
     let via = members(headers, &VIA)
         .filter_map(|hop| hop.split(u8::is_ascii_whitespace).filter(|it| !it.is_empty()).nth(1));

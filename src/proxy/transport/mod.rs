@@ -1,4 +1,4 @@
-//! Shared by the other folders of the traffic path: bodies, headers, timers and frames.
+//! The bodies, headers, timers and frames that the other folders of the request path share.
 
 pub(crate) mod activity;
 pub(crate) mod body;

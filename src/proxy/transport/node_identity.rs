@@ -1,5 +1,5 @@
-//! How nodes know each other on the connections over which they relay requests. What their certificates
-//! say, and which count, is known above this layer.
+//! Authentication between nodes on the connections over which they relay requests. A higher layer
+//! interprets the certificates and decides which are valid.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,19 +7,22 @@ use std::time::Duration;
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
 
-/// The certificate of this node, and a judge of those of others.
+/// Provides this node's certificate, and verifies the certificates of other nodes.
 pub trait NodeIdentity: Send + Sync {
-    /// For connections to relays. Shows the certificate of this node. It is the same `Arc` until that
-    /// certificate is renewed.
+    /// Returns the TLS configuration for connections to relays, which presents this node's
+    /// certificate. The `Arc` stays the same until the certificate is renewed.
     fn client(&self) -> Arc<ClientConfig>;
 
-    /// For those that this node accepts; none while it has no certificate.
+    /// Returns the TLS configuration for connections from other nodes, or `None` while this node
+    /// has no certificate.
     fn server(&self) -> Option<Arc<ServerConfig>>;
 
-    /// False while this node is provisional. It writes no shared memory, so each request may ask.
+    /// Whether this node has a certificate, which a provisional node lacks. The check writes no
+    /// shared memory, so every request may call it.
     fn has_certificate(&self) -> bool;
 
-    /// The node that presented these certificates; none where they do not count.
+    /// Identifies the node that presented `chain`. Returns `None` if the certificates are not
+    /// valid.
     fn peer(&self, chain: &[CertificateDer<'_>]) -> Option<NodePeer>;
 }
 
@@ -27,13 +30,14 @@ pub trait NodeIdentity: Send + Sync {
 pub struct NodePeer {
     pub name: String,
     pub region: String,
-    /// Whether its certificate still counts: it may be revoked while the connection is open.
+    /// Returns whether the peer's certificate is still valid. It may be revoked while the
+    /// connection is open.
     pub counts: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl NodePeer {
-    /// Returns once its certificate was revoked. Its connection has to end then, with all requests
-    /// and tunnels that it carries.
+    /// Waits until the peer's certificate is revoked. The caller must then close the connection,
+    /// with all its requests and tunnels.
     pub(crate) async fn revoked(&self) {
         while (self.counts)() {
             tokio::time::sleep(CERTIFICATE_CHECK_INTERVAL).await;
@@ -43,8 +47,8 @@ impl NodePeer {
 
 /// The certificate that this node had when it began a handshake.
 ///
-/// After a renewal the connection gets no new requests. Otherwise a busy one would stay open until
-/// `keys retire` invalidates its certificates, and its requests would fail then.
+/// After a renewal the connection gets no new requests. Otherwise a busy connection would stay open
+/// until `keys retire` invalidates its certificates, which would fail its requests.
 #[derive(Clone)]
 pub(crate) struct OwnCertificate {
     identity: Arc<dyn NodeIdentity>,
@@ -56,12 +60,11 @@ impl OwnCertificate {
         OwnCertificate { identity: identity.clone(), shown: identity.client() }
     }
 
-    /// Whether this node has another certificate by now.
     pub(crate) fn is_renewed(&self) -> bool {
         !Arc::ptr_eq(&self.shown, &self.identity.client())
     }
 
-    /// Returns once this node has another certificate.
+    /// Waits until this node's certificate is renewed.
     pub(crate) async fn renewed(&self) {
         while !self.is_renewed() {
             tokio::time::sleep(CERTIFICATE_CHECK_INTERVAL).await;
@@ -72,22 +75,26 @@ impl OwnCertificate {
 /// How often an open connection between nodes looks for a revocation or a renewal.
 const CERTIFICATE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The protocol of requests between nodes, as ALPN names it: HTTP/2, many requests at once.
+/// The ALPN name for requests between nodes over HTTP/2.
 pub(crate) const RELAY_ALPN: &[u8] = b"tradewind-relay";
-/// The same in HTTP/1.1, for a connection that becomes a tunnel or belongs to one client.
+/// The ALPN name for requests between nodes over HTTP/1.1. It is used for connections that become a
+/// tunnel or belong to one client.
 pub(crate) const RELAY_HTTP1_ALPN: &[u8] = b"tradewind-relay-http1";
 /// The protocol of probes: the relay answers each byte with `PROBE_SERVING` or `PROBE_DRAINING`.
 pub(crate) const RELAY_PROBE_ALPN: &[u8] = b"tradewind-relay-probe";
-/// The same with padding: a probe is a length in two bytes and so many bytes, which follow the answer.
+/// The protocol of padded probes. A probe is a two-byte length followed by that much padding, which
+/// the relay echoes after its answer.
 pub(crate) const RELAY_PADDED_PROBE_ALPN: &[u8] = b"tradewind-relay-padded-probe";
 /// The answer to a probe from a relay that is in service.
 pub(crate) const PROBE_SERVING: u8 = b's';
 /// The answer to a probe from a relay that is taken out of service.
 pub(crate) const PROBE_DRAINING: u8 = b'd';
-/// The protocol of a detour. The node sends `TUNNEL_FOR_PROBES` or `TUNNEL_FOR_REQUESTS`, and the name
-/// of a region after its length in one byte. The relay connects to a relay of that region, answers
-/// `TUNNEL_OPEN`, and carries bytes from then on. It answers `TUNNEL_FULL` at its limit, and refuses
-/// for other reasons by closing the connection.
+/// The protocol of a detour.
+///
+/// The node sends `TUNNEL_FOR_PROBES` or `TUNNEL_FOR_REQUESTS`, a length byte and the name of a
+/// region. The relay connects to a relay of that region, answers `TUNNEL_OPEN`, and carries bytes
+/// from then on. At its limit the relay answers `TUNNEL_FULL`. For any other refusal it closes the
+/// connection.
 pub(crate) const RELAY_TUNNEL_ALPN: &[u8] = b"tradewind-relay-tunnel";
 pub(crate) const TUNNEL_FOR_PROBES: u8 = b'p';
 pub(crate) const TUNNEL_FOR_REQUESTS: u8 = b'r';
@@ -97,14 +104,14 @@ pub(crate) const TUNNEL_FULL: u8 = b'f';
 pub(crate) const RELAY_PROTOCOLS: [&[u8]; 5] =
     [RELAY_TUNNEL_ALPN, RELAY_PADDED_PROBE_ALPN, RELAY_PROBE_ALPN, RELAY_ALPN, RELAY_HTTP1_ALPN];
 
-/// The settings for a connection to a relay.
+/// Returns the TLS configuration for a connection to a relay, offering `protocols` by ALPN.
 pub(crate) fn client_config(identity: &dyn NodeIdentity, protocols: &[&[u8]]) -> ClientConfig {
     let mut config = ClientConfig::clone(&identity.client());
     config.alpn_protocols = protocols.iter().map(|alpn| alpn.to_vec()).collect();
     config
 }
 
-/// The settings for a connection of another node.
+/// Returns the TLS configuration for a connection from another node, with all relay protocols.
 pub(crate) fn server_config(identity: &dyn NodeIdentity) -> Option<Arc<ServerConfig>> {
     let mut config = ServerConfig::clone(&*identity.server()?);
     config.alpn_protocols = RELAY_PROTOCOLS.map(<[u8]>::to_vec).into();

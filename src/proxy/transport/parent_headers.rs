@@ -1,35 +1,38 @@
-//! The fields that a node and its parent add to those of `relay_headers`, which also keeps them away
-//! from clients and targets.
+//! The header fields that a node exchanges with its cache parent. Like the fields in
+//! `relay_headers`, they never reach clients or targets.
 
 use http::header::{HeaderMap, HeaderName, HeaderValue};
 
-/// In a request, what the parent needs to use its cache. In a response, a `ParentResult`.
+/// In a request, this field carries the data that the parent needs to use its cache. In a response,
+/// it carries a `ParentResult`.
 pub(crate) const CACHE: HeaderName = HeaderName::from_static("tradewind-cache");
 /// The purges that the parent must have applied.
 pub(crate) const PURGED: HeaderName = HeaderName::from_static("tradewind-purged");
-/// Marks a request for the parent's round trip to a target. In the response, that time in microseconds.
+/// Asks a parent for its round trip to a target. In the response, the field carries that time in
+/// microseconds.
 pub(crate) const DISTANCE: HeaderName = HeaderName::from_static("tradewind-distance");
 
 /// Where the response of a parent comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ParentResult {
-    /// From its cache, or from the fetch for another request.
+    /// The response comes from the parent's cache, or from a fetch for another request.
     Hit,
-    /// The target has sent or confirmed it for this request.
+    /// The target has sent or revalidated the response for this request.
     Miss,
-    /// From its cache, although it is stale: the target has failed.
+    /// The parent has served a stale response because the target has failed.
     Stale,
 }
 
 impl ParentResult {
-    /// The result and the target whose response it is; `None` if the field is missing or unknown.
+    /// Parses the `tradewind-cache` field into the result and the target that sent the response.
+    /// Returns `None` if the field is missing or the result is unknown.
     pub(crate) fn of(headers: &HeaderMap) -> Option<(ParentResult, &str)> {
         let (word, target) = headers.get(CACHE)?.to_str().ok()?.split_once(' ')?;
         let all = [ParentResult::Hit, ParentResult::Miss, ParentResult::Stale];
         Some((all.into_iter().find(|result| result.as_str() == word)?, target))
     }
 
-    /// The value of the field for a response of this target.
+    /// Formats the `tradewind-cache` field for a response from `target`.
     pub(crate) fn value(self, target: &str) -> Option<HeaderValue> {
         HeaderValue::try_from(format!("{} {target}", self.as_str()).into_bytes()).ok()
     }

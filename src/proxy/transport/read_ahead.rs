@@ -15,14 +15,15 @@ use http_body::Body;
 use crate::transport::body::{BodyError, RequestBody};
 use crate::transport::replay::Replay;
 
-/// Whether reading ahead helps for a body that is received over this version of HTTP. Over HTTP/2
-/// h2 already has the received bytes.
+/// Whether reading ahead helps, which it does for an HTTP/1 body that may be short. Over HTTP/2, h2
+/// already holds the received bytes.
 pub(crate) fn is_useful(body: &RequestBody, version: Version) -> bool {
     let may_be_short = body.size_hint().lower() <= BYTES_MAX as u64;
     version < Version::HTTP_2 && may_be_short && !body.is_end_stream()
 }
 
-/// The same body with its received part in front; `None` where it failed.
+/// Reads the frames that have already arrived, and returns a body that yields them first. Returns
+/// `None` if the body has failed.
 pub(crate) async fn read(mut body: RequestBody) -> Option<RequestBody> {
     let mut read = Replay::of(&body);
     for _ in 0..TURNS {
@@ -32,6 +33,7 @@ pub(crate) async fn read(mut body: RequestBody) -> Option<RequestBody> {
             Poll::Ready(frame) => frame,
             Poll::Pending => break,
         };
+
         let has_room = read.keep(&frame);
         if body.is_end_stream() {
             read.keep::<BodyError>(&None);
@@ -40,6 +42,7 @@ pub(crate) async fn read(mut body: RequestBody) -> Option<RequestBody> {
             break;
         }
     }
+
     Some(if read.is_empty() && !read.is_complete() { body } else { body.repeated(read) })
 }
 
@@ -56,7 +59,8 @@ async fn next_turn() {
     .await;
 }
 
-/// Bytes to read ahead: the payload of one frame (RFC 9113, section 4.2).
+/// The largest announced length that is read ahead. It is the payload of one HTTP/2 frame (RFC
+/// 9113, section 4.2).
 const BYTES_MAX: usize = 16 << 10;
-/// Turns to take: one for each chunk, and one for the end of the body.
+/// How often reading ahead may yield. Each chunk takes one turn, and so does the end of the body.
 const TURNS: usize = 8;

@@ -18,21 +18,21 @@ use crate::transport::lent::Lent;
 /// A request body on its way from a client of HTTP/2.
 pub(crate) struct ReceivedStream {
     stream: Lent<StreamReceiver>,
-    /// What is left of the announced length.
+    /// The bytes that are still expected according to Content-Length.
     left: Option<u64>,
-    /// Whether only trailers may follow.
+    /// Whether more data may follow. Once this is false, only trailers can.
     has_data: bool,
     /// Whether the client waits for `100 Continue`.
     is_expected: bool,
     pub(crate) interim: Rc<Interim>,
 }
 
-/// Interim responses that the client has not got yet (RFC 9110, section 15.2).
+/// The queue of interim responses that have yet to be sent to the client (RFC 9110, section 15.2).
 #[derive(Default)]
 pub(crate) struct Interim(RefCell<VecDeque<Response<()>>>);
 
 impl Interim {
-    /// Sends a response as soon as the task of the stream runs.
+    /// Queues an interim response, which the stream's task sends when it next runs.
     pub(crate) fn send(&self, status: StatusCode, fields: HeaderMap) {
         let mut response = Response::new(());
         *response.status_mut() = status;
@@ -40,7 +40,8 @@ impl Interim {
         self.0.borrow_mut().push_back(response);
     }
 
-    /// Takes over the responses to an attempt that may still lose, and so must not set cookies.
+    /// Moves the interim responses of a hedged attempt into this queue. Removes Set-Cookie, because
+    /// another attempt may still win.
     pub(crate) fn take_from(&self, attempt: &Interim) {
         for mut response in attempt.0.take() {
             response.headers_mut().remove(SET_COOKIE);
@@ -48,7 +49,6 @@ impl Interim {
         }
     }
 
-    /// Whether there is none to send.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.borrow().is_empty()
     }
@@ -58,14 +58,12 @@ impl Interim {
         self.0.borrow_mut().retain(|response| response.status() != StatusCode::CONTINUE);
     }
 
-    /// The next one to send.
     pub(crate) fn take(&self) -> Option<Response<()>> {
         self.0.borrow_mut().pop_front()
     }
 }
 
 impl ReceivedStream {
-    /// The body of a request with this head.
     pub(crate) fn new(
         stream: Lent<StreamReceiver>,
         head: &HeaderMap,
@@ -76,7 +74,7 @@ impl ReceivedStream {
         ReceivedStream { stream, left, has_data: true, is_expected, interim }
     }
 
-    /// The next frame. Only END_STREAM says that the body is complete (RFC 9113, section 8.1).
+    /// Returns the next frame. The body is complete only after END_STREAM (RFC 9113, section 8.1).
     pub(super) fn poll_frame(
         &mut self,
         cx: &mut Context<'_>,
@@ -84,6 +82,7 @@ impl ReceivedStream {
         if std::mem::take(&mut self.is_expected) {
             self.interim.send(StatusCode::CONTINUE, HeaderMap::new());
         }
+
         if self.has_data {
             match ready!(self.stream.poll_data(cx)) {
                 Some(Ok(data)) => {
@@ -94,6 +93,7 @@ impl ReceivedStream {
                 None => self.has_data = false,
             }
         }
+
         match ready!(self.stream.poll_trailers(cx)) {
             Ok(Some(trailers)) if headers::have_surrounding_whitespace(&trailers) => {
                 Poll::Ready(Some(Err(ExchangeError::Message)))
@@ -104,7 +104,7 @@ impl ReceivedStream {
     }
 
     pub(super) fn is_end_stream(&self) -> bool {
-        // Asking h2 takes a lock.
+        // The length is checked first, because asking h2 takes a lock.
         self.left.is_none_or(|left| left == 0) && self.stream.is_end_stream()
     }
 

@@ -1,7 +1,7 @@
 //! The fields that nodes add to requests and responses which they relay to each other.
 //!
-//! Neither clients nor targets see them, and none of them counts that a client or a target has sent:
-//! `headers` drops those of clients, and a relay those of targets.
+//! Clients and targets neither see these fields nor can set them. `headers` drops them from a
+//! client's request, and a relay drops them from a target's response.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -12,57 +12,63 @@ use tradewind_rules::filters::header_removal::remove_matching;
 use crate::transport::failure::Failure;
 use crate::transport::headers::{Fields, TRACEPARENT, is_hop_by_hop};
 
-/// The target, as `TargetAddress` shows it.
+/// The target's address, as `TargetAddress` formats it.
 pub(crate) const TARGET: HeaderName = HeaderName::from_static("tradewind-target");
 /// The rule that names the target.
 pub(crate) const RULE: HeaderName = HeaderName::from_static("tradewind-rule");
-/// Milliseconds for the head of the response, and for the whole response if they are limited.
+/// The timeout for the response head in milliseconds, followed by the total timeout if there is
+/// one.
 pub(crate) const DEADLINE: HeaderName = HeaderName::from_static("tradewind-deadline");
-/// The digest of the rule's settings for the target, in hexadecimal. It selects among versions.
+/// The hexadecimal digest of the rule's settings for the target. The relay uses it to select the
+/// version of the rule.
 pub(crate) const SETTINGS: HeaderName = HeaderName::from_static("tradewind-settings");
-/// `1` if the relay may send the request again after a kept connection to the target has broken.
+/// Has the value `1` if the relay may retry the request after a reused connection to the target has
+/// broken.
 pub(crate) const REPEATABLE: HeaderName = HeaderName::from_static("tradewind-repeatable");
-/// In a request, the tag of the replica that the sticky cookie names. In a response, that of its sender.
+/// A replica's tag. A request names the replica from the sticky cookie, and a response names the
+/// replica that answered.
 pub(crate) const REPLICA: HeaderName = HeaderName::from_static("tradewind-replica");
 /// The key by which the `hash` policy chooses among the replicas of the target.
 pub(crate) const KEY: HeaderName = HeaderName::from_static("tradewind-key");
 /// Marks a request for the relay's health report, and the response that carries the report.
 pub(crate) const HEALTH: HeaderName = HeaderName::from_static("tradewind-health");
-/// In a write, when the relay shall drop it (`exchange::expiry`). In the response, that the relay does so.
+/// The time after which the relay must drop a write request (see `exchange::expiry`). In a
+/// response, the field confirms that the relay supports expiry.
 pub(crate) const EXPIRY: HeaderName = HeaderName::from_static("tradewind-expiry");
-/// The question of a request that only asks the relay to test the target.
+/// Marks a request that only asks the relay to test the target. The value names the test.
 pub(crate) const TEST: HeaderName = HeaderName::from_static("tradewind-test");
-/// Makes such a request and its response large.
+/// Pads a test request and its response to make them large.
 pub(crate) const PADDING: HeaderName = HeaderName::from_static("tradewind-padding");
-/// Why there is no response of the target.
+/// Carries a `RelayFailure` if the relay has no response from the target.
 pub(crate) const FAILURE: HeaderName = HeaderName::from_static("tradewind-failure");
 /// Milliseconds for which the relay waited for the target.
 pub(crate) const WAITED: HeaderName = HeaderName::from_static("tradewind-waited");
 
-/// Why there is no response of the target.
+/// Why a relay has no response from the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RelayFailure {
-    /// This relay does not pass the request on. Another one may.
+    /// This relay does not forward the request, but another relay might.
     Relay,
-    /// The write has arrived after its expiry.
+    /// The write request has arrived after its expiry.
     Expired,
-    /// The target failed; `unsent`: without having processed the request.
+    /// The target failed. `unsent` is true if it has not processed the request.
     Target { failure: Failure, unsent: bool },
 }
 
 impl RelayFailure {
-    /// What a relay says in its response.
+    /// Parses the failure that a relay reports in its response, if any.
     pub(crate) fn of(headers: &HeaderMap) -> Option<RelayFailure> {
         let said = headers.get(FAILURE)?.to_str().unwrap_or_default();
         if said == EXPIRED {
             return Some(RelayFailure::Expired);
         }
+
         let (cause, unsent) = match said.strip_suffix(UNSENT) {
             Some(cause) => (cause, true),
             None => (said, false),
         };
         let failure = OF_TARGETS.into_iter().find(|failure| failure.cause() == cause);
-        // What a later release says is no reason to blame the target.
+        // An unknown cause may come from a later release, and is not blamed on the target.
         Some(
             failure.map_or(RelayFailure::Relay, |failure| RelayFailure::Target { failure, unsent }),
         )
@@ -76,30 +82,32 @@ impl RelayFailure {
                 "relay"
             });
         };
+
         let text = format!("{}{}", failure.cause(), if unsent { UNSENT } else { "" });
         HeaderValue::try_from(text).unwrap_or(HeaderValue::from_static("relay"))
     }
 }
 
-/// How much later than this node a relay may receive a change without failed requests.
+/// How long a relay's rules may lag behind this node's rules without causing failed requests.
 pub(crate) const PROPAGATION_TIME: Duration = Duration::from_secs(3);
 
-/// The value of a field that is a decimal number.
+/// Parses the field `name` as a decimal number.
 pub(crate) fn number<T: FromStr>(headers: &HeaderMap, name: &HeaderName) -> Option<T> {
     headers.get(name)?.to_str().ok()?.parse().ok()
 }
 
-/// Removes all fields of this kind.
+/// Removes all `tradewind-*` fields.
 pub(crate) fn remove_all(headers: &mut HeaderMap) {
     remove_matching(headers, |name| is_between_nodes(name.as_str()));
 }
 
-/// Whether only nodes may send a field of this name, in lower case.
+/// Whether only nodes may send this field. `name` must be in lower case.
 pub(crate) fn is_between_nodes(name: &str) -> bool {
     name.starts_with("tradewind-")
 }
 
-/// Writes the fields for a target that another node has made ready for it.
+/// Writes the header fields of a relayed request for the target. The sending node has already
+/// prepared them.
 pub(crate) fn pass_on(
     received: &HeaderMap,
     host: Option<&HeaderValue>,
@@ -109,6 +117,7 @@ pub(crate) fn pass_on(
     if let Some(host) = host {
         out.add(&HOST, host);
     }
+
     for (name, value) in received {
         let is_framing = *name == HOST || *name == CONTENT_LENGTH || is_hop_by_hop(name);
         let is_replaced = traceparent.is_some() && *name == TRACEPARENT;
@@ -116,16 +125,17 @@ pub(crate) fn pass_on(
             out.add(name, value);
         }
     }
+
     if let Some(context) = traceparent {
         out.add(&TRACEPARENT, context);
     }
 }
 
-/// Follows a cause where the target has not processed the request.
+/// The suffix of a cause if the target has not processed the request.
 const UNSENT: &str = ";unsent";
 const EXPIRED: &str = "expired";
 
-/// How a target can fail, each with a cause of its own.
+/// The target failures that a relay can report. Each has a distinct `cause`.
 const OF_TARGETS: [Failure; 13] = [
     Failure::NoTarget,
     Failure::NameUnknown,

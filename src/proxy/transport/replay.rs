@@ -17,18 +17,18 @@ pub(crate) struct Replay {
     pieces: VecDeque<Bytes>,
     bytes: usize,
     trailers: Option<HeaderMap>,
-    /// Whether the body ends here.
+    /// Whether the replay includes the end of the body.
     whole: bool,
     /// Whether the length of the body was announced.
     measured: bool,
-    /// Bytes to keep.
+    /// The maximum number of bytes to keep.
     most: usize,
-    /// Their part of the memory for buffered bodies.
+    /// The reservation for the kept bytes in the memory budget for buffered bodies.
     _held: Option<Arc<Held>>,
 }
 
 impl Replay {
-    /// Keeps a body of which nothing was sent yet.
+    /// Creates an empty replay for a body of which nothing was sent yet.
     pub(crate) fn of(body: &impl Body) -> Replay {
         Replay {
             pieces: VecDeque::new(),
@@ -41,17 +41,18 @@ impl Replay {
         }
     }
 
-    /// Keeps up to `most` bytes of such a body.
+    /// Creates an empty replay that keeps up to `most` bytes of `body`.
     pub(crate) fn up_to(body: &impl Body, most: usize) -> Replay {
         Replay { most, ..Replay::of(body) }
     }
 
-    /// The same with the memory that is held for it.
+    /// Attaches a memory reservation, which is released with the last clone of the replay.
     pub(crate) fn holding(self, held: Held) -> Replay {
         Replay { _held: Some(Arc::new(held)), ..self }
     }
 
-    /// Adds the next frame; false where the size exceeds the limit, or the body failed.
+    /// Adds the next frame. Returns false if the replay now exceeds its limits, or the body has
+    /// failed.
     pub(crate) fn keep<E>(&mut self, frame: &Option<Result<Frame<Bytes>, E>>) -> bool {
         match frame {
             None => self.whole = true,
@@ -65,6 +66,7 @@ impl Replay {
                 _ => {}
             },
         }
+
         self.bytes <= self.most && self.pieces.len() <= PIECES_MAX + self.most / PIECE_MIN
     }
 
@@ -87,7 +89,6 @@ impl Replay {
         }
     }
 
-    /// Whether nothing is left to be sent again.
     pub(crate) fn is_empty(&self) -> bool {
         self.pieces.is_empty() && self.trailers.is_none()
     }
@@ -97,22 +98,25 @@ impl Replay {
         self.whole
     }
 
-    /// Bytes to be sent again; `None` where the length of the body was not announced and is not known
-    /// either. Trailers need a body without one.
+    /// Returns the number of bytes to send again, or `None` if the body has to be sent without a
+    /// length.
+    ///
+    /// A body has a length if one was announced, or if the body is complete and has no trailers.
     pub(crate) fn measured(&self) -> Option<u64> {
         let is_known = self.whole && self.trailers.is_none();
         (self.measured || is_known).then_some(self.bytes as u64)
     }
 }
 
-/// Bytes to keep of a body: as many as may wait in h2 for a target that reads nothing.
+/// The default size limit of a replay. It equals the amount that h2 may buffer for a target that
+/// reads nothing.
 pub(crate) const BYTES_MAX: usize = 64 << 10;
-/// What each piece of a body takes besides its bytes.
+/// The memory that each kept piece takes in addition to its data.
 pub(crate) const PIECE_OVERHEAD: usize = 128;
 
-/// Pieces to keep; each has a memory overhead.
+/// The base limit for the number of kept pieces, each of which has a memory overhead.
 const PIECES_MAX: usize = 1 << 10;
-/// One more for so many bytes of a larger body.
+/// A replay may keep one extra piece for every `PIECE_MIN` bytes of its size limit.
 const PIECE_MIN: usize = 1 << 10;
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! A timer that the requests of a connection reuse.
 //!
-//! Setting and cancelling a timer costs more than all else about a deadline that is seldom reached.
-//! So a timer that elapses before the new deadline is left as it is, and set anew when it elapses.
-//! At worst an idle connection is woken once without need.
+//! For a deadline that is rarely reached, the main cost is setting and cancelling the timer. A
+//! timer that will fire before the new deadline is therefore left running, and is reset when it
+//! fires. At worst, an idle connection is woken once without need.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -12,8 +12,8 @@ use std::task::{Context, Poll, Waker, ready};
 use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// A timer of a task that is mostly woken by something else. `Sleep` registers the task whenever it
-/// is polled, this one only once.
+/// A timer for a task that is mostly woken by other events. It registers the task's waker only
+/// once, whereas `Sleep` does so at every poll.
 pub(crate) struct Timer {
     sleep: Pin<Box<Sleep>>,
     registered: Option<Waker>,
@@ -23,7 +23,7 @@ pub(crate) struct Timer {
 #[derive(Default)]
 pub(crate) struct TimerSlot(RefCell<Option<Timer>>);
 
-/// The timer while a request uses it.
+/// A timer that a request has taken from its `TimerSlot`, to which it returns on drop.
 pub(crate) struct ReusedTimer<'d> {
     slot: &'d TimerSlot,
     timer: Option<Timer>,
@@ -34,7 +34,6 @@ impl Timer {
         Timer { sleep: Box::pin(sleep_until(until)), registered: None }
     }
 
-    /// Sets another deadline.
     pub(crate) fn reset(&mut self, until: Instant) {
         self.registered = None;
         self.sleep.as_mut().reset(until);
@@ -47,7 +46,8 @@ impl Timer {
             && !self.sleep.is_elapsed()
     }
 
-    /// Ready once the deadline has passed, which may have moved since the timer was set.
+    /// Returns `Ready` once `deadline()` has passed. The deadline may have been extended since the
+    /// timer was set.
     pub(crate) fn poll_passed(
         &mut self,
         deadline: impl Fn() -> Instant,
@@ -67,7 +67,8 @@ impl Timer {
 impl Future for Timer {
     type Output = ();
 
-    /// Polls outside the cooperative budget of the task: a busy task would never see its deadlines.
+    /// Polls outside the task's cooperative budget, because a busy task would otherwise never see
+    /// its deadlines.
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         if self.will_wake(cx) {
             return Poll::Pending;
@@ -78,19 +79,18 @@ impl Future for Timer {
 }
 
 impl TimerSlot {
-    /// Takes the timer; it is a new one while another request has it.
+    /// Takes the timer from the slot. If another request has it, a new timer is created on first
+    /// use.
     pub(crate) fn take(&self) -> ReusedTimer<'_> {
         ReusedTimer { slot: self, timer: self.0.take() }
     }
 
-    /// Drops the timer, and its memory.
     pub(crate) fn clear(&self) {
         self.0.take();
     }
 }
 
 impl ReusedTimer<'_> {
-    /// Ready at the deadline.
     pub(crate) fn poll(&mut self, until: Instant, cx: &mut Context<'_>) -> Poll<()> {
         let timer = self.timer.get_or_insert_with(|| Timer::new(until));
         if timer.sleep.deadline() > until {

@@ -14,20 +14,21 @@ use super::cuts::{self, Cut};
 use super::reused_timer::Timer;
 use super::stalls::{self, Listed, Stalls};
 
-/// One wait. Drop it when the client has read something.
+/// A period in which a response waits for its client. Drop it when the client has read something.
 pub(crate) struct Stall {
     timer: Timer,
-    /// None if the requests of many clients wait, so that a lack of memory does not end it.
+    /// The entry through which a lack of memory ends the stall. `None` for a connection that many
+    /// clients share, which is exempt.
     listed: Option<Listed>,
     since: Instant,
 }
 
 thread_local! {
-    /// The pause that is allowed whatever a rule says.
+    /// The pause that every client is allowed, even if its rule allows less.
     static MIN_PAUSE: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
-/// Sets the stalls of its node and the shortest allowed pause for this thread.
+/// Connects this thread to the node's `stalls`, and sets the pause that is always allowed.
 pub(crate) fn configure(stalls: Arc<Stalls>, min_pause: Duration) {
     stalls::list_in(stalls);
     MIN_PAUSE.set(min_pause);
@@ -40,12 +41,13 @@ impl Stall {
         Box::new(Stall { since, timer: Timer::new(deadline(since, timeouts)), listed })
     }
 
-    /// Ready when the response has to end, with the reason.
+    /// Returns `Ready` with the reason once the response has to end.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>, timeouts: BodyTimeouts) -> Poll<Cut> {
         let cut = loop {
             if self.listed.as_ref().is_some_and(|listed| listed.poll_ended(cx).is_ready()) {
                 break Cut::Memory;
             }
+
             ready!(Pin::new(&mut self.timer).poll(cx));
             // A later response of the connection may allow a longer pause.
             let deadline = deadline(self.since, timeouts);
@@ -54,12 +56,14 @@ impl Stall {
             }
             self.timer.reset(deadline);
         };
+
         cuts::note(cut);
         Poll::Ready(cut)
     }
 }
 
-/// The same for one stream, whose stall begins with the first call.
+/// Polls the stall of an HTTP/2 or HTTP/3 stream, and starts it at the first call. Returns `Ready`
+/// once the response has to end.
 pub(crate) fn poll_stream(
     stall: &mut Option<Box<Stall>>,
     timeouts: BodyTimeouts,

@@ -1,34 +1,41 @@
 //! Decides from memory readings how many responses may stall, so that no request has to be refused.
 //!
-//! Pure: takes readings, does no IO. It needs no estimate of what a response holds. While the memory grows
-//! from `BEGIN` to `FULL`, the number of stalls falls in proportion, so the memory that they hold never
-//! gets there. Only growth counts: the allocator reuses freed memory at once, but readings show it later.
+//! This module does no I/O, and needs no estimate of a response's memory. As memory use grows from
+//! `BEGIN` to `FULL`, the number of allowed stalls falls in proportion, so stalls never raise it to
+//! `FULL`. Only growth lowers the number, because the allocator reuses freed memory at once, while
+//! readings show it as free only later.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Percent of the limit above which stalls end. The cache has begun to shrink before.
+/// The percentage of the memory limit above which stalls are ended. The cache begins to shrink
+/// earlier.
 const BEGIN: u64 = 81;
-/// Percent at which only the minimum is left. Requests are refused above 90.
+/// The percentage of the memory limit at which only the minimum number of stalls is allowed.
+/// Requests are refused above 90.
 const FULL: u64 = 89;
-/// Growth by less than this percentage is noise on a node that rests above `BEGIN`.
+/// The growth, in percent of the memory limit, that is ignored as noise on a node whose memory
+/// stays above `BEGIN`.
 const NOISE: u64 = 2;
-/// One stall is always allowed for so many bytes of the limit, because ordinary downloads stall briefly.
+/// The memory limit divided by this size is the number of stalls that are always allowed. Even
+/// ordinary downloads stall briefly.
 const BYTES_PER_ALLOWED_STALL: u64 = 8 << 20;
-/// More than a stalled response can come to hold on average, with its window and TLS.
+/// An upper bound for the average memory of a stalled response, including its window and TLS
+/// buffers.
 const MAX_STALL_BYTES: u64 = 1 << 20;
-/// A number applies for this long after the last growth, until the readings show what was freed.
+/// How long a limit on stalls stays in force after the memory last grew. By then the readings show
+/// the freed memory.
 const RELEASE_DELAY: Duration = Duration::from_secs(12);
 
-/// The decision so far.
+/// Derives the number of allowed stalls from successive memory readings.
 #[derive(Debug)]
 pub(super) struct StallLimit {
     /// The memory limit, in bytes.
     limit: u64,
-    /// The reading above which more stalls end.
+    /// The memory use above which more stalls are ended.
     threshold: u64,
-    /// How many may stall, and when that was decided.
+    /// How many responses may stall, and when that was decided.
     allowed: Option<(u64, Instant)>,
 }
 
@@ -37,7 +44,8 @@ impl StallLimit {
         StallLimit { limit, threshold: limit / 100 * BEGIN, allowed: None }
     }
 
-    /// Takes a reading of `used` bytes while so many responses are `stalled`. Returns how many may stall.
+    /// Records that `used` bytes are in use while `stalled` responses are stalled. Returns how many
+    /// responses may stall.
     pub(super) fn update(&mut self, used: u64, stalled: u64, now: Instant) -> u64 {
         if used <= self.share(BEGIN) {
             *self = StallLimit::new(self.limit);
@@ -49,11 +57,13 @@ impl StallLimit {
         } else if self.allowed.take_if(|(_, at)| now - *at > RELEASE_DELAY).is_some() {
             self.threshold = used + self.share(NOISE);
         }
+
         let minimum = self.limit / BYTES_PER_ALLOWED_STALL;
         self.allowed.map_or(u64::MAX, |(allowed, _)| allowed.max(minimum))
     }
 
-    /// How many responses can stall at this reading before the next one is needed.
+    /// Returns how many responses can stall, with `used` bytes in use, before the memory has to be
+    /// measured again.
     pub(super) fn harmless(&self, used: u64) -> u64 {
         self.threshold.saturating_sub(used) / MAX_STALL_BYTES
     }

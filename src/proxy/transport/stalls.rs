@@ -1,8 +1,9 @@
-//! The stalled responses and uploads of a node, and which of them end when its memory is short.
+//! Tracks the stalled responses and uploads of a node, and ends some of them when memory is short.
 //!
-//! A burst of stalls fills the memory within milliseconds. So while there are many, the traffic threads read
-//! the memory themselves as they receive data, and end the longest stalls beyond what `stall_limit` allows.
-//! A stream that has nothing to send does not stall, and is never ended.
+//! A burst of stalls fills the memory within milliseconds. While there are many stalls, the traffic
+//! threads therefore measure the memory themselves as they receive data. They end the longest
+//! stalls until the number from `stall_limit` is met. A stream that has nothing to send does not
+//! stall, and is never ended.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -17,29 +18,33 @@ use tokio::time::Instant;
 use super::stall_limit::StallLimit;
 use crate::sharded::Sharded;
 
-/// After a hand-over, two processes share the limit. Above this part of it, the old one ends paused responses.
+/// After a hand-over, the old process ends paused responses if it uses more than a quarter of the
+/// memory limit, which both processes share.
 const HANDED_OVER_DIVISOR: u64 = 4;
-/// A slow client that keeps reading stalls its response for less than this.
+/// The stall duration from which a response is considered paused. A slow client that keeps reading
+/// causes shorter stalls.
 const PAUSED: Duration = Duration::from_secs(15);
-/// A reading takes some microseconds, and a thread receives at most about a megabyte in this time.
+/// The minimum time between two memory readings. A reading takes some microseconds, and a thread
+/// receives at most about a megabyte per interval.
 const MIN_READING_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The stalled responses of a node.
 #[derive(Debug)]
 pub struct Stalls {
-    /// Each thread has a shard, with its longest stall first. Removing an entry ends its response.
+    /// The stalls, longest first, in one shard per thread. Removing an entry ends its response.
     lists: Sharded<BTreeMap<Key, Waker>>,
     threads: AtomicU8,
-    /// The entries of all shards, and the most that there may be.
+    /// The number of stalls in all shards.
     count: AtomicU64,
+    /// The current limit for `count`.
     allowed: AtomicU64,
-    /// Beyond this count, the traffic threads read the memory.
+    /// The number of stalls above which the traffic threads measure the memory.
     harmless: AtomicU64,
-    /// None without a memory limit.
+    /// Measures the memory. `None` if the node has no memory limit.
     meter: Option<Mutex<Meter>>,
 }
 
-/// The beginning of a stall, and a random number.
+/// The start of a stall, and a random number that makes the key unique.
 type Key = (Instant, u64);
 
 #[derive(Debug)]
@@ -50,7 +55,7 @@ struct Meter {
     limit: StallLimit,
 }
 
-/// The entry of one stall, until it is dropped.
+/// Keeps a stall listed in `Stalls` until it is dropped.
 pub(super) struct Listed {
     stalls: Arc<Stalls>,
     shard: u8,
@@ -58,11 +63,11 @@ pub(super) struct Listed {
 }
 
 thread_local! {
-    /// The stalls of this thread's node, and its shard.
+    /// The node's stalls, and this thread's shard in them.
     static NODE: RefCell<(Arc<Stalls>, u8)> = RefCell::default();
 }
 
-/// Lists the stalls of this thread there.
+/// Assigns this thread a shard of `stalls`, in which it lists its stalls from now on.
 pub(super) fn list_in(stalls: Arc<Stalls>) {
     let shard = stalls.threads.fetch_add(1, Relaxed);
     NODE.set((stalls, shard));
@@ -74,15 +79,17 @@ pub(crate) fn check_memory() {
 }
 
 impl Stalls {
-    /// For a process that may use `limit` bytes, and uses as many as `read` returns.
+    /// Creates the list for a process that may use `limit` bytes. `read` returns its current memory
+    /// use.
     pub fn within(limit: u64, read: fn() -> Option<u64>) -> Stalls {
         let meter = Meter { read, last_read: None, limit: StallLimit::new(limit) };
         Stalls { meter: Some(Mutex::new(meter)), harmless: AtomicU64::new(0), ..Stalls::default() }
     }
 
-    /// Reads the memory, unless that has just been done, and ends the stalls that have no room.
+    /// Measures the memory, unless that has just been done, and ends the longest stalls while there
+    /// are too many.
     pub fn read_memory(&self) {
-        // No thread waits for another one's reading.
+        // With `try_lock`, no thread waits for another thread's reading.
         if let Some(Ok(mut meter)) = self.meter.as_ref().map(Mutex::try_lock)
             && let now = Instant::now()
             && meter.last_read.is_none_or(|last| now - last >= MIN_READING_INTERVAL)
@@ -93,6 +100,7 @@ impl Stalls {
                 self.harmless.store(meter.limit.harmless(used), Relaxed);
             }
         }
+
         while self.count() > self.allowed.load(Relaxed) && self.end_longest(Duration::ZERO) {}
     }
 
@@ -108,7 +116,8 @@ impl Stalls {
         self.count.load(Relaxed)
     }
 
-    /// Ends the longest stall if it has lasted for at least this time; returns whether there was one.
+    /// Ends the longest stall if it has lasted for at least `stalled`. Returns whether there was
+    /// such a stall.
     pub(crate) fn end_longest(&self, stalled: Duration) -> bool {
         let firsts = self.lists.each().map(|list| list.keys().next().copied());
         let longest = firsts.zip(0..).filter_map(|(key, shard)| Some((key?, shard))).min();
@@ -116,6 +125,7 @@ impl Stalls {
         else {
             return false;
         };
+
         if let Some(task) = self.remove(shard, key) {
             task.wake();
         }
@@ -152,13 +162,14 @@ impl Listed {
     pub(super) fn new(since: Instant) -> Listed {
         let (stalls, shard) = NODE.with_borrow(Clone::clone);
         let key = (since, rand::random());
+
         stalls.count.fetch_add(1, Relaxed);
         stalls.lists.lock(shard).insert(key, Waker::noop().clone());
         stalls.check();
         Listed { stalls, shard, key }
     }
 
-    /// Ready once the node needs the memory of the response.
+    /// Returns `Ready` once the node has ended the stall to free its memory.
     pub(super) fn poll_ended(&self, cx: &mut Context<'_>) -> Poll<()> {
         let mut list = self.stalls.lists.lock(self.shard);
         let Some(task) = list.get_mut(&self.key) else { return Poll::Ready(()) };

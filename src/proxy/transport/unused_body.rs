@@ -9,7 +9,7 @@ use http_body::Body;
 use http_body_util::BodyExt;
 use tokio::time::timeout;
 
-/// Reads a short body to its end; returns whether it got there.
+/// Reads and discards a short body. Returns whether its end was reached.
 pub(crate) async fn discard<B: Body + Unpin>(body: &mut B, headers: &HeaderMap) -> bool {
     if body.is_end_stream() {
         return true;
@@ -17,6 +17,7 @@ pub(crate) async fn discard<B: Body + Unpin>(body: &mut B, headers: &HeaderMap) 
     if headers.contains_key(EXPECT) || body.size_hint().lower() > MAX_BYTES {
         return false;
     }
+
     let all = async {
         let mut room = MAX_BYTES;
         while let Some(frame) = body.frame().await {
@@ -28,7 +29,7 @@ pub(crate) async fn discard<B: Body + Unpin>(body: &mut B, headers: &HeaderMap) 
     matches!(timeout(READ_TIMEOUT, all).await, Ok(Some(())))
 }
 
-/// Bytes that are read; more cost more than a new connection.
+/// The largest body that is discarded. Reading more would cost more than a new connection.
 const MAX_BYTES: u64 = 64 << 10;
-/// How long reading them may take: the response waits for it.
+/// How long discarding a body may delay the response.
 const READ_TIMEOUT: Duration = Duration::from_millis(100);

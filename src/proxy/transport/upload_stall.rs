@@ -1,5 +1,6 @@
-//! An upload that waits for its target to read. What its client sends meanwhile piles up in memory, so it
-//! is listed with the stalled responses (`stalls`). Its deadlines are those of its exchange.
+//! An upload that waits for its target to read. The client's data piles up in memory meanwhile, so
+//! the upload is listed with the stalled responses (`stalls`). The deadlines of the exchange apply
+//! to it.
 
 use std::cell::RefCell;
 use std::task::{Context, Poll, ready};
@@ -14,7 +15,8 @@ use super::stalls::Listed;
 pub(crate) struct UploadStall(RefCell<Option<Box<Listed>>>);
 
 impl UploadStall {
-    /// Begins or continues a stall. Ready if the upload has to end, because the node needs its memory.
+    /// Begins or continues a stall. Returns `Ready` if the upload has to end because the node needs
+    /// its memory.
     pub(crate) fn poll(&self, cx: &mut Context<'_>) -> Poll<()> {
         let mut listed = self.0.borrow_mut();
         ready!(listed.get_or_insert_with(|| Box::new(Listed::new(Instant::now()))).poll_ended(cx));
@@ -22,7 +24,7 @@ impl UploadStall {
         Poll::Ready(())
     }
 
-    /// Records that the upload no longer waits. Returns whether it did.
+    /// Ends the stall. Returns whether the upload was stalled.
     pub(crate) fn clear(&self) -> bool {
         self.0.take().is_some()
     }

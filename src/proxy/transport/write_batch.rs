@@ -1,9 +1,9 @@
 //! Lets the requests of a busy thread write one after the other.
 //!
-//! A write runs through much of the kernel's network stack, which displaces the proxy's code from the
-//! processor's caches and branch predictors. A request therefore yields before its first write. The
-//! other requests that are ready then do the same work while its code is still cached, and their
-//! writes follow each other. No request waits for a timer, or for one that is not ready.
+//! A write runs through much of the kernel's network stack, which displaces the proxy's code from
+//! the processor's caches and branch predictors. A request therefore yields before its first write.
+//! The other ready requests then run while the proxy's code is still cached, and their writes
+//! follow each other. No request waits for a timer, or for a request that is not ready.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -12,22 +12,24 @@ use std::task::Poll;
 /// The batch of writes of one traffic thread.
 #[derive(Debug, Default)]
 pub(crate) struct WriteBatch {
-    /// Counts the requests that have yielded or resumed, so that one can tell whether it was alone.
+    /// Counts every yield and resumption, so that a request can detect whether another request ran
+    /// in between.
     turns: Cell<u32>,
-    /// How many requests in a row have yielded in vain.
+    /// How many consecutive requests have yielded without another request joining the batch.
     alone: Cell<u32>,
-    /// How many more requests write at once, because the thread has little to do.
+    /// How many more requests write without yielding, because the thread has little to do.
     skipped: Cell<u32>,
 }
 
 impl WriteBatch {
-    /// Lets the tasks that are ready run first, unless there were none lately. Returns whether it
-    /// has yielded.
+    /// Yields to the tasks that are ready, unless recent requests were alone in their batch.
+    /// Returns whether it has yielded.
     pub(crate) async fn join(&self) -> bool {
         if let Some(skipped) = self.skipped.get().checked_sub(1) {
             self.skipped.set(skipped);
             return false;
         }
+
         let turn = self.next_turn();
         let mut has_yielded = false;
         // `tokio::task::yield_now` would also poll the sockets, which is a system call.
@@ -39,6 +41,7 @@ impl WriteBatch {
             Poll::Pending
         })
         .await;
+
         let was_alone = self.next_turn() == turn.wrapping_add(1);
         self.alone.set(if was_alone { self.alone.get().saturating_add(1) } else { 0 });
         if self.alone.get() >= ALONE_MAX {
@@ -53,9 +56,10 @@ impl WriteBatch {
     }
 }
 
-/// After so many requests in a row that were alone, the thread counts as having little to do.
+/// The number of consecutive requests that were alone in their batch, after which the thread stops
+/// yielding.
 const ALONE_MAX: u32 = 4;
-/// The requests that do not yield then, before one tries again.
+/// The number of requests that skip the yield on a quiet thread before one tries it again.
 const SKIPPED: u32 = 32;
 
 #[cfg(test)]

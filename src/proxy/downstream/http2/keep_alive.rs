@@ -1,6 +1,7 @@
 //! Pings an HTTP/2 client that has been silent, to find out whether it still answers.
 //!
-//! A ping waits behind the responses that the client has yet to read, so it may take as long as they may.
+//! A ping is queued behind the responses that the client has yet to read, so the client gets as
+//! much time for the ping as for those responses.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -14,14 +15,14 @@ use tokio::time::{Instant, Sleep};
 /// The pings of one connection.
 pub(super) struct KeepAlive {
     ping: Option<PingPong>,
-    /// When the ping was sent that has had no answer yet.
+    /// When the unanswered ping was sent.
     pinged: Option<Instant>,
     /// How long the client may be silent before it is pinged.
     interval: Duration,
     /// How long the client may take to answer.
     timeout: Duration,
     timer: Pin<Box<Sleep>>,
-    /// The frames of requests that had been received when the timer ended last.
+    /// The number of request frames that had been received when the timer last fired.
     frames: u64,
 }
 
@@ -31,7 +32,8 @@ impl KeepAlive {
         KeepAlive { ping, pinged: None, interval, timeout, timer, frames: 0 }
     }
 
-    /// Ready once the client does not answer any more. `frames` counts the frames of its requests.
+    /// Returns `Ready` once the client has stopped answering pings. `frames` is the number of
+    /// request frames received so far.
     pub(super) fn poll(
         &mut self,
         cx: &mut Context<'_>,
@@ -39,23 +41,29 @@ impl KeepAlive {
         activity: &Activity,
     ) -> Poll<()> {
         let Some(ping) = &mut self.ping else { return Poll::Pending };
+
         if self.pinged.is_some() && matches!(ping.poll_pong(cx), Poll::Ready(Ok(_))) {
             self.pinged = None;
             self.timer.as_mut().reset(Instant::now() + self.interval);
         }
+
         while self.timer.as_mut().poll(cx).is_ready() {
             if self.pinged.is_some_and(|sent| !activity.may_lag_behind(sent)) {
                 return Poll::Ready(());
             }
+
             let was_silent = std::mem::replace(&mut self.frames, frames) == frames;
             if was_silent && self.pinged.is_none() && ping.send_ping(Ping::opaque()).is_ok() {
                 self.pinged = Some(Instant::now());
-                // The connection, polled next, sends it. The answer wakes this task.
+                // This registers the task for the answer. The ping is sent when the connection is
+                // polled next.
                 let _ = ping.poll_pong(cx);
             }
+
             let next = if self.pinged.is_some() { self.timeout } else { self.interval };
             self.timer.as_mut().reset(Instant::now() + next);
         }
+
         Poll::Pending
     }
 }

@@ -1,8 +1,8 @@
 //! A client's connection that speaks HTTP/2: many requests at once, one task each.
 //!
-//! h2 handles frames and their limits. This module accepts streams, closes a connection without any,
-//! and closes the connection of a client that resets streams too quickly. `stream` serves one stream,
-//! `keep_alive` pings a silent client, and `transport::flow_control` decides how much a client may send ahead.
+//! h2 handles frames and their limits. This module accepts streams, and closes the connection if it
+//! is idle or the client resets streams too quickly. `stream` serves one stream, `keep_alive` pings
+//! a silent client, and `transport::flow_control` decides how much a client may send ahead.
 
 mod keep_alive;
 mod stream;
@@ -39,8 +39,10 @@ use crate::transport::flow_control::streams::{FlowControl, H2_STREAM_WINDOW, con
 use crate::transport::flow_control::wear::REMEMBERED_RESETS;
 use crate::transport::headers::REQUEST_HEAD_BYTES;
 
-/// Serves the streams of a client or another node until it closes the connection, or `drain`
-/// resolves and all streams have ended; where it resolves to false, the connection is closed at once.
+/// Serves the streams of a client or another node until the peer closes the connection.
+///
+/// If `drain` resolves to true, the connection closes after its open streams. If it resolves to
+/// false, the connection closes immediately.
 pub(crate) async fn serve<T>(
     mut stream: ClientStream<T>,
     service: ConnectionService,
@@ -54,11 +56,13 @@ pub(crate) async fn serve<T>(
         bounds.head = bounds.head.max(NODE_IDLE);
         bounds.streams = DEFAULT_STREAMS;
     }
+
     let mut closing = false;
     let flow_control = if is_node { FlowControl::new() } else { FlowControl::of_client() };
     stream.set_shuts_down(true);
     let stream = FrameGuard::new(stream, bounds.head_transfer);
     let transport = Corkable::new(FlowControlled::from_client(stream, flow_control.clone()));
+
     let handshake =
         builder(&service.client, &flow_control, bounds.streams).handshake(transport.clone());
     let mut handshake = pin!(timeout(bounds.head, handshake));
@@ -73,10 +77,12 @@ pub(crate) async fn serve<T>(
             }
         }
     };
+
     if !connection.as_ref().is_ok_and(|it| it.as_ref().err().is_none_or(h2::Error::is_io)) {
         cuts::note_client(Cut::Handshake, service.client.address(), "no HTTP/2 preface");
     }
     let Ok(Ok(mut connection)) = connection else { return };
+
     let streams = Rc::new(Streams::new(&service.client, bounds.streams));
     let keep_alive = KeepAlive::new(connection.ping_pong(), bounds.asked.0, bounds.asked.1);
     let mut serving = Serving {
@@ -91,6 +97,7 @@ pub(crate) async fn serve<T>(
     if closing {
         serving.go_away();
     }
+
     let mut idle = pin!(streams.idle_for(bounds.head));
     let end = loop {
         tokio::select! {
@@ -110,6 +117,7 @@ pub(crate) async fn serve<T>(
             () = idle.as_mut() => break serving.close_idle(CLOSE_TIMEOUT.min(bounds.head)).await,
         }
     };
+
     drop(serving.connection);
     if let (End::Graceful, Some(stream)) = (end, serving.transport.into_inner()) {
         linger_http2(stream, bounds.lingering).await;
@@ -118,7 +126,8 @@ pub(crate) async fn serve<T>(
 
 /// How a connection has ended.
 enum End {
-    /// Without an error. The last responses may still be in the socket's send buffer.
+    /// The connection ended without an error. The last responses may still be in the socket's send
+    /// buffer.
     Graceful,
     /// The connection is broken, or the client misbehaves or does not answer.
     Abrupt,
@@ -141,6 +150,7 @@ fn builder(client: &Client, flow_control: &FlowControl, max_streams: u32) -> Bui
         .max_concurrent_reset_streams(REMEMBERED_RESETS.0)
         .reset_stream_duration(REMEMBERED_RESETS.1)
         .max_send_buffer_size(SEND_BUFFER);
+
     if client.node().is_none() {
         builder.data_frame_budget(SMALL_FRAMES_BUDGET);
     }
@@ -152,18 +162,18 @@ type Transport<T> = Corkable<FrameGuard<ClientStream<T>>>;
 /// A connection after its handshake.
 struct Serving<T> {
     connection: Connection<Transport<T>, Bytes>,
-    /// What `connection` reads and writes.
+    /// A second handle to the byte stream of `connection`.
     transport: Transport<T>,
     service: ConnectionService,
     streams: Rc<Streams>,
     flow_control: Rc<FlowControl>,
     keep_alive: KeepAlive,
-    /// When the client was told to use another connection.
+    /// When the node began to close the connection with a GOAWAY.
     gone_away: Option<Instant>,
 }
 
 impl<T: AsyncRead + AsyncWrite + Unpin + 'static> Serving<T> {
-    /// Closes the connection after its streams.
+    /// Sends a GOAWAY, so that the connection closes after its open streams.
     fn go_away(&mut self) {
         self.connection.graceful_shutdown();
         self.gone_away.get_or_insert_with(Instant::now);
@@ -173,6 +183,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> Serving<T> {
     async fn close_idle(&mut self, timeout: Duration) -> End {
         cuts::note(Cut::KeepAlive);
         self.go_away();
+
         // A client that has read everything confirms the GOAWAY at once.
         let (activity, sent) = (self.service.client.activity.clone(), Instant::now());
         let streams = self.streams.clone();
@@ -183,6 +194,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> Serving<T> {
             }
             streams.idle_for(timeout).await;
         };
+
         tokio::select! {
             end = poll_fn(|cx| self.poll(cx)) => end,
             () = streams.abort.notified() => End::Abrupt,
@@ -191,7 +203,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> Serving<T> {
         }
     }
 
-    /// Drives the connection and begins to serve its streams; ready once it has ended.
+    /// Drives the connection and spawns a task for each new stream. Returns `Ready` once the
+    /// connection has ended.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<End> {
         self.transport.cork();
         let ended = self.poll_streams(cx);
@@ -206,6 +219,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> Serving<T> {
             if self.flow_control.wear.is_worn() {
                 self.go_away();
             }
+
             let ConnectionService { client, pipeline } = &self.service;
             if self
                 .keep_alive
@@ -215,6 +229,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> Serving<T> {
                 cuts::note_client(Cut::Unresponsive, client.address(), "no answer to a PING");
                 return Poll::Ready(End::Abrupt);
             }
+
             let (request, mut respond) = match ready!(self.connection.poll_accept(cx)) {
                 Some(Ok(accepted)) => accepted,
                 Some(Err(error)) => {
@@ -227,8 +242,10 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> Serving<T> {
                 }
                 None => return Poll::Ready(End::Graceful),
             };
+
             let open = OpenStream::new(&self.streams);
-            // h2 accepts streams until the client confirms the GOAWAY, and these rules may be outdated.
+            // h2 accepts streams until the client confirms the GOAWAY. Late streams are refused
+            // after a hand-over, because the rules of this process may be outdated.
             let grace = pipeline.worker.bounds.hand_over_grace.saturating_sub(ACCEPT_GRACE);
             if pipeline.worker.is_handed_over.get()
                 && self.gone_away.is_some_and(|at| at.elapsed() > grace)
@@ -236,6 +253,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> Serving<T> {
                 respond.send_reset(Reason::REFUSED_STREAM);
                 continue;
             }
+
             let serving = stream::serve(&self.service, request, respond, &self.flow_control, open);
             if client.chain().is_some() {
                 tokio::task::spawn_local(
@@ -248,14 +266,17 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> Serving<T> {
     }
 }
 
-/// Streams of a shared connection that may arrive together with their resets, as after a lost packet.
+/// How many streams may already be reset when they are accepted, on a connection from a node or a
+/// trusted proxy. After a lost packet, many streams arrive together with their resets.
 const SHARED_PENDING_RESETS: usize = 65_536;
 /// Bytes of a response that may wait in memory, per stream.
 const SEND_BUFFER: usize = 64 << 10;
-/// Bytes that h2 may spend on the bookkeeping of a client's small DATA frames: half of what the base
-/// windows of all streams hold. Its default follows the connection's window, which is far larger.
+/// The bytes that h2 may spend on tracking a client's small DATA frames. The value is half the sum
+/// of the base windows of all streams. h2's default depends on the connection's window, which is
+/// far larger.
 const SMALL_FRAMES_BUDGET: usize = 16 << 20;
-/// How long a connection of another node may be idle: a new one takes it several round trips.
+/// How long a connection from another node may be idle. Reconnecting costs that node several round
+/// trips.
 const NODE_IDLE: Duration = Duration::from_secs(600);
 /// How long a client without streams may take to close the connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);

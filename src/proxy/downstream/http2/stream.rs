@@ -32,7 +32,7 @@ use crate::transport::lent::Lent;
 use crate::transport::received_stream::{Interim, ReceivedStream};
 use crate::transport::stall;
 
-/// Serves a stream of the connection with this flow control. Dropping the task resets the stream.
+/// Returns the future that serves one stream. Dropping the future resets the stream.
 pub(super) fn serve(
     service: &ConnectionService,
     request: Request<RecvStream>,
@@ -44,6 +44,7 @@ pub(super) fn serve(
     let length = || headers::content_length(&parts.headers);
     let interim = Rc::<Interim>::default();
     let mut upload = None;
+
     // A stream that may become a tunnel has no request body.
     let (body, from_client) = if parts.method == Method::CONNECT {
         (ClientBody::Empty, Some(StreamReceiver::new(stream, flow_control, length)))
@@ -51,7 +52,8 @@ pub(super) fn serve(
         (ClientBody::EmptyStream(interim.clone()), None)
     } else {
         let stream = StreamReceiver::new(stream, flow_control, length);
-        // Another node copes with a stopped stream, and its bytes would cross regions in vain.
+        // The unread upload of another node is not drained. A node copes with a stopped stream, and
+        // the bytes would cross regions in vain.
         let stream = if service.client.node().is_some() {
             Lent::for_good(stream)
         } else {
@@ -62,9 +64,12 @@ pub(super) fn serve(
         let body = ReceivedStream::new(stream, &parts.headers, interim.clone());
         (ClientBody::Http2(body), None)
     };
-    // Another node has to see that a body broke off.
+
+    // A body error becomes gRPC trailers only for clients. Another node has to see that the body
+    // broke off.
     let is_call = grpc::is_call(&parts) && service.client.node().is_none();
     let answer = service.answer(parts, body);
+
     // Boxed, because Tokio copies a task's future several times.
     Box::pin(async move {
         // A request that has arrived together with its reset must not reach a target.
@@ -79,23 +84,27 @@ pub(super) fn serve(
                 if polled.is_ready() {
                     interim.cancel_continue();
                 }
+
                 while let Some(early) = interim.take() {
-                    // The final response does not depend on it.
+                    // The final response is sent even if an interim response fails.
                     let _ = respond.send_informational(early);
                 }
+
                 if let Poll::Ready(response) = polled {
                     return Poll::Ready(response.ok());
                 }
-                // A reset: the client no longer waits.
+                // A reset means that the client no longer waits.
                 respond.poll_reset(cx).map(|_| None)
             })
             .await
         };
         let Some(response) = response else { return };
         open.answered();
+
         let (mut parts, body) = response.into_parts();
         parts.headers.entry(DATE).or_insert_with(date::now);
         let head = Response::from_parts(parts, ());
+
         match (body, from_client) {
             (ProxyBody::Refused, _) => respond.send_reset(Reason::REFUSED_STREAM),
             (ProxyBody::Closed, _) => respond.send_reset(Reason::CANCEL),
@@ -117,7 +126,7 @@ pub(super) fn serve(
     })
 }
 
-/// Sends the head of a response; resets the stream where h2 refuses it.
+/// Sends the head of a response. Resets the stream if h2 refuses the head.
 fn begin(
     respond: &mut SendResponse<Bytes>,
     head: Response<()>,
@@ -130,7 +139,8 @@ fn begin(
     sent.ok()
 }
 
-/// Sends a response; false where it did not come to its end, so that the stream has to be reset.
+/// Sends a response. Returns false if the response is incomplete, so that the stream has to be
+/// reset.
 async fn send(
     respond: &mut SendResponse<Bytes>,
     mut head: Response<()>,
@@ -143,10 +153,12 @@ async fn send(
         let length = || HeaderValue::from(length);
         head.headers_mut().entry(CONTENT_LENGTH).or_insert_with(length);
     }
+
     let Some(mut to) = begin(respond, head, ends) else { return false };
     if ends {
         return true;
     }
+
     loop {
         // A frame that is ready needs no check for a reset, because sending it fails then.
         let frame = poll_fn(|cx| match Pin::new(&mut body).poll_frame(cx) {
@@ -154,6 +166,7 @@ async fn send(
             Poll::Ready(frame) => Poll::Ready(Ok(frame)),
         });
         let Ok(frame) = frame.await else { return false };
+
         let frame = match frame {
             None => return to.send_data(Bytes::new(), true).is_ok(),
             Some(Err(error)) if is_call => Frame::trailers(grpc::trailers_of(&error)),
@@ -163,6 +176,7 @@ async fn send(
             }
             Some(Ok(frame)) => frame,
         };
+
         match frame.into_data() {
             Ok(data) => {
                 let last = body.is_end_stream();
@@ -172,6 +186,7 @@ async fn send(
                 if !data.is_empty() && !has_room(&mut to, body.timeouts(), open).await {
                     return false;
                 }
+
                 let is_sent = to.send_data(data, last).is_ok();
                 if !is_sent || last {
                     return is_sent;
@@ -184,12 +199,14 @@ async fn send(
     }
 }
 
-/// Waits until the client lets more be sent; false once it has read nothing for too long, or the
-/// response is late. Reserves a single byte, so that a stream that waits takes nothing of the window
-/// that it shares with others.
+/// Waits for send capacity. Returns false if the client has read nothing for too long, or the
+/// response has passed its deadline.
+///
+/// Reserves only one byte, so that a waiting stream does not use up the connection's shared window.
 async fn has_room(to: &mut SendStream<Bytes>, timeouts: BodyTimeouts, open: &OpenStream) -> bool {
     to.reserve_capacity(1);
     let mut stalled = None;
+
     poll_fn(|cx| {
         while to.capacity() == 0 {
             match to.poll_capacity(cx) {

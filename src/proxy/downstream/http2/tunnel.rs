@@ -13,8 +13,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use crate::downstream::stall_guard::ClientIo;
 use crate::transport::flow_control::receiver::StreamReceiver;
 
-/// Both directions of a stream. Dropping it before `shutdown` resets the stream, after what was
-/// written.
+/// An HTTP/2 stream as a byte stream. Dropping it before `shutdown` resets the stream after the
+/// data that was already written.
 pub(super) struct StreamIo {
     from: StreamReceiver,
     unread: Bytes,
@@ -42,6 +42,7 @@ impl AsyncRead for StreamIo {
                 None => return Poll::Ready(Ok(())),
             }
         }
+
         let length = self.unread.len().min(buffer.remaining());
         buffer.put_slice(&self.unread[..length]);
         self.unread.advance(length);
@@ -58,6 +59,7 @@ impl AsyncWrite for StreamIo {
         if bytes.is_empty() {
             return Poll::Ready(Ok(0));
         }
+
         let mut to = self.to.borrow_mut();
         to.reserve_capacity(bytes.len());
         while to.capacity() == 0 {
@@ -67,6 +69,7 @@ impl AsyncWrite for StreamIo {
                 None => return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into())),
             }
         }
+
         let length = to.capacity().min(bytes.len());
         let sent = to.send_data(Bytes::copy_from_slice(&bytes[..length]), false);
         Poll::Ready(sent.map(|()| length).map_err(io::Error::other))

@@ -1,4 +1,4 @@
-//! When the unread rest of an upload over HTTP/2 is discarded: before or after the response.
+//! Decides whether the unread rest of an HTTP/2 upload is discarded before or after the response.
 
 use std::time::Duration;
 
@@ -12,20 +12,20 @@ use crate::transport::flow_control::window::BASE_WINDOW;
 use crate::transport::headers;
 use crate::transport::lent::{Lent, Returned};
 
-/// How long an upload is discarded after its response. curl needs only the time to read the status,
-/// and Chromium shows the response when the stream is stopped.
+/// How long the node keeps discarding an upload after the response, before it stops the stream.
+/// curl only needs time to read the status, and Chromium shows the response when the stream is
+/// stopped.
 const STOP_DELAY: Duration = Duration::from_secs(2);
 
 /// The stream of a request with a body.
 pub(super) struct Upload {
     stream: Returned<StreamReceiver>,
-    /// Whether the client is sending more than is sure to fit into the window of its stream.
+    /// Whether the client is sending a body that may not fit into the stream's window.
     exceeds_window: bool,
     lingering: Duration,
 }
 
 impl Upload {
-    /// The upload of a request with this head.
     pub(super) fn new(
         stream: Returned<StreamReceiver>,
         head: &HeaderMap,
@@ -36,7 +36,8 @@ impl Upload {
         Upload { stream, exceeds_window, lingering: bounds.lingering }
     }
 
-    /// None if the whole body has been read, as it usually has when the response begins.
+    /// Returns the upload, or `None` if the whole body has been read. That is the usual case when
+    /// the response begins.
     pub(super) fn unless_read(mut self) -> Option<Upload> {
         match self.stream.try_recv() {
             Ok(stream) if stream.is_end_stream() => None,
@@ -45,10 +46,11 @@ impl Upload {
         }
     }
 
-    /// Sends a response with this status, and discards what no target reads of the upload.
+    /// Sends the response by awaiting `sending`, and discards the part of the upload that no target
+    /// reads.
     pub(super) async fn respond(mut self, status: StatusCode, sending: impl Future<Output = bool>) {
-        // After a success curl 7 goes on sending, but no longer reads the frames that open its
-        // window: it would hang.
+        // After a successful response, curl 7 keeps sending but reads no more window updates. It
+        // would hang, so the upload is discarded first.
         if status.is_success()
             && self.exceeds_window
             && let Ok(stream) = self.stream.try_recv()

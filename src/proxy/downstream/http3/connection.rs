@@ -1,5 +1,5 @@
-//! A client's connection that speaks HTTP/3: accepts its streams, closes it once it is idle, and closes that
-//! of a client that resets streams too quickly.
+//! A client's HTTP/3 connection. Accepts streams, and closes the connection if it is idle or the
+//! client resets streams too quickly.
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -38,6 +38,7 @@ pub(crate) async fn serve(
     let _gauge = GaugeGuard::new(&pipeline.worker.metrics, |metrics| &metrics.connections);
     let Some(client) = client(&connection, &certificates, &pipeline) else { return };
     let Some(control) = Control::open(&connection).await else { return };
+
     let streams = Rc::new(Streams::new(&client, pipeline.worker.bounds.streams));
     let serving = Serving {
         service: RefCell::new(Rc::new(ConnectionService { pipeline, client: Rc::new(client) })),
@@ -49,6 +50,7 @@ pub(crate) async fn serve(
         connection,
     };
     let _ = serving.run(control, phase).await;
+
     let client = serving.connection.remote_address().ip();
     match serving.connection.close_reason() {
         Some(why @ (ConnectionError::LocallyClosed | ConnectionError::TransportError(_))) => {
@@ -59,10 +61,11 @@ pub(crate) async fn serve(
         }
         _ => {}
     }
+
     serving.connection.close(codes::NO_ERROR, b"");
 }
 
-/// The client at the current address of a connection, with the certificate that it was shown.
+/// Builds a `Client` from the connection's current address and the certificate for its server name.
 fn client(
     connection: &Connection,
     certificates: &Certificates,
@@ -70,6 +73,7 @@ fn client(
 ) -> Option<Client> {
     let handshake = connection.handshake_data()?.downcast::<HandshakeData>().ok()?;
     let identity = certificates.choose(handshake.server_name.as_deref())?;
+
     let address = connection.remote_address().ip();
     let is_trusted =
         pipeline.worker.trusted_proxies.iter().any(|network| network.contains(address));
@@ -83,18 +87,20 @@ struct Closed;
 struct Serving {
     connection: Connection,
     certificates: Arc<Certificates>,
-    /// Replaced where the client has moved to another address.
+    /// The service for the client's current address. It is replaced when the client migrates.
     service: RefCell<Rc<ConnectionService>>,
     streams: Rc<Streams>,
     known: Rc<ClientStreams>,
     window: Rc<SendWindow>,
-    /// The id of the next request.
+    /// The stream id of the next request.
     next: Cell<u64>,
 }
 
 impl Serving {
-    /// Accepts streams until the connection is to be closed, then those that were sent before the client
-    /// could know it. Requests that come later can be sent again over another connection.
+    /// Serves streams until the connection has to close, then shuts it down gracefully.
+    ///
+    /// Requests that were in flight at the first GOAWAY are still served. Later requests are
+    /// rejected, and the client can retry them on another connection.
     async fn run(&self, mut control: Control, phase: watch::Receiver<Phase>) -> Result<(), Closed> {
         let idle = self.service.borrow().pipeline.worker.bounds.head;
         let mut graceful = true;
@@ -110,8 +116,10 @@ impl Serving {
         if !graceful {
             return Ok(());
         }
+
         control.go_away(LAST_STREAM).await;
         self.accept_until(sleep(ACCEPT_GRACE), &mut control).await?;
+
         control.go_away(self.next.get()).await;
         self.refuse_until(self.streams.idle_for(LAST_PACKETS), &mut control).await
     }
@@ -124,6 +132,7 @@ impl Serving {
     ) -> Result<(), Closed> {
         let mut ends = pin!(ends);
         let mut silent = pin!(sleep(KEEP_ALIVE));
+
         loop {
             tokio::select! {
                 biased;
@@ -155,11 +164,12 @@ impl Serving {
     ) -> Result<(), Closed> {
         let mut ends = pin!(ends);
         let mut silent = pin!(sleep(KEEP_ALIVE));
+
         loop {
             tokio::select! {
                 accepted = self.connection.accept_bi() => {
                     let (mut to, mut from) = accepted.map_err(|_| Closed)?;
-                    // Fails where the client has reset it already.
+                    // These calls fail if the client has already reset the stream.
                     let _ = to.reset(codes::REQUEST_REJECTED);
                     let _ = from.stop(codes::REQUEST_REJECTED);
                 }
@@ -182,7 +192,8 @@ impl Serving {
         tokio::task::spawn_local(stream::serve(service, from, to, open));
     }
 
-    /// The service for requests from this address: rules may depend on it, and it is logged.
+    /// Returns the service for requests from `address`, and replaces it if the client has migrated.
+    /// Rules and logs need the current address.
     fn service_at(&self, address: IpAddr) -> Rc<ConnectionService> {
         let mut current = self.service.borrow_mut();
         if current.client.address() != address
@@ -201,10 +212,12 @@ impl Serving {
     }
 }
 
-/// The largest id of a request (RFC 9114, section 5.2): all that are on their way are served.
+/// The largest stream id of a request. A GOAWAY with this id lets all requests in flight be served
+/// (RFC 9114, section 5.2).
 const LAST_STREAM: u64 = (1 << 62) - 4;
-/// After the last response: time for what acknowledges or repeats it.
+/// How long a connection stays open after its last response, for acknowledgements and
+/// retransmissions.
 const LAST_PACKETS: Duration = Duration::from_millis(100);
-/// How long a connection with requests is silent before something is sent: less than half of the 30
-/// seconds after which many clients take it for dead.
+/// The interval of keep-alive frames on a connection with open requests. It is less than half of
+/// the 30 seconds after which many clients consider a silent connection dead.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);

@@ -1,6 +1,7 @@
-//! The streams beside those of requests (RFC 9114, section 6.2): settings and the announcement of the end
-//! in this direction, and in the other one what the client says about itself, which is checked and
-//! forgotten. Push is not offered.
+//! The unidirectional streams of an HTTP/3 connection (RFC 9114, section 6.2).
+//!
+//! The node sends SETTINGS and GOAWAY on its control stream. The client's streams are validated,
+//! and their content is discarded. Server push is not offered.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -15,29 +16,35 @@ use crate::transport::http3::{codes, varint};
 /// The control stream to the client.
 pub(super) struct Control(SendStream);
 
-/// Which of the streams that a client opens once are open.
+/// Records which of its control, QPACK encoder and QPACK decoder streams a client has opened. Each
+/// may be opened only once.
 #[derive(Default)]
 pub(crate) struct ClientStreams([Cell<bool>; 3]);
 
 impl Control {
-    /// Sends the settings; none where the connection ended before.
+    /// Opens the control stream and sends the settings. Returns `None` if the connection has
+    /// already ended.
     pub(super) async fn open(connection: &Connection) -> Option<Control> {
         let mut control = Control(connection.open_uni().await.ok()?);
+
         let mut settings = BytesMut::new();
         for (name, value) in [(MAX_FIELD_SECTION_SIZE, REQUEST_HEAD_BYTES.into()), (CONNECT, 1)] {
             varint::write(name, &mut settings);
             varint::write(value, &mut settings);
         }
+
         let mut written = BytesMut::new();
         for number in [CONTROL, SETTINGS, settings.len() as u64] {
             varint::write(number, &mut written);
         }
         written.extend_from_slice(&settings);
+
         control.write(&written).await;
         Some(control)
     }
 
-    /// Requests from this stream on are not served (RFC 9114, section 5.2).
+    /// Sends a GOAWAY, which announces that requests from stream id `from` onwards are not served
+    /// (RFC 9114, section 5.2).
     pub(super) async fn go_away(&mut self, from: u64) {
         let (mut frame, mut id) = (BytesMut::new(), BytesMut::new());
         varint::write(from, &mut id);
@@ -47,19 +54,20 @@ impl Control {
         self.write(&frame).await;
     }
 
-    /// Sends something that means nothing, so that neither side takes a connection with a slow request for a
-    /// dead one.
+    /// Sends an empty frame of a reserved type, so that neither side considers the connection dead
+    /// during a slow request.
     pub(super) async fn keep_alive(&mut self) {
         self.write(&[RESERVED as u8, 0]).await;
     }
 
-    /// Fails with the connection, whose task notices that.
+    /// Writes to the control stream. Errors are ignored, because the connection's task notices a
+    /// failed connection.
     async fn write(&mut self, bytes: &[u8]) {
         let _ = self.0.write_all(bytes).await;
     }
 }
 
-/// Reads a stream in one direction to its end; closes the connection where the client violates the
+/// Reads a unidirectional stream to its end. Closes the connection if the client violates the
 /// protocol.
 pub(crate) async fn read(mut stream: RecvStream, connection: Connection, known: Rc<ClientStreams>) {
     let violation = match number(&mut stream).await {
@@ -67,18 +75,19 @@ pub(crate) async fn read(mut stream: RecvStream, connection: Connection, known: 
             Ok(()) => read_control(&mut stream).await.unwrap_or_else(ended),
             Err(violation) => violation,
         },
-        // Without a dynamic table there is nothing to read in them.
+        // Without a dynamic table, the QPACK streams carry nothing of use.
         Ok(kind @ (ENCODER | DECODER)) => match known.opens(kind as usize - 1) {
             Ok(()) => skip(&mut stream, u64::MAX).await.map_or_else(ended, |()| None),
             Err(violation) => violation,
         },
         Ok(PUSH) => Some(codes::STREAM_CREATION_ERROR),
-        // Unknown ones mean nothing (RFC 9114, section 6.2.3).
+        // Streams of unknown types are ignored (RFC 9114, section 6.2.3).
         _ => {
             let _ = stream.stop(codes::STREAM_CREATION_ERROR);
             None
         }
     };
+
     if let Some(code) = violation {
         connection.close(code, b"");
     }
@@ -91,7 +100,8 @@ impl ClientStreams {
     }
 }
 
-/// Such a stream may not end before the connection does.
+/// Returns the error code for a control or QPACK stream that has ended before its connection, or
+/// `None` if the connection was lost.
 fn ended(error: ReadExactError) -> Option<VarInt> {
     let is_lost = matches!(error, ReadExactError::ReadError(quinn::ReadError::ConnectionLost(_)));
     (!is_lost).then_some(codes::CLOSED_CRITICAL_STREAM)
@@ -113,8 +123,9 @@ async fn read_control(stream: &mut RecvStream) -> Result<Option<VarInt>, ReadExa
         if is_misplaced || HTTP2_FRAMES.contains(&kind) || (kind == SETTINGS && !is_first) {
             return Ok(Some(codes::FRAME_UNEXPECTED));
         }
+
         is_first = false;
-        // Neither the settings nor anything else changes what this side sends.
+        // No control frame of the client, not even SETTINGS, affects what the node sends.
         skip(stream, length).await?;
     }
 }
@@ -124,7 +135,7 @@ async fn number(stream: &mut RecvStream) -> Result<u64, ReadExactError> {
     stream.read_exact(&mut bytes[..1]).await?;
     let length = 1 << (bytes[0] >> 6);
     stream.read_exact(&mut bytes[1..length]).await?;
-    // It has as many bytes as it says.
+    // Decoding cannot fail, because all bytes of the integer were read.
     Ok(varint::read(&mut &bytes[..length]).unwrap_or_default())
 }
 
@@ -139,12 +150,12 @@ async fn skip(stream: &mut RecvStream, mut length: u64) -> Result<(), ReadExactE
     Ok(())
 }
 
-/// The types of streams in one direction (RFC 9114, section 6.2; RFC 9204, section 4.2).
+/// The types of unidirectional streams (RFC 9114, section 6.2; RFC 9204, section 4.2).
 const CONTROL: u64 = 0x0;
 const PUSH: u64 = 0x1;
 const ENCODER: u64 = 0x2;
 const DECODER: u64 = 0x3;
-/// The settings that this side has: how large a head may be, and that WebSockets may be opened (RFC 9114,
-/// section 7.2.4.1; RFC 9220, section 3).
+/// The setting that limits the size of a head (RFC 9114, section 7.2.4.1).
 const MAX_FIELD_SECTION_SIZE: u64 = 0x6;
+/// The setting that allows extended CONNECT, which opens WebSockets (RFC 9220, section 3).
 const CONNECT: u64 = 0x8;

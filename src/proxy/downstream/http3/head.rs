@@ -1,5 +1,5 @@
-//! The head of a request over HTTP/3 (RFC 9114, sections 4.2 and 4.3): fields become the parts that rules
-//! and targets see. What any version of HTTP may not have is refused later, in `phases/admission.rs`.
+//! Converts the fields of an HTTP/3 request into a request head (RFC 9114, sections 4.2 and 4.3).
+//! The checks that apply to all HTTP versions follow in `phases/admission.rs`.
 
 use bytes::Bytes;
 use h2::ext::Protocol;
@@ -9,7 +9,7 @@ use http::{HeaderMap, Method, Request, Uri, Version, request};
 
 use crate::transport::http3::field_lines::{FieldLines, Name, SectionError};
 
-/// The fields with a colon.
+/// The pseudo-header fields of a request, such as `:method`.
 #[derive(Default)]
 struct PseudoFields {
     method: Option<Method>,
@@ -19,10 +19,11 @@ struct PseudoFields {
     protocol: Option<Protocol>,
 }
 
-/// Reads the head of a request.
+/// Decodes a QPACK field section into a request head.
 pub(crate) fn read(section: Bytes) -> Result<request::Parts, SectionError> {
     let mut lines = FieldLines::new(section)?;
     let (mut pseudo, mut headers) = (PseudoFields::default(), HeaderMap::new());
+
     while let Some((name, value)) = lines.next()? {
         match name {
             Name::Field(name) => {
@@ -37,6 +38,7 @@ pub(crate) fn read(section: Bytes) -> Result<request::Parts, SectionError> {
             name => pseudo.set(&name, value).ok_or(SectionError::Malformed)?,
         }
     }
+
     let (mut parts, ()) = Request::new(()).into_parts();
     let has_host = headers.contains_key(http::header::HOST);
     parts.headers = headers;
@@ -45,7 +47,7 @@ pub(crate) fn read(section: Bytes) -> Result<request::Parts, SectionError> {
     Ok(parts)
 }
 
-/// Whether a field is about a connection of HTTP/1.1, and makes the message malformed.
+/// Whether a field is connection-specific, which makes an HTTP/3 message malformed.
 fn is_of_connection(name: &HeaderName, value: &HeaderValue) -> bool {
     [CONNECTION, TRANSFER_ENCODING, UPGRADE].contains(name)
         || matches!(name.as_str(), "keep-alive" | "proxy-connection")
@@ -53,19 +55,21 @@ fn is_of_connection(name: &HeaderName, value: &HeaderValue) -> bool {
 }
 
 impl PseudoFields {
-    /// None where the field is not valid, is not one of a request, or was there before.
+    /// Stores a pseudo-header field. Returns `None` if the field is invalid, repeated, or not
+    /// allowed in a request.
     fn set(&mut self, name: &Name, value: Bytes) -> Option<()> {
         fn once<T>(field: &mut Option<T>, value: Option<T>) -> Option<()> {
             let value = value.filter(|_| field.is_none())?;
             *field = Some(value);
             Some(())
         }
+
         match name {
             Name::Scheme | Name::Path if value.is_empty() => None,
             Name::Method => once(&mut self.method, Method::from_bytes(&value).ok()),
             Name::Scheme => once(&mut self.scheme, Scheme::try_from(&value[..]).ok()),
             Name::Authority => once(&mut self.authority, Authority::from_maybe_shared(value).ok()),
-            // The type of URLs would drop a fragment.
+            // `PathAndQuery` would silently drop a fragment.
             Name::Path if value.contains(&b'#') => None,
             Name::Path => once(&mut self.path, PathAndQuery::from_maybe_shared(value).ok()),
             Name::Protocol => {
@@ -75,25 +79,32 @@ impl PseudoFields {
         }
     }
 
-    /// Method and URL; none where a field is missing, or one too many.
+    /// Sets the method and the URI in `parts`. Returns `None` if a required field is missing or a
+    /// forbidden field is present.
     fn fill(self, parts: &mut request::Parts, has_host: bool) -> Option<()> {
         let PseudoFields { method, scheme, authority, path, protocol } = self;
         parts.method = method?;
+
         let is_connect = parts.method == Method::CONNECT;
         if is_connect && protocol.is_none() {
-            // RFC 9114, section 4.4. No rule takes it.
+            // A plain CONNECT has only an authority (RFC 9114, section 4.4). No rule matches such a
+            // request.
             let alone = scheme.is_none() && path.is_none();
             parts.uri = Uri::from(authority.filter(|_| alone)?);
             return Some(());
         }
+
         if protocol.is_some() && !is_connect || authority.is_none() && !has_host {
             return None;
         }
+
         let mut uri = http::uri::Parts::default();
-        // A URL cannot have a scheme without an authority; Host takes its place.
+        // A `Uri` cannot have a scheme without an authority. In that case the `Host` header names
+        // the host.
         uri.scheme = Some(scheme?).filter(|_| authority.is_some());
         (uri.authority, uri.path_and_query) = (authority, Some(path?));
         parts.uri = Uri::from_parts(uri).ok()?;
+
         if let Some(protocol) = protocol {
             parts.extensions.insert(protocol);
         }

@@ -1,5 +1,5 @@
-//! The sending side of a stream: writes what the client lets in, and resets the stream where a response
-//! does not come to its end.
+//! The sending side of an HTTP/3 stream. Writes as much as flow control allows, and resets the
+//! stream if the response stays incomplete.
 
 use std::cell::Cell;
 use std::future::{Future, poll_fn};
@@ -14,18 +14,18 @@ use crate::transport::body::BodyTimeouts;
 use crate::transport::http3::codes;
 use crate::transport::stall;
 
-/// The sending side of one stream. Dropped before `finish`, it resets the stream: a response without a
-/// length would else look complete.
+/// The sending side of one stream. Dropping it before `finish` resets the stream, because a
+/// response without a length would otherwise look complete.
 pub(crate) struct ResponseStream {
     stream: SendStream,
     window: Rc<SendWindow>,
     ended: bool,
-    /// What such a reset says.
+    /// The error code of the reset that is sent if the stream is dropped unfinished.
     pub(crate) failure: VarInt,
 }
 
-/// How many bytes of all responses of a connection may wait for their acknowledgement. They are in memory
-/// until then, so there are about as many as the network takes: twice the congestion window.
+/// Limits the unacknowledged response bytes of a connection. These bytes stay in memory, so the
+/// limit follows the network's capacity: it grows to three times the congestion window.
 pub(crate) struct SendWindow {
     connection: Connection,
     bytes: Cell<u64>,
@@ -36,14 +36,14 @@ impl ResponseStream {
         ResponseStream { stream, window, ended: false, failure: codes::INTERNAL_ERROR }
     }
 
-    /// Ready once the client does not want the response any more, or has all of it.
+    /// Resolves once the client has stopped the stream or received the whole response.
     pub(crate) fn stopped(&self) -> impl Future<Output = ()> + use<> {
         let stopped = self.stream.stopped();
         async move { drop(stopped.await) }
     }
 
-    /// Writes all of this; false once the client has read nothing for too long, the response is late, or
-    /// the stream has ended.
+    /// Writes all of `chunks`. Returns false if the client has read nothing for too long, the
+    /// response has passed its deadline, or the stream has ended.
     pub(crate) async fn write(&mut self, mut chunks: &mut [Bytes], timeouts: BodyTimeouts) -> bool {
         while !chunks.is_empty() {
             let mut stalled = None;
@@ -53,14 +53,15 @@ impl ResponseStream {
                 }
                 stall::poll_stream(&mut stalled, timeouts, cx).map(|_| None)
             });
+
             let Some(written) = written.await else { return false };
             chunks = &mut chunks[written..];
         }
         true
     }
 
-    /// Writes some of this, and removes it there; returns how many chunks are written as a whole, or none
-    /// where the stream has ended.
+    /// Writes a part of `chunks` and removes the written bytes from them. Returns the number of
+    /// fully written chunks, or `None` if the stream has ended.
     pub(crate) fn poll_write(
         &mut self,
         cx: &mut Context<'_>,
@@ -76,10 +77,10 @@ impl ResponseStream {
         }
     }
 
-    /// The response is complete.
+    /// Ends the stream after a complete response.
     pub(crate) fn finish(&mut self) {
         self.ended = true;
-        // Fails where the client has stopped it.
+        // This fails if the client has stopped the stream.
         let _ = self.stream.finish();
     }
 
@@ -102,7 +103,7 @@ impl SendWindow {
         SendWindow { connection, bytes: Cell::new(WINDOW) }
     }
 
-    /// Whether more may be written than before.
+    /// Raises the send window to follow the congestion window. Returns whether it has grown.
     fn grow(&self) -> bool {
         // Data behind a lost packet stays buffered for a second round trip, in which slow start doubles.
         let wanted = (self.connection.stats().path.cwnd * 3).min(WINDOW_MAX);
@@ -115,7 +116,8 @@ impl SendWindow {
     }
 }
 
-/// At first: what is enough for most responses, and for 10 Mbit/s at 100 ms.
+/// The initial send window, which suffices for most responses and for 10 Mbit/s at a round trip of
+/// 100 ms.
 pub(crate) const WINDOW: u64 = 128 << 10;
-/// 640 Mbit/s at 100 ms.
+/// The largest send window, which allows 640 Mbit/s at a round trip of 100 ms.
 const WINDOW_MAX: u64 = 8 << 20;

@@ -34,9 +34,10 @@ use crate::transport::http3::{codes, varint};
 use crate::transport::lent::{Lent, Returned};
 use crate::transport::received_stream::Interim;
 
-/// An unread upload is discarded for this many times as long as over HTTP/1.1, because Chromium
-/// shows the response only after it has sent everything. Closing the connection is no way out: Chromium
-/// would send the request again, and a target would get the same POST three times.
+/// Multiplies the lingering time of HTTP/1.1 for discarding an unread HTTP/3 upload.
+///
+/// Chromium shows the response only after it has sent everything. Closing the connection does not
+/// help: Chromium would retry, and a target would receive the same POST three times.
 const LINGERING_FACTOR: u32 = 20;
 
 /// Serves a stream, until the client has all of the response.
@@ -60,19 +61,23 @@ pub(super) async fn serve(
             return to.reset(codes::REQUEST_INCOMPLETE);
         }
     };
+
     let interim = Rc::<Interim>::default();
     let (body, rest) = match take_body(from, &parts, &interim).await {
         Ok(taken) => taken,
         Err(()) => return to.reset(codes::MESSAGE_ERROR),
     };
+
     let mut stopped = pin!(to.stopped());
     let is_call = grpc::is_call(&parts);
     let answer = service.answer(parts, body);
     let response = answered(answer, &interim, &mut to, stopped.as_mut()).await;
     let Some(response) = response else { return to.reset(codes::REQUEST_CANCELLED) };
     open.answered();
+
     let (mut head, body) = response.into_parts();
     head.headers.entry(DATE).or_insert_with(date::now);
+
     match (body, rest) {
         (ProxyBody::Refused, _) => return to.reset(codes::REQUEST_REJECTED),
         (ProxyBody::Closed, _) => return to.reset(codes::REQUEST_CANCELLED),
@@ -100,11 +105,13 @@ pub(super) async fn serve(
             }
         }
     }
-    // The connection counts as in use until then: closing it would discard what was not received.
+
+    // The stream stays open until the client has the response, because closing an idle connection
+    // discards undelivered data.
     stopped.await;
 }
 
-/// What a client may send behind the head of its request.
+/// The data that a client may send after the head of its request.
 enum Rest {
     Nothing,
     /// A body, whose stream is returned when nothing reads it any more.
@@ -113,11 +120,11 @@ enum Rest {
     Tunnel(RequestStream),
 }
 
-/// Why there is no head.
+/// Why a request head could not be read.
 enum Unreadable {
     TooLarge,
     Malformed,
-    /// Or the connection ended.
+    /// The stream or the connection ended before the head was read.
     Incomplete,
 }
 
@@ -130,6 +137,7 @@ async fn read_head(
         Err(StreamEnd::TooLarge) => return Err(Unreadable::TooLarge),
         _ => return Err(Unreadable::Incomplete),
     };
+
     head::read(section).map_err(|error| match error {
         SectionError::TooLarge => Unreadable::TooLarge,
         SectionError::Malformed => {
@@ -143,8 +151,8 @@ async fn read_head(
     })
 }
 
-/// The body of a request, or the stream where it may become a tunnel. Fails where there is no body though
-/// the head announces one.
+/// Turns the stream into the request's body, or keeps it for a tunnel if the method is CONNECT.
+/// Fails if the head announces a body and there is none.
 async fn take_body(
     mut from: RequestStream,
     parts: &request::Parts,
@@ -153,6 +161,7 @@ async fn take_body(
     if parts.method == Method::CONNECT {
         return Ok((ClientBody::Empty, Rest::Tunnel(from)));
     }
+
     // Most requests end with their head, in one datagram.
     let first = poll_fn(|cx| Poll::Ready(from.poll_next(cx))).await;
     let first = match first {
@@ -160,6 +169,7 @@ async fn take_body(
         Poll::Ready(Err(_)) => return Err(()),
         Poll::Pending => None,
     };
+
     if first.is_none() && from.has_ended() {
         let announced = headers::content_length(&parts.headers);
         return if announced.unwrap_or(0) == 0 {
@@ -168,12 +178,14 @@ async fn take_body(
             Err(())
         };
     }
+
     let (from, returned) = Lent::new(from);
     let upload = Upload::new(from, first, &parts.headers, interim.clone());
     Ok((ClientBody::Http3(Box::new(upload)), Rest::Upload(returned)))
 }
 
-/// Waits for the response, and sends interim ones meanwhile; none once the client does not wait any more.
+/// Waits for the final response, and sends interim responses meanwhile. Returns `None` if the
+/// client has stopped waiting.
 async fn answered(
     answer: impl Future<Output = Result<Response<ProxyBody>, Infallible>>,
     interim: &Interim,
@@ -196,6 +208,7 @@ async fn answered(
         if !has_output.await {
             return None;
         }
+
         while let Some(early) = interim.take() {
             let mut written = BytesMut::new();
             write_section(Some(early.status()), early.headers(), &mut written);
@@ -204,10 +217,11 @@ async fn answered(
             }
         }
     }
+
     response
 }
 
-/// Sends a response; false where it did not come to its end.
+/// Sends a response. Returns false if it could not be sent completely.
 async fn send(
     response: Response<ProxyBody>,
     to: &mut ResponseStream,
@@ -221,9 +235,12 @@ async fn send(
     {
         head.headers.entry(CONTENT_LENGTH).or_insert_with(|| HeaderValue::from(length));
     }
-    // Heads and the headers of frames wait here for the data behind them.
+
+    // The head and the frame headers are buffered, so that they are written together with the data
+    // that follows.
     let mut written = BytesMut::with_capacity(HEAD);
     write_section(Some(head.status), &head.headers, &mut written);
+
     while !body.is_end_stream() {
         let mut next = |cx: &mut Context<'_>| match Pin::new(&mut body).poll_frame(cx) {
             Poll::Pending => stopped.as_mut().poll(cx).map(|()| Err(())),
@@ -232,6 +249,7 @@ async fn send(
         let frame = match poll_fn(|cx| Poll::Ready(next(cx))).await {
             Poll::Ready(frame) => frame,
             Poll::Pending => {
+                // The buffered head must not wait for a slow body.
                 if !written.is_empty() && !to.write(&mut [written.split().freeze()], timeouts).await
                 {
                     return false;
@@ -239,15 +257,18 @@ async fn send(
                 poll_fn(next).await
             }
         };
+
         let frame = match frame {
             Ok(Some(Ok(frame))) => frame,
             Ok(None) => break,
             Ok(Some(Err(error))) if is_call => {
                 hyper::body::Frame::trailers(grpc::trailers_of(&error))
             }
-            // A reset says that the response is not complete. What was sent before may still arrive.
+            // The stream is then reset, which marks the response as incomplete. Data that was
+            // already sent may still arrive.
             Ok(Some(Err(_))) | Err(()) => return false,
         };
+
         match frame.into_data() {
             Ok(data) if data.is_empty() => {}
             Ok(data) => {
@@ -264,6 +285,7 @@ async fn send(
             }
         }
     }
+
     if !written.is_empty() && !to.write(&mut [written.freeze()], timeouts).await {
         return false;
     }
@@ -281,15 +303,17 @@ async fn refuse(
     let status = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
     service.record_unreadable(status.as_u16());
     open.answered();
+
     let mut headers = HeaderMap::new();
     headers.insert(DATE, date::now());
     let mut written = BytesMut::new();
     write_section(Some(status), &headers, &mut written);
+
     if to.write(&mut [written.freeze()], BodyTimeouts::default()).await {
         to.finish();
         discard(from, service.pipeline.worker.bounds.lingering).await;
     }
 }
 
-/// Bytes that most heads of responses fit into.
+/// A buffer size that suffices for most response heads.
 const HEAD: usize = 512;

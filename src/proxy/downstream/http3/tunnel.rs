@@ -1,4 +1,4 @@
-//! The bytes of a stream that has become a tunnel (RFC 9220), in frames of data.
+//! Carries the bytes of a tunnel in the DATA frames of an HTTP/3 stream (RFC 9220).
 
 use std::io;
 use std::pin::Pin;
@@ -13,18 +13,18 @@ use crate::transport::http3::frames::{DATA, Frame};
 use crate::transport::http3::request_stream::RequestStream;
 use crate::transport::http3::{codes, varint};
 
-/// Both directions of a stream. Dropping it before `shutdown` resets the stream.
+/// An HTTP/3 stream as a byte stream. Dropping it before `shutdown` resets the stream.
 pub(super) struct StreamIo {
     from: RequestStream,
     unread: Bytes,
     to: ResponseStream,
-    /// A frame that is not written as a whole yet.
+    /// The rest of a partly written frame.
     unwritten: Bytes,
 }
 
 impl StreamIo {
     pub(super) fn new(from: RequestStream, mut to: ResponseStream) -> StreamIo {
-        // RFC 9114, section 4.4.
+        // A broken tunnel has its own error code (RFC 9114, section 4.4).
         to.failure = codes::CONNECT_ERROR;
         StreamIo { from, unread: Bytes::new(), to, unwritten: Bytes::new() }
     }
@@ -48,6 +48,7 @@ impl AsyncRead for StreamIo {
                 Err(_) => return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())),
             }
         }
+
         let length = self.unread.len().min(buffer.remaining());
         buffer.put_slice(&self.unread[..length]);
         self.unread.advance(length);
@@ -65,13 +66,15 @@ impl AsyncWrite for StreamIo {
         if bytes.is_empty() {
             return Poll::Ready(Ok(0));
         }
+
         let length = bytes.len().min(FRAME);
         let mut frame = BytesMut::with_capacity(length + 8);
         varint::write(DATA, &mut frame);
         varint::write(length as u64, &mut frame);
         frame.extend_from_slice(&bytes[..length]);
         self.unwritten = frame.freeze();
-        // What does not fit now is written before anything else.
+
+        // Any rest of the frame is flushed before the next write.
         match self.poll_flush(cx) {
             Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
             _ => Poll::Ready(Ok(length)),
@@ -95,5 +98,5 @@ impl AsyncWrite for StreamIo {
     }
 }
 
-/// Bytes of a frame.
+/// The largest payload of a DATA frame that a tunnel writes.
 const FRAME: usize = 16 << 10;

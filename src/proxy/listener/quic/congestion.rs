@@ -1,4 +1,5 @@
-//! Congestion control for HTTP/3: quinn's Cubic, which is not told of light loss on a path without a queue.
+//! Congestion control for HTTP/3: quinn's Cubic, except that light loss on a path without a queue
+//! is ignored.
 //!
 //! A radio link loses packets at any rate of sending, and Cubic takes each loss for congestion. A bottleneck
 //! shows in one of two ways instead: its queue lengthens the round trip, or it drops many packets.
@@ -14,36 +15,37 @@ use quinn_proto::RttEstimator;
 const PACKET_BYTES: u64 = 1_200;
 /// Chromium and Envoy begin with 32 packets too.
 const INITIAL_WINDOW: u64 = 32 * PACKET_BYTES;
-/// Loss is light while at most one byte is lost for so many acknowledged ones.
+/// Loss is considered light while there are at least this many acknowledged bytes per lost byte.
 const ACKNOWLEDGED_PER_LOST: u64 = 50;
 /// Bytes that may be lost before any were acknowledged.
 const FIRST_ALLOWANCE: u64 = 5 * PACKET_BYTES;
-/// A full queue drops several packets in a row.
+/// The largest single loss that is considered light. A full queue drops several packets in a row.
 const MAX_LOST_AT_ONCE: u64 = 3 * PACKET_BYTES;
 /// A path has a queue if its round trip has grown by an eighth, and at least by this time (RFC 9406).
 const MIN_QUEUE_DELAY: Duration = Duration::from_millis(4);
 
-/// Makes the controller of each connection.
 pub(super) struct TolerantCubicFactory;
 
 #[derive(Clone)]
 struct TolerantCubic {
     cubic: Cubic,
     queue: QueueDetector,
-    /// Bytes that may be lost without a reaction. Acknowledged bytes earn them.
+    /// The bytes that may be lost without shrinking the window. The allowance grows with
+    /// acknowledged bytes.
     allowance: u64,
     /// Above this window, every loss is congestion. A queue may be too short to show in the round trip, and
     /// light loss there would starve other flows.
     max_tolerant_window: u64,
 }
 
-/// Finds a standing queue. Jitter delays only some packets, so the fastest packet of each period counts.
+/// Detects a standing queue. Uses the fastest round trip of each period, because jitter delays only
+/// some packets.
 #[derive(Clone)]
 struct QueueDetector {
     period_begun: Instant,
     fastest: Duration,
     has_queue: bool,
-    /// Whether the path has ever had a queue of twice the delay that is noticed.
+    /// Whether the queueing delay has ever exceeded twice the detection threshold.
     has_long_buffer: bool,
 }
 

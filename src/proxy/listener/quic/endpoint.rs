@@ -33,7 +33,7 @@ use crate::pipeline::Pipeline;
 use crate::transport::cuts::Cut;
 use crate::transport::http3::codes;
 
-/// What the endpoints of all threads have in common.
+/// The settings that the endpoints of all threads share.
 pub(crate) struct EndpointSettings {
     steering: Arc<Steering>,
     server: ServerConfig,
@@ -73,6 +73,7 @@ impl EndpointSettings {
         let crypto = tls(certificates.clone()).map_err(io::Error::other)?;
         let key = steering.secret.key("tradewind 2026 address tokens");
         let key = hkdf::Salt::new(hkdf::HKDF_SHA256, &[]).extract(&key);
+
         let mut server = ServerConfig::new(Arc::new(crypto), Arc::new(key));
         server
             .transport_config(Arc::new(transport(bounds)))
@@ -85,20 +86,23 @@ impl EndpointSettings {
     fn open(&self, number: u16, socket: UdpSocket) -> io::Result<Endpoint> {
         let runtime = Arc::new(TokioRuntime);
         let inner = runtime.wrap_udp_socket(socket)?;
-        // The same key for all: a datagram of an unknown connection is answered with a reset, by which
-        // the client knows at once that the connection has ended, whichever endpoint gets it.
+
+        // All endpoints share this key, so any of them can answer a datagram of an unknown
+        // connection with a stateless reset. The client then knows at once that the connection has
+        // ended.
         let key = self.steering.secret.key("tradewind 2026 stateless resets");
         let mut config = EndpointConfig::new(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, &key)));
         let steering = self.steering.clone();
         config
             .cid_generator(move || Box::new(Ids { steering: steering.clone(), endpoint: number }));
+
         let steering = self.steering.clone();
         let socket = Arc::new(SteeredSocket { inner, steering, endpoint: number });
         Endpoint::new_with_abstract_socket(config, Some(self.server.clone()), socket, runtime)
     }
 
-    /// Accepts connections until the thread drains; refuses them from then on, so that their clients try
-    /// another way at once.
+    /// Accepts connections until the thread drains. Later connections are refused, so that their
+    /// clients fall back immediately.
     pub(crate) async fn accept(
         self: Arc<Self>,
         (endpoint, pipeline): (Endpoint, Rc<Pipeline>),
@@ -106,23 +110,27 @@ impl EndpointSettings {
     ) {
         let mut grace = AcceptGrace::new(phase.clone(), || pipeline.worker.draining.set(true));
         let handshakes = Rc::new(Cell::new(0));
+
         while let Some(Some(incoming)) = grace.next(endpoint.accept()).await {
             if handshakes.get() >= HANDSHAKES && !incoming.remote_address_validated() {
-                // Costs the client a round trip, and shows that it is where it says.
+                // A Retry validates the client's address, at the cost of a round trip.
                 let _ = incoming.retry();
                 continue;
             }
+
             let Some(permit) = room::admit(&pipeline.worker, false).await else {
                 note_refusal(&pipeline.worker, Cut::MaxConnections);
                 incoming.refuse();
                 continue;
             };
+
             let handshake = Handshake::new(&handshakes);
             let (pipeline, phase) = (pipeline.clone(), phase.clone());
             tokio::task::spawn_local(
                 self.clone().serve(permit, incoming, handshake, pipeline, phase),
             );
         }
+
         tokio::task::spawn_local(async move {
             while let Some(incoming) = endpoint.accept().await {
                 incoming.refuse();
@@ -138,30 +146,34 @@ impl EndpointSettings {
         pipeline: Rc<Pipeline>,
         phase: watch::Receiver<Phase>,
     ) {
-        // A connection that is dropped is refused.
+        // Dropping `incoming` refuses the connection.
         let Some(turn) = pipeline.worker.handshakes.turn().await else {
             return note_refusal(&pipeline.worker, Cut::HandshakeQueue);
         };
+
         let connecting = async { turn.run(|| incoming.accept())?.await };
         let Ok(Ok(connection)) = timeout(pipeline.worker.bounds.handshake, connecting).await else {
             pipeline.worker.metrics.failed_handshakes.fetch_add(1, Relaxed);
             return;
         };
+
         drop(handshake);
         pipeline.worker.metrics.connection_outcomes.usable();
-        // Boxed: for an idle connection this future is most of the memory.
+
+        // The future is boxed, because it is most of an idle connection's memory.
         let certificates = self.certificates.clone();
         Box::pin(connection::serve(connection, certificates, pipeline, phase)).await;
     }
 }
 
-/// Closes all connections of an endpoint that are left, and gives their clients the chance to hear of it.
+/// Closes the remaining connections of an endpoint, and waits briefly so that their clients are
+/// notified.
 pub(crate) async fn close(endpoint: &Endpoint) {
     endpoint.close(codes::NO_ERROR, b"");
     let _ = timeout(LAST_PACKETS, endpoint.wait_idle()).await;
 }
 
-/// Counts a handshake until it is dropped.
+/// Counts a handshake as in progress until the guard is dropped.
 struct Handshake(Rc<Cell<usize>>);
 
 impl Handshake {
@@ -177,7 +189,7 @@ impl Drop for Handshake {
     }
 }
 
-/// The certificates of the moment, for each handshake.
+/// Builds the TLS configuration, which looks up the current certificate for each handshake.
 fn tls(certificates: Arc<Certificates>) -> Result<QuicServerConfig, rustls::Error> {
     let config = server::config(Port::Quic, Current(certificates))?;
     QuicServerConfig::try_from(config).map_err(|error| rustls::Error::General(error.to_string()))
@@ -194,7 +206,8 @@ impl ResolvesServerCert for Current {
 
 fn transport(bounds: &Bounds) -> TransportConfig {
     let mut transport = TransportConfig::default();
-    // Idle connections are closed in order before; most clients ask for less.
+    // The node closes idle connections gracefully before this timeout. Most clients negotiate a
+    // shorter one.
     let silence = bounds.head.max(bounds.asked.0) + bounds.asked.1;
     transport
         .max_concurrent_bidi_streams(bounds.streams.into())
@@ -211,19 +224,22 @@ fn transport(bounds: &Bounds) -> TransportConfig {
     transport
 }
 
-/// Streams of a client in one direction: three are needed, and some clients open others to see whether
-/// they are ignored.
+/// The limit of a client's unidirectional streams. Three are needed, and some clients open more to
+/// test that unknown types are ignored.
 const CLIENT_STREAMS: u32 = 8;
-/// What a client may send of one body before the target reads it: 40 MiB/s at 100 ms. It takes eight
-/// stalled uploads to use up the window of their connection.
+/// The receive window of one stream, which allows 40 MiB/s at a round trip of 100 ms. It takes
+/// eight stalled uploads to use up the window of their connection.
 const STREAM_WINDOW: u32 = 4 << 20;
-/// The same for all bodies of a connection, as in HTTP/2.
+/// The receive window for all request bodies of a connection, as in HTTP/2.
 const CONNECTION_WINDOW: u32 = 32 << 20;
-/// Handshakes of one endpoint at once before clients have to prove their address.
+/// The number of concurrent handshakes at an endpoint from which new clients have to validate their
+/// address.
 const HANDSHAKES: usize = 256;
-/// Connections whose handshake has not begun, and their bytes: each, and together.
+/// The most connections that may wait for their handshake to begin.
 const INCOMING_MAX: usize = 1_024;
+/// The buffer limit of one connection whose handshake has not begun.
 const INCOMING_BYTES: u64 = 64 << 10;
+/// The buffer limit of all connections whose handshake has not begun.
 const INCOMING_BYTES_TOTAL: u64 = 4 << 20;
-/// For what closes the connections at the end of a thread.
+/// How long an ending thread waits for the packets that close its connections.
 const LAST_PACKETS: Duration = Duration::from_millis(100);

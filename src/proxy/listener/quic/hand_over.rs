@@ -1,8 +1,8 @@
-//! The way of datagrams between two processes during an upgrade: the new one reads the sockets, and the old
-//! one still has connections.
+//! Forwards datagrams between two processes during a hand-over, in which the new process reads the
+//! sockets and the old process still has connections.
 //!
-//! A pair of Unix sockets that keep the boundaries of messages and report the end of the other process. A
-//! message is a head of fixed length, then the datagram.
+//! The bridge is a pair of Unix sockets that preserve message boundaries and report when the other
+//! process exits. Each message is a fixed-length head followed by the datagram.
 
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -14,17 +14,18 @@ use rustix::net::{RecvFlags, SendFlags, recv, send};
 
 use super::steering::Steering;
 
-/// This process's end.
+/// This process's end of the socket pair that connects it to the other process.
 #[derive(Debug)]
 pub(crate) struct Bridge(OwnedFd);
 
 impl Bridge {
-    /// Passes on what the other process sends, until that ends.
+    /// Starts a thread that forwards the datagrams from the other process until that process exits.
     pub(crate) fn start(end: OwnedFd, steering: &Arc<Steering>) -> io::Result<Arc<Bridge>> {
         let bridge = Arc::new(Bridge(end));
         let (reading, steering) = (bridge.clone(), Arc::downgrade(steering));
         let thread = std::thread::Builder::new().name("datagrams".to_string());
         thread.spawn(move || reading.run(&steering))?;
+
         Ok(bridge)
     }
 
@@ -33,6 +34,7 @@ impl Bridge {
         loop {
             let received = recv(&self.0, &mut message[..], RecvFlags::empty());
             let Some(steering) = steering.upgrade() else { return };
+
             match received {
                 Ok((length, _)) if length > 0 => {
                     if let Some((about, datagram)) = parse(&message[..length]) {
@@ -45,19 +47,21 @@ impl Bridge {
         }
     }
 
-    /// Sends a datagram to the other process. Where that reads too slowly, it is lost.
+    /// Sends a datagram to the other process. The datagram is lost if that process reads too
+    /// slowly.
     pub(crate) fn send(&self, about: &RecvMeta, datagram: &[u8]) {
         let message = [&head(about)[..], datagram].concat();
         let _ = send(&self.0, &message, SendFlags::DONTWAIT);
     }
 }
 
-/// The sender's address and port, the address that it sent to, and the marks of congestion.
+/// Encodes a datagram's source address and port, its destination address and its ECN mark.
 fn head(about: &RecvMeta) -> [u8; HEAD] {
     let octets = |address: IpAddr| match address {
         IpAddr::V4(address) => address.to_ipv6_mapped().octets(),
         IpAddr::V6(address) => address.octets(),
     };
+
     let mut head = [0; HEAD];
     head[..16].copy_from_slice(&octets(about.addr.ip()));
     head[16..18].copy_from_slice(&about.addr.port().to_be_bytes());
@@ -65,6 +69,9 @@ fn head(about: &RecvMeta) -> [u8; HEAD] {
         head[18..34].copy_from_slice(&octets(address));
     }
     head[34] = about.ecn.map_or(0, |mark| mark as u8);
+
+    // The last byte holds flags: 1 for an IPv4 source, 2 for an IPv4 destination, and 8 for no
+    // destination.
     let is_v4 = |address: IpAddr| u8::from(address.is_ipv4());
     head[35] = is_v4(about.addr.ip()) | about.dst_ip.map_or(4, is_v4) << 1;
     head
@@ -77,10 +84,12 @@ fn parse(message: &[u8]) -> Option<(RecvMeta, &[u8])> {
         let v4 = address.to_ipv4_mapped().filter(|_| is_v4);
         Some(v4.map_or(IpAddr::V6(address), IpAddr::V4))
     };
+
     let port = u16::from_be_bytes([head[16], head[17]]);
     let from = address(&head[..16], head[35] & 1 != 0)?;
     let has_destination = head[35] & 8 == 0;
     let to = address(&head[18..34], head[35] & 2 != 0).filter(|_| has_destination);
+
     let about = RecvMeta {
         addr: SocketAddr::new(from, port),
         len: datagram.len(),
@@ -92,7 +101,6 @@ fn parse(message: &[u8]) -> Option<(RecvMeta, &[u8])> {
 }
 
 const HEAD: usize = 36;
-/// No datagram is larger.
 const DATAGRAM_MAX: usize = 64 << 10;
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
-//! The UDP sockets of HTTP/3: opened, or inherited from another process with all that its connections need.
-//! Each endpoint has a socket of its own, and the kernel distributes new connections over them.
+//! The UDP sockets of HTTP/3. They are newly opened, or inherited from the previous process
+//! together with the state that its connections need. Each endpoint has its own socket, and the
+//! kernel distributes new connections over the sockets.
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
@@ -21,14 +22,14 @@ pub struct Http3Sockets {
     pub(crate) steering: Arc<Steering>,
 }
 
-/// The sockets of a running process, which can be passed on.
+/// The sockets of a running process, which can be handed over to the next process.
 pub struct RunningSockets {
     sockets: Vec<UdpSocket>,
     pub(crate) steering: Arc<Steering>,
 }
 
 impl Http3Sockets {
-    /// Opens a socket for each address and thread, beside those that another process has passed on.
+    /// Opens a socket for each address and thread, unless there is an inherited socket to reuse.
     pub fn open(
         addresses: &[SocketAddr],
         threads: usize,
@@ -36,35 +37,43 @@ impl Http3Sockets {
     ) -> Result<Http3Sockets, ListenError> {
         let mut rows: Vec<Vec<UdpSocket>> = (0..threads.max(1)).map(|_| Vec::new()).collect();
         let Datagrams { mut sockets, bridge } = inherited;
+
         for (at, address) in addresses.iter().enumerate() {
-            // `0.0.0.0:443` and `[::]:443` overlap.
+            // Only the first address of a port is bound exclusively, because `0.0.0.0:443` and
+            // `[::]:443` overlap.
             let is_new = !addresses[..at].iter().any(|other| other.port() == address.port());
             let fail = |reason| ListenError { address: *address, reason };
             let has_address = |socket: &UdpSocket| socket.local_addr().ok() == Some(*address);
             let (mut taken, left) = sockets.into_iter().partition::<Vec<_>, _>(has_address);
             sockets = left;
+
             let count = if os::BALANCES_SHARED_PORTS { rows.len() } else { 1 };
             while taken.len() < count {
                 match open(*address, taken.is_empty() && is_new) {
                     Ok(socket) => taken.push(socket),
-                    // Sockets of another user are not shared: threads without one have no endpoint.
+                    // A port cannot be shared with another user's sockets. Threads without a socket
+                    // get no endpoint.
                     Err(_) if !taken.is_empty() => break,
                     Err(error) => return Err(fail(error)),
                 }
             }
-            // A thread has several where there were more threads before.
+
+            // A thread gets several sockets if the previous process had more threads.
             for (at, socket) in taken.into_iter().enumerate() {
                 socket.set_nonblocking(true).map_err(fail)?;
                 let threads = rows.len();
                 rows[at % threads].push(socket);
             }
         }
+
         let address = addresses.first().copied();
         let address = address.unwrap_or(SocketAddr::from(([0, 0, 0, 0], 0)));
         let steering = steering(rows.iter().map(Vec::len).sum(), bridge);
         let steering = steering.map_err(|reason| ListenError { address, reason })?;
+
         let mut numbers = 0_u16..;
-        // The sockets come first: at the end of a row no number is taken.
+        // The sockets are the first iterator of `zip`, so that no number is skipped at the end of a
+        // row.
         let number = |row: Vec<UdpSocket>| {
             let row = row.into_iter().zip(numbers.by_ref());
             row.map(|(socket, number)| (number, socket)).collect()
@@ -72,7 +81,7 @@ impl Http3Sockets {
         Ok(Http3Sockets { rows: rows.into_iter().map(number).collect(), steering })
     }
 
-    /// Other handles of the sockets, for a process that takes over.
+    /// Duplicates the socket handles for a later hand-over.
     pub(crate) fn running(&self) -> io::Result<RunningSockets> {
         let sockets = self.rows.iter().flatten().map(|(_, socket)| socket.try_clone());
         Ok(RunningSockets {
@@ -83,12 +92,13 @@ impl Http3Sockets {
 }
 
 impl RunningSockets {
-    /// Everything that the next process needs. Both pass on to each other the datagrams of the other's
-    /// connections from now on.
+    /// Returns the sockets, the bridge and the state that the next process needs. From now on, each
+    /// process forwards the datagrams that belong to the other process's connections.
     pub fn pass_on(&self) -> io::Result<Datagrams> {
         let (own, bridge) = os::message_pair()?;
         let next = Bridge::start(own, &self.steering)?;
         *self.steering.next.locked() = Some(next);
+
         let mut state = [self.steering.generation; BRIDGE_STATE];
         state[..SECRET].copy_from_slice(&self.steering.secret.0);
         let sockets = self.sockets.iter().map(UdpSocket::try_clone).collect::<Result<_, _>>()?;
@@ -96,7 +106,8 @@ impl RunningSockets {
     }
 }
 
-/// With the keys of the process that passed its sockets on, or new ones.
+/// Creates the `Steering` with the secret of the previous process, or with a new secret if nothing
+/// was inherited.
 fn steering(
     endpoints: usize,
     bridge: Option<(OwnedFd, [u8; BRIDGE_STATE])>,
@@ -104,31 +115,34 @@ fn steering(
     let Some((bridge, state)) = bridge else {
         return Ok(Arc::new(Steering::new(Secret::random(), 0, endpoints)));
     };
+
     let mut secret = [0; SECRET];
     secret.copy_from_slice(&state[..SECRET]);
     let generation = state[SECRET].wrapping_add(1);
     let steering = Arc::new(Steering::new(Secret(secret), generation, endpoints));
+
     let before = Bridge::start(bridge, &steering)?;
     *steering.before.locked() = Some(before);
     Ok(steering)
 }
 
-/// Opens a socket that others of this process may share the address with; an `exclusive` one fails where
-/// the address is in use.
+/// Opens a socket whose address other sockets of this process may share. With `exclusive`, fails if
+/// the address is already in use.
 fn open(address: SocketAddr, exclusive: bool) -> io::Result<UdpSocket> {
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
     socket.set_reuse_port(!exclusive)?;
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
     socket.set_reuse_port(true)?;
+
     let socket = UdpSocket::from(socket);
-    // The kernel allows less on most systems, which costs throughput and nothing else.
+    // Most kernels cap the buffers at a smaller size, which only costs throughput.
     let _ = SockRef::from(&socket).set_recv_buffer_size(BUFFER);
     let _ = SockRef::from(&socket).set_send_buffer_size(BUFFER);
     Ok(socket)
 }
 
-/// Bytes of the secret in what is passed on.
+/// The length of the secret within the state that is handed over.
 const SECRET: usize = BRIDGE_STATE - 1;
 /// Bytes that the kernel may hold for a socket in each direction.
 const BUFFER: usize = 2 << 20;

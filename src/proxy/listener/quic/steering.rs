@@ -1,10 +1,12 @@
-//! Brings datagrams to the endpoint that has their connection.
+//! Steers datagrams to the endpoint that owns their connection.
 //!
-//! The kernel distributes datagrams over the sockets of an address by the addresses of both sides, so those
-//! of a client that has moved arrive at any of them. The connection ids that this proxy gives out name the
-//! endpoint and its process. The names are masked with a key: nobody else can tell which ids belong together
-//! (RFC 9000, section 5.1). Only datagrams of clients that have moved are passed on, over a queue of limited
-//! length; what does not fit is lost, as in any network.
+//! The kernel chooses a socket by the source and destination addresses, so the datagrams of a
+//! client that has migrated may arrive at any socket. The connection ids that this proxy issues
+//! therefore encode the endpoint and its process. That part is masked with a key, so that observers
+//! cannot link ids (RFC 9000, section 5.1).
+//!
+//! Only the datagrams of migrated clients are forwarded. Their queue is bounded, and drops
+//! datagrams when it is full.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -24,33 +26,34 @@ use tradewind_model::lock::Locked;
 
 use super::hand_over::Bridge;
 
-/// What all endpoints of a process share.
+/// The keys and queues with which the endpoints of a process forward datagrams to their owner.
 pub(crate) struct Steering {
     pub(crate) secret: Secret,
     mask: Option<HeaderProtectionKey>,
     pub(crate) generation: u8,
     mailboxes: Vec<Mailbox>,
-    /// The process that had the sockets before, and the one that has them next.
+    /// The bridge to the process that had the sockets before.
     pub(crate) before: Mutex<Option<Arc<Bridge>>>,
+    /// The bridge to the process that takes the sockets over.
     pub(crate) next: Mutex<Option<Arc<Bridge>>>,
     /// Whether the next process reads the sockets.
     has_left: AtomicBool,
-    /// Datagrams that were passed on.
+    /// The number of forwarded datagrams.
     pub(crate) passed_on: AtomicU64,
 }
 
-/// From which the keys of all endpoints are made. The next process gets it, too.
+/// The secret from which the keys of all endpoints are derived. The next process inherits it.
 #[derive(Clone, Copy)]
 pub(crate) struct Secret(pub(crate) [u8; 32]);
 
-/// Where a connection is.
+/// Identifies the process and the endpoint that own a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EndpointId {
     generation: u8,
     endpoint: u16,
 }
 
-/// Datagrams that other endpoints have received.
+/// The queue of datagrams that were forwarded to an endpoint.
 #[derive(Default)]
 struct Mailbox(Mutex<Waiting>);
 
@@ -65,18 +68,16 @@ impl Secret {
         Secret(rand::random())
     }
 
-    /// A key for one purpose.
     pub(crate) fn key(&self, purpose: &str) -> [u8; 32] {
         blake3::derive_key(purpose, &self.0)
     }
 }
 
 impl Steering {
-    /// For so many endpoints.
     pub(crate) fn new(secret: Secret, generation: u8, endpoints: usize) -> Steering {
         let key = secret.key("tradewind 2026 connection ids");
         Steering {
-            // Fails for no key of this length.
+            // This cannot fail, because the key has the right length.
             mask: HeaderProtectionKey::new(&AES_128, &key[..16]).ok(),
             secret,
             generation,
@@ -88,13 +89,13 @@ impl Steering {
         }
     }
 
-    /// From now on the next process reads the sockets, if there is one.
+    /// Stops reading the sockets if a next process has taken them over.
     pub(crate) fn leave(&self) {
         let has_next = self.next.locked().is_some();
         self.has_left.store(has_next, Relaxed);
     }
 
-    /// The process at the other end has ended.
+    /// Removes a bridge after the process at its other end has exited.
     pub(crate) fn forget(&self, bridge: &Arc<Bridge>) {
         for process in [&self.before, &self.next] {
             let mut process = process.locked();
@@ -119,7 +120,8 @@ impl Steering {
         id
     }
 
-    /// The place that an id names; none for ids that others have made up.
+    /// Decodes the endpoint from a connection id. Returns `None` if this proxy has not issued the
+    /// id.
     fn endpoint_id(&self, id: &[u8]) -> Option<EndpointId> {
         let (nonce, masked) = id.split_at_checked(NONCE)?;
         let (mask, masked) = (self.mask(nonce), <[u8; MASKED]>::try_from(masked).ok()?);
@@ -129,9 +131,11 @@ impl Steering {
         Some(EndpointId { generation, endpoint: u16::from_be_bytes([high, low]) })
     }
 
-    /// The place of the connection that a datagram belongs to; none where the client chose the id, as in
-    /// its first ones.
+    /// Returns the endpoint that owns a datagram's connection. Returns `None` if the client chose
+    /// the connection id, as it does for its first datagrams.
     fn owner(&self, datagram: &[u8]) -> Option<EndpointId> {
+        // In a short header the id follows the first byte. A long header has the id's length at
+        // offset 5.
         let id = if datagram.first()? & 0x80 == 0 {
             datagram.get(1..=LENGTH)?
         } else if usize::from(*datagram.get(5)?) == LENGTH {
@@ -142,9 +146,11 @@ impl Steering {
         self.endpoint_id(id)
     }
 
-    /// Passes a datagram on to its connection; false where that cannot be reached.
+    /// Forwards a datagram to the endpoint that owns its connection. Returns false if that endpoint
+    /// cannot be reached.
     pub(crate) fn pass_on(&self, about: RecvMeta, datagram: &[u8]) -> bool {
         let Some(endpoint_id) = self.owner(datagram) else { return false };
+
         if endpoint_id.generation == self.generation {
             let Some(mailbox) = self.mailboxes.get(usize::from(endpoint_id.endpoint)) else {
                 return false;
@@ -157,6 +163,7 @@ impl Steering {
             let Some(process) = process else { return false };
             process.send(&about, datagram);
         }
+
         self.passed_on.fetch_add(1, Relaxed);
         true
     }
@@ -174,13 +181,15 @@ impl Mailbox {
         if waiting.datagrams.len() < WAITING_MAX {
             waiting.datagrams.push_back((about, datagram.to_vec()));
         }
+
         if let Some(waker) = waiting.waker.take() {
             drop(waiting);
             waker.wake();
         }
     }
 
-    /// Takes as many as there is room for; registers the task where there is none.
+    /// Moves queued datagrams into `buffers` and returns their number. Registers the task's waker
+    /// if the queue is empty.
     fn take(
         &self,
         cx: &mut Context<'_>,
@@ -196,6 +205,7 @@ impl Mailbox {
             *about = RecvMeta { len: length, stride: length, ..of };
             count += 1;
         }
+
         if count == 0 && waiting.waker.as_ref().is_none_or(|waker| !waker.will_wake(cx.waker())) {
             waiting.waker = Some(cx.waker().clone());
         }
@@ -203,7 +213,7 @@ impl Mailbox {
     }
 }
 
-/// Makes the connection ids of one endpoint.
+/// Generates the connection ids of one endpoint.
 pub(crate) struct Ids {
     pub(crate) steering: Arc<Steering>,
     pub(crate) endpoint: u16,
@@ -225,7 +235,7 @@ impl ConnectionIdGenerator for Ids {
     }
 }
 
-/// The socket of one endpoint, with the datagrams that others have received for it.
+/// The socket of one endpoint. It also yields the datagrams that were forwarded to this endpoint.
 #[derive(Debug)]
 pub(crate) struct SteeredSocket {
     pub(crate) inner: Arc<dyn AsyncUdpSocket>,
@@ -234,8 +244,11 @@ pub(crate) struct SteeredSocket {
 }
 
 impl SteeredSocket {
-    /// Passes on what is not for this endpoint; returns how many buffers are left. One buffer can hold
-    /// several datagrams, of one size up to the last (generic receive offload).
+    /// Forwards the datagrams of other endpoints and removes them from `buffers`. Returns the
+    /// number of buffers that still hold data.
+    ///
+    /// With generic receive offload, a buffer can hold several datagrams, all but the last of the
+    /// same size.
     fn keep_own(
         &self,
         buffers: &mut [IoSliceMut<'_>],
@@ -244,11 +257,14 @@ impl SteeredSocket {
     ) -> usize {
         let own = EndpointId { generation: self.steering.generation, endpoint: self.endpoint };
         let mut kept = 0;
+
         for at in 0..received {
             let of = about[at];
             let (before, from) = buffers.split_at_mut(at);
             let from = &mut from[0][..of.len];
             let stride = of.stride.max(1);
+
+            // The datagrams that stay are moved to the front of their buffer.
             let mut length = 0;
             for begin in (0..of.len).step_by(stride) {
                 let end = of.len.min(begin + stride);
@@ -265,12 +281,15 @@ impl SteeredSocket {
             if length == 0 {
                 continue;
             }
+
+            // This closes the gap that emptied buffers have left.
             if kept != at {
                 before[kept][..length].copy_from_slice(&from[..length]);
             }
             about[kept] = RecvMeta { len: length, ..of };
             kept += 1;
         }
+
         kept
     }
 }
@@ -298,16 +317,19 @@ impl AsyncUdpSocket for SteeredSocket {
         if self.steering.has_left.load(Relaxed) {
             return Poll::Pending;
         }
+
         loop {
             let received = match ready!(self.inner.poll_recv(cx, buffers, about)) {
                 Ok(received) => received,
                 Err(error) => {
-                    // quinn would end the endpoint, while clients are still told to use it.
+                    // On an error quinn would end the endpoint, while the node still advertises
+                    // HTTP/3.
                     tracing::warn!(%error, "receiving datagrams failed; the node tries again");
                     cx.waker().wake_by_ref();
                     return Poll::Pending;
                 }
             };
+
             let kept = self.keep_own(buffers, about, received);
             if kept > 0 {
                 return Poll::Ready(Ok(kept));
@@ -332,12 +354,14 @@ impl AsyncUdpSocket for SteeredSocket {
     }
 }
 
-/// Bytes of a connection id: 4 random ones, then process, endpoint and two zeros, masked. Browsers begin
-/// with ids of 8 bytes, which are so never taken for one of these.
+/// The length of a connection id. Four random bytes are followed by the masked part: the process
+/// generation, the endpoint and two zeros.
+///
+/// Browsers begin with ids of 8 bytes, which therefore cannot be mistaken for the proxy's ids.
 const LENGTH: usize = NONCE + MASKED;
 const NONCE: usize = 4;
 const MASKED: usize = 5;
-/// Datagrams that wait for one endpoint: about a megabyte and a half.
+/// The most datagrams that are queued for one endpoint, about 1.5 MB in total.
 const WAITING_MAX: usize = 1_024;
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! The received data of one stream that its reader has not taken yet.
 //!
-//! Small frames that have arrived together are joined, for two reasons. Passing a piece on costs about the
-//! same at any size. And h2 needs some 250 bytes for each frame, which also keeps its read buffer alive, so a
-//! window full of small messages would take many times its size.
+//! Small frames that have arrived together are joined, for two reasons. Forwarding a piece costs
+//! about the same at any size. Also, h2 needs some 250 bytes per frame, and each frame keeps h2's
+//! read buffer alive, so a window full of small messages would take many times its size in memory.
 //!
 //! Invariant: no piece waits for the next one. A single small frame and all large ones are not copied.
 
@@ -13,11 +13,11 @@ use std::task::{Context, Poll, Waker};
 use bytes::{Bytes, BytesMut};
 use h2::RecvStream;
 
-/// A smaller payload is joined with others.
+/// The size below which a frame's payload is joined with others.
 pub(super) const SMALL_FRAME: usize = 4 << 10;
 const MAX_JOINED_BYTES: usize = 16 << 10;
 
-/// A stream, and what was taken from it ahead of its reader.
+/// An h2 stream, and the data that was taken from h2 before the reader asked for it.
 pub(super) struct Backlog {
     pub(super) stream: RecvStream,
     pieces: VecDeque<Bytes>,
@@ -71,7 +71,7 @@ impl Backlog {
         self.has_ended.get()
     }
 
-    /// Takes all data that h2 holds of the stream.
+    /// Moves all data that h2 holds for the stream into the backlog, joining small frames.
     pub(super) fn compact(&mut self) {
         let reader = self.reader.clone();
         while let Some(data) = self.next_frame(&mut Context::from_waker(&reader)) {
@@ -80,12 +80,13 @@ impl Backlog {
         self.release();
     }
 
-    /// Makes one piece of the next frames that h2 holds.
+    /// Takes the next frames from h2 and joins them into one piece.
     fn join_received(&mut self, cx: &mut Context<'_>) -> Option<Bytes> {
         let first = self.next_frame(cx)?;
         if first.len() >= SMALL_FRAME {
             return Some(first);
         }
+
         let second = match self.next_frame(cx) {
             Some(second) if !second.is_empty() => second,
             _ => return Some(first),
@@ -106,6 +107,7 @@ impl Backlog {
         if self.is_exhausted {
             return None;
         }
+
         match self.stream.poll_data(cx) {
             Poll::Ready(Some(Ok(data))) => {
                 self.unreleased += data.len();
@@ -122,7 +124,7 @@ impl Backlog {
 
     fn release(&mut self) {
         if self.unreleased > 0 {
-            // This fails only for more than was received.
+            // This fails only if more is released than was received.
             let _ =
                 self.stream.flow_control().release_capacity(std::mem::take(&mut self.unreleased));
         }
@@ -133,7 +135,7 @@ impl Backlog {
         if !self.joined.is_empty()
             && (!is_small || self.joined.len() + data.len() > MAX_JOINED_BYTES)
         {
-            // A copy has no spare capacity.
+            // The bytes are copied, so that the queued piece holds no spare capacity.
             self.pieces.push_back(Bytes::copy_from_slice(&self.joined));
             self.joined.clear();
         }

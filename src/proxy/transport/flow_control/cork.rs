@@ -21,7 +21,7 @@ impl<T: AsyncWrite + Unpin> Corkable<T> {
         Corkable(Rc::new(RefCell::new(inner)))
     }
 
-    /// From now on a flush sends nothing.
+    /// Defers all flushes until `poll_uncork`.
     pub(crate) fn cork(&self) {
         self.0.borrow_mut().cork();
     }

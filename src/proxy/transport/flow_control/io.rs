@@ -1,8 +1,9 @@
-//! The connection below h2, which reports its frames to `FlowControl` and sends its increments.
+//! The byte stream below h2. It reports all frames to `FlowControl`, and sends the window
+//! increments that `FlowControl` grants.
 //!
 //! Written bytes are copied once and sent when h2 flushes, which it does in every turn of its task.
-//! Large payloads of DATA frames are written at once instead, without a copy. While the connection is
-//! corked, all frames wait for as long as they fit into one write.
+//! Large payloads of DATA frames are written immediately instead, without a copy. While the
+//! connection is corked, frames are buffered for as long as they fit into one write.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -16,30 +17,32 @@ use super::streams::FlowControl;
 use crate::transport::http2_frames::{DATA, FrameScanner, PREFACE};
 use crate::transport::stalls;
 
-/// A type of frame that has no meaning, so that h2 skips it (RFC 9113, section 5.5).
+/// An undefined frame type, which h2 ignores (RFC 9113, section 5.5).
 const IGNORED_KIND: u8 = 0xff;
-/// How far before the end of a frame head its type is.
+/// The offset of the type field, counted back from the end of a frame head.
 const KIND_BEFORE_END: usize = 6;
-/// Buffered bytes from which on a write waits for the connection.
+/// The number of buffered bytes at which a write waits for the buffer to drain.
 const MAX_BUFFERED: usize = 16 << 10;
-/// The same while the connection is corked. With one more frame, they fit into the 64 KiB that rustls
-/// buffers.
+/// The limit of buffered bytes while the connection is corked. Together with one more frame, they
+/// fit into the 64 KiB that rustls buffers.
 pub(crate) const MAX_CORKED: usize = 47 << 10;
-/// Bytes of a payload from which on it is not copied.
+/// The smallest payload that is written without a copy.
 const MIN_UNCOPIED: usize = 4 << 10;
-/// After reading so many bytes from a server, the connection lets the readers of its streams run. Until then,
-/// no response can pass its data on or stall, so the data of many streams would pile up.
+/// The number of bytes after which a connection to a server stops reading and yields to the readers
+/// of its streams. Responses can neither forward data nor stall until they run, so the data of many
+/// streams would otherwise pile up.
 const READ_PER_TURN: usize = 128 << 10;
-/// A read of this size from a client belongs to an upload, which may have stalled.
+/// The size from which a read from a client triggers a memory check. Such a read belongs to an
+/// upload, which may have stalled.
 const LARGE_READ: usize = 4 << 10;
 
-/// A connection whose stream windows are those of a `FlowControl`. h2 must be configured with
+/// A connection whose stream windows are managed by a `FlowControl`. h2 must be configured with
 /// `H2_STREAM_WINDOW` and `connection_window`, and every body must have a `StreamWindow`.
 pub(crate) struct FlowControlled<T> {
     inner: T,
     flow_control: Rc<FlowControl>,
     received: FrameScanner,
-    /// The bytes that were read since the task last waited; `None` where they are not limited.
+    /// The bytes read since the task last waited. `None` for a client, whose reads are not limited.
     read_in_turn: Option<usize>,
     output: Output,
     is_corked: bool,
@@ -74,12 +77,11 @@ impl<T> FlowControlled<T> {
         }
     }
 
-    /// Returns the connection.
     pub(crate) fn into_inner(self) -> T {
         self.inner
     }
 
-    /// From now on, a flush leaves the frames in the output.
+    /// Defers all flushes until `poll_uncork`.
     pub(crate) fn cork(&mut self) {
         self.is_corked = true;
     }
@@ -88,7 +90,8 @@ impl<T> FlowControlled<T> {
         self.output.writable().len() >= if self.is_corked { MAX_CORKED } else { MAX_BUFFERED }
     }
 
-    /// Whether the next bytes of h2 are a payload that is written at once instead of being copied.
+    /// Whether the next `length` bytes from h2 are a payload that should be written directly,
+    /// without a copy.
     fn skips_copy(&self, length: usize) -> bool {
         let is_worth_a_write = if self.is_corked {
             self.output.writable().len() + length > MAX_CORKED
@@ -100,7 +103,7 @@ impl<T> FlowControlled<T> {
 }
 
 impl<T: AsyncWrite + Unpin> FlowControlled<T> {
-    /// Sends everything that was written, and keeps no memory for it.
+    /// Sends all buffered frames and frees the buffer.
     pub(crate) fn poll_uncork(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.is_corked = false;
         ready!(self.poll_write_output(cx))?;
@@ -118,7 +121,8 @@ impl<T: AsyncWrite + Unpin> FlowControlled<T> {
         Poll::Ready(Ok(()))
     }
 
-    /// Writes the output together with unexamined bytes of h2; returns how many of those it took.
+    /// Writes the buffered output followed by `payload`. Returns how many bytes of `payload` were
+    /// written.
     fn poll_write_payload(
         &mut self,
         cx: &mut Context<'_>,
@@ -131,6 +135,7 @@ impl<T: AsyncWrite + Unpin> FlowControlled<T> {
             if written == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
+
             self.output.advance(written);
             if written > buffered {
                 return Poll::Ready(Ok(written - buffered));
@@ -147,6 +152,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for FlowControlled<T> {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         this.flow_control.compact();
+
         let before = buffer.filled().len();
         let read_in_turn = this.read_in_turn.as_mut().map(std::mem::take);
         if read_in_turn >= Some(READ_PER_TURN) {
@@ -154,26 +160,31 @@ impl<T: AsyncRead + Unpin> AsyncRead for FlowControlled<T> {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
+
         ready!(Pin::new(&mut this.inner).poll_read(cx, buffer))?;
         this.read_in_turn = read_in_turn.map(|read| read + buffer.filled().len() - before);
         if read_in_turn.is_none() && buffer.filled().len() - before >= LARGE_READ {
             stalls::check_memory();
         }
+
         let mut at = 0;
         while let Some(frame) = this.received.next_frame(&buffer.filled()[before..], &mut at)? {
             let (payload, padding) = (this.received.payload(), this.received.padding());
             this.flow_control.received(frame, payload, padding)?;
+
             if frame.kind == DATA
                 && payload == padding
                 && this.flow_control.is_receiving(frame.stream)
             {
-                // A single long stream could otherwise reach h2's limit of empty frames.
+                // Empty frames are hidden from h2 by changing their type. A single long stream
+                // could otherwise reach h2's limit of empty frames.
                 match at.checked_sub(KIND_BEFORE_END).filter(|_| payload == 0 && frame.flags == 0) {
                     Some(kind) => buffer.filled_mut()[before + kind] = IGNORED_KIND,
                     None => this.flow_control.wear.received_empty_frame(),
                 }
             }
         }
+
         Poll::Ready(Ok(()))
     }
 }
@@ -199,6 +210,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for FlowControlled<T> {
         if this.is_corked {
             this.output.allocate(MAX_CORKED);
         }
+
         let mut copied = 0;
         for slice in slices {
             if this.skips_copy(slice.len()) && this.inner.is_write_vectored() {
@@ -208,9 +220,11 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for FlowControlled<T> {
                     Poll::Pending => Poll::Pending,
                 };
             }
+
             this.output.push(slice, &this.flow_control);
             copied += slice.len();
         }
+
         Poll::Ready(Ok(copied))
     }
 
@@ -221,11 +235,13 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for FlowControlled<T> {
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         this.flow_control.set_writer(cx.waker());
+
         // While the peer reads nothing, the increments are summed up instead of buffered as frames.
         if this.is_full() {
             ready!(this.poll_write_output(cx))?;
         }
         this.output.push_updates(&this.flow_control);
+
         if this.is_corked {
             return Poll::Ready(Ok(()));
         }

@@ -6,11 +6,13 @@
 //! configured with windows that never limit anything, and this module decides what the peer is
 //! allowed to send. Both ends speak ordinary HTTP/2; the peer needs no knowledge of this.
 //!
-//! `window` sizes the window of one stream within the memory budget of the thread. `streams`
-//! connects the readers of bodies with their connection. `io` wraps the connection below h2, and
-//! `output` replaces the frames with which h2 announces stream windows. `cork` joins frames into one write.
-//! `receiver` reads the body of a stream, and `backlog` joins its small frames. `wear` says when a connection
-//! has to be replaced.
+//! - `window` sizes the window of one stream within the thread's memory budget.
+//! - `streams` connects the readers of bodies with their connection.
+//! - `io` wraps the connection below h2.
+//! - `output` replaces the frames with which h2 announces stream windows.
+//! - `cork` joins frames into one write.
+//! - `receiver` reads the body of a stream, and `backlog` joins its small frames.
+//! - `wear` decides when a connection has to be replaced.
 
 mod backlog;
 pub(crate) mod cork;

@@ -1,8 +1,7 @@
-//! The bytes that h2 writes to a connection, with its announcements of stream windows replaced.
+//! Buffers the bytes that h2 writes, and rewrites the frames that announce stream windows.
 //!
-//! The initial window in its settings becomes `BASE_WINDOW`, its WINDOW_UPDATE frames for streams
-//! are removed, and those of `FlowControl` are added. All other frames stay as they are, in their
-//! order.
+//! The initial window in h2's SETTINGS becomes `BASE_WINDOW`. h2's WINDOW_UPDATE frames for streams
+//! are replaced by those of `FlowControl`. All other frames keep their content and order.
 
 use bytes::{Buf, BufMut, BytesMut};
 
@@ -12,16 +11,15 @@ use crate::transport::http2_frames::{
     CONTINUATION, DATA, END_HEADERS, HEAD, HEADERS, RESET, SETTINGS, WINDOW_UPDATE,
 };
 
-/// The identifier of SETTINGS_INITIAL_WINDOW_SIZE, and the bytes of a setting (RFC 9113, section
-/// 6.5).
+/// The identifier of SETTINGS_INITIAL_WINDOW_SIZE (RFC 9113, section 6.5).
 const INITIAL_WINDOW_SIZE: [u8; 2] = [0, 4];
 const SETTING_BYTES: usize = 6;
 
 /// The bytes that were not written to the connection yet.
 pub(super) struct Output {
     bytes: BytesMut,
-    /// Where the first incomplete frame begins; beyond the end while the preface or a DATA frame
-    /// is incomplete, because their bytes are not looked at.
+    /// The offset of the next frame to examine. It lies beyond the end of `bytes` while the preface
+    /// or a DATA frame is incomplete, because their content is not examined.
     complete: usize,
     /// Whether a field block is incomplete, so that no other frame may follow (RFC 9113, section
     /// 4.3).
@@ -29,7 +27,7 @@ pub(super) struct Output {
 }
 
 impl Output {
-    /// The output of a connection that begins with so many bytes that are not frames.
+    /// Creates the output of a connection whose first `preface` bytes are not frames.
     pub(super) fn new(preface: usize) -> Output {
         Output { bytes: BytesMut::new(), complete: preface, in_field_block: false }
     }
@@ -37,6 +35,7 @@ impl Output {
     /// Appends bytes of h2, which may end anywhere in a frame.
     pub(super) fn push(&mut self, bytes: &[u8], flow_control: &FlowControl) {
         self.bytes.extend_from_slice(bytes);
+
         while let Some(rest) = self.bytes.get_mut(self.complete..)
             && let Some(&[a, b, c, kind, flags, stream @ ..]) = rest.first_chunk::<HEAD>()
         {
@@ -45,6 +44,7 @@ impl Output {
                 self.complete += length;
                 continue;
             }
+
             let Some(payload) = rest.get_mut(HEAD..length) else { return };
             let stream = u32::from_be_bytes(stream);
             if kind == SETTINGS {
@@ -58,6 +58,7 @@ impl Output {
                 self.bytes.truncate(self.bytes.len() - length);
                 continue;
             }
+
             self.in_field_block =
                 matches!(kind, HEADERS | CONTINUATION) && flags & END_HEADERS == 0;
             self.complete += length;
@@ -70,6 +71,7 @@ impl Output {
         if self.complete != self.bytes.len() || self.in_field_block {
             return;
         }
+
         flow_control.take_updates(|stream, increment| {
             self.bytes.put_slice(&[0, 0, 4, WINDOW_UPDATE, 0]);
             self.bytes.put_u32(stream);
@@ -78,7 +80,7 @@ impl Output {
         self.complete = self.bytes.len();
     }
 
-    /// Makes room for so many bytes at once, if the output has no memory.
+    /// Allocates a buffer of `bytes`, unless the output already has one.
     pub(super) fn allocate(&mut self, bytes: usize) {
         if self.bytes.capacity() == 0 {
             self.bytes = BytesMut::with_capacity(bytes);
@@ -97,17 +99,17 @@ impl Output {
         self.bytes.capacity()
     }
 
-    /// The bytes that can be written.
     pub(super) fn writable(&self) -> &[u8] {
         &self.bytes[..self.complete.min(self.bytes.len())]
     }
 
-    /// How many of the next bytes of h2 may be written after the writable ones without `push`.
+    /// The number of upcoming bytes from h2 that may bypass `push` and be written directly after
+    /// the writable bytes.
     pub(super) fn unexamined(&self) -> usize {
         self.complete.saturating_sub(self.bytes.len())
     }
 
-    /// Removes so many of the writable bytes, and of the unexamined ones that follow them.
+    /// Consumes `written` bytes: first the writable bytes, then the unexamined bytes that follow.
     pub(super) fn advance(&mut self, written: usize) {
         if written < self.bytes.len() {
             self.bytes.advance(written);

@@ -11,10 +11,11 @@ use http::HeaderMap;
 use super::backlog::Backlog;
 use super::streams::{FlowControl, StreamWindow};
 
-/// What a peer sends on one stream after the head of its message.
+/// Receives the data and the trailers of one stream.
 pub(crate) struct StreamReceiver {
     stream: Rc<RefCell<Backlog>>,
-    /// `None` once all data was read, so that a slow response does not hold a part of the budget.
+    /// The stream's window. It is dropped once all data was read, so that a slow response does not
+    /// hold a part of the budget.
     window: Option<Box<StreamWindow>>,
 }
 
@@ -31,7 +32,7 @@ impl StreamReceiver {
         StreamReceiver::with_window(stream, window)
     }
 
-    /// Wraps a stream with its window. Only a stream that has ended needs none.
+    /// Wraps a stream with its window. `window` may be `None` only if the stream has ended.
     pub(crate) fn with_window(
         stream: RecvStream,
         window: Option<Box<StreamWindow>>,
@@ -43,7 +44,7 @@ impl StreamReceiver {
         StreamReceiver { stream, window }
     }
 
-    /// The next piece of data, in whose place the peer may send more.
+    /// Returns the next piece of data, and opens the window so that the peer can send more.
     pub(crate) fn poll_data(
         &mut self,
         cx: &mut Context<'_>,
@@ -58,7 +59,6 @@ impl StreamReceiver {
         Poll::Ready(next)
     }
 
-    /// The trailers, which follow the data.
     pub(crate) fn poll_trailers(
         &mut self,
         cx: &mut Context<'_>,

@@ -18,8 +18,8 @@ use super::wear::Wear;
 use super::window::{BASE_WINDOW, BUDGET, ClientShare, Window};
 use crate::transport::http2_frames::{ACK, DATA, END_STREAM, Frame, HEADERS, RESET, SETTINGS};
 
-/// The stream window with which h2 is configured, in bytes. The peer never learns it. It is far
-/// above the real windows, and only limits a target or a node that ignores them.
+/// The stream window with which h2 is configured, in bytes. It is never announced to the peer. It
+/// is far larger than the real windows, so it only limits a target or node that ignores them.
 pub(crate) const H2_STREAM_WINDOW: u32 = 64 << 20;
 /// Bytes by which the window of a response may grow: 320 Mbit/s at 100 ms, which is what TCP allows
 /// by default.
@@ -28,21 +28,27 @@ const MAX_RESPONSE_GROWTH: u32 = 4 << 20;
 const MAX_RELAYED_GROWTH: u32 = 8 << 20;
 /// Bytes by which the window of a client's upload may grow: 1.3 Gbit/s at 100 ms.
 const MAX_UPLOAD_GROWTH: u32 = 16 << 20;
-/// The most streams that a client may have opened and not ended. It is above the highest limit of streams
-/// by what one read can hold, because h2 refuses the excess later. After a GOAWAY it refuses none.
+/// The most streams on which a client may be sending at once.
+///
+/// h2 refuses excess streams only after they were counted here, so this limit exceeds the highest
+/// stream limit by the streams that fit into one read. After a GOAWAY, h2 refuses no streams.
 const MAX_RECEIVING: usize = 4_096;
-/// After so many small frames on a connection, the unread ones are joined.
+/// The number of small frames on a connection after which its unread frames are joined.
 const MAX_SMALL_FRAMES: u32 = 128;
-/// Bytes that a reader consumes before its window is looked at; small bodies cost only an addition.
+/// The bytes that a reader consumes before its window is recalculated. A small body therefore costs
+/// only an addition.
 const STEP: usize = 16 << 10;
-/// A peer with a shorter round trip is near: its streams lose little time while their windows grow.
-/// Windows are sized for at least this time, which covers the scheduling delays of both ends.
+/// The round trip up to which a peer is considered near, so that its streams lose little time while
+/// their windows grow. Windows are sized for at least this time, which covers the scheduling delays
+/// of both ends.
 const NEAR_ROUND_TRIP: Duration = Duration::from_millis(2);
 /// The round trip that is assumed until it is measured.
 const DEFAULT_ROUND_TRIP: Duration = Duration::from_millis(100);
 
-/// The window of a connection with so many streams, in bytes: twice what they can hold together, because h2
-/// returns it in large steps. So no stream waits for it, however many others are paused.
+/// Returns the connection window for `max_streams` streams, in bytes.
+///
+/// It is twice the sum of all possible stream windows, because h2 replenishes it in large steps. No
+/// stream therefore waits for the connection window, however many others are paused.
 pub(crate) fn connection_window(max_streams: u32) -> u32 {
     2 * (max_streams * BASE_WINDOW + BUDGET)
 }
@@ -53,17 +59,18 @@ pub(crate) struct FlowControl {
     /// Small DATA frames since the last compaction.
     small_frames: Cell<u32>,
     opened: Instant,
-    /// The time until the peer has acknowledged the first settings.
+    /// The time that the peer took to acknowledge the first SETTINGS frame.
     round_trip: Cell<Option<Duration>>,
-    /// Present if the peer is a client, which is not trusted to keep to its windows.
+    /// The connection's share of the budget, if the peer is a client. Clients are not trusted to
+    /// respect their windows.
     client: Option<Rc<ClientShare>>,
     /// The streams on which the peer may still send.
     receiving: RefCell<Vec<Receiving>>,
-    /// The DATA and HEADERS frames that were received.
+    /// The number of received DATA and HEADERS frames.
     message_frames: Cell<u64>,
-    /// The highest stream that was opened.
+    /// The highest stream id opened so far.
     newest: Cell<u32>,
-    /// The increments that were not sent yet, by stream.
+    /// The unsent window updates, as pairs of stream id and increment.
     updates: RefCell<Vec<(u32, u32)>>,
     /// The task that writes to the connection.
     writer: RefCell<Waker>,
@@ -72,7 +79,7 @@ pub(crate) struct FlowControl {
 /// A stream on which the peer may still send.
 struct Receiving {
     stream: u32,
-    /// The bytes that the peer was allowed to send and has not sent.
+    /// The bytes that the peer may still send.
     credit: u32,
     has_small_frames: bool,
     backlog: Option<Weak<RefCell<Backlog>>>,
@@ -82,7 +89,7 @@ struct Receiving {
 pub(crate) struct StreamWindow {
     connection: Rc<FlowControl>,
     stream: u32,
-    /// Consumed bytes that `window` does not know of; fewer than `STEP`.
+    /// Consumed bytes that were not yet reported to `window`. There are fewer than `STEP`.
     uncounted: Cell<usize>,
     window: RefCell<Window>,
 }
@@ -113,7 +120,7 @@ impl FlowControl {
         })
     }
 
-    /// How many DATA and HEADERS frames were received.
+    /// The number of received DATA and HEADERS frames.
     pub(crate) fn message_frames(&self) -> u64 {
         self.message_frames.get()
     }
@@ -127,8 +134,8 @@ impl FlowControl {
         }
     }
 
-    /// Records a frame that was received, with the bytes of its payload and how many of them are
-    /// padding. Fails if a client exceeds a limit, which ends its connection.
+    /// Records a received frame. `payload` is the length of its payload, including `padding`. Fails
+    /// if a client exceeds a limit, which ends its connection.
     pub(super) fn received(&self, frame: Frame, payload: u32, padding: u32) -> io::Result<()> {
         let mut is_within_limits = true;
         match frame.kind {
@@ -147,20 +154,22 @@ impl FlowControl {
             }
             _ => {}
         }
+
         if matches!(frame.kind, DATA | HEADERS) {
             self.message_frames.set(self.message_frames.get() + 1);
             if frame.flags & END_STREAM != 0 {
                 self.close(frame.stream);
             }
         }
+
         if is_within_limits || self.client.is_none() {
             return Ok(());
         }
         Err(io::Error::new(ErrorKind::InvalidData, "the client ignores the limits of its streams"))
     }
 
-    /// Passes each stream with its increment to `send`. Increments of streams whose HEADERS frame
-    /// is still to be sent are kept.
+    /// Calls `send` with the stream id and the increment of each pending window update. Keeps the
+    /// updates of streams whose HEADERS frame has not been sent yet.
     pub(super) fn take_updates(&self, mut send: impl FnMut(u32, u32)) {
         let mut receiving = self.receiving.borrow_mut();
         self.updates.borrow_mut().retain(|&(stream, increment)| {
@@ -177,11 +186,13 @@ impl FlowControl {
         self.receiving.borrow().iter().any(|open| open.stream == stream)
     }
 
-    /// Joins the unread small frames of all streams, if there may be many. h2 must not be writing.
+    /// Joins the unread small frames of all streams, once many have arrived. Must not be called
+    /// while h2 is writing.
     pub(super) fn compact(&self) {
         if self.small_frames.get() < MAX_SMALL_FRAMES {
             return;
         }
+
         self.small_frames.set(0);
         for open in self.receiving.borrow_mut().iter_mut().filter(|open| open.has_small_frames) {
             if let Some(backlog) = open.backlog.as_ref().and_then(Weak::upgrade) {
@@ -196,17 +207,19 @@ impl FlowControl {
         self.writer.borrow_mut().clone_from(writer);
     }
 
-    /// Takes a DATA frame from the credit of its stream; returns whether that was enough.
+    /// Charges a DATA frame to the credit of its stream. Returns whether the credit was sufficient.
     fn spend(&self, stream: u32, payload: u32, padding: u32) -> bool {
         let mut receiving = self.receiving.borrow_mut();
-        // h2 discards the data of other streams.
+        // h2 discards data for streams that are not open.
         let Some(open) = receiving.iter_mut().find(|open| open.stream == stream) else {
             return true;
         };
+
         if (payload.saturating_sub(padding) as usize) < SMALL_FRAME {
             open.has_small_frames = true;
             self.small_frames.update(|count| count + 1);
         }
+
         let is_enough = payload <= open.credit;
         open.credit = open.credit.saturating_sub(payload);
         // Padding uses up the window, but never reaches the reader (RFC 9113, section 6.1).
@@ -218,6 +231,7 @@ impl FlowControl {
         if increment == 0 {
             return;
         }
+
         let mut updates = self.updates.borrow_mut();
         match updates.iter_mut().find(|(other, _)| *other == stream) {
             Some((_, sum)) => *sum = sum.saturating_add(increment),
@@ -247,7 +261,7 @@ impl FlowControl {
         }
     }
 
-    /// The round trip to the peer, as it was when the connection began.
+    /// The round trip to the peer, as measured at the start of the connection.
     pub(crate) fn round_trip(&self) -> Duration {
         self.round_trip.get().unwrap_or(DEFAULT_ROUND_TRIP).max(NEAR_ROUND_TRIP)
     }
@@ -278,14 +292,14 @@ impl StreamWindow {
         window
     }
 
-    /// Opens the window of a distant peer for a body whose length is not known.
+    /// Opens the window in advance for a body of unknown length, unless the peer is near.
     pub(crate) fn open_on_guess(&self) {
         if self.connection.round_trip() > NEAR_ROUND_TRIP {
             self.connection.update(self.stream, self.window.borrow_mut().open_on_guess());
         }
     }
 
-    /// Opens the window of a distant peer for a body of this length.
+    /// Opens the window in advance for a body of `length` bytes, unless the peer is near.
     pub(crate) fn open_for_length(&self, length: u64) {
         let length = u32::try_from(length).unwrap_or(u32::MAX);
         if length > BASE_WINDOW && self.connection.round_trip() > NEAR_ROUND_TRIP {
@@ -293,7 +307,7 @@ impl StreamWindow {
         }
     }
 
-    /// The data of this window's stream.
+    /// Creates the backlog for this window's stream, and registers it for compaction.
     pub(super) fn backlog(&self, stream: RecvStream) -> Rc<RefCell<Backlog>> {
         let backlog = Rc::new(RefCell::new(Backlog::new(stream)));
         let mut receiving = self.connection.receiving.borrow_mut();
@@ -303,12 +317,14 @@ impl StreamWindow {
         backlog
     }
 
-    /// Records that the reader has taken so many bytes of the body.
+    /// Records that the reader has consumed `bytes` of the body, and queues a window update if one
+    /// is due.
     pub(crate) fn consumed(&self, bytes: usize) {
         self.uncounted.set(self.uncounted.get() + bytes);
         if self.uncounted.get() < STEP {
             return;
         }
+
         let bytes = u32::try_from(self.uncounted.take()).unwrap_or(u32::MAX);
         let round_trip = self.connection.round_trip();
         let increment = self.window.borrow_mut().consume(bytes, round_trip, Instant::now());

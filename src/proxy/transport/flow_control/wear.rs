@@ -1,25 +1,26 @@
-//! What h2 counts for the whole life of a connection, and ends it for with all its streams. A connection
-//! that has used half of such a limit is replaced gracefully.
+//! Tracks the limits that h2 applies to the whole life of a connection. At such a limit h2 would
+//! end the connection with all its streams, so the connection is replaced gracefully at half of the
+//! limit.
 
 use std::cell::Cell;
 use std::time::Duration;
 
 use h2::Reason;
 
-/// How many streams that this side has reset h2 remembers, and for how long. Each frame that is still on
-/// its way for a forgotten one is an error.
+/// How many locally reset streams h2 remembers, and for how long. h2 treats each late frame of a
+/// forgotten stream as an error.
 pub(crate) const REMEMBERED_RESETS: (usize, Duration) = (512, Duration::from_secs(5));
 
 /// h2's limit of DATA frames that are empty and not the last of their stream.
 const MAX_EMPTY_FRAMES: usize = 100;
-/// The highest number of a stream (RFC 9113, section 5.1.1).
+/// The highest stream id (RFC 9113, section 5.1.1).
 const MAX_STREAM: u32 = (1 << 31) - 1;
 
-/// The counts of one connection.
+/// Counts how much of h2's lifetime limits a connection has used.
 #[derive(Default)]
 pub(crate) struct Wear {
-    /// The stream errors that h2 must be configured to allow. It queues a reset for each one, also if the
-    /// peer reads nothing.
+    /// The limit of stream errors with which h2 must be configured. h2 queues a reset for each
+    /// error, even if the peer reads nothing.
     pub(crate) max_errors: usize,
     errors: Cell<usize>,
     empty_frames: Cell<usize>,

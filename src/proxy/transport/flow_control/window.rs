@@ -14,24 +14,28 @@ use tokio::time::Instant;
 
 /// The window of every stream, in bytes: 20 Mbit/s at a round trip of 100 ms.
 pub(crate) const BASE_WINDOW: u32 = 256 << 10;
-/// Bytes that all streams of a thread may reserve in addition, unless `limit_budget` lowers that.
+/// The bytes that all streams of a thread may reserve beyond their base windows. `limit_budget` can
+/// lower this budget.
 pub(super) const BUDGET: u32 = 128 << 20;
-/// Half of the budget is available to every stream. A stream may use one more byte of the budget
-/// for each byte that it has passed on. A client that reads nothing looks fast until its socket
-/// buffers are full, so such clients can exhaust this part, but they leave the rest to transfers
-/// that continue.
+/// Makes half of the budget available to every stream. A stream may use one more byte of the budget
+/// for each byte that it has forwarded.
+///
+/// A client that reads nothing looks fast until its socket buffers are full. Such clients can
+/// exhaust the common half, but the rest remains for transfers that make progress.
 pub(super) const COMMON_DIVISOR: u32 = 2;
-/// Streams may reserve a quarter of the budget for bodies of an announced length before their first byte.
-/// Another quarter is for guesses, which long polls and quiet streams hold without ever using them.
+/// Limits the reservations that are made before a body's first byte. A quarter of the budget is for
+/// bodies with an announced length. Another quarter is for bodies of unknown length, such as long
+/// polls and quiet streams, which may never use their reservation.
 pub(super) const ADVANCE_DIVISOR: u32 = 4;
-/// The streams of one client's connection may reserve a quarter of the budget. Each of them may
-/// reserve half of what the others have left of that, so that a stalled upload leaves room.
+/// Limits the streams of one client connection to a quarter of the budget. Each stream may reserve
+/// half of what the other streams have left of that quarter, so that a stalled upload leaves room.
 pub(super) const CLIENT_DIVISOR: u32 = 4;
 /// The smallest increment that is worth a frame, in bytes.
 const MIN_INCREMENT: u32 = 64 << 10;
-/// How many times the bytes of one round trip fit into the window.
+/// The size of a window, as a multiple of the bytes that the reader consumes per round trip.
 const GROWTH: u32 = 4;
-/// After this time a smaller increment is sent too: peers reset a stream that they cannot write to.
+/// The time after which even a small increment is sent, because peers reset a stream that they
+/// cannot write to.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
 thread_local! {
@@ -39,7 +43,7 @@ thread_local! {
     static RESERVED: Cell<u32> = const { Cell::new(0) };
     /// The part of `RESERVED` that was reserved for bodies of an unknown length.
     static GUESSED: Cell<u32> = const { Cell::new(0) };
-    /// The most that `RESERVED` may be.
+    /// The upper limit of `RESERVED`.
     static THREAD_BUDGET: Cell<u32> = const { Cell::new(BUDGET) };
 }
 
@@ -55,17 +59,19 @@ pub(super) struct ClientShare(Cell<u32>);
 /// The receive window of one stream. Dropping it returns its reservation to the budget.
 pub(super) struct Window {
     reserved: u32,
-    /// The part of `reserved` that counts in `GUESSED`.
+    /// The part of `reserved` that is included in `GUESSED`.
     guessed: u32,
     max_reserved: u32,
-    /// `None` on a connection that carries the requests of many clients.
+    /// The client's share of the budget. `None` on a connection that carries the requests of many
+    /// clients.
     client: Option<Rc<ClientShare>>,
     /// Bytes that the peer was allowed to send and the reader has not consumed.
     granted: u32,
     /// Bytes consumed in total; saturates.
     consumed: u32,
-    /// Bytes consumed since the last increment, and the time of that increment.
+    /// Bytes consumed since the last increment.
     unreturned: u32,
+    /// When the last increment was granted.
     updated: Option<Instant>,
     rate: Rate,
 }
@@ -102,13 +108,15 @@ impl Window {
         increment
     }
 
-    /// Opens the window for a body of this length before its first byte, as far as the budget allows, which
-    /// saves it the round trips of growing. Returns the increment for the peer, which may be zero.
+    /// Opens the window in advance for a body of `length` bytes, as far as the budget allows. This
+    /// saves the round trips in which the window would grow. Returns the increment for the peer,
+    /// which may be zero.
     pub(super) fn open_for_length(&mut self, length: u32) -> u32 {
         self.set_guessed(0);
         let mut budget = THREAD_BUDGET.get() / ADVANCE_DIVISOR + GUESSED.get();
         if self.client.is_some() {
-            // Most clients are too slow to use it, so each leaves half of what is left to others.
+            // Most clients are too slow to use a large window, so each takes only half of the
+            // remaining budget.
             budget = budget.midpoint(RESERVED.get());
         }
         self.open(length, budget)
@@ -128,31 +136,35 @@ impl Window {
         self.granted -= bytes;
         self.unreturned += bytes;
         self.consumed = self.consumed.saturating_add(bytes);
+
         let wanted = self.rate.record(bytes, round_trip, now).saturating_mul(GROWTH);
         // A window that shrinks still returns half of the bytes, so that the peer sees progress.
         let smallest = self.granted + self.unreturned / 2;
         let whole = THREAD_BUDGET.get();
         let budget = (whole / COMMON_DIVISOR).saturating_add(self.consumed).min(whole);
         let size = self.reserve(wanted.max(smallest), budget);
+
         let increment = size - self.granted;
         let is_due = now - *self.updated.get_or_insert(now) >= UPDATE_INTERVAL;
         if increment < MIN_INCREMENT.max(size / 16) && !is_due {
             return 0;
         }
+
         self.granted = size;
         self.unreturned = 0;
         self.updated = Some(now);
         increment
     }
 
-    /// Changes the reservation for a window of the `wanted` size, and returns the possible size.
-    /// The reservation grows only while the sum of the thread is below `budget`.
+    /// Adjusts the reservation for a window of the `wanted` size, and returns the size that is
+    /// possible. The reservation grows only while the thread's total is below `budget`.
     fn reserve(&mut self, wanted: u32, budget: u32) -> u32 {
         let mut available = budget.saturating_sub(RESERVED.get() - self.reserved);
         if let Some(client) = &self.client {
             let share = THREAD_BUDGET.get() / CLIENT_DIVISOR;
             available = available.min(share.saturating_sub(client.0.get() - self.reserved) / 2);
         }
+
         let most = available.max(self.reserved).min(self.max_reserved);
         self.set_reserved(wanted.saturating_sub(BASE_WINDOW).min(most));
         BASE_WINDOW + self.reserved
@@ -163,6 +175,7 @@ impl Window {
         if let Some(client) = &self.client {
             client.0.set(client.0.get() - self.reserved + reserved);
         }
+
         self.reserved = reserved;
         if self.guessed > reserved {
             self.set_guessed(reserved);
@@ -182,7 +195,8 @@ impl Drop for Window {
 }
 
 impl Rate {
-    /// Returns the bytes of the current round trip or of the previous one, whichever are more.
+    /// Records consumed bytes. Returns the larger of the totals for the current and the previous
+    /// round trip.
     fn record(&mut self, bytes: u32, round_trip: Duration, now: Instant) -> u32 {
         let elapsed = now - *self.begun.get_or_insert(now);
         if elapsed > round_trip {
@@ -191,6 +205,7 @@ impl Rate {
             self.current = 0;
             self.begun = Some(now);
         }
+
         self.current = self.current.saturating_add(bytes);
         self.current.max(self.previous)
     }

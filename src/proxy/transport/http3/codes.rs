@@ -1,4 +1,4 @@
-//! The codes with which streams and connections end (RFC 9114, section 8.1; RFC 9204, section 6).
+//! The error codes of HTTP/3 and QPACK (RFC 9114, section 8.1; RFC 9204, section 6).
 
 use quinn::VarInt;
 

@@ -1,5 +1,5 @@
-//! Sections of fields as QPACK writes them (RFC 9204, section 4.5), without a dynamic table. Says nothing
-//! about which fields a message may have.
+//! Decodes and encodes QPACK field sections (RFC 9204, section 4.5), without a dynamic table. Does
+//! not check which fields a message may have.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http::StatusCode;
@@ -9,14 +9,14 @@ use super::static_table::{self, Number};
 use super::{huffman, varint};
 use crate::transport::headers::REQUEST_HEAD_BYTES;
 
-/// The fields of a section, in their order.
+/// Decodes the fields of a section one by one.
 pub(crate) struct FieldLines {
     coded: Bytes,
-    /// What is left of the size that a section may have (RFC 9114, section 4.2.2).
+    /// The remaining allowance for the decoded size of the section (RFC 9114, section 4.2.2).
     room: usize,
 }
 
-/// The name of a field.
+/// The name of a pseudo-header or of a regular field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Name {
     Method,
@@ -31,18 +31,18 @@ pub(crate) enum Name {
 /// Why a section cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SectionError {
-    /// It is not valid QPACK, or needs a dynamic table: an error of the connection.
+    /// The section is not valid QPACK, or needs a dynamic table. This is a connection error.
     Compression,
     /// A name is not valid.
     Malformed,
-    /// It is larger than a head may be.
+    /// The section exceeds the size limit for heads.
     TooLarge,
 }
 
 impl FieldLines {
     pub(crate) fn new(coded: Bytes) -> Result<FieldLines, SectionError> {
         let mut lines = FieldLines { coded, room: REQUEST_HEAD_BYTES as usize };
-        // The required insert count: entries of the dynamic table, which has none.
+        // The required insert count must be zero, because there is no dynamic table.
         if lines.integer(8)? != 0 {
             return Err(SectionError::Compression);
         }
@@ -50,24 +50,28 @@ impl FieldLines {
         Ok(lines)
     }
 
-    /// The next field; none at the end.
+    /// Decodes the next field. Returns `None` at the end of the section.
     pub(crate) fn next(&mut self) -> Result<Option<(Name, Bytes)>, SectionError> {
         let Some(&first) = self.coded.first() else { return Ok(None) };
+
         let (name, value) = if first & 0x80 != 0 {
-            // Both by a number; the next bit says that it is one of the static table.
+            // This is an indexed field line. The next bit selects the static table.
             let entry = static_table::entry(self.integer(6)?).filter(|_| first & 0x40 != 0);
             let (name, value) = entry.ok_or(SectionError::Compression)?;
             (name.clone(), value)
         } else if first & 0x40 != 0 {
+            // This line has an indexed name and a literal value.
             let entry = static_table::entry(self.integer(4)?).filter(|_| first & 0x10 != 0);
             let (name, _) = entry.ok_or(SectionError::Compression)?;
             (name.clone(), self.text(7)?)
         } else if first & 0x20 != 0 {
+            // This line has a literal name and a literal value.
             let name = Name::parse(&self.text(3)?).ok_or(SectionError::Malformed)?;
             (name, self.text(7)?)
         } else {
             return Err(SectionError::Compression);
         };
+
         let size = name.as_str().len() + value.len() + OVERHEAD;
         self.room = self.room.checked_sub(size).ok_or(SectionError::TooLarge)?;
         Ok(Some((name, value)))
@@ -80,14 +84,15 @@ impl FieldLines {
         Ok(self.coded.get_u8())
     }
 
-    /// An integer that begins in the last `bits` of a byte (RFC 7541, section 5.1).
+    /// Decodes an integer with a prefix of `bits` bits (RFC 7541, section 5.1).
     fn integer(&mut self, bits: u32) -> Result<usize, SectionError> {
         let most = (1 << bits) - 1;
         let mut value = usize::from(self.byte()?) & most;
         if value < most {
             return Ok(value);
         }
-        // Up to 256 MiB, far more than a section has.
+
+        // Four more bytes can express 256 MiB, which is far more than the size of any section.
         for shift in [0, 7, 14, 21] {
             let byte = self.byte()?;
             value += usize::from(byte & 0x7f) << shift;
@@ -95,17 +100,19 @@ impl FieldLines {
                 return Ok(value);
             }
         }
+
         Err(SectionError::Compression)
     }
 
-    /// A text whose length begins in the last `bits` of a byte; the bit before says whether it is in
-    /// Huffman code.
+    /// Decodes a string literal whose length has a prefix of `bits` bits. The bit before the prefix
+    /// marks Huffman coding.
     fn text(&mut self, bits: u32) -> Result<Bytes, SectionError> {
         let is_coded = self.coded.first().is_some_and(|first| first & 1 << bits != 0);
         let length = self.integer(bits)?;
         if length > self.coded.len() {
             return Err(SectionError::Compression);
         }
+
         let text = self.coded.split_to(length);
         if !is_coded {
             return Ok(text);
@@ -115,7 +122,8 @@ impl FieldLines {
 }
 
 impl Name {
-    /// The name, if it is valid: in lower case, and none that only a later specification defines.
+    /// Parses a field name. Returns `None` for an invalid name, upper-case letters or an unknown
+    /// pseudo-header.
     pub(super) fn parse(name: &[u8]) -> Option<Name> {
         Some(match name {
             b":method" => Name::Method,
@@ -141,13 +149,15 @@ impl Name {
     }
 }
 
-/// Writes the HEADERS frame of a response, or of trailers, which have no status. Texts are not in Huffman
-/// code: that would save little, and cost more than sending them.
+/// Writes the HEADERS frame of a response, or of trailers if `status` is `None`. Strings are not
+/// Huffman-coded, because encoding would cost more than sending the few extra bytes.
 pub(crate) fn write_section(status: Option<StatusCode>, fields: &HeaderMap, out: &mut BytesMut) {
     out.put_u8(super::frames::HEADERS as u8);
     let length_at = out.len();
-    // The length, which is known at the end, then the prefix: no dynamic table.
+    // Four bytes are reserved for the frame's length. Two more zeros are the prefix of a section
+    // without a dynamic table.
     out.put_slice(&[0; 6]);
+
     if let Some(status) = status {
         match static_table::status(status.as_str()) {
             Some(number) => integer(0xc0, 6, number, out),
@@ -157,6 +167,7 @@ pub(crate) fn write_section(status: Option<StatusCode>, fields: &HeaderMap, out:
             }
         }
     }
+
     for (name, value) in fields {
         let value = value.as_bytes();
         match static_table::number(name, value) {
@@ -169,6 +180,7 @@ pub(crate) fn write_section(status: Option<StatusCode>, fields: &HeaderMap, out:
         }
         text(0, 7, value, out);
     }
+
     let length = (out.len() - length_at - 4) as u32;
     out[length_at..length_at + 4].copy_from_slice(&varint::of_four_bytes(length));
 }
@@ -178,6 +190,7 @@ fn integer(first: u8, bits: u32, value: usize, out: &mut BytesMut) {
     if value < most {
         return out.put_u8(first | value as u8);
     }
+
     out.put_u8(first | most as u8);
     let mut rest = value - most;
     while rest >= 0x80 {
@@ -192,9 +205,10 @@ fn text(first: u8, bits: u32, text: &[u8], out: &mut BytesMut) {
     out.put_slice(text);
 }
 
-/// What each field adds to the size of a section (RFC 9114, section 4.2.2).
+/// The bytes that each field adds to the size of a section, besides its name and value (RFC 9114,
+/// section 4.2.2).
 const OVERHEAD: usize = 32;
-/// A number of `:status` in the static table.
+/// The index of a static table entry with the name `:status`.
 const ANY_STATUS: usize = 24;
 
 #[cfg(test)]

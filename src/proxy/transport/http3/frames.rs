@@ -1,35 +1,36 @@
-//! The frames of a request (RFC 9114, section 7), taken apart as their bytes arrive. Keeps nothing but the
-//! section of fields that is not complete, which is limited.
+//! Decodes the frames of a request as their bytes arrive (RFC 9114, section 7). The only payload
+//! that is buffered is an incomplete field section, whose size is limited.
 
 use bytes::{Buf, Bytes, BytesMut};
 
 use super::varint;
 use crate::transport::headers::REQUEST_HEAD_BYTES;
 
-/// Takes the bytes of one stream apart.
+/// Splits the bytes of one request stream into frames.
 #[derive(Default)]
 pub(crate) struct FrameDecoder {
     state: State,
-    /// The header of a frame as far as it has arrived; mostly it arrives at once.
+    /// The bytes of an incomplete frame header. Most headers arrive in one piece.
     header: Vec<u8>,
     phase: Phase,
 }
 
-/// What a frame carries; the others of a request mean nothing (RFC 9114, section 9).
+/// The content of a HEADERS or DATA frame. Frames of unknown types are ignored (RFC 9114, section
+/// 9).
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Frame {
-    /// A section of fields, complete.
+    /// A complete field section.
     Fields(Bytes),
-    /// Some of the body.
+    /// A piece of the body.
     Data(Bytes),
 }
 
 /// Why a stream cannot be read any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FrameError {
-    /// A frame that may not stand there: an error of the connection.
+    /// A frame is not allowed at this position. This is a connection error.
     Unexpected,
-    /// A section of fields is larger than a head may be.
+    /// A field section exceeds the size limit for heads.
     TooLarge,
 }
 
@@ -43,7 +44,7 @@ enum State {
     Ignored(u64),
 }
 
-/// What was received: nothing, the head, or the trailers.
+/// The last field section that has begun on the stream, if any.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Phase {
     #[default]
@@ -53,7 +54,8 @@ enum Phase {
 }
 
 impl FrameDecoder {
-    /// Takes what comes next from `bytes`; none where all of them are taken.
+    /// Decodes the next field section or piece of data from `bytes`. Returns `None` once all bytes
+    /// are consumed.
     pub(crate) fn next(&mut self, bytes: &mut Bytes) -> Result<Option<Frame>, FrameError> {
         while !bytes.is_empty() {
             match &mut self.state {
@@ -72,6 +74,7 @@ impl FrameDecoder {
                         section.extend_from_slice(&part);
                         continue;
                     }
+
                     let whole = if section.is_empty() {
                         part
                     } else {
@@ -96,20 +99,21 @@ impl FrameDecoder {
                 }
             }
         }
+
         Ok(None)
     }
 
-    /// Whether the stream may end here.
+    /// Whether the decoder is between two frames, where the stream may end.
     pub(crate) fn is_between(&self) -> bool {
         matches!(self.state, State::Between) && self.header.is_empty()
     }
 
-    /// How much of the current frame with data is still to come.
+    /// The number of bytes that are still missing from the current DATA frame.
     pub(crate) fn data_left(&self) -> u64 {
         if let State::Data(left) = self.state { left } else { 0 }
     }
 
-    /// Type and length of a frame.
+    /// Reads the type and the length of a frame. Returns `None` while the header is incomplete.
     fn header(&mut self, bytes: &mut Bytes) -> Option<(u64, u64)> {
         if self.header.is_empty()
             && let Some((header, taken)) = parse(bytes)
@@ -117,6 +121,7 @@ impl FrameDecoder {
             bytes.advance(taken);
             return Some(header);
         }
+
         while !bytes.is_empty() {
             self.header.push(bytes.get_u8());
             if let Some((header, _)) = parse(&self.header) {
@@ -141,10 +146,11 @@ impl FrameDecoder {
             }
             DATA if self.phase == Phase::Head => State::Data(length),
             DATA => return Err(FrameError::Unexpected),
-            // Of control streams, of servers, or of HTTP/2.
+            // These frame types belong to control streams, to servers or to HTTP/2.
             0x2..=0x9 | 0xd => return Err(FrameError::Unexpected),
             _ => State::Ignored(length),
         };
+
         let is_empty = length == 0 && !matches!(state, State::Fields(..));
         Ok(if is_empty { State::Between } else { state })
     }
@@ -167,7 +173,7 @@ pub(crate) const DATA: u64 = 0x0;
 pub(crate) const HEADERS: u64 = 0x1;
 pub(crate) const SETTINGS: u64 = 0x4;
 pub(crate) const GOAWAY: u64 = 0x7;
-/// One of those that mean nothing (RFC 9114, section 7.2.8).
+/// A reserved frame type, which the receiver ignores (RFC 9114, section 7.2.8).
 pub(crate) const RESERVED: u64 = 0x21;
 
 #[cfg(test)]

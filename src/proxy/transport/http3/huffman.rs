@@ -1,14 +1,15 @@
 //! The Huffman code of field values (RFC 7541, appendix B), which QPACK uses, too.
 //!
-//! The code is canonical: codes of one length are consecutive, in the order of their symbols. So the
-//! lengths say everything, and the tables for decoding are made from them by the compiler.
+//! The code is canonical: codes of one length are consecutive, in the order of their symbols. The
+//! lengths therefore define the code, and the decoding tables are built from them at compile time.
 
-/// Decodes a text; none where it is not a valid code.
+/// Decodes a Huffman-coded string. Returns `None` if the coding is invalid.
 pub(super) fn decode(coded: &[u8]) -> Option<Vec<u8>> {
     let mut text = Vec::with_capacity(coded.len() * 8 / 5 + 1);
-    // The bits that are not decoded yet, from the highest one on.
+    // The highest `count` bits of `bits` are waiting to be decoded.
     let (mut bits, mut count) = (0_u64, 0);
     let mut coded = coded.iter();
+
     loop {
         while count <= 56
             && let Some(byte) = coded.next()
@@ -16,10 +17,12 @@ pub(super) fn decode(coded: &[u8]) -> Option<Vec<u8>> {
             bits |= u64::from(*byte) << (56 - count);
             count += 8;
         }
-        // Padding: less than a byte, of ones.
+
+        // The string ends with a padding of fewer than eight 1 bits.
         if count < 8 && bits | u64::MAX >> count == u64::MAX {
             return Some(text);
         }
+
         let (symbol, length) = match CODE.short[(bits >> 56) as usize] {
             (_, 0) => CODE.long(bits)?,
             short => short,
@@ -27,6 +30,7 @@ pub(super) fn decode(coded: &[u8]) -> Option<Vec<u8>> {
         if u32::from(length) > count {
             return None;
         }
+
         text.push(symbol);
         bits <<= length;
         count -= u32::from(length);
@@ -35,11 +39,13 @@ pub(super) fn decode(coded: &[u8]) -> Option<Vec<u8>> {
 
 /// The tables for decoding.
 struct Code {
-    /// What a byte begins with: a symbol and the length of its code; 0 for longer ones.
+    /// For each byte, the symbol whose code begins the byte, and that code's length. The length is
+    /// 0 if the code is longer than a byte.
     short: [(u8, u8); 256],
     /// Symbols in the order of their codes.
     symbols: [u16; SYMBOLS],
-    /// For each length: its first code, how many there are, and the offset of the first in `symbols`.
+    /// For each code length: the first code, the number of codes, and the offset of the first
+    /// code's symbol in `symbols`.
     lengths: [(u32, u32, usize); LONGEST + 1],
 }
 
@@ -50,9 +56,11 @@ impl Code {
         let mut made =
             Code { short: [(0, 0); 256], symbols: [0; SYMBOLS], lengths: [(0, 0, 0); LONGEST + 1] };
         let (mut length, mut code, mut offset) = (1, 0_u32, 0);
+
         while length <= LONGEST {
             code <<= 1;
             let (first, begins) = (code, offset);
+
             let mut symbol = 0;
             while symbol < SYMBOLS {
                 if LENGTHS[symbol] as usize == length {
@@ -68,14 +76,16 @@ impl Code {
                 }
                 symbol += 1;
             }
+
             made.lengths[length] = (first, code - first, begins);
             length += 1;
         }
+
         made
     }
 
-    /// The symbol of a code that is longer than a byte. The end of a text has a symbol, too, which no text
-    /// may contain.
+    /// Decodes a code that is longer than a byte into its symbol and length. Returns `None` for the
+    /// end-of-string symbol, which no string may contain.
     fn long(&self, bits: u64) -> Option<(u8, u8)> {
         let found = (9..=LONGEST).find_map(|length| {
             let (first, count, begins) = self.lengths[length];
@@ -89,7 +99,7 @@ impl Code {
 
 const SYMBOLS: usize = 257;
 const LONGEST: usize = 30;
-/// The length of each symbol's code, in bits; the last one is the end of a text.
+/// The length of each symbol's code, in bits. The last symbol is end-of-string (EOS).
 #[rustfmt::skip]
 const LENGTHS: [u8; SYMBOLS] = [
     13, 23, 28, 28, 28, 28, 28, 28, 28, 24, 30, 28, 28, 30, 28, 28, 28, 28, 28, 28, 28, 28, 30, 28,

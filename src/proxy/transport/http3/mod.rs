@@ -1,4 +1,4 @@
-//! HTTP/3 (RFC 9114) as far as bodies of requests need it: frames, and fields in QPACK. Connections and
+//! The parts of HTTP/3 (RFC 9114) that request bodies need: frames and QPACK. Connections and
 //! responses are in `downstream/http3/`.
 
 pub(crate) mod codes;

@@ -1,5 +1,5 @@
-//! The receiving side of a request's stream, frame by frame. Ends the connection where the client violates
-//! the protocol; what the frames say is up to the caller.
+//! Reads a request stream frame by frame, and closes the connection if the client violates the
+//! protocol. The caller interprets the content of the frames.
 
 use std::future::Future;
 use std::pin::{Pin, pin};
@@ -12,15 +12,15 @@ use tokio_util::io::poll_read_buf;
 use super::codes;
 use super::frames::{Frame, FrameDecoder, FrameError};
 
-/// The frames that a client sends on one stream. Dropped before the end, it asks the client to send no
-/// more.
+/// The receiving side of a request stream. Dropping it before the end asks the client to stop
+/// sending.
 pub(crate) struct RequestStream {
     stream: RecvStream,
     connection: Connection,
     decoder: FrameDecoder,
-    /// Received, and not taken apart yet.
+    /// Received bytes that are not decoded yet.
     unread: Bytes,
-    /// Room for data of large frames.
+    /// The read buffer for large DATA frames.
     room: BytesMut,
     ended: bool,
 }
@@ -48,7 +48,7 @@ impl RequestStream {
         }
     }
 
-    /// The next frame; none once the client has sent everything.
+    /// Returns the next frame, or `None` once the client has ended the stream.
     pub(crate) fn poll_next(
         &mut self,
         cx: &mut Context<'_>,
@@ -62,6 +62,7 @@ impl RequestStream {
                     return Poll::Ready(Err(self.violated(codes::FRAME_UNEXPECTED)));
                 }
             }
+
             match ready!(self.poll_receive(cx)) {
                 Ok(Some(received)) => self.unread = received,
                 Ok(None) if !self.decoder.is_between() => {
@@ -74,10 +75,11 @@ impl RequestStream {
                 }
             }
         }
+
         Poll::Ready(Ok(None))
     }
 
-    /// Skips received bytes without decoding them, and returns their number; none once the stream
+    /// Skips received bytes without decoding them. Returns their number, or `None` once the stream
     /// has ended. No frame can be read afterwards.
     pub(crate) fn poll_skip(&mut self, cx: &mut Context<'_>) -> Poll<Option<usize>> {
         let chunk = ready!(pin!(self.stream.read_chunk(usize::MAX, true)).poll(cx)).ok().flatten();
@@ -90,21 +92,22 @@ impl RequestStream {
         self.ended
     }
 
-    /// Ends the connection because of what the client has sent.
+    /// Closes the connection with `code` because the client has violated the protocol.
     pub(crate) fn violated(&mut self, code: VarInt) -> StreamEnd {
         self.ended = true;
         self.connection.close(code, b"");
         StreamEnd::Lost
     }
 
-    /// Receives what there is. A large body is copied once, as each datagram would else be a piece of its
-    /// own on the way to the target.
+    /// Receives the available bytes. The data of a large frame is copied into one buffer, because
+    /// each datagram would otherwise be forwarded to the target separately.
     fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, StreamEnd>> {
         if self.decoder.data_left() < LARGE {
             let chunk = pin!(self.stream.read_chunk(usize::MAX, true));
             let chunk = ready!(chunk.poll(cx)).map_err(|error| end(&error))?;
             return Poll::Ready(Ok(chunk.map(|chunk| chunk.bytes)));
         }
+
         if self.room.capacity() < ROOM / 4 {
             self.room.reserve(ROOM);
         }
@@ -120,7 +123,8 @@ impl RequestStream {
 impl Drop for RequestStream {
     fn drop(&mut self) {
         if !self.ended {
-            // Fails where the client has just sent the end (RFC 9114, section 4.1).
+            // A server may stop an upload that it does not need (RFC 9114, section 4.1). This fails
+            // if the client has just ended the stream.
             let _ = self.stream.stop(codes::NO_ERROR);
         }
     }
@@ -130,7 +134,7 @@ fn end(error: &ReadError) -> StreamEnd {
     if matches!(error, ReadError::Reset(_)) { StreamEnd::Reset } else { StreamEnd::Lost }
 }
 
-/// From this size on, data is copied together: some datagrams.
+/// The remaining size of a DATA frame from which its datagrams are copied into one buffer.
 const LARGE: u64 = 4 << 10;
-/// Bytes that are received at once.
+/// The size of the read buffer for large DATA frames.
 const ROOM: usize = 32 << 10;

@@ -1,5 +1,5 @@
-//! The static table of QPACK (RFC 9204, appendix A): fields that have a number. The dynamic table is not
-//! used: its capacity is 0 in both directions, so a connection keeps no state for it.
+//! The static table of QPACK (RFC 9204, appendix A). The dynamic table is not used: its capacity is
+//! 0 in both directions, so a connection keeps no state for it.
 
 use std::sync::LazyLock;
 
@@ -8,19 +8,20 @@ use http::header::HeaderName;
 
 use super::field_lines::Name;
 
-/// The name and value with a number.
+/// Returns the name and the value at index `number`.
 pub(super) fn entry(number: usize) -> Option<(&'static Name, Bytes)> {
     let (name, value) = (NAMES.get(number)?, ENTRIES.get(number)?.1);
     Some((name, Bytes::from_static(value.as_bytes())))
 }
 
-/// The number of a status.
+/// Returns the index of the entry for a status code.
 pub(super) fn status(code: &str) -> Option<usize> {
     let mut entries = ENTRIES.iter();
     entries.position(|(name, value)| *name == ":status" && *value == code)
 }
 
-/// The numbers that fields of a response have: of the name with this value, or else of the name.
+/// Looks up a response field. Returns the index of an entry with the same name and value, or else
+/// of an entry with the same name.
 pub(super) fn number(name: &HeaderName, value: &[u8]) -> Option<Number> {
     let (first, count) = match name.as_str() {
         "age" => (2, 1),
@@ -51,20 +52,21 @@ pub(super) fn number(name: &HeaderName, value: &[u8]) -> Option<Number> {
         "x-frame-options" => (97, 2),
         _ => return None,
     };
+
     let same = (first..first + count).find(|number| ENTRIES[*number].1.as_bytes() == value);
     Some(same.map_or(Number::OfName(first), Number::OfField))
 }
 
-/// What a number stands for.
+/// An index into the static table, whose entry matches either a whole field or only its name.
 pub(super) enum Number {
     OfField(usize),
     OfName(usize),
 }
 
-/// The names, parsed once.
+/// The parsed names of `ENTRIES`.
 static NAMES: LazyLock<Vec<Name>> = LazyLock::new(|| {
     let names = ENTRIES.iter().map(|(name, _)| Name::parse(name.as_bytes()));
-    // All of them are valid, as a test checks.
+    // A test checks that all names are valid.
     names.map(|name| name.unwrap_or(Name::Status)).collect()
 });
 

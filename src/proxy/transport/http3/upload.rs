@@ -20,11 +20,11 @@ use crate::transport::received_stream::Interim;
 /// A request body on its way from a client of HTTP/3.
 pub(crate) struct Upload {
     stream: Lent<RequestStream>,
-    /// What was received ahead, to find out whether there is more.
+    /// A frame that was read ahead to find out whether the stream has ended.
     ahead: Option<Result<Frame, StreamEnd>>,
-    /// What is left of the announced length.
+    /// The bytes that are still expected according to Content-Length.
     left: Option<u64>,
-    /// Received, and to be passed on with the end of the stream.
+    /// The received trailers, which are held back until the stream ends.
     trailers: Option<HeaderMap>,
     /// Whether the client waits for `100 Continue`.
     is_expected: bool,
@@ -32,7 +32,7 @@ pub(crate) struct Upload {
 }
 
 impl Upload {
-    /// The body of a request with this head, whose stream was read up to `ahead`.
+    /// Creates the body of a request. `ahead` is a frame that was already read from the stream.
     pub(crate) fn new(
         stream: Lent<RequestStream>,
         ahead: Option<Frame>,
@@ -44,7 +44,7 @@ impl Upload {
         Upload { stream, ahead, left, trailers: None, is_expected, interim }
     }
 
-    /// The next frame. Only the end of the stream says that the body is complete.
+    /// Returns the next frame. The body is complete only when the stream has ended.
     pub(crate) fn poll_frame(
         &mut self,
         cx: &mut Context<'_>,
@@ -52,11 +52,13 @@ impl Upload {
         if std::mem::take(&mut self.is_expected) {
             self.interim.send(StatusCode::CONTINUE, HeaderMap::new());
         }
+
         loop {
             let next = match self.ahead.take() {
                 Some(ahead) => ahead.map(Some),
                 None => ready!(self.stream.poll_next(cx)),
             };
+
             return Poll::Ready(match next {
                 Ok(Some(Frame::Data(data))) => Some(self.count(&data).map(|()| {
                     self.look_for_the_end(cx);
@@ -69,7 +71,7 @@ impl Upload {
                     }
                     Err(error) => Some(Err(error)),
                 },
-                // RFC 9114, section 4.1.2.
+                // A body that is shorter than announced is malformed (RFC 9114, section 4.1.2).
                 Ok(None) if self.left.is_some_and(|left| left > 0) => {
                     Some(Err(ExchangeError::Message))
                 }
@@ -87,7 +89,8 @@ impl Upload {
         Ok(())
     }
 
-    /// After the last byte the end has mostly arrived, too: the target then gets both at once.
+    /// Reads ahead after the last announced byte. The end of the stream has usually arrived too, so
+    /// the target can receive both together.
     fn look_for_the_end(&mut self, cx: &mut Context<'_>) {
         if self.left == Some(0)
             && let Poll::Ready(more) = self.stream.poll_next(cx)
@@ -123,7 +126,7 @@ fn read_trailers(section: Bytes) -> Result<HeaderMap, SectionError> {
     let mut lines = FieldLines::new(section)?;
     let mut trailers = HeaderMap::new();
     while let Some((name, value)) = lines.next()? {
-        // Pseudo-fields are not allowed there (RFC 9114, section 4.3).
+        // Trailers must not contain pseudo-header fields (RFC 9114, section 4.3).
         let Name::Field(name) = name else { return Err(SectionError::Malformed) };
         let value = HeaderValue::from_maybe_shared(value).map_err(|_| SectionError::Malformed)?;
         trailers.append(name, value);

@@ -1,8 +1,10 @@
-//! Integers of variable length (RFC 9000, section 16): the first two bits say how long they are.
+//! QUIC's variable-length integers, whose first two bits encode their length (RFC 9000, section
+//! 16).
 
 use bytes::BufMut;
 
-/// Takes an integer from the front; none, and nothing is taken, where it is not complete.
+/// Reads an integer from the front of `bytes`. Returns `None` and consumes nothing if it is
+/// incomplete.
 pub(crate) fn read(bytes: &mut &[u8]) -> Option<u64> {
     let first = *bytes.first()?;
     let (number, rest) = bytes.split_at_checked(1 << (first >> 6))?;
@@ -21,7 +23,7 @@ pub(crate) fn write(value: u64, out: &mut impl BufMut) {
     }
 }
 
-/// An integer below 2^30, however small, in four bytes.
+/// Encodes an integer below 2^30 in exactly four bytes.
 pub(super) fn of_four_bytes(value: u32) -> [u8; 4] {
     (value | 0x8000_0000).to_be_bytes()
 }

@@ -19,13 +19,13 @@ use tokio::net::TcpStream;
 
 use super::pipe::{PIPE_BYTES, Pipe, Pipes};
 
-/// The memory of all placeholders, which nothing reads.
+/// The buffer into which all placeholders point. Its content is never read.
 static PLACEHOLDERS: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; PIPE_BYTES]);
 
-/// The responses of a client's connection.
+/// The splicing state for the responses on a client's connection.
 pub(crate) struct Downloads {
     pipes: Rc<Pipes>,
-    /// Never empty.
+    /// The pipe with unsent response bytes. It is released as soon as it is empty.
     pipe: RefCell<Option<Pipe>>,
 }
 
@@ -34,8 +34,8 @@ impl Downloads {
         Downloads { pipes, pipe: RefCell::default() }
     }
 
-    /// Takes up to `left` received bytes, and returns their placeholder, which only hyper may get.
-    /// After `None` the socket has to be read as usual.
+    /// Moves up to `left` received bytes into the pipe, and returns their placeholder, which must
+    /// be given only to hyper. Returns `None` if the caller has to read the socket as usual.
     pub(crate) fn read(&self, from: &TcpStream, left: u64, cx: &mut Context<'_>) -> Option<Bytes> {
         let mut pipe = self.pipe.take().or_else(|| self.pipes.take())?;
         let moved = pipe.fill(from, left, cx);
@@ -50,7 +50,8 @@ impl Downloads {
         self.pipe.borrow().is_some()
     }
 
-    /// Writes the slices before the first placeholder, or else the bytes that it stands for.
+    /// Writes the slices before the first placeholder. If a placeholder comes first, sends its
+    /// bytes from the pipe.
     pub(crate) fn poll_write(
         &self,
         to: &mut TcpStream,
@@ -62,6 +63,7 @@ impl Downloads {
         };
         let first = slices.iter().position(is_placeholder).unwrap_or(slices.len());
         let (before, rest) = slices.split_at(first);
+
         let mut held = self.pipe.borrow_mut();
         match (rest.first(), &mut *held) {
             (Some(placeholder), Some(pipe)) if before.iter().all(|slice| slice.is_empty()) => {

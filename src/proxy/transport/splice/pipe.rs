@@ -18,25 +18,26 @@ use tokio::time::Instant;
 use tradewind_platform::os;
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 
-/// Bytes that a pipe holds at the most. The kernel's default of 64 KiB takes a tenth more CPU time.
+/// The capacity of a pipe. The kernel's default of 64 KiB takes a tenth more CPU time.
 pub(crate) const PIPE_BYTES: usize = 256 << 10;
-/// The smallest rest of a body that is spliced: 32 KiB cost as much to splice as to copy.
+/// The minimum remaining length at which a body is spliced. At 32 KiB, splicing costs as much as
+/// copying.
 pub(crate) const MIN_SPLICED_BYTES: u64 = 48 << 10;
-/// How long no pipe is opened after the system has refused one.
+/// How long to wait before opening another pipe after the system has refused one.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The pipes of one traffic thread, which are opened when they are first needed.
 pub(crate) struct Pipes {
     empty: RefCell<Vec<Ends>>,
-    /// How many more may be opened.
+    /// How many more pipes may be opened.
     left: Cell<usize>,
     refused_at: Cell<Option<Instant>>,
     metrics: Arc<RequestMetrics>,
 }
 
-/// A pipe that one body uses until it drops it.
+/// A pipe that one body has taken from the thread's pool.
 pub(super) struct Pipe {
-    /// `None` only during the drop.
+    /// The file descriptors, which are `None` only during the drop.
     ends: Option<Ends>,
     bytes: usize,
     pipes: Rc<Pipes>,
@@ -48,13 +49,13 @@ struct Ends {
 }
 
 impl Pipes {
-    /// Up to `limit` pipes.
+    /// Creates a pool that opens at most `limit` pipes.
     pub(crate) fn new(limit: usize, metrics: Arc<RequestMetrics>) -> Rc<Pipes> {
         let (empty, refused_at) = (RefCell::default(), Cell::new(None));
         Rc::new(Pipes { empty, left: Cell::new(limit), refused_at, metrics })
     }
 
-    /// An empty pipe, unless all are in use.
+    /// Returns an empty pipe, or `None` if all are in use and no more can be opened.
     pub(super) fn take(self: &Rc<Self>) -> Option<Pipe> {
         let ends = self.empty.borrow_mut().pop().or_else(|| self.open())?;
         Some(Pipe { ends: Some(ends), bytes: 0, pipes: self.clone() })
@@ -65,6 +66,7 @@ impl Pipes {
         if self.refused_at.get().is_some_and(|at| at.elapsed() < RETRY_INTERVAL) {
             return None;
         }
+
         match os::open_pipe(PIPE_BYTES).map(|(read, write)| Ends { read, write }) {
             Ok(ends) => {
                 self.left.set(left);
@@ -80,21 +82,21 @@ impl Pipes {
 }
 
 impl Pipe {
-    /// The bytes that are in it.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Moves up to `limit` received bytes into the pipe, and returns their number.
     ///
-    /// After 0 the caller has to read the socket as usual, which waits for it or reports its end.
-    /// splice(2) cannot tell those cases from a full pipe, or from urgent data in its way.
+    /// If the result is 0, the caller has to read the socket as usual, which waits for data or
+    /// reports the end. splice(2) cannot distinguish those cases from a full pipe or from pending
+    /// urgent data.
     pub(super) fn fill(&mut self, from: &TcpStream, limit: u64, cx: &mut Context<'_>) -> usize {
         self.try_fill(from, limit, cx).unwrap_or(0)
     }
 
-    /// The same for bytes of unknown length. A socket reports a reset only once, and then seems to have
-    /// ended in order.
+    /// Like `fill`, but returns socket errors. A stream of unknown length needs them, because a
+    /// socket reports a reset only once and then appears to have ended cleanly.
     pub(super) fn try_fill(
         &mut self,
         from: &TcpStream,
@@ -108,6 +110,7 @@ impl Pipe {
         if !matches!(from.poll_read_ready(cx), Poll::Ready(Ok(()))) {
             return Ok(0);
         }
+
         let moved = match os::splice(from.as_fd(), self.ends().write.as_fd(), limit) {
             // A sandbox may lack or forbid the system call.
             Err(error)
@@ -120,11 +123,12 @@ impl Pipe {
             }
             moved => moved?,
         };
+
         self.bytes += moved;
         Ok(moved)
     }
 
-    /// Sends up to `limit` of its bytes, and returns their number.
+    /// Sends up to `limit` bytes from the pipe, and returns their number.
     pub(super) fn poll_send(
         &mut self,
         to: &TcpStream,

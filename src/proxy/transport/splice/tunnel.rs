@@ -19,26 +19,29 @@ use tradewind_platform::net::tcp;
 
 use crate::transport::splice::pipe::{Pipe, Pipes};
 
-/// The room for a read is twice the length of the last one, within these bounds.
+/// The smallest read buffer. Each buffer is twice as large as the previous read, up to
+/// `MAX_READ_BYTES`.
 const MIN_READ_BYTES: usize = 8 << 10;
 const MAX_READ_BYTES: usize = 64 << 10;
-/// After a read of this length, the next one is spliced. Small messages are cheaper to copy.
+/// The size of a read after which the next read is spliced. Small messages are cheaper to copy.
 const BULK_BYTES: usize = 16 << 10;
 
 /// One end of a tunnel.
 pub(crate) trait TunnelEnd: AsyncRead + AsyncWrite + Unpin {
-    /// The socket below all layers, such as TLS. None for a stream within a connection.
+    /// Returns the TCP socket below all layers such as TLS, or `None` for a stream within a
+    /// multiplexed connection.
     fn carrier(&self) -> Option<&TcpStream>;
 
-    /// The socket, if its next bytes are those of the tunnel.
+    /// Returns the socket if it can be spliced, because its next bytes are exactly the tunnel's
+    /// bytes.
     fn plain_socket(&self) -> Option<&TcpStream> {
         None
     }
 
-    /// Bytes were read from that socket.
+    /// Records that bytes were spliced from `plain_socket`.
     fn note_read(&mut self) {}
 
-    /// Treats the result of a splice to that socket like that of its own write.
+    /// Applies the checks of an ordinary write to the result of a splice to `plain_socket`.
     fn check_splice(
         &mut self,
         _: &mut Context<'_>,
@@ -54,10 +57,10 @@ impl<T: TunnelEnd> TunnelEnd for Box<TlsStream<T>> {
     }
 }
 
-/// An end that the two directions share.
+/// An end of a tunnel, shared by the futures that copy the two directions.
 pub(crate) struct SharedEnd<'e>(RefCell<&'e mut dyn TunnelEnd>);
 
-/// Why one direction ended early.
+/// Why one direction of a tunnel ended early.
 pub(crate) enum Failed {
     Reading(io::Error),
     Writing,
@@ -69,8 +72,8 @@ enum Chunk {
     Spliced(Pipe),
 }
 
-/// Copies one direction to its end, beginning with what was read before; the other direction may go
-/// on. `carried` is told how many bytes were written.
+/// Copies one direction of a tunnel until it ends, starting with the `early` bytes. The other
+/// direction may continue. Calls `carried` with the size of each write.
 pub(crate) async fn copy(
     early: Bytes,
     (from, to): (&SharedEnd<'_>, &SharedEnd<'_>),
@@ -90,11 +93,13 @@ pub(crate) async fn copy(
             moved.set(Instant::now());
         }
         drop(chunk);
+
         poll_fn(|cx| Pin::new(&mut *to.0.borrow_mut()).poll_flush(cx))
             .await
             .map_err(|_| Failed::Writing)?;
         is_writing.set(false);
         moved.set(Instant::now());
+
         let splices = length >= BULK_BYTES && to.0.borrow().plain_socket().is_some();
         let next = poll_fn(|cx| {
             if splices && let Some(pipe) = from.splice_from(pipes, cx)? {
@@ -104,6 +109,7 @@ pub(crate) async fn copy(
         });
         chunk = next.await.map_err(Failed::Reading)?;
         moved.set(Instant::now());
+
         if chunk.len() == 0 {
             return Ok(());
         }
@@ -124,7 +130,7 @@ impl<'e> SharedEnd<'e> {
         SharedEnd(RefCell::new(end))
     }
 
-    /// Reads a few bytes, or none at the end.
+    /// Reads a few bytes. The result is empty at the end of the stream.
     pub(crate) async fn read(&self) -> io::Result<Bytes> {
         poll_fn(|cx| self.poll_read(MIN_READ_BYTES, cx)).await
     }
@@ -150,7 +156,7 @@ impl<'e> SharedEnd<'e> {
         Poll::Ready(Ok(bytes.into()))
     }
 
-    /// A pipe with received bytes. After none, the end has to be read as usual.
+    /// Moves received bytes into a pipe. Returns `None` if this end has to be read as usual.
     fn splice_from(&self, pipes: &Rc<Pipes>, cx: &mut Context<'_>) -> io::Result<Option<Pipe>> {
         let mut end = self.0.borrow_mut();
         let Some(socket) = end.plain_socket() else { return Ok(None) };
@@ -158,6 +164,7 @@ impl<'e> SharedEnd<'e> {
         if pipe.try_fill(socket, u64::MAX, cx)? == 0 {
             return Ok(None);
         }
+
         end.note_read();
         Ok(Some(pipe))
     }

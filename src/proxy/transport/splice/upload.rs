@@ -1,12 +1,13 @@
 //! Splices the body of a request from the client's socket to the target's.
 //!
-//! Whenever the sender of the request waits for the next frame, it says how much of the body is left.
-//! If hyper then reads the socket, up to that many bytes go into a pipe, and hyper reads as many
-//! zeros. They reach the sender as frames, which it recognises by their address. It sends the pipe's
-//! bytes once all of these placeholders have passed the limits and deadlines of the body.
+//! Whenever the sender of the request waits for the next frame, it records how much of the body is
+//! left. If hyper then reads the socket, up to that many bytes go into a pipe, and hyper reads as
+//! many zeros. These placeholders reach the sender as frames, and are recognised by their address.
+//! The pipe's bytes are sent once all their placeholders have passed the body's limits and
+//! deadlines.
 //!
-//! Invariant: hyper reads one byte for each byte that was taken from the socket, in order, even if the
-//! sender is gone. Otherwise it would look for the next request in the wrong place.
+//! Invariant: hyper reads one byte for each byte that was taken from the socket, in order, even if
+//! the sender is gone. Otherwise hyper would look for the next request in the wrong place.
 
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
@@ -21,11 +22,11 @@ use super::pipe::{MIN_SPLICED_BYTES, Pipe, Pipes};
 use crate::transport::body::Progress;
 use crate::transport::exchange_error::ExchangeError;
 
-/// After a smaller frame the next one is copied: for a client that sends a few packets at a time,
-/// splicing only adds system calls.
+/// The smallest frame after which the next frame is spliced. For a client that sends a few packets
+/// at a time, splicing only adds system calls.
 const MIN_FRAME_BYTES: usize = 4 << 10;
 
-/// The uploads of a client's connection, as its socket sees them.
+/// The socket's side of the spliced uploads on a client's connection.
 pub(crate) struct Uploads {
     pipes: Rc<Pipes>,
     current: RefCell<Weak<RefCell<Shared>>>,
@@ -33,10 +34,10 @@ pub(crate) struct Uploads {
     owed: Cell<usize>,
 }
 
-/// One upload, as the sender of the request sees it.
+/// The request sender's side of one spliced upload.
 pub(crate) struct SplicedUpload {
     shared: Rc<RefCell<Shared>>,
-    /// Bytes of the pipe whose placeholders have arrived.
+    /// The number of bytes in the pipe whose placeholders have reached the sender.
     arrived: usize,
     last_frame_bytes: usize,
     progress: Rc<Progress>,
@@ -44,11 +45,12 @@ pub(crate) struct SplicedUpload {
 
 #[derive(Default)]
 struct Shared {
-    /// The rest of the body, while the sender waits for a frame and none is on its way.
+    /// The remaining length of the body. It is set only while the sender waits for a frame and none
+    /// is on its way.
     wanted: Option<u64>,
-    /// Never empty.
+    /// The pipe with unsent request bytes. It is released as soon as it is empty.
     pipe: Option<Pipe>,
-    /// The addresses of the placeholder that is on its way through hyper.
+    /// The address range of the placeholder that is on its way through hyper.
     placeholder: Option<Range<*const u8>>,
 }
 
@@ -64,7 +66,8 @@ impl Uploads {
         SplicedUpload { shared, arrived: 0, last_frame_bytes: 0, progress }
     }
 
-    /// Reads placeholders into the buffer. After false the socket has to be read as usual.
+    /// Reads placeholders into `buffer`. Returns false if the caller has to read the socket as
+    /// usual.
     pub(crate) fn read(
         &self,
         from: &TcpStream,
@@ -80,10 +83,12 @@ impl Uploads {
         if self.owed.get() == 0 {
             return false;
         }
+
         let length = self.owed.get().min(buffer.remaining());
         let placeholder = buffer.initialize_unfilled_to(length).as_ptr_range();
         buffer.advance(length);
         self.owed.set(self.owed.get() - length);
+
         if let Some(shared) = current {
             shared.borrow_mut().placeholder = Some(placeholder);
         }
@@ -105,20 +110,22 @@ impl Shared {
 }
 
 impl SplicedUpload {
-    /// Records that the body has no frame now, and that `left` of its bytes have not arrived. hyper
-    /// reads only after its last frame was taken, so these bytes are next in the socket then.
+    /// Records that the sender is waiting for a frame, with `left` bytes of the body still to come.
+    /// hyper reads only after its last frame was taken, so those bytes are next in the socket when
+    /// it does.
     pub(crate) fn wait_for(&self, left: u64) {
         if left >= MIN_SPLICED_BYTES && self.last_frame_bytes >= MIN_FRAME_BYTES {
             self.shared.borrow_mut().wanted = Some(left);
         }
     }
 
-    /// Records the next frame of the body, and returns whether it is a placeholder. Fails if a
-    /// placeholder is expected and this is another frame, so that no wrong byte is ever sent.
+    /// Records the next frame of the body, and returns whether it is a placeholder. Fails if the
+    /// frame is not the expected placeholder, so that no wrong byte is ever sent.
     pub(crate) fn receive(&mut self, frame: &[u8]) -> Result<bool, ExchangeError> {
         let mut shared = self.shared.borrow_mut();
         shared.wanted = None;
         self.last_frame_bytes = frame.len();
+
         match shared.placeholder.take() {
             None if shared.pipe.is_none() => Ok(false),
             Some(placeholder) if placeholder == frame.as_ptr_range() => {
@@ -145,11 +152,13 @@ impl SplicedUpload {
     ) -> Poll<Result<(), ExchangeError>> {
         let mut shared = self.shared.borrow_mut();
         let Some(pipe) = &mut shared.pipe else { return Poll::Ready(Ok(())) };
+
         let sent = ready!(pipe.poll_send(to, self.arrived, cx));
         self.arrived -= sent.map_err(|_| ExchangeError::Ended)?;
         if pipe.bytes() == 0 {
             shared.pipe = None;
         }
+
         // A pipe holds several frames, and a target that takes them slowly is not idle.
         self.progress.moved.set(Instant::now());
         Poll::Ready(Ok(()))
