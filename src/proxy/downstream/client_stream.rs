@@ -142,7 +142,7 @@ impl<T: TunnelEnd> TunnelEnd for ClientStream<T> {
     }
 
     fn plain_socket(&self) -> Option<&TcpStream> {
-        self.inner.plain_socket().filter(|_| self.unread.is_empty())
+        if self.unread.is_empty() { self.inner.plain_socket() } else { None }
     }
 
     fn check_splice(

@@ -12,7 +12,8 @@ pub(crate) fn now() -> HeaderValue {
         if *at != since {
             let text = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(since));
             if let Ok(date) = HeaderValue::try_from(text) {
-                (*at, *value) = (since, date);
+                *at = since;
+                *value = date;
             }
         }
         value.clone()

@@ -63,7 +63,8 @@ impl<T> FrameGuard<T> {
             return Poll::Pending;
         }
 
-        let (block, timeout) = (self.blocks, self.timeout);
+        let block = self.blocks;
+        let timeout = self.timeout;
         let timer = self.timer.take().filter(|(begun, _)| *begun == block);
         let start = || (block, Box::pin(tokio::time::sleep(timeout)));
         self.timer.insert(timer.unwrap_or_else(start)).1.as_mut().poll(cx)

@@ -99,11 +99,8 @@ impl Head {
 fn encode_target(bytes: BytesMut, request_line: Range<usize>) -> Bytes {
     let line = &bytes[request_line.clone()];
     let is_space = |byte: &u8| *byte == b' ';
-    let (Some(before), Some(behind)) =
-        (line.iter().position(is_space), line.iter().rposition(is_space))
-    else {
-        return bytes.freeze();
-    };
+    let Some(before) = line.iter().position(is_space) else { return bytes.freeze() };
+    let Some(behind) = line.iter().rposition(is_space) else { return bytes.freeze() };
 
     let target = line.get(before + 1..behind).unwrap_or_default();
     if Uri::try_from(target).is_ok() {

@@ -81,7 +81,8 @@ impl HeadScan {
             *self = HeadScan { request, ..HeadScan::default() };
         }
 
-        let (mut fields, mut in_field) = (read, self.in_field);
+        let mut fields = read;
+        let mut in_field = self.in_field;
         if !self.line_ended {
             // Empty lines may come first (RFC 9112, section 2.2).
             let is_line_end = |byte: &u8| matches!(byte, b'\r' | b'\n');
@@ -104,7 +105,8 @@ impl HeadScan {
             }
 
             // The fields begin after the line feed of the request line.
-            (fields, in_field) = (rest.get(1..).unwrap_or_default(), false);
+            fields = rest.get(1..).unwrap_or_default();
+            in_field = false;
             if fields.len() < FIELD_BYTES_MIN * USUAL_FIELDS && fields.ends_with(b"\r\n\r\n") {
                 // Most heads are complete by now, and too short for many fields.
                 return Ok(());
@@ -164,7 +166,7 @@ static IS_UNUSUAL: [bool; 256] = {
 /// a body may follow. With `in_field`, the first line is the rest of a field from the previous
 /// read.
 fn fields_of_head(mut bytes: &[u8], in_field: bool) -> usize {
-    let end = memchr(b'\n', bytes).filter(|_| in_field);
+    let end = if in_field { memchr(b'\n', bytes) } else { None };
     if let Some(end) = end {
         bytes = &bytes[end + 1..];
     }

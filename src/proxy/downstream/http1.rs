@@ -363,7 +363,8 @@ async fn shut_down<T: AsyncWrite + Unpin>(stream: &mut ClientStream<T>) {
 
 /// Takes the connection back from hyper, with the bytes that hyper has read and not parsed.
 fn take_stream<T, S>(parts: http1::Parts<TokioIo<HeadInspector<'_, T>>, S>) -> ClientStream<T> {
-    let (mut stream, mut unread) = (parts.io.into_inner().into_inner(), parts.read_buf);
+    let mut stream = parts.io.into_inner().into_inner();
+    let mut unread = parts.read_buf;
 
     // Some clients send an empty line after a body. It is not part of the next head (RFC 9112,
     // section 2.2).

@@ -54,7 +54,8 @@ impl ConnectionService {
 
     /// Checks the connection's deadlines.
     pub(crate) fn liveness(&self) -> Liveness {
-        let (bounds, now) = (self.pipeline.worker.bounds, Instant::now());
+        let bounds = self.pipeline.worker.bounds;
+        let now = Instant::now();
         if self.client.activity.is_late(now) {
             cuts::note(Cut::TotalTimeout);
             return Liveness::Late;
@@ -63,7 +64,8 @@ impl ConnectionService {
             return Liveness::Active { check_at: now + bounds.rest.min(bounds.head) };
         };
 
-        let (parks_at, close_at) = (since + bounds.rest, since + bounds.head);
+        let parks_at = since + bounds.rest;
+        let close_at = since + bounds.head;
         if close_at <= now {
             cuts::note(Cut::KeepAlive);
         }

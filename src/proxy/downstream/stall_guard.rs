@@ -92,9 +92,8 @@ impl<T: ClientIo> StallGuard<T> {
         written: Poll<io::Result<R>>,
     ) -> Poll<io::Result<R>> {
         if let Poll::Ready(written) = written {
-            if self.stall.take().is_some()
-                && let Some(socket) = self.inner.socket()
-            {
+            let was_stalled = self.stall.take().is_some();
+            if was_stalled && let Some(socket) = self.inner.socket() {
                 self.pause.resumed(socket);
             }
             return Poll::Ready(written.inspect_err(note_timeout));
@@ -125,7 +124,9 @@ impl<T: ClientIo> TunnelEnd for StallGuard<T> {
         cx: &mut Context<'_>,
         sent: Poll<io::Result<usize>>,
     ) -> Poll<io::Result<usize>> {
-        if !std::mem::replace(&mut self.has_spliced, true)
+        let is_first_splice = !self.has_spliced;
+        self.has_spliced = true;
+        if is_first_splice
             && self.activity.allowed_pause() >= LONG_PAUSE
             && let Some(socket) = self.inner.socket()
         {
@@ -138,8 +139,9 @@ impl<T: ClientIo> TunnelEnd for StallGuard<T> {
 
 impl<T: ClientIo> Drop for StallGuard<T> {
     fn drop(&mut self) {
-        if let Some(socket) =
-            self.inner.socket().filter(|_| self.pause.is_active() && !self.has_failed)
+        if self.pause.is_active()
+            && !self.has_failed
+            && let Some(socket) = self.inner.socket()
         {
             tcp::deliver_after_close(socket);
         }

@@ -84,9 +84,9 @@ impl Streams {
         let level = self.forgiven_at.get() - now;
         if level > CANCEL_INTERVAL * cancel_flood(self.max_streams) {
             self.abort.notify_one();
-        } else if level > CANCEL_INTERVAL * cancel_burst(self.max_streams)
-            && !self.is_warned.replace(true)
+        } else if level > CANCEL_INTERVAL * cancel_burst(self.max_streams) && !self.is_warned.get()
         {
+            self.is_warned.set(true);
             cuts::note_client(Cut::ResetFlood, client, "sent GOAWAY");
             self.shutdown.notify_one();
         }
@@ -106,7 +106,8 @@ impl OpenStream {
     pub(crate) fn answered(&mut self) {
         self.answered = true;
         let activity = &self.streams.activity;
-        if activity.take_closing() && self.streams.active.get() == 1 || activity.goes_away() {
+        let closes = activity.take_closing() && self.streams.active.get() == 1;
+        if closes || activity.goes_away() {
             self.streams.shutdown.notify_one();
         }
     }

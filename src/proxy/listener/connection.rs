@@ -152,7 +152,8 @@ async fn begin_tls(
     pipeline: Rc<Pipeline>,
     phase: watch::Receiver<Phase>,
 ) -> Option<Pin<Box<dyn Future<Output = ()>>>> {
-    let (address, metrics) = (plain.address(), &pipeline.worker.metrics);
+    let address = plain.address();
+    let metrics = &pipeline.worker.metrics;
     let outcomes = &metrics.connection_outcomes;
 
     let clock = SenderClock::new(tokio::time::Instant::now());
@@ -210,14 +211,19 @@ async fn serve_secured(
     pipeline: Rc<Pipeline>,
     phase: watch::Receiver<Phase>,
 ) {
-    let (address, gateway) = (plain.address(), plain.gateway());
+    let address = plain.address();
+    let gateway = plain.gateway();
     let metrics = pipeline.worker.metrics.clone();
     let Secured { stream, identity, chain, is_tcp } = secured;
 
     // Some clients compare the names in a certificate only after the handshake, and then leave.
     let name = stream.get_ref().1.server_name();
-    let doubtful =
-        name.filter(|_| !identity.suits(name) && !identity.is_fallback()).map(str::to_owned);
+    let doubtful = match name {
+        Some(name) if !identity.suits(Some(name)) && !identity.is_fallback() => {
+            Some(name.to_owned())
+        }
+        _ => None,
+    };
 
     let activity = plain.activity.clone();
     let client = Client::new(address, Some(identity), gateway).with_chain(chain).succeeding(&plain);

@@ -66,7 +66,8 @@ pub(super) async fn carry(
     let Some(counts) = worker.relaying.tunnels.as_deref() else { return };
     let is_for_probes = purpose == TUNNEL_FOR_PROBES;
     let has_room = is_for_probes || !worker.shedding.refuses(&worker.metrics.in_flight);
-    let Some(_permit) = Permit::take(counts, &node.name, is_for_probes).filter(|_| has_room) else {
+    let permit = if has_room { Permit::take(counts, &node.name, is_for_probes) } else { None };
+    let Some(_permit) = permit else {
         cuts::note(Cut::Overloaded);
         // If the write fails, the closed connection still signals the refusal.
         let _ = near.write_u8(TUNNEL_FULL).await.and(near.shutdown().await);
@@ -78,8 +79,10 @@ pub(super) async fn carry(
         return;
     }
 
-    let (moved, has_half_closed) = (Cell::new(Instant::now()), Notify::new());
-    let (near_end, far_end) = (SharedEnd::new(&mut near), SharedEnd::new(&mut far));
+    let moved = Cell::new(Instant::now());
+    let has_half_closed = Notify::new();
+    let near_end = SharedEnd::new(&mut near);
+    let far_end = SharedEnd::new(&mut far);
     let both = async {
         let up = pass(&near_end, &far_end, (&moved, &has_half_closed), worker);
         tokio::try_join!(up, pass(&far_end, &near_end, (&moved, &has_half_closed), worker))
@@ -192,15 +195,17 @@ impl<'a> Permit<'a> {
     ) -> Option<Permit<'a>> {
         let mut held = counts.locked();
         let own = held.get(node).copied().unwrap_or_default();
-        let has_room = match is_for_probes {
-            true => own < TUNNELS_PER_NODE_MAX + PROBES_PER_NODE_MAX,
-            false => own < TUNNELS_PER_NODE_MAX && held.values().sum::<usize>() < TUNNELS_MAX,
+        let has_room = if is_for_probes {
+            own < TUNNELS_PER_NODE_MAX + PROBES_PER_NODE_MAX
+        } else {
+            own < TUNNELS_PER_NODE_MAX && held.values().sum::<usize>() < TUNNELS_MAX
         };
+        if !has_room {
+            return None;
+        }
 
-        has_room.then(|| {
-            *held.entry(node.to_owned()).or_default() += 1;
-            Permit { counts, node }
-        })
+        *held.entry(node.to_owned()).or_default() += 1;
+        Some(Permit { counts, node })
     }
 }
 

@@ -97,7 +97,8 @@ pub(super) async fn handshake(
     };
 
     let is_for_nodes = |alpn: &[u8]| RELAY_PROTOCOLS.contains(&alpn);
-    if let Some(nodes) = worker.relaying.identity.as_ref().filter(|_| port.serves_nodes)
+    if port.serves_nodes
+        && let Some(nodes) = &worker.relaying.identity
         && let Ok(accepted) = &hello.accepted
         && accepted.client_hello().alpn().is_some_and(|mut offered| offered.any(is_for_nodes))
     {
@@ -179,7 +180,9 @@ async fn with_client(
                  fleet gets one"
             )
         });
-        name.iter().for_each(|name| outcomes.handshake(name, false));
+        if let Some(name) = &name {
+            outcomes.handshake(name, false);
+        }
     }
     let Some(identity) = identity else {
         hello.into_stream(refusal().map_err(io::Error::other)?).await?;
@@ -199,7 +202,7 @@ async fn with_client(
     let stream = turn.run(|| hello.into_stream(config)).await;
 
     // The metrics record for each server name whether clients accept its certificate.
-    if let Some(name) = name.as_ref().filter(|_| has_certificate) {
+    if has_certificate && let Some(name) = &name {
         match (&stream, identity.suits(Some(name))) {
             (Ok(_), true) => outcomes.handshake(name, true),
             (Err(error), suits) if !suits || fault(error) == ConnectionFault::Certificate => {

@@ -39,7 +39,8 @@ struct Reader<'b>(&'b [u8]);
 impl Hello {
     /// Reads until rustls accepts or refuses the bytes. The client gets no answer yet.
     pub(super) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Hello> {
-        let (mut acceptor, mut bytes) = (Acceptor::default(), Vec::new());
+        let mut acceptor = Acceptor::default();
+        let mut bytes = Vec::new();
 
         while bytes.len() <= HELLO_MAX {
             let before = bytes.len();
@@ -93,8 +94,11 @@ pub(crate) fn server_name(bytes: &[u8]) -> Option<String> {
     let mut found = None;
     while let Some(kind) = extensions.bytes(2) {
         let content = extensions.vector(2)?;
-        if kind == SERVER_NAME && found.replace(content).is_some() {
-            return None;
+        if kind == SERVER_NAME {
+            if found.is_some() {
+                return None;
+            }
+            found = Some(content);
         }
     }
 

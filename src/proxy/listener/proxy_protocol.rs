@@ -79,7 +79,8 @@ fn version_1(line: &str) -> Option<Announced> {
     let ["PROXY", family, source, destination, from, to] = words[..] else { return None };
     let port = from.parse().ok()?;
     let destination_port = to.parse().ok()?;
-    let (source, destination): (IpAddr, IpAddr) = (source.parse().ok()?, destination.parse().ok()?);
+    let source: IpAddr = source.parse().ok()?;
+    let destination: IpAddr = destination.parse().ok()?;
 
     let matches_family = match family {
         "TCP4" => source.is_ipv4() && destination.is_ipv4(),

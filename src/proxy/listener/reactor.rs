@@ -55,7 +55,8 @@ impl PreparedThread {
         sockets: Vec<std::net::TcpListener>,
         serve: impl FnOnce(Reactor) + Send + 'static,
     ) -> io::Result<PreparedThread> {
-        let ((report, reported), (start, started)) = (mpsc::channel(), mpsc::channel());
+        let (report, reported) = mpsc::channel();
+        let (start, started) = mpsc::channel();
         let prepare = move || match Reactor::new(sockets) {
             Ok(reactor) => {
                 if report.send(Ok(())).is_ok() && started.recv().is_ok() {

@@ -147,8 +147,9 @@ impl ProxyConfig {
             return Ok(None);
         };
 
-        let (steering, certificates) = (http3.steering.clone(), tls.certificates.clone());
-        EndpointSettings::new(steering, certificates, &self.bounds).map(|it| Some(Arc::new(it)))
+        let steering = http3.steering.clone();
+        let settings = EndpointSettings::new(steering, tls.certificates.clone(), &self.bounds)?;
+        Ok(Some(Arc::new(settings)))
     }
 }
 
@@ -188,9 +189,12 @@ impl ProxyHandle {
 
         let mut prepared = Vec::new();
         for sockets in rows {
-            let (config, cache, watched) = (config.clone(), cache.clone(), watched.clone());
             let row = datagrams.as_mut().and_then(Vec::pop);
             let http3 = endpoints.clone().zip(row).map(ThreadSockets::new);
+
+            let config = config.clone();
+            let cache = cache.clone();
+            let watched = watched.clone();
             let ports = ports.clone();
             let serve = move |reactor| run(&config, &ports, cache, reactor, http3, watched);
             prepared.push(PreparedThread::new(sockets, serve).map_err(fail)?);
@@ -431,7 +435,8 @@ async fn accept(acceptor: Acceptor, pipeline: Rc<Pipeline>, phase: watch::Receiv
                     continue;
                 };
 
-                let (port, pipeline) = (acceptor.port.clone(), pipeline.clone());
+                let port = acceptor.port.clone();
+                let pipeline = pipeline.clone();
                 let phase = phase.clone();
                 let serving = connection::serve(permit, stream, peer, port, pipeline, phase);
                 // Boxed, because Tokio copies a task's future several times.

@@ -404,12 +404,14 @@ impl Body for RequestBody {
         let progress = &body.progress;
         let polled = Pin::new(&mut *received).poll_frame(cx);
         let polled = watch.over(polled, &progress.answered, cx);
-        if progress.waiting.replace(polled.is_pending()) != polled.is_pending() {
+        let was_waiting = progress.waiting.replace(polled.is_pending());
+        if was_waiting != polled.is_pending() {
             progress.wake();
         }
 
         let mut frame = ready!(polled);
-        if !progress.may_pile_up.replace(true) {
+        if !progress.may_pile_up.get() {
+            progress.may_pile_up.set(true);
             progress.wake();
         }
 
@@ -443,7 +445,9 @@ impl Body for RequestBody {
         if !broken && (ends(&frame) || received.is_end_stream()) && !progress.is_complete() {
             progress.whole.set(true);
             progress.ended.set(Some(progress.clock.now()));
-            copies.drain(..).for_each(BodyCopy::complete);
+            for copy in copies.drain(..) {
+                copy.complete();
+            }
             progress.wake();
         }
 

@@ -47,19 +47,22 @@ impl BodyCopy {
     /// Adds a frame to the copy. Returns `None` if the copy is abandoned.
     pub(crate) fn add(mut self, frame: &Frame<Bytes>) -> Option<BodyCopy> {
         let copy = match frame.data_ref() {
-            Some(data)
-                if !self.held.grow_for_long(data.len() + PIECE_OVERHEAD, self.is_one_of_many) =>
-            {
-                // The receiver may have stopped waiting.
-                drop(self.result.send(Err(MirrorResult::Busy)));
-                return None;
+            Some(data) => {
+                let bytes = data.len() + PIECE_OVERHEAD;
+                if !self.held.grow_for_long(bytes, self.is_one_of_many) {
+                    // The receiver may have stopped waiting.
+                    drop(self.result.send(Err(MirrorResult::Busy)));
+                    return None;
+                }
+
+                // A clone would keep the whole buffer of the connection in memory.
+                Frame::data(Bytes::copy_from_slice(data))
             }
-            // A clone would keep the whole buffer of the connection in memory.
-            Some(data) => Frame::data(Bytes::copy_from_slice(data)),
             None => Frame::trailers(frame.trailers_ref()?.clone()),
         };
 
-        (self.kept.keep::<()>(&Some(Ok(copy))) && !self.result.is_closed()).then_some(self)
+        let is_kept = self.kept.keep::<()>(&Some(Ok(copy)));
+        (is_kept && !self.result.is_closed()).then_some(self)
     }
 
     /// Delivers the copy after the body has ended.

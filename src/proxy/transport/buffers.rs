@@ -60,13 +60,14 @@ impl Held {
     /// (`has_many`) may use only three quarters of that limit.
     pub(crate) fn grow_for_long(&mut self, bytes: usize, has_many: bool) -> bool {
         let total = self.buffers.total;
-        self.join(
-            self.buffers.hold_leaving(bytes, total / 2 + if has_many { total / 8 } else { 0 }),
-        )
+        let reserve = total / 2 + if has_many { total / 8 } else { 0 };
+        self.join(self.buffers.hold_leaving(bytes, reserve))
     }
 
     fn join(&mut self, more: Option<Held>) -> bool {
-        more.map(|mut more| self.bytes += std::mem::take(&mut more.bytes)).is_some()
+        let Some(mut more) = more else { return false };
+        self.bytes += std::mem::take(&mut more.bytes);
+        true
     }
 }
 

@@ -81,7 +81,8 @@ impl HandshakeQueue {
         let (sender, turn) = oneshot::channel();
         let mut backlog = self.backlog.borrow_mut();
 
-        if !self.is_queueing.replace(true) {
+        let was_queueing = self.is_queueing.replace(true);
+        if !was_queueing {
             // The statistics of a recent overload are kept, because even an overloaded queue is
             // briefly empty when its clients give up together.
             backlog.take_if(|it| {

@@ -61,12 +61,22 @@ impl HeaderPresence {
                 SET_COOKIE => presence.set_cookie = true,
                 VIA => presence.via = true,
                 WWW_AUTHENTICATE => presence.www_authenticate = true,
-                CONNECTION => (presence.connection, presence.hop_by_hop) = (true, true),
-                TRANSFER_ENCODING => {
-                    (presence.transfer_encoding, presence.hop_by_hop) = (true, true)
+                CONNECTION => {
+                    presence.connection = true;
+                    presence.hop_by_hop = true;
                 }
-                TE => (presence.te, presence.hop_by_hop) = (true, true),
-                UPGRADE => (presence.upgrade, presence.hop_by_hop) = (true, true),
+                TRANSFER_ENCODING => {
+                    presence.transfer_encoding = true;
+                    presence.hop_by_hop = true;
+                }
+                TE => {
+                    presence.te = true;
+                    presence.hop_by_hop = true;
+                }
+                UPGRADE => {
+                    presence.upgrade = true;
+                    presence.hop_by_hop = true;
+                }
                 _ => match name.as_str() {
                     "cdn-loop" => presence.cdn_loop = true,
                     "x-request-id" => presence.request_id = true,

@@ -201,7 +201,8 @@ impl Fields for HeaderMap {
 /// Serialises fields in the HTTP/1.1 format (RFC 9112, section 5).
 impl Fields for Vec<u8> {
     fn add(&mut self, name: &HeaderName, value: &HeaderValue) {
-        let (name, value) = (name.as_str().as_bytes(), value.as_bytes());
+        let name = name.as_str().as_bytes();
+        let value = value.as_bytes();
         self.extend_from_slice(name);
         self.extend_from_slice(b": ");
         self.extend_from_slice(value);
@@ -341,8 +342,12 @@ pub(crate) fn names_of_trailers(headers: &HeaderMap) -> Vec<HeaderName> {
 /// The value of Trailer for these names. HTTP/1.1 recipients may ignore trailers that were not
 /// announced (RFC 9110, section 6.6.2).
 pub(crate) fn announcement(names: &[HeaderName]) -> Option<HeaderValue> {
+    if names.is_empty() {
+        return None;
+    }
+
     let names: Vec<&str> = names.iter().map(HeaderName::as_str).collect();
-    HeaderValue::from_bytes(names.join(", ").as_bytes()).ok().filter(|_| !names.is_empty())
+    HeaderValue::from_bytes(names.join(", ").as_bytes()).ok()
 }
 
 /// How a response is framed for the client.
@@ -367,7 +372,8 @@ pub(crate) fn framing(
     headers: &HeaderMap,
     presence: HeaderPresence,
 ) -> Option<Framing> {
-    let (coded, sized) = (presence.transfer_encoding, presence.content_length);
+    let coded = presence.transfer_encoding;
+    let sized = presence.content_length;
     if coded && !is_only_chunked(headers) {
         return None;
     }

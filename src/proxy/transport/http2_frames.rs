@@ -71,7 +71,8 @@ impl FrameScanner {
 
         self.skip = self.payload() - (self.head_bytes - HEAD) as u32;
         self.head_bytes = 0;
-        Ok(Some(Frame { kind, flags, stream, error: prefix.filter(|_| kind == RESET) }))
+        let error = if kind == RESET { prefix } else { None };
+        Ok(Some(Frame { kind, flags, stream, error }))
     }
 
     /// Whether a part of the last frame's payload is still to come.

@@ -25,7 +25,8 @@ pub(crate) fn is_loop(headers: &HeaderMap, own: &[u8]) -> bool {
 }
 
 fn is_at_limit<'h>(names: impl Iterator<Item = &'h [u8]>, own: &[u8]) -> bool {
-    let (mut hops, mut passes) = (0, 0);
+    let mut hops = 0;
+    let mut passes = 0;
     for name in names {
         hops += 1;
         passes += usize::from(name.trim_ascii() == own);

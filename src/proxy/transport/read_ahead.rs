@@ -50,9 +50,11 @@ pub(crate) async fn read(mut body: RequestBody) -> Option<RequestBody> {
 async fn next_turn() {
     let mut waited = false;
     poll_fn(|cx| {
-        if std::mem::replace(&mut waited, true) {
+        if waited {
             return Poll::Ready(());
         }
+
+        waited = true;
         cx.waker().wake_by_ref();
         Poll::Pending
     })

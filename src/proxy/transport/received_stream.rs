@@ -79,7 +79,8 @@ impl ReceivedStream {
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, ExchangeError>>> {
-        if std::mem::take(&mut self.is_expected) {
+        if self.is_expected {
+            self.is_expected = false;
             self.interim.send(StatusCode::CONTINUE, HeaderMap::new());
         }
 

@@ -75,12 +75,10 @@ impl RelayFailure {
     }
 
     pub(crate) fn value(self) -> HeaderValue {
-        let RelayFailure::Target { failure, unsent } = self else {
-            return HeaderValue::from_static(if self == RelayFailure::Expired {
-                EXPIRED
-            } else {
-                "relay"
-            });
+        let (failure, unsent) = match self {
+            RelayFailure::Relay => return HeaderValue::from_static("relay"),
+            RelayFailure::Expired => return HeaderValue::from_static(EXPIRED),
+            RelayFailure::Target { failure, unsent } => (failure, unsent),
         };
 
         let text = format!("{}{}", failure.cause(), if unsent { UNSENT } else { "" });

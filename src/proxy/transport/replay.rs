@@ -62,7 +62,10 @@ impl Replay {
                     self.bytes += data.len();
                     self.pieces.push_back(data.clone());
                 }
-                (_, Some(trailers)) => (self.trailers, self.whole) = (Some(trailers.clone()), true),
+                (_, Some(trailers)) => {
+                    self.trailers = Some(trailers.clone());
+                    self.whole = true;
+                }
                 _ => {}
             },
         }

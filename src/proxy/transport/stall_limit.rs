@@ -54,7 +54,8 @@ impl StallLimit {
             let kept = u128::from(stalled) * room(used) / room(self.threshold).max(1);
             self.allowed = Some((u64::try_from(kept).unwrap_or(stalled), now));
             self.threshold = used;
-        } else if self.allowed.take_if(|(_, at)| now - *at > RELEASE_DELAY).is_some() {
+        } else if self.allowed.is_some_and(|(_, decided_at)| now - decided_at > RELEASE_DELAY) {
+            self.allowed = None;
             self.threshold = used + self.share(NOISE);
         }
 

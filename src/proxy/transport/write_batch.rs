@@ -34,9 +34,11 @@ impl WriteBatch {
         let mut has_yielded = false;
         // `tokio::task::yield_now` would also poll the sockets, which is a system call.
         poll_fn(|cx| {
-            if std::mem::replace(&mut has_yielded, true) {
+            if has_yielded {
                 return Poll::Ready(());
             }
+
+            has_yielded = true;
             cx.waker().wake_by_ref();
             Poll::Pending
         })

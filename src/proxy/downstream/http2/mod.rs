@@ -78,7 +78,8 @@ pub(crate) async fn serve<T>(
         }
     };
 
-    if !connection.as_ref().is_ok_and(|it| it.as_ref().err().is_none_or(h2::Error::is_io)) {
+    let is_violation = matches!(&connection, Ok(Err(error)) if !error.is_io());
+    if is_violation || connection.is_err() {
         cuts::note_client(Cut::Handshake, service.client.address(), "no HTTP/2 preface");
     }
     let Ok(Ok(mut connection)) = connection else { return };
@@ -185,7 +186,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> Serving<T> {
         self.go_away();
 
         // A client that has read everything confirms the GOAWAY at once.
-        let (activity, sent) = (self.service.client.activity.clone(), Instant::now());
+        let activity = self.service.client.activity.clone();
+        let sent = Instant::now();
         let streams = self.streams.clone();
         let not_closed = async {
             tokio::time::sleep(timeout).await;
@@ -221,11 +223,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> Serving<T> {
             }
 
             let ConnectionService { client, pipeline } = &self.service;
-            if self
-                .keep_alive
-                .poll(cx, self.flow_control.message_frames(), &client.activity)
-                .is_ready()
-            {
+            let frames = self.flow_control.message_frames();
+            if self.keep_alive.poll(cx, frames, &client.activity).is_ready() {
                 cuts::note_client(Cut::Unresponsive, client.address(), "no answer to a PING");
                 return Poll::Ready(End::Abrupt);
             }

@@ -143,7 +143,8 @@ impl Serving {
                 }
                 accepted = self.connection.accept_uni() => {
                     let stream = accepted.map_err(|_| Closed)?;
-                    let (connection, known) = (self.connection.clone(), self.known.clone());
+                    let connection = self.connection.clone();
+                    let known = self.known.clone();
                     tokio::task::spawn_local(control::read(stream, connection, known));
                 }
                 () = self.streams.abort.notified() => return Err(self.flooded()),
@@ -200,8 +201,8 @@ impl Serving {
             && let Some(mut moved) = client(&self.connection, &self.certificates, &current.pipeline)
         {
             moved.activity = current.client.activity.clone();
-            let (pipeline, client) = (current.pipeline.clone(), Rc::new(moved));
-            *current = Rc::new(ConnectionService { pipeline, client });
+            let pipeline = current.pipeline.clone();
+            *current = Rc::new(ConnectionService { pipeline, client: Rc::new(moved) });
         }
         current.clone()
     }

@@ -46,8 +46,10 @@ impl Control {
     /// Sends a GOAWAY, which announces that requests from stream id `from` onwards are not served
     /// (RFC 9114, section 5.2).
     pub(super) async fn go_away(&mut self, from: u64) {
-        let (mut frame, mut id) = (BytesMut::new(), BytesMut::new());
+        let mut id = BytesMut::new();
         varint::write(from, &mut id);
+
+        let mut frame = BytesMut::new();
         varint::write(GOAWAY, &mut frame);
         varint::write(id.len() as u64, &mut frame);
         frame.extend_from_slice(&id);
@@ -115,7 +117,9 @@ const HTTP2_FRAMES: [u64; 4] = [0x2, 0x6, 0x8, 0x9];
 async fn read_control(stream: &mut RecvStream) -> Result<Option<VarInt>, ReadExactError> {
     let mut is_first = true;
     loop {
-        let (kind, length) = (number(stream).await?, number(stream).await?);
+        let kind = number(stream).await?;
+        let length = number(stream).await?;
+
         if is_first && kind != SETTINGS {
             return Ok(Some(codes::MISSING_SETTINGS));
         }

@@ -22,7 +22,8 @@ struct PseudoFields {
 /// Decodes a QPACK field section into a request head.
 pub(crate) fn read(section: Bytes) -> Result<request::Parts, SectionError> {
     let mut lines = FieldLines::new(section)?;
-    let (mut pseudo, mut headers) = (PseudoFields::default(), HeaderMap::new());
+    let mut pseudo = PseudoFields::default();
+    let mut headers = HeaderMap::new();
 
     while let Some((name, value)) = lines.next()? {
         match name {
@@ -59,8 +60,10 @@ impl PseudoFields {
     /// allowed in a request.
     fn set(&mut self, name: &Name, value: Bytes) -> Option<()> {
         fn once<T>(field: &mut Option<T>, value: Option<T>) -> Option<()> {
-            let value = value.filter(|_| field.is_none())?;
-            *field = Some(value);
+            if field.is_some() {
+                return None;
+            }
+            *field = Some(value?);
             Some(())
         }
 
@@ -89,8 +92,10 @@ impl PseudoFields {
         if is_connect && protocol.is_none() {
             // A plain CONNECT has only an authority (RFC 9114, section 4.4). No rule matches such a
             // request.
-            let alone = scheme.is_none() && path.is_none();
-            parts.uri = Uri::from(authority.filter(|_| alone)?);
+            if scheme.is_some() || path.is_some() {
+                return None;
+            }
+            parts.uri = Uri::from(authority?);
             return Some(());
         }
 
@@ -98,11 +103,15 @@ impl PseudoFields {
             return None;
         }
 
+        let scheme = scheme?;
         let mut uri = http::uri::Parts::default();
         // A `Uri` cannot have a scheme without an authority. In that case the `Host` header names
         // the host.
-        uri.scheme = Some(scheme?).filter(|_| authority.is_some());
-        (uri.authority, uri.path_and_query) = (authority, Some(path?));
+        if authority.is_some() {
+            uri.scheme = Some(scheme);
+        }
+        uri.authority = authority;
+        uri.path_and_query = Some(path?);
         parts.uri = Uri::from_parts(uri).ok()?;
 
         if let Some(protocol) = protocol {

@@ -125,7 +125,8 @@ impl EndpointSettings {
             };
 
             let handshake = Handshake::new(&handshakes);
-            let (pipeline, phase) = (pipeline.clone(), phase.clone());
+            let pipeline = pipeline.clone();
+            let phase = phase.clone();
             tokio::task::spawn_local(
                 self.clone().serve(permit, incoming, handshake, pipeline, phase),
             );

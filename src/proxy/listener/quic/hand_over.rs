@@ -22,7 +22,9 @@ impl Bridge {
     /// Starts a thread that forwards the datagrams from the other process until that process exits.
     pub(crate) fn start(end: OwnedFd, steering: &Arc<Steering>) -> io::Result<Arc<Bridge>> {
         let bridge = Arc::new(Bridge(end));
-        let (reading, steering) = (bridge.clone(), Arc::downgrade(steering));
+
+        let reading = bridge.clone();
+        let steering = Arc::downgrade(steering);
         let thread = std::thread::Builder::new().name("datagrams".to_string());
         thread.spawn(move || reading.run(&steering))?;
 
@@ -81,14 +83,14 @@ fn parse(message: &[u8]) -> Option<(RecvMeta, &[u8])> {
     let (head, datagram) = message.split_at_checked(HEAD)?;
     let address = |octets: &[u8], is_v4: bool| {
         let address = Ipv6Addr::from(<[u8; 16]>::try_from(octets).ok()?);
-        let v4 = address.to_ipv4_mapped().filter(|_| is_v4);
+        let v4 = if is_v4 { address.to_ipv4_mapped() } else { None };
         Some(v4.map_or(IpAddr::V6(address), IpAddr::V4))
     };
 
     let port = u16::from_be_bytes([head[16], head[17]]);
     let from = address(&head[..16], head[35] & 1 != 0)?;
     let has_destination = head[35] & 8 == 0;
-    let to = address(&head[18..34], head[35] & 2 != 0).filter(|_| has_destination);
+    let to = if has_destination { address(&head[18..34], head[35] & 2 != 0) } else { None };
 
     let about = RecvMeta {
         addr: SocketAddr::new(from, port),

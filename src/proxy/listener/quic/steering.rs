@@ -112,7 +112,9 @@ impl Steering {
     fn id(&self, endpoint_id: EndpointId) -> [u8; LENGTH] {
         let nonce: [u8; NONCE] = rand::random();
         let [high, low] = endpoint_id.endpoint.to_be_bytes();
-        let (mask, mut id) = (self.mask(&nonce), [0; LENGTH]);
+        let mask = self.mask(&nonce);
+
+        let mut id = [0; LENGTH];
         id[..NONCE].copy_from_slice(&nonce);
         for (at, plain) in [endpoint_id.generation, high, low, 0, 0].into_iter().enumerate() {
             id[NONCE + at] = plain ^ mask[at];
@@ -124,7 +126,9 @@ impl Steering {
     /// id.
     fn endpoint_id(&self, id: &[u8]) -> Option<EndpointId> {
         let (nonce, masked) = id.split_at_checked(NONCE)?;
-        let (mask, masked) = (self.mask(nonce), <[u8; MASKED]>::try_from(masked).ok()?);
+        let mask = self.mask(nonce);
+        let masked = <[u8; MASKED]>::try_from(masked).ok()?;
+
         let [generation, high, low, 0, 0] = std::array::from_fn(|at| masked[at] ^ mask[at]) else {
             return None;
         };
@@ -271,7 +275,8 @@ impl SteeredSocket {
                 let datagram = &from[begin..end];
                 let is_others = self.steering.owner(datagram).is_some_and(|owner| owner != own);
                 let single = RecvMeta { len: datagram.len(), stride: datagram.len(), ..of };
-                if !is_others || !self.steering.pass_on(single, datagram) {
+                let is_forwarded = is_others && self.steering.pass_on(single, datagram);
+                if !is_forwarded {
                     if length != begin {
                         from.copy_within(begin..end, length);
                     }

@@ -169,7 +169,8 @@ impl<T: AsyncRead + Unpin> AsyncRead for FlowControlled<T> {
 
         let mut at = 0;
         while let Some(frame) = this.received.next_frame(&buffer.filled()[before..], &mut at)? {
-            let (payload, padding) = (this.received.payload(), this.received.padding());
+            let payload = this.received.payload();
+            let padding = this.received.padding();
             this.flow_control.received(frame, payload, padding)?;
 
             if frame.kind == DATA
@@ -178,9 +179,13 @@ impl<T: AsyncRead + Unpin> AsyncRead for FlowControlled<T> {
             {
                 // Empty frames are hidden from h2 by changing their type. A single long stream
                 // could otherwise reach h2's limit of empty frames.
-                match at.checked_sub(KIND_BEFORE_END).filter(|_| payload == 0 && frame.flags == 0) {
-                    Some(kind) => buffer.filled_mut()[before + kind] = IGNORED_KIND,
-                    None => this.flow_control.wear.received_empty_frame(),
+                if payload == 0
+                    && frame.flags == 0
+                    && let Some(kind_at) = at.checked_sub(KIND_BEFORE_END)
+                {
+                    buffer.filled_mut()[before + kind_at] = IGNORED_KIND;
+                } else {
+                    this.flow_control.wear.received_empty_frame();
                 }
             }
         }

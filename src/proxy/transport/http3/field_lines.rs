@@ -56,13 +56,11 @@ impl FieldLines {
 
         let (name, value) = if first & 0x80 != 0 {
             // This is an indexed field line. The next bit selects the static table.
-            let entry = static_table::entry(self.integer(6)?).filter(|_| first & 0x40 != 0);
-            let (name, value) = entry.ok_or(SectionError::Compression)?;
+            let (name, value) = static_entry(self.integer(6)?, first & 0x40 != 0)?;
             (name.clone(), value)
         } else if first & 0x40 != 0 {
             // This line has an indexed name and a literal value.
-            let entry = static_table::entry(self.integer(4)?).filter(|_| first & 0x10 != 0);
-            let (name, _) = entry.ok_or(SectionError::Compression)?;
+            let (name, _) = static_entry(self.integer(4)?, first & 0x10 != 0)?;
             (name.clone(), self.text(7)?)
         } else if first & 0x20 != 0 {
             // This line has a literal name and a literal value.
@@ -119,6 +117,14 @@ impl FieldLines {
         }
         huffman::decode(&text).map(Bytes::from).ok_or(SectionError::Compression)
     }
+}
+
+/// Looks up an index. Fails if it refers to the dynamic table or is out of range.
+fn static_entry(index: usize, is_static: bool) -> Result<(&'static Name, Bytes), SectionError> {
+    if !is_static {
+        return Err(SectionError::Compression);
+    }
+    static_table::entry(index).ok_or(SectionError::Compression)
 }
 
 impl Name {

@@ -7,7 +7,8 @@
 pub(super) fn decode(coded: &[u8]) -> Option<Vec<u8>> {
     let mut text = Vec::with_capacity(coded.len() * 8 / 5 + 1);
     // The highest `count` bits of `bits` are waiting to be decoded.
-    let (mut bits, mut count) = (0_u64, 0);
+    let mut bits = 0_u64;
+    let mut count = 0;
     let mut coded = coded.iter();
 
     loop {
@@ -55,11 +56,14 @@ impl Code {
     const fn new() -> Code {
         let mut made =
             Code { short: [(0, 0); 256], symbols: [0; SYMBOLS], lengths: [(0, 0, 0); LONGEST + 1] };
-        let (mut length, mut code, mut offset) = (1, 0_u32, 0);
+        let mut length = 1;
+        let mut code = 0_u32;
+        let mut offset = 0;
 
         while length <= LONGEST {
             code <<= 1;
-            let (first, begins) = (code, offset);
+            let first = code;
+            let begins = offset;
 
             let mut symbol = 0;
             while symbol < SYMBOLS {
@@ -72,7 +76,8 @@ impl Code {
                             byte += 1;
                         }
                     }
-                    (code, offset) = (code + 1, offset + 1);
+                    code += 1;
+                    offset += 1;
                 }
                 symbol += 1;
             }

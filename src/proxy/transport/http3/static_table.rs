@@ -10,7 +10,8 @@ use super::field_lines::Name;
 
 /// Returns the name and the value at index `number`.
 pub(super) fn entry(number: usize) -> Option<(&'static Name, Bytes)> {
-    let (name, value) = (NAMES.get(number)?, ENTRIES.get(number)?.1);
+    let name = NAMES.get(number)?;
+    let value = ENTRIES.get(number)?.1;
     Some((name, Bytes::from_static(value.as_bytes())))
 }
 

@@ -40,7 +40,8 @@ impl Upload {
         interim: Rc<Interim>,
     ) -> Upload {
         let is_expected = ahead.is_none() && headers::lists(head, &EXPECT, "100-continue");
-        let (ahead, left) = (ahead.map(Ok), headers::content_length(head));
+        let ahead = ahead.map(Ok);
+        let left = headers::content_length(head);
         Upload { stream, ahead, left, trailers: None, is_expected, interim }
     }
 
@@ -49,7 +50,8 @@ impl Upload {
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<BodyFrame<Bytes>, ExchangeError>>> {
-        if std::mem::take(&mut self.is_expected) {
+        if self.is_expected {
+            self.is_expected = false;
             self.interim.send(StatusCode::CONTINUE, HeaderMap::new());
         }
 

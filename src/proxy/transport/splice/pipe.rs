@@ -51,8 +51,12 @@ struct Ends {
 impl Pipes {
     /// Creates a pool that opens at most `limit` pipes.
     pub(crate) fn new(limit: usize, metrics: Arc<RequestMetrics>) -> Rc<Pipes> {
-        let (empty, refused_at) = (RefCell::default(), Cell::new(None));
-        Rc::new(Pipes { empty, left: Cell::new(limit), refused_at, metrics })
+        Rc::new(Pipes {
+            empty: RefCell::default(),
+            left: Cell::new(limit),
+            refused_at: Cell::new(None),
+            metrics,
+        })
     }
 
     /// Returns an empty pipe, or `None` if all are in use and no more can be opened.
