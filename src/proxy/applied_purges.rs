@@ -1,4 +1,4 @@
-//! How far this node's cache has applied the purge logs, for the request path.
+//! Shares with the request path how far this node's cache has applied the purge logs.
 //!
 //! Invariant: a position is published only after the cache has applied its batch. A request that reads
 //! a position here therefore cannot get a response that one of these batches has purged.
@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use tokio::sync::watch;
 use tradewind_model::protocol::purge::AppliedPurges;
 
-/// The positions that the cache has applied. Clones share them.
+/// The positions in the purge logs that the cache has applied. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub struct PurgeProgress {
     announced: Arc<ArcSwap<AppliedPurges>>,
@@ -22,8 +22,8 @@ impl PurgeProgress {
         Arc::clone(&self.applied.borrow())
     }
 
-    /// The positions that the cache has applied or is applying. Read after a fetch has got its stamp,
-    /// they include every batch that the stamp includes.
+    /// Returns the positions that the cache has applied or is applying. If a fetch takes its purge
+    /// stamp first, the result includes every batch that the stamp includes.
     pub(crate) fn announced(&self) -> Arc<AppliedPurges> {
         self.announced.load_full()
     }
@@ -33,7 +33,7 @@ impl PurgeProgress {
         self.applied.subscribe()
     }
 
-    /// States the positions whose batches the cache is about to apply.
+    /// Announces the positions whose batches the cache is about to apply.
     pub fn announce(&self, positions: Arc<AppliedPurges>) {
         self.announced.store(positions);
     }

@@ -13,12 +13,14 @@ use tradewind_model::protocol::purge::Purge;
 
 use crate::transport::failure::{Failure, Quota};
 
-/// The purges of one rule at one node. MediaWiki, which repeats no purge, stays below this: each of its
-/// eight connections waits for one of 20 batches a second.
+/// The rate limit for the purges of one rule at one node. MediaWiki never retries a purge, but
+/// stays below this limit: each of its eight connections waits for a batch, and there are 20
+/// batches a second.
 const QUOTA: Quota = Quota { count: 1_000, window: 5, wait: 5 };
-/// Purges that the node has yet to take.
+/// The most `PURGE` requests that may wait in the queue.
 const MAX_QUEUED: usize = 4_096;
-/// Long enough for the node to give up on its orchestrator, and to issue the purge itself.
+/// How long a client waits for its purge. The node needs this time to give up on its orchestrator
+/// and issue the purge itself.
 const ISSUE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The purges of one request, whose client waits until they are issued.
@@ -27,7 +29,7 @@ pub struct ClientPurge {
     pub reply: oneshot::Sender<Result<(), Failure>>,
 }
 
-/// The traffic threads' end of the queue.
+/// The sending end of the purge queue, which the traffic threads use.
 pub struct PurgeQueue {
     sender: mpsc::Sender<ClientPurge>,
     window: Mutex<Window>,
@@ -41,22 +43,24 @@ struct Window {
 }
 
 impl PurgeQueue {
-    /// A queue and the node's end of it.
+    /// Creates the queue, and the receiver for the node.
     pub fn new() -> (PurgeQueue, mpsc::Receiver<ClientPurge>) {
         let (sender, receiver) = mpsc::channel(MAX_QUEUED);
         (PurgeQueue { sender, window: Mutex::default() }, receiver)
     }
 
-    /// Counts a purge, unless its rule has used up its quota.
+    /// Counts a purge against the rule's quota. Fails if the quota is used up.
     pub(crate) fn admit(&self, rule: &RuleId, now: Moment) -> Result<(), Failure> {
         let mut window = self.window.locked();
         if now.since(window.begun).as_secs() >= u64::from(QUOTA.window) {
             *window = Window { begun: now, counts: HashMap::new() };
         }
+
         let count = window.counts.entry(rule.clone()).or_default();
         if *count == QUOTA.count {
             return Err(Failure::Limited(QUOTA));
         }
+
         *count += 1;
         Ok(())
     }
@@ -67,6 +71,7 @@ impl PurgeQueue {
         self.sender
             .try_send(ClientPurge { purges, reply })
             .map_err(|_| Failure::PurgeUnavailable)?;
+
         match timeout(ISSUE_TIMEOUT, issued).await {
             Ok(Ok(result)) => result,
             _ => Err(Failure::PurgeUnavailable),

@@ -1,9 +1,9 @@
-//! What arbitrary bytes of a client must not become on the way to a target: the bodies of the fuzz
-//! targets `request` and `http3`.
+//! The fuzz targets `request` and `http3`, which check how the proxy handles arbitrary bytes from a
+//! client.
 //!
-//! Compiled for fuzzing and for tests only. The way is the real one without sockets: hyper's
-//! server reads the bytes, the proxy's own code decides, writes anew and sends.
-//! What comes out is judged by `judge`, which shares no parser with either.
+//! This module is compiled only for fuzzing and tests. Requests take the real path, but without
+//! sockets: hyper parses the bytes, and the proxy routes and serialises the request. `judge` checks
+//! the output, and shares no parser with hyper or the proxy.
 
 pub mod client_certificate;
 pub mod control_stream;
@@ -62,18 +62,19 @@ use crate::upstream::relays::Relaying;
 use crate::upstream::resolve::AddressPolicy;
 use crate::upstream::tls::TargetTls;
 
-/// Reads bytes as the stream of a request over HTTP/3; whether they hold the head of one.
+/// Reads bytes as an HTTP/3 request stream. Returns whether they contain a request head.
 ///
 /// # Panics
-/// When what is read depends on the pieces in which it arrives, or is more than a head may have.
+/// If the result depends on how the bytes are split, or if the head exceeds its size limit.
 pub fn http3(bytes: &[u8]) -> bool {
     http3::read(bytes)
 }
 
-/// Serves bytes as what a client sends; whether a request of it went on to a target.
+/// Serves bytes as a client's input. Returns whether a request was forwarded to a target.
 ///
 /// # Panics
-/// When what goes on is not one well-framed request that says what the client said.
+/// If the forwarded bytes are not exactly one well-framed request that matches the client's
+/// request.
 pub fn request(bytes: &[u8]) -> bool {
     BENCH.with(|bench| bench.pass_on(bytes).went.get())
 }
@@ -88,11 +89,11 @@ struct Bench {
     pipeline: Rc<Pipeline>,
 }
 
-/// The one request of a connection that goes on.
+/// Captures the one request of a connection that is forwarded to a target.
 #[derive(Default)]
 struct Onward {
     went: Cell<bool>,
-    /// What the client asked for, where it is sent as bytes.
+    /// The client's request, if it is forwarded over HTTP/1.1.
     seen: RefCell<Option<Seen>>,
     recorded: Rc<Recorded>,
     sent: Sent,
@@ -103,6 +104,7 @@ impl Bench {
         let metrics = Arc::new(RequestMetrics::default());
         let mut state = RoutesState::new(metrics.clone());
         let rules = rules_from_yaml_or_json(RULES).unwrap_or_else(|problems| panic!("{problems}"));
+
         let change = |parsed: tradewind_rules::wire::document::ParsedRule| RouteChange {
             id: parsed.id,
             version: None,
@@ -111,6 +113,7 @@ impl Bench {
         };
         assert!(state.apply(rules.into_iter().map(change).collect()).is_empty());
         state.publish();
+
         let tls = TargetTls::new(&[], None).expect("the roots of the web are there");
         let config = ProxyConfig {
             #[cfg(test)]
@@ -140,31 +143,37 @@ impl Bench {
             trusted_proxies: Vec::new(),
             relaying: Relaying::default(),
         };
+
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
         let runtime = runtime.expect("a runtime without sockets needs nothing");
         let cache = Arc::new(Cache::new(config.cache_store.clone()));
         Bench { runtime, pipeline: pipeline(&config, cache, Arc::new(Semaphore::new(1))) }
     }
 
-    /// A request that goes on is never answered, so it is the last one that is read.
+    /// Serves `bytes` as one connection, and checks the output. A forwarded request is never
+    /// answered, so it is the last request that is read.
     fn pass_on(&self, bytes: &[u8]) -> Rc<Onward> {
         let _inside = self.runtime.enter();
         let peer = Rc::new(Client::new(IpAddr::V4(Ipv4Addr::LOCALHOST), None, Gateway::default()));
         let onward = Rc::new(Onward::default());
         let received = Received::new(bytes);
         let ends = received.ends.clone();
+
         let answers = service_fn(|request| self.answer(peer.clone(), onward.clone(), request));
         let mut builder = server::Builder::new();
         builder.header_read_timeout(None).half_close(false);
         let mut serving = Box::pin(builder.serve_connection(TokioIo::new(received), answers));
+
         let ended = until_quiet(serving.as_mut());
         onward.judged();
+
         if !ended {
-            // The client goes away: what was not whole before stays so.
+            // The client disconnects, which must not make an incomplete request look complete.
             ends.set(true);
             until_quiet(serving.as_mut());
             onward.judged();
         }
+
         drop(serving);
         onward
     }
@@ -179,6 +188,7 @@ impl Bench {
         let worker = &self.pipeline.worker;
         let mut exchange = Exchange::begin(worker.clone(), client, parts, ClientBody::Http1(body));
         observe::begin(&mut exchange);
+
         match self.pipeline.before_target(&mut exchange).await {
             Ok(()) => {}
             Err(Reply::Failure(_)) => return Ok(Response::new(ProxyBody::empty())),
@@ -187,6 +197,7 @@ impl Bench {
                 return Ok(*response);
             }
         }
+
         let route = exchange.route.clone().expect("a request that goes on has a rule");
         let body = exchange.body.take().expect("only forwarding takes the body");
         let progress = Progress::new(worker.clock, exchange.begun());
@@ -196,9 +207,11 @@ impl Bench {
         let Ok(body) = RequestBody::new(body, Vec::new(), timeouts, room, progress.clone()) else {
             return Ok(Response::new(ProxyBody::empty()));
         };
+
         let seen = Seen::new(&exchange.parts, &route, exchange.upgrade.is_tunnel());
         let trying = TargetAttempt::begin(worker, &route, 0, &progress, worker.clock.now());
         self.leads_to_the_same(&seen, &exchange, trying.fields(&exchange), &route).await;
+
         onward.went.set(true);
         if route.rule.targets()[0].address.scheme == Scheme::H2c {
             judge_http2(&seen, &trying.http2_request(&exchange, body));
@@ -206,11 +219,12 @@ impl Bench {
             onward.seen.replace(Some(seen));
             onward.send(&trying, &exchange, body).await;
         }
+
         std::future::pending().await
     }
 
-    /// A target that had these very rules would take the same one: what is matched is what is
-    /// sent. Only where the rule itself changes neither host nor path.
+    /// Asserts that the forwarded request matches the same rule as the original. The check is
+    /// skipped if the rule rewrites the host or the path.
     async fn leads_to_the_same(
         &self,
         seen: &Seen,
@@ -221,6 +235,7 @@ impl Bench {
         if seen.rewritten_host.is_some() || seen.rewrites_path || seen.host.is_none() {
             return;
         }
+
         let (mut parts, ()) = Request::new(()).into_parts();
         parts.method = exchange.parts.method.clone();
         parts.uri = exchange.outgoing.uri.clone();
@@ -228,9 +243,11 @@ impl Bench {
         for own in ["via", "cdn-loop", "max-forwards"] {
             parts.headers.remove(own);
         }
+
         let client = Client::new(IpAddr::V4(Ipv4Addr::LOCALHOST), None, Gateway::default());
         let worker = self.pipeline.worker.clone();
         let mut again = Exchange::begin(worker, Rc::new(client), parts, ClientBody::Empty);
+
         match self.pipeline.before_target(&mut again).await {
             Ok(()) => assert_eq!(again.route.as_ref().map(|again| &again.id), Some(&route.id)),
             Err(Reply::Response(_)) => panic!("a target would answer by itself"),
@@ -240,13 +257,14 @@ impl Bench {
 }
 
 impl Onward {
-    /// Writes a request as it goes to a target; the target never answers.
+    /// Writes the request to an in-memory target that never answers.
     async fn send(&self, trying: &TargetAttempt<'_>, exchange: &Exchange, body: RequestBody) {
         let announced = BodyFraming::of(&body, &exchange.parts.headers, exchange.presence);
         let mut connection = Connection::new(Box::new(self.sent.clone()));
         let head = |out: &mut Vec<u8>| trying.write_head(exchange, out);
         connection.begin(head, false, announced, self.recorded.of(body));
-        // An error is a body that broke off: what was sent until then is judged.
+
+        // An error means that the body broke off. The bytes sent until then are still checked.
         let _ = poll_fn(|cx| connection.poll_head(cx, &drop)).await;
     }
 

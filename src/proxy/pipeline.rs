@@ -1,9 +1,9 @@
 //! The life of a request: the only file that knows the order of the phases.
 //!
-//! A phase before the target is a function of the `Exchange` that returns `Ok` to go on, or a
-//! `Reply` that ends the request. A phase after the target changes the response. Every response
-//! passes the second list, whoever made it. The phases are plain calls, without a chain of trait
-//! objects, so a phase that a rule does not use costs one branch.
+//! A phase before the target is a function of the `Exchange` that returns `Ok` to continue, or a
+//! `Reply` that ends the request. A phase after the target changes the response, and runs for local
+//! responses and errors too. The phases are plain calls, without a chain of trait objects, so a
+//! phase that a rule does not use costs one branch.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ use crate::phases::{
 use crate::transport::client_body::ClientBody;
 use crate::transport::failure::Failure;
 
-/// The phases of one traffic thread, with the state of those that have any.
+/// Runs the phases for one traffic thread, and holds their state.
 pub(crate) struct Pipeline {
     /// What all phases and connections of the thread share.
     pub(crate) worker: Rc<Worker>,
@@ -46,13 +46,13 @@ pub(crate) struct Pipeline {
     pub(crate) limiter: Arc<RateLimiter>,
     pub(crate) auth: Arc<AuthState>,
     pub(crate) cache: Arc<Cache>,
-    /// Present where HTTP/3 is served.
+    /// Adds `Alt-Svc` to responses, if the node serves HTTP/3.
     pub(crate) alt_svc: Option<AltSvc>,
 }
 
 impl Pipeline {
-    /// Responds to a request; a failure is a response, too. The request is logged and measured when
-    /// the last byte of the response has been sent (`exchange/recorder.rs`).
+    /// Responds to a request, turning any failure into an error response. The request is logged and
+    /// measured when the last byte of the response has been sent (`exchange/recorder.rs`).
     pub(crate) async fn serve(
         self: Rc<Self>,
         client: Rc<Client>,
@@ -61,21 +61,23 @@ impl Pipeline {
     ) -> Response<ProxyBody> {
         let exchange = &mut Exchange::begin(self.worker.clone(), client, parts, body);
         if exchange.client.node().is_some() {
-            // The node that relays this request has run the phases already.
+            // The sending node has already run the phases.
             return Box::pin(relayed::serve(&self.cache, exchange)).await;
         }
         observe::begin(exchange);
 
         let admitted = self.before_target(exchange).await;
-        // With HTTP/2 and HTTP/3 another task writes. A local reply is written at once, because hyper
-        // would drop it if a health check closed its sending direction meanwhile.
+        // Only HTTP/1 writes are batched, because another task writes for HTTP/2 and HTTP/3. A
+        // local reply is written at once: hyper would drop it if a health checker half-closed its
+        // connection meanwhile.
         let joins_batch = admitted.is_ok() && exchange.parts.version < Version::HTTP_2;
+
         let result = match admitted {
             // The cache forwards what it cannot answer.
             Ok(()) if cache::phase::is_configured(exchange) => {
                 cache::phase::serve(&self.cache, exchange).await
             }
-            // `maxInFlight`, target selection, timeouts and retries.
+            // Forwarding covers `maxInFlight`, target selection, timeouts and retries.
             Ok(()) => attempts::forward(exchange).await,
             Err(reply) => local::deliver(exchange, reply),
         };
@@ -86,14 +88,16 @@ impl Pipeline {
         keep_alive::discard_body(exchange, failure).await;
         keep_alive::decide(exchange, &mut response, failure, is_local);
         spliced::download(exchange, &mut response);
+
         if joins_batch {
             self.worker.write_batch.join().await;
         }
         response
     }
 
-    /// Connects a client whose connection is passed through to a target; none if it is refused, or no
-    /// target answers the bytes that `hello` returns. The connection is logged when the tunnel ends.
+    /// Connects a passthrough client to a target. Returns `None` if the client is refused, or if no
+    /// target answers the bytes that `hello` returns. The connection is logged when the tunnel
+    /// ends.
     pub(crate) async fn pass(
         &self,
         client: Rc<Client>,
@@ -112,6 +116,7 @@ impl Pipeline {
             }
             Err(reply) => local::deliver(exchange, reply),
         };
+
         let status = result.map_or_else(
             |failure| {
                 refusal::record_failure(exchange, failure);
@@ -127,10 +132,11 @@ impl Pipeline {
     /// The phases that a request has to pass before a target receives it. `phases/explain/walk.rs`
     /// follows this list, and a test compares the two.
     pub(crate) async fn before_target(&self, exchange: &mut Exchange) -> Result<(), Reply> {
-        // These apply whichever rule would take the request.
+        // These phases apply regardless of which rule matches.
         acme::answer_challenge(&self.challenges, exchange)?;
         admission::admit(exchange)?;
-        // Before all redirects, because applications send PURGE over plain HTTP and follow none.
+        // Purges precede all redirects, because applications send PURGE over plain HTTP and do not
+        // follow redirects.
         purge::answer(exchange).await?;
         redirect::require_https(self.https_port, exchange)
             .or_else(|reply| ready::exempt(exchange, reply))?;
@@ -143,10 +149,12 @@ impl Pipeline {
         rate_limit::count(&self.limiter, exchange)?;
         route::require_rule(exchange)?;
         auth::authenticate(&self.auth, exchange).await?;
-        // After authentication, because a template may use the name of the user.
+
+        // Rewrites follow authentication, because a template may use the name of the user.
         rewrite::apply(exchange)?;
         local::answer_without_targets(exchange)?;
         local::abort(exchange)?;
+
         mirror::send_copies(exchange);
         affinity::set_hash_key(exchange);
         sticky::read_cookie(exchange);
@@ -154,7 +162,8 @@ impl Pipeline {
         Ok(())
     }
 
-    /// The phases of every response: a target's, one that this node made, or an error.
+    /// The phases that every response passes, whether it comes from a target, from this node, or
+    /// from a failure.
     fn after_target(
         &self,
         exchange: &mut Exchange,
@@ -165,9 +174,11 @@ impl Pipeline {
             refusal::record_failure(exchange, failure);
         }
         let mut response = result.unwrap_or_else(|failure| error_page::render(exchange, failure));
+
         edit_response::apply(exchange, &mut response, failure);
         if failure.is_none() {
-            // After the edits, which could otherwise remove the cookie or make the response public.
+            // The cookie is set after the edits, which could otherwise remove it or make the
+            // response public.
             sticky::set_cookie(exchange, &mut response);
         }
         compress::apply(exchange, &mut response);
@@ -186,6 +197,7 @@ impl Pipeline {
         if is_call {
             exchange.recorder.answers_call(response.headers());
         }
+
         auth::add_response_headers(exchange, &mut response);
         observe::finish(exchange, &mut response);
         response

@@ -1,23 +1,24 @@
-//! State of all traffic threads that is split into shards, so that they seldom wait for the same lock.
+//! Splits shared state into shards, so that traffic threads seldom wait for the same lock.
 
 use std::sync::{Mutex, MutexGuard};
 
 use tradewind_model::lock::Locked;
 
-/// Twice the threads of a large machine.
+/// The number of shards, which is twice the number of threads of a large machine.
 pub(crate) const SHARDS: usize = 64;
 
 /// A `T` for each shard.
 #[derive(Debug)]
 pub(crate) struct Sharded<T>(Box<[Shard<T>]>);
 
-/// Processors fetch cache lines in pairs, so no two locks lie in one pair.
+/// One shard. It is aligned to two cache lines to prevent false sharing, because processors fetch
+/// cache lines in pairs.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 struct Shard<T>(Mutex<T>);
 
 impl<T> Sharded<T> {
-    /// Locks the shard for a byte of a hash, or for a random one.
+    /// Locks the shard that `byte` selects. The byte should be random or come from a hash.
     pub(crate) fn lock(&self, byte: u8) -> MutexGuard<'_, T> {
         self.0[usize::from(byte) % SHARDS].0.locked()
     }

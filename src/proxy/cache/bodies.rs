@@ -1,4 +1,5 @@
-//! The bodies that the cache gives to clients, counted and timed like those of targets.
+//! The bodies that the cache sends to clients. They have the same metrics and timeouts as bodies
+//! from targets.
 
 use std::ops::Range;
 use std::pin::Pin;
@@ -14,58 +15,60 @@ use crate::exchange::body::response::{CacheSource, ProxyBody, ResponseBody};
 use crate::transport::body::{BodyError, BodyTimeouts, Progress};
 use crate::transport::exchange_error::ExchangeError;
 
-/// The most that a connection gets at once. A longer body is sent in pieces, so that its request lasts
-/// until the client has read it, and no connection copies all of it.
+/// The most bytes that are handed to a connection at once. A longer body is sent in pieces, so that
+/// the request lasts until the client has read the body, and no connection copies the whole body.
 const PIECE_BYTES: usize = 128 << 10;
 
-/// The rest of a stored body.
+/// A stored body that is sent in pieces. Holds the bytes that have not been sent yet.
 struct Pieces(Bytes);
 
-/// The body of a fetch that only one client gets.
+/// The body of a fetch that is sent to a single client.
 struct Unshared(ProxyBody);
 
-/// A range of a body that is arriving, counted from its next byte.
+/// A byte range of a streamed body. `wanted` is relative to the next byte of `source`.
 struct Part {
     source: CacheSource,
     wanted: Range<usize>,
 }
 
-/// A stored body, or a part of one.
+/// Builds a client's response body from stored bytes.
 pub(crate) fn stored(exchange: &Exchange, bytes: Bytes) -> ProxyBody {
     if bytes.len() > PIECE_BYTES {
         return streamed(exchange, pieces(bytes));
     }
+
     exchange.recorder.ends(Outcome::Forwarded);
     ProxyBody::full(bytes)
 }
 
-/// The body of a fetch, for the client that the fetch was made for.
+/// Wraps the body of a fetch for the client that began the fetch.
 pub(super) fn unshared(exchange: &Exchange, body: ProxyBody) -> ProxyBody {
     streamed(exchange, source(body))
 }
 
-/// Stored bytes as a source.
+/// Returns a source that yields stored bytes in pieces.
 pub(super) fn pieces(bytes: Bytes) -> CacheSource {
     Box::pin(Pieces(bytes))
 }
 
-/// The body of a fetch as a source.
 pub(super) fn source(body: ProxyBody) -> CacheSource {
     Box::pin(Unshared(body))
 }
 
-/// These bytes of a source.
+/// Restricts a source to the byte range `wanted`.
 pub(super) fn part(source: CacheSource, wanted: Range<usize>) -> CacheSource {
     Box::pin(Part { source, wanted })
 }
 
-/// A body from this source, with the timeouts of the request's rule.
+/// Builds a body that streams from `source`, with the timeouts of the request's rule.
 pub(super) fn streamed(exchange: &Exchange, source: CacheSource) -> ProxyBody {
     let idle = exchange.route.as_ref().map_or(Duration::ZERO, |it| it.payload.policy.timeouts.idle);
     let timeouts = BodyTimeouts { idle, until: exchange.deadline };
+
     let progress = Progress::new(exchange.worker.clock, exchange.begun());
     // The request has no body.
     progress.set_discarded();
+
     let body = ResponseBody::of_cache(timeouts, source, exchange.recorder.clone(), progress);
     ProxyBody::Streamed(Box::new(body))
 }
@@ -133,6 +136,7 @@ impl Body for Part {
                 return Poll::Ready(Some(Ok(Frame::data(data.slice(inside)))));
             }
         }
+
         Poll::Ready(None)
     }
 

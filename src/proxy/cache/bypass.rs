@@ -1,4 +1,4 @@
-//! Which requests go past the cache: they neither use nor fill it.
+//! Decides which requests bypass the cache, so that they neither read nor fill it.
 
 use http::{HeaderMap, HeaderName, Method, request};
 use http_body::Body;
@@ -10,7 +10,7 @@ use super::store::CacheStore;
 use super::{cookies, signature};
 use crate::exchange::Exchange;
 
-/// Fields with which frameworks serve another URL or method than the one in the key.
+/// Headers that make web frameworks serve a URL or method other than the one in the cache key.
 const OVERRIDES: [&str; 5] = [
     "x-original-url",
     "x-rewrite-url",
@@ -19,7 +19,7 @@ const OVERRIDES: [&str; 5] = [
     "x-method-override",
 ];
 
-/// Why a request goes past the cache.
+/// Why a request bypasses the cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Bypass {
     Method,
@@ -32,16 +32,16 @@ pub(crate) enum Bypass {
     ConnectionAuth,
     SessionCookie,
     Disabled,
-    /// Purges neither reach this node nor wait for it.
+    /// The node is provisional, so purges neither reach it nor wait for its confirmation.
     Provisional,
-    /// Another process has taken over, and confirms purges that this one does not receive.
+    /// Another process has taken over, and confirms purges that this process does not receive.
     HandedOver,
-    /// This node is a parent, and lacks a purge that the other node has applied.
+    /// This node is a parent, and lacks a purge that the child node has applied.
     PurgesBehind,
 }
 
 impl Bypass {
-    /// The reason, if the head alone gives one.
+    /// Returns the reason for a bypass that follows from the request head alone, if any.
     pub(crate) fn of_head(parts: &request::Parts) -> Option<Bypass> {
         if parts.method != Method::GET && parts.method != Method::HEAD {
             Some(Bypass::Method)
@@ -56,7 +56,7 @@ impl Bypass {
         }
     }
 
-    /// The reason of a client's request, if it has one.
+    /// Returns the reason for a bypass that follows from a request or its connection, if any.
     pub(super) fn of(exchange: &Exchange) -> Option<Bypass> {
         if exchange.upgrade.is_tunnel() {
             Some(Bypass::Upgrade)
@@ -67,21 +67,22 @@ impl Bypass {
         } else if exchange.body.as_ref().is_some_and(|body| !body.is_end_stream()) {
             Some(Bypass::Body)
         } else if exchange.client.known_bound_connections().is_some() {
-            // After NTLM or Negotiate, a target knows the user although no field names one.
+            // After NTLM or Negotiate, the target identifies the user by the connection, not by a
+            // header.
             Some(Bypass::ConnectionAuth)
         } else {
             None
         }
     }
 
-    /// The reason of a request that has one of the filter's `sessionCookies`.
+    /// Returns `SessionCookie` if the request has one of the filter's `sessionCookies`.
     #[inline]
     pub(crate) fn of_cookies(settings: &CacheFilter, received: &HeaderMap) -> Option<Bypass> {
         let names = settings.session_cookies.as_ref()?;
         cookies::has_session(names, received).then_some(Bypass::SessionCookie)
     }
 
-    /// The reason for all requests of a node, if there is one.
+    /// Returns the reason why all requests bypass this node's cache, if any.
     pub(crate) fn of_node(store: &CacheStore, is_provisional: bool) -> Option<Bypass> {
         if !store.is_enabled() {
             Some(Bypass::Disabled)
@@ -92,7 +93,7 @@ impl Bypass {
         }
     }
 
-    /// Its `detail` in `Cache-Status`.
+    /// The value of the `detail` parameter in `Cache-Status`.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Bypass::Method => "method",

@@ -1,4 +1,5 @@
-//! The codings of the `compression` filter for stored bodies: each is made once, off the traffic threads.
+//! Compresses stored bodies for the `compression` filter: once per coding, and off the traffic
+//! threads.
 
 use std::sync::Arc;
 
@@ -10,20 +11,22 @@ use super::store::Entry;
 use crate::exchange::Exchange;
 use crate::exchange::body::encoder::Encoder;
 
-/// The coding that the rule will probably apply to this entry. `phases::compress` decides that later,
-/// once the filters have edited the head.
+/// Predicts the coding that the rule will apply to this entry. `phases::compress` makes the final
+/// decision, after the filters have edited the response head.
 pub(super) fn expected_coding(exchange: &Exchange, entry: &Entry) -> Option<Coding> {
     let filter = exchange.filters()?.compression.applying(&exchange.input).next()?;
     let coding = AcceptEncoding::of(&exchange.parts.headers).best(filter.codings())?;
+
     let length = entry.body().len() as u64;
     let is_suitable =
         || length > 0 && filter.is_suitable(entry.status, &entry.headers, Some(length));
     (entry.coded(coding).is_some() || is_suitable()).then_some(coding)
 }
 
-/// Compresses the body, or waits for the request that does. `None` if memory is short.
+/// Compresses the entry's body, or waits if another request is already doing so. Returns `None` if
+/// memory is short.
 pub(super) async fn make(cache: Arc<Cache>, entry: Arc<Entry>, coding: Coding) -> Option<Bytes> {
-    // The task keeps the result even if this client leaves.
+    // A separate task stores the result even if this client disconnects.
     let task = tokio::task::spawn_local(async move {
         let body = entry.body().clone();
         let compress = async {
@@ -33,5 +36,6 @@ pub(super) async fn make(cache: Arc<Cache>, entry: Arc<Entry>, coding: Coding) -
         };
         cache.store.code_once(&entry, coding, compress).await
     });
+
     task.await.ok()?
 }

@@ -1,7 +1,7 @@
-//! Keeps cookies from the target, for a filter with `sessionCookies`.
+//! Hides a request's cookies from the target if the cache filter has `sessionCookies`.
 //!
-//! Invariant: a request either bypasses the cache or loses all its cookies. A name that the list lacks
-//! therefore cannot put a personal page into the cache.
+//! Invariant: a request either bypasses the cache or loses all its cookies. A session cookie that
+//! is missing from the list therefore cannot put a personal page into the cache.
 
 use http::header::{COOKIE, HeaderMap, HeaderValue, SET_COOKIE};
 use tradewind_platform::telemetry::cache_counters::CacheCounters;
@@ -20,11 +20,12 @@ impl RemovedCookies {
         request.remove(COOKIE).map(RemovedCookies)
     }
 
-    /// Drops each `Set-Cookie` for a removed name. The target has taken the client for a new visitor,
-    /// and would replace its cart or its session.
+    /// Drops each `Set-Cookie` that names a removed cookie. The target has treated the client as a
+    /// new visitor, and would otherwise replace the client's cart or session.
     pub(super) fn prevent_overwriting(&self, response: &mut HeaderMap, counters: &CacheCounters) {
         let lines: Vec<HeaderValue> = response.get_all(SET_COOKIE).iter().cloned().collect();
         response.remove(SET_COOKIE);
+
         for line in lines {
             let name = name_of(line.as_bytes());
             if self.includes(name) {
@@ -40,7 +41,7 @@ impl RemovedCookies {
     }
 }
 
-/// Whether a request has one of these cookies.
+/// Whether the request has one of the session cookies in `names`.
 pub(super) fn has_session(names: &SessionCookies, request: &HeaderMap) -> bool {
     cookie_pairs(request).any(|pair| names.includes(name_of(pair)))
 }

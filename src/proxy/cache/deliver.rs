@@ -1,4 +1,5 @@
-//! Makes one client's response from a shared one: conditions, HEAD, ranges and `Age`.
+//! Builds one client's response from a shared response. Handles conditional requests, HEAD, ranges
+//! and `Age`.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,37 +20,40 @@ use crate::exchange::body::response::{CacheSource, ProxyBody};
 /// Where the body of a response comes from.
 pub(super) enum Content {
     Stored(Arc<Entry>),
-    /// A whole response to a fetch that had neither the client's conditions nor its range.
+    /// A whole body that is still arriving. It was fetched without the client's conditional headers
+    /// and range.
     Arriving(CacheSource),
-    /// An unstored response to the client's own request. The client gets it as the target has sent it.
+    /// An unstored response to the client's own request, which is passed on unchanged.
     Unshared(ProxyBody),
 }
 
 /// A response for one client.
 pub(super) struct Delivery {
     pub(super) response: Response<ProxyBody>,
-    /// The entry whose whole body the response has.
+    /// The stored entry, if the response carries its whole body.
     pub(super) entry: Option<Arc<Entry>>,
     pub(super) sliced: Option<Sliced>,
 }
 
-/// The entry of a large response, and the bytes of it that have yet to become the body.
+/// The head entry of a sliced response, and the byte range to send. `sliced_body` builds the body
+/// from them.
 pub(super) type Sliced = Box<(Arc<Entry>, Range<usize>)>;
 
-/// The response from an entry of this age.
+/// Builds a client's response from a stored entry.
 pub(super) fn from_entry(exchange: &Exchange, entry: Arc<Entry>, age: Duration) -> Delivery {
     let headers = with_age(&entry.headers, age);
     respond(exchange, entry.status, headers, Content::Stored(entry))
 }
 
-/// A copy of a shared head, with its age.
+/// Copies shared headers and sets `Age`.
 pub(super) fn with_age(shared: &HeaderMap, age: Duration) -> HeaderMap {
     let mut headers = shared.clone();
     headers.insert(AGE, HeaderValue::from(age.as_secs()));
     headers
 }
 
-/// The response with this head and content, or as much of it as the request asks for.
+/// Builds a client's response. The request's conditional headers and range apply unless the content
+/// is `Unshared`.
 pub(super) fn respond(
     exchange: &Exchange,
     status: StatusCode,
@@ -60,13 +64,14 @@ pub(super) fn respond(
         Content::Unshared(body) => bodies::unshared(exchange, body),
         _ if conditions::is_not_modified(&exchange.parts.headers, status, &headers) => {
             if exchange.client.node().is_some() {
-                // The other node updates its entry with all fields, including the tags for purges.
+                // A child node needs all headers to update its entry, including the purge tags.
                 let mut head = headers;
                 head.remove(CONTENT_LENGTH);
                 return without_body(exchange, StatusCode::NOT_MODIFIED, head);
             }
+
             let mut head = conditions::not_modified_head(&headers);
-            // Only a response that is not stored has any.
+            // Only an unstored response can have `Set-Cookie`.
             for cookie in headers.get_all(SET_COOKIE) {
                 head.append(SET_COOKIE, cookie.clone());
             }
@@ -75,6 +80,7 @@ pub(super) fn respond(
         Content::Stored(entry) => return from_stored(exchange, status, headers, entry),
         Content::Arriving(source) => return from_arriving(exchange, status, headers, source),
     };
+
     Delivery::of(status, headers, body)
 }
 
@@ -89,9 +95,11 @@ fn from_stored(
     if status != StatusCode::NO_CONTENT {
         headers.entry(CONTENT_LENGTH).or_insert_with(|| HeaderValue::from(length));
     }
+
     if exchange.parts.method == Method::HEAD {
         return without_body(exchange, status, headers);
     }
+
     let (status, part) = select(exchange, status, &mut headers, length);
     match part {
         part if sliced_length.is_some() && part != Some(0..0) => {
@@ -108,7 +116,8 @@ fn from_stored(
     }
 }
 
-/// No range is cut from a body of unknown length.
+/// Builds a response from a body that is still arriving. `Range` is ignored if the body's length is
+/// unknown.
 fn from_arriving(
     exchange: &Exchange,
     status: StatusCode,
@@ -123,7 +132,8 @@ fn from_arriving(
     Delivery::of(status, headers, bodies::streamed(exchange, source))
 }
 
-/// Adapts a head to the request's range. Returns the status, and the bytes to send unless it is all.
+/// Adapts the response headers to the request's `Range`. Returns the status and the byte range to
+/// send, or no range for the whole body.
 #[inline]
 fn select(
     exchange: &Exchange,

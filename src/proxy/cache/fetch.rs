@@ -1,7 +1,9 @@
-//! One request of the cache to a target, up to the head of its response: a miss or a revalidation.
+//! Sends one request from the cache to a target, for a miss or a revalidation, and handles the
+//! response head.
 //!
-//! A fetch has an `Exchange` of its own, so it can outlive the client that began it while others wait.
-//! It announces its head to them, and leaves the body of a storable response to a `Receiver`.
+//! A fetch has its own `Exchange`, so it can outlive the client that began it while other requests
+//! wait. It announces the response head to these waiters, and hands a storable body to a
+//! `Receiver`.
 
 use std::future::poll_fn;
 use std::rc::Rc;
@@ -34,7 +36,7 @@ use crate::exchange::body::response::ProxyBody;
 use crate::exchange::recorder::RequestRecorder;
 use crate::transport::failure::Failure;
 
-/// A request of the cache to a target.
+/// A request from the cache to a target.
 pub(super) struct Fetch {
     cache: Arc<Cache>,
     exchange: Exchange,
@@ -42,30 +44,31 @@ pub(super) struct Fetch {
     /// The fields that `Vary` compares.
     fields: HeaderMap,
     ticket: Arc<FetchTicket>,
-    /// Present if other requests may wait for it.
+    /// Notifies the requests that wait for this fetch. `None` if no request may join it.
     announcer: Option<Announcer>,
-    /// The entry that it revalidates or replaces.
+    /// The entry that this fetch revalidates or replaces.
     stale: Option<Found>,
-    /// Whether it has the validators of `stale`.
+    /// Whether the request carries the validators of `stale`.
     is_conditional: bool,
-    /// Whether it asks for a whole response that is not known as unstorable.
+    /// Whether the fetch asks for a whole response whose key is not marked as unstorable.
     is_shared: bool,
     permit: Option<OwnedSemaphorePermit>,
 }
 
-/// What the client that began a fetch gets from it.
+/// The result of a fetch, for the client that began it.
 pub(super) struct FetchResult {
     pub(super) recorder: Rc<RequestRecorder>,
     pub(super) response: Result<FetchResponse, Failure>,
 }
 
-/// The response to a fetch. After a 304 it is the confirmed entry.
+/// The response to a fetch. After a 304 it holds the revalidated entry.
 pub(super) struct FetchResponse {
     pub(super) status: StatusCode,
     pub(super) headers: HeaderMap,
     pub(super) content: Content,
     pub(super) origin: ResponseOrigin,
-    /// `None` for a response to the client's own conditions or range, and for one to HEAD.
+    /// Whether the response is stored, or why not. `None` if storing was not attempted, as for a
+    /// response to HEAD or to the client's own conditional or range request.
     pub(super) stored: Option<Result<(), Unstored>>,
     /// The entry of a response whose body is stored in slices.
     pub(super) head_entry: Option<Arc<Entry>>,
@@ -73,7 +76,7 @@ pub(super) struct FetchResponse {
     pub(super) arriving: Option<Arc<SharedBody>>,
 }
 
-/// Where and when a response came from.
+/// Where a response came from, and when.
 pub(super) struct ResponseOrigin {
     /// The status that was received.
     pub(super) status: StatusCode,
@@ -84,7 +87,8 @@ pub(super) struct ResponseOrigin {
 }
 
 impl Fetch {
-    /// A fetch that others may wait for: a GET without the client's conditions and range.
+    /// Creates a fetch that other requests may wait for: a GET without the client's conditional
+    /// headers and range.
     pub(super) fn for_all(
         cache: &Arc<Cache>,
         client: &Exchange,
@@ -95,16 +99,18 @@ impl Fetch {
         let mut fetch = Fetch::new(cache, client, request, fields, announcer.ticket.clone());
         fetch.announcer = Some(announcer);
         fetch.is_shared = true;
+
         let parts = &mut fetch.exchange.parts;
         parts.method = Method::GET;
         if request.slice.is_none() {
             parts.headers.remove(RANGE);
         }
         conditions::remove(&mut parts.headers);
+
         fetch
     }
 
-    /// A fetch that nobody else waits for. Its response is stored if it may be.
+    /// Creates a fetch that no other request waits for. A storable response is still stored.
     pub(super) fn for_one(
         cache: &Arc<Cache>,
         client: &Exchange,
@@ -128,6 +134,7 @@ impl Fetch {
     ) -> Fetch {
         let mut exchange = client.for_fetch();
         vary::reduce_accept_encoding(&mut exchange.parts.headers);
+
         Fetch {
             cache: cache.clone(),
             permit: None,
@@ -142,7 +149,7 @@ impl Fetch {
         }
     }
 
-    /// Asks with the validators of a stale entry, in place of those of the client.
+    /// Replaces the client's validators with those of the stale entry, if there is one.
     pub(super) fn revalidating(mut self, stale: Option<Found>) -> Fetch {
         if let Some(stale) = &stale {
             self.remove_validators();
@@ -153,12 +160,15 @@ impl Fetch {
         self
     }
 
-    /// Runs the fetch for the client that has begun it. If all its clients leave before the head, it is
-    /// cancelled like any other request, because it may be a long poll. A revalidation goes on.
+    /// Spawns the fetch for the client that began it.
+    ///
+    /// If all waiting clients leave before the response head arrives, the fetch is cancelled,
+    /// because it may be a long poll. A revalidation is never cancelled in this way.
     pub(super) fn spawn_for_client(self) -> impl Future<Output = Option<FetchResult>> + use<> {
         let announcer = self.announcer.as_ref().filter(|_| self.stale.is_none());
         let waiter = announcer.map(Announcer::add_waiter);
         let abandoned = announcer.map(Announcer::abandoned);
+
         let fetch = self.holding_thread();
         let task = tokio::task::spawn_local(async move {
             let Some(abandoned) = abandoned else { return Some(Box::pin(fetch.run()).await) };
@@ -168,6 +178,7 @@ impl Fetch {
                 () = abandoned => None,
             }
         });
+
         async move {
             let result = task.await;
             drop(waiter);
@@ -181,10 +192,12 @@ impl Fetch {
         self
     }
 
-    /// Runs a fetch that no client waits for, and counts it for rollouts as a request would be.
+    /// Spawns a fetch that no client waits for. Its status is counted for rollouts, like that of a
+    /// client's request.
     pub(super) fn spawn_in_background(self) {
         let is_own = self.exchange.client.node().is_none();
         let route = self.exchange.route.clone().filter(|_| is_own);
+
         let fetch = tokio::task::spawn_local(self.holding_thread().run());
         tokio::task::spawn_local(async move {
             let result = fetch.await.ok()?;
@@ -197,12 +210,13 @@ impl Fetch {
                 Ok(response) => response.origin.status,
                 Err(failure) => failure.status(),
             };
+
             route?.payload.stats.counters.cache().count_background(status.as_u16());
             Some(())
         });
     }
 
-    /// Sends the request, and returns once the head of the response is there.
+    /// Sends the request, and returns once the response head has arrived.
     pub(super) async fn run(mut self) -> FetchResult {
         let recorder = self.exchange.recorder.clone();
         let response = match self.send().await {
@@ -213,10 +227,11 @@ impl Fetch {
                 Err(failure)
             }
         };
+
         FetchResult { recorder, response }
     }
 
-    /// Sends the request, and again without validators if a 304 confirms another response.
+    /// Sends the request. Repeats it without validators if a 304 does not match the stale entry.
     async fn send(&mut self) -> Result<(HeaderMap, ProxyBody, ResponseOrigin), Failure> {
         loop {
             let clock = self.exchange.worker.clock;
@@ -225,6 +240,7 @@ impl Fetch {
             let Fetched { response, target, parent } =
                 upstream::send(exchange, request, ticket, *is_shared).await?;
             let (head, body) = response.into_parts();
+
             if let Some(entry) = self.confirmed_by(head.status)
                 && !conditions::confirms(&entry.headers, &head.headers)
             {
@@ -232,6 +248,7 @@ impl Fetch {
                 self.exchange.recorder.leave_limit();
                 continue;
             }
+
             self.exchange.recorder.respond(head.status);
             let route = self.exchange.route.as_ref().ok_or(Failure::Internal)?;
             let source = request::source(route, target, &head.headers).ok_or(Failure::Internal)?;
@@ -251,9 +268,13 @@ impl Fetch {
         if freshness::is_error(status) || origin.parent.as_ref().is_some_and(|it| it.is_stale) {
             self.note_failure();
         }
+
         if let Some(entry) = self.confirmed_by(status) {
             return self.refresh(entry, &headers, origin);
         }
+
+        // The response is not stored if it fits only this request, or if it is an error that the
+        // stale entry may replace.
         let length = body.size_hint().exact();
         let is_about_request = match &self.request.slice {
             Some(slice) => !slice.is(status, &headers, length),
@@ -269,6 +290,7 @@ impl Fetch {
                 let allowed = self.request.settings.stale_if_error;
                 stale.freshness.may_serve_on_error(origin.timing.received, allowed)
             });
+
         if is_about_request || is_hidden || self.exchange.parts.method == Method::HEAD {
             self.announce(Announcement::Unstorable(status));
             let content = Content::Unshared(body);
@@ -282,10 +304,11 @@ impl Fetch {
                 arriving: None,
             };
         }
+
         self.receive_whole(headers, body, origin).await
     }
 
-    /// Stores a response that others could use: in one piece, in slices, or not at all.
+    /// Handles a whole response, which is stored in one piece, in slices, or not at all.
     async fn receive_whole(
         self,
         headers: HeaderMap,
@@ -296,6 +319,7 @@ impl Fetch {
         let shared = SharedBody::new(length);
         let is_sliceable =
             length.is_some_and(|it| slice::is_sliceable(&self.cache.store, status, &headers, it));
+
         let head_entry = match self
             .shared_head(status, &headers, &origin)
             .map(|head| (self.reserve(&shared, &body), head))
@@ -306,12 +330,14 @@ impl Fetch {
             Ok((Err(Unstored::TooLarge), head)) if is_sliceable && self.is_shared => {
                 self.store_head(head)
             }
-            // Its slices have failed lately. The mark of that is left to expire.
+            // Slicing this response has failed recently. The unstorable mark is not renewed, so
+            // that it expires.
             Ok((Err(reason @ Unstored::TooLarge), _)) if is_sliceable => {
                 return FetchResponse::whole(headers, self.unstored(body), origin, Err(reason));
             }
             Ok((Err(reason), _)) | Err(reason) => Err(reason),
         };
+
         let stored =
             head_entry.clone().map(drop).inspect_err(|reason| self.refuse(*reason, &origin));
         let content = match &head_entry {
@@ -327,6 +353,7 @@ impl Fetch {
             }
             Err(_) => self.unstored(body),
         };
+
         FetchResponse {
             head_entry: head_entry.ok(),
             ..FetchResponse::whole(headers, content, origin, stored)
@@ -343,6 +370,7 @@ impl Fetch {
     ) -> FetchResponse {
         let reader = body.reader().expect("nothing was written to the body yet");
         self.announce(Announcement::Response(head.clone(), body.clone()));
+
         let worker = &self.exchange.worker;
         let receiver = Receiver {
             store: self.cache.store.clone(),
@@ -357,6 +385,7 @@ impl Fetch {
             body: body.clone(),
             unstored: None,
         };
+
         let mut receiving = Box::pin(receiver.run());
         let unstored = match poll_fn(|cx| Poll::Ready(receiving.as_mut().poll(cx))).await {
             Poll::Ready(unstored) => unstored,
@@ -365,6 +394,7 @@ impl Fetch {
                 None
             }
         };
+
         let content =
             body.entry().map_or_else(|| Content::Arriving(Box::pin(reader)), Content::Stored);
         let stored = unstored.map_or(Ok(()), Err);
@@ -395,18 +425,20 @@ impl Fetch {
         if let Err(reason) = stored {
             self.refuse(reason, &origin);
         }
+
         if origin.parent.is_some() {
             headers.remove(CACHE_STATUS);
             for status in not_modified.get_all(CACHE_STATUS) {
                 headers.append(CACHE_STATUS, status.clone());
             }
         }
+
         let content = Content::Stored(stored.as_ref().unwrap_or(entry).clone());
         let response = FetchResponse::whole(headers, content, origin, stored.map(drop));
         FetchResponse { status: entry.status, ..response }
     }
 
-    /// The head for the store and for waiters, if the response may be stored.
+    /// Builds the head for the store and for waiters. Fails if the response is not storable.
     fn shared_head(
         &self,
         status: StatusCode,
@@ -419,37 +451,45 @@ impl Fetch {
             Terms::of(&self.request.terms(&self.fields), of_whole, headers, origin.timing)?;
         terms.freshness =
             terms.freshness.under_rule(status, settings.stale_while_revalidate, settings.error_ttl);
+
         let mut headers = stored_head::copy(headers, origin.timing.wall);
         let parent = origin.parent.as_ref();
         if parent.is_some() {
-            // The parent takes no part in later hits.
+            // Later hits do not involve the parent, so its `Cache-Status` is not stored.
             headers.remove(CACHE_STATUS);
         }
+
         let hides_failure = parent.is_some_and(|parent| parent.is_stale);
         if hides_failure {
             terms.freshness = terms.freshness.into_stale(origin.timing.received);
         }
+
         let (target, parent) = (origin.source.clone(), parent.map(|it| it.node.clone()));
         Ok(SharedHead { status, headers, terms, target, parent, hides_failure })
     }
 
-    /// Takes the memory for a body of known length, so that none of its readers can fall behind.
+    /// Reserves the memory for a whole body of known length, so that a slow reader never loses
+    /// bytes.
     fn reserve(&self, shared: &SharedBody, source: &ProxyBody) -> Result<(), Unstored> {
         let store = &self.cache.store;
         let length = usize::try_from(source.size_hint().lower()).unwrap_or(usize::MAX);
         if length > store.max_body() {
             return Err(Unstored::TooLarge);
         }
+
         let is_reserved = receiver::grow(store, &mut shared.lock(), length, length);
         is_reserved.then_some(()).ok_or(Unstored::NoMemory)
     }
 
-    /// Sends the waiters to the targets, because the response may not be stored.
+    /// Records that the response is not storable, and wakes the waiters so that they send their own
+    /// requests.
     fn refuse(&self, reason: Unstored, origin: &ResponseOrigin) {
         let CacheRequest { key, credentials, .. } = self.request;
-        // A parent has stored such a response, so only this copy is too old.
+        // If the response comes from a parent's cache, it is storable, and only this copy is too
+        // old.
         let is_only_too_old = reason == Unstored::Expired
             && origin.parent.as_ref().is_some_and(|it| it.is_hit || it.is_stale);
+
         let (store, now) = (&self.cache.store, origin.timing.received);
         if origin.status.is_server_error() || origin.status == StatusCode::TOO_MANY_REQUESTS {
             // An overloaded target needs shared fetches most, and its next response may be storable.
@@ -457,7 +497,9 @@ impl Fetch {
         } else if !is_only_too_old {
             store.mark_unstorable(key, credentials, reason, now);
         }
-        // What one user gets, or an error that one request causes, says nothing about the entry.
+
+        // A personal response, or an error that one request has caused, does not invalidate the
+        // stale entry.
         let is_replacement = origin.status.as_u16() < 400
             || matches!(origin.status, StatusCode::NOT_FOUND | StatusCode::GONE);
         let is_for_everybody = !credentials.is_some() && reason != Unstored::RequestNoStore;
@@ -466,6 +508,7 @@ impl Fetch {
         {
             self.cache.store.remove(&stale.entry);
         }
+
         self.announce(Announcement::Unstorable(origin.status));
     }
 
@@ -477,13 +520,14 @@ impl Fetch {
         Ok(entry)
     }
 
-    /// A whole response that only the client of this fetch gets.
+    /// Wraps an unstored body for the client that began this fetch.
     fn unstored(&self, body: ProxyBody) -> Content {
         let is_as_asked = self.announcer.is_none() && self.stale.is_none();
         if is_as_asked { Content::Unshared(body) } else { Content::Arriving(bodies::source(body)) }
     }
 
-    /// Lets the stale entry answer for a moment without another fetch.
+    /// Marks the stale entry as failing, so that it is served for a short time without another
+    /// fetch.
     fn note_failure(&self) {
         let worker = &self.exchange.worker;
         if let Some(stale) = &self.stale {
@@ -491,13 +535,13 @@ impl Fetch {
         }
     }
 
-    /// The stale entry, if a response with this status answers its validators.
+    /// Returns the stale entry if `status` is a 304 in reply to that entry's validators.
     fn confirmed_by(&self, status: StatusCode) -> Option<&Arc<Entry>> {
         let is_confirmation = self.is_conditional && status == StatusCode::NOT_MODIFIED;
         self.stale.as_ref().filter(|_| is_confirmation).map(|stale| &stale.entry)
     }
 
-    /// Removes the conditions, except for the one that belongs to the client's range.
+    /// Removes the conditional headers except `If-Range`, which belongs to the client's range.
     fn remove_validators(&mut self) {
         let headers = &mut self.exchange.parts.headers;
         let if_range = headers.remove(IF_RANGE);

@@ -1,4 +1,4 @@
-//! The fetches that are under way at this node, so that simultaneous misses share one.
+//! Tracks the running fetches of this node, so that simultaneous misses share one fetch.
 //!
 //! Invariant: a fetch leaves the table only after its entry is in the store. A request that misses and
 //! then finds no fetch therefore finds the entry with a second lookup.
@@ -23,27 +23,29 @@ use crate::transport::failure::Failure;
 #[derive(Default)]
 pub(super) struct Fetches(Sharded<HashMap<FetchKey, ListedFetch>>);
 
-/// Equal for requests that probably can use the same response. Waiters check that when it arrives.
+/// Groups requests that can probably share a response. Each waiter checks the response when it
+/// arrives.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct FetchKey {
     pub(super) key: CacheKey,
     pub(super) credentials: Credentials,
-    /// The set of targets.
+    /// The identity of the set of targets, from `request::set_identity`.
     pub(super) set: u64,
     /// A hash of the fields by which the responses of this key are known to vary.
     pub(super) variant: [u8; 32],
 }
 
-/// A fetch in the table. It holds no receiver, so the receivers are the requests that wait.
+/// A fetch in the table. The table holds no receiver of `announcement`, so each receiver is a
+/// waiting request.
 struct ListedFetch {
     ticket: Arc<FetchTicket>,
     begun: Instant,
-    /// When the last request for it was sent.
+    /// When the fetch's request was last sent.
     repeated: Instant,
     announcement: watch::Sender<Option<Announcement>>,
 }
 
-/// A fetch as one of its waiters sees it.
+/// A waiter's handle to a running fetch.
 pub(super) struct RunningFetch {
     pub(super) ticket: Arc<FetchTicket>,
     pub(super) begun: Instant,
@@ -67,21 +69,23 @@ pub(super) struct SharedHead {
     pub(super) terms: Terms,
     pub(super) target: Source,
     pub(super) parent: Option<NodeId>,
-    /// A parent has sent it in place of a failure.
+    /// Whether a parent has sent this stale response in place of a failure.
     pub(super) hides_failure: bool,
 }
 
-/// What a request does about its miss.
+/// Whether a request that has missed begins a fetch, or waits for a running one.
 pub(super) enum Turn {
     Fetch(Announcer),
     Wait(RunningFetch),
 }
 
-/// The right to fetch for a key. Dropping it takes the fetch out of the table.
+/// Publishes the result of a fetch to its waiters. Dropping the announcer removes the fetch from
+/// the table.
 pub(super) struct Announcer {
     fetches: Arc<Fetches>,
     key: FetchKey,
-    /// Whether the first request may still succeed if this one fails.
+    /// Whether this request repeats a stalled fetch. If the repetition fails, the original request
+    /// may still succeed.
     is_repetition: bool,
     pub(super) ticket: Arc<FetchTicket>,
     announcement: watch::Sender<Option<Announcement>>,
@@ -103,6 +107,7 @@ impl Fetches {
                 announcement: fetch.announcement.subscribe(),
             });
         }
+
         let (sender, ticket) = (watch::Sender::new(None), Arc::new(begin()));
         let listed = ListedFetch {
             ticket: ticket.clone(),
@@ -111,6 +116,7 @@ impl Fetches {
             announcement: sender.clone(),
         };
         running.insert(key, listed);
+
         Turn::Fetch(Announcer {
             fetches: self.clone(),
             key,
@@ -120,8 +126,11 @@ impl Fetches {
         })
     }
 
-    /// The right to send the request of a fetch again, for one of its waiters. They all take the response
-    /// that comes first. The pauses grow, because the target may only be slow.
+    /// Lets a waiter repeat the request of a stalled fetch, and returns the announcer for the
+    /// repetition. All waiters use the response that arrives first.
+    ///
+    /// Returns `None` if the fetch has left the table, or if the last request was too recent. The
+    /// pauses grow, because the target may only be slow.
     pub(super) fn repeat(
         self: &Arc<Self>,
         key: FetchKey,
@@ -133,12 +142,13 @@ impl Fetches {
         if fetch.repeated.elapsed() < pause + (fetch.repeated - fetch.begun) * 2 {
             return None;
         }
+
         fetch.repeated = Instant::now();
         let (ticket, announcement) = (ticket.clone(), fetch.announcement.clone());
         Some(Announcer { fetches: self.clone(), key, ticket, announcement, is_repetition: true })
     }
 
-    /// Lets no further request join the fetch with this ticket.
+    /// Removes the fetch with this ticket from the table, so that no further request joins it.
     pub(super) fn close(&self, key: &FetchKey, ticket: &Arc<FetchTicket>) {
         let mut running = self.lock(key);
         if running.get(key).is_some_and(|fetch| Arc::ptr_eq(&fetch.ticket, ticket)) {
@@ -169,17 +179,20 @@ impl Announcer {
             }
             Announcement::Failed(_) => true,
         };
+
         if !(self.is_repetition && has_failed) {
             self.announcement.send_replace(Some(announcement));
         }
     }
 
-    /// Counts the client that has begun the fetch as a waiter, until the result is dropped.
+    /// Registers the client that began the fetch as a waiter, until the returned receiver is
+    /// dropped.
     pub(super) fn add_waiter(&self) -> watch::Receiver<Option<Announcement>> {
         self.announcement.subscribe()
     }
 
-    /// Completes when no request waits for the fetch. One that joins just then begins another fetch.
+    /// Completes when no request waits for the fetch any more. A request that joins at that very
+    /// moment begins another fetch.
     pub(super) fn abandoned(&self) -> impl Future<Output = ()> + use<> {
         let announcement = self.announcement.clone();
         async move { announcement.closed().await }

@@ -1,4 +1,5 @@
-//! The key of a request: everything besides `Vary` on which a stored response may depend.
+//! Computes the cache key of a request, from everything besides `Vary` on which a response may
+//! depend.
 //!
 //! Invariant: each part is hashed with its kind and its length, so different parts never give the
 //! same bytes. A part that only repeats an earlier one is left out, which keeps most keys within two
@@ -19,7 +20,7 @@ use crate::exchange::{Exchange, OutgoingUrl};
 use crate::routes::active::ActiveRoute;
 use crate::transport::headers::{X_FORWARDED_FOR, X_FORWARDED_HOST, X_FORWARDED_PROTO};
 
-/// What a key is made from: a client's request, or one that is explained.
+/// The inputs of a cache key. They come from a client's request or from `explain`.
 pub(crate) struct KeySource<'r> {
     pub(crate) route: &'r ActiveRoute,
     pub(crate) settings: &'r CacheSettings,
@@ -29,7 +30,7 @@ pub(crate) struct KeySource<'r> {
     pub(crate) authority: &'r [u8],
     /// The URL for the target, without the ignored parameters.
     pub(crate) outgoing: &'r OutgoingUrl,
-    /// The fields for the target.
+    /// The headers that the target receives.
     pub(crate) fields: &'r HeaderMap,
     /// The fields that authentication has added.
     pub(crate) identity: &'r [(HeaderName, HeaderValue)],
@@ -48,10 +49,11 @@ pub(crate) enum KeyPart<'p> {
     Host,
     /// The path and query that the target receives.
     Path,
-    /// The path and query before a rewrite. Purges name these.
+    /// The path before a rewrite. Purges refer to this path and to `ReceivedQuery`.
     ReceivedPath,
     ReceivedQuery,
-    /// A name in `ignoreQuery`. Purges compare an entry with the names under which it was stored.
+    /// A parameter name in `ignoreQuery`. It is part of the key because purges match an entry by
+    /// the list that applied when the entry was stored.
     Ignored,
     /// The prefix that a rewrite has removed.
     Prefix,
@@ -61,7 +63,8 @@ pub(crate) enum KeyPart<'p> {
 }
 
 impl<'r> KeySource<'r> {
-    /// The source of a client's request, whose target receives these `fields`.
+    /// Collects the key's inputs from a client's request. `fields` are the headers that the target
+    /// receives.
     pub(super) fn of(
         exchange: &'r Exchange,
         route: &'r ActiveRoute,
@@ -92,6 +95,7 @@ impl<'r> KeySource<'r> {
                 }
                 append(input, value);
             });
+
             CacheKey(*blake3::hash(input).as_bytes())
         })
     }
@@ -100,10 +104,12 @@ impl<'r> KeySource<'r> {
     pub(crate) fn visit(&self, visit: &mut impl FnMut(KeyPart<'_>, &[u8])) {
         let filters = &self.route.payload.policy.filters;
         let input = self.received.input;
+
         visit(KeyPart::Rule, self.route.id.as_str().as_bytes());
         if let Some(port) = self.port {
             visit(KeyPart::Port, port.as_bytes());
         }
+
         visit(KeyPart::Scheme, self.received.scheme.as_bytes());
         visit(KeyPart::Authority, self.authority);
         match &self.outgoing.host {
@@ -113,6 +119,7 @@ impl<'r> KeySource<'r> {
             None if !self.authority.is_empty() => visit(KeyPart::Host, b"that of the target"),
             _ => {}
         }
+
         let path = self.outgoing.uri.path_and_query().map_or("", PathAndQuery::as_str);
         visit(KeyPart::Path, path.as_bytes());
         if filters.rewrite.applying(input).next().is_some() {
@@ -122,22 +129,26 @@ impl<'r> KeySource<'r> {
                 visit(KeyPart::ReceivedQuery, query.as_bytes());
             }
         }
+
         for name in &self.settings.ignore_query {
             visit(KeyPart::Ignored, name.as_bytes());
         }
         if let Some(prefix) = &self.outgoing.removed_prefix {
             visit(KeyPart::Prefix, prefix.as_bytes());
         }
+
         if let Balance::Hash(HashKey::Header(name)) = &self.route.payload.policy.balance {
             for value in self.received.parts.headers.get_all(name) {
                 visit(KeyPart::HashedField(name), value.as_bytes());
             }
         }
+
         let mut field = |name: &HeaderName, value: &[u8]| visit(KeyPart::Field(name), value);
         for (name, value) in self.identity {
             field(name, value.as_bytes());
         }
         filters.request.keyed_fields(&self.received, &mut field);
+
         if self.is_from_trusted_proxy {
             self.visit_forwarding(&mut field);
         }
@@ -148,8 +159,8 @@ impl<'r> KeySource<'r> {
         }
     }
 
-    /// Visits what a trusted proxy states about the request, except for addresses. The scheme is a part
-    /// of its own.
+    /// Visits the forwarding headers from a trusted proxy. Skips the addresses, and
+    /// `X-Forwarded-Proto` because the key already has the scheme.
     fn visit_forwarding(&self, field: &mut impl FnMut(&HeaderName, &[u8])) {
         let received = &self.received.parts.headers;
         let is_stated = |name: &&HeaderName| {
@@ -157,6 +168,7 @@ impl<'r> KeySource<'r> {
                 && **name != X_FORWARDED_FOR
                 && **name != X_FORWARDED_PROTO
         };
+
         for name in received.keys().filter(is_stated) {
             for value in self.fields.get_all(name) {
                 if *name != X_FORWARDED_HOST || value.as_bytes() != self.authority {
@@ -164,6 +176,7 @@ impl<'r> KeySource<'r> {
                 }
             }
         }
+
         for line in received.get_all(FORWARDED) {
             for pair in line.as_bytes().split(|byte| b",;".contains(byte)).map(<[u8]>::trim_ascii) {
                 let begins = |name: &[u8]| {
@@ -196,7 +209,7 @@ impl KeyPart<'_> {
     }
 }
 
-/// The query of a URL without the parameters of `ignoreQuery`; `None` if it had no others.
+/// Returns the query without the parameters in `ignoreQuery`, or `None` if no parameter remains.
 pub(crate) fn kept_query<'u>(settings: &CacheSettings, uri: &'u Uri) -> Option<Cow<'u, str>> {
     let query = uri.query()?;
     Some(settings.kept_query(query)).filter(|kept| !kept.is_empty() || query.is_empty())
@@ -207,26 +220,30 @@ pub(crate) fn remove_ignored_query(settings: &CacheSettings, outgoing: &mut Outg
     if settings.ignore_query.is_empty() {
         return;
     }
+
     let uri = &outgoing.uri;
     let shortened = match kept_query(settings, uri) {
         kept if kept.as_deref() == uri.query() => return,
         Some(kept) => format!("{}?{kept}", uri.path()),
         None => uri.path().to_owned(),
     };
+
     // Parts of a valid URL make a valid URL.
     if let Ok(shortened) = PathAndQuery::try_from(shortened) {
         outgoing.uri = shortened.into();
     }
 }
 
-/// Whether the rule's sticky cookie is the only cookie of a request. It is then removed from the request,
-/// which so has no credentials: a response cannot depend on a cookie that its target has not received.
+/// Whether the rule's sticky cookie is the request's only cookie.
+///
+/// The caller then removes the cookie, so that the request has no credentials. This is safe because
+/// a response cannot depend on a cookie that the target has not received.
 #[inline]
 pub(crate) fn has_only_sticky_cookie(visit: Visit, received: &HeaderMap) -> bool {
     visit.has_cookie && cookie_pairs(received).filter(|pair| !pair.is_empty()).count() == 1
 }
 
-/// Appends a value behind its length, in which each byte but the last has its highest bit set.
+/// Appends `value`, prefixed with its length as a LEB128 varint.
 fn append(input: &mut Vec<u8>, value: &[u8]) {
     let mut length = value.len();
     while length >= 0x80 {
@@ -234,6 +251,7 @@ fn append(input: &mut Vec<u8>, value: &[u8]) {
         length >>= 7;
     }
     input.push(length as u8);
+
     input.extend_from_slice(value);
 }
 

@@ -1,9 +1,14 @@
 //! The response cache. Its decisions that need no IO are in `routing/cache/`.
 //!
-//! Begin with `phase`, which the pipeline calls. It computes the `key` and answers fresh hits. `serve`
-//! does the rest: it joins one of the running `fetches`, or begins a `fetch`, whose `receiver` writes a
-//! `shared_body` and stores it. `deliver` makes each client's response. `parent` serves the misses of other
-//! nodes in place of `phase`. `sliced_body` joins the slices of a large response.
+//! Begin with `phase`, which the pipeline calls.
+//!
+//! - `phase` computes the `key` and answers fresh hits.
+//! - `serve` handles all other requests. It joins one of the running `fetches`, or begins a
+//!   `fetch`.
+//! - `receiver` writes the body of a fetch into a `shared_body`, and stores it.
+//! - `deliver` builds each client's response.
+//! - `parent` replaces `phase` for requests from child nodes.
+//! - `sliced_body` joins the slices of a large response.
 
 pub(super) mod phase;
 

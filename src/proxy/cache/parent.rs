@@ -1,7 +1,7 @@
-//! Serves the miss of another node as its parent. `forward/by_parent.rs` is the other side.
+//! Serves the cache misses of child nodes. The child's side is in `forward/by_parent.rs`.
 //!
-//! Invariant: requests of other nodes have keys of their own. So they never wait for a fetch that goes to
-//! another parent, and no node can store a response for the clients of this one.
+//! Invariant: requests from child nodes have separate keys. They therefore never wait for a fetch
+//! that goes to another parent, and a child cannot store a response for this node's own clients.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,25 +34,26 @@ use crate::transport::parent_headers;
 use crate::transport::parent_headers::ParentResult;
 use crate::transport::relay_headers::RelayFailure;
 
-/// How long a parent waits for a purge that the other node has applied. Most arrive within this time.
+/// How long a parent waits for a purge that the child has already applied. Most purges arrive
+/// within this time.
 const PURGE_WAIT: Duration = Duration::from_millis(100);
 
 /// Fields from which targets build the URLs in their responses.
 const KEYED_FIELDS: [&str; 3] = ["x-forwarded-host", "x-forwarded-proto", "x-forwarded-prefix"];
 
-/// A miss of another node that this node may serve.
+/// A child node's cache miss that this node may serve as its parent.
 pub(crate) struct ChildRequest {
-    /// The rule, within the sites of the host.
+    /// The rule, combined with the sites of the request's host.
     pub(crate) route: Arc<ActiveRoute>,
-    /// The target that the other node has chosen, as a place among those of the rule.
+    /// The target that the child has chosen, as an index into the rule's targets.
     pub(crate) target: usize,
     query: ParentQuery,
     required: RequiredPurges,
 }
 
 impl ChildRequest {
-    /// `None` unless the request is for a parent, and this node's own copy of the rule has a cache and
-    /// allows the target.
+    /// Parses the request of a child node. Returns `None` unless the request is meant for a parent,
+    /// and this node's own copy of the rule has a cache and allows the target.
     pub(crate) fn of(exchange: &Exchange) -> Option<ChildRequest> {
         let headers = &exchange.parts.headers;
         let query = text(headers, &parent_headers::CACHE)?;
@@ -61,7 +62,7 @@ impl ChildRequest {
         let query = ParentQuery::parse(query, &rule.id)?;
 
         let routes = exchange.worker.routes.load();
-        // The client's port is a part of the other node's key.
+        // Any port of the rule will do, because the child's key already includes the client's port.
         let route = Ports::of(&rule.rule).names().find_map(|port| {
             let matched = Some(Matched { route: &rule, alternative: 0, prefix: None });
             let mut held = None;
@@ -70,18 +71,20 @@ impl ChildRequest {
             let has_cache = route.payload.policy.filters.cache.all().any(|settings| !settings.off);
             has_cache.then(|| route.clone())
         })?;
+
         Bypass::of(exchange).is_none().then_some(ChildRequest { route, target, query, required })
     }
 
-    /// Whether this node has applied all purges that the other one has, if necessary after a short wait.
-    /// Otherwise the request must not use the cache.
+    /// Waits up to `PURGE_WAIT` for this node to apply all purges that the child has applied. If
+    /// this returns false, the request must not use the cache.
     pub(crate) async fn has_purges(&self, exchange: &Exchange) -> bool {
         let mut applied = exchange.worker.relaying.purges.subscribe();
         let caught_up = applied.wait_for(|applied| self.required.is_met_by(&applied.positions));
         matches!(timeout(PURGE_WAIT, caught_up).await, Ok(Ok(_)))
     }
 
-    /// Responds from the cache, or fetches the response. The exchange has its route and outgoing URL.
+    /// Responds from the cache, or fetches the response. The exchange's route and outgoing URL must
+    /// be set.
     pub(crate) async fn serve(
         self,
         cache: &Arc<Cache>,
@@ -98,20 +101,23 @@ impl ChildRequest {
             set: route.payload.upstreams[target].set,
             named_target: Some(target),
             revalidates: query.revalidates,
-            // The other node would not know that a soft purge has made the response stale.
+            // The child would not know that a soft purge has made the response stale.
             allows_stale_while_revalidate: false,
             resource: query.resource,
             slice: None,
         };
+
         let Served { result, target, status, .. } =
             sliced_body::serve(cache, exchange, request).await;
         exchange.recorder.cache(status.result, status.unstored.map(Unstored::name));
         let mut response = result.map_err(reported)?;
+
         let result = match status.result {
             CacheResult::Stale => ParentResult::Stale,
             CacheResult::Hit | CacheResult::Collapsed => ParentResult::Hit,
             _ => ParentResult::Miss,
         };
+
         let upstream = target.and_then(|target| route.payload.upstreams.get(target));
         let value = upstream.and_then(|upstream| result.value(&upstream.known.text));
         response.headers_mut().insert(parent_headers::CACHE, value.ok_or(RelayFailure::Relay)?);
@@ -120,11 +126,13 @@ impl ChildRequest {
     }
 }
 
-/// The hash of the other node's key and of what this node really sends. A node therefore cannot store
-/// the response for one URL under the key of another, or hide it from purges.
+/// Computes the parent's key from the child's key and the request that this node actually sends. A
+/// child therefore cannot store one URL's response under another URL's key, or hide a response from
+/// purges.
 fn key_at_parent(query: &ParentQuery, exchange: &Exchange) -> CacheKey {
     let mut hasher = blake3::Hasher::new_derive_key("tradewind/cache/parent/v1");
     let mut add = |part: &[u8]| _ = hasher.update(&part.len().to_le_bytes()).update(part);
+
     let (resource, outgoing) = (&query.resource, &exchange.outgoing);
     add(&query.key.0);
     add(resource.rule.as_str().as_bytes());
@@ -132,6 +140,7 @@ fn key_at_parent(query: &ParentQuery, exchange: &Exchange) -> CacheKey {
     add(resource.path.as_bytes());
     add(resource.query.as_deref().unwrap_or_default().as_bytes());
     add(resource.ignored.as_bytes());
+
     add(outgoing.host.as_ref().map_or(&[], |host| host.as_bytes()));
     add(outgoing.uri.path_and_query().map_or("", PathAndQuery::as_str).as_bytes());
     for name in KEYED_FIELDS {
@@ -140,10 +149,12 @@ fn key_at_parent(query: &ParentQuery, exchange: &Exchange) -> CacheKey {
             add(value.as_bytes());
         }
     }
+
     CacheKey(*hasher.finalize().as_bytes())
 }
 
-/// The failure of a fetch as the other node learns it. After one that is `unsent`, it tries the direct way.
+/// Converts the failure of a fetch for the child. If the request was `unsent`, the child then tries
+/// the target directly.
 fn reported(failure: Failure) -> RelayFailure {
     let unsent = matches!(
         failure,
@@ -155,6 +166,7 @@ fn reported(failure: Failure) -> RelayFailure {
             | Failure::TlsFailed
             | Failure::TlsCertificate
     );
+
     match failure {
         Failure::Overloaded | Failure::Internal => RelayFailure::Relay,
         failure => RelayFailure::Target { failure, unsent },

@@ -1,7 +1,8 @@
-//! The value of `tradewind-cache` in a request: what a parent needs to use its cache.
+//! The `tradewind-cache` request header, which carries the parameters that a parent needs to use
+//! its cache.
 //!
-//! A parent cannot derive these from the request, which has passed authentication, rewrites and the
-//! conditions of filters at the first node.
+//! A parent cannot derive the parameters from the request, because the child node has already
+//! applied authentication, rewrites and the conditions of filters.
 
 use std::fmt;
 use std::time::Duration;
@@ -13,15 +14,15 @@ use tradewind_routing::cache::resource::Resource;
 
 use super::store::CacheKey;
 
-/// Spaces separate the words of the value.
+/// The characters that are percent-encoded. They include the space, which separates the parameters.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
 
-/// A request as the cache of the first node sees it.
+/// The cache parameters that a child node sends to its parent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ParentQuery {
-    /// The key at the first node.
+    /// The cache key at the child node.
     pub(super) key: CacheKey,
-    /// The URL that purges compare.
+    /// The URL against which purges are matched.
     pub(super) resource: Resource,
     /// Whether the request has `Authorization` or has passed an authentication filter.
     pub(super) is_authenticated: bool,
@@ -32,7 +33,8 @@ pub(super) struct ParentQuery {
 }
 
 impl ParentQuery {
-    /// Parses the value for a request of this rule. Words of later releases are ignored.
+    /// Parses the header of a request for `rule`. Unknown parameters are ignored, because later
+    /// releases may add some.
     pub(super) fn parse(text: &str, rule: &RuleId) -> Option<ParentQuery> {
         let word = |name: &str| {
             let mut words = text.split(' ').map(|word| word.split_once('=').unwrap_or((word, "")));
@@ -41,8 +43,10 @@ impl ParentQuery {
         let decoded = |name: &str| percent_decode_str(word(name)?).decode_utf8().ok();
         let time =
             |name: &str| word(name).map(|it| it.parse().map(Duration::from_millis)).transpose();
+
         let (host, path, query) = (decoded("host")?, decoded("path")?, decoded("query")?);
         let resource = Resource::new(rule.clone(), &host, &path, Some(&*query));
+
         Some(ParentQuery {
             key: CacheKey(*blake3::Hash::from_hex(word("key")?).ok()?.as_bytes()),
             resource: Resource {
@@ -61,6 +65,7 @@ impl fmt::Display for ParentQuery {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Resource { host, path, query, ignored, .. } = &self.resource;
         write!(f, "key={}", blake3::Hash::from_bytes(self.key.0))?;
+
         let query = query.as_deref().unwrap_or_default();
         for (name, text) in [("host", &**host), ("path", &**path), ("query", query)] {
             write!(f, " {name}={}", utf8_percent_encode(text, ESCAPED))?;
@@ -68,17 +73,20 @@ impl fmt::Display for ParentQuery {
         if !ignored.is_empty() {
             write!(f, " ignored={}", utf8_percent_encode(ignored, ESCAPED))?;
         }
+
         for (name, time) in [("ttl", self.ttl), ("stale-if-error", self.stale_if_error)] {
             if let Some(time) = time {
                 write!(f, " {name}={}", millis(time))?;
             }
         }
+
         if self.is_authenticated {
             f.write_str(" authenticated")?;
         }
         if self.revalidates {
             f.write_str(" revalidate")?;
         }
+
         Ok(())
     }
 }

@@ -1,4 +1,5 @@
-//! The cache as a phase of a client's request, in place of the direct way to the targets.
+//! The cache phase of the pipeline. For a rule with a cache, it replaces direct forwarding to the
+//! targets.
 //!
 //! A fresh hit takes one hash, one lookup and one copy of the stored head. Everything else is boxed, so
 //! it adds nothing to the size of a request's future.
@@ -38,7 +39,8 @@ struct Keyed<'r> {
     key: CacheKey,
     credentials: Credentials,
     set: Option<SetNumber>,
-    /// The fields for the target, unless the received ones can stand in for them.
+    /// The headers that the target receives. `None` if the received headers can be used in their
+    /// place.
     edited_fields: Option<HeaderMap>,
 }
 
@@ -48,7 +50,7 @@ pub(crate) fn is_configured(exchange: &Exchange) -> bool {
     exchange.filters().is_some_and(|filters| !filters.cache.is_empty())
 }
 
-/// Responds from the cache, or with the help of the rule's targets.
+/// Responds from the cache, or fetches the response from the rule's targets.
 pub(crate) async fn serve(
     cache: &Arc<Cache>,
     exchange: &mut Exchange,
@@ -57,6 +59,7 @@ pub(crate) async fn serve(
     let Some(settings) = route.payload.policy.filters.cache_for(&exchange.input) else {
         return Box::pin(forward(cache, exchange)).await;
     };
+
     let bypass = Bypass::of(exchange)
         .or_else(|| Bypass::of_cookies(settings, &exchange.parts.headers))
         .or_else(|| Bypass::of_node(&cache.store, exchange.worker.relaying.is_provisional()))
@@ -64,12 +67,14 @@ pub(crate) async fn serve(
     if bypass != Some(Bypass::Method) {
         key::remove_ignored_query(settings, &mut exchange.outgoing);
     }
+
     if let Some(reason) = bypass {
         let mut result = Box::pin(forward(cache, exchange)).await;
         let status = CacheStatus::forwarded(CacheResult::Bypass, Forward::Bypass(reason));
         report(exchange, status, true, &mut result);
         return result;
     }
+
     exchange.body = None;
     let mut removed_cookies = None;
     if settings.session_cookies.is_some() {
@@ -77,6 +82,7 @@ pub(crate) async fn serve(
     } else if key::has_only_sticky_cookie(exchange.sticky, &exchange.parts.headers) {
         exchange.parts.headers.remove(COOKIE);
     }
+
     let Served { mut result, target, former_target, status, mut entry, .. } = {
         let set = selection::choose_set(exchange);
         let keyed = Keyed::of(exchange, &route, settings, set);
@@ -85,6 +91,9 @@ pub(crate) async fn serve(
             None => Box::pin(keyed.miss(cache, exchange, removed_cookies)).await,
         }
     };
+
+    // The entry's compressed bodies can be used only if adapting the response leaves its body
+    // unchanged.
     let may_have_tags = entry.as_ref().is_none_or(|entry| !entry.terms.tags.is_empty());
     let upstream = target.and_then(|target| route.payload.upstreams.get(target));
     let address = upstream.map(|it| &*it.known.endpoint.address).or(former_target.as_deref());
@@ -93,6 +102,7 @@ pub(crate) async fn serve(
     {
         entry = None;
     }
+
     if let Some(entry) = entry
         && let Some(coding) = compression::expected_coding(exchange, &entry)
     {
@@ -102,6 +112,7 @@ pub(crate) async fn serve(
         };
         exchange.precompressed = coded.map(|coded| Box::new((coding, coded)));
     }
+
     report(exchange, status, may_have_tags, &mut result);
     result
 }
@@ -113,7 +124,8 @@ async fn forward(cache: &Cache, exchange: &mut Exchange) -> Result<Response<Prox
     Ok(response)
 }
 
-/// Records what the cache has done, and shows it to the client in place of the tags.
+/// Records the cache result, adds `Cache-Status` to the response, and removes the headers with
+/// purge tags.
 fn report(
     exchange: &Exchange,
     status: CacheStatus,
@@ -125,6 +137,7 @@ fn report(
     } else {
         exchange.recorder.cache(status.result, status.unstored.map(Unstored::name));
     }
+
     if let Ok(response) = result {
         if may_have_tags {
             tags::remove_fields(response.headers_mut());
@@ -146,28 +159,32 @@ impl<'r> Keyed<'r> {
             || exchange.presence.connection && headers::names_fields(received);
         let edited_fields = is_edited.then(|| request::compared_fields(exchange));
         let fields = edited_fields.as_ref().unwrap_or(received);
+
         let key = KeySource::of(exchange, route, settings, fields).key();
         let is_authenticated = filters.auth.applying(&exchange.input).any(|it| it.is_credential());
         let credentials = Credentials::of(fields, is_authenticated);
         Keyed { route, settings, key, credentials, set, edited_fields }
     }
 
-    /// The response from a fresh entry. `None` does not rule one out: `serve::by_key` looks again, with
-    /// exactly the fields that a target receives.
+    /// Serves a fresh entry on the fast path. After `None`, a fresh entry may still exist:
+    /// `serve::by_key` looks again with the exact headers that the target receives.
     fn hit(&self, cache: &Cache, exchange: &Exchange) -> Option<Served> {
         let now = exchange.worker.clock.now();
         let headers = self.edited_fields.as_ref().unwrap_or(&exchange.parts.headers);
         let request =
             terms::CacheRequest { headers, credentials: self.credentials, ttl: self.settings.ttl };
+
         let lookup = cache.store.lookup(&self.key, &request, now, |target| {
             request::member_in_use(self.route, self.set, target, now).is_some()
         });
         let Lookup::Found(Found { entry, freshness }) = lookup else { return None };
+
         let is_compared_exactly = self.edited_fields.is_some()
             || entry.terms.variant.names().iter().all(headers::is_passed_unchanged);
         if !freshness.is_fresh(now) || !is_compared_exactly || entry.sliced_length().is_some() {
             return None;
         }
+
         let target = request::member(self.route, self.set, &entry.target);
         let status = CacheStatus::hit(CacheResult::Hit, freshness.ttl_seconds(now));
         Some(Served::of(deliver::from_entry(exchange, entry, freshness.age(now)), target, status))
@@ -183,14 +200,17 @@ impl<'r> Keyed<'r> {
         let counters = self.route.payload.stats.counters.cache();
         let has_only_cookies = self.credentials == Credentials::Cookie;
         let mut served = sliced_body::serve(cache, exchange, self.into_request(exchange)).await;
+
         if let (Some(removed), Ok(response)) = (removed_cookies, &mut served.result) {
             removed.prevent_overwriting(response.headers_mut(), counters);
         }
+
         if has_only_cookies
             && matches!(served.status.unstored, Some(Unstored::Credentials | Unstored::VaryCookie))
         {
             counters.count_cookie_miss();
         }
+
         served
     }
 
@@ -198,6 +218,7 @@ impl<'r> Keyed<'r> {
         let (uri, url) = (&exchange.parts.uri, exchange.url());
         let query = key::kept_query(self.settings, uri);
         let rule = self.route.id.clone();
+
         CacheRequest {
             key: self.key,
             resource: Resource::new(rule, &url.authority.host, &url.path, query.as_deref())

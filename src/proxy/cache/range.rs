@@ -1,5 +1,5 @@
-//! Byte ranges (RFC 9110, section 14). Only a single range is cut: a request for several gets the
-//! whole response, as the RFC allows.
+//! Byte ranges (RFC 9110, section 14). Only a single range is supported. A request for several
+//! ranges receives the whole response, as the RFC allows.
 
 use std::ops::Range;
 
@@ -13,7 +13,7 @@ pub(super) enum Requested {
     Unsatisfiable,
 }
 
-/// What `Range` selects of a body of this length. An invalid field is ignored.
+/// Evaluates `Range` for a body of `length` bytes. An invalid header is ignored.
 pub(super) fn requested(request: &HeaderMap, length: usize) -> Requested {
     let mut lines = request.get_all(RANGE).iter();
     match (lines.next(), lines.next()) {
@@ -29,12 +29,12 @@ pub(super) fn has_several(request: &HeaderMap) -> bool {
     request.get(RANGE).is_some_and(|line| line.as_bytes().contains(&b','))
 }
 
-/// `Range` for these bytes.
+/// Builds the `Range` value that requests `part`.
 pub(super) fn request_for(part: &Range<usize>) -> HeaderValue {
     HeaderValue::try_from(format!("bytes={}-{}", part.start, part.end - 1)).expect("it is ASCII")
 }
 
-/// `Content-Range` for these bytes of a body of this length.
+/// Builds the `Content-Range` value for `part` of a body of `length` bytes.
 pub(super) fn content_range(part: &Range<usize>, length: usize) -> HeaderValue {
     HeaderValue::try_from(format!("bytes {}-{}/{length}", part.start, part.end - 1))
         .expect("it is ASCII")
@@ -45,6 +45,7 @@ fn parse(text: &str, length: usize) -> Option<Requested> {
     if !unit.eq_ignore_ascii_case("bytes") {
         return None;
     }
+
     let part = match range.trim().split_once('-')? {
         ("", suffix) => length.saturating_sub(number(suffix)?)..length,
         (first, "") => number(first)?..length,
@@ -56,10 +57,11 @@ fn parse(text: &str, length: usize) -> Option<Requested> {
             first..last.saturating_add(1).min(length)
         }
     };
+
     Some(if part.is_empty() { Requested::Unsatisfiable } else { Requested::Part(part) })
 }
 
-/// Reads digits. A number that is too large is the largest one.
+/// Parses a decimal number, saturating at `usize::MAX`.
 fn number(text: &str) -> Option<usize> {
     let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     is_number.then(|| text.parse().unwrap_or(usize::MAX))

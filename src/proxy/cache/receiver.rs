@@ -1,9 +1,9 @@
 //! Receives the body of a response that may be stored, and stores it.
 //!
-//! While the body fits into an entry, it is received as fast as the target sends it, whatever its
-//! readers do. A body that outgrows the limit or the memory goes on unstored, within a window
-//! whose end the slowest reader holds back. A reader that stops there loses its response, because it would
-//! otherwise stall the others for good.
+//! While the body fits into an entry, it is received as fast as the target sends it, however slow
+//! its readers are. A body that exceeds the size limit or the available memory continues unstored,
+//! through a sliding window that advances with the slowest reader. A reader that blocks the window
+//! for too long loses its response, because it would otherwise stall the other readers forever.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -26,23 +26,25 @@ use super::store::{CacheStore, Entry, FetchTicket, NewEntry, Source};
 use crate::exchange::body::response::ProxyBody;
 use crate::routes::active::ActiveRoute;
 
-/// The capacity that an unstored body may have without a charge, like the buffers of a connection.
+/// The buffer capacity that an unstored body may use without being charged to the cache's memory.
+/// The buffers of connections are not charged either.
 const MIN_WINDOW_BYTES: usize = 4 * PART_BYTES;
-/// How many times the size of the largest entry may lie between the fastest and the slowest reader.
+/// The largest distance between the fastest and the slowest reader, as a multiple of the largest
+/// entry's size.
 const MAX_WINDOW_FACTOR: usize = 2;
-/// How long a reader may hold up the others without making room for a part.
+/// How long the slowest reader may block a full window before its unread bytes are dropped.
 const MAX_STALL: Duration = Duration::from_secs(5);
 /// After this time, a body that nobody reads is abandoned: it may be a stream without an end.
 const MAX_TIME_WITHOUT_READERS: Duration = Duration::from_secs(60);
 
-/// The rest of a fetch after its head.
+/// Receives the body of a fetch after the head has arrived.
 pub(super) struct Receiver {
     pub(super) store: Arc<CacheStore>,
     pub(super) clock: Clock,
     pub(super) route: Option<Arc<ActiveRoute>>,
     pub(super) request: CacheRequest,
     pub(super) ticket: Arc<FetchTicket>,
-    /// Present while other requests may join.
+    /// Keeps the fetch in the table. `None` if no further request may join.
     pub(super) announcer: Option<Announcer>,
     pub(super) head: Arc<SharedHead>,
     pub(super) source: ProxyBody,
@@ -54,11 +56,12 @@ pub(super) struct Receiver {
 }
 
 impl Receiver {
-    /// Receives the whole body, and returns why it was not stored, if it was not.
+    /// Receives the whole body. Returns `None` if it was stored, and otherwise the reason why not.
     pub(super) async fn run(mut self) -> Option<Unstored> {
         let mut trailers = None;
         let mut last = None;
         let begun = Instant::now();
+
         while !self.source.is_end_stream() {
             let frame = match poll_fn(|cx| Pin::new(&mut self.source).poll_frame(cx)).await {
                 Some(Ok(frame)) => frame,
@@ -68,6 +71,7 @@ impl Receiver {
                 }
                 None => break,
             };
+
             let data = match frame.into_data() {
                 Ok(data) => data,
                 Err(frame) => {
@@ -75,16 +79,20 @@ impl Receiver {
                     break;
                 }
             };
+
+            // The last bytes are held back until the entry is stored.
             if self.source.is_end_stream() && self.keeps(data.len()) {
                 last = Some(data);
                 break;
             }
+
             if begun.elapsed() > MAX_TIME_WITHOUT_READERS
                 && self.body.lock().least_unread().is_none()
             {
                 self.give_up(Unstored::Incomplete);
                 return self.unstored;
             }
+
             for part in data.chunks(PART_BYTES) {
                 if !self.keeps(part.len()) && !self.make_room(part.len()).await {
                     return self.unstored;
@@ -92,15 +100,17 @@ impl Receiver {
                 self.body.lock().write(part);
             }
         }
+
         self.finish(last.as_deref().unwrap_or_default(), trailers);
         self.unstored
     }
 
-    /// Whether the body is still to be stored with so many more bytes, for which it then has room.
+    /// Reserves room to store `more` bytes. Returns false if the body will not be stored.
     fn keeps(&mut self, more: usize) -> bool {
         if self.unstored.is_some() {
             return false;
         }
+
         let mut buffer = self.body.lock();
         let needed = buffer.bytes.len() + more;
         let reason = if needed > self.store.max_body() {
@@ -110,13 +120,14 @@ impl Receiver {
         } else {
             Unstored::NoMemory
         };
+
         drop(buffer);
         self.give_up(reason);
         false
     }
 
-    /// Waits until the fastest reader of an unstored body wants more, and until so many bytes fit.
-    /// Returns false if no reader is left.
+    /// Waits until the fastest reader of an unstored body needs data, and until `more` bytes fit
+    /// into the window. Returns false if no reader is left.
     async fn make_room(&self, more: usize) -> bool {
         let (store, body) = (&*self.store, &*self.body);
         let demand = poll_fn(|cx| {
@@ -132,6 +143,7 @@ impl Receiver {
         if !demand.await {
             return false;
         }
+
         let room = poll_fn(|cx| {
             let mut buffer = body.lock();
             if fit_window(store, &mut buffer, more) {
@@ -143,24 +155,28 @@ impl Receiver {
         if timeout(MAX_STALL, room).await.is_err() {
             body.lock().drop_oldest(more);
         }
+
         true
     }
 
-    /// Ends a complete body. Readers get its `last` bytes only now, so a client that has the whole
-    /// response finds the entry with its next request.
+    /// Ends a complete body, and stores it if possible. Readers receive the `last` bytes only now,
+    /// so a client that has the whole response finds the entry with its next request.
     fn finish(&mut self, last: &[u8], trailers: Option<HeaderMap>) {
         if trailers.is_some() {
             self.give_up(Unstored::Trailers);
         }
+
         let body = self.body.clone();
         let mut buffer = body.lock();
         buffer.write(last);
         if self.unstored.is_some() {
             return buffer.finish(End::Unstored(trailers));
         }
+
         let bytes = Vec::from(std::mem::take(&mut buffer.bytes));
         // Only an empty body has no charge.
         let whole = buffer.charge.take().map_or_else(Bytes::new, |charge| charge.into_body(bytes));
+
         match insert(
             &self.store,
             &self.ticket,
@@ -194,7 +210,7 @@ impl Drop for Receiver {
     }
 }
 
-/// Stores the response to a request of this rule.
+/// Inserts a complete response into the store.
 pub(super) fn insert(
     store: &CacheStore,
     ticket: &FetchTicket,
@@ -210,21 +226,25 @@ pub(super) fn insert(
         parent: head.parent.clone(),
         body,
     };
+
     let is_member = |target: &Source| {
         route.and_then(|route| request::member(route, request.set, target)).is_some()
     };
     store.insert(ticket, request.key, entry, is_member)
 }
 
-/// Gives a buffer a charged capacity of at least `needed` and at most `limit` bytes.
+/// Grows the buffer's capacity to between `needed` and `limit` bytes, and charges it to the store.
+/// Returns false if that is not possible.
 pub(super) fn grow(store: &CacheStore, buffer: &mut Buffer, needed: usize, limit: usize) -> bool {
     if needed <= buffer.bytes.capacity() {
         return true;
     }
+
     let capacity = needed.max(2 * buffer.bytes.capacity()).min(limit);
     if capacity < needed {
         return false;
     }
+
     let more = capacity - buffer.bytes.capacity();
     let is_charged = match &mut buffer.charge {
         Some(charge) => charge.grow(more),
@@ -233,17 +253,19 @@ pub(super) fn grow(store: &CacheStore, buffer: &mut Buffer, needed: usize, limit
             buffer.charge.is_some()
         }
     };
+
     if is_charged {
         buffer.bytes.reserve_exact(capacity - buffer.bytes.len());
     }
     is_charged
 }
 
-/// Whether so many more bytes fit into the window of an unstored body. The window shrinks when the
-/// readers are close together, and grows when they are not.
+/// Resizes the window of an unstored body, and returns whether `more` bytes fit. The window shrinks
+/// when the readers are close together, and grows when they drift apart.
 fn fit_window(store: &CacheStore, buffer: &mut Buffer, more: usize) -> bool {
     buffer.drop_read();
     let needed = buffer.bytes.len() + more;
+
     if needed <= MIN_WINDOW_BYTES / 2 {
         buffer.bytes.shrink_to(MIN_WINDOW_BYTES);
         buffer.charge = None;
@@ -252,5 +274,6 @@ fn fit_window(store: &CacheStore, buffer: &mut Buffer, more: usize) -> bool {
         buffer.bytes.reserve_exact(MIN_WINDOW_BYTES - buffer.bytes.len());
         return true;
     }
+
     grow(store, buffer, needed, MAX_WINDOW_FACTOR * store.max_body())
 }

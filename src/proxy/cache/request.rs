@@ -20,23 +20,25 @@ use crate::routes::active::{ActiveRoute, RouteTargets, Upstream};
 #[derive(Clone)]
 pub(crate) struct CacheRequest {
     pub(crate) key: CacheKey,
-    /// The URL that purges compare.
+    /// The URL against which purges are matched.
     pub(crate) resource: Resource,
     pub(crate) credentials: Credentials,
     pub(crate) settings: Arc<CacheFilter>,
-    /// The targets whose entries it may use; `None` stands for all that have a weight.
+    /// The set of targets whose entries the request may use. `None` means all targets with a weight
+    /// above zero.
     pub(crate) set: Option<SetNumber>,
-    /// At a parent, the target that the other node has chosen, as a place among those of the rule.
+    /// At a parent, the target that the child node has chosen, as an index into the rule's targets.
     pub(crate) named_target: Option<usize>,
     /// Whether a target has to confirm even a fresh entry. Such a request joins no other fetch.
     pub(crate) revalidates: bool,
     pub(crate) allows_stale_while_revalidate: bool,
-    /// Present if it is for one slice of a large response.
+    /// The slice to serve, if the request is for one slice of a large response.
     pub(crate) slice: Option<Box<Slice>>,
 }
 
 impl CacheRequest {
-    /// The request as the storage rules see it; `fields` are those for the target.
+    /// Converts the request for the storage rules in `terms`. `fields` are the headers that the
+    /// target receives.
     pub(super) fn terms<'r>(&self, fields: &'r HeaderMap) -> terms::CacheRequest<'r> {
         terms::CacheRequest {
             headers: fields,
@@ -45,17 +47,19 @@ impl CacheRequest {
         }
     }
 
-    /// Whether the entries of a target count. A parent follows the other node's choice of a priority.
+    /// Whether the request may use entries from `target`. A parent accepts the priority of the
+    /// target that the child has chosen, and better priorities.
     pub(super) fn uses(&self, route: &ActiveRoute, target: &Source, now: Moment) -> bool {
         let Some(named) = self.named_target else {
             return member_in_use(route, self.set, target, now).is_some();
         };
+
         let priority = |index: usize| route.target(index).priority;
         member(route, self.set, target).is_some_and(|index| priority(index) <= priority(named))
     }
 }
 
-/// The fields that `Vary` compares: those that a target receives in a fetch.
+/// Returns the headers that the target receives in a fetch. `Vary` is evaluated against them.
 pub(super) fn compared_fields(exchange: &Exchange) -> HeaderMap {
     if exchange.client.node().is_some() {
         exchange.parts.headers.clone()
@@ -64,8 +68,8 @@ pub(super) fn compared_fields(exchange: &Exchange) -> HeaderMap {
     }
 }
 
-/// The place of a target among those of the rule, if it is a member of the set. For one that has left its
-/// pool, it is the place of a successor.
+/// Returns the index of `target` in the rule, if it is a member of the set. For a target that has
+/// left its pool, returns the index of a successor from that pool.
 pub(crate) fn member(
     route: &ActiveRoute,
     set: Option<SetNumber>,
@@ -76,14 +80,17 @@ pub(crate) fn member(
     let find = |is_it: &dyn Fn(usize) -> bool| {
         (0..upstreams.len()).find(|index| is_it(*index) && is_member(route, set, *index))
     };
+
     find(&has_address).or_else(|| {
         let pool = target.pool.as_ref().filter(|_| !(0..upstreams.len()).any(has_address))?;
         find(&|index| route.added_by(index) == Some(pool))
     })
 }
 
-/// The target at this place, as the source of a response with this head. No successor can stand in for a
-/// target that names itself there, because its URLs are rewritten for each client.
+/// Describes the target at `index` as the source of a response.
+///
+/// If the response head contains the target's own host, successors in the pool do not inherit the
+/// entry, because such URLs are rewritten for each client.
 pub(super) fn source(route: &ActiveRoute, index: usize, head: &HeaderMap) -> Option<Source> {
     let address = (*route.payload.upstreams.get(index)?.known.endpoint.address).clone();
     let names_itself =
@@ -92,7 +99,8 @@ pub(super) fn source(route: &ActiveRoute, index: usize, head: &HeaderMap) -> Opt
     Some(Source { address, pool })
 }
 
-/// The same, unless the target is a standby that gets no requests at present.
+/// Returns the index of `target` like `member`, but `None` for a standby that currently receives no
+/// requests.
 #[inline]
 pub(crate) fn member_in_use(
     route: &ActiveRoute,
@@ -104,8 +112,9 @@ pub(crate) fn member_in_use(
         .filter(|index| !selection::is_idle_standby(&route.payload, *index, now))
 }
 
-/// Whether the entries of a target may take the place of a failure, although they do not count
-/// otherwise: it is a standby, or it has left pools that now have no target for this node.
+/// Whether entries from an otherwise unused target may be served in place of a failure. This
+/// applies to a standby, and to a former pool member while the rule's pools have no target for this
+/// node.
 pub(crate) fn is_last_resort(route: &ActiveRoute, set: Option<SetNumber>, target: &Source) -> bool {
     let upstreams = &route.payload.upstreams;
     let is_unrelated =
@@ -114,7 +123,7 @@ pub(crate) fn is_last_resort(route: &ActiveRoute, set: Option<SetNumber>, target
         || route.rule.pools.is_some() && upstreams.iter().all(is_unrelated)
 }
 
-/// A number for a set that does not depend on the order of the sets in the rule.
+/// Identifies a set of targets, independently of the order of the sets in the rule.
 pub(super) fn set_identity(route: &ActiveRoute, set: Option<SetNumber>) -> u64 {
     let upstreams = &route.payload.upstreams;
     let first = (0..upstreams.len()).find(|index| is_member(route, set, *index));

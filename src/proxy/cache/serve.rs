@@ -31,11 +31,12 @@ use crate::exchange::Exchange;
 use crate::routes::active::ActiveRoute;
 use crate::transport::failure::Failure;
 
-/// How many fetches of others a request waits for. The first may turn out to be for another variant,
-/// and the second may be purged.
+/// How many fetches of other requests a request waits for. The first may turn out to be for another
+/// variant, and the second may be purged.
 const MAX_WAITS: usize = 3;
-/// After this time without progress, a fetch is stalled: who has a stale entry gets it, and otherwise
-/// one waiter asks again. A short `timeouts.request` reduces this to a quarter of it.
+/// The time without progress after which a fetch is considered stalled. Its waiters then receive a
+/// stale entry if possible, and otherwise one of them repeats the request. The time is capped at a
+/// quarter of `timeouts.request`.
 pub(super) const MAX_PATIENCE: Duration = Duration::from_secs(3);
 
 /// A request on its way through the cache.
@@ -53,16 +54,17 @@ struct Serving<'r> {
     forward: Forward,
 }
 
-/// What has come of waiting for another request's fetch.
+/// The result of waiting for another request's fetch.
 enum Waited {
     Served(Box<Served>),
-    /// The response was for others, but another shared fetch may do.
+    /// The fetch was of no use to this request, which may try another shared fetch.
     Again,
     /// The request has to ask a target itself.
     Alone,
 }
 
-/// Serves a request without a body whose rule and outgoing URL are set.
+/// Serves a request from an entry or a fetch. The request must have no body, and its rule and
+/// outgoing URL must be set.
 pub(super) async fn by_key(
     cache: &Arc<Cache>,
     exchange: &Exchange,
@@ -74,7 +76,7 @@ pub(super) async fn by_key(
     }
 }
 
-/// Sends such a request to a target as it is.
+/// Sends a request to a target without looking it up or sharing the fetch.
 pub(super) async fn unshared(
     cache: &Arc<Cache>,
     exchange: &Exchange,
@@ -85,7 +87,7 @@ pub(super) async fn unshared(
     Served::of_fetch(exchange, Box::pin(fetch.run()).await, Forward::UriMiss)
 }
 
-/// Fetches the response to such a request in the background, unless it is stored or cannot be.
+/// Fetches a response in the background, unless it is already stored or is marked as unstorable.
 pub(super) fn prefetch(cache: &Arc<Cache>, exchange: &Exchange, request: &CacheRequest) {
     if let Some(mut serving) = Serving::new(cache, exchange, request)
         && serving.find(serving.now()).is_none()
@@ -121,6 +123,7 @@ impl<'r> Serving<'r> {
             if waits == MAX_WAITS || !self.may_share_fetch() {
                 break;
             }
+
             let key = self.fetch_key();
             let running = match self.join_or_begin(key) {
                 Turn::Wait(running) => running,
@@ -132,12 +135,14 @@ impl<'r> Serving<'r> {
                     return self.fetch_for_all(announcer).await;
                 }
             };
+
             match self.wait(key, running).await {
                 Waited::Served(served) => return *served,
                 Waited::Again => {}
                 Waited::Alone => break,
             }
         }
+
         self.fetch_alone().await
     }
 
@@ -148,6 +153,7 @@ impl<'r> Serving<'r> {
         if self.request.revalidates {
             return None;
         }
+
         let result = if found.freshness.is_fresh(now) || self.request.slice.is_some() {
             CacheResult::Hit
         } else if found.entry.is_failing(now)
@@ -156,7 +162,7 @@ impl<'r> Serving<'r> {
             return Some(stale);
         } else if self.request.allows_stale_while_revalidate
             && found.freshness.may_serve_while_revalidating(now)
-            // Otherwise the last fetch has shown that such a request cannot renew the entry.
+            // An unstorable mark shows that a fetch for this request could not renew the entry.
             && !self.is_unstorable()
         {
             self.fetch_in_background();
@@ -164,16 +170,19 @@ impl<'r> Serving<'r> {
         } else {
             return None;
         };
+
         let status = CacheStatus::hit(result, found.freshness.ttl_seconds(now));
         Some(self.of_entry(found, status))
     }
 
-    /// The entry for the request, fresh or stale. Notes what a fetch has to know about the key.
+    /// Finds the entry for the request, fresh or stale. Updates `vary`, `stale` and `forward` for a
+    /// later fetch.
     fn find(&mut self, now: Moment) -> Option<Found> {
         let (store, request) = (&self.cache.store, &self.request);
         let lookup = store.lookup(&request.key, &request.terms(&self.fields), now, |target| {
             request.uses(self.route, target, now)
         });
+
         let known = match &lookup {
             Lookup::Found(found) => Some(found.entry.clone()),
             Lookup::VaryMiss => store.entries_of(&request.key).into_iter().next(),
@@ -182,6 +191,7 @@ impl<'r> Serving<'r> {
         if let Some(entry) = known {
             self.vary = entry.terms.variant.clone();
         }
+
         (self.stale, self.forward) = match lookup {
             Lookup::Found(found) => (Some(found), Forward::Stale),
             Lookup::VaryMiss => (None, Forward::VaryMiss),
@@ -190,7 +200,7 @@ impl<'r> Serving<'r> {
         self.stale.clone()
     }
 
-    /// Whether the request can use a whole response, and its key is not known as unstorable.
+    /// Whether the request can use a whole response, and its key is not marked as unstorable.
     fn wants_storable(&self) -> bool {
         let parts = &self.exchange.parts;
         parts.method == Method::GET && !range::has_several(&parts.headers) && !self.is_unstorable()
@@ -205,7 +215,9 @@ impl<'r> Serving<'r> {
         // Waiters could not use a response that needs a revalidation for each request.
         let is_never_fresh =
             self.stale.as_ref().is_some_and(|stale| stale.entry.terms.freshness.is_never_fresh());
-        // A draining thread ends with its own connections, whoever waits for its fetches.
+
+        // A draining thread exits once its own connections close, even if other threads wait for
+        // its fetches.
         self.wants_storable()
             && !is_never_fresh
             && !self.request.revalidates
@@ -227,11 +239,12 @@ impl<'r> Serving<'r> {
         )
     }
 
-    /// Fetches the whole response for later requests, unless that is under way.
+    /// Fetches the whole response for later requests, unless such a fetch is already running.
     fn fetch_in_background(&self) {
         if self.exchange.worker.draining.get() {
             return;
         }
+
         if let Turn::Fetch(announcer) = self.join_or_begin(self.fetch_key()) {
             self.shared_fetch(announcer).spawn_in_background();
         }
@@ -250,18 +263,22 @@ impl<'r> Serving<'r> {
             sleep(self.patience()).await;
             self.stale_on_stall()
         };
+
         let result = tokio::select! {
         biased;
         result = fetching => result,
         Some(stale) = stalled, if self.stale.is_some() => return stale,
         };
         let Some(result) = result else { return Served::failed(Failure::Internal, self.forward) };
+
         if let Ok(FetchResponse { arriving: Some(body), .. }) = &result.response
             && let Some(stale) = self.stale_unless_complete(body, begun).await
         {
             return stale;
         }
-        // The fetch had no range. Reading up to a late one is only worth while if all is stored.
+
+        // The fetch was sent without `Range`. Reading up to a range far into the body only pays off
+        // if the body is stored.
         let is_late = |it: &FetchResponse| {
             let Content::Arriving(source) = &it.content else { return false };
             let length = source.size_hint().exact().map_or(usize::MAX, |length| length as usize);
@@ -275,14 +292,18 @@ impl<'r> Serving<'r> {
             drop(result);
             return unshared(self.cache, self.exchange, self.request).await;
         }
+
         self.of_own_fetch(result)
     }
 
-    /// Fetches without waiters. The fetch ends with its client, unless it has a storable body by then.
+    /// Fetches for this request alone. The fetch is cancelled if the client leaves before a
+    /// storable response begins to arrive.
     async fn fetch_alone(mut self) -> Served {
         let Serving { cache, exchange, request, fields, .. } = &self;
         let fetch = Fetch::for_one(cache, exchange, request, fields, self.wants_storable());
-        // The entry is looked up after the fetch has its stamp, so that a 304 revives no purged one.
+
+        // The lookup comes after the fetch has taken its purge stamp, so that a 304 cannot revive a
+        // purged entry.
         let stale = self.find(self.now());
         let result = Box::pin(fetch.revalidating(stale).run()).await;
         self.of_own_fetch(result)
@@ -290,27 +311,32 @@ impl<'r> Serving<'r> {
 
     async fn wait(&mut self, key: FetchKey, mut running: RunningFetch) -> Waited {
         let store = &self.cache.store;
-        // Only a purge from before this request matters to it.
+        // Only purges that were applied before this request joined can affect it.
         let may_be_purged = store.stamp() != running.ticket.stamp();
         let (joined, patience, may_be_personal) =
             (Instant::now(), self.patience(), self.may_be_personal());
+
+        // Wait for the response head. Each timeout means that the fetch is stalled.
         let mut until = running.begun + patience;
         let announcement = loop {
             if let Ok(announcement) = timeout_at(until, running.announcement()).await {
                 break announcement;
             }
+
             if let Some(stale) = self.stale_on_stall() {
                 return Waited::Served(Box::new(stale));
             }
             if may_be_personal {
                 return Waited::Alone;
             }
+
             if let Some(announcer) = self.cache.fetches.repeat(key, &running.ticket, patience) {
-                // It runs for as long as anybody waits.
+                // The spawned fetch keeps running for as long as any request waits.
                 drop(self.shared_fetch(announcer).spawn_for_client());
             }
             until = Instant::now() + patience;
         };
+
         let served = match announcement {
             None => return Waited::Again,
             Some(Announcement::Response(head, body)) => {
@@ -321,6 +347,7 @@ impl<'r> Serving<'r> {
                     self.cache.fetches.close(&key, &running.ticket);
                     return Waited::Again;
                 }
+
                 let stale = self.stale_unless_complete(&body, running.begun).await;
                 return stale.map_or_else(
                     || self.read_along(&head, &body),
@@ -333,9 +360,9 @@ impl<'r> Serving<'r> {
             Some(Announcement::Unstorable(_)) => None,
             Some(Announcement::Failed(failure)) => match (self.stale_on_error(None), failure) {
                 (Some(stale), _) => Some(stale),
-                // The slow response was another user's.
+                // The timeout may have been specific to the other user.
                 (None, Failure::ResponseTimeout) if may_be_personal => None,
-                // This request has had less than half of its time.
+                // This request has waited for less than half of the timeout.
                 (None, Failure::ResponseTimeout) if joined.elapsed() < joined - running.begun => {
                     return Waited::Again;
                 }
@@ -347,6 +374,7 @@ impl<'r> Serving<'r> {
                 (None, _) => None,
             },
         };
+
         served.map_or(Waited::Alone, |served| Waited::Served(Box::new(served)))
     }
 
@@ -354,7 +382,7 @@ impl<'r> Serving<'r> {
         MAX_PATIENCE.min(self.exchange.head_timeout / 4)
     }
 
-    /// Whether the fetch of another request may be that user's long poll.
+    /// Whether a fetch for this key may be specific to one user, such as a long poll.
     fn may_be_personal(&self) -> bool {
         let is_shared = self.request.slice.is_some()
             || self.cache.store.was_shared(&self.request.key)
@@ -362,15 +390,15 @@ impl<'r> Serving<'r> {
         self.request.credentials.is_some() && !is_shared
     }
 
-    /// The stale entry in place of a fetch that is stalled. That is no failure yet.
+    /// Serves the stale entry in place of a stalled fetch. A stall is not reported as a failure.
     fn stale_on_stall(&self) -> Option<Served> {
         self.stale.as_ref()?;
         let served = self.stale_on_error(None)?;
         Some(Served { status: CacheStatus::hit(CacheResult::Stale, served.status.ttl?), ..served })
     }
 
-    /// The stale entry in place of a body that stalls or breaks off. A client that had begun to read
-    /// that body could not be helped any more.
+    /// Waits for the whole body, and serves the stale entry if the body stalls or breaks off. The
+    /// wait is needed because a client that has begun to read cannot switch to the stale entry.
     async fn stale_unless_complete(
         &self,
         body: &Arc<SharedBody>,
@@ -380,6 +408,7 @@ impl<'r> Serving<'r> {
         self.stale
             .as_ref()
             .filter(|stale| stale.freshness.may_serve_on_error(self.now(), allowed))?;
+
         match timeout_at(begun + self.patience(), body.completion()).await {
             Ok(true) => None,
             Ok(false) => self.stale_on_error(None),
@@ -387,7 +416,7 @@ impl<'r> Serving<'r> {
         }
     }
 
-    /// Uses the response to another request's fetch, if this request could use it as an entry.
+    /// Serves the response to another request's fetch, under the same conditions as a stored entry.
     fn read_along(&mut self, head: &SharedHead, body: &Arc<SharedBody>) -> Waited {
         let (now, freshness) = (self.now(), head.terms.freshness);
         if !head.terms.suits(&self.request.terms(&self.fields)) {
@@ -397,6 +426,7 @@ impl<'r> Serving<'r> {
             self.vary = head.terms.variant.clone();
             return Waited::Again;
         }
+
         let target = request::member(self.route, self.request.set, &head.target);
         let is_usable = freshness.is_fresh(now)
             || head.hides_failure
@@ -406,11 +436,13 @@ impl<'r> Serving<'r> {
         if target.is_none() || !is_usable {
             return Waited::Alone;
         }
+
         let content = body.entry().map(Content::Stored);
         let Some(content) = content.or_else(|| Some(Content::Arriving(Box::pin(body.reader()?))))
         else {
             return Waited::Alone;
         };
+
         let headers = deliver::with_age(&head.headers, freshness.age(now));
         let delivery = deliver::respond(self.exchange, head.status, headers, content);
         let status = CacheStatus {
@@ -428,19 +460,23 @@ impl<'r> Serving<'r> {
         if let Some(stale) = stale {
             return stale;
         }
+
         Served::of_fetch(self.exchange, result, self.forward)
     }
 
-    /// The stale entry in place of a failure, or of an error with this status, if it may be used so.
+    /// Serves the stale entry in place of a failure or an error response, if stale-if-error allows
+    /// it. `forward_status` is the status of the error response.
     fn stale_on_error(&self, forward_status: Option<StatusCode>) -> Option<Served> {
         let now = self.now();
         let stale = self.stale.clone().or_else(|| self.last_resort(now))?;
-        // A stored error hides no failure, and may be the very response that has just arrived.
+        // A stored error is no better than the failure, and may be the very response that has just
+        // arrived.
         if freshness::is_error(stale.entry.status)
             || !stale.freshness.may_serve_on_error(now, self.request.settings.stale_if_error)
         {
             return None;
         }
+
         let status = CacheStatus {
             forward_status,
             ttl: Some(stale.freshness.ttl_seconds(now)),
@@ -450,12 +486,13 @@ impl<'r> Serving<'r> {
         Some(self.of_entry(stale, status))
     }
 
-    /// An entry that counts only in place of a failure.
+    /// Finds an entry from a target whose entries may be served only in place of a failure.
     fn last_resort(&self, now: Moment) -> Option<Found> {
         let (store, request) = (&self.cache.store, &self.request);
         let lookup = store.lookup(&request.key, &request.terms(&self.fields), now, |target| {
             request::is_last_resort(self.route, request.set, target)
         });
+
         let Lookup::Found(found) = lookup else { return None };
         Some(found)
     }
@@ -464,6 +501,7 @@ impl<'r> Serving<'r> {
         let target = request::member(self.route, self.request.set, &found.entry.target);
         let age = found.freshness.age(self.now());
         let former_target = target.is_none().then(|| Box::new(found.entry.target.address.clone()));
+
         let delivery = deliver::from_entry(self.exchange, found.entry, age);
         Served { former_target, ..Served::of(delivery, target, status) }
     }

@@ -15,15 +15,15 @@ use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
 use crate::transport::failure::Failure;
 
-/// What the cache has for a request.
+/// The cache's response or failure for one request, with its source and cache status.
 pub(crate) struct Served {
     pub(crate) result: Result<Response<ProxyBody>, Failure>,
-    /// Whose response it is, as a place among the targets of the rule.
+    /// The target that produced the response, as an index into the rule's targets.
     pub(crate) target: Option<usize>,
-    /// Whose response it is, if the rule no longer has that target.
+    /// The target that produced the response, if the rule no longer has that target.
     pub(super) former_target: Option<Box<TargetAddress>>,
     pub(crate) status: CacheStatus,
-    /// The entry whose whole body the response has.
+    /// The stored entry, if the response carries its whole body.
     pub(super) entry: Option<Arc<Entry>>,
     pub(super) sliced: Option<Sliced>,
 }
@@ -40,6 +40,7 @@ impl Served {
             Ok(fetched) => fetched,
             Err(failure) => return Served::failed(failure, forward),
         };
+
         let origin = &fetched.origin;
         let result = match &origin.parent {
             Some(parent) if parent.is_stale => CacheResult::Stale,
@@ -47,12 +48,15 @@ impl Served {
             _ if origin.status != fetched.status => CacheResult::Revalidated,
             _ => CacheResult::Miss,
         };
-        // A client that wants all of a large response reads the body that is on its way.
+
+        // A range of a large response is served from slices. Without a range, the client reads the
+        // arriving body.
         let content = match fetched.head_entry {
             Some(entry) if exchange.parts.headers.contains_key(RANGE) => Content::Stored(entry),
             _ => fetched.content,
         };
         let delivery = deliver::respond(exchange, fetched.status, fetched.headers, content);
+
         let shows_status = origin.status != delivery.response.status();
         let status = CacheStatus {
             forward_status: shows_status.then_some(origin.status),

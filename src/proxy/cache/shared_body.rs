@@ -1,7 +1,8 @@
 //! The body of a fetch while it arrives: one task writes it, and clients on any thread read it.
 //!
-//! Readers copy their parts, so none keeps the buffer alive beyond its charge. Once the body is stored,
-//! they continue with the entry. `receiver` decides what is kept.
+//! Readers copy the bytes that they read, so the buffer never outlives its memory charge. Once the
+//! body is stored, they read from the entry. The module `receiver` decides which bytes stay in the
+//! buffer.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -19,12 +20,12 @@ use tradewind_model::lock::Locked;
 use super::store::{Charge, Entry};
 use crate::transport::exchange_error::ExchangeError;
 
-/// The most that is written or read at a time, under the lock.
+/// The most bytes that are written or read while the lock is held.
 pub(super) const PART_BYTES: usize = 64 << 10;
 
-/// A body that is arriving.
+/// A response body that several clients read while it arrives.
 pub(super) struct SharedBody {
-    /// The announced length.
+    /// The length that the response has announced.
     length: Option<u64>,
     buffer: Mutex<Buffer>,
 }
@@ -33,12 +34,13 @@ pub(super) struct SharedBody {
 #[derive(Default)]
 pub(super) struct Buffer {
     pub(super) bytes: VecDeque<u8>,
-    /// Covers the capacity of `bytes`, where that is more than a connection's buffer.
+    /// The memory charge for the capacity of `bytes`. The small window of an unstored body has
+    /// none.
     pub(super) charge: Option<Charge>,
-    /// The offset of the first of `bytes` in the body.
+    /// The offset of `bytes[0]` in the body.
     start: u64,
     end: Option<End>,
-    /// By the number of the reader; `None` for one that has left.
+    /// The position of each reader, indexed by `Reader::number`. `None` for a reader that has left.
     readers: Vec<Option<Position>>,
     /// The writer, while it waits for readers.
     writer: Option<Waker>,
@@ -51,7 +53,7 @@ pub(super) enum End {
     Stored(Arc<Entry>),
     /// The store has refused this complete body.
     Refused(Bytes),
-    /// It has ended, with these trailers, after it was known that it is not stored.
+    /// The body is complete, but storing it was given up earlier. Holds the trailers, if any.
     Unstored(Option<HeaderMap>),
     Broken,
 }
@@ -61,7 +63,7 @@ struct Position {
     waker: Option<Waker>,
 }
 
-/// One client's way through a body.
+/// Reads a `SharedBody` for one client.
 pub(super) struct Reader {
     body: Arc<SharedBody>,
     number: usize,
@@ -75,34 +77,37 @@ impl SharedBody {
         Arc::new(SharedBody { length, buffer: Mutex::new(buffer) })
     }
 
-    /// A body that is stored already.
+    /// Wraps the body of an entry that is already stored.
     pub(super) fn of_entry(entry: Arc<Entry>) -> Arc<SharedBody> {
         let body = SharedBody::new(Some(entry.body().len() as u64));
         body.lock().finish(End::Stored(entry));
         body
     }
 
-    /// A reader from the first byte; `None` if that is gone, or the body has broken off.
+    /// Creates a reader at the first byte. Returns `None` if that byte has been dropped, or if the
+    /// body has broken off.
     pub(super) fn reader(self: &Arc<Self>) -> Option<Reader> {
         let mut buffer = self.lock();
         if buffer.start > 0 || matches!(buffer.end, Some(End::Broken)) {
             return None;
         }
+
         let number = buffer.readers.iter().position(Option::is_none).unwrap_or_else(|| {
             buffer.readers.push(None);
             buffer.readers.len() - 1
         });
         buffer.readers[number] = Some(Position { offset: 0, waker: None });
+
         Some(Reader { body: self.clone(), number, offset: 0, has_ended: false })
     }
 
-    /// Whether more is to come, and nothing has for this long.
+    /// Whether the body is unfinished, and no bytes have arrived for `time`.
     pub(super) fn is_stalled(&self, time: Duration) -> bool {
         let buffer = self.lock();
         buffer.end.is_none() && buffer.written.is_some_and(|at| at.elapsed() >= time)
     }
 
-    /// Waits for its end, and returns whether it is complete.
+    /// Waits for the end of the body, and returns whether the body is complete.
     pub(super) async fn completion(self: &Arc<Self>) -> bool {
         let Some(mut reader) = self.reader() else { return false };
         while let Some(frame) = poll_fn(|cx| Pin::new(&mut reader).poll_frame(cx)).await {
@@ -149,7 +154,7 @@ impl Buffer {
         Some(self.bytes.len() - (fastest - self.start) as usize)
     }
 
-    /// Drops what all readers have read.
+    /// Drops the bytes that all readers have read.
     pub(super) fn drop_read(&mut self) {
         if let Some(slowest) = self.offsets().min() {
             self.drop_oldest((slowest - self.start) as usize);
@@ -168,7 +173,7 @@ impl Buffer {
         self.writer = Some(cx.waker().clone());
     }
 
-    /// The offsets of the readers that can still go on.
+    /// The offsets of the readers whose next byte has not been dropped.
     fn offsets(&self) -> impl Iterator<Item = u64> {
         let all = self.readers.iter().flatten().map(|position| position.offset);
         all.filter(|offset| *offset >= self.start)
@@ -186,7 +191,8 @@ impl Buffer {
         }
     }
 
-    /// The next part from this offset on, which is empty if there is none yet; `None` if it is gone.
+    /// Returns up to `PART_BYTES` from `offset` on. The result is empty if no bytes are available,
+    /// and `None` if they have been dropped.
     fn part_at(&self, offset: u64) -> Option<Bytes> {
         let whole = match &self.end {
             Some(End::Stored(entry)) => Some(entry.body()),
@@ -197,6 +203,7 @@ impl Buffer {
             let offset = offset as usize;
             return Some(body.slice(offset..body.len().min(offset + PART_BYTES)));
         }
+
         let skipped = offset.checked_sub(self.start)? as usize;
         let (front, back) = self.bytes.as_slices();
         let rest =
@@ -217,16 +224,20 @@ impl Body for Reader {
         if reader.has_ended {
             return Poll::Ready(None);
         }
+
         let mut buffer = reader.body.lock();
         let Some(part) = buffer.part_at(reader.offset) else {
             return Poll::Ready(Some(Err(ExchangeError::Ended)));
         };
+
         if !part.is_empty() {
             reader.offset += part.len() as u64;
             buffer
                 .set_position(reader.number, Some(Position { offset: reader.offset, waker: None }));
             return Poll::Ready(Some(Ok(Frame::data(part))));
         }
+
+        // The reader has read all bytes so far, so it waits for more or reports the end.
         let trailers = match &buffer.end {
             None => {
                 let waker = Some(cx.waker().clone());
@@ -237,6 +248,7 @@ impl Body for Reader {
             Some(End::Stored(_) | End::Refused(_)) => None,
             Some(End::Unstored(trailers)) => trailers.clone(),
         };
+
         reader.has_ended = true;
         Poll::Ready(trailers.map(|trailers| Ok(Frame::trailers(trailers))))
     }

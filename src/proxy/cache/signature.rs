@@ -1,4 +1,5 @@
-//! Recognises requests to object stores whose signature a fetch of the cache would break.
+//! Recognises signed requests to object stores, if the cache's changes would invalidate the
+//! signature.
 
 use http::header::AUTHORIZATION;
 use http::{Method, request};
@@ -10,14 +11,15 @@ const CHANGED_FIELDS: [&str; 6] =
 
 /// Whether the client has signed a part of the request that the cache may change.
 ///
-/// AWS Signature Version 4 and its copies list the signed fields in `Authorization`, or in the query of a
-/// presigned URL. They always cover the method, and the cache fetches with GET. Azure's Shared Key covers
-/// the range and all conditions, even their absence.
+/// AWS Signature Version 4 and similar schemes list the signed headers in `Authorization`, or in
+/// the query of a presigned URL. They always cover the method, which the cache changes to GET.
+/// Azure's Shared Key covers the range and all conditional headers, even their absence.
 pub(super) fn covers_changed_part(parts: &request::Parts) -> bool {
     let authorization = parts.headers.get(AUTHORIZATION).and_then(|it| it.to_str().ok());
     if authorization.is_some_and(|it| it.starts_with("SharedKey ")) {
         return true;
     }
+
     let mut lists = authorization.into_iter().chain(parts.uri.query()).filter_map(signed_fields);
     lists.any(|list| {
         let list = percent_decode_str(list).decode_utf8_lossy();

@@ -1,8 +1,11 @@
 //! The slices of a large response, which are entries of their own.
 //!
-//! The entry of such a response has only its head. That decides on freshness, conditions and variants.
-//! Invariant: the key of a slice includes the validator and the length in that head, and only a response
-//! with the same ones is accepted for it. So a slice never changes, and two versions never mix.
+//! The main entry of a large response holds only the head, which determines freshness, conditional
+//! requests and variants.
+//!
+//! Invariant: the key of a slice includes the validator and the length from that head, and a
+//! response is accepted as the slice only if both match. A slice therefore never changes, and two
+//! versions never mix.
 
 use std::ops::Range;
 
@@ -15,23 +18,25 @@ use tradewind_routing::cache::conditions::strong_validator;
 use super::range;
 use super::store::{CacheKey, CacheStore, Entry};
 
-/// The same at all nodes, so that a parent answers a slice from one of its own.
+/// The size of a slice. It is the same at all nodes, so that the slices of a child and its parent
+/// line up.
 pub(super) const SLICE_BYTES: usize = 1 << 20;
 
 /// One part of one version of a response.
 #[derive(Clone)]
 pub(crate) struct Slice {
-    /// The key of the whole response, by which a parent knows it.
+    /// The key of the whole response, which is also the key that is sent to a parent.
     pub(super) whole: CacheKey,
     pub(super) bytes: Range<usize>,
     pub(super) length: usize,
     validator: HeaderValue,
-    /// A weak one is not the validator, but it can tell two files of the same date apart.
+    /// The `ETag`. A weak tag cannot be the validator, but it distinguishes two files with the same
+    /// date.
     tag: Option<HeaderValue>,
     coding: Option<HeaderValue>,
 }
 
-/// Whether a response of this length is stored in slices.
+/// Whether a large response can be stored in slices.
 pub(super) fn is_sliceable(
     store: &CacheStore,
     status: StatusCode,
@@ -48,13 +53,15 @@ pub(super) fn is_sliceable(
 }
 
 impl Slice {
-    /// The slice with this offset of the response that has this key and entry.
+    /// Returns the slice that contains `offset`. `whole` and `entry` are the key and the head entry
+    /// of the response.
     pub(super) fn at(offset: usize, whole: CacheKey, entry: &Entry) -> Option<Slice> {
         let (head, length) =
             (&entry.headers, entry.sliced_length().filter(|length| offset < *length)?);
         let start = offset - offset % SLICE_BYTES;
         let (validator, coding) =
             (strong_validator(head)?.clone(), head.get(CONTENT_ENCODING).cloned());
+
         Some(Slice {
             whole,
             bytes: start..length.min(start + SLICE_BYTES),
@@ -78,7 +85,7 @@ impl Slice {
         ])
     }
 
-    /// Whether a response with this head and so many bytes is this slice.
+    /// Whether a response is exactly this slice. `bytes` is the length of the response body.
     pub(super) fn is(&self, status: StatusCode, head: &HeaderMap, bytes: Option<u64>) -> bool {
         status == StatusCode::PARTIAL_CONTENT
             && bytes == Some(self.bytes.len() as u64)
@@ -86,7 +93,7 @@ impl Slice {
             && self.is_version_of(head)
     }
 
-    /// Whether such a response is the whole file that this slice belongs to.
+    /// Whether a response is the whole file that this slice belongs to.
     pub(super) fn is_in(&self, status: StatusCode, head: &HeaderMap, bytes: Option<u64>) -> bool {
         status == StatusCode::OK && bytes == Some(self.length as u64) && self.is_version_of(head)
     }

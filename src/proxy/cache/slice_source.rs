@@ -1,5 +1,5 @@
-//! Gets the bytes of a large response for one client. A missing slice is served like a request of its
-//! own, so misses share their fetches and use the parent.
+//! Loads the slices of a large response for one client. A missing slice is served like a separate
+//! request, so simultaneous misses share a fetch and use the parent.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -23,27 +23,29 @@ use super::{bodies, range, serve};
 use crate::exchange::Exchange;
 use crate::exchange::body::response::CacheSource;
 
-/// The slices that are fetched ahead of the client, to hide the round trip.
+/// How many slices are fetched ahead of the client, to hide the round trip.
 const AHEAD: usize = 4;
-/// The pauses before the requests for the whole rest, in milliseconds.
+/// The pause before each attempt to fetch the rest of the body in one request, in milliseconds.
 const PAUSES: [u64; 5] = [0, 200, 500, 1_000, 2_000];
-/// Further requests without a pause, if other servers behind the same address have other versions. With
-/// three servers, one download in 3,000 then misses its own.
+/// Extra attempts, without pauses, for when servers behind one address have different versions of
+/// the file. With three servers, one download in 3,000 then fails to find its version.
 const TRIES_FOR_VERSION: usize = 15;
 
 pub(super) struct SliceSource {
     cache: Arc<Cache>,
-    /// The client's request without its conditions.
+    /// The client's request without its conditional headers.
     exchange: Exchange,
     request: CacheRequest,
     head: Arc<Entry>,
-    /// The unsent slices that were stored at the beginning, by their offsets. No purge takes them away.
+    /// The unsent slices that were in the store when the response began, by offset. Holding them
+    /// protects the download from purges.
     held: RefCell<BTreeMap<usize, Bytes>>,
-    /// Whether the rest comes in one request, because slices fail or cannot be stored.
+    /// Whether the rest of the body is fetched in one request, because slices fail or cannot be
+    /// stored.
     pub(super) passes_through: Cell<bool>,
 }
 
-/// Why a response does not have the bytes.
+/// Why the requested bytes could not be fetched.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Missed {
     Failed,
@@ -52,7 +54,8 @@ pub(super) enum Missed {
 }
 
 impl SliceSource {
-    /// For the entry `head` of this target. Another one may have the same file with another validator.
+    /// Creates a source for the slices of the entry `head`. Fetches prefer `target`, which sent the
+    /// head, because another target may have a different validator for the same file.
     pub(super) fn new(
         cache: &Arc<Cache>,
         client: &Exchange,
@@ -63,6 +66,7 @@ impl SliceSource {
         let (mut exchange, (held, passes_through)) = (inner(client), Default::default());
         conditions::remove(&mut exchange.parts.headers);
         exchange.preferred_target = target;
+
         Rc::new(SliceSource {
             cache: cache.clone(),
             exchange,
@@ -73,21 +77,23 @@ impl SliceSource {
         })
     }
 
-    /// Holds the stored slices of these bytes, and asks for the first missing one. Until then, the client
-    /// can still get another response.
+    /// Holds the stored slices of `wanted`, and fetches the first missing slice. This runs before
+    /// the response head is sent, so the client can still receive another response if it fails.
     pub(super) async fn prepare(&self, wanted: &Range<usize>) -> Result<(), Missed> {
         let Some(missing) = self.hold(wanted) else { return Ok(()) };
         match self.slice(missing..wanted.end).await {
-            // A player may never get that far.
+            // A media player may never read as far as the missing slice.
             Err(Missed::Failed) if missing > wanted.start => Ok(()),
             result => result.map(drop),
         }
     }
 
-    /// Returns the offset of the first slice that is missing.
+    /// Adds the stored slices of `wanted` to `held`, up to the first missing slice. Returns the
+    /// offset of that slice.
     fn hold(&self, wanted: &Range<usize>) -> Option<usize> {
         let (route, now) = (self.exchange.route.as_deref()?, self.exchange.worker.clock.now());
         let fields = request::compared_fields(&self.exchange);
+
         for offset in (wanted.start - wanted.start % SLICE_BYTES..wanted.end).step_by(SLICE_BYTES) {
             let key = Slice::at(offset, self.request.key, &self.head)?.key();
             let found = self.cache.store.lookup(&key, &self.request.terms(&fields), now, |it| {
@@ -96,10 +102,12 @@ impl SliceSource {
             let Lookup::Found(found) = found else { return Some(offset) };
             self.held.borrow_mut().insert(offset, found.entry.body().clone());
         }
+
         None
     }
 
-    /// The next of these bytes: up to the end of a slice, or all.
+    /// Opens a source for the start of `wanted`. The source ends with the current slice, or covers
+    /// all of `wanted` if slices cannot be used.
     pub(super) async fn open(self: Rc<Self>, wanted: Range<usize>) -> Option<CacheSource> {
         let start = wanted.start - wanted.start % SLICE_BYTES;
         if let Some(held) = self.held.borrow_mut().remove(&start) {
@@ -107,28 +115,35 @@ impl SliceSource {
                 held.slice(wanted.start - start..held.len().min(wanted.end - start)),
             ));
         }
+
         if !self.passes_through.get()
             && let Ok(slice) = self.slice(wanted.clone()).await
         {
             return Some(slice);
         }
+
+        // Slices cannot be used, so the rest of the body is fetched in one request.
         self.passes_through.set(true);
         let mut rest = Slice::at(wanted.start, self.request.key, &self.head)?;
         rest.bytes = wanted;
+
         let mut is_different = false;
         for attempt in 0..PAUSES.len() + TRIES_FOR_VERSION {
             if let Some(pause) = PAUSES.get(attempt).filter(|_| !is_different) {
                 tokio::time::sleep(Duration::from_millis(*pause)).await;
             }
+
             let served = serve::unshared(&self.cache, &self.asking_for(&rest), &self.request).await;
             if is_whole_file(&served, &rest) {
-                // The server ignores ranges, which the slices of a parent may have hidden so far.
+                // The target ignores ranges. A parent that serves slices may have hidden this so
+                // far.
                 self.give_up(true);
                 return Some(bodies::part(
                     bodies::source(served.result.ok()?.into_body()),
                     rest.bytes,
                 ));
             }
+
             match body_of(served, &rest) {
                 Ok(body) => return Some(body),
                 Err(Missed::Different) => {
@@ -139,6 +154,7 @@ impl SliceSource {
                 Err(Missed::Failed) => {}
             }
         }
+
         None
     }
 
@@ -156,6 +172,7 @@ impl SliceSource {
         for slice in ahead.filter_map(|offset| Slice::at(offset, self.request.key, &self.head)) {
             serve::prefetch(&self.cache, &self.asking_for(&slice), &self.request_for(&slice));
         }
+
         Ok(bodies::part(body, wanted.start - start..wanted.end.min(end) - start))
     }
 
@@ -170,9 +187,11 @@ impl SliceSource {
         CacheRequest { key, slice, revalidates: false, ..self.request.clone() }
     }
 
-    /// Removes the head. If it was new, slices do not work, and the file passes through for a while.
+    /// Removes the head entry from the store. If the head `was_new`, slicing does not work for this
+    /// file, so the key is marked as unstorable for a while.
     pub(super) fn give_up(&self, was_new: bool) {
         let (store, now) = (&self.cache.store, self.exchange.worker.clock.now());
+
         store.remove(&self.head);
         if was_new {
             store.mark_unstorable(
@@ -201,7 +220,7 @@ fn body_of(served: Served, slice: &Slice) -> Result<CacheSource, Missed> {
     }
 }
 
-/// A copy of a request that appears in no log and no metric.
+/// Copies a request. The copy appears in no log and no metric.
 fn inner(exchange: &Exchange) -> Exchange {
     let inner = exchange.for_fetch();
     inner.recorder.omit();

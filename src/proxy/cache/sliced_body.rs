@@ -22,10 +22,10 @@ use crate::transport::exchange_error::ExchangeError;
 
 struct SlicedBody {
     source: Rc<SliceSource>,
-    /// The bytes that the client has yet to get.
+    /// The byte range that has not been sent yet.
     left: Range<usize>,
     part: Part,
-    /// Runs while a slice makes no progress.
+    /// The timer that runs while a slice makes no progress.
     stall: Option<Pin<Box<Sleep>>>,
 }
 
@@ -36,7 +36,8 @@ enum Part {
     Failed,
 }
 
-/// Serves a request whose key is known, with the body of a large response too.
+/// Serves a request like `serve::by_key`, and attaches the body if the response is stored in
+/// slices.
 pub(super) async fn serve(
     cache: &Arc<Cache>,
     exchange: &Exchange,
@@ -47,6 +48,7 @@ pub(super) async fn serve(
         let (Some(sliced), Ok(response)) = (served.sliced.take(), &mut served.result) else {
             return served;
         };
+
         let (head, left) = *sliced;
         let source = SliceSource::new(cache, exchange, &request, head, served.target);
         match Box::pin(source.prepare(&left)).await {
@@ -59,6 +61,7 @@ pub(super) async fn serve(
             Ok(()) | Err(Missed::Failed) => break,
         }
     }
+
     Box::pin(serve::unshared(cache, exchange, &request)).await
 }
 
@@ -89,7 +92,8 @@ impl Body for SlicedBody {
                     }
                     Poll::Ready(None) => Part::Due,
                     polled if body.source.passes_through.get() => return polled,
-                    // After a slice that breaks off or stalls, the rest comes in one request.
+                    // If a slice breaks off or stalls, the rest of the body is fetched in one
+                    // request.
                     polled => {
                         if polled.is_pending() {
                             ready!(
@@ -99,12 +103,14 @@ impl Body for SlicedBody {
                                     .poll(cx)
                             );
                         }
+
                         body.source.passes_through.set(true);
                         Part::Due
                     }
                 },
             };
         }
+
         Poll::Ready(None)
     }
 

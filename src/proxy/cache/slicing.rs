@@ -20,12 +20,12 @@ pub(super) struct Slicing {
     store: Arc<CacheStore>,
     ticket: Arc<FetchTicket>,
     head: Arc<Entry>,
-    /// The slice that is arriving; none once one could not be stored.
+    /// The slice that is arriving. `None` after a slice could not be stored.
     arriving: Option<(Slice, Charge, Vec<u8>)>,
 }
 
 impl Slicing {
-    /// Passes on the body that belongs to the entry `head` of this key.
+    /// Wraps the body of a large response. `key` and `head` are the response's key and head entry.
     pub(super) fn new(
         source: CacheSource,
         store: Arc<CacheStore>,
@@ -52,6 +52,7 @@ impl Slicing {
             let (own, later) = data.split_at(data.len().min(slice.bytes.len() - bytes.len()));
             bytes.extend_from_slice(own);
             data = later;
+
             let complete =
                 self.arriving.take_if(|(slice, _, bytes)| bytes.len() == slice.bytes.len());
             if let Some((slice, charge, bytes)) = complete
@@ -62,13 +63,14 @@ impl Slicing {
         }
     }
 
-    /// Stores a slice as its target would have sent it.
+    /// Stores a slice as the 206 response that the target would have sent for it.
     fn insert(&self, slice: &Slice, body: Bytes) -> bool {
         let Entry { headers, terms, target, parent, .. } = &*self.head;
         let (mut headers, terms, target, parent) =
             (headers.clone(), terms.clone(), target.clone(), parent.clone());
         headers.insert(CONTENT_RANGE, range::content_range(&slice.bytes, slice.length));
         headers.insert(CONTENT_LENGTH, body.len().into());
+
         let entry =
             NewEntry { status: StatusCode::PARTIAL_CONTENT, headers, terms, target, parent, body };
         self.store

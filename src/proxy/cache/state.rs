@@ -1,4 +1,4 @@
-//! What the traffic threads share of the cache.
+//! The cache state that all traffic threads share.
 
 use std::sync::Arc;
 
@@ -18,7 +18,6 @@ pub(crate) struct Cache {
 }
 
 impl Cache {
-    /// A cache that keeps its entries in this store.
     pub(crate) fn new(store: Arc<CacheStore>) -> Cache {
         Cache { store, fetches: Arc::default(), encoders: Semaphore::new(MAX_ENCODERS) }
     }

@@ -9,7 +9,6 @@ use tradewind_routing::cache::unstored::Unstored;
 
 use super::bypass::Bypass;
 
-/// See RFC 9211.
 pub(crate) const CACHE_STATUS: HeaderName = HeaderName::from_static("cache-status");
 
 /// What the cache has done with a request.
@@ -39,7 +38,7 @@ pub(crate) enum Forward {
 }
 
 impl CacheStatus {
-    /// An entry has answered without waiting for a target.
+    /// The status of a response that was served from an entry without waiting for a target.
     pub(super) fn hit(result: CacheResult, ttl: i64) -> CacheStatus {
         CacheStatus {
             forward: None,
@@ -48,7 +47,7 @@ impl CacheStatus {
         }
     }
 
-    /// The request, or the one that it has waited for, was forwarded.
+    /// The status of a request that was forwarded, or that waited for another request's fetch.
     pub(crate) fn forwarded(result: CacheResult, forward: Forward) -> CacheStatus {
         CacheStatus {
             result,
@@ -61,12 +60,14 @@ impl CacheStatus {
         }
     }
 
-    /// Adds this node's member to `Cache-Status`, behind those of caches nearer to the target.
+    /// Appends this node's member to `Cache-Status`, after the members of caches nearer to the
+    /// target.
     pub(crate) fn append_to(&self, node: &str, headers: &mut HeaderMap) {
         let mut text = Vec::with_capacity(node.len() + USUAL_BYTES);
         text.push(b'"');
         text.extend_from_slice(node.as_bytes());
         text.push(b'"');
+
         text.extend_from_slice(match self.forward {
             None => b"; hit".as_slice(),
             Some(Forward::Bypass(Bypass::Method)) => b"; fwd=method",
@@ -75,15 +76,17 @@ impl CacheStatus {
             Some(Forward::VaryMiss) => b"; fwd=vary-miss",
             Some(Forward::Stale) => b"; fwd=stale",
         });
+
         // Writing to a vector cannot fail.
         if let Some(status) = self.forward_status {
             let _ = write!(text, "; fwd-status={}", status.as_str());
         }
         if let Some(ttl) = self.ttl {
-            // Every hit has it, and `write!` costs several times as much.
+            // Every hit has a `ttl`, and `write!` would cost several times as much.
             text.extend_from_slice(if ttl < 0 { b"; ttl=-" } else { b"; ttl=" });
             json_text::number(ttl.unsigned_abs(), &mut text);
         }
+
         if self.is_stored {
             text.extend_from_slice(b"; stored");
         }
@@ -93,6 +96,7 @@ impl CacheStatus {
         if let Some(detail) = self.detail() {
             let _ = write!(text, "; detail={detail}");
         }
+
         if let Ok(value) = HeaderValue::from_bytes(&text) {
             headers.append(CACHE_STATUS, value);
         }
@@ -108,5 +112,5 @@ impl CacheStatus {
     }
 }
 
-/// Room for the parameters of a hit.
+/// The capacity that the `Cache-Status` parameters of a hit need.
 const USUAL_BYTES: usize = 32;

@@ -1,4 +1,4 @@
-//! The one place where a fetch leaves the cache: to a parent, or to a target.
+//! Sends the cache's fetches to a parent or to a target.
 
 use http::{HeaderValue, Response};
 use tradewind_model::ids::NodeId;
@@ -23,22 +23,23 @@ use crate::upstream::connection_auth;
 /// The response to a fetch, as its target has sent it.
 pub(super) struct Fetched {
     pub(super) response: Response<ProxyBody>,
-    /// Whose response it is, as a place among the targets of the rule.
+    /// The target that produced the response, as an index into the rule's targets.
     pub(super) target: usize,
     pub(super) parent: Option<FromParent>,
 }
 
-/// What a parent has said about a response that it has delivered.
+/// What a parent reports about a response that it has delivered.
 pub(super) struct FromParent {
     pub(super) node: NodeId,
-    /// The parent has sent no request to the target for this one.
+    /// Whether the parent answered without sending a request to the target.
     pub(super) is_hit: bool,
-    /// The response takes the place of a failure, and has to stay stale.
+    /// Whether the parent served a stale response in place of a failure. The response must stay
+    /// stale at this node.
     pub(super) is_stale: bool,
 }
 
-/// Sends a fetch. `is_shared` is false for HEAD, for several ranges, and for keys that are known as unstorable,
-/// which use no parent.
+/// Sends a fetch. It may go through a parent only if it `is_shared`, which is false for HEAD, for
+/// several ranges, and for keys that are marked as unstorable.
 pub(super) async fn send(
     fetch: &mut Exchange,
     request: &CacheRequest,
@@ -48,10 +49,12 @@ pub(super) async fn send(
     if fetch.client.node().is_some() {
         return send_as_parent(fetch).await;
     }
+
     if is_shared {
         fetch.parent = parent_request(fetch, request, ticket).map(Box::new);
     }
     let mut response = attempts::forward(fetch).await?;
+
     let answer = response.extensions_mut().remove::<ParentAnswer>();
     let target = answer.as_ref().map(|answer| answer.target).or(fetch.recorder.responding_target());
     let target = target.ok_or(Failure::Internal)?;
@@ -60,10 +63,11 @@ pub(super) async fn send(
         is_hit: result == ParentResult::Hit,
         is_stale: result == ParentResult::Stale,
     });
+
     Ok(Fetched { response, target, parent })
 }
 
-/// What a parent receives with the fetch; `None` if it uses no parent.
+/// Builds the parameters for a parent. Returns `None` if the fetch does not use a parent.
 fn parent_request(
     fetch: &Exchange,
     request: &CacheRequest,
@@ -76,6 +80,7 @@ fn parent_request(
     {
         return None;
     }
+
     let key = request.slice.as_ref().map_or(request.key, |slice| slice.whole);
     let query = ParentQuery {
         key,
@@ -85,7 +90,9 @@ fn parent_request(
         stale_if_error: settings.stale_if_error,
         revalidates: ticket.follows_write(),
     };
-    // The fetch has its stamp by now, so this includes every purge that the stamp claims to follow.
+
+    // The fetch has already taken its stamp, so these positions include every purge that the stamp
+    // includes.
     let purged = RequiredPurges::of(&relaying.purges.announced());
     Some(ParentRequest {
         choice: settings.parent.clone(),
@@ -95,10 +102,12 @@ fn parent_request(
     })
 }
 
-/// Sends the fetch for another node to the target that the request names. A parent asks no parent.
+/// Sends a child node's fetch to the target that the child has named. A parent never uses another
+/// parent.
 async fn send_as_parent(fetch: &Exchange) -> Result<Fetched, Failure> {
     let route = fetch.route.as_ref().ok_or(Failure::Internal)?;
     let target = for_node::named_target(fetch, route).ok_or(Failure::Internal)?;
+
     match for_node::send(fetch, route, target, ClientBody::Empty, None).await {
         Ok((response, _)) => Ok(Fetched { response, target, parent: None }),
         Err(RelayFailure::Target { failure, .. }) => Err(failure),

@@ -11,7 +11,7 @@ use super::tester::{Paths, Tester, Via};
 use crate::routes::active::{ActiveRoute, RouteTargets};
 use crate::upstream::shared_tests::{Test, TestResult};
 
-/// Targets of one level and region often fail together, so only a few of them are tested.
+/// The most alternatives with the same level and region. Such targets often fail together.
 const MAX_ALIKE: usize = 2;
 const MAX_ALTERNATIVES: usize = 8;
 
@@ -55,7 +55,8 @@ impl Tester {
         chosen
     }
 
-    /// Whether one of a few usable targets of this version of the rule passes a test of at most this age.
+    /// Switches the tester to `route`, and returns whether any of a few usable targets passes a
+    /// test. Tests up to `max_age` old are reused.
     pub(crate) async fn finds_any_target(
         &mut self,
         route: &Arc<ActiveRoute>,
@@ -78,7 +79,8 @@ impl Tester {
         Test::first_answer(&tests).await.is_some()
     }
 
-    /// Has a few failing health checks of these targets repeated soon, because requests wait for them.
+    /// Brings forward the next health check of a few failing `targets`, because requests are
+    /// waiting for them.
     pub(super) fn hurry_checks(&self, targets: Range<usize>) {
         let mut failing: Vec<usize> =
             targets.filter(|target| self.upstream(*target).is_down()).collect();
@@ -88,7 +90,8 @@ impl Tester {
             let Some(check) = &self.upstream(target).check else { continue };
             check.hurry.notify_one();
 
-            // A relay hurries its own check when it is asked, and passes the test only once that check does.
+            // A test makes the relay repeat its own health check early, and passes only once that
+            // check passes.
             let Some(relay) = self.paths_to(target).into_iter().flatten().next() else { continue };
             let test = self.start(target, &Some(relay.clone()), Duration::ZERO);
             let check = check.clone();
@@ -101,7 +104,8 @@ impl Tester {
         }
     }
 
-    /// The paths to a target, the best first. A relay that has failed its probe may be back by now.
+    /// Lists the paths to a target, the best first. Relays that have failed their probe are
+    /// included, because they may have recovered.
     pub(crate) fn paths_to(&self, target: usize) -> Vec<Via> {
         let endpoint = self.endpoint(target);
         let relaying = &self.worker.relaying;

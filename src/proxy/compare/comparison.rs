@@ -1,7 +1,9 @@
-//! The course of a comparison: the suspect fails, an alternative passes, and the suspect fails again.
+//! Runs a comparison. A suspect target loses if it fails a test, an alternative passes, and the
+//! suspect fails again.
 //!
-//! Alternatives are tested only after the suspect has failed, so a standby can sleep. The second test is
-//! needed because a gap or a lock may have hit both, and may have ended in between.
+//! Alternatives are tested only after the suspect has failed, so that a standby can stay asleep.
+//! The second test is needed because a network outage or a lock may have affected both targets, and
+//! may have ended between their tests.
 
 use std::future::Ready;
 use std::pin::Pin;
@@ -16,18 +18,21 @@ use crate::upstream::happy_eyeballs;
 use crate::upstream::relays::Relay;
 use crate::upstream::shared_tests::{Test, TestResult};
 
-/// A test of this age still counts as fresh.
+/// The age up to which the result of a test is reused.
 const FRESH: Duration = Duration::from_secs(1);
 /// How often an ejected target is tested for the visitors that wait for it.
 const RETEST_INTERVAL: Duration = Duration::from_secs(2);
-/// The time for the suspect's second test, besides its round trips.
+/// How long to wait for the suspect's second test, in addition to its round trips.
 const LAST_CHANCE: Duration = Duration::from_secs(1);
-/// For TCP, TLS and a request.
+/// The round trips of a test: one each for TCP, TLS and the request.
 const ROUND_TRIPS: f64 = 3.0;
 
 impl Tester {
-    /// Compares one path to a target with its other paths, and with these other targets. `of_path` is what
-    /// a change of path would cost. That is little for an unsent request, so it needs no second test.
+    /// Compares the path `via` with the target's other paths, and with the targets in
+    /// `alternatives`.
+    ///
+    /// `of_path` is the cost of changing the path. The cost is low for an unsent request, which
+    /// therefore does not wait for the second test.
     pub(crate) async fn compare(
         &self,
         target: usize,
@@ -47,7 +52,8 @@ impl Tester {
         finding
     }
 
-    /// Compares a target with all others. If it loses, its next silent requests count as failures.
+    /// Compares a target with the rule's other targets. If the target loses, its next unanswered
+    /// requests are treated as failures.
     pub(crate) fn compare_in_background(self, target: usize) {
         tokio::task::spawn_local(async move {
             let alternatives = self.alternatives(target, |_| true);
@@ -66,14 +72,16 @@ impl Tester {
         });
     }
 
-    /// Whether the target has passed a recent test. Without one, this starts a test for later callers.
+    /// Whether the target has passed a recent test. If there is no recent test, starts one for
+    /// later callers.
     pub(crate) fn has_passed_lately(&self, target: usize) -> bool {
         let has_passed = self.endpoint(target).learned.tests.has_passed(self.question.as_str());
         self.start_all(target, &self.paths_to(target), RETEST_INTERVAL);
         has_passed
     }
 
-    /// The first of these targets that passes on any path. Each is tested only if those before it are late.
+    /// Returns the first of `targets` that passes on any path. A target is tested only if the
+    /// earlier ones have not passed in time.
     pub(super) async fn first_passing(&self, targets: &[usize]) -> Option<usize> {
         let test = async |target: usize| {
             let tests = self.start_all(target, &self.paths_to(target), FRESH);
@@ -126,7 +134,7 @@ impl Tester {
     }
 }
 
-/// The finding if only the suspect's own test counts.
+/// Derives the finding from the suspect's own test alone.
 fn of_suspect(result: TestResult) -> Finding {
     match result {
         TestResult::Passed => Finding::SuspectPasses,

@@ -1,4 +1,5 @@
-//! Compares the path of a silent connection with the other ways that its rule has by now.
+//! Compares the path of a silent connection with the other paths and targets that its rule
+//! currently has.
 
 use std::rc::{self, Rc};
 use std::sync::{Arc, Weak};
@@ -14,7 +15,8 @@ use crate::routes::active::ActiveRoute;
 use crate::upstream::relays::Relay;
 use crate::upstream::silence::{Comparing, ConnectionWatch, OtherWays, WaysKey};
 
-/// The references are weak, because an idle connection must not keep a rule and its health checks alive.
+/// The rule, target and path of a connection, for a later comparison. The references are weak,
+/// because an idle connection must not keep a rule and its health checks alive.
 struct WaysOfRule {
     worker: rc::Weak<Worker>,
     rule: RuleId,
@@ -24,7 +26,7 @@ struct WaysOfRule {
     paths: Paths,
 }
 
-/// Records that a connection carries this request to this target.
+/// Records the rule, target and path for which a connection is being used.
 #[inline]
 pub(crate) fn record_use(
     watch: &ConnectionWatch,
@@ -39,6 +41,7 @@ pub(crate) fn record_use(
         target,
         is_for_node: exchange.client.node().is_some(),
     };
+
     watch.set_ways(key, || {
         Box::new(WaysOfRule {
             worker: Rc::downgrade(&exchange.worker),
@@ -52,10 +55,11 @@ pub(crate) fn record_use(
 }
 
 impl WaysOfRule {
-    /// The tester and the index of the target, unless the rule has lost that.
+    /// Returns a tester and the target's current index, or `None` if the rule no longer has the
+    /// target.
     fn find_target(&self) -> Option<(Tester, usize)> {
         let worker = self.worker.upgrade()?;
-        // A relay also serves rules that are not among its own.
+        // A relay also serves rules that are not in its own route table.
         let route =
             worker.routes.load().route(&self.rule).cloned().or_else(|| self.route.upgrade())?;
         let target = route
@@ -63,6 +67,7 @@ impl WaysOfRule {
             .upstreams
             .iter()
             .position(|it| it.known.replica_identity == self.replica_identity)?;
+
         let tester =
             Tester { worker, route, question: Question::Connects, host: None, paths: self.paths };
         Some((tester, target))
@@ -74,6 +79,7 @@ impl OtherWays for WaysOfRule {
         let Some((tester, target)) = self.find_target() else {
             return Finding::Untestable.compare();
         };
+
         let via = self.via.clone();
         Box::pin(async move {
             tester

@@ -1,7 +1,8 @@
-//! Tests a silent target, and compares it with the other ways that its requests have.
-//! `routing::evidence` says when that is needed, and what follows from it.
+//! Tests a silent target, and compares it with the other paths and targets that its requests could
+//! use. `routing::evidence` decides when a comparison is needed, and what follows from the result.
 //!
-//! Begin with `comparison`. Tests are neither attempts nor latency samples, so a passed one ends no suspicion.
+//! Begin with `comparison`. Tests are neither attempts nor latency samples, so a target that passes
+//! a test remains suspect.
 
 mod alternatives;
 mod comparison;

@@ -1,4 +1,4 @@
-//! Both sides of a test through a relay.
+//! Tests a target through a relay. Contains both the requesting node's side and the relay's side.
 //!
 //! The request is a relayed `OPTIONS /` with the question in a header. A relay runs the test itself, for the
 //! replicas of the target. Relays up to 0.5.0 pass the request on instead, which is nearly as good.
@@ -22,9 +22,10 @@ use crate::transport::relay_headers::{self, RelayFailure};
 use crate::upstream::relays::Relay;
 use crate::upstream::shared_tests::TestResult;
 
-/// Fills a packet even with the Huffman code of HPACK, so that a path which drops large ones fails.
+/// Padding that fills a packet even after HPACK's Huffman coding, so that the test fails on a path
+/// that drops large packets.
 const PADDING: [u8; 1_500] = [b'X'; 1_500];
-/// More than any hello that a node passes through.
+/// The size limit for a TLS ClientHello in a test. It exceeds any hello that a node passes through.
 const MAX_HELLO_BYTES: usize = 128 << 10;
 
 impl Tester {

@@ -1,4 +1,5 @@
-//! One test of one target over one path. It always opens a new connection, because kept ones may be stuck.
+//! Tests one target over one path. A test always opens a new connection, because pooled connections
+//! may be stuck.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -23,43 +24,46 @@ use crate::upstream::shared_tests::{Test, TestKey, TestResult};
 
 /// How long a test may take beyond its `head_start`.
 const TEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// For `OPTIONS /`, in place of the timeout of a health check.
+/// The `head_start` of a test with `OPTIONS /`, which is used if the rule has no suitable health
+/// check.
 const ANSWER_TIME: Duration = Duration::from_secs(2);
-/// For a connection. That is short, because the connection of a request is already late.
+/// The `head_start` of a connection test. It is short because a request's own connection is already
+/// overdue.
 const CONNECT_TIME: Duration = Duration::from_millis(250);
 
-/// The relay or detour of a path; `None` for the direct one.
+/// The relay or detour of a path. `None` is the direct path.
 pub(crate) type Via = Option<Arc<Relay>>;
 
-/// Asks the targets of one rule one question.
+/// Runs one kind of test, its `Question`, against the targets of one rule.
 #[derive(Clone)]
 pub(crate) struct Tester {
     pub(super) worker: Rc<Worker>,
     pub(super) route: Arc<ActiveRoute>,
     pub(super) question: Question,
-    /// `None` stands for the target's own authority.
+    /// The `Host` of test requests. `None` means the target's own authority.
     pub(super) host: Option<HeaderValue>,
     pub(super) paths: Paths,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) enum Question {
-    /// Whether the target accepts a connection, with TLS if it has that.
+    /// Whether the target accepts a connection, including the handshake if it uses TLS.
     Connects,
-    /// Whether it passes the rule's health check, or else answers `OPTIONS /`.
+    /// Whether the target passes the rule's health check or, without one, answers `OPTIONS /`.
     Answers,
-    /// Whether it answers this TLS hello.
+    /// Whether the target answers this TLS ClientHello.
     AnswersHello(Bytes),
 }
 
 /// The paths on which targets are tested.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Paths {
-    /// Those that the requests of this node's clients can take.
+    /// The paths that requests from this node's clients can take.
     OfClients,
-    /// A relay passes requests on only to targets.
+    /// Only the direct path, because a relay forwards requests only to targets.
     Direct,
-    /// Those of the nodes that use this one as a relay, which can also use the other relays of its region.
+    /// The paths of nodes that use this node as a relay. They include the other relays of its
+    /// region.
     OfOtherNodes,
 }
 
@@ -74,12 +78,14 @@ impl Question {
 }
 
 impl Tester {
-    /// Tests with the host of this request, on the paths that it can take.
+    /// Creates a tester that uses the request's host, and the paths that the request can take.
     #[cold]
     pub(crate) fn new(exchange: &Exchange, route: &Arc<ActiveRoute>, question: Question) -> Tester {
-        // The Host of a relayed request is then that of one target.
+        // With `sends_target_host`, the `Host` of a relayed request names one particular target,
+        // and is wrong for the others.
         let is_relayed = exchange.client.node().is_some();
         let names_target = is_relayed && route.payload.policy.forwarding.sends_target_host;
+
         Tester {
             worker: exchange.worker.clone(),
             route: route.clone(),
@@ -89,7 +95,7 @@ impl Tester {
         }
     }
 
-    /// Joins a test that is no older than this, or starts one.
+    /// Joins a matching test that is at most `max_age` old, or starts a new test.
     pub(super) fn start(&self, target: usize, via: &Via, max_age: Duration) -> Test {
         let detail = match (&self.question, self.check(target)) {
             (Question::Answers, Some(check)) => check.id,
@@ -101,11 +107,12 @@ impl Tester {
             question: self.question.as_str(),
             detail,
         };
+
         let run = || self.clone().run(target, via.clone());
         self.endpoint(target).learned.tests.join(key, max_age, run)
     }
 
-    /// The time after which an unanswered test is a reason to test alternatives.
+    /// How long a test may remain unanswered before alternatives are tested.
     pub(super) fn head_start(&self, target: usize) -> Duration {
         match self.question {
             Question::Answers => self.check(target).map_or(ANSWER_TIME, |it| it.health.timeout),
@@ -160,6 +167,7 @@ impl Tester {
         let Worker { pool, clock, .. } = &*self.worker;
         let endpoint = self.endpoint(target);
         let speaks_http = self.route.payload.policy.passthrough.is_none();
+
         match (&self.question, self.check(target)) {
             (Question::AnswersHello(hello), _) => {
                 match pool.open_apart(&endpoint.for_bytes()).await {
@@ -185,7 +193,8 @@ impl Tester {
         let special = usual.for_request(self.host().map(|host| url::split_port(host).0), false);
         let endpoint = special.as_deref().unwrap_or(usual);
 
-        // A proxy before the application may close the connection for a method that it does not allow.
+        // A proxy in front of the application may close the connection for a method that it does
+        // not allow.
         for method in [Method::OPTIONS, Method::HEAD] {
             let request = self.root_request(target, method).body(self.body());
             match probe::send(endpoint, request, &self.worker.pool).await {
@@ -194,11 +203,13 @@ impl Tester {
                 Err(_) => return false,
             }
         }
-        // Some servers, as for gRPC, reset both requests. That is a reaction too.
+
+        // Some servers, such as gRPC servers, reset both requests. That still shows that they are
+        // alive.
         true
     }
 
-    /// The rule's health check, if it is more than a connection.
+    /// Returns the rule's health check, unless it only opens a TCP connection.
     fn check(&self, target: usize) -> Option<&HostCheck> {
         self.upstream(target)
             .check
@@ -211,7 +222,8 @@ impl Tester {
     }
 }
 
-/// A proxy before a dead application answers with 502, 503 or 504.
+/// Whether a status shows that the application is alive. A proxy in front of a dead application
+/// answers with 502, 503 or 504.
 pub(super) fn is_from_application(status: StatusCode) -> bool {
     !(502..=504).contains(&status.as_u16())
 }

@@ -8,63 +8,67 @@ use crate::upstream::idle_budget::MaxIdle;
 /// Limits for the clients of one traffic thread.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
-    /// Connections at once; further ones are closed immediately.
+    /// The most simultaneous connections. Further connections are closed immediately.
     pub connections: usize,
     /// Concurrent requests of one connection in HTTP/2 or HTTP/3; at most `MAX_STREAMS`.
     pub streams: u32,
-    /// File descriptors of the process for clients and targets.
+    /// How many file descriptors the process may use for clients and targets.
     pub descriptors: RawFd,
-    /// Idle connections to targets.
+    /// The limit for idle connections to targets.
     pub idle_connections: MaxIdle,
     /// Pipes for splicing large bodies; further bodies are copied.
     pub pipes: usize,
-    /// Bytes of a request body, where its rule does not allow less.
+    /// The largest request body, in bytes. A rule may set a lower limit.
     pub body: u64,
-    /// Bytes by which the flow control windows of HTTP/2 streams may grow together.
+    /// The total bytes by which the flow control windows of all HTTP/2 streams may grow.
     pub windows: u32,
-    /// Whether HTTP/3 takes every lost packet for congestion.
+    /// Whether HTTP/3 treats every lost packet as congestion.
     pub uses_plain_cubic: bool,
-    /// From the first moment of a connection, or the end of a request, to the next head's first
-    /// byte.
+    /// How long to wait for the first byte of a request head, after the connection has opened or
+    /// the previous request has ended.
     pub head: Duration,
-    /// From a head's first byte to its last.
+    /// How long a request head may take from its first byte to its last.
     pub head_transfer: Duration,
     /// How long a connection is idle before its buffers are freed.
     pub rest: Duration,
-    /// How long a client may read nothing of what is sent to it, unless its rule allows more.
+    /// How long a client may stop reading its response, unless the rule allows more.
     pub stalled: Duration,
-    /// How long a half-closed tunnel may be silent before a new client can take its place. Its target may
-    /// be working on the answer.
+    /// How long a half-closed tunnel may be silent before a new client can displace it. The
+    /// tunnel's target may still be working on its answer.
     pub half_closed: Duration,
-    /// From the first moment of a connection to the end of its TLS handshake.
+    /// How long a new connection may take to complete its TLS handshake.
     pub handshake: Duration,
-    /// How long a client may go on sending after its response, so that it reads that before the
-    /// connection is reset.
+    /// How long a client may keep sending after its response. This gives the client time to read
+    /// the response before the connection is reset.
     pub lingering: Duration,
-    /// Interval and timeout of the pings to a silent client of HTTP/2.
+    /// The interval and the timeout of pings to a silent HTTP/2 client.
     pub asked: (Duration, Duration),
     /// While a `ready` rule reports a drain, each connection ends at a random moment within this time,
     /// so that its clients do not all arrive at the next region together.
     pub drain_spread: Duration,
-    /// How long an idle HTTP/1.1 connection stays open for one more request after a hand-over. Only a
-    /// response can announce the close, and a request that crosses an unannounced one is lost. It is
-    /// short because the old process no longer receives rule changes.
+    /// How long an idle HTTP/1.1 connection stays open for one more request after a hand-over.
+    ///
+    /// Only a response can announce the close, and a request that races with an unannounced close
+    /// is lost. The time is short because the old process no longer receives rule changes.
     pub hand_over_grace: Duration,
-    /// For how long after a failure a stale entry of the cache answers without a new fetch. Otherwise
-    /// every request would wait for the failing target, and add to its load.
+    /// How long a stale cache entry is served without a new fetch after a fetch has failed.
+    /// Otherwise every request would wait for the failing target, and add to its load.
     pub stale_after_failure: Duration,
 }
 
-/// Longer than the minute for which many load balancers keep a connection: the side that sends
-/// requests has to close first, or a request may arrive at a closed connection.
+/// The default timeout for idle client connections. It exceeds the 60 s of many load balancers,
+/// because the side that sends requests has to close first. Otherwise a request may arrive at a
+/// closed connection.
 pub const KEEP_ALIVE: Duration = Duration::from_secs(75);
 
-/// The default for the streams of a connection, as in nginx.
+/// The default limit for concurrent streams per connection, as in nginx.
 pub const DEFAULT_STREAMS: u32 = 128;
-/// The base windows of so many streams still fit twice into the window of an HTTP/2 connection.
+/// The highest limit for concurrent streams. The base windows of this many streams fill at most
+/// half the window of an HTTP/2 connection.
 pub const MAX_STREAMS: u32 = 2_048;
 
-/// The default for the idle connections of a node to targets, unless it has very many threads.
+/// The default limit for a node's idle connections to targets, unless the node has very many
+/// threads.
 pub const IDLE_CONNECTIONS: usize = 4_096;
 
 impl Default for Bounds {

@@ -1,5 +1,5 @@
-//! The client of a connection: its address, the certificate that it was shown, and which hosts and
-//! schemes it may ask for. Knows no socket: `listener/connection.rs` owns that.
+//! The client of a connection: its address, the server certificate that it was shown, and the hosts
+//! and schemes that it may request. The socket belongs to `listener/connection.rs`.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::net::{IpAddr, SocketAddr};
@@ -22,11 +22,12 @@ use crate::upstream::connection_auth::BoundConnections;
 /// What is known of a load balancer or proxy between the client and this node.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Gateway {
-    /// It begins connections with a PROXY header, which states the client's address.
+    /// Whether the gateway begins connections with a PROXY header, which states the client's
+    /// address.
     pub(crate) announces: bool,
-    /// It is a trusted proxy: its forwarding headers are used.
+    /// Whether the gateway is a trusted proxy, whose forwarding headers are used.
     pub(crate) is_trusted: bool,
-    /// The client connected to it over TLS.
+    /// Whether the client connected to the gateway over TLS.
     pub(crate) ended_tls: bool,
     /// The client's port, if the PROXY header states it.
     pub(crate) port: Option<u16>,
@@ -37,34 +38,36 @@ pub(crate) struct Gateway {
 /// The client of a connection; shared by all requests on it.
 pub(crate) struct Client {
     address: IpAddr,
-    /// The named port to which it has connected.
+    /// The named port to which the client has connected.
     pub(crate) port: Option<&'static str>,
     /// The address as text.
     text: HeaderValue,
-    /// The certificate that it was shown; none in clear text.
+    /// The server certificate that the client was shown. `None` without TLS.
     identity: Option<Identity>,
-    /// Present if the handshake has asked it for a certificate.
+    /// The client's certificates, if the handshake requested any.
     chain: Option<Box<ClientChain>>,
     gateway: Gateway,
-    /// Whether a gateway may have terminated TLS: one that is known, or any client with a private
-    /// address.
+    /// Whether the peer may be a gateway that terminates TLS. True for known gateways, and for any
+    /// peer with a private address.
     may_be_gateway: bool,
     /// Whether the client used TLS, to this node or to the gateway.
     uses_tls: bool,
     /// Whether there was a request on this connection.
     pub(crate) has_sent_request: Cell<bool>,
     pub(crate) activity: Rc<Activity>,
-    /// The timer for one response after the other.
+    /// A timer that successive responses on this connection reuse.
     pub(crate) timer: TimerSlot,
-    /// What the connection becomes once the 101 response is written.
+    /// The tunnel that the connection becomes once the 101 response is written.
     pub(crate) tunnel: RefCell<Option<Box<Tunnel>>>,
-    /// Whether its socket is a `SplicingStream`.
+    /// Whether the client's socket is a `SplicingStream`.
     pub(crate) can_splice: Cell<bool>,
-    /// What that socket shares with large bodies; most clients never have any.
+    /// The state that the socket shares with spliced bodies. Created on first use, because most
+    /// clients never need it.
     pub(crate) splicing: OnceCell<Rc<Splicing>>,
-    /// Connections to targets that it may be authenticated on; most clients never have any.
+    /// The target connections that connection-bound authentication ties to this client. Most
+    /// clients have none.
     bound: OnceCell<Rc<BoundConnections>>,
-    /// Another node, which relays requests.
+    /// The peer's identity and clock, if the client is another node.
     node: Option<Box<(NodePeer, SenderClock)>>,
 }
 
@@ -72,6 +75,7 @@ impl Client {
     pub(crate) fn new(address: IpAddr, identity: Option<Identity>, gateway: Gateway) -> Client {
         let activity = Rc::new(Activity::new());
         let is_known = gateway.announces || gateway.is_trusted;
+
         Client {
             address,
             port: None,
@@ -92,34 +96,35 @@ impl Client {
         }
     }
 
-    /// Another node, which passes on requests of its clients, and says who they are.
+    /// Creates the client for another node, which is trusted to report the real clients of its
+    /// requests.
     pub(crate) fn of_node(address: IpAddr, node: NodePeer, clock: SenderClock) -> Client {
         let gateway = Gateway { is_trusted: true, ended_tls: true, ..Gateway::default() };
         Client { node: Some(Box::new((node, clock))), ..Client::new(address, None, gateway) }
     }
 
-    /// The same client on the connection that began as that of `plain`. The guard of its socket knows the
-    /// activity already.
+    /// Makes this client replace `plain`, with which the connection began. The port is kept, and so
+    /// is the activity tracker, which the socket's guard already holds.
     pub(crate) fn succeeding(self, plain: &Client) -> Rc<Client> {
         Rc::new(Client { port: plain.port, activity: plain.activity.clone(), ..self })
     }
 
-    /// The same client with its answer to the request for a certificate, if there was one.
+    /// Attaches the client's certificates, if the handshake requested any.
     pub(crate) fn with_chain(self, chain: Option<ClientChain>) -> Client {
         Client { chain: chain.map(Box::new), ..self }
     }
 
-    /// Its answer to the request for a certificate; none if it was not asked.
+    /// The client's certificates. `None` if the handshake did not request any.
     pub(crate) fn chain(&self) -> Option<&ClientChain> {
         self.chain.as_deref()
     }
 
-    /// The name that it has requested in the handshake.
+    /// The server name (SNI) from the TLS handshake.
     pub(crate) fn server_name(&self) -> Option<&str> {
         self.identity.as_ref()?.requested_name()
     }
 
-    /// The node at the other end, if it is one that relays requests.
+    /// The node at the other end, if the client is another node.
     pub(crate) fn node(&self) -> Option<&NodePeer> {
         self.node.as_deref().map(|(node, _)| node)
     }
@@ -129,8 +134,8 @@ impl Client {
         self.node.as_deref().map(|(_, clock)| clock)
     }
 
-    /// Whether the connection carries the requests of many clients: it is a node's or a trusted proxy's.
-    /// A load balancer with the PROXY protocol passes on the connection of a single one.
+    /// Whether the connection carries the requests of many clients, because it comes from a node or
+    /// a trusted proxy. A connection with the PROXY protocol belongs to a single client.
     pub(crate) fn is_shared(&self) -> bool {
         self.gateway.is_trusted && !self.gateway.announces
     }
@@ -145,8 +150,8 @@ impl Client {
         self.identity.is_some() || self.node.is_some()
     }
 
-    /// Whether the client may also reach this node over HTTP/3. A gateway may not pass on datagrams,
-    /// and named ports take none.
+    /// Whether the client may also reach this node over HTTP/3. A gateway might not forward UDP,
+    /// and named ports do not accept it.
     pub(crate) fn may_use_http3(&self) -> bool {
         self.is_secured()
             && self.port.is_none()
@@ -154,7 +159,8 @@ impl Client {
             && !self.gateway.is_trusted
     }
 
-    /// The scheme of a request for this URI: a gateway may have terminated TLS.
+    /// The scheme of a request. Without TLS, `https` in the URI is believed only if the peer may be
+    /// a gateway.
     pub(crate) fn scheme(&self, uri: &Uri) -> &'static str {
         let said = self.may_be_gateway && uri.scheme() == Some(&uri::Scheme::HTTPS);
         if self.uses_tls || said { "https" } else { "http" }
@@ -165,8 +171,8 @@ impl Client {
         self.identity.as_ref().is_none_or(|identity| host.is_empty() || identity.serves(host))
     }
 
-    /// Whether requests with the scheme of this URI may: only a gateway asks for `https` in clear
-    /// text (RFC 9110, section 7.4).
+    /// Whether requests with this URI's scheme may use this connection. Only a gateway may request
+    /// `https` without TLS (RFC 9110, section 7.4).
     pub(crate) fn may_use_scheme(&self, uri: &Uri) -> bool {
         self.uses_tls || self.may_be_gateway || uri.scheme() != Some(&uri::Scheme::HTTPS)
     }
@@ -181,7 +187,8 @@ impl Client {
         self.bound.get()
     }
 
-    /// The connections that belong to this client alone, to add another one.
+    /// Returns the set of target connections that belong to this client alone, creating it if
+    /// necessary.
     pub(crate) fn bound_connections(&self) -> &Rc<BoundConnections> {
         self.bound.get_or_init(Rc::default)
     }
@@ -195,8 +202,8 @@ impl Client {
     }
 }
 
-/// An address as text. The formatting of the standard library would take a twentieth of the
-/// instructions of a connection with one request.
+/// Formats an address as a header value. IPv4 is formatted by hand, because the standard library
+/// would take 5 % of the instructions of a connection with one request.
 fn address_text(address: IpAddr) -> HeaderValue {
     let text = match address.to_canonical() {
         IpAddr::V4(address) => {
@@ -211,10 +218,12 @@ fn address_text(address: IpAddr) -> HeaderValue {
                 }
                 length += ".".len();
             }
+
             HeaderValue::from_bytes(&text[..length - 1])
         }
         IpAddr::V6(address) => HeaderValue::try_from(address.to_string()),
     };
+
     // An address is always visible ASCII.
     text.unwrap_or(HeaderValue::from_static("unknown"))
 }

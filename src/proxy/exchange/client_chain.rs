@@ -8,17 +8,19 @@ use rustls::pki_types::CertificateDer;
 use tradewind_platform::auth_failure::AuthFailure;
 use tradewind_rules::filters::CertificateAuth;
 
-/// How many decisions a connection remembers. That of a CDN carries requests for many rules.
+/// How many decisions a connection remembers. A connection from a CDN carries requests for many
+/// rules.
 const DECISIONS_MAX: usize = 16;
 
 /// The headers for the target, or the reason for a refusal.
 pub(crate) type Decision = Result<Vec<(HeaderName, HeaderValue)>, AuthFailure>;
 
-/// The answer of a client that was asked for a certificate.
+/// The certificate chain of a client that was asked for one, with cached decisions about the chain.
 pub(crate) struct ClientChain {
-    /// Its own comes first. Empty if it has sent none.
+    /// The chain, beginning with the client's own certificate. Empty if the client sent none.
     pub(crate) certificates: Vec<CertificateDer<'static>>,
-    /// The settings, the decision, and the last second for which it holds. The oldest comes first.
+    /// The cached decisions, oldest first. Each has the filter's settings and the last second in
+    /// which it is valid.
     decisions: RefCell<Vec<(Weak<CertificateAuth>, Decision, u64)>>,
 }
 
@@ -27,8 +29,8 @@ impl ClientChain {
         ClientChain { certificates: certificates.to_vec(), decisions: RefCell::default() }
     }
 
-    /// The decision of a filter. `decide` makes it unless it is remembered, and says until when it
-    /// holds. A changed filter has other settings, so it applies to the next request.
+    /// Returns a filter's cached decision, or calls `decide` for a new decision and its expiry. The
+    /// cache is keyed by `settings`, so a changed filter applies from the next request on.
     pub(crate) fn decision(
         &self,
         settings: &Arc<CertificateAuth>,
@@ -37,10 +39,12 @@ impl ClientChain {
     ) -> Decision {
         let mut decisions = self.decisions.borrow_mut();
         decisions.retain(|(_, _, until)| now <= *until);
+
         let known = decisions.iter().find(|(of, ..)| of.as_ptr() == Arc::as_ptr(settings));
         if let Some((_, decision, _)) = known {
             return decision.clone();
         }
+
         let (decision, until) = decide(&self.certificates);
         if decisions.len() == DECISIONS_MAX {
             drop(decisions.remove(0));

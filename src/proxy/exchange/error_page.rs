@@ -1,5 +1,4 @@
-//! Own pages in place of errors, where a rule has them: of errors of the proxy itself, and of those that a
-//! target responds with.
+//! Replaces errors of the proxy and of targets with a rule's custom error pages.
 
 use bytes::Bytes;
 use http::StatusCode;
@@ -14,21 +13,24 @@ use crate::exchange::{Exchange, grpc, reply};
 use crate::transport::failure::Failure;
 use crate::transport::headers::lists;
 
-/// Replaces the body of an error of this node with the rule's page for it, and sets the headers.
+/// Returns the rule's error page for a failure at this node, and adapts `headers` to the page.
 pub(crate) fn replace_own(
     exchange: &Exchange,
     failure: Failure,
     headers: &mut HeaderMap,
 ) -> Option<ProxyBody> {
     let page = replace(exchange, failure.status(), Some(failure.detail()), headers)?;
-    // A lifetime that a site gives to all its responses is not meant for a page about an outage.
+
+    // A cache lifetime that a site sets for all its responses must not apply to a page about an
+    // outage.
     if !RESTRICTIONS.iter().any(|directive| lists(headers, &CACHE_CONTROL, directive)) {
         headers.remove(CACHE_CONTROL);
     }
     Some(page)
 }
 
-/// Replaces the body of a target's error. An error in JSON stays if the client asked for JSON.
+/// Returns the rule's error page for a target's error. A JSON error is kept if the client asked for
+/// JSON.
 pub(crate) fn replace_targets(
     exchange: &Exchange,
     status: StatusCode,
@@ -38,15 +40,18 @@ pub(crate) fn replace_targets(
     if !is_error || exchange.filters()?.errors.is_empty() {
         return None;
     }
+
     let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
     if kind.is_some_and(|kind| kind.contains("json")) && reply::wants_json(&exchange.parts.headers)
     {
         return None;
     }
+
     replace(exchange, status, None, headers)
 }
 
-/// `own_detail` describes an error of this node, and is `None` for an error of a target.
+/// Renders the first matching error page, and adapts `headers` to it. `own_detail` describes an
+/// error of this node, and is `None` for a target's error.
 fn replace(
     exchange: &Exchange,
     status: StatusCode,
@@ -57,6 +62,7 @@ fn replace(
     if pages.is_empty() || grpc::is_call(&exchange.parts) {
         return None;
     }
+
     let error = ErrorResponse {
         status,
         of_target: own_detail.is_none(),
@@ -65,18 +71,20 @@ fn replace(
         request_id: exchange.request_id().and_then(|id| id.to_str().ok()).unwrap_or_default(),
     };
     let page = pages.applying(&exchange.input).find_map(|filter| filter.page(&error))?;
+
     for name in OF_THE_BODY {
         headers.remove(name);
     }
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(page.content_type));
     vary_by(headers, &ACCEPT);
+
     Some(ProxyBody::full(Bytes::from(page.body)))
 }
 
 /// The directives of `Cache-Control` that keep a shared cache from reusing a response.
 const RESTRICTIONS: [&str; 4] = ["no-store", "no-cache", "private", "max-age=0"];
-/// Fields that describe the body that is replaced. `Cache-Control` is about the whole response, and
-/// without it caches would store a 404 for as long as they like.
+/// The headers that describe the replaced body, and are removed with it. `Cache-Control` stays,
+/// because without it caches could store a 404 for as long as they like.
 const OF_THE_BODY: [HeaderName; 7] = [
     ACCEPT_RANGES,
     CONTENT_ENCODING,

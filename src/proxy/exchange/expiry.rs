@@ -1,7 +1,8 @@
-//! The time after which a relay drops a write, because its sender has reported or repeated it by then.
+//! Lets a relay drop a write (a request with an unsafe method) that arrives too late. By then the
+//! sending node has reported a failure or retried the request.
 //!
-//! A write may wait in a shared connection for as long as a gap lasts. Nodes have no common clock, so both
-//! count from the beginning of their connection.
+//! A write can be stuck in a shared connection for as long as a network outage lasts. Nodes have no
+//! common clock, so both sides measure time from the start of their connection.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -9,26 +10,30 @@ use std::time::Duration;
 use http::HeaderValue;
 use tokio::time::Instant;
 
-/// The time of a larger body does not run while it is uploaded, so only its head expires.
+/// The largest body that has to arrive within the request's lifetime. For a larger body only the
+/// head expires, because the request's timeout is paused during the upload.
 pub(crate) const MAX_EXPIRING_BODY: u64 = 64 << 10;
-/// A shorter delay is a few lost packets, during which hardly any client gives up.
+/// The smallest increase in delay that is treated as an outage. A shorter delay means a few lost
+/// packets, and makes hardly any client give up.
 const MIN_GAP: Duration = Duration::from_secs(2);
-/// TCP needs a few round trips to deliver what has piled up in a gap.
+/// How long unsafe requests are held back after an outage. TCP needs a few round trips to deliver
+/// the backlog.
 const HOLD: Duration = Duration::from_millis(750);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Expiry {
-    /// The age of the connection at the sender.
+    /// When the request was sent, as the age of the connection at the sending node.
     pub(crate) sent: Duration,
     pub(crate) lifetime: Duration,
     /// Whether the whole body has to arrive within the lifetime too.
     pub(crate) includes_body: bool,
 }
 
-/// When a connection began for its sender, in the relay's clock.
+/// Converts the sending node's times, which count from the start of the connection, to the relay's
+/// clock.
 pub(crate) struct SenderClock {
     begun: Cell<Instant>,
-    /// How long the last write seemed to be on its way, which includes the drift of the clocks.
+    /// The apparent transit time of the last unsafe request, including clock drift.
     last_delay: Cell<Duration>,
     held_until: Cell<Instant>,
 }
@@ -48,7 +53,8 @@ impl Expiry {
 }
 
 impl SenderClock {
-    /// The relay accepts a connection before its sender can use it, so writes expire rather too early.
+    /// Starts the clock when the relay accepts the connection. The sender's clock starts later, so
+    /// requests expire slightly early rather than late.
     pub(crate) fn new(accepted: Instant) -> SenderClock {
         SenderClock {
             begun: Cell::new(accepted),
@@ -57,15 +63,17 @@ impl SenderClock {
         }
     }
 
-    /// When a write expires that has just arrived; `None` if that is beyond any clock.
+    /// Returns when a request that has just arrived expires, or `None` if the time overflows.
     pub(crate) fn deadline(&self, expiry: Expiry, now: Instant) -> Option<Instant> {
-        // Nothing arrives before it is sent, which corrects a sender whose clock runs faster.
+        // A request cannot arrive before it was sent. This bound corrects a sender whose clock runs
+        // fast.
         let begun = self.begun.get().min(now.checked_sub(expiry.sent)?);
         self.begun.set(begun);
         (begun + expiry.sent).checked_add(expiry.lifetime)
     }
 
-    /// For how long a write waits that has just arrived. After a gap, its cancellation may be right behind it.
+    /// Returns how long to hold back a request that has just arrived. After an outage, its
+    /// cancellation may be right behind it.
     pub(crate) fn hold(&self, expiry: Expiry, now: Instant) -> Duration {
         let delay = (now - self.begun.get()).saturating_sub(expiry.sent);
         if delay > self.last_delay.replace(delay) + MIN_GAP {

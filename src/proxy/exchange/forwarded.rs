@@ -1,8 +1,9 @@
 //! Forwarding headers of trusted proxies: X-Forwarded-For, -Proto and -Host, and Forwarded (RFC
 //! 7239).
 //!
-//! Read once a request and kept in its `Exchange`: address and scheme of the client, and the hops that
-//! targets are told of. From any other client these headers are ignored (`headers` drops them).
+//! The headers are read once per request. The `Exchange` keeps the result: the client's address and
+//! scheme, and the hops that are reported to targets. From untrusted clients the headers are
+//! ignored, and `headers` drops them.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -16,18 +17,18 @@ use crate::transport::headers::{
     TrustedForwarding, X_FORWARDED_FOR, X_FORWARDED_HOST, X_FORWARDED_PROTO,
 };
 
-/// One hop, as the headers name it.
+/// One hop from `X-Forwarded-For` or `Forwarded`.
 struct Hop<'h> {
     text: &'h str,
     scheme: Option<&'static str>,
 }
 
-/// Where a request comes from, as its connection says.
+/// The sender of a request according to its connection, regardless of any headers.
 struct Peer<'c> {
     address: IpAddr,
     text: &'c HeaderValue,
-    /// Whether a PROXY header states the address: then it is that of the client before the load
-    /// balancer, which may have written it to X-Forwarded-For, too.
+    /// Whether the address comes from a PROXY header. It then belongs to the load balancer's
+    /// client, and may already be in `X-Forwarded-For`.
     announced: bool,
     scheme: &'static str,
 }
@@ -41,6 +42,7 @@ pub(crate) fn read(
     if !client.gateway().is_trusted {
         return None;
     }
+
     let is_proxy = |address| proxies.iter().any(|network| network.contains(address));
     let peer = Peer {
         address: client.address().to_canonical(),
@@ -64,22 +66,25 @@ impl TrustedForwarding {
 
         let [addresses, schemes] =
             [X_FORWARDED_FOR, X_FORWARDED_PROTO].map(|it| texts(headers, &it));
-        // A proxy that writes X-Forwarded-For may pass on Forwarded as its client sent it.
+        // `X-Forwarded-For` takes precedence, because a proxy that writes it may pass on a client's
+        // `Forwarded` unchecked.
         let elements = if addresses.is_empty() { elements(headers) } else { Vec::new() };
         let mut hops: Vec<Hop<'_>> = if addresses.is_empty() {
             elements.iter().map(|element| Hop::of_element(element)).collect()
         } else {
             addresses.iter().map(|text| Hop { text, scheme: None }).collect()
         };
+
         let is_last = |hop: &Hop<'_>| address(hop.text) == Some(peer.address);
         let adds_peer = !peer.announced || !hops.last().is_some_and(is_last);
         if peer.announced && adds_peer {
             hops.push(Hop { text: peer_text, scheme: None });
         }
 
+        // The client is the nearest hop that is not a trusted proxy.
         let mut first = None;
         for (behind, hop) in hops.iter().rev().enumerate() {
-            // What stands before an entry that is no address may come from anywhere.
+            // The entries before an invalid address cannot be trusted.
             let Some(address) = address(hop.text) else { break };
             first = Some((address, hop.scheme, behind));
             if !is_proxy(address) {
@@ -89,8 +94,8 @@ impl TrustedForwarding {
         let client = first.and_then(|(it, ..)| HeaderValue::try_from(it.to_string()).ok());
         let client_address = first.map_or(peer.address, |(address, ..)| address);
 
-        // Proxies append to both lists, so that these correspond from their ends. Where a proxy
-        // replaces the scheme, or leaves it as it is, there are fewer schemes.
+        // Proxies append to both the addresses and the schemes, so the lists line up from their
+        // ends. There are fewer schemes if a proxy replaces or keeps the value instead.
         let without_scheme = usize::from(peer.announced && adds_peer);
         let behind = first.map_or(0, |(.., behind)| behind).saturating_sub(without_scheme);
         let said = schemes.iter().rev().nth(behind).or(schemes.first());
@@ -118,7 +123,7 @@ impl TrustedForwarding {
 }
 
 impl<'h> Hop<'h> {
-    /// `for=192.0.2.60;proto=http;by=203.0.113.43` (RFC 7239, section 4).
+    /// Parses an element such as `for=192.0.2.60;proto=http;by=203.0.113.43` (RFC 7239, section 4).
     fn of_element(element: &'h str) -> Hop<'h> {
         let mut hop = Hop { text: "unknown", scheme: None };
         for pair in unquoted(element, ';') {
@@ -130,11 +135,13 @@ impl<'h> Hop<'h> {
                 hop.scheme = known_scheme(value);
             }
         }
+
         hop
     }
 }
 
-/// The members of a list without quoted strings: a quote that a client sends hides no member.
+/// Splits a list header at every comma. Quotes are not special, so a client cannot use one to hide
+/// later members.
 fn texts<'h>(headers: &'h HeaderMap, name: &HeaderName) -> Vec<&'h str> {
     let said = headers::members(headers, name).filter_map(|text| std::str::from_utf8(text).ok());
     said.filter(|text| !text.is_empty()).collect()
@@ -146,28 +153,31 @@ fn elements(headers: &HeaderMap) -> Vec<&str> {
     lines.flat_map(|line| unquoted(line, ',')).filter(|text| !text.is_empty()).collect()
 }
 
-/// The parts between separators outside of quoted strings (RFC 9110, section 5.6.4): a quoted
-/// string may contain the Host that a client sent.
+/// Splits `text` at the separators outside quoted strings (RFC 9110, section 5.6.4). A quoted
+/// string may contain the `Host` that a client sent.
 fn unquoted(text: &str, separator: char) -> impl Iterator<Item = &str> {
     let (mut quoted, mut escaped) = (false, false);
     let separates = move |character: char| {
         if std::mem::take(&mut escaped) {
             return false;
         }
+
         escaped = quoted && character == '\\';
         quoted ^= character == '"';
         character == separator && !quoted
     };
+
     text.split(separates).map(str::trim)
 }
 
-/// Traefik writes `ws` and `wss` for WebSockets.
+/// Normalises a scheme to `http` or `https`. Also accepts `ws` and `wss`, which Traefik writes for
+/// WebSockets.
 fn known_scheme(text: &str) -> Option<&'static str> {
     let known = [("http", "http"), ("https", "https"), ("ws", "http"), ("wss", "https")];
     known.into_iter().find(|(said, _)| text.eq_ignore_ascii_case(said)).map(|(_, scheme)| scheme)
 }
 
-/// An address, with or without a port and the brackets of RFC 3986.
+/// Parses an IP address, with or without a port and the brackets of RFC 3986.
 fn address(text: &str) -> Option<IpAddr> {
     let alone = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
     let address = alone.parse().or_else(|_| text.parse::<SocketAddr>().map(|with| with.ip()));

@@ -21,18 +21,17 @@ const MAX_TIMEOUT_COUNT: u128 = 99_999_999;
 /// A gRPC call, as its head describes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Call {
-    /// The deadline of the caller, where it sent one.
+    /// The caller's `grpc-timeout`, if it sent one.
     pub(crate) timeout: Option<Duration>,
 }
 
 impl Call {
-    /// The call, if this request is one.
+    /// Returns `None` unless the request is a gRPC call.
     pub(crate) fn of(parts: &request::Parts) -> Option<Call> {
         is_call(parts).then(|| Call { timeout: timeout(&parts.headers) })
     }
 }
 
-/// Whether a request is a gRPC call.
 pub(crate) fn is_call(parts: &request::Parts) -> bool {
     parts.version >= Version::HTTP_2
         && parts.headers.get(CONTENT_TYPE).is_some_and(|kind| {
@@ -50,6 +49,7 @@ fn timeout(headers: &HeaderMap) -> Option<Duration> {
 /// Subtracts the time that has passed from `grpc-timeout`, which has to stay positive.
 pub(crate) fn shorten_timeout(headers: &mut HeaderMap, elapsed: Duration) {
     let Some(left) = timeout(headers).map(|whole| whole.saturating_sub(elapsed)) else { return };
+
     let seconds = u128::from(left.as_secs());
     let counts = [
         (left.as_micros().max(1), 'u'),
@@ -57,15 +57,17 @@ pub(crate) fn shorten_timeout(headers: &mut HeaderMap, elapsed: Duration) {
         (seconds, 'S'),
         (seconds / 3_600, 'H'),
     ];
+
     let finest = counts.into_iter().find(|(count, _)| *count <= MAX_TIMEOUT_COUNT);
     if let Some(Ok(value)) = finest.map(|(count, unit)| format!("{count}{unit}").parse()) {
         headers.insert(GRPC_TIMEOUT, value);
     }
 }
 
-/// Turns the response to a failure into that of gRPC: a head with the status, and no body. A
-/// misdirected request keeps its HTTP status, so that the client sends it over another connection.
-/// `overdue`: the deadline of the caller is over.
+/// Converts an error response into a trailers-only gRPC response. `overdue` is true if the caller's
+/// deadline has passed.
+///
+/// A 421 is left unchanged, so that the client retries on another connection.
 pub(crate) fn convert_error<B: Default>(
     response: &mut Response<B>,
     failure: Failure,
@@ -74,8 +76,10 @@ pub(crate) fn convert_error<B: Default>(
     if failure.status() == StatusCode::MISDIRECTED_REQUEST {
         return;
     }
+
     *response.status_mut() = StatusCode::OK;
     *response.body_mut() = B::default();
+
     let headers = response.headers_mut();
     headers.remove(CONTENT_LENGTH);
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
@@ -83,8 +87,8 @@ pub(crate) fn convert_error<B: Default>(
     headers.insert(GRPC_MESSAGE, HeaderValue::from_static(failure.detail()));
 }
 
-/// Ends a call whose response has broken off. Callers would take a reset for INTERNAL, which they do not
-/// retry.
+/// Builds the trailers for a call whose response has broken off. Callers would treat a stream reset
+/// as INTERNAL, which they do not retry.
 pub(crate) fn trailers_of(error: &BodyError) -> HeaderMap {
     let (status, message) = match error {
         BodyError::Late => (DEADLINE_EXCEEDED, "the call took longer than the proxy allows"),
@@ -97,14 +101,15 @@ pub(crate) fn trailers_of(error: &BodyError) -> HeaderMap {
         }
         _ => (UNAVAILABLE, "the target's response broke off"),
     };
+
     HeaderMap::from_iter([
         (GRPC_STATUS, status.into()),
         (GRPC_MESSAGE, HeaderValue::from_static(message)),
     ])
 }
 
-/// The status of a call that has ended with its response head. A client takes some statuses of HTTP for
-/// UNAVAILABLE.
+/// The gRPC status of a call that has ended with its response head. Without `grpc-status`, clients
+/// map some HTTP statuses to UNAVAILABLE.
 pub(crate) fn status_of_head(status: StatusCode, headers: &HeaderMap) -> Option<u16> {
     stated_status(headers).or(matches!(status.as_u16(), 429 | 502..=504).then_some(UNAVAILABLE))
 }
@@ -118,7 +123,8 @@ pub(crate) fn stated_status(fields: &HeaderMap) -> Option<u16> {
 pub(crate) fn status(failure: Failure, overdue: bool) -> u16 {
     match failure {
         Failure::ResponseTimeout => DEADLINE_EXCEEDED,
-        // Otherwise nothing was sent, and callers retry what is unavailable.
+        // Before the deadline, a connect timeout is UNAVAILABLE: nothing was sent, so the caller
+        // may retry.
         Failure::ConnectTimeout if overdue => DEADLINE_EXCEEDED,
         Failure::NoRoute | Failure::MethodRefused => UNIMPLEMENTED,
         Failure::BadRequest(_) | Failure::Internal | Failure::Loop | Failure::BadResponse => {

@@ -1,13 +1,14 @@
-//! How far a traffic thread is behind with its tasks. A timeout that this explains is no fault of a target.
+//! Tracks how late a traffic thread runs its tasks, so that targets are not blamed for timeouts
+//! that the thread has caused.
 
 use std::cell::Cell;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Shorter delays occur on any busy machine.
+/// The shortest delay that is recorded. Shorter delays occur on any busy machine.
 const MIN_DELAY: Duration = Duration::from_millis(400);
-/// A request waits for its thread up to so many times before it has a response.
+/// The most times that a request waits to be scheduled before it has a response.
 const TURNS: u32 = 8;
 
 /// When a task last ran late, and by how much.
@@ -15,7 +16,7 @@ const TURNS: u32 = 8;
 pub(crate) struct Lag(Cell<Option<(Instant, Duration)>>);
 
 impl Lag {
-    /// A task that was `due` has its turn.
+    /// Records that a task which was scheduled for `due` runs at `now`.
     #[inline]
     pub(crate) fn note(&self, due: Instant, now: Instant) {
         let delay = now.saturating_duration_since(due);
@@ -24,7 +25,7 @@ impl Lag {
         }
     }
 
-    /// Whether the thread may have used up a timeout that began at this time.
+    /// Whether the thread's own delays may have used up a `timeout` that started at `begun`.
     pub(crate) fn explains(&self, begun: Instant, timeout: Duration) -> bool {
         self.0.get().is_some_and(|(at, delay)| at > begun && delay * TURNS >= timeout)
     }

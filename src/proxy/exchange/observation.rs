@@ -1,6 +1,7 @@
-//! An attempt as target selection sees it, from its beginning to its outcome.
+//! Reports the progress and the outcome of an attempt to target selection.
 //!
-//! It outlives the response head, because trailers or a broken body may still make it a failure.
+//! An observation outlives the response head, because trailers or a broken body may still turn the
+//! attempt into a failure.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -13,13 +14,14 @@ use tradewind_routing::balance::{Attempt, Ejected, HangStep, Stake, TargetCell, 
 use crate::exchange::worker::Worker;
 use crate::routes::active::{ActiveRoute, ActiveRule};
 
-/// One attempt at a target of a rule. All methods take that rule.
+/// One attempt at a target. Every method must receive the rule with which the attempt began.
 pub(crate) struct Observation {
     index: usize,
     pub(crate) attempt: Attempt,
-    /// The cell at which it began, if the rule had its own for the target.
+    /// The rule's own cell for the target, if it had one when the attempt began. Otherwise the
+    /// target's shared cell is used.
     own: Option<TargetCell>,
-    /// Who sees the response, and whether its status is 2xx.
+    /// The client and URL path of the response, and whether its status is 2xx.
     response: Option<(Witness, bool)>,
 }
 
@@ -32,7 +34,8 @@ impl Observation {
         Observation { index, attempt, own, response: None }
     }
 
-    /// Says which path the request is for. Returns whether the caller shall compare the target with others.
+    /// Records the request's URL path. Returns whether the caller should start a comparison of the
+    /// target with other targets.
     pub(crate) fn ask_for(&mut self, route: &ActiveRoute, path: &str) -> bool {
         let rule = &route.payload;
         let index = self.index;
@@ -51,7 +54,8 @@ impl Observation {
         step == Some(HangStep::Compare)
     }
 
-    /// Says since when the target owes a response, or that it does not while the client still sends.
+    /// Sets when the wait for the target's response began. `None` pauses the wait while the client
+    /// is still uploading.
     pub(crate) fn set_due(&mut self, rule: &ActiveRule, since: Option<Moment>) {
         let (cell, attempt) = self.at_cell(rule);
         match since {
@@ -60,19 +64,19 @@ impl Observation {
         }
     }
 
-    /// This client gets a response at this path.
+    /// Records the client and URL path (`witness`) for which the target has responded.
     pub(crate) fn witnessed(&mut self, witness: Witness, is_2xx: bool) {
         self.response = Some((witness, is_2xx));
         self.attempt.witnessed(witness);
     }
 
-    /// A good response head has come.
+    /// Records that a good response head has arrived.
     pub(crate) fn respond(&mut self, rule: &ActiveRule, now: Moment) {
         let (cell, attempt) = self.at_cell(rule);
         cell.respond(attempt, now, &rule.stats.selector);
     }
 
-    /// Whether the target has answered others long after the attempt began.
+    /// Whether the target has answered other requests long after this attempt began.
     pub(crate) fn target_has_worked(&mut self, rule: &ActiveRule) -> bool {
         let (cell, attempt) = self.at_cell(rule);
         cell.has_worked_beside(attempt)
@@ -89,6 +93,7 @@ impl Observation {
         let rule = &route.payload;
         let has_failed = matches!(outcome, RequestOutcome::Failed(_));
         let unit = if has_failed { worker.rng.borrow_mut().random_range(0.0..1.0) } else { 0.0 };
+
         let (cell, attempt) = self.at_cell(rule);
         let ejected =
             cell.end(*attempt, now, outcome, &rule.stats.selector, &rule.policy.outlier, unit);
@@ -99,8 +104,8 @@ impl Observation {
         let doubts = &rule.stats.doubts;
         match self.response {
             Some(_) if has_failed => doubts.store(true, Relaxed),
-            // A redirect to a login does not show that the path works: this target may only lack the
-            // visitor's session.
+            // Only a 2xx shows that the URL path works. A redirect to a sign-in page may only mean
+            // that this target lacks the visitor's session.
             Some((witness, true)) if outcome == RequestOutcome::Good && doubts.load(Relaxed) => {
                 doubts.store(compare_errors(rule, self.index, witness), Relaxed);
             }
@@ -113,7 +118,8 @@ impl Observation {
     }
 }
 
-/// A minority set, such as a canary, is cheap to lose if nobody is bound to it.
+/// Returns the cost of ejecting a target. The cost is low only for a minority set, such as a
+/// canary, of a rule that does not bind requests to targets.
 fn stake_of_ejection(rule: &ActiveRule, index: usize) -> Stake {
     let upstreams = &rule.upstreams;
     if upstreams[index].set.is_none() || rule.binds_requests() {
@@ -133,10 +139,11 @@ fn stake_of_ejection(rule: &ActiveRule, index: usize) -> Stake {
             other_weight += u64::from(first.weight);
         }
     }
+
     if own_weight < other_weight { Stake::Steering } else { Stake::Moving }
 }
 
-/// What a target does wrong, in words that follow its name.
+/// Describes a target's fault for the log, as a phrase that can follow the target's name.
 fn evidence(rule: &ActiveRule, index: usize, fault: Fault) -> &'static str {
     let target = &rule.upstreams[index].known;
     if target.endpoint.learned.paths.is_blocked() {
@@ -170,8 +177,9 @@ fn log_ejection(route: &ActiveRoute, index: usize, ejected: Ejected, evidence: &
     );
 }
 
-/// A request has succeeded at the target with this index, so others at which such requests fail may be to
-/// blame. Returns whether errors are still in doubt.
+/// Reports a success at target `index` to all targets of the rule. The success may confirm that
+/// errors of similar requests were the fault of their targets. Returns whether any errors are still
+/// in doubt.
 fn compare_errors(rule: &ActiveRule, index: usize, success: Witness) -> bool {
     let is_costly = rule.binds_requests() || rule.upstreams.is_standby(index);
     let stake = if is_costly { Stake::Moving } else { Stake::Steering };

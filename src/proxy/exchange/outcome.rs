@@ -10,7 +10,8 @@ use crate::transport::exchange_error::ExchangeError;
 use crate::transport::failure::Failure;
 use crate::transport::headers;
 
-/// Of an attempt without a response. `is_cut_short`: the target had less time than its rule allows.
+/// The outcome of an attempt without a response. `is_cut_short` is true if the target had less time
+/// than the rule allows.
 pub(crate) fn of_failure(failure: Failure, is_cut_short: bool) -> RequestOutcome {
     RequestOutcome::Failed(match failure {
         Failure::ResponseTimeout | Failure::ConnectTimeout if is_cut_short => Fault::CutShort,
@@ -18,21 +19,23 @@ pub(crate) fn of_failure(failure: Failure, is_cut_short: bool) -> RequestOutcome
         Failure::ConnectionEnded | Failure::BadResponse | Failure::HeadTooLarge => {
             Fault::NoResponse
         }
-        // The client is to blame, or this node lacks something. A target need not support an upgrade
-        // (RFC 9110, section 7.8).
+        // These failures are caused by the client or this node. A target is also free to decline an
+        // upgrade (RFC 9110, section 7.8).
         Failure::BadRequest(_)
         | Failure::SlowRequest
         | Failure::TooLarge
         | Failure::Refused
         | Failure::Overloaded
         | Failure::NoUpgrade => return RequestOutcome::Abandoned,
-        // Relays refuse by rule: they lack it, or its health check fails there.
+        // A relay's refusal concerns only one rule: the relay lacks the rule, or the rule's health
+        // check fails there.
         Failure::NoRelay | Failure::NoTarget => Fault::NoResponse,
         _ => Fault::Unreachable,
     })
 }
 
-/// As far as the head shows it. After a good head the body decides.
+/// The outcome according to the response head. After a good head, the body can still change the
+/// outcome.
 pub(crate) fn of_head(status: StatusCode, fields: &HeaderMap, is_grpc: bool) -> RequestOutcome {
     match status.as_u16() {
         502..=504 => {
@@ -46,12 +49,14 @@ pub(crate) fn of_head(status: StatusCode, fields: &HeaderMap, is_grpc: bool) -> 
     }
 }
 
-/// Of a connection that is passed through, by the first byte from its target. A TLS server answers every
-/// hello, whereas a port forwarder before a dead process accepts the connection and closes it.
+/// The outcome of a TLS passthrough connection, according to the target's first byte. A TLS server
+/// answers every hello, whereas a port forwarder in front of a dead process accepts the connection
+/// and closes it.
 pub(crate) fn of_answer_to_hello(first: Option<u8>, has_client_ended: bool) -> RequestOutcome {
-    // The content types of records (RFC 8446, section 5.1).
+    // These are the content types of TLS records (RFC 8446, section 5.1).
     const ALERT: u8 = 21;
     const HANDSHAKE: u8 = 22;
+
     match first {
         Some(HANDSHAKE) => RequestOutcome::Good,
         // The client may have offered nothing that the target supports.
@@ -61,8 +66,8 @@ pub(crate) fn of_answer_to_hello(first: Option<u8>, has_client_ended: bool) -> R
     }
 }
 
-/// What went wrong for the client of a request that has ended. A rule without targets responds with its
-/// status on purpose.
+/// Classifies what went wrong for the client of a finished request. The error status of a rule
+/// without targets is intentional, so it is not a symptom.
 #[inline]
 pub(crate) fn symptom(
     record: &RequestRecord,
@@ -79,7 +84,8 @@ pub(crate) fn symptom(
     }
 }
 
-/// What a response without an error lacks. A redirect that the rule itself writes is intended.
+/// Finds symptoms without an error status: an empty body, a target's redirect, or an unfinished
+/// download. The rule's own redirects are intentional.
 #[inline]
 fn shortfall(record: &RequestRecord, method: &Method) -> Option<Symptom> {
     match (record.outcome, record.status) {
@@ -95,8 +101,8 @@ fn shortfall(record: &RequestRecord, method: &Method) -> Option<Symptom> {
     }
 }
 
-/// By the gRPC status in a head or in trailers. Codes that the caller may have caused are refusals,
-/// such as its own deadline or an unknown method.
+/// The outcome according to `grpc-status` in a head or in trailers. Codes that the caller may have
+/// caused, such as an expired deadline or an unknown method, are refusals.
 pub(crate) fn of_grpc_status(fields: &HeaderMap) -> RequestOutcome {
     match headers::grpc_status(fields).map(|status| status.as_bytes()) {
         None | Some(b"0") => RequestOutcome::Good,
@@ -107,7 +113,8 @@ pub(crate) fn of_grpc_status(fields: &HeaderMap) -> RequestOutcome {
     }
 }
 
-/// Of a response whose body has ended with an error. `has_upload_failed`: the client has caused that.
+/// The outcome of a response whose body has ended with an error. The target is not blamed if the
+/// client's upload has failed.
 pub(crate) fn of_broken_body(error: &ExchangeError, has_upload_failed: bool) -> RequestOutcome {
     if has_upload_failed || error.is_requests() || error.is_cancellation() {
         RequestOutcome::Good

@@ -6,11 +6,11 @@ use tradewind_routing::cache::settings::ParentChoice;
 
 use crate::transport::parent_headers::ParentResult;
 
-/// Makes the attempts of a fetch go to a parent first.
+/// The parameters with which a cache fetch is sent to a parent before any target is tried.
 #[derive(Clone)]
 pub(crate) struct ParentRequest {
     pub(crate) choice: ParentChoice,
-    /// Selects the parent within its region; the same at all nodes.
+    /// The hash that selects the parent within its region. It is the same at all nodes.
     pub(crate) key: u64,
     /// The value of `tradewind-cache`.
     pub(crate) cache: HeaderValue,
@@ -18,11 +18,11 @@ pub(crate) struct ParentRequest {
     pub(crate) purged: HeaderValue,
 }
 
-/// An extension of the response that a parent has delivered.
+/// A response extension that describes how a parent has served a fetch.
 #[derive(Clone, Debug)]
 pub(crate) struct ParentAnswer {
     pub(crate) node: NodeId,
     pub(crate) result: ParentResult,
-    /// The target whose response it is, as a place among those of the rule.
+    /// The target that produced the response, as an index into the rule's targets.
     pub(crate) target: usize,
 }

@@ -51,39 +51,41 @@ pub(crate) struct RequestRecorder {
     pub(super) worker: Rc<Worker>,
     pub(crate) activity: Rc<Activity>,
     pub(crate) begun: Instant,
-    /// As the client sent it.
+    /// The method as the client sent it.
     method: Method,
     /// The rule that matched.
     route: RouteCell,
     /// Whether the request counts towards the limit of its rule.
     limited: Cell<bool>,
-    /// The target of the last attempt, as a place among those of the rule.
+    /// The target of the last attempt, as an index into the rule's targets.
     target: Cell<usize>,
-    /// Whether the request avoids its own target, to show whether its path works at another one.
+    /// Whether the request was diverted from its usual target, to test whether its URL path works
+    /// at another target.
     pub(crate) is_comparison: Cell<bool>,
     record: RefCell<RequestRecord>,
-    /// Counts the bytes of the request's body; `None` where it has none.
+    /// The progress of the request body, which counts its bytes. `None` without a body.
     pub(crate) upload: Cell<Option<Rc<Progress>>>,
-    /// For the access log: the head is dropped before the request ends.
+    /// Copies from the request head for the access log, because the head is dropped before the
+    /// request ends.
     texts: Cell<Option<Box<LineTexts>>>,
-    /// Present if the request helps to find the place of its rule's bad requests.
+    /// The request's sample, if it was chosen to help locate where the rule's requests fail.
     sample: Cell<Option<Box<RequestSample>>>,
-    /// Where traces are exported.
+    /// The request's trace, if the node exports traces.
     trace: OnceCell<Rc<RequestTrace>>,
-    /// The relay that got the request last.
+    /// The relay to which the request was last sent.
     relay: Cell<Option<Arc<Relay>>>,
-    /// The node that relayed the request to this one, and counts it.
+    /// The sending node, if this node is the request's relay. The sending node counts the request.
     from: OnceCell<Box<str>>,
-    /// Whether the rule's counters have its outcome already.
+    /// Whether the request's outcome has already been added to the rule's counters.
     is_judged: Cell<bool>,
     /// Whether the request is left out of metrics, logs and traces.
     is_omitted: Cell<bool>,
     /// The rule or site that refused the request.
     refused_by: Cell<Option<RuleId>>,
     role: Cell<Role>,
-    /// The received and the sent bytes that the metrics have already.
+    /// The received and the sent bytes that have already been added to the metrics.
     counted_bytes: Cell<(u64, u64)>,
-    /// What a phase keeps alive until the request ends.
+    /// A value that a phase keeps alive until the request ends.
     pub(crate) kept: Cell<Option<Rc<dyn Any>>>,
 }
 
@@ -96,17 +98,18 @@ enum Role {
     Fetch,
     /// Only the client's request: a fetch of the cache has counted the exchange with the target.
     Client,
-    /// Both, for a request of this node to an auth service.
+    /// Both sides of a request from this node to an auth service.
     Subrequest,
-    /// Like `Fetch`, for the copy of a request. It does not count towards `--max-requests`, and no
-    /// shutdown waits for it.
+    /// Only the exchange with a target, for a mirrored request. The request does not count towards
+    /// `--max-requests`, and no shutdown waits for it.
     Mirror,
-    /// Neither: it only collects what happens to one attempt of a hedged request.
+    /// Nothing is counted. The recorder only collects the events of one attempt of a hedged
+    /// request.
     Attempt,
 }
 
 impl RequestRecorder {
-    /// The head of a request is complete.
+    /// Starts recording a request whose head has arrived, and counts it as in flight.
     pub(crate) fn begin(
         worker: &Rc<Worker>,
         activity: &Rc<Activity>,
@@ -194,18 +197,19 @@ impl RequestRecorder {
         attempt
     }
 
-    /// The request goes on with the result of that attempt, at this target.
+    /// Takes over the target and the relay of the hedged attempt whose result the request uses.
     pub(crate) fn adopt_attempt(&self, attempt: &RequestRecorder, target: usize) {
         self.target.set(target);
         self.relay.set(attempt.relay.take());
     }
 
-    /// The request was late, with this result so far.
+    /// Records the current result of hedging the request.
     pub(crate) fn hedged(&self, result: HedgeResult) {
         self.record.borrow_mut().hedge = Some(result);
     }
 
-    /// Shows the attempts of a fetch as those of this request, which has waited for it.
+    /// Takes over the attempts, the timing and the target of the cache fetch that this request has
+    /// waited for.
     pub(crate) fn adopt(&self, fetch: &RequestRecorder) {
         let (mut record, fetched) = (self.record.borrow_mut(), fetch.record.borrow());
         record.attempts += fetched.attempts;
@@ -213,24 +217,26 @@ impl RequestRecorder {
         record.overhead = fetched.overhead;
         record.no_retry = fetched.no_retry;
         record.responded = fetched.responded;
+
         self.target.set(fetch.target.get());
         if fetch.route.is_replaced()
             && let Some(route) = fetch.route.get()
         {
             self.route.replace(route.clone());
         }
+
         self.is_comparison.set(fetch.is_comparison.get());
         self.relay.set(fetch.relay.take());
         self.role.set(Role::Client);
     }
 
-    /// When the head was complete.
+    /// When the request head was complete.
     pub(crate) fn begun_at(&self) -> Moment {
         self.record.borrow().begun
     }
 
-    /// Copies what the access log shows of the head. `own_id` is the request id made here, where
-    /// the client sent none.
+    /// Copies the parts of the request head that the access log needs. `own_id` is the request id
+    /// that this node generated, if the client sent none.
     pub(crate) fn describe(
         &self,
         parts: &request::Parts,
@@ -239,11 +245,13 @@ impl RequestRecorder {
     ) {
         let access_log = self.worker.access_log.as_ref().filter(|log| log.is_read());
         let Some(access_log) = access_log else { return };
+
         let host = match parts.uri.authority() {
             Some(authority) => authority.as_str().as_bytes(),
             None => parts.headers.get(HOST).map_or(b"".as_slice(), HeaderValue::as_bytes),
         };
         let request_id = own_id.or_else(|| parts.headers.get(REQUEST_ID));
+
         self.texts.set(Some(access_log.copy(&Texts {
             client: Some(client.as_bytes()),
             method: Some(self.method.as_str().as_bytes()),
@@ -256,17 +264,17 @@ impl RequestRecorder {
         })));
     }
 
-    /// The request has arrived at this named port.
+    /// Records the named port at which the request arrived.
     pub(crate) fn port(&self, name: &'static str) {
         self.record.borrow_mut().port = Some(name);
     }
 
-    /// The request stands for a connection that carries this.
+    /// Records whether a passthrough connection is counted as TCP.
     pub(crate) fn carries(&self, carried: Carried) {
         self.record.borrow_mut().is_tcp = carried.is_tcp();
     }
 
-    /// Keeps what a sample needs of the head.
+    /// Starts a sample of the request, which is completed once the outcome is known.
     #[cold]
     pub(crate) fn sample(&self, host: String, path: &str, client: IpAddr) {
         self.sample.set(Some(Box::new(RequestSample {
@@ -275,33 +283,33 @@ impl RequestRecorder {
         })));
     }
 
-    /// The request goes to its target over this node.
+    /// Records the relay through which the request is sent.
     pub(crate) fn relay(&self, relay: &Arc<Relay>) {
         self.relay.set(Some(relay.clone()));
     }
 
-    /// The request leaves the relay or the parent that it was sent to.
+    /// Records that the request no longer goes through a relay or a parent.
     pub(crate) fn no_relay(&self) {
         self.relay.set(None);
     }
 
-    /// Another node has sent the request, and counts it.
+    /// Records the node that has sent the request to this relay. That node counts the request.
     pub(crate) fn relayed_from(&self, node: &str) {
         self.from.get_or_init(|| node.into());
     }
 
-    /// Leaves the request out of metrics, logs and traces, because it is a readiness check.
+    /// Leaves the request out of metrics, logs and traces, as for a readiness check.
     pub(crate) fn omit(&self) {
         self.is_omitted.set(true);
     }
 
-    /// The request belongs to this trace.
+    /// Attaches a trace to the request, and returns a shared handle to it.
     pub(crate) fn trace(&self, trace: RequestTrace) -> Rc<RequestTrace> {
         self.trace_id(trace.id());
         self.trace.get_or_init(|| Rc::new(trace)).clone()
     }
 
-    /// The access log shows this trace, whether or not this node exports spans.
+    /// Sets the trace id for the access log, whether or not this node exports spans.
     pub(crate) fn trace_id(&self, id: u128) {
         self.record.borrow_mut().trace_id = Some(id.to_be_bytes());
     }
@@ -312,38 +320,40 @@ impl RequestRecorder {
         self.route.set(route);
     }
 
-    /// The request has waited, and goes on with the targets of this route.
+    /// Switches to the current route after the request has waited for a target.
     pub(super) fn start_over(&self, route: Arc<ActiveRoute>) {
         self.record.borrow_mut().no_retry = None;
         self.route.replace(route);
-        // The index of the last attempt was one of the former route.
+        // The last attempt's index refers to the former route, so it is invalidated.
         self.target.set(usize::MAX);
     }
 
-    /// Whether the rule has as many requests as it may.
+    /// Whether the rule or one of its sites has reached its limit of requests in flight.
     pub(crate) fn is_limit_reached(&self) -> bool {
         let route = self.route.get().map(|route| &route.payload);
         route.is_some_and(|route| route.limits().any(|(most, all)| all.load(Relaxed) >= most))
     }
 
-    /// Counts the request towards the limits of its rule and its sites, where there are any and none is
+    /// Takes a slot in each in-flight limit of the rule and its sites. Fails if any limit is
     /// reached.
     pub(crate) fn enter_limit(&self) -> Result<(), Failure> {
         let Some(route) = self.route.get().map(|route| &route.payload) else { return Ok(()) };
+
         for (entered, (most, in_flight)) in route.limits().enumerate() {
             let is_full = in_flight.fetch_add(1, Relaxed) >= most;
             if is_full && !self.worker.shedding.half_closed.end_one(Limit::of_rule(in_flight)) {
-                // A refused request takes no place, also while its body is read.
+                // A refused request must hold no slot, even while its body is still being read.
                 let taken = route.limits().take(entered + 1);
                 taken.for_each(|(_, in_flight)| _ = in_flight.fetch_sub(1, Relaxed));
                 return Err(Failure::RuleFull);
             }
         }
+
         self.limited.set(true);
         Ok(())
     }
 
-    /// The limits of which this request takes a place.
+    /// The in-flight limits in which this request holds a slot.
     pub(crate) fn limits(&self) -> Vec<Limit> {
         let mut limits = vec![Limit::Node];
         if self.limited.get()
@@ -354,7 +364,7 @@ impl RequestRecorder {
         limits
     }
 
-    /// Undoes `enter_limit`, if that has succeeded.
+    /// Releases the slots that `enter_limit` has taken, if any.
     pub(crate) fn leave_limit(&self) {
         if let Some(route) = self.route.get().filter(|_| self.limited.take()) {
             let limits = route.payload.limits();
@@ -362,7 +372,7 @@ impl RequestRecorder {
         }
     }
 
-    /// An attempt at a target of the rule begins.
+    /// Records the start of an attempt at `target`.
     pub(crate) fn attempt(&self, target: usize) {
         self.record.borrow_mut().attempts += 1;
         self.target.set(target);
@@ -371,7 +381,7 @@ impl RequestRecorder {
         }
     }
 
-    /// No further attempt follows the one that has failed.
+    /// Records why a failed attempt is not retried.
     pub(crate) fn not_retried(&self, reason: StopReason) {
         self.record.borrow_mut().no_retry = Some(reason.as_str());
     }
@@ -386,7 +396,7 @@ impl RequestRecorder {
         self.record.borrow().attempts
     }
 
-    /// The client gets the response of an earlier attempt, at this target.
+    /// Records that the client receives the response of an earlier attempt, which went to `target`.
     pub(crate) fn answers(&self, target: usize) {
         self.target.set(target);
     }
@@ -396,35 +406,38 @@ impl RequestRecorder {
         (self.record.borrow().attempts > 0).then(|| self.target.get())
     }
 
-    /// The current attempt has ended: with the head of a response, or without.
+    /// Ends the current attempt's span with a response status or a failure.
     pub(crate) fn attempt_ended(&self, result: Result<u16, Failure>) {
         if let Some(trace) = self.trace.get() {
             trace.attempt_ended(self.target.get(), result);
         }
     }
 
-    /// A target has responded at this moment, and was waited for this long in total.
+    /// Records the time of a target's response. `waited` is the total wait for targets.
+    /// `unavailable` is the time without any target, which is left out of this target's latency.
     pub(crate) fn target_responded(&self, at: Moment, waited: Duration, unavailable: Duration) {
         let mut record = self.record.borrow_mut();
         let took = at.since(record.begun);
         record.overhead = Some(took.saturating_sub(waited));
         record.responded = Some(took);
+
         if let Some((counters, counted_at)) = self.counted() {
             counters.exchanges(counted_at).responded(took.saturating_sub(unavailable));
         }
     }
 
-    /// Where the traffic with the target of the last attempt is counted.
+    /// The counters for traffic with the target of the last attempt.
     fn counted(&self) -> Option<(&RuleCounters, &CountedAt)> {
         let rule = &self.route.get()?.payload;
         Some((&rule.stats.counters, rule.counted_at(self.target.get())?))
     }
 
-    /// The head of the response is known. Counts the request here and not at its end, so that a
-    /// tunnel or a stream of many hours is seen at once.
+    /// Records the response status, and counts the request. Counting does not wait for the
+    /// request's end, so that long tunnels and streams appear in the metrics at once.
     pub(crate) fn respond(&self, status: StatusCode) {
         let mut record = self.record.borrow_mut();
         record.status = status.as_u16();
+
         if self.is_omitted.get() || matches!(self.role.get(), Role::Fetch | Role::Mirror) {
             return;
         }
@@ -432,6 +445,7 @@ impl RequestRecorder {
             self.worker.metrics.relayed.fetch_add(1, Relaxed);
             return;
         }
+
         let rule = self.route.get().map(|route| &route.payload.stats.counters);
         let counters = rule.unwrap_or(&self.worker.metrics.unrouted);
         if record.is_tcp {
@@ -441,6 +455,7 @@ impl RequestRecorder {
         }
         self.worker.metrics.count_status(counters, record.status);
         self.worker.tally.answered(record.status);
+
         let Some(rule) = self.route.get() else { return };
         if let Some(cache) = record.cache {
             counters.cache().count(cache, record.status);
@@ -448,6 +463,7 @@ impl RequestRecorder {
                 self.worker.metrics.unstored.count(reason);
             }
         }
+
         for site in rule.payload.policy.levels.iter().filter(|level| level.is_site) {
             // A rule without targets responds with its status on purpose.
             let has_failed = status.is_server_error() && rule.forwards()
@@ -456,23 +472,22 @@ impl RequestRecorder {
         }
     }
 
-    /// Bytes that a tunnel carries were passed on to the target.
+    /// Counts bytes that a tunnel has forwarded to the target.
     pub(crate) fn received(&self, bytes: usize) {
         self.record.borrow_mut().received += bytes as u64;
     }
 
-    /// Bytes of the response body, or of what a tunnel carries, were passed on to the client.
+    /// Counts bytes of the response body or of a tunnel that were sent to the client.
     pub(crate) fn sent(&self, bytes: usize) {
         self.record.borrow_mut().sent += bytes as u64;
     }
 
-    /// A target of a rule with a sticky cookie has responded.
+    /// Records the result of sticky routing, once a target has responded.
     pub(crate) fn sticky(&self, result: StickyResult) {
         self.record.borrow_mut().sticky = Some(result);
         self.worker.tally.sticky[result as usize].add(1);
     }
 
-    /// Authentication refuses the request for this reason.
     pub(crate) fn auth_failed(&self, reason: AuthFailure) {
         self.record.borrow_mut().auth_failure = Some(reason);
     }
@@ -482,45 +497,44 @@ impl RequestRecorder {
         self.record.borrow().auth_failure
     }
 
-    /// This node refuses the request, by the decision of this rule or site.
+    /// Records that this node refuses the request. `by` is the rule or site that made the decision.
     pub(crate) fn refused(&self, refusal: Refusal, by: Option<RuleId>) {
         self.record.borrow_mut().refusal = Some(refusal);
         self.refused_by.set(by);
     }
 
-    /// What the cache did with the request, and why it did not store the response.
+    /// Records the cache result, and the reason if the response was not stored.
     pub(crate) fn cache(&self, result: CacheResult, unstored: Option<&'static str>) {
         self.record.borrow_mut().cache = Some(CacheUse { result, unstored, hides_failure: false });
     }
 
-    /// The client gets a stale response because the targets have failed.
+    /// Records that the client receives a stale response because the targets have failed.
     pub(crate) fn cache_hid_failure(&self) {
         let cache = CacheUse { result: CacheResult::Stale, unstored: None, hides_failure: true };
         self.record.borrow_mut().cache = Some(cache);
     }
 
-    /// The rule has turned the access log off for the request.
+    /// Excludes the request from the access log.
     pub(crate) fn keep_out_of_log(&self) {
         self.record.borrow_mut().is_logged = false;
     }
 
-    /// Whether a refusal was recorded.
     pub(crate) fn is_refused(&self) -> bool {
         self.record.borrow().refusal.is_some()
     }
 
-    /// How the request ends, unless something else happens before.
+    /// Sets the outcome of the request. A later call overrides it.
     pub(crate) fn ends(&self, outcome: Outcome) {
         self.record.borrow_mut().outcome = outcome;
     }
 
-    /// This node answers with an error of its own.
+    /// Records that this node answers with an error of its own.
     pub(crate) fn fails(&self, failure: Failure) {
         self.ends(Outcome::Failed);
         self.record.borrow_mut().error = Some(failure.cause());
     }
 
-    /// The body of the response ends before it is complete.
+    /// Records that the response body was truncated.
     #[cold]
     pub(crate) fn breaks_off(&self, error: &BodyError) {
         self.ends(Outcome::Truncated);
@@ -532,13 +546,13 @@ impl RequestRecorder {
         });
     }
 
-    /// The request is a gRPC call, and its client gets this response head.
+    /// Marks the request as a gRPC call, and records any `grpc-status` in the response head.
     pub(crate) fn answers_call(&self, headers: &HeaderMap) {
         self.record.borrow_mut().is_grpc = true;
         self.trailers(headers);
     }
 
-    /// The response ends with these fields.
+    /// Records the `grpc-status` in `fields`, if the request is a gRPC call.
     pub(crate) fn trailers(&self, fields: &HeaderMap) {
         let mut record = self.record.borrow_mut();
         if record.is_grpc {
@@ -546,7 +560,8 @@ impl RequestRecorder {
         }
     }
 
-    /// The outcome that a gRPC status or the end of the body has decided.
+    /// Records a failure or refusal that the HTTP status does not show, such as a gRPC error or a
+    /// broken body.
     pub(crate) fn decided(&self, outcome: RequestOutcome) {
         let symptom = match outcome {
             RequestOutcome::Failed(_) => Symptom::Failed,

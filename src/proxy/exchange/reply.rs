@@ -1,8 +1,8 @@
 //! Responses that the proxy makes itself: errors and the fixed responses of rules. Redirects are in
 //! `redirect`.
 //!
-//! Errors name their cause in Proxy-Status (RFC 9209), so that a 502 of this proxy is not mistaken
-//! for one of the target.
+//! Errors name their cause in `Proxy-Status` (RFC 9209), so that a 502 from this proxy is not
+//! mistaken for a 502 from the target.
 
 use std::time::SystemTime;
 
@@ -38,7 +38,7 @@ impl From<Failure> for Reply {
     }
 }
 
-/// The methods that are named in Allow; others are passed on as well.
+/// The value of `Allow`. Methods that it does not list are forwarded too.
 pub(crate) const ALLOWED: HeaderValue =
     HeaderValue::from_static("GET, HEAD, POST, PUT, DELETE, PATCH, OPTIONS");
 
@@ -56,10 +56,12 @@ pub(crate) fn failed(failure: Failure, node: &str, accepts_json: bool) -> Respon
     } else {
         ("text/plain; charset=utf-8", format!("{}\n", failure.detail()))
     };
+
     let mut response = Response::new(ProxyBody::full(Bytes::from(body)));
     *response.status_mut() = status;
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+
     if failure == Failure::MethodRefused {
         headers.insert(ALLOW, ALLOWED);
     }
@@ -69,36 +71,41 @@ pub(crate) fn failed(failure: Failure, node: &str, accepts_json: bool) -> Respon
     if let Failure::Limited(quota) = failure {
         announce_quota(quota, headers);
     }
+
     let said = format!("tradewind-{node}; error={}", failure.cause());
     if let Ok(said) = HeaderValue::from_bytes(said.as_bytes()) {
         headers.insert(PROXY_STATUS, said);
     }
+
     response
 }
 
-/// Removes the content, which a response to HEAD must not have (RFC 9110, section 9.3.2), and keeps
-/// its length.
+/// Removes the body of a response to HEAD (RFC 9110, section 9.3.2), but keeps its
+/// `Content-Length`.
 pub(crate) fn omit_body_for_head(method: &Method, response: &mut Response<ProxyBody>) {
     if method != Method::HEAD {
         return;
     }
     let ProxyBody::Full(Some(content)) = response.body() else { return };
+
     let length = HeaderValue::from(content.len());
     *response.body_mut() = ProxyBody::empty();
     response.headers_mut().insert(CONTENT_LENGTH, length);
 }
 
-/// The last response on a connection on which hyper no longer responds, as bytes.
+/// Serialises a final error response, for a connection that hyper no longer serves.
 pub(crate) fn closing_response(failure: Failure, node: &str) -> Vec<u8> {
     let (mut head, body) = failed(failure, node, false).into_parts();
     let ProxyBody::Full(Some(body)) = body else { return Vec::new() };
+
     let date = httpdate::fmt_http_date(SystemTime::now());
     if let Ok(date) = HeaderValue::try_from(date) {
         head.headers.insert(DATE, date);
     }
     head.headers.insert(CONNECTION, HeaderValue::from_static("close"));
     head.headers.insert(CONTENT_LENGTH, HeaderValue::from(body.len()));
-    // With its reason phrase.
+
+    // A `StatusCode` is displayed with its reason phrase.
     let mut out = format!("HTTP/1.1 {}\r\n", head.status).into_bytes();
     for (name, value) in &head.headers {
         out.add(name, value);
@@ -118,11 +125,13 @@ pub(crate) fn wants_json(headers: &HeaderMap) -> bool {
 pub(crate) fn fixed(rule: &Respond) -> Response<ProxyBody> {
     let mut response = Response::new(ProxyBody::full(Bytes::copy_from_slice(rule.body.as_bytes())));
     *response.status_mut() = StatusCode::from_u16(rule.status).unwrap_or(StatusCode::OK);
+
     let headers = response.headers_mut();
     if !rule.body.is_empty() {
         let text = HeaderValue::from_static("text/plain; charset=utf-8");
         headers.insert(CONTENT_TYPE, text);
     }
+
     for (name, value) in &rule.headers {
         if let (Ok(name), Ok(value)) =
             (http::HeaderName::try_from(name.as_str()), HeaderValue::from_bytes(value.as_bytes()))
@@ -130,13 +139,15 @@ pub(crate) fn fixed(rule: &Respond) -> Response<ProxyBody> {
             headers.insert(name, value);
         }
     }
+
     response
 }
 
-/// Tells a client when to come again, also in the fields of draft-ietf-httpapi-ratelimit-headers-10.
+/// Sets `Retry-After` and the headers of draft-ietf-httpapi-ratelimit-headers-10.
 fn announce_quota(quota: Quota, headers: &mut HeaderMap) {
     let Quota { count, window, wait } = quota;
     headers.insert(RETRY_AFTER, HeaderValue::from(wait));
+
     for (name, value) in [
         (RATE_LIMIT_POLICY, format!("\"limit\";q={count};w={window}")),
         (RATE_LIMIT, format!("\"limit\";r=0;t={wait}")),

@@ -46,10 +46,10 @@ pub(crate) struct Exchange {
     pub(crate) client: Rc<Client>,
     pub(crate) recorder: Rc<RequestRecorder>,
     pub(crate) parts: request::Parts,
-    /// `None` once it is being sent to a target.
+    /// The request body. `None` once it is being sent to a target.
     pub(crate) body: Option<ClientBody>,
     pub(crate) presence: HeaderPresence,
-    /// What a trusted proxy says about the client.
+    /// The client's details from the forwarding headers of a trusted proxy.
     pub(crate) trusted: Option<Box<TrustedForwarding>>,
     pub(crate) upgrade: UpgradeRequest,
     pub(crate) call: Option<Call>,
@@ -60,14 +60,14 @@ pub(crate) struct Exchange {
     /// Whether the cache has made the request, see `for_fetch`.
     pub(crate) is_fetch: bool,
 
-    /// Present if this is the copy of a request, see `for_mirror`.
+    /// The headers and the body of the original, if this is a mirrored request. See `for_mirror`.
     pub(crate) mirrored: Option<Rc<Mirrored>>,
-    /// The copies of its body that mirrors wait for.
+    /// The copies of the request body that mirrored requests wait for.
     pub(crate) body_copies: Vec<BodyCopy>,
     /// The request id that this node generated, because the client sent none.
     pub(crate) generated_id: Option<HeaderValue>,
     pub(crate) trace: Option<Rc<RequestTrace>>,
-    /// Read it with `url`.
+    /// The parsed URL, which is read with `url`.
     pub(crate) stored_url: StoredUrl,
     /// The rule that matched, combined with the sites of the host.
     pub(crate) route: Option<Arc<ActiveRoute>>,
@@ -76,40 +76,40 @@ pub(crate) struct Exchange {
     /// Which conditional filters of the rule apply, and what its conditions captured.
     pub(crate) input: FilterInput,
     pub(crate) outgoing: OutgoingUrl,
-    /// The tags of compressed responses that `If-None-Match` had before they were restored.
+    /// The ETags of compressed responses that the client sent in `If-None-Match`. The target
+    /// receives them in their uncompressed form.
     pub(crate) restored_tags: Vec<CompressedTag>,
     /// Header fields for the target that do not come from the client, such as the user's name.
     pub(crate) added_headers: Vec<(HeaderName, HeaderValue)>,
     /// The value of `WWW-Authenticate` for a client that has to authenticate.
     pub(crate) challenge: Option<HeaderValue>,
-    /// The values of `Set-Cookie` with which auth services have approved the request.
+    /// The `Set-Cookie` values from auth services that have approved the request.
     pub(crate) auth_cookies: Vec<HeaderValue>,
-    /// The body of the response in a coding of `compression`, if the cache has it.
+    /// The compressed response body and its coding, if the cache has provided it.
     pub(crate) precompressed: Option<Box<(Coding, Bytes)>>,
     /// The key by which a hash policy selects the target.
     pub(crate) hash_key: Option<u64>,
-    /// What the sticky cookies of the request say.
+    /// The result of reading the request's sticky cookies.
     pub(crate) sticky: Visit,
-    /// The replica that they name.
+    /// The replica that the sticky cookies name.
     pub(crate) replica_tag: ReplicaTag,
-    /// The set of targets, where it was chosen before the target.
+    /// The set of targets, if it was chosen ahead of target selection.
     pub(crate) chosen_set: Option<ChosenSet>,
-    /// The target of the first attempt, if it is available.
+    /// The target to try first, provided that it is available.
     pub(crate) preferred_target: Option<usize>,
-    /// Present if this is a fetch of the cache that goes to a parent first.
+    /// The parameters for a parent, if this is a cache fetch that tries a parent first.
     pub(crate) parent: Option<Box<ParentRequest>>,
     /// How many earlier attempts of a gRPC call a server may have processed.
     pub(crate) previous_attempts: Cell<u8>,
-    /// How long to wait for the head of a response: the rule's timeout, or that of a gRPC caller
-    /// where it is shorter.
+    /// How long to wait for the response head: the rule's timeout, or a shorter `grpc-timeout`.
     pub(crate) head_timeout: Duration,
     /// By when the whole response has to be complete.
     pub(crate) deadline: Option<Instant>,
 }
 
-/// What the copy of a request has from its original.
+/// The parts that a mirrored request takes from the original request.
 pub(crate) struct Mirrored {
-    /// The fields that the targets of the original get, without Host.
+    /// The headers that the original request's targets receive, without `Host`.
     pub(crate) fields: HeaderMap,
     pub(crate) body: Option<Replay>,
 }
@@ -118,7 +118,7 @@ pub(crate) struct Mirrored {
 #[derive(Clone, Default)]
 pub(crate) struct OutgoingUrl {
     pub(crate) uri: Uri,
-    /// `None` stands for the target's own authority.
+    /// The `Host` header. `None` means the target's own authority.
     pub(crate) host: Option<HeaderValue>,
     /// X-Forwarded-Prefix: the prefix that the rule removed from the path.
     pub(crate) removed_prefix: Option<Box<HeaderValue>>,
@@ -138,7 +138,8 @@ impl Exchange {
         Exchange::new(worker, client, recorder, parts, body)
     }
 
-    /// Reads what the head says about the client and the protocol, and leaves the rest empty.
+    /// Derives the client's details and the protocol from the request head, and leaves the other
+    /// fields empty.
     #[inline]
     fn new(
         worker: Rc<Worker>,
@@ -150,7 +151,8 @@ impl Exchange {
         let presence = HeaderPresence::of_request(&mut parts);
         let trusted = forwarded::read(&parts, &client, &worker.trusted_proxies);
         let upgrade = UpgradeRequest::by(&mut parts, presence, &body);
-        // A gRPC error has the status 200, which would open the tunnel.
+        // A WebSocket request is never treated as gRPC: a gRPC error has the status 200, which
+        // would open the tunnel.
         let call = if upgrade.is_stream() { None } else { Call::of(&parts) };
 
         Exchange {
@@ -197,6 +199,7 @@ impl Exchange {
     pub(crate) fn subrequest(&self, parts: request::Parts, route: Arc<ActiveRoute>) -> Exchange {
         let recorder = self.recorder.for_subrequest(&parts);
         let (worker, client) = (self.worker.clone(), self.client.clone());
+
         let mut subrequest = Exchange {
             trusted: self.trusted.clone(),
             is_subrequest: true,
@@ -208,12 +211,13 @@ impl Exchange {
         subrequest
     }
 
-    /// The copy of this request with this head, for the targets of `route`. It shares nothing with the
-    /// client's connection, and its timeouts begin now.
+    /// Creates a mirrored request with the head `parts`, for the targets of `route`. The copy
+    /// shares nothing with the client's connection, and its timeouts begin now.
     pub(crate) fn for_mirror(&self, parts: request::Parts, route: Arc<ActiveRoute>) -> Exchange {
         let recorder = self.recorder.for_mirror(&parts);
         let gateway = Gateway { ended_tls: self.scheme() == "https", ..self.client.gateway() };
         let client = Rc::new(Client::new(self.client.address(), None, gateway));
+
         let mut copy = Exchange {
             trusted: self.trusted.clone(),
             is_subrequest: true,
@@ -228,19 +232,21 @@ impl Exchange {
         copy
     }
 
-    /// A copy of a request without a body that has passed all phases, which the cache sends to a
-    /// target. It may outlive the request, and its timeout for the response head begins now.
+    /// Copies the request for a cache fetch. The request must have no body, and must have passed
+    /// all phases before the target. The copy may outlive it, and has a fresh timeout for the
+    /// response head.
     pub(crate) fn for_fetch(&self) -> Exchange {
         Exchange { is_fetch: true, ..self.duplicate(self.recorder.for_fetch(&self.parts)) }
     }
 
-    /// The same for one attempt of a hedged request. It has the deadlines of the request.
+    /// Copies the request for one hedged attempt. The copy keeps the request's deadlines.
     pub(crate) fn for_attempt(&self) -> Exchange {
         self.duplicate(self.recorder.for_attempt(&self.parts))
     }
 
     fn duplicate(&self, recorder: Rc<RequestRecorder>) -> Exchange {
         let (worker, client) = (self.worker.clone(), self.client.clone());
+
         Exchange {
             trusted: self.trusted.clone(),
             generated_id: self.generated_id.clone(),
@@ -271,6 +277,7 @@ impl Exchange {
             None => timeouts.request,
         };
         self.deadline = timeouts.total.map(|total| self.begun() + total);
+
         if route
             .payload
             .policy
@@ -282,11 +289,13 @@ impl Exchange {
         {
             self.recorder.keep_out_of_log();
         }
+
         self.recorder.matched(route.clone());
         self.route = Some(route);
     }
 
-    /// Prepares a new plan after a wait. The route has the same policy, but its targets may have other indexes.
+    /// Resets target selection after the request has waited for a target. `route` has the same
+    /// policy as before, but its targets may have other indexes.
     pub(crate) fn start_over(&mut self, route: Arc<ActiveRoute>) {
         (self.sticky, self.replica_tag) =
             route.payload.visit(&self.parts.headers, self.worker.clock.now());
@@ -296,19 +305,19 @@ impl Exchange {
         self.route = Some(route);
     }
 
-    /// The 401 for a client that has to authenticate, with this value of `WWW-Authenticate`.
+    /// Stores `challenge` for `WWW-Authenticate`, and returns the 401 failure.
     pub(crate) fn unauthorized(&mut self, challenge: &str) -> Failure {
         self.challenge = HeaderValue::from_bytes(challenge.as_bytes()).ok();
         Failure::Denied(StatusCode::UNAUTHORIZED)
     }
 
-    /// When the head was complete.
+    /// When the request head was complete.
     pub(crate) fn begun(&self) -> Instant {
         self.recorder.begun
     }
 
-    /// When the head of the response is due. Its time does not run during an upload, which has last made
-    /// progress at `uploaded`.
+    /// The deadline for the response head. The timeout restarts whenever the upload makes progress,
+    /// which last happened at `uploaded`.
     #[inline]
     pub(crate) fn head_deadline(&self, uploaded: Instant) -> Instant {
         let due = self.begun().max(uploaded) + self.head_timeout;
@@ -370,12 +379,12 @@ impl Exchange {
         }
     }
 
-    /// Lets the filters of a stage edit a head: that of this request for a target, or that of its
-    /// response.
+    /// Applies the filters of a stage to the headers of the outgoing request or of the response.
     pub(crate) fn edit(&self, stage: &Stage<dyn EditHead>, head: &mut HeaderMap) {
         if stage.is_empty() {
             return;
         }
+
         let request = self.received();
         stage.applying(&self.input).for_each(|filter| filter.edit(head, &request));
     }

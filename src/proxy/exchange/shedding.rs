@@ -1,7 +1,8 @@
 //! Load shedding: requests are refused while too many are in flight or memory is short.
 //!
-//! A refusal (503 with Retry-After, and the connection closes) costs one request; running out of
-//! memory costs all connections. Read by each request, written by the node's watch over its memory.
+//! A refusal (a 503 with `Retry-After` that closes the connection) costs one request, whereas
+//! running out of memory costs all connections. Every request reads this state, and the node's
+//! memory monitor writes it.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -14,25 +15,26 @@ use crate::transport::buffers::Buffers;
 use crate::transport::half_closed::{HalfClosed, Limit};
 use crate::transport::stalls::Stalls;
 
-/// Why a node refuses requests, and what its traffic threads share besides.
+/// The load shedding state that all traffic threads share.
 #[derive(Debug)]
 pub struct Shedding {
     most_requests: i64,
     memory_is_short: AtomicBool,
     /// Notified when file descriptors run short: idle connections to targets are closed.
     pub(crate) room: Arc<Notify>,
-    /// The memory for bodies that are received ahead.
+    /// The memory budget for buffered bodies.
     pub(crate) buffers: Arc<Buffers>,
-    /// What ends first when memory is short.
+    /// The stalled responses, which are ended first when memory is short.
     pub stalls: Arc<Stalls>,
-    /// What ends first when the node is full.
+    /// The half-closed tunnels, which are ended first when the node is full.
     pub(crate) half_closed: Arc<HalfClosed>,
-    /// Whether a successor has the ports, and needs most of the memory.
+    /// Whether a new process has taken over the ports, and needs most of the memory.
     pub is_handed_over: AtomicBool,
 }
 
 impl Shedding {
-    /// Allows so many requests in flight at the whole node, and so much memory for buffered bodies.
+    /// Sheds load beyond `requests` in flight at the whole node. `buffers` is the memory budget for
+    /// buffered bodies.
     pub fn beyond(requests: u32, buffers: Buffers) -> Shedding {
         Shedding {
             most_requests: i64::from(requests),
@@ -50,8 +52,8 @@ impl Shedding {
         self.memory_is_short.swap(short, Relaxed) != short
     }
 
-    /// Whether a request is refused; `under_way` counts it already. It may take the place of a
-    /// half-closed tunnel instead.
+    /// Whether a new request must be refused. `under_way` already includes the request. At the
+    /// limit, a half-closed tunnel is ended to make room if possible.
     pub(crate) fn refuses(&self, under_way: &Gauge) -> bool {
         let memory_is_short = self.memory_is_short.load(Relaxed);
         if !memory_is_short && !under_way.exceeds(self.most_requests) {
@@ -70,5 +72,5 @@ impl Default for Shedding {
     }
 }
 
-/// The default for requests in flight: at some 10 KiB each, a gigabyte.
+/// The default limit for requests in flight. At about 10 KiB each, they take a gigabyte.
 pub const REQUESTS: u32 = 100_000;

@@ -1,7 +1,8 @@
 //! Which value a template gets for a request header.
 //!
-//! Invariant: a template never reads a value that the proxy keeps from targets or auth services because
-//! the client could have forged it. That holds in every phase, also before authentication has run.
+//! Invariant: if the proxy withholds a header from targets or auth services because the client
+//! could have forged it, templates cannot read it either. This holds in every phase, even before
+//! authentication.
 
 use http::header::{CONNECTION, FORWARDED, HeaderMap, HeaderName, HeaderValue};
 use tradewind_rules::filters::header_spelling::is_read_as;
@@ -13,7 +14,7 @@ use crate::transport::headers::REQUEST_ID;
 /// Where the headers of a request come from.
 pub(crate) struct HeaderSources<'e> {
     pub(crate) received: &'e HeaderMap,
-    /// What authentication has found out so far.
+    /// The headers that authentication has added so far.
     pub(crate) added: &'e [(HeaderName, HeaderValue)],
     pub(crate) generated_id: Option<&'e HeaderValue>,
     /// The authentication methods of the rule and its sites, whether or not they apply.
@@ -31,6 +32,7 @@ impl<'e> HeaderSources<'e> {
         if name == REQUEST_ID && self.generated_id.is_some() {
             return self.generated_id;
         }
+
         let value = self.received.get(name)?;
         let name: HeaderName = name.parse().ok()?;
         (!self.is_withheld(&name)).then_some(value)
@@ -40,6 +42,7 @@ impl<'e> HeaderSources<'e> {
         let is_identity = self.auth.is_some_and(|methods| methods.reserves(name));
         let is_forwarding =
             *name == FORWARDED || headers::is_forwarding_header(name.as_str().as_bytes());
+
         is_identity
             || is_forwarding && !self.is_from_trusted_proxy
             || headers::is_hop_by_hop(name)

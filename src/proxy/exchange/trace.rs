@@ -1,6 +1,7 @@
 //! The spans of one request: one for the request, and one for each attempt at a target.
 //!
-//! Exists only where traces are exported; other requests pay one comparison a step.
+//! A trace exists only if the node exports traces. Otherwise each step of a request costs one
+//! comparison.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -24,23 +25,22 @@ const METHODS: [&str; 11] = [
     "GET", "HEAD", "POST", "PUT", "DELETE", "PATCH", "OPTIONS", "CONNECT", "TRACE", "QUERY",
     "PURGE",
 ];
-/// The characters of a value that a client chooses.
+/// The most characters of an attribute value, since clients choose some of the values.
 const MAX_TEXT: usize = 1_024;
 
-/// The trace that a request belongs to, and what was measured of it.
+/// The trace context of a request, and the data for its spans.
 pub(crate) struct RequestTrace {
     tracer: Arc<Tracer>,
     context: TraceContext,
-    /// Of the span of the request.
+    /// The id of the request's span.
     id: u64,
-    /// Where the random ids of attempts begin.
+    /// The random base from which the span ids of attempts are numbered.
     first_attempt: u64,
-    /// What the head of a sampled request says.
+    /// The span attributes from the request head. Empty unless the request is sampled.
     attributes: Vec<(&'static str, SpanValue)>,
     attempts: RefCell<Vec<AttemptSpan>>,
 }
 
-/// An attempt at a target.
 struct AttemptSpan {
     target: usize,
     begun: Moment,
@@ -63,6 +63,7 @@ impl RequestTrace {
         } else {
             Vec::new()
         };
+
         let (id, first_attempt) = (rng.random::<u64>().max(1), rng.random());
         let attempts = RefCell::default();
         RequestTrace { tracer: tracer.clone(), context, id, first_attempt, attributes, attempts }
@@ -73,7 +74,7 @@ impl RequestTrace {
         self.context.trace
     }
 
-    /// What the target of the current attempt gets as `traceparent`.
+    /// The `traceparent` header for the current attempt.
     pub(crate) fn traceparent(&self) -> Option<HeaderValue> {
         let attempt = self.attempts.borrow().len();
         let parent = if self.context.is_sampled { self.attempt_id(attempt) } else { self.id };
@@ -96,7 +97,7 @@ impl RequestTrace {
         }
     }
 
-    /// Passes the spans on, once the request has ended.
+    /// Builds and exports the spans, once the request has ended.
     pub(crate) fn finish(
         &self,
         method: &str,
@@ -107,6 +108,7 @@ impl RequestTrace {
         if !self.context.is_sampled {
             return;
         }
+
         let ended = record.begun + record.duration;
         let number = |number: u64| SpanValue::Number(i64::try_from(number).unwrap_or(i64::MAX));
         let mut attributes = self.attributes.clone();
@@ -114,6 +116,7 @@ impl RequestTrace {
         if record.status != 0 {
             attributes.push(("http.response.status_code", number(record.status.into())));
         }
+
         if let Some(route) = route {
             attributes.push(("tradewind.rule", text(route.id.as_str())));
             let version = record.rule_version.map(|version| version.get());
@@ -122,8 +125,10 @@ impl RequestTrace {
         if let Some(status) = record.grpc_status {
             attributes.push(("rpc.grpc.status_code", number(status.into())));
         }
+
         let (kind, error) = has_failed.then(|| error_of(record)).unzip();
         attributes.extend(kind.map(|kind| ("error.type", SpanValue::Text(kind))));
+
         let rule = route.map_or("no rule", |route| route.id.as_str());
         let mut spans = vec![Span {
             trace: self.context.trace,
@@ -136,14 +141,17 @@ impl RequestTrace {
             attributes,
             error: error.clone(),
         }];
+
         for (number, attempt) in (1..).zip(self.attempts.borrow().iter()) {
             let mut span = self.attempt_span(number, attempt, method, route, ended);
-            // An attempt with a good head, or without any, has ended in the same way as its request.
+            // An attempt shares the request's error if it produced the final status, or never
+            // ended.
             if attempt.ended.is_none_or(|(_, result)| result == Ok(record.status)) {
                 span.error = span.error.or_else(|| error.clone());
             }
             spans.push(span);
         }
+
         self.tracer.export(spans);
     }
 
@@ -166,6 +174,7 @@ impl RequestTrace {
             let resent = i64::try_from(number - 1).unwrap_or(i64::MAX);
             attributes.push(("http.request.resend_count", SpanValue::Number(resent)));
         }
+
         let (ended, result) = attempt.ended.unzip();
         let error = match result {
             Some(Ok(status)) => {
@@ -175,6 +184,7 @@ impl RequestTrace {
             Some(Err(failure)) => Some(failure.cause().to_owned()),
             None => None,
         };
+
         Span {
             trace: self.context.trace,
             id: self.attempt_id(number),
@@ -203,7 +213,8 @@ fn error_of(record: &RequestRecord) -> (String, String) {
     }
 }
 
-/// What the semantic conventions ask of a server's span. The query is left out, as it may hold secrets.
+/// The attributes that OpenTelemetry's semantic conventions define for a server span. The query is
+/// left out, as it may hold secrets.
 fn attributes_of(
     parts: &request::Parts,
     scheme: &str,
@@ -220,6 +231,7 @@ fn attributes_of(
         Version::HTTP_3 => Some("3"),
         _ => None,
     };
+
     let texts = [
         ("url.scheme", Some(scheme)),
         ("url.path", Some(parts.uri.path())),
@@ -229,6 +241,7 @@ fn attributes_of(
         ("user_agent.original", header(USER_AGENT)),
         ("tradewind.request_id", request_id.and_then(|id| id.to_str().ok())),
     ];
+
     let default_port = if scheme == "https" { 443 } else { 80 };
     let port = authority.as_ref().map(|it| it.port_u16().unwrap_or(default_port));
     let texts = texts.into_iter().filter_map(|(key, value)| Some((key, text(value?))));

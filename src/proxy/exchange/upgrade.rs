@@ -1,8 +1,8 @@
 //! Whether a request asks for a tunnel, and whether the target agrees: Upgrade of HTTP/1.1 (RFC
 //! 9110, section 7.8) and WebSocket over HTTP/2 and HTTP/3 (RFC 8441, RFC 9220).
 //!
-//! WebSocket, SPDY/3.1 of `kubectl exec`, `tcp` of `docker attach` and others pass. `h2c` never
-//! does: it would let a client send requests past the rules.
+//! WebSocket, SPDY/3.1 (`kubectl exec`), `tcp` (`docker attach`) and other protocols are allowed.
+//! `h2c` is not, because it would let a client bypass the rules.
 
 use aws_lc_rs::digest;
 use base64::Engine;
@@ -22,20 +22,23 @@ use crate::transport::headers;
 
 /// The tunnel that a request asks for.
 pub(crate) enum UpgradeRequest {
-    /// None: an ordinary request.
+    /// An ordinary request.
     None,
-    /// The connection shall speak one of these protocols, as Upgrade lists them to the target.
+    /// An HTTP/1.1 upgrade. Holds the `Upgrade` value that the target receives.
     Connection(HeaderValue),
-    /// The stream of HTTP/2 shall become a WebSocket (RFC 8441).
+    /// A WebSocket over an HTTP/2 or HTTP/3 stream (RFC 8441).
     Stream,
-    /// The client's connection is passed through. Only a relay is asked; a target gets the bytes at once.
-    /// Each attempt sends these bytes, which end with the hello. At a relay they come through the tunnel.
+    /// A passthrough connection. Only a relay receives an upgrade request, whereas a target
+    /// receives the raw bytes at once.
+    ///
+    /// Holds the first bytes that each attempt sends, up to the end of the TLS hello. At a relay,
+    /// these bytes arrive through the tunnel instead.
     Bytes(Bytes),
 }
 
 impl UpgradeRequest {
-    /// The tunnel that this request asks for. A request for a WebSocket over a stream is changed
-    /// into that of HTTP/1.1, so that rules and targets see no difference.
+    /// Determines the tunnel that a request asks for. A WebSocket request over a stream is
+    /// rewritten to its HTTP/1.1 form, so that rules and targets see no difference.
     pub(crate) fn by(
         parts: &mut request::Parts,
         presence: HeaderPresence,
@@ -53,33 +56,35 @@ impl UpgradeRequest {
                 return UpgradeRequest::Stream;
             }
         }
+
         let upgrades = parts.version == Version::HTTP_11
             && presence.upgrade
             && headers::lists(&parts.headers, &CONNECTION, "upgrade");
         if !upgrades {
             return UpgradeRequest::None;
         }
+
         let may_open_websocket = parts.method == Method::GET && body.is_end_stream();
         protocols(&parts.headers, may_open_websocket)
             .map_or(UpgradeRequest::None, UpgradeRequest::Connection)
     }
 
-    /// Whether the request asks for a tunnel.
     pub(crate) fn is_tunnel(&self) -> bool {
         !matches!(self, UpgradeRequest::None)
     }
 
-    /// Whether it asks for a tunnel over one stream.
+    /// Whether the request asks for a WebSocket over a stream.
     pub(crate) fn is_stream(&self) -> bool {
         matches!(self, UpgradeRequest::Stream)
     }
 
-    /// Whether it stands for a connection that is passed through.
+    /// Whether the request represents a passthrough connection.
     pub(crate) fn is_bytes(&self) -> bool {
         matches!(self, UpgradeRequest::Bytes(_))
     }
 
-    /// The fields that ask the next hop for the same, or confirm it.
+    /// Adds the `Connection` and `Upgrade` headers that request this upgrade from the next hop, or
+    /// confirm it.
     pub(crate) fn announce(&self, mut add: impl FnMut(HeaderName, HeaderValue)) {
         let protocols = match self {
             UpgradeRequest::None => return,
@@ -87,21 +92,27 @@ impl UpgradeRequest {
             UpgradeRequest::Stream => HeaderValue::from_static(WEBSOCKET),
             UpgradeRequest::Bytes(_) => HeaderValue::from_static(BYTES),
         };
+
         add(CONNECTION, HeaderValue::from_static("upgrade"));
         add(UPGRADE, protocols);
     }
 
-    /// The protocols that the target has chosen of those asked for; none where it did not agree. A
-    /// client over a stream sent no key, so this proxy checks the proof that the target read it.
+    /// Returns the protocols that the target has chosen, or `None` if it has not agreed to the
+    /// offered upgrade.
+    ///
+    /// For a WebSocket over a stream the proxy has generated the key, so it also checks
+    /// `Sec-WebSocket-Accept`.
     pub(crate) fn agreed(&self, asked: &HeaderMap, parts: &response::Parts) -> Option<HeaderValue> {
         let mut lines = parts.headers.get_all(UPGRADE).iter();
         let chosen = lines.next().filter(|_| lines.next().is_none())?;
+
         let among = |offered: &[u8]| {
             let named = |one: &[u8]| members(offered).any(|other| other.eq_ignore_ascii_case(one));
-            // More than one where they are layers of each other (RFC 9110, section 7.8).
+            // A target may choose several protocols that are layered (RFC 9110, section 7.8).
             let mut chosen = members(chosen.as_bytes()).peekable();
             chosen.peek().is_some() && chosen.all(named)
         };
+
         let agreed = match self {
             UpgradeRequest::None => false,
             UpgradeRequest::Connection(protocols) => among(protocols.as_bytes()),
@@ -112,7 +123,7 @@ impl UpgradeRequest {
     }
 }
 
-/// Whether a response proves that the target has read the key (RFC 6455, section 4.2.2).
+/// Whether `Sec-WebSocket-Accept` matches the request's key (RFC 6455, section 4.2.2).
 fn proves(asked: &HeaderMap, answered: &HeaderMap) -> bool {
     let key = asked.get(SEC_WEBSOCKET_KEY).map_or(&b""[..], HeaderValue::as_bytes);
     let digest = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, &[key, KEY_SUFFIX].concat());
@@ -120,40 +131,45 @@ fn proves(asked: &HeaderMap, answered: &HeaderMap) -> bool {
     answered.get(SEC_WEBSOCKET_ACCEPT).is_some_and(|said| said.as_bytes() == proof.as_bytes())
 }
 
-/// The protocols that a client offers and that may be passed on, as one value; mostly one.
+/// Joins the client's offered protocols that may be forwarded into one `Upgrade` value. Returns
+/// `None` if there are none.
 fn protocols(headers: &HeaderMap, may_open_websocket: bool) -> Option<HeaderValue> {
     let lines = headers.get_all(UPGRADE).iter();
     let offered = lines.flat_map(|line| members(line.as_bytes())).filter_map(|one| {
         let is_websocket = one.eq_ignore_ascii_case(WEBSOCKET.as_bytes());
-        // Some targets know only this spelling.
+        // Some targets accept only the lower-case spelling.
         let one = if is_websocket { WEBSOCKET.as_bytes() } else { one };
         (is_protocol(one) && (!is_websocket || may_open_websocket)).then_some(one)
     });
     let offered: Vec<&[u8]> = offered.collect();
+
     HeaderValue::from_bytes(&offered.join(&b", "[..])).ok().filter(|_| !offered.is_empty())
 }
 
-/// Whether this is `name[/version]` of a protocol that a tunnel may carry. HTTP in any form is
-/// refused, and so is TLS with HTTP inside (RFC 2817): its requests would reach the target past all
-/// rules. HTTP/2 is `h2c`, was `h2c-14` and the like, and is `h2` where a target speaks TLS.
+/// Whether `text` is the `name[/version]` of a protocol that a tunnel may carry.
+///
+/// Every form of HTTP is refused, including HTTP inside TLS (RFC 2817), because its requests would
+/// bypass all rules. The names of HTTP/2 are `h2c`, draft names such as `h2c-14`, and `h2` over
+/// TLS.
 fn is_protocol(text: &[u8]) -> bool {
     let is_token = |byte: &u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~/".contains(byte);
     let begins = |with: &str| {
         text.get(..with.len()).is_some_and(|start| start.eq_ignore_ascii_case(with.as_bytes()))
     };
+
     let is_http =
         text.eq_ignore_ascii_case(b"h2") || ["h2c", "HTTP/", "TLS/", BYTES].into_iter().any(begins);
     !is_http && text.iter().all(is_token)
 }
 
-/// The members of a list in one value.
+/// Splits a comma-separated header value.
 fn members(line: &[u8]) -> impl Iterator<Item = &[u8]> {
     line.split(|byte| *byte == b',').map(<[u8]>::trim_ascii).filter(|one| !one.is_empty())
 }
 
-/// What RFC 6455, section 1.3, puts behind a key.
+/// The GUID that is appended to a WebSocket key (RFC 6455, section 1.3).
 const KEY_SUFFIX: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
-/// The protocol that browsers ask for, and the only one over a stream.
+/// The only protocol that is supported over a stream, and the one that browsers ask for.
 const WEBSOCKET: &str = "websocket";
-/// The protocol for a connection that is passed through. Only nodes may ask each other for it.
+/// The upgrade protocol for a passthrough connection. Only nodes may request it from each other.
 pub(crate) const BYTES: &str = "tradewind-tcp";

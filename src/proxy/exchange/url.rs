@@ -27,7 +27,7 @@ pub(crate) enum BadRequest {
 }
 
 impl BadRequest {
-    /// The reason, as the client reads it.
+    /// The reason as text for the client.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             BadRequest::NoHost => "the request has no Host",
@@ -42,20 +42,19 @@ impl BadRequest {
     }
 }
 
-/// The URL of a request.
 #[derive(Clone, Debug)]
 pub(crate) struct RequestUrl<'r> {
     /// How the client reached the fleet: `http` or `https`.
     pub(crate) scheme: &'static str,
     pub(crate) authority: Authority<'r>,
-    /// In its normal form, without `.` segments.
+    /// The normalised path, without `.` segments.
     pub(crate) path: Cow<'r, str>,
-    /// As the client sent it.
+    /// The URI as the client sent it.
     pub(crate) uri: &'r Uri,
 }
 
 impl RequestUrl<'_> {
-    /// What the conditions of rules look at, without the client and its headers.
+    /// Builds the input for the conditions of rules, without the client's address and headers.
     pub(crate) fn match_input<'r>(&'r self, method: &'r Method) -> MatchInput<'r> {
         MatchInput {
             scheme: self.scheme,
@@ -74,12 +73,12 @@ impl RequestUrl<'_> {
 /// The result of parsing a URL, in a form that borrows nothing from the head of the request.
 #[derive(Clone, Default)]
 pub(crate) struct StoredUrl {
-    /// As the client sent it; `None` where HTTP/1.0 named no host.
+    /// The authority as the client sent it. `None` for an HTTP/1.0 request without a host.
     pub(crate) authority: Option<HeaderValue>,
-    /// The normal forms, only where they differ from what the client sent.
+    /// The normalised host. Like `path`, it is set only if it differs from what the client sent.
     host: Option<Box<str>>,
     path: Option<Box<str>>,
-    /// The length of the host, which the authority begins with unless `host` is set.
+    /// The length of the host. Unless `host` is set, the host is this prefix of `authority`.
     host_length: usize,
 }
 
@@ -95,12 +94,12 @@ impl StoredUrl {
         }
     }
 
-    /// The normal path alone, which is cheaper than `view`.
+    /// Returns the normalised path. This is cheaper than `view`.
     pub(crate) fn path<'r>(&'r self, uri: &'r Uri) -> &'r str {
         self.path.as_deref().unwrap_or_else(|| uri.path())
     }
 
-    /// The URL, given the URI that it was parsed from.
+    /// Rebuilds the `RequestUrl`. `uri` must be the URI from which this value was parsed.
     pub(crate) fn view<'r>(&'r self, scheme: &'static str, uri: &'r Uri) -> RequestUrl<'r> {
         let field = self.authority.as_ref();
         let whole = field.and_then(|field| str::from_utf8(field.as_bytes()).ok()).unwrap_or("");
@@ -111,19 +110,19 @@ impl StoredUrl {
     }
 }
 
-/// The authority of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Authority<'r> {
-    /// As the client sent it, for the Host that the target sees; empty where HTTP/1.0 named none.
+    /// The authority as the client sent it, for the target's `Host`. Empty for an HTTP/1.0 request
+    /// without a host.
     pub(crate) whole: &'r str,
-    /// Lower case, without port and trailing dot, for matching.
+    /// The host for matching: in lower case, without the port and a trailing dot.
     pub(crate) host: Cow<'r, str>,
-    /// The Host field that it came from, where there is one.
+    /// The `Host` header, if the authority came from it.
     field: Option<&'r HeaderValue>,
 }
 
 impl Authority<'_> {
-    /// As a header value; shares the received one where there is one.
+    /// Returns the authority as a header value, reusing the received `Host` if possible.
     pub(crate) fn field(&self) -> Option<HeaderValue> {
         match self.field {
             Some(field) => Some(field.clone()),
@@ -132,13 +131,13 @@ impl Authority<'_> {
         }
     }
 
-    /// The port, where it names one.
     pub(crate) fn port(&self) -> Option<u16> {
         split_port(self.whole).1
     }
 }
 
-/// The authority of a request. That of the absolute form replaces Host (RFC 9112, section 3.2.2).
+/// Determines the authority of a request. An absolute URI takes precedence over `Host` (RFC 9112,
+/// section 3.2.2).
 pub(crate) fn authority<'r>(
     uri: &'r Uri,
     headers: &'r HeaderMap,
@@ -150,14 +149,17 @@ pub(crate) fn authority<'r>(
         return Err(BadRequest::ManyHosts);
     }
     let host = field.map(|value| value.to_str().map_err(|_| BadRequest::BadHost)).transpose()?;
+
     if let Some(scheme) = uri.scheme_str() {
         let authority = uri.authority().ok_or(BadRequest::BadTarget)?;
         if !scheme.eq_ignore_ascii_case("http") && !scheme.eq_ignore_ascii_case("https") {
             return Err(BadRequest::BadTarget);
         }
+
         if let Some(host) = host {
             parse(host)?;
-            // RFC 9113, section 8.3.1; in HTTP/1.1 the absolute form simply wins.
+            // From HTTP/2 on, `Host` must match the authority (RFC 9113, section 8.3.1). In
+            // HTTP/1.1 the absolute URI takes precedence.
             let [said, meant] =
                 [host, authority.as_str()].map(|it| without_default_port(it, scheme));
             let agree = said.eq_ignore_ascii_case(meant);
@@ -165,11 +167,13 @@ pub(crate) fn authority<'r>(
                 return Err(BadRequest::BadTarget);
             }
         } else if version == Version::HTTP_11 {
-            // Required also in absolute form (RFC 9112, section 3.2).
+            // `Host` is required even with an absolute URI (RFC 9112, section 3.2).
             return Err(BadRequest::NoHost);
         }
+
         return parse(authority.as_str());
     }
+
     match host {
         Some(host) => Ok(Authority { field, ..parse(host)? }),
         None if version < Version::HTTP_11 => {
@@ -179,9 +183,10 @@ pub(crate) fn authority<'r>(
     }
 }
 
-/// Host and port of a valid authority, as written.
+/// Splits a valid authority into host and port, without normalising the host.
 pub(crate) fn split_port(authority: &str) -> (&str, Option<u16>) {
-    // Behind the last colon of an IPv6 address without a port there is a bracket, and no number.
+    // In an IPv6 address without a port, the text after the last colon ends in `]`, so it does not
+    // parse as a port.
     let split = authority.rsplit_once(':');
     let split = split.and_then(|(host, port)| Some((host, Some(port.parse().ok()?))));
     split.unwrap_or((authority, None))
@@ -215,7 +220,7 @@ pub(crate) fn parse(text: &str) -> Result<Authority<'_>, BadRequest> {
             let (inside, after) = rest.split_once(']').ok_or(BadRequest::BadHost)?;
             let address: Ipv6Addr = inside.parse().map_err(|_| BadRequest::BadHost)?;
             let port = if after.is_empty() { Some("") } else { after.strip_prefix(':') };
-            // The canonical form, as in rules (RFC 5952).
+            // The address is converted to the canonical form that rules use (RFC 5952).
             (Cow::Owned(format!("[{address}]")), port.ok_or(BadRequest::BadHost)?)
         }
         None => {
@@ -230,13 +235,14 @@ pub(crate) fn parse(text: &str) -> Result<Authority<'_>, BadRequest> {
             (host, port)
         }
     };
+
     if port.len() > 5 || !port.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(BadRequest::BadHost);
     }
     Ok(Authority { whole: text, host, field: None })
 }
 
-/// Whether it is a host name in lower case. No label is empty.
+/// Whether `text` is a lower-case host name without empty labels.
 fn is_lower_name(text: &str) -> bool {
     let mut before = b'.';
     for byte in text.bytes() {
@@ -246,18 +252,20 @@ fn is_lower_name(text: &str) -> bool {
         }
         before = byte;
     }
+
     before != b'.' && text.len() <= 253
 }
 
-/// The path in its normal form, for matching; `*` only for OPTIONS. Targets get it as the client
-/// sent it, which means the same to them.
+/// Validates the path and normalises it for matching. `*` is allowed only for OPTIONS. Targets
+/// receive the original path, which is equivalent.
 pub(crate) fn path<'u>(uri: &'u Uri, method: &Method) -> Result<Cow<'u, str>, BadRequest> {
     let path = uri.path();
     if path == "*" {
         let asks_the_server = method == Method::OPTIONS;
         return if asks_the_server { Ok(path.into()) } else { Err(BadRequest::BadTarget) };
     }
-    // Without a branch per byte, so that the compiler can vectorise it.
+
+    // The fold has no branch per byte, so that the compiler can vectorise it.
     let is_bad = |b: u8| b <= b' ' || b == 0x7f || b == b'#' || b == b'\\';
     let bad = path.bytes().fold(false, |bad, byte| bad | is_bad(byte));
     if bad { Err(BadRequest::BadPath) } else { normal_path(path) }
@@ -269,6 +277,7 @@ pub(crate) fn normal_path(path: &str) -> Result<Cow<'_, str>, BadRequest> {
     if !path.starts_with('/') {
         return Err(BadRequest::BadPath);
     }
+
     let dotted = match &path {
         Cow::Borrowed(path) => {
             let path = path.as_bytes();
@@ -276,14 +285,14 @@ pub(crate) fn normal_path(path: &str) -> Result<Cow<'_, str>, BadRequest> {
         }
         Cow::Owned(path) => path.split('/').any(has_dot_segment),
     };
+
     if dotted { Ok(Cow::Owned(without_dot_segments(&path)?)) } else { Ok(path) }
 }
 
-/// Removes the `.` segments of a path in its normal form, which mean nothing (RFC 3986, section
-/// 5.2.4).
+/// Removes the `.` segments from a normalised path (RFC 3986, section 5.2.4).
 ///
-/// `..` is refused: targets disagree on what it removes. So is either one beside an encoded slash,
-/// which some targets read as a slash and others do not.
+/// `..` is refused, because targets disagree on what it removes. A `.` or `..` next to an encoded
+/// slash is refused too, because only some targets decode the slash.
 fn without_dot_segments(path: &str) -> Result<String, BadRequest> {
     let mut kept = String::with_capacity(path.len());
     let mut segments = path.split('/').skip(1).peekable();
@@ -298,10 +307,11 @@ fn without_dot_segments(path: &str) -> Result<String, BadRequest> {
             kept.push('/');
         }
     }
+
     Ok(kept)
 }
 
-/// Whether it is a dot segment, or would be one for a target that decodes slashes.
+/// Whether `segment` is `.` or `..`, or contains one for a target that decodes slashes.
 fn has_dot_segment(segment: &str) -> bool {
     segment.split("%2F").map(str::as_bytes).any(is_dot_segment)
 }

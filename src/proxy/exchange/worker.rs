@@ -34,7 +34,8 @@ pub(crate) struct Worker {
     /// The entries for Via of requests received in HTTP/1.1, HTTP/1.0, HTTP/2 and HTTP/3.
     pub(crate) via: [HeaderValue; 4],
     pub(crate) routes: Arc<ArcSwap<Routes>>,
-    /// That of `routes`, which each response reads without loading a snapshot.
+    /// The readiness state of `routes`. It is kept here so that each response can read it without
+    /// loading a snapshot.
     pub(crate) readiness: Arc<Readiness>,
     pub(crate) pool: Rc<Pool>,
     pub(crate) pipes: Rc<Pipes>,
@@ -44,7 +45,7 @@ pub(crate) struct Worker {
     pub(crate) rng: RefCell<SmallRng>,
     pub(crate) clock: Clock,
     pub(crate) metrics: Arc<RequestMetrics>,
-    /// This thread's part of them.
+    /// This thread's part of `metrics`.
     pub(crate) tally: Arc<Tally>,
     pub(crate) access_log: Option<Rc<LogSender>>,
     pub(crate) tracer: Option<Arc<Tracer>>,
@@ -54,7 +55,7 @@ pub(crate) struct Worker {
         std::sync::mpsc::Sender<tradewind_platform::telemetry::request_record::RequestRecord>,
     pub(crate) bounds: Bounds,
     pub(crate) shedding: Arc<Shedding>,
-    /// Places for client connections at this thread.
+    /// The permits for client connections on this thread.
     pub(crate) connections: Arc<Semaphore>,
     /// Load balancers that begin each connection with a PROXY header.
     pub(crate) proxy_protocol_peers: Vec<Network>,
@@ -63,7 +64,7 @@ pub(crate) struct Worker {
     pub(crate) relaying: Relaying,
     /// A random number, so that threads begin with different relays.
     pub(crate) turn: usize,
-    /// Connections close after the current response.
+    /// Whether the thread is draining, so that connections close after the current response.
     pub(crate) draining: Cell<bool>,
     /// Whether the thread has stopped accepting connections after a hand-over.
     pub(crate) is_handed_over: Cell<bool>,

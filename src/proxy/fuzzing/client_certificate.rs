@@ -1,4 +1,5 @@
-//! The fuzz target `client_certificate`: chains of clients, above all with X.509 version 1.
+//! The fuzz target `client_certificate`, which verifies client certificate chains, especially with
+//! X.509 version 1.
 //!
 //! A fuzzer cannot find a valid signature, so the input is the content of a `tbsCertificate`, which the
 //! target signs. The CA may certify only hosts below `partner.example`.
@@ -17,12 +18,13 @@ use tradewind_platform::tls::fingerprints;
 use tradewind_platform::tls::x509::X509;
 
 const NOW_SECONDS: u64 = 1_800_000_000;
-/// The `AlgorithmIdentifier` of Ed25519, and what precedes a key in PKCS #8 (RFC 8410).
+/// The `AlgorithmIdentifier` of Ed25519 (RFC 8410).
 const ED25519: &[u8] = b"\x30\x05\x06\x03\x2b\x65\x70";
+/// The bytes that precede an Ed25519 key in PKCS #8 (RFC 8410).
 const KEY_START: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
 const VERSION_3: &[u8] = b"\xa0\x03\x02\x01\x02";
 const CA_SEED: u8 = 7;
-/// That of the key in the seed files.
+/// The seed of the client key that the fuzzer's seed files use.
 const CLIENT_SEED: u8 = 8;
 
 static CA: LazyLock<CertifiedIssuer<'static, KeyPair>> = LazyLock::new(|| {
@@ -35,22 +37,26 @@ static CA: LazyLock<CertifiedIssuer<'static, KeyPair>> = LazyLock::new(|| {
     CertifiedIssuer::self_signed(params, key(CA_SEED)).expect("the parameters are valid")
 });
 
-/// A certificate that the client of the seed files has issued.
+/// A certificate that is signed with the client's key, as if the client were a CA.
 static ISSUED_BY_CLIENT: LazyLock<Vec<u8>> = LazyLock::new(|| {
     let client = Issuer::new(named("a.partner.example"), key(CLIENT_SEED));
     let issued = named("b.partner.example").signed_by(&key(CLIENT_SEED), &client);
     issued.expect("the parameters are valid").der().to_vec()
 });
 
-/// Verifies certificates that are made from bytes; returns whether the one of the CA is accepted.
+/// Builds certificates from `bytes` and verifies them. Returns whether the certificate that the CA
+/// has signed is accepted.
 ///
 /// # Panics
-/// If a certificate is accepted without the CA's signature, outside its dates or in another encoding,
-/// or if one of version 1 acts as a CA or is accepted where version 3 is not.
+/// If a certificate is accepted without the CA's signature, outside its validity period or in
+/// another encoding. Also if a version 1 certificate acts as a CA, or is accepted while its version
+/// 3 form is not.
 pub fn check(bytes: &[u8]) -> bool {
-    // The fuzzer may copy the CA from a comparison, and a listed certificate is accepted.
+    // The fuzzer may reproduce the CA's own certificate by tracing comparisons. That certificate is
+    // accepted, because it is listed as trusted.
     assert_eq!(is_accepted(&[bytes]), *bytes == **CA.der());
     assert!(!is_accepted(&[&signed(bytes, &key(CLIENT_SEED))]));
+
     let certificate = signed(bytes, CA.key());
     assert_ne!(fingerprints::of(bytes), fingerprints::of(&certificate));
     let is_version_1 = bytes.starts_with(&[INTEGER]);
@@ -60,15 +66,18 @@ pub fn check(bytes: &[u8]) -> bool {
     if !is_accepted(&[&certificate]) {
         return false;
     }
+
     let parsed = X509::parse(&certificate).expect("it was accepted");
     let (begins, ends) = parsed.validity();
     assert!((begins..=ends).contains(&NOW_SECONDS));
     assert_eq!(parsed.issuer(), "CN=ca");
     assert!(!is_accepted(&[&[&certificate[..], &[0]].concat()]));
+
     if is_version_1 {
         assert!(!parsed.common_names().contains(&"bank.example"));
         assert!(is_accepted(&[&signed(&[VERSION_3, bytes].concat(), CA.key())]));
     }
+
     true
 }
 

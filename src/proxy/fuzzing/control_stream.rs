@@ -1,7 +1,7 @@
 //! The fuzz target `control_stream`: a unidirectional stream of an HTTP/3 client.
 //!
-//! The reader takes a stream of quinn, so each input gets a QUIC connection on the loopback. The
-//! code with which the proxy closes it is compared with a model of RFC 9114, section 6.2.
+//! The reader needs a quinn stream, so each input gets a QUIC connection on the loopback. The
+//! proxy's close code is compared with a model of RFC 9114, section 6.2.
 
 use std::error::Error;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -16,28 +16,32 @@ use tokio::runtime::{Builder, Runtime};
 use crate::downstream::http3::control;
 use crate::transport::http3::{codes, varint};
 
-/// Less than the flow control window, so that the client can write before the server reads.
+/// The longest input. It fits into the flow control window, so that the client can write before the
+/// server reads.
 const INPUT_BYTES_MAX: usize = 16 << 10;
 
-/// A server forgets a closed connection after three probe timeouts (RFC 9000, section 10.2). If the
-/// process stalls for that long, the client can get a stateless reset instead of the code. That says
-/// nothing about the input, so it is sent again on a new connection.
+/// How often an input is tried if the client receives a stateless reset instead of the close code.
+///
+/// A server forgets a closed connection after three probe timeouts (RFC 9000, section 10.2). A
+/// stall of the process can therefore cause such a reset, whatever the input is.
 const ATTEMPTS_MAX: usize = 5;
 
 thread_local! {
     static ENDPOINTS: Endpoints = Endpoints::new().expect("the loopback has two free UDP ports");
 }
 
-/// Sends bytes as a stream and ends it; returns whether the bytes themselves were allowed.
+/// Sends `bytes` as a stream and ends the stream. Returns whether the bytes were valid, ignoring
+/// the error for ending a critical stream.
 ///
 /// # Panics
-/// If the proxy closes the connection with another code than the model.
+/// If the proxy's close code differs from the model's.
 pub fn check(bytes: &[u8]) -> bool {
     let bytes = &bytes[..bytes.len().min(INPUT_BYTES_MAX)];
     let attempt = |endpoints: &Endpoints| {
         let code = endpoints.runtime.block_on(endpoints.close_code(bytes));
         code.expect("a connection on the loopback does not fail")
     };
+
     let code = (0..ATTEMPTS_MAX).find_map(|_| ENDPOINTS.with(attempt));
     let code = code.expect("not every connection ends with a stateless reset");
     assert_eq!(code, expected_code(bytes));
@@ -49,6 +53,7 @@ fn expected_code(mut bytes: &[u8]) -> VarInt {
     const PUSH: u64 = 0x1;
     const QPACK_ENCODER: u64 = 0x2;
     const QPACK_DECODER: u64 = 0x3;
+
     match varint::read(&mut bytes) {
         Some(CONTROL) => first_violation(bytes).unwrap_or(codes::CLOSED_CRITICAL_STREAM),
         Some(PUSH) => codes::STREAM_CREATION_ERROR,
@@ -62,6 +67,7 @@ fn first_violation(mut frames: &[u8]) -> Option<VarInt> {
     const SETTINGS: u64 = 0x4;
     /// DATA, HEADERS, PUSH_PROMISE, and the four types that are reserved because HTTP/2 has them.
     const FORBIDDEN: [u64; 7] = [0x0, 0x1, 0x5, 0x2, 0x6, 0x8, 0x9];
+
     let mut has_settings = false;
     loop {
         let kind = varint::read(&mut frames)?;
@@ -72,6 +78,7 @@ fn first_violation(mut frames: &[u8]) -> Option<VarInt> {
         if has_settings && (kind == SETTINGS || FORBIDDEN.contains(&kind)) {
             return Some(codes::FRAME_UNEXPECTED);
         }
+
         has_settings = true;
         frames = frames.get(usize::try_from(length).ok()?..)?;
     }
@@ -87,6 +94,7 @@ impl Endpoints {
     fn new() -> Result<Endpoints, Box<dyn Error>> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let _entered = runtime.enter();
+
         let certified = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
         let certificate = certified.cert.der().clone();
         let key = PrivatePkcs8KeyDer::from(certified.signing_key.serialize_der());
@@ -112,8 +120,9 @@ impl Endpoints {
         stream.finish()?;
 
         control::read(server.accept_uni().await?, server.clone(), Rc::default()).await;
-        // Only the first code is sent.
+        // This has no effect if the proxy has already closed the connection.
         server.close(codes::NO_ERROR, b"");
+
         match client.closed().await {
             ConnectionError::ApplicationClosed(close) => Ok(Some(close.error_code)),
             ConnectionError::Reset => Ok(None),

@@ -11,12 +11,14 @@ use crate::listener::hello::{handshake_length, server_name};
 pub fn check(bytes: &[u8]) -> bool {
     let name = server_name(bytes);
     assert_eq!(server_name(&bytes[..handshake_length(bytes)]), name);
+
     let (mut acceptor, mut unread) = (Acceptor::default(), bytes);
     while matches!(acceptor.read_tls(&mut unread), Ok(1..)) {}
     if let Ok(Some(accepted)) = acceptor.accept() {
         let hello = accepted.client_hello();
         assert_eq!(name.as_deref(), hello.server_name().map(|it| it.trim_end_matches('.')));
     }
+
     name.is_some()
 }
 

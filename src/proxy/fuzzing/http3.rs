@@ -1,4 +1,5 @@
-//! What must hold of any stream of a client of HTTP/3: the claims of the fuzz target `http3`.
+//! The assertions of the fuzz target `http3`, which must hold for any request stream of an HTTP/3
+//! client.
 
 use bytes::{Bytes, BytesMut};
 use http::HeaderMap;
@@ -8,7 +9,7 @@ use crate::transport::headers::REQUEST_HEAD_BYTES;
 use crate::transport::http3::field_lines::{FieldLines, Name, write_section};
 use crate::transport::http3::frames::{Frame, FrameDecoder, FrameError};
 
-/// Sections of fields, all of the body, and how reading ended.
+/// A decoded stream: its field sections, its body, and the error that ended decoding, if any.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Message {
     sections: Vec<Bytes>,
@@ -16,16 +17,19 @@ struct Message {
     error: Option<FrameError>,
 }
 
-/// Reads a stream at once and in pieces; whether it begins with the head of a request.
+/// Decodes a stream whole and in pieces, and compares the results. Returns whether the stream
+/// begins with a request head.
 pub(super) fn read(bytes: &[u8]) -> bool {
     let whole = message(bytes, usize::MAX);
     for piece in [1, 3, 1_200] {
         assert_eq!(message(bytes, piece), whole, "in pieces of {piece}");
     }
     assert!(whole.sections.len() <= 2, "a head and trailers");
+
     let Some(parts) = whole.sections.first().and_then(|head| head::read(head.clone()).ok()) else {
         return false;
     };
+
     let size = |fields: &HeaderMap| {
         fields.iter().map(|(name, value)| name.as_str().len() + value.len() + 32).sum::<usize>()
     };
@@ -50,14 +54,16 @@ fn message(bytes: &[u8], piece: usize) -> Message {
             }
         }
     }
+
     message
 }
 
 fn written_and_read(fields: &HeaderMap) -> HeaderMap {
     let mut written = BytesMut::new();
     write_section(None, fields, &mut written);
-    // Without Huffman code a section can be larger than the one it came from.
+    // Without Huffman coding, the re-encoded section can be larger than the original.
     let section = written.split_off(5).freeze();
+
     let mut lines = FieldLines::new(section).expect("a valid prefix");
     let mut read = HeaderMap::new();
     while let Some((name, value)) = lines.next().expect("valid fields") {

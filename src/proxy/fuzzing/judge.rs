@@ -1,7 +1,7 @@
-//! What a request to a target has to be, read byte by byte.
+//! Checks the bytes that the proxy sends to a target, with an independent parser.
 //!
-//! Strict where real targets are not: a thing that two parsers could read differently is a fault
-//! here. Knows RFC 9112 and nothing of how the proxy makes its requests.
+//! The parser is stricter than real targets: anything that two parsers could read differently is an
+//! error. It follows RFC 9112, and knows nothing about how the proxy builds its requests.
 
 use http::{Request, Response, Uri, request};
 use tradewind_model::rule::{Filter, PathRewrite, Rewrite};
@@ -11,27 +11,28 @@ use crate::exchange::body::response::ProxyBody;
 use crate::routes::active::ActiveRoute;
 use crate::transport::body::RequestBody;
 
-/// What the client asked for, as far as the target may be told.
+/// The client's request and the rule's changes to it, against which the forwarded request is
+/// checked.
 pub(super) struct Seen {
     method: String,
     /// Path and query.
     target: String,
-    /// The authority; none where HTTP/1.0 named none.
+    /// The authority. `None` for an HTTP/1.0 request without a host.
     pub(super) host: Option<String>,
     pub(super) rewritten_host: Option<String>,
     pub(super) rewrites_path: bool,
-    /// What stands in place of the prefix that the rule takes away.
+    /// The replacement for the path prefix that the rule removes.
     new_prefix: Option<String>,
     /// Names that Connection lists, in lower case.
     listed: Vec<String>,
     /// Protocols that Upgrade offers, in lower case.
     offered: Vec<String>,
-    /// Names that the rule itself adds.
+    /// The names of the headers that the rule sets or adds.
     added: Vec<String>,
     tunnel: bool,
 }
 
-/// A request head, taken apart.
+/// A parsed request head.
 struct Head<'b> {
     method: &'b str,
     target: &'b str,
@@ -47,6 +48,7 @@ impl Seen {
             members.map(|one| String::from_utf8_lossy(one.trim_ascii()).to_lowercase()).collect()
         };
         let absolute = parts.uri.authority().map(|authority| authority.as_str().to_owned());
+
         let (mut added, mut rewrite) = (Vec::new(), Rewrite::default());
         for filter in &route.rule.filters {
             match filter {
@@ -58,11 +60,13 @@ impl Seen {
                 Filter::ResponseHeaders(_) | Filter::Other(_) | Filter::Conditional(_) => {}
             }
         }
+
         let new_path = rewrite.path;
         let new_prefix = match &new_path {
             Some(PathRewrite::Prefix(new)) => Some(new.clone()),
             _ => None,
         };
+
         Seen {
             method: parts.method.to_string(),
             target: parts.uri.path_and_query().map_or("/".into(), |both| both.to_string()),
@@ -79,11 +83,13 @@ impl Seen {
 
     fn judge_target(&self, target: &str) {
         assert!(target.bytes().all(|byte| byte > b' ' && byte != 0x7f), "{target:?}");
+
         if self.rewrites_path {
             let uri: Uri = target.parse().unwrap_or_else(|why| panic!("{target:?}: {why}"));
             assert!(target.starts_with('/'), "{target:?}");
             let query = self.target.split_once('?').map(|(_, query)| query);
             assert_eq!(uri.query(), query, "{target:?}");
+
             if let Some(new) = self.new_prefix.as_deref().filter(|new| *new != uri.path()) {
                 let sent = self.target.split('?').next().unwrap_or_default();
                 let rest = uri.path().strip_prefix(new.trim_end_matches('/'));
@@ -102,7 +108,7 @@ impl Seen {
         assert!(!host.is_empty() && !host.bytes().any(odd), "{host:?}");
     }
 
-    /// Fields that are there in any version of HTTP.
+    /// Checks the rules for header names that apply in every HTTP version.
     fn judge_fields<'n>(&self, names: impl Iterator<Item = &'n str>) {
         let names: Vec<&str> = names.collect();
         for once in ["host", "x-forwarded-for", "x-forwarded-proto", "content-length"] {
@@ -111,6 +117,7 @@ impl Seen {
         for own in ["via", "cdn-loop", "x-forwarded-for", "x-forwarded-proto"] {
             assert!(names.contains(&own), "no {own}");
         }
+
         for name in names {
             assert!(!HOP_BY_HOP.contains(&name), "{name} goes on");
             let ours = OURS.contains(&name) || self.added.iter().any(|added| added == name);
@@ -120,7 +127,8 @@ impl Seen {
     }
 }
 
-/// Judges what was sent to a target so far, and whether it is whole exactly when the body is.
+/// Checks the bytes that have been sent to a target so far. They must form a complete request if
+/// and only if the client's body is complete.
 pub(super) fn judge(seen: &Seen, sent: &[u8], body: &Recorded) {
     let Some(end) = sent.windows(4).position(|four| four == b"\r\n\r\n") else {
         // A body that breaks off at once leaves nothing to send.
@@ -128,10 +136,12 @@ pub(super) fn judge(seen: &Seen, sent: &[u8], body: &Recorded) {
         assert!(!body.whole.get(), "a whole request is sent");
         return;
     };
+
     let head = Head::read(&sent[..end]);
     assert_eq!(head.method, seen.method);
     seen.judge_target(head.target);
     seen.judge_host(&head.one("host").unwrap_or_else(|| panic!("no Host")));
+
     if seen.tunnel {
         let protocols = head.one("upgrade").unwrap_or_default().to_lowercase();
         for protocol in protocols.split(", ") {
@@ -142,17 +152,20 @@ pub(super) fn judge(seen: &Seen, sent: &[u8], body: &Recorded) {
         }
         assert_eq!(head.one("connection").as_deref(), Some("upgrade"));
     }
+
     let names = head.fields.iter().map(|(name, _)| name.as_str());
     let framing = |name: &&str| ["transfer-encoding", "trailer"].contains(name);
     if let Some(trailers) = head.one("trailer") {
         assert!(head.one("transfer-encoding").is_some(), "trailers behind no chunks");
         judge_announced(&trailers);
     }
+
     let takes = head.one("te");
     if let Some(takes) = &takes {
         assert_eq!((takes.as_str(), head.one("connection").as_deref()), ("trailers", Some("te")));
     }
-    // What is said of the hop to the target.
+
+    // The proxy writes these hop-by-hop headers itself, for its connection to the target.
     let anew = |name: &&str| match *name {
         "connection" => seen.tunnel || takes.is_some(),
         "upgrade" => seen.tunnel,
@@ -175,6 +188,7 @@ pub(super) fn judge(seen: &Seen, sent: &[u8], body: &Recorded) {
             (rest.to_vec(), rest.len() == length)
         }
     };
+
     assert!(given.starts_with(&carried), "the body is another");
     if body.whole.get() {
         assert!(whole && carried.len() == given.len(), "a whole body does not arrive");
@@ -184,13 +198,14 @@ pub(super) fn judge(seen: &Seen, sent: &[u8], body: &Recorded) {
     }
 }
 
-/// Judges a request in the form of HTTP/2, where framing is not text.
+/// Checks a request that is forwarded over HTTP/2, which has no textual framing.
 pub(super) fn judge_http2(seen: &Seen, request: &Request<RequestBody>) {
     let uri = request.uri();
     assert_eq!(request.method().as_str(), seen.method);
     seen.judge_target(uri.path_and_query().map_or("", |both| both.as_str()));
     seen.judge_host(uri.authority().map_or("", |authority| authority.as_str()));
     assert_eq!(uri.scheme_str(), Some("http"));
+
     let headers = request.headers();
     assert!(!headers.contains_key("host"));
     let own = |name: &&str| !["te", "trailer"].contains(name);
@@ -200,7 +215,7 @@ pub(super) fn judge_http2(seen: &Seen, request: &Request<RequestBody>) {
     seen.judge_fields(headers.iter().map(|(name, _)| name.as_str()).filter(own));
 }
 
-/// Judges an answer that a rule gives by itself.
+/// Checks the `Location` of a response that a rule has generated.
 pub(super) fn answered(asked: &Uri, response: &Response<ProxyBody>) {
     if let Some(location) = response.headers().get("location") {
         let text = location.to_str().unwrap_or_else(|why| panic!("{location:?}: {why}"));
@@ -211,7 +226,8 @@ pub(super) fn answered(asked: &Uri, response: &Response<ProxyBody>) {
 }
 
 impl<'b> Head<'b> {
-    /// Lines that end in CRLF, nothing else that could be an end, no folding.
+    /// Parses a head strictly. Lines must end in CRLF, contain no other CR, LF or NUL, and not be
+    /// folded.
     fn read(bytes: &'b [u8]) -> Head<'b> {
         let mut lines = Vec::new();
         let mut rest = bytes;
@@ -220,14 +236,17 @@ impl<'b> Head<'b> {
             rest = &rest[at + 2..];
         }
         lines.push(rest);
+
         for line in &lines {
             let ends = |byte: &u8| matches!(byte, b'\r' | b'\n' | 0);
             assert!(!line.iter().any(ends), "{:?}", String::from_utf8_lossy(line));
         }
+
         let first = std::str::from_utf8(lines[0]).unwrap_or_else(|why| panic!("{why}"));
         let words: Vec<&str> = first.split(' ').collect();
         let [method, target, "HTTP/1.1"] = words[..] else { panic!("{first:?}") };
         assert!(method.bytes().all(is_token) && !method.is_empty(), "{method:?}");
+
         let fields = lines[1..].iter().map(|line| {
             let at = line.iter().position(|byte| *byte == b':');
             let at = at.unwrap_or_else(|| panic!("{:?}", String::from_utf8_lossy(line)));
@@ -235,10 +254,11 @@ impl<'b> Head<'b> {
             let name = String::from_utf8_lossy(&line[..at]).to_lowercase();
             (name, line[at + 1..].trim_ascii())
         });
+
         Head { method, target, fields: fields.collect() }
     }
 
-    /// The one value of a field.
+    /// Returns the value of a field, and panics if the field is repeated.
     fn one(&self, name: &str) -> Option<String> {
         let mut values = self.fields.iter().filter(|(this, _)| this == name);
         let value = values.next()?;
@@ -247,7 +267,7 @@ impl<'b> Head<'b> {
     }
 }
 
-/// Chunks, and whether the last one is among them.
+/// Decodes a chunked body. Returns the data, and whether the body is complete.
 fn chunked(mut rest: &[u8]) -> (Vec<u8>, bool) {
     let mut carried = Vec::new();
     while let Some(at) = rest.windows(2).position(|two| two == b"\r\n") {
@@ -258,6 +278,7 @@ fn chunked(mut rest: &[u8]) -> (Vec<u8>, bool) {
         if size == 0 {
             return (carried, judge_trailers(rest));
         }
+
         let taken = size.min(rest.len());
         carried.extend_from_slice(&rest[..taken]);
         rest = &rest[taken..];
@@ -269,11 +290,12 @@ fn chunked(mut rest: &[u8]) -> (Vec<u8>, bool) {
             None => return (carried, false),
         }
     }
+
     assert!(rest.len() < 20, "a size without an end");
     (carried, false)
 }
 
-/// Trailers are fields that may go on; returns whether they have come to their end.
+/// Asserts that all trailers may be forwarded. Returns whether the trailer section is complete.
 fn judge_trailers(mut rest: &[u8]) -> bool {
     while let Some(at) = rest.windows(2).position(|two| two == b"\r\n") {
         let (line, more) = (&rest[..at], &rest[at + 2..]);
@@ -281,17 +303,19 @@ fn judge_trailers(mut rest: &[u8]) -> bool {
             assert!(more.is_empty(), "{} bytes behind the trailers", more.len());
             return true;
         }
+
         let colon = line.iter().position(|byte| *byte == b':').unwrap_or(0);
         judge_announced(&String::from_utf8_lossy(&line[..colon]));
-        // A tab may stand within a value (RFC 9110, section 5.5).
+        // A value may contain tabs (RFC 9110, section 5.5).
         let odd = line[colon..].iter().any(|byte| byte.is_ascii_control() && *byte != b'\t');
         assert!(!odd, "{:?}", String::from_utf8_lossy(line));
         rest = more;
     }
+
     false
 }
 
-/// What is said of trailers names none that never go on.
+/// Asserts that a list of trailer names contains only names that may be forwarded.
 fn judge_announced(trailers: &str) {
     for name in trailers.split(", ") {
         assert!(!name.is_empty() && name.bytes().all(is_token), "{trailers:?}");
@@ -306,7 +330,7 @@ fn digits(text: &str) -> usize {
     text.parse().unwrap_or_else(|why| panic!("{text:?}: {why}"))
 }
 
-/// RFC 9110, section 5.6.2.
+/// Whether a byte may appear in a token (RFC 9110, section 5.6.2).
 fn is_token(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte)
 }
@@ -314,7 +338,7 @@ fn is_token(byte: u8) -> bool {
 /// The authority of every target in the rules.
 const TARGET: &str = "10.0.0.1:81";
 
-/// RFC 9110, section 7.6.1, and what came before it.
+/// The hop-by-hop headers of RFC 9110, section 7.6.1, and of earlier specifications.
 const HOP_BY_HOP: [&str; 10] = [
     "connection",
     "forwarded",
@@ -328,7 +352,7 @@ const HOP_BY_HOP: [&str; 10] = [
     "upgrade",
 ];
 
-/// RFC 9110, section 6.5.1: no trailer says these.
+/// The fields that must not appear in trailers (RFC 9110, section 6.5.1).
 const FOR_HEADS: [&str; 9] = [
     "authorization",
     "content-encoding",
@@ -341,7 +365,7 @@ const FOR_HEADS: [&str; 9] = [
     "set-cookie",
 ];
 
-/// What the proxy says itself, whatever Connection lists.
+/// The headers that the proxy sets itself, even if the client lists them in `Connection`.
 const OURS: [&str; 10] = [
     "cdn-loop",
     "content-length",

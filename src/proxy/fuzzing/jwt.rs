@@ -25,6 +25,7 @@ const ISSUER: &str = "https://id.example";
 pub fn check(bytes: &[u8]) -> bool {
     let mut parts = bytes.splitn(3, |byte| *byte == b'\n');
     let [header, claims, key_set] = std::array::from_fn(|_| parts.next().unwrap_or_default());
+
     let key = Ed25519KeyPair::from_seed_unchecked(&[7; 32]).expect("any 32 bytes are a seed");
     let message = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims));
     let signature = BASE64.encode(key.sign(message.as_bytes()));
@@ -39,6 +40,7 @@ pub fn check(bytes: &[u8]) -> bool {
     let public = BASE64.encode(key.public_key());
     let keys = json!({ "keys": [{ "kty": "OKP", "crv": "Ed25519", "kid": "a", "x": public }] });
     let keys = KeySet::read(keys.to_string().as_bytes()).expect("the key set is valid");
+
     let other_signature = BASE64.encode(key.sign(b"another message"));
     for forged in [
         String::from_utf8_lossy(bytes).into_owned(),
@@ -72,6 +74,7 @@ fn assert_meets_rule(header: &Value, claims: &Value) {
     assert_eq!(claims["iss"], ISSUER);
     assert!(claims["aud"].to_string().contains("\"shop\""));
     assert!(claims["role"].to_string().contains("\"admin\""));
+
     // The proxy tolerates clocks that differ by 30 seconds.
     let now = NOW_SECONDS as f64;
     assert!(claims["exp"].as_f64().is_some_and(|expiry| expiry > now - 30.0));

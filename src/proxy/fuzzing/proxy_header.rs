@@ -13,7 +13,7 @@ use tokio::runtime::{Builder, Runtime};
 use crate::listener::proxy_protocol;
 use crate::listener::proxy_protocol::Announced;
 
-/// More than the longest header, and less than the buffer of a socket.
+/// The longest input. It exceeds the longest header, but fits into a socket's buffer.
 const INPUT_BYTES_MAX: usize = 4_096;
 
 thread_local! {
@@ -29,6 +29,7 @@ thread_local! {
 pub fn check(bytes: &[u8]) -> bool {
     let bytes = &bytes[..bytes.len().min(INPUT_BYTES_MAX)];
     let Some((announced, rest)) = read(bytes) else { return false };
+
     let (header, payload) = bytes.split_at(header_length(bytes));
     assert_eq!(rest, payload);
     assert_eq!(read(header), Some((announced, Vec::new())));
@@ -41,6 +42,7 @@ fn header_length(bytes: &[u8]) -> usize {
     if bytes.starts_with(b"\r\n\r\n\0\r\nQUIT\n") {
         return 16 + usize::from(u16::from_be_bytes([bytes[14], bytes[15]]));
     }
+
     assert!(bytes.starts_with(b"PROXY "));
     let line_end = bytes.windows(2).position(|pair| pair == b"\r\n");
     let length = line_end.expect("version 1 ends with CR LF") + 2;
@@ -54,11 +56,13 @@ fn read(bytes: &[u8]) -> Option<(Announced, Vec<u8>)> {
     sender.write_all(bytes).expect("the input fits into the socket's buffer");
     drop(sender);
     receiver.set_nonblocking(true).expect("the socket is open");
+
     RUNTIME.with(|runtime| {
         runtime.block_on(async {
             let stream = TcpStream::from_std(OwnedFd::from(receiver).into());
             let mut stream = stream.expect("the runtime has an IO driver");
             let announced = proxy_protocol::read(&mut stream).await.ok()?;
+
             let mut rest = Vec::new();
             stream.read_to_end(&mut rest).await.expect("the sender has closed the socket");
             Some((announced, rest))

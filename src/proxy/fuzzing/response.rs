@@ -15,7 +15,8 @@ use crate::upstream::http1::connection::Connection;
 use crate::upstream::http1::request::BodyFraming;
 use crate::upstream::stream::Stream;
 
-/// Reads bytes as the response to a GET and to a HEAD; returns whether the first is complete.
+/// Reads bytes as the response to a GET and to a HEAD. Returns whether the response to the GET is
+/// complete.
 ///
 /// # Panics
 /// If the result depends on how the bytes are split into reads, if a body differs from its
@@ -30,6 +31,7 @@ pub fn check(bytes: &[u8]) -> bool {
         whole
     });
     assert!(to_head.is_none_or(|response| response.body.is_empty()));
+
     let Some(response) = to_get else { return false };
     if response.is_reusable {
         assert!(response.is_complete);
@@ -37,6 +39,7 @@ pub fn check(bytes: &[u8]) -> bool {
         assert!(!(has("transfer-encoding") && has("content-length")));
         assert_ne!(response.status, StatusCode::SWITCHING_PROTOCOLS);
     }
+
     response.is_complete
 }
 
@@ -51,7 +54,8 @@ struct Response {
     is_reusable: bool,
 }
 
-/// Returns `None` if the head is malformed or incomplete.
+/// Parses a response in reads of `read_size` bytes. Returns `None` if the head is malformed or
+/// incomplete.
 fn read(bytes: &Bytes, read_size: usize, is_head: bool) -> Option<Response> {
     let position = Rc::new(Cell::new(0));
     let reader = SplitReader { bytes: bytes.clone(), read_size, position: position.clone() };
@@ -63,6 +67,7 @@ fn read(bytes: &Bytes, read_size: usize, is_head: bool) -> Option<Response> {
     let (head, _) = expect_ready(connection.poll_head(&mut context, &drop)).ok()?.into_parts();
     let mut response =
         Response { status: head.status, headers: head.headers, ..Response::default() };
+
     let announced_length = connection.left();
     response.is_complete = loop {
         let frame = match expect_ready(connection.poll_frame(&mut context)) {
@@ -70,16 +75,19 @@ fn read(bytes: &Bytes, read_size: usize, is_head: bool) -> Option<Response> {
             Some(Err(_)) => break false,
             None => break true,
         };
+
         assert!(response.trailers.is_none(), "trailers are the last frame");
         match frame.into_data() {
             Ok(data) => response.body.extend_from_slice(&data),
             Err(frame) => response.trailers = frame.into_trailers().ok(),
         }
     };
+
     if let Some(length) = announced_length {
         assert!(response.body.len() as u64 <= length);
         assert_eq!(response.body.len() as u64 == length, response.is_complete);
     }
+
     response.is_reusable = connection.is_clean() && position.get() == bytes.len();
     Some(response)
 }

@@ -8,10 +8,12 @@ pub(super) fn run(target: &str, check: fn(&[u8]) -> bool) {
     let folder = repository_path("fuzz/seeds").join(target);
     let seeds: Vec<_> = std::fs::read_dir(folder).unwrap().map(Result::unwrap).collect();
     assert!(!seeds.is_empty());
+
     for seed in seeds {
         let bytes = std::fs::read(seed.path()).unwrap();
         let is_bad = seed.file_name().to_string_lossy().starts_with("bad-");
         assert_eq!(check(&bytes), !is_bad, "{}", seed.path().display());
+
         for end in 0..bytes.len() {
             check(&bytes[..end]);
         }

@@ -1,6 +1,6 @@
-//! Connections that are memory, and a body that remembers what it gave.
+//! In-memory connections for fuzzing, and a body that records its data.
 //!
-//! Nothing here waits for anything: a future is polled until it wants no more, then it is over.
+//! Nothing here blocks. A future is polled until it no longer wakes itself.
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -18,33 +18,32 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::upstream::stream::Stream;
 
-/// What a client sends; what it is answered is dropped.
+/// A client connection that yields fixed bytes, and discards the responses.
 pub(super) struct Received<'b> {
     bytes: &'b [u8],
-    /// Whether it goes away after that, instead of waiting.
+    /// Whether the client closes the connection after `bytes`, instead of keeping it open.
     pub(super) ends: Rc<Cell<bool>>,
 }
 
-/// What a target gets; it never answers.
+/// A target connection that collects the written bytes, and never answers.
 #[derive(Clone, Default)]
 pub(super) struct Sent(Rc<RefCell<Vec<u8>>>);
 
-/// What a body gave.
+/// The data that a body has yielded so far.
 #[derive(Default)]
 pub(super) struct Recorded {
-    /// All bytes of it.
     pub(super) bytes: RefCell<Vec<u8>>,
-    /// It came to its end.
+    /// Whether the body has reached its end.
     pub(super) whole: Cell<bool>,
 }
 
-/// A body that is recorded.
+/// Wraps a body, and copies its data into a `Recorded`.
 pub(super) struct Recording<B> {
     body: B,
     into: Rc<Recorded>,
 }
 
-/// Polls until nothing more happens by itself; whether the future has ended.
+/// Polls a future until it no longer wakes itself. Returns whether it has completed.
 pub(super) fn until_quiet<F: Future>(mut future: Pin<&mut F>) -> bool {
     let woken = Arc::new(Woken(AtomicBool::new(true)));
     let waker = Waker::from(woken.clone());
@@ -92,6 +91,7 @@ impl AsyncRead for Received<'_> {
         if self.bytes.is_empty() {
             return if self.ends.get() { Poll::Ready(Ok(())) } else { Poll::Pending };
         }
+
         let taken = self.bytes.len().min(buffer.remaining());
         buffer.put_slice(&self.bytes[..taken]);
         self.bytes = &self.bytes[taken..];
@@ -166,6 +166,7 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Recording<B> {
             Some(Err(_)) => {}
             None => self.into.whole.set(true),
         }
+
         Poll::Ready(frame)
     }
 

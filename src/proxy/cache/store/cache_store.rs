@@ -32,11 +32,12 @@ use super::urls::Urls;
 
 /// The largest body that is stored, in bytes.
 const MAX_BODY: usize = 8 << 20;
-/// No body takes more than this part of the memory.
+/// A body may take at most the memory limit divided by this number.
 const MAX_BODY_DIVISOR: u64 = 8;
-/// This part of the memory is for the marks and for the ids of evicted entries.
+/// The memory limit divided by this number is set aside for the marks and the ids of evicted
+/// entries.
 const BOOKKEEPING_DIVISOR: u64 = 64;
-/// The parents that may have had a part in one entry; it is fetched anew after that.
+/// How many different parents may deliver or revalidate one entry before it is fetched anew.
 const MAX_PARENTS: usize = 16;
 
 /// The responses that a node has stored.
@@ -47,7 +48,7 @@ pub struct CacheStore {
     marks: Marks,
     /// `--cache-memory`, in bytes.
     limit: u64,
-    /// The same, or less while the node is short of memory.
+    /// The current limit in bytes: `limit`, or less while the node is short of memory.
     allowed: AtomicU64,
     is_alone: AtomicBool,
 }
@@ -66,7 +67,8 @@ pub(crate) enum Lookup {
 #[derive(Clone)]
 pub(crate) struct Found {
     pub(crate) entry: Arc<Entry>,
-    /// It takes soft purges, the node's isolation and the rule's current `ttl` into account.
+    /// The entry's freshness, adjusted for soft purges, the node's isolation and the rule's current
+    /// `ttl`.
     pub(crate) freshness: Freshness,
 }
 
@@ -85,7 +87,7 @@ pub struct Statistics {
 }
 
 impl CacheStore {
-    /// A store with so many bytes of memory, which it allocates only as it fills.
+    /// Creates a store of up to `limit` bytes. The memory is allocated only as the store fills.
     pub fn new(limit: u64) -> CacheStore {
         CacheStore {
             contents: Arc::new(Contents::new(limit - limit / BOOKKEEPING_DIVISOR)),
@@ -98,12 +100,13 @@ impl CacheStore {
         }
     }
 
-    /// Whether it has any memory.
+    /// Whether the store has a memory limit above zero.
     pub fn is_enabled(&self) -> bool {
         self.limit > 0
     }
 
-    /// The newest entry for a request among those of the targets that `is_member` accepts.
+    /// Finds the newest entry that suits the request and comes from a target that `is_member`
+    /// accepts.
     pub(crate) fn lookup(
         &self,
         key: &CacheKey,
@@ -120,7 +123,7 @@ impl CacheStore {
         })
     }
 
-    /// The same as `lookup`, but it does not count as a use of the entry.
+    /// Finds an entry like `lookup`, but does not record a use for the eviction policy.
     pub(crate) fn peek(
         &self,
         key: &CacheKey,
@@ -144,7 +147,7 @@ impl CacheStore {
         })
     }
 
-    /// Begins a fetch or a revalidation. It has to be called before the request is sent.
+    /// Issues the ticket for a fetch or a revalidation. Must be called before the request is sent.
     pub(crate) fn begin_fetch(&self, resource: Resource) -> FetchTicket {
         let url = Urls::key(&resource.host, &resource.path, resource.query.as_deref());
         FetchTicket {
@@ -155,7 +158,8 @@ impl CacheStore {
         }
     }
 
-    /// Stores a response in place of the same variant of the targets that `is_member` accepts.
+    /// Stores a response. It replaces entries of the same variant from targets that `is_member`
+    /// accepts.
     pub(crate) fn insert(
         &self,
         ticket: &FetchTicket,
@@ -166,6 +170,7 @@ impl CacheStore {
         if new.body.len() > self.max_body() {
             return Err(Unstored::TooLarge);
         }
+
         let entry = self.admit(ticket, key, new, None)?;
         self.contents.insert(&entry, |other| {
             other.terms.variant == entry.terms.variant && is_member(&other.target)
@@ -173,7 +178,8 @@ impl CacheStore {
         Ok(entry)
     }
 
-    /// Replaces an entry that a 304 has confirmed. The new one has the same bodies.
+    /// Replaces an entry that a 304 has confirmed. The new entry shares the plain and compressed
+    /// bodies of `old`.
     pub(crate) fn refresh(
         &self,
         ticket: &FetchTicket,
@@ -186,10 +192,12 @@ impl CacheStore {
             self.remove(old);
             return Err(Unstored::Purged);
         }
+
         let target = old.target.clone();
         let body = old.body().clone();
         let new = NewEntry { status: old.status, headers, terms, target, parent, body };
         let entry = self.admit(ticket, old.key, new, Some(old))?;
+
         self.contents.insert(&entry, |other| {
             Arc::ptr_eq(&other.content, &old.content)
                 || other.terms.variant == entry.terms.variant && other.target == entry.target
@@ -202,8 +210,9 @@ impl CacheStore {
         self.contents.remove(entry);
     }
 
-    /// The body of an entry in a coding. Only one caller at a time runs its `make`, while the others
-    /// wait for the result. None if that fails, or if there is no memory for it.
+    /// Returns the entry's body in `coding`, and runs `make` to compress it if necessary. Only one
+    /// caller at a time runs `make`, while the others wait for the result. Returns `None` if `make`
+    /// fails or memory is short.
     pub(crate) async fn code_once(
         &self,
         entry: &Arc<Entry>,
@@ -218,6 +227,7 @@ impl CacheStore {
             Ok::<Bytes, ()>(charge.into_body(coded))
         };
         let coded = entry.coded_cell(coding).get_or_try_init(|| making).await.ok()?.clone();
+
         if is_made {
             self.contents.resize(entry);
         }
@@ -239,14 +249,16 @@ impl CacheStore {
         is_member: impl Fn(&Source) -> bool,
     ) -> Result<(&'m Member, Freshness), Lookup> {
         let mut miss = Lookup::UriMiss;
-        // The variants of a key nearly always have the same `Vary`.
+        // The digest is reused, because the variants of a key nearly always have the same `Vary`.
         let mut hashed: Option<(&Variant, [u8; 32])> = None;
+
         for member in members {
             let Terms { audience, variant, .. } = &member.entry.terms;
             let digest = match hashed {
                 Some((earlier, digest)) if earlier.names() == variant.names() => digest,
                 _ => hashed.insert((variant, variant.digest_for(request.headers))).1,
             };
+
             let suits = digest == *variant.digest() && audience.includes(request.credentials);
             if !suits || !is_member(&member.entry.target) {
                 miss = Lookup::VaryMiss;
@@ -254,10 +266,11 @@ impl CacheStore {
                 return Ok((member, freshness));
             }
         }
+
         Err(miss)
     }
 
-    /// The freshness of an entry now; none if it must not be used at all.
+    /// Returns the entry's current freshness, or `None` if the entry must not be used at all.
     fn freshness(
         &self,
         entry: &Entry,
@@ -270,13 +283,16 @@ impl CacheStore {
             Verdict::Stale(since) => freshness = freshness.into_stale(since.min(now)),
             Verdict::Gone => return None,
         }
+
         if self.is_alone.load(Relaxed) {
             freshness = freshness.while_alone(now);
         }
+
         (!freshness.is_too_old(now)).then_some(freshness)
     }
 
-    /// Makes the entry of a fetch, unless it has been purged or there is no memory for its head.
+    /// Creates the entry for a fetch. Fails if the fetch has been purged, or if there is no memory
+    /// for the head.
     fn admit(
         &self,
         ticket: &FetchTicket,
@@ -289,33 +305,37 @@ impl CacheStore {
         if self.purging.verdict(&entry) == Verdict::Gone {
             return Err(Unstored::Purged);
         }
+
         self.marks.clear(key, entry.terms.audience);
         if ticket.follows_write {
             self.marks.forget_write(ticket.version.url());
         }
+
         Ok(entry)
     }
 }
 
-/// Memory.
+/// Memory limits and accounting.
 impl CacheStore {
     /// The length of the largest body that is stored.
     pub(crate) fn max_body(&self) -> usize {
         usize::try_from(self.limit / MAX_BODY_DIVISOR).map_or(MAX_BODY, |it| it.min(MAX_BODY))
     }
 
-    /// The same for a body in slices.
+    /// The length of the largest body that is stored in slices.
     pub(crate) fn max_sliced(&self) -> u64 {
         self.limit / 2
     }
 
-    /// Counts memory that a fetch holds, for which entries may be evicted. None if there is no room.
+    /// Reserves memory for a fetch, evicting entries if necessary. Returns `None` if there is no
+    /// room.
     pub(crate) fn charge(&self, bytes: usize) -> Option<Charge> {
         let mut charge = Charge::empty(self.contents.clone());
         charge.add(bytes as u64).then_some(charge)
     }
 
-    /// Keeps the cache below `allowed` bytes too, and evicts what exceeds them.
+    /// Limits the cache to `allowed` bytes or the configured limit, whichever is lower, and evicts
+    /// the excess.
     pub fn restrict(&self, allowed: u64) {
         let limit = self.limit.min(allowed);
         self.contents.set_limit(limit - limit / BOOKKEEPING_DIVISOR);
@@ -334,7 +354,7 @@ impl CacheStore {
     }
 }
 
-/// Keys whose responses were not stored.
+/// Marks, which record why the responses for a key were not stored.
 impl CacheStore {
     /// Notes why the response to a request with these credentials was not stored.
     pub(crate) fn mark_unstorable(
@@ -347,7 +367,8 @@ impl CacheStore {
         self.marks.mark(key, credentials, reason, reason.marks_key(), now);
     }
 
-    /// The same for a response that says nothing about the next one.
+    /// Records why a response was not stored, without marking the key as unstorable for later
+    /// requests.
     pub(crate) fn note_unstored(
         &self,
         key: CacheKey,
@@ -358,7 +379,8 @@ impl CacheStore {
         self.marks.mark(key, credentials, reason, false, now);
     }
 
-    /// Why the next response will probably not be stored, so that nobody should wait for it.
+    /// Returns why the next response will probably not be stored, if the key is marked. Requests
+    /// should then not wait for each other's fetches.
     pub(crate) fn is_unstorable(
         &self,
         key: &CacheKey,
@@ -368,7 +390,8 @@ impl CacheStore {
         self.marks.lasting(key, credentials, now)
     }
 
-    /// Whether the last stored response of the key was the same for everybody, even if it is gone.
+    /// Whether the last stored response of the key was the same for all users. This is remembered
+    /// after the entry is gone.
     pub(crate) fn was_shared(&self, key: &CacheKey) -> bool {
         self.marks.was_shared(key)
     }
@@ -381,7 +404,6 @@ impl CacheStore {
 
 /// Purges. Each takes effect for all requests that begin after the call has returned.
 impl CacheStore {
-    /// Applies one batch.
     pub fn apply(&self, purges: &[Purge], now: Moment) {
         self.purging.apply(purges, now);
     }
@@ -401,13 +423,13 @@ impl CacheStore {
         self.is_alone.store(is_alone, Relaxed);
     }
 
-    /// The stamp of a fetch that would begin now.
+    /// The purge stamp that a fetch would receive if it began now.
     pub(crate) fn stamp(&self) -> Stamp {
         self.purging.current()
     }
 
-    /// Whether a purge, hard or soft, or a write has covered a fetch since it began. Before its head
-    /// has arrived, its tags and its parent are not known.
+    /// Whether a hard purge, a soft purge or an unsafe request has invalidated a fetch since it
+    /// began. `tags` and `parent` are known only once the response head has arrived.
     pub(crate) fn is_purged(
         &self,
         ticket: &FetchTicket,
@@ -419,8 +441,8 @@ impl CacheStore {
         !ticket.version.is_current() || self.purging.covers(&subject, ticket.stamp())
     }
 
-    /// The memory of the purges that a sweep would let the store forget, in bytes; none if there
-    /// has been no purge since the last complete sweep.
+    /// Returns the bytes of purge records that a sweep would free, or `None` if there has been no
+    /// purge since the last complete sweep.
     pub fn unswept(&self) -> Option<usize> {
         self.purging.unswept()
     }
@@ -434,6 +456,7 @@ impl CacheStore {
                 self.contents.remove(&entry);
             }
         }
+
         self.purging.forget_through(horizon);
         self.contents.shrink();
         self.urls.shrink();
@@ -441,14 +464,13 @@ impl CacheStore {
 }
 
 impl Drop for CacheStore {
-    /// The charges of entries refer to the contents, which would otherwise never be freed.
+    /// Breaks a reference cycle: the charges of entries refer to the contents.
     fn drop(&mut self) {
         self.contents.clear();
     }
 }
 
 impl Default for CacheStore {
-    /// A store of 64 MiB.
     fn default() -> CacheStore {
         CacheStore::new(64 << 20)
     }

@@ -1,4 +1,4 @@
-//! The stored entries by key, within the memory that the cache has.
+//! Indexes the stored entries by key, and keeps them within the cache's memory limit.
 //!
 //! Each variant is evicted by itself, so the unused variants of a popular key do not stay with it.
 //! Lookups take only read locks. Changes take one lock for all threads, for about a microsecond.
@@ -16,11 +16,13 @@ use super::eviction::{Evicted, EvictionPolicy};
 use super::key::{CacheKey, KeyMap};
 use super::memory::{Evict, Memory};
 
-/// The variants of one key. A lookup may compare all of them.
+/// The most variants of one key. A lookup may have to compare all of them.
 pub(super) const MAX_VARIANTS: usize = 32;
-/// This part of the memory is kept free, so that a fetch rarely has to evict before it can begin.
+/// The memory limit divided by this number is kept free, so that a fetch rarely has to evict before
+/// it can begin.
 const HEADROOM_DIVISOR: u64 = 64;
-/// Running fetches cannot take this part of the memory from stored entries.
+/// Stored entries keep at least the memory limit divided by this number, however much running
+/// fetches need.
 const MIN_ROOM_DIVISOR: u64 = 4;
 
 pub(super) struct Contents {
@@ -36,8 +38,8 @@ pub(super) struct Contents {
 /// An entry in the index.
 pub(super) struct Member {
     pub(super) entry: Arc<Entry>,
-    /// Its name in the eviction policy. An entry that replaces it keeps the name, so that the policy
-    /// remembers its use.
+    /// The entry's id in the eviction policy. A replacement inherits the id, and with it the
+    /// history of use.
     id: CacheKey,
     size: u64,
 }
@@ -46,17 +48,18 @@ pub(super) struct Member {
 struct Sizes {
     /// The sum of the sizes of all members.
     stored: u64,
-    /// The limit of `stored` that the policy has.
+    /// The limit for `stored` that the eviction policy currently enforces.
     room: u64,
-    /// The bytes of all entries that were ever added and replaced none.
+    /// The total bytes of all entries that were ever added, not counting replacements.
     added: u64,
 }
 
-/// The right to change the contents.
+/// The lock guard that is needed to change the contents.
 struct Change<'c> {
     contents: &'c Contents,
     sizes: MutexGuard<'c, Sizes>,
-    /// Declared after the lock, so that their memory is freed after it is released.
+    /// The removed entries. Declared after `sizes`, so that they are freed after the lock is
+    /// released.
     removed: Vec<Arc<Entry>>,
 }
 
@@ -79,35 +82,39 @@ impl Contents {
         read(self.index.read(key).get(key).map_or(&[], Vec::as_slice))
     }
 
-    /// Notes a hit.
+    /// Records a hit for the eviction policy.
     pub(super) fn touch(&self, member: &Member) {
         member.entry.note_use();
         self.policy.touch(&member.id);
     }
 
-    /// All entries. Only a small part of the index is locked at a time, and only to copy it.
+    /// Iterates over all entries. Only one shard of the index is locked at a time, while it is
+    /// copied.
     pub(super) fn all(&self) -> impl Iterator<Item = Arc<Entry>> {
         self.index.shards().flat_map(|shard| {
             shard.values().flatten().map(|member| member.entry.clone()).collect::<Vec<_>>()
         })
     }
 
-    /// Adds an entry in place of those of its key that it `replaces`.
+    /// Adds an entry, and removes the entries of the same key for which `replaces` returns true.
     pub(super) fn insert(&self, entry: &Arc<Entry>, replaces: impl Fn(&Entry) -> bool) {
         let key = entry.key;
         let mut change = self.change();
         let size = entry.size();
         change.sizes.stored += size;
         change.regain_room();
+
         let mut index = self.index.write(&key);
         let members = index.entry(key).or_default();
         let mut leaving: Vec<Member> = members.extract_if(.., |it| replaces(&it.entry)).collect();
         let replaced_id = leaving.first().map(|member| member.id);
+
         if members.len() >= MAX_VARIANTS {
             let unused = members.iter().rposition(|member| !member.entry.is_used());
             leaving.push(members.remove(unused.unwrap_or(members.len() - 1)));
             self.evictions.fetch_add(1, Relaxed);
         }
+
         let id = replaced_id.unwrap_or_else(|| change.new_id(entry, members));
         members.reserve_exact(1);
         members.insert(0, Member { entry: entry.clone(), id, size });
@@ -120,6 +127,7 @@ impl Contents {
             }
             change.release(member);
         }
+
         change.evict(self.policy.put(key, id, size));
     }
 
@@ -131,7 +139,8 @@ impl Contents {
         }
     }
 
-    /// Updates the size of the entry that has this one's content, after a coding was added to it.
+    /// Updates an entry's size after a compressed body was added. The stored entry is found by its
+    /// content, because a revalidation may have replaced `entry`.
     pub(super) fn resize(&self, entry: &Entry) {
         let mut change = self.change();
         let mut index = self.index.write(&entry.key);
@@ -139,11 +148,13 @@ impl Contents {
         let Some(member) = members.find(|it| Arc::ptr_eq(&it.entry.content, &entry.content)) else {
             return;
         };
+
         let size = member.entry.size();
         change.sizes.stored = change.sizes.stored - member.size + size;
         member.size = size;
         let id = member.id;
         drop(index);
+
         change.evict(self.policy.put(entry.key, id, size));
     }
 
@@ -155,7 +166,6 @@ impl Contents {
         }
     }
 
-    /// Removes all entries.
     pub(super) fn clear(&self) {
         for entry in self.all() {
             self.remove(&entry);
@@ -192,27 +202,32 @@ impl Evict for Contents {
         if room < self.memory.limit() / MIN_ROOM_DIVISOR {
             return false;
         }
+
         change.set_room(room);
         true
     }
 }
 
 impl Change<'_> {
-    /// The room that entries have beside everything else, and beside `needed` further bytes.
+    /// The bytes that are left for entries after the headroom, all other charges, and `needed`
+    /// further bytes.
     fn available(&self, needed: u64) -> u64 {
         let memory = &self.contents.memory;
         let unstored = memory.used().saturating_sub(self.sizes.stored);
         memory.limit().saturating_sub(self.headroom() + unstored).saturating_sub(needed)
     }
 
-    /// The id for an entry that replaces none. The policy favours an entry whose id it has recently
-    /// evicted, and remembers a fixed number of ids, which for large entries reaches too far back. So
-    /// ids change whenever as many bytes have been added as the cache holds.
+    /// Creates the eviction id for an entry that is not a replacement.
+    ///
+    /// The policy favours an entry whose id it has recently evicted. It remembers a fixed number of
+    /// ids, which reaches too far into the past if entries are large. Ids therefore change each
+    /// time a full cache's worth of bytes has been added.
     fn new_id(&mut self, entry: &Entry, others: &[Member]) -> CacheKey {
         self.sizes.added = self.sizes.added.wrapping_add(entry.size());
         let period = self.sizes.added / self.contents.memory.limit().max(1);
         let variant = entry.terms.variant.digest();
         let mut id = CacheKey::of(&[&entry.key.0, variant, &period.to_le_bytes()]);
+
         // Entries of different sets of targets have the same key and variant.
         while others.iter().any(|other| other.id == id) {
             id = CacheKey::of(&[&id.0]);
@@ -224,7 +239,7 @@ impl Change<'_> {
         self.contents.memory.limit() / HEADROOM_DIVISOR
     }
 
-    /// Gives entries the room back that fetches and readers no longer take.
+    /// Increases the room for entries after fetches and readers have released memory.
     fn regain_room(&mut self) {
         let room = self.available(0);
         if room > self.sizes.room + self.headroom() / 2 {
@@ -255,6 +270,7 @@ impl Change<'_> {
         } else {
             members.shrink_to_fit();
         }
+
         let id = member.id;
         self.release(member);
         Some(id)

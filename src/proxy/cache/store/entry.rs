@@ -1,4 +1,4 @@
-//! One stored response: a variant of a key, with its body in each coding that has been made.
+//! One stored response: a variant of a key, with its body and any compressed copies of the body.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
@@ -22,10 +22,10 @@ use super::memory::{Charge, body_size};
 use super::tickets::FetchTicket;
 use super::urls::UrlVersion;
 
-/// The memory of an entry apart from its fields, tags, URL and body: its own structures, and its rows
-/// in the index, in the eviction policy and in the table of URLs. In bytes.
+/// The fixed memory of an entry, in bytes: its own structures, and its rows in the index, the
+/// eviction policy and the table of URLs.
 const ENTRY_OVERHEAD: usize = 1_536;
-/// The memory of a place in a `HeaderMap`.
+/// The size of one slot in a `HeaderMap`, in bytes.
 const FIELD_SLOT: usize = 112;
 /// The allocator's overhead for the name and the value of a field.
 const FIELD_OVERHEAD: usize = 64;
@@ -36,64 +36,66 @@ const NEVER: u64 = u64::MAX;
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Source {
     pub(crate) address: TargetAddress,
-    /// The pool and the rule that added it, if their later targets may stand in for it.
+    /// The target's pool, and the rule that added the target to it. If set, later targets from the
+    /// same pool and rule inherit the entry.
     pub(crate) pool: Option<(PoolName, RuleId)>,
 }
 
 /// A complete response that is to be stored.
 pub(crate) struct NewEntry {
     pub(crate) status: StatusCode,
-    /// From `stored_head`.
+    /// The headers as `stored_head` has prepared them.
     pub(crate) headers: HeaderMap,
     pub(crate) terms: Terms,
-    /// The target whose response it is.
     pub(crate) target: Source,
-    /// The parent that has delivered it.
+    /// The parent that delivered the response.
     pub(crate) parent: Option<NodeId>,
-    /// A body whose memory the store counts already.
+    /// The body, whose memory is already charged to the store.
     pub(crate) body: Bytes,
 }
 
 /// A stored response.
 pub(crate) struct Entry {
     pub(crate) status: StatusCode,
-    /// They include the fields with tags, which a parent passes on.
+    /// The stored headers. They include the purge tags, which a parent passes on to its children.
     pub(crate) headers: HeaderMap,
-    /// As the response has stated them. A lookup returns the freshness that applies now.
+    /// The caching terms at the time of storing. A lookup returns the freshness that applies now.
     pub(crate) terms: Terms,
-    /// The target whose response it is.
     pub(crate) target: Source,
-    /// The parent that has delivered or revalidated it last.
+    /// The parent that last delivered or revalidated the entry.
     pub(crate) parent: Option<NodeId>,
     pub(super) key: CacheKey,
     pub(super) content: Arc<Content>,
-    /// Every parent that has delivered a part of it.
+    /// Every parent that has delivered or revalidated the entry.
     pub(super) parents: Box<[NodeId]>,
     pub(super) version: UrlVersion,
     resource: Arc<Resource>,
-    /// The stamp up to which it has been compared with all purges, of which none was a hard one.
+    /// The stamp up to which the entry has been checked against purges without matching a hard
+    /// purge.
     compared: AtomicU64,
-    /// The moment of the first soft purge among them, in nanoseconds.
+    /// When the first soft purge covered the entry, in nanoseconds, or `NEVER`.
     stale_since: AtomicU64,
-    /// Until when it answers in place of a failure without a new fetch, in nanoseconds.
+    /// After a failed fetch, the entry is served without a new fetch until this moment, in
+    /// nanoseconds.
     failing_until: AtomicU64,
     is_used: AtomicBool,
-    /// For everything but the content.
+    /// The memory charge for everything except `content`.
     charge: Charge,
 }
 
-/// The bodies of a response, which a revalidation passes on to the new entry.
+/// The plain and compressed bodies of a response. A revalidation passes them on to the new entry.
 pub(super) struct Content {
     body: Bytes,
     coded: [OnceCell<Bytes>; Coding::ALL.len()],
 }
 
 impl NewEntry {
-    /// An estimate of the memory of its entry without the body, in bytes.
+    /// Estimates the memory of the entry without its body, in bytes.
     pub(super) fn head_size(&self, resource: &Resource) -> usize {
         let lines = self.headers.iter().map(|(name, value)| name.as_str().len() + value.len());
         let slots = self.headers.capacity() + self.headers.len() - self.headers.keys_len();
         let vary = self.terms.variant.names().iter().map(|it| FIELD_OVERHEAD + it.as_str().len());
+
         ENTRY_OVERHEAD
             + slots * FIELD_SLOT
             + lines.map(|length| FIELD_OVERHEAD + length).sum::<usize>()
@@ -105,7 +107,8 @@ impl NewEntry {
 }
 
 impl Entry {
-    /// The entry of a fetch. After a revalidation it shares the content of `previous`.
+    /// Creates the entry for a fetch. After a revalidation, the entry shares the content of
+    /// `previous`.
     pub(super) fn new(
         ticket: &FetchTicket,
         key: CacheKey,
@@ -118,12 +121,14 @@ impl Entry {
             Some(previous) => previous.content.clone(),
             None => Arc::new(Content { body, coded: Default::default() }),
         };
+
         let mut parents = previous.map(|previous| previous.parents.to_vec()).unwrap_or_default();
         if let Some(parent) = &parent
             && !parents.contains(parent)
         {
             parents.push(parent.clone());
         }
+
         Entry {
             status,
             headers,
@@ -148,7 +153,8 @@ impl Entry {
         &self.content.body
     }
 
-    /// The length of the body, if that is stored in slices and not here.
+    /// Returns the body's length if the body is stored in slices, and this entry holds only the
+    /// head.
     #[inline]
     pub(crate) fn sliced_length(&self) -> Option<usize> {
         if !self.body().is_empty() || self.status != StatusCode::OK {
@@ -157,7 +163,7 @@ impl Entry {
         self.headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok().filter(|length| *length > 0)
     }
 
-    /// A fetch that was to renew it has failed, and the next one has to wait.
+    /// Records that a fetch to renew the entry has failed, and postpones the next fetch to `until`.
     pub(crate) fn set_failing_until(&self, until: Moment) {
         self.failing_until.store(until.as_nanos(), Relaxed);
     }
@@ -166,7 +172,7 @@ impl Entry {
         now.as_nanos() < self.failing_until.load(Relaxed)
     }
 
-    /// The body in a coding of `compression`, if that has been made.
+    /// Returns the body in `coding`, if it has already been compressed.
     pub(crate) fn coded(&self, coding: Coding) -> Option<&Bytes> {
         self.coded_cell(coding).get()
     }
@@ -175,7 +181,7 @@ impl Entry {
         &self.content.coded[coding as usize]
     }
 
-    /// The memory that it takes with all of its bodies, in bytes.
+    /// The memory of the entry with all its bodies, in bytes.
     pub(super) fn size(&self) -> u64 {
         let bodies = self.content.coded.iter().filter_map(OnceCell::get).chain([self.body()]);
         self.charge.bytes() + bodies.map(|body| body_size(body.len())).sum::<u64>()
@@ -185,7 +191,7 @@ impl Entry {
         Subject { resource: &self.resource, tags: &self.terms.tags, parents: &self.parents }
     }
 
-    /// The stamp up to which it has been compared with purges, and the result.
+    /// Returns the stamp up to which the entry has been checked against purges, and the result.
     pub(super) fn compared(&self) -> (Stamp, Verdict) {
         let stamp = Stamp(self.compared.load(Acquire));
         match self.stale_since.load(Relaxed) {
@@ -194,8 +200,8 @@ impl Entry {
         }
     }
 
-    /// Notes the result of a comparison. The stamp of a purged entry stays, so that each later
-    /// comparison finds the purge again, or finds the stamp too old.
+    /// Records the result of a check against purges. A purged entry keeps its old stamp, so that
+    /// each later check finds the purge again, or finds the stamp too old.
     pub(super) fn note_compared(&self, stamp: Stamp, verdict: Verdict) {
         match verdict {
             Verdict::Gone => return,
@@ -205,7 +211,7 @@ impl Entry {
         self.compared.fetch_max(stamp.0, Release);
     }
 
-    /// Whether a lookup has found it.
+    /// Whether a lookup has ever returned the entry.
     pub(super) fn is_used(&self) -> bool {
         self.is_used.load(Relaxed)
     }

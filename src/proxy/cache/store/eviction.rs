@@ -1,11 +1,13 @@
 //! Chooses the entries to evict, with `quick_cache`.
 //!
-//! It knows only the id and the size of each entry. A new entry stays only if it is used again soon,
-//! so a flood of URLs or variants that are requested once displaces nothing that is in use.
+//! The policy knows only the id and the size of each entry. A new entry stays only if it is used
+//! again soon, so a flood of URLs or variants that are requested once displaces nothing that is in
+//! use.
 //!
-//! The room for entries changes with running fetches, slow readers and memory pressure. Each shard has
-//! one pinned item that takes up what is not available. `Cache::set_capacity` is no substitute: each
-//! call rounds down the number of evicted ids that are remembered, until none is left.
+//! The room for entries changes with running fetches, slow readers and memory pressure. Each shard
+//! has one pinned item that fills the unavailable capacity. `Cache::set_capacity` cannot be used
+//! for this: each call rounds down the number of evicted ids that are remembered, until none is
+//! left.
 
 use std::hash::RandomState;
 
@@ -14,12 +16,13 @@ use quick_cache::{Lifecycle, OptionsBuilder, Weighter};
 
 use super::key::CacheKey;
 
-/// A shard has room for several entries of the largest size.
+/// The smallest shard, which still has room for several entries of the largest size.
 const MIN_SHARD_BYTES: u64 = 32 << 20;
 const MAX_SHARDS: u64 = 64;
-/// The size of a usual entry. Half as many evicted ids are remembered as such entries fit.
+/// The size of a typical entry, used to estimate the number of entries. `quick_cache` remembers
+/// half that number of evicted ids.
 const USUAL_ENTRY_BYTES: u64 = 16 << 10;
-/// With fewer, `quick_cache` would reduce the number of shards.
+/// With fewer estimated items per shard, `quick_cache` would reduce the number of shards.
 const MIN_ITEMS_PER_SHARD: u64 = 32;
 
 /// The order in which entries are evicted.
@@ -30,7 +33,7 @@ pub(super) struct EvictionPolicy {
     reserved_ids: Vec<CacheKey>,
 }
 
-/// An entry that has left the policy.
+/// An entry that the policy has evicted.
 pub(super) struct Evicted {
     pub(super) key: CacheKey,
     pub(super) id: CacheKey,
@@ -59,19 +62,23 @@ impl EvictionPolicy {
             .build()
             .expect("both capacities are set");
         let items = Cache::with_options(options, Rules, RandomState::new(), Rules);
+
         let id_in_shard = |shard: usize| {
             let mut ids = (0..=u64::MAX).map(|number| CacheKey::of(&[&number.to_le_bytes()]));
             ids.find(|id| items.shard_index(id) == shard)
         };
         let reserved_ids: Vec<CacheKey> = (0..items.num_shards()).filter_map(id_in_shard).collect();
-        // In an empty shard it becomes a hot item, and so leaves the share of new entries as it is.
+
+        // In an empty shard the pinned item becomes hot, so it does not reduce the share for new
+        // entries.
         for id in &reserved_ids {
             items.insert(*id, Item { key: None, size: 1 });
         }
+
         EvictionPolicy { items, capacity, reserved_ids }
     }
 
-    /// Notes a hit.
+    /// Records a hit.
     pub(super) fn touch(&self, id: &CacheKey) {
         self.items.get(id);
     }
@@ -83,7 +90,8 @@ impl EvictionPolicy {
         if self.items.replace_with_lifecycle(id, item, true, &mut reported).is_err() {
             self.items.insert_with_lifecycle(id, item, &mut reported);
         }
-        // An item that is replaced is reported too.
+
+        // `quick_cache` also reports a replaced item as evicted.
         reported.retain(|evicted| !self.items.contains_key(&evicted.id));
         reported
     }
@@ -96,6 +104,7 @@ impl EvictionPolicy {
     pub(super) fn set_room(&self, room: u64) -> Vec<Evicted> {
         let reserved = self.capacity.saturating_sub(room);
         let size = reserved.div_ceil(self.reserved_ids.len() as u64).max(1);
+
         let mut evicted = Vec::new();
         for id in &self.reserved_ids {
             self.items.insert_with_lifecycle(*id, Item { key: None, size }, &mut evicted);

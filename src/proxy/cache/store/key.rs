@@ -1,21 +1,23 @@
-//! The keys of the store, and a map of them that many threads can use at once.
+//! The keys of the store, and a sharded map that many threads can use at once.
 
 use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-/// Enough that a map which grows, or is swept, blocks few requests and not for long.
+/// The number of shards. It is high enough that growing or sweeping a shard blocks few requests,
+/// and only briefly.
 const SHARDS: usize = 64;
 
 /// The BLAKE3 hash of what identifies a response, apart from `Vary`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CacheKey(pub(crate) [u8; 32]);
 
-/// A map with a lock for each part.
+/// A map with a lock for each shard.
 pub(super) struct KeyMap<V>(Box<[RwLock<HashMap<CacheKey, V>>]>);
 
 impl CacheKey {
-    /// The hash of a list of parts, in which the end of each part is unambiguous.
+    /// Hashes a list of parts. Each part is prefixed with its length, so the boundaries are
+    /// unambiguous.
     pub(crate) fn of(parts: &[&[u8]]) -> CacheKey {
         let mut hasher = blake3::Hasher::new();
         for part in parts {
@@ -33,22 +35,20 @@ impl Hash for CacheKey {
 }
 
 impl<V> KeyMap<V> {
-    /// The part that holds this key, for reading.
     pub(super) fn read(&self, key: &CacheKey) -> RwLockReadGuard<'_, HashMap<CacheKey, V>> {
         self.shard(key).read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The part that holds this key, for writing.
     pub(super) fn write(&self, key: &CacheKey) -> RwLockWriteGuard<'_, HashMap<CacheKey, V>> {
         self.shard(key).write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Each part for reading, one after the other.
+    /// Locks each shard for reading, one after the other.
     pub(super) fn shards(&self) -> impl Iterator<Item = RwLockReadGuard<'_, HashMap<CacheKey, V>>> {
         self.0.iter().map(|shard| shard.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Frees the memory of parts that have lost most of their keys.
+    /// Frees the memory of shards that have lost most of their keys.
     pub(super) fn shrink(&self) {
         for shard in &self.0 {
             let mut map = shard.write().unwrap_or_else(PoisonError::into_inner);

@@ -1,8 +1,8 @@
-//! What the store remembers of responses that it does not have: why a key was not stored, which keys were
-//! shared, and which
-//! URLs have been written to.
+//! Remembers facts that need no stored entry: why a response was not stored, which keys had the
+//! same response for all users, and which URLs received an unsafe request.
 //!
-//! The tables have a fixed size and forget what is least used. Forgetting costs a wait or a hint.
+//! The tables have a fixed size and evict their least used rows. A lost row costs only a wait or a
+//! hint.
 
 use std::time::Duration;
 
@@ -13,17 +13,20 @@ use tradewind_routing::cache::unstored::Unstored;
 
 use super::key::CacheKey;
 
-/// For how long requests do not wait for each other after a response could not be stored.
+/// How long requests for a key stop sharing fetches after an unstorable response.
 const MARK_LIFETIME: Duration = Duration::from_secs(120);
-/// The same reason is noted at most this often, so that most requests for a busy key only read.
+/// The least time between two records of the same reason, so that most requests for a busy key do
+/// not write to the table.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
-/// Each table has one row for so many bytes of the cache. Together they take less than 1 % of it.
+/// The bytes of cache memory for which each table has one row. Together the tables take less than 1
+/// % of that memory.
 const BYTES_PER_ROW: u64 = 64 << 10;
 const MIN_ROWS: u64 = 1_024;
 const MAX_ROWS: u64 = 256 << 10;
 
 pub(super) struct Marks {
-    /// The first mark is for requests without credentials, and the second for those with them.
+    /// Two marks per key: the first for requests without credentials, the second for requests with
+    /// credentials.
     unstored: Cache<CacheKey, [Mark; 2]>,
     /// The URLs that have not been stored since an unsafe request.
     written: Cache<CacheKey, ()>,
@@ -38,7 +41,7 @@ struct Mark {
 }
 
 impl Marks {
-    /// The tables for a cache of so many bytes.
+    /// Creates the tables for a cache of `limit` bytes.
     pub(super) fn new(limit: u64) -> Marks {
         let rows = (limit / BYTES_PER_ROW).clamp(MIN_ROWS, MAX_ROWS);
         let rows = usize::try_from(rows).unwrap_or(usize::MAX);
@@ -55,10 +58,12 @@ impl Marks {
     ) {
         let mut marks = self.unstored.get(&key).unwrap_or_default();
         let mark = &mut marks[usize::from(credentials.is_some())];
+
         let noted = mark.last.filter(|_| !is_lasting || mark.lasting == mark.last);
         if noted.is_some_and(|(last, at)| last == reason && now.since(at) < RENEWAL_INTERVAL) {
             return;
         }
+
         mark.last = Some((reason, now));
         if is_lasting {
             mark.lasting = mark.last;
@@ -67,13 +72,14 @@ impl Marks {
         self.unstored.insert(key, marks);
     }
 
-    /// Clears the marks that a stored response for this audience disproves.
+    /// Clears the marks that no longer apply after a response for `audience` has been stored.
     pub(super) fn clear(&self, key: CacheKey, audience: Audience) {
         if audience == Audience::Everyone {
             self.shared.insert(key, ());
         } else {
             self.shared.remove(&key);
         }
+
         let Some([_, with_credentials]) = self.unstored.peek(&key) else { return };
         if audience == Audience::Everyone || with_credentials.last.is_none() {
             self.unstored.remove(&key);

@@ -1,7 +1,7 @@
 //! Counts the memory of the cache, from the moment it is allocated until it is freed.
 //!
-//! A body owns its charge. So it counts while it is fetched, while it is stored, and after its
-//! eviction for as long as a client is still reading it.
+//! A body owns its charge. Its memory is therefore counted during the fetch, in the store, and
+//! after eviction for as long as a client still reads the body.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -9,31 +9,30 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 
-/// The shared header of a body that owns a charge, in bytes.
+/// The size of the shared header that `Bytes` allocates for a charged body, in bytes.
 const BODY_OVERHEAD: u64 = 64;
 
 /// The bytes in use, and their limit.
 #[derive(Debug)]
 pub(super) struct Memory {
     used: AtomicU64,
-    /// The part of `used` by which bodies of unknown length have grown, while they are not stored.
+    /// The part of `used` that unstored bodies of unknown length have added with `Charge::grow`.
     grown: AtomicU64,
     limit: AtomicU64,
 }
 
 /// Makes room in the memory of the cache.
 pub(super) trait Evict: Send + Sync {
-    /// The memory that is counted.
     fn memory(&self) -> &Memory;
 
     /// Evicts entries so that `bytes` more fit; returns false if that is impossible.
     fn make_room(&self, bytes: u64) -> bool;
 }
 
-/// Memory that counts against the limit of the cache until this is dropped.
+/// A reservation of cache memory, which is released on drop.
 pub(crate) struct Charge {
     bytes: u64,
-    /// The part of `bytes` that counts in `Memory::grown`.
+    /// The part of `bytes` that is included in `Memory::grown`.
     grown: u64,
     owner: Arc<dyn Evict>,
 }
@@ -56,7 +55,7 @@ impl Memory {
         self.limit.load(Relaxed)
     }
 
-    /// Sets the limit; returns whether that changed it.
+    /// Sets the limit, and returns whether it has changed.
     pub(super) fn set_limit(&self, limit: u64) -> bool {
         self.limit.swap(limit, Relaxed) != limit
     }
@@ -69,13 +68,14 @@ impl Memory {
 }
 
 impl Charge {
-    /// A charge of no bytes yet.
     pub(super) fn empty(owner: Arc<dyn Evict>) -> Charge {
         Charge { bytes: 0, grown: 0, owner }
     }
 
-    /// Adds bytes for a body of unknown length; returns false if there is no room. Such bodies share
-    /// half of the memory, because one that turns out too large keeps its bytes until they are read.
+    /// Reserves more bytes for a body of unknown length. Returns false if there is no room.
+    ///
+    /// All such bodies together may take half of the memory, because a body that turns out to be
+    /// too large keeps its bytes until clients have read them.
     pub(crate) fn grow(&mut self, bytes: usize) -> bool {
         let (bytes, memory) = (bytes as u64, self.owner.memory());
         let half = memory.limit() / 2;
@@ -83,22 +83,27 @@ impl Charge {
         if memory.grown.fetch_update(Relaxed, Relaxed, add).is_err() {
             return false;
         }
+
         if !self.add(bytes) {
             self.owner.memory().grown.fetch_sub(bytes, Relaxed);
             return false;
         }
+
         self.grown += bytes;
         true
     }
 
-    /// Makes a body that counts until its last clone or slice is dropped. The charge becomes that of
-    /// the body, and may pass the limit by what the allocator rounds up.
+    /// Turns `bytes` into a body that holds this charge until its last clone or slice is dropped.
+    /// The charge is adjusted to the body's size, and may exceed the limit by the allocator's
+    /// rounding.
     pub(crate) fn into_body(mut self, mut bytes: Vec<u8>) -> Bytes {
         if bytes.is_empty() {
             return Bytes::new();
         }
+
         self.end_growth();
         bytes.shrink_to_fit();
+
         let size = body_size(bytes.len());
         let missing = size.saturating_sub(self.bytes);
         if missing > 0 && !self.add(missing) {
@@ -107,6 +112,7 @@ impl Charge {
         }
         self.owner.memory().used.fetch_sub(self.bytes - size, Relaxed);
         self.bytes = size;
+
         Bytes::from_owner(ChargedBody { bytes, _charge: self })
     }
 
@@ -116,11 +122,12 @@ impl Charge {
         }
     }
 
-    /// Adds bytes, for which entries may be evicted; returns false if there is no room.
+    /// Reserves more bytes, evicting entries if necessary. Returns false if there is no room.
     pub(super) fn add(&mut self, bytes: u64) -> bool {
-        // An eviction frees nothing if a client still reads the body, and another thread may take
-        // what it has freed.
+        // Several attempts may be needed: an eviction frees nothing while a client still reads the
+        // body, and another thread may take the freed memory.
         const ATTEMPTS: usize = 4;
+
         let memory = self.owner.memory();
         let is_taken = memory.take(bytes)
             || (0..ATTEMPTS).any(|_| self.owner.make_room(bytes) && memory.take(bytes));
@@ -148,7 +155,8 @@ impl AsRef<[u8]> for ChargedBody {
     }
 }
 
-/// The memory that a body of this length takes. jemalloc has four sizes for each power of two.
+/// The memory that a body of this length takes. jemalloc has four size classes for each power of
+/// two.
 pub(super) fn body_size(length: usize) -> u64 {
     if length == 0 {
         return 0;

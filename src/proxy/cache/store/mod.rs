@@ -1,4 +1,4 @@
-//! The memory of the response cache, which all traffic threads share.
+//! The in-memory store of the response cache, which all traffic threads share.
 //!
 //! Begin with `cache_store`. What may be stored, and for how long, is decided in `routing/cache/`.
 

@@ -1,6 +1,7 @@
-//! Shares the table of purges between threads, and keeps it within its memory.
+//! Shares the table of purges between threads, and limits its memory.
 //!
-//! A hit compares the entry's stamp with the current one. Only after a purge does it read the table.
+//! A hit compares the entry's stamp with the current stamp, and reads the table only if they
+//! differ.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
@@ -14,12 +15,13 @@ use tradewind_routing::cache::stamps::{Stamp, Stamps, Subject, Verdict};
 use super::entry::Entry;
 use super::tickets::{RunningFetch, RunningFetches};
 
-/// If purges come faster than sweeps, their hosts are emptied when the table has so many bytes. That is
-/// some 100,000 purges, or five seconds of one issuer at its highest rate.
+/// The largest size of the purge table: about 100,000 purges, or five seconds of one issuer at its
+/// highest rate. If purges outpace sweeps and fill the table, their hosts are purged entirely.
 pub(super) const MAX_TABLE_BYTES: usize = 32 << 20;
 /// The size to which a full table shrinks, so that it is not full again at once.
 const SHRUNK_TABLE_BYTES: usize = MAX_TABLE_BYTES / 2;
-/// Above this size, rows are forgotten although older fetches still run. These are then not stored.
+/// The table size above which a sweep forgets purges although older fetches are still running. The
+/// responses of those fetches are then not stored.
 pub(super) const MAX_RETAINED_BYTES: usize = MAX_TABLE_BYTES / 4;
 
 #[derive(Default)]
@@ -27,7 +29,7 @@ pub(super) struct Purging {
     stamps: RwLock<Stamps>,
     /// The current stamp of `stamps`, which is read without the lock.
     current: AtomicU64,
-    /// The stamp up to which a sweep has passed.
+    /// The stamp up to which all purges have been swept.
     swept: AtomicU64,
     running: Arc<RunningFetches>,
     purges: AtomicU64,
@@ -43,17 +45,20 @@ impl Purging {
         self.running.begin(self.current())
     }
 
-    /// What purges and writes have made of an entry.
+    /// Checks whether purges or unsafe requests have made an entry stale or unusable.
     pub(super) fn verdict(&self, entry: &Entry) -> Verdict {
         if !entry.version.is_current() {
             return Verdict::Gone;
         }
+
         let (compared, so_far) = entry.compared();
         if compared == self.current() {
             return so_far;
         }
+
         let stamps = self.read();
-        // Read again under the lock: a sweep may have compared the entry, and forgotten rows since.
+        // Read again under the lock: meanwhile a sweep may have checked the entry and forgotten the
+        // purges.
         let (compared, so_far) = entry.compared();
         let verdict = so_far.and(stamps.verdict(&entry.subject(), compared));
         entry.note_compared(stamps.current(), verdict);
@@ -68,12 +73,15 @@ impl Purging {
     pub(super) fn apply(&self, purges: &[Purge], now: Moment) {
         self.purges.fetch_add(purges.len() as u64, Relaxed);
         self.change(|stamps| stamps.apply(purges, now));
+
         let size = self.read().size();
         if size <= MAX_TABLE_BYTES {
             return;
         }
+
         tracing::warn!("purges arrive faster than the cache is swept: emptying their hosts");
         self.change(|stamps| stamps.shrink_to(SHRUNK_TABLE_BYTES));
+
         let size = self.read().size();
         if size > SHRUNK_TABLE_BYTES {
             tracing::warn!("the purges name too many hosts: emptying the cache");

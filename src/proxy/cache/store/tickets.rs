@@ -1,4 +1,5 @@
-//! What the store notes when a fetch begins, so that a purge during the fetch covers its response.
+//! Records the purge state at the start of a fetch, so that a purge during the fetch also covers
+//! its response.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ pub(crate) struct FetchTicket {
 #[derive(Default)]
 pub(super) struct RunningFetches(Sharded<BTreeMap<Stamp, usize>>);
 
-/// Counts as one of `RunningFetches` until it is dropped.
+/// Keeps a fetch registered in `RunningFetches` until it is dropped.
 pub(super) struct RunningFetch {
     stamp: Stamp,
     shard: u8,
@@ -34,7 +35,8 @@ impl FetchTicket {
         self.running.stamp
     }
 
-    /// Whether an unsafe request has dropped the URL at this node, so that a parent has to revalidate.
+    /// Whether an unsafe request has invalidated the URL at this node, so that a parent has to
+    /// revalidate.
     pub(crate) fn follows_write(&self) -> bool {
         self.follows_write
     }
@@ -47,7 +49,7 @@ impl RunningFetches {
         RunningFetch { stamp, shard, all: self.clone() }
     }
 
-    /// The stamp of the oldest one.
+    /// The stamp of the oldest running fetch.
     pub(super) fn oldest(&self) -> Option<Stamp> {
         self.0.each().filter_map(|counts| counts.keys().next().copied()).min()
     }

@@ -1,7 +1,9 @@
-//! Counts the writes to each URL that is stored or being fetched (RFC 9111, section 4.4).
+//! Counts the writes (unsafe requests) to each URL that is stored or being fetched (RFC 9111,
+//! section 4.4).
 //!
-//! One URL can have many keys. Its entries and fetches share one counter, which goes with the last of
-//! them. So a write to any other URL leaves nothing behind, and clients cannot fill this table.
+//! One URL can have many keys. Its entries and fetches share one counter, which is dropped with the
+//! last of them. A write to any other URL therefore adds no row, and clients cannot fill this
+//! table.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Acquire, Release};
@@ -9,7 +11,7 @@ use std::sync::{Arc, Weak};
 
 use super::key::{CacheKey, KeyMap};
 
-/// The counters of all URLs.
+/// The write counters of all URLs that are stored or being fetched.
 #[derive(Default)]
 pub(super) struct Urls(KeyMap<Weak<Counter>>);
 
@@ -32,7 +34,6 @@ impl Urls {
         CacheKey::of(&[host.as_bytes(), path.as_bytes(), query.unwrap_or_default().as_bytes()])
     }
 
-    /// The current version of a URL.
     pub(super) fn version(self: &Arc<Self>, url: CacheKey) -> UrlVersion {
         let mut counters = self.0.write(&url);
         let counter = counters.get(&url).and_then(Weak::upgrade).unwrap_or_else(|| {
@@ -43,9 +44,10 @@ impl Urls {
         UrlVersion { writes: counter.writes.load(Acquire), counter }
     }
 
-    /// Ends the current version of a URL.
+    /// Counts a write, which invalidates the entries and running fetches of the URL.
     pub(super) fn count_write(&self, url: &CacheKey) {
-        // The lock is released first, because dropping a counter takes it.
+        // The lock is released before the counter is dropped, because `Counter::drop` takes the
+        // same lock.
         let counter = self.0.read(url).get(url).and_then(Weak::upgrade);
         if let Some(counter) = counter {
             counter.writes.fetch_add(1, Release);
@@ -62,7 +64,7 @@ impl UrlVersion {
         &self.counter.url
     }
 
-    /// Whether the URL has had no write since.
+    /// Whether the URL has had no write since this version was taken.
     pub(super) fn is_current(&self) -> bool {
         self.counter.writes.load(Acquire) == self.writes
     }
@@ -71,7 +73,7 @@ impl UrlVersion {
 impl Drop for Counter {
     fn drop(&mut self) {
         let mut counters = self.urls.0.write(&self.url);
-        // Another thread may have put a new counter in its place.
+        // Another thread may already have inserted a new counter for the URL.
         if counters.get(&self.url).is_some_and(|counter| counter.strong_count() == 0) {
             counters.remove(&self.url);
         }

@@ -1,4 +1,4 @@
-//! Receives a response ahead of a client that reads slowly, so that its target can go on.
+//! Buffers a response ahead of a slow client, so that the client does not hold up the target.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -17,19 +17,20 @@ use crate::transport::buffers::{Buffers, Held};
 use crate::transport::exchange_error::ExchangeError;
 use crate::upstream::pool::Lease;
 
-/// A response body that a task of its own receives; dropping it ends that.
+/// A response body that a separate task receives into a queue. Dropping an incomplete body aborts
+/// the task.
 pub(crate) struct ResponseAhead {
     queue: Rc<Queue>,
     receiving: AbortHandle,
 }
 
-/// What was received and not passed on yet.
+/// The frames that have been received but not yet passed on to the client.
 #[derive(Default)]
 struct Queue {
     frames: RefCell<VecDeque<Received>>,
-    /// Bytes of the frames.
+    /// The total data bytes in `frames`.
     bytes: Cell<usize>,
-    /// The size of the part that is still to come, if it is known.
+    /// The bytes that the target has yet to send, if known.
     left: Cell<Option<u64>>,
     ended: Cell<bool>,
     reader: Cell<Option<Waker>>,
@@ -49,6 +50,7 @@ impl ResponseAhead {
     ) -> ResponseAhead {
         let queue = Rc::<Queue>::default();
         queue.left.set(lease.size_hint().exact());
+
         let receiving = receive(lease, queue.clone(), most, buffers, timeouts, open);
         let receiving = tokio::task::spawn_local(receiving).abort_handle();
         ResponseAhead { queue, receiving }
@@ -66,10 +68,12 @@ impl ResponseAhead {
             queue.reader.set(Some(cx.waker().clone()));
             return Poll::Pending;
         };
+
         queue.bytes.set(queue.bytes.get() - bytes);
         if let Some(writer) = queue.writer.take() {
             writer.wake();
         }
+
         Poll::Ready(Some(frame))
     }
 
@@ -85,7 +89,7 @@ impl ResponseAhead {
 
 impl Drop for ResponseAhead {
     fn drop(&mut self) {
-        // The connection of an incomplete response is closed.
+        // Aborting the task closes the connection of an incomplete response.
         if !self.queue.ended.get() {
             self.receiving.abort();
         }
@@ -93,13 +97,15 @@ impl Drop for ResponseAhead {
 }
 
 impl Queue {
-    /// Waits until another frame may be received: one always, if nothing waits.
+    /// Waits until another frame may be received. An empty queue always accepts one frame, even if
+    /// memory `is_short`.
     async fn has_room(&self, most: usize, is_short: bool) {
         poll_fn(|cx| {
             let bytes = self.bytes.get();
             if bytes == 0 && self.frames.borrow().is_empty() || bytes < most && !is_short {
                 return Poll::Ready(());
             }
+
             self.writer.set(Some(cx.waker().clone()));
             Poll::Pending
         })
@@ -125,7 +131,8 @@ impl Queue {
     }
 }
 
-/// Receives a response to its end. `open` counts it at its target until then.
+/// Receives a whole response into the queue. Until then, `open` counts the response as load on its
+/// target.
 async fn receive(
     mut lease: Lease,
     queue: Rc<Queue>,
@@ -137,6 +144,7 @@ async fn receive(
     let mut is_short = false;
     loop {
         queue.has_room(most, is_short).await;
+
         let next = poll_fn(|cx| {
             let polled = lease.poll_frame(cx);
             open.watch(&polled);
@@ -150,9 +158,11 @@ async fn receive(
             }
             None => break,
         };
+
         let bytes = frame.data_ref().map_or(0, Bytes::len);
         let held = buffers.hold(bytes);
         is_short = held.is_none();
+
         let last = frame.is_trailers() || lease.is_end_stream();
         queue.left.set(lease.size_hint().exact());
         if last {
@@ -163,8 +173,10 @@ async fn receive(
             break;
         }
     }
+
     open.complete();
     queue.end();
+
     if let Some(rest) = lease.give_back() {
         rest.finish_in_background(timeouts, open);
     }

@@ -1,7 +1,7 @@
-//! The body of a response, compressed on its way.
+//! Compresses a response body while it is sent.
 //!
-//! Each step compresses a small part, so that other requests of the thread are not delayed; and what has come
-//! is sent before the next part is waited for.
+//! Each step compresses only a small part, so that other requests of the thread are not delayed.
+//! The output is flushed whenever the body has to wait for more input.
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -20,9 +20,9 @@ use crate::transport::body::{BodyError, BodyTimeouts};
 pub(crate) struct CompressedBody {
     body: Box<ResponseBody>,
     encoder: Option<Encoder>,
-    /// Received, and not compressed yet.
+    /// The input that has been received but not yet compressed.
     waiting: Bytes,
-    /// Something was compressed since the last flush.
+    /// Whether the encoder has received input since the last flush.
     is_unflushed: bool,
     trailers: Option<Frame<Bytes>>,
     recorder: Rc<RequestRecorder>,
@@ -38,7 +38,7 @@ pub(crate) fn compress(
     *response.body_mut() = match body {
         ProxyBody::Full(Some(bytes)) => match encoder.whole(&bytes) {
             Ok(compressed) => ProxyBody::full(compressed.into()),
-            // Vectors take everything.
+            // This should not happen, because writing to a vector cannot fail.
             Err(_) => ProxyBody::Closed,
         },
         ProxyBody::Streamed(mut body) => {
@@ -82,23 +82,28 @@ impl CompressedBody {
             let Some(encoder) = &mut self.encoder else {
                 return Poll::Ready(self.trailers.take().map(Ok));
             };
+
+            // Compress the waiting input, and yield to other tasks after one step.
             if !self.waiting.is_empty() {
                 let step = encoder.step_bytes();
                 if compressed >= step {
                     cx.waker().wake_by_ref();
                     return Poll::Pending;
                 }
+
                 let part = self.waiting.split_to(self.waiting.len().min(step - compressed));
                 compressed += part.len();
                 self.is_unflushed = true;
                 if encoder.write(&part).is_err() {
                     return Poll::Ready(Some(Err(BodyError::Withheld)));
                 }
+
                 if let Some(data) = encoder.take(ENOUGH) {
                     return Poll::Ready(Some(Ok(Frame::data(data))));
                 }
                 continue;
             }
+
             match Pin::new(&mut *self.body).poll_frame(cx) {
                 Poll::Pending => {
                     if std::mem::take(&mut self.is_unflushed)
@@ -132,5 +137,5 @@ impl CompressedBody {
     }
 }
 
-/// Output that is worth a frame.
+/// The least output that is sent as a frame while more input is available.
 const ENOUGH: usize = 8 << 10;

@@ -18,7 +18,8 @@ const OUTPUT_ROOM: usize = 4 << 10;
 const MAX_COLLECTED_BYTES: usize = 128 << 10;
 /// How much input `GzipParts` collects before it compresses it.
 const PART_BYTES: usize = 16 << 10;
-/// Deflate, without a name or a time, from an unknown system (RFC 1952, section 2.3).
+/// The gzip header: deflate, no file name, no timestamp, unknown operating system (RFC 1952,
+/// section 2.3).
 const GZIP_HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
 /// An empty block with fixed codes that is marked as the last one (RFC 1951, section 3.2.3).
 const LAST_DEFLATE_BLOCK: [u8; 2] = [0x03, 0x00];
@@ -26,21 +27,21 @@ const LAST_DEFLATE_BLOCK: [u8; 2] = [0x03, 0x00];
 /// Compresses one body.
 pub(crate) struct Encoder {
     writer: Writer,
-    /// Its share of the node's buffers.
+    /// The memory that the encoder has reserved from the node's buffers.
     _held: Option<Held>,
 }
 
 enum Writer {
     Zstd(Zstd),
     Brotli(Box<CompressorWriter<Vec<u8>>>),
-    /// The input so far, because a complete body is compressed faster than a stream. It becomes `Gzip`
-    /// when it is flushed or grows too large.
+    /// Collects the input for gzip, because a complete body is compressed faster than a stream.
+    /// Turns into `Gzip` when it is flushed or grows too large.
     GzipCollected(Vec<u8>),
     Gzip(Compress, GzipOutput),
     GzipParts(GzipParts),
 }
 
-/// One zstd frame.
+/// The encoder and the output of one zstd frame.
 struct Zstd {
     tables: raw::Encoder<'static>,
     output: Vec<u8>,
@@ -68,8 +69,10 @@ pub(crate) fn memory_bytes(coding: Coding) -> usize {
 }
 
 impl Encoder {
-    /// An encoder that keeps its tables until the body ends. `held` is the memory for them; a body that
-    /// is compressed at once needs none. If `length` is given, the body must have it.
+    /// Creates an encoder that keeps its tables until the body ends.
+    ///
+    /// `held` reserves the memory for the tables, and is not needed if the body is compressed in
+    /// one call. If `length` is given, the body must have exactly that length.
     pub(crate) fn new(
         coding: Coding,
         length: Option<u64>,
@@ -88,6 +91,7 @@ impl Encoder {
                 length => Writer::GzipCollected(Vec::with_capacity(length as usize)),
             },
         };
+
         Ok(Encoder { writer, _held: held })
     }
 
@@ -142,7 +146,7 @@ impl Encoder {
         }
     }
 
-    /// The output so far, if it has at least this many bytes.
+    /// Takes the output so far, if it has at least `least` bytes.
     pub(super) fn take(&mut self, least: usize) -> Option<Bytes> {
         let output = match &mut self.writer {
             Writer::Zstd(encoder) => &mut encoder.output,
@@ -169,7 +173,8 @@ impl Encoder {
         }
     }
 
-    /// Whether `whole` compresses so many bytes where they are, in a step that `finish` would take anyway.
+    /// Whether `whole` can compress `length` bytes without copying them, and with no more work than
+    /// `finish` would do anyway.
     pub(super) fn takes_whole(&self, length: usize) -> bool {
         matches!(&self.writer, Writer::GzipCollected(input) if input.is_empty())
             && length <= MAX_COLLECTED_BYTES
@@ -180,6 +185,7 @@ impl Encoder {
         if self.takes_whole(bytes.len()) {
             return spare_tables::gzip_complete(bytes);
         }
+
         self.write(bytes)?;
         self.finish()
     }
@@ -232,12 +238,14 @@ impl GzipOutput {
         flush: FlushCompress,
     ) -> io::Result<()> {
         self.checksum.update(input);
+
         loop {
             self.bytes.reserve(OUTPUT_ROOM);
             let before = tables.total_in();
             let status = tables.compress_vec(input, &mut self.bytes, flush)?;
             input = &input[(tables.total_in() - before) as usize..];
-            // The encoder stops early only where the output is full.
+
+            // The encoder stops early only if the output buffer is full.
             let has_room = self.bytes.len() < self.bytes.capacity();
             if status == Status::StreamEnd || input.is_empty() && has_room {
                 return Ok(());
@@ -263,8 +271,9 @@ impl GzipParts {
         if input.is_empty() {
             return Ok(());
         }
+
         let mut tables = spare_tables::take_deflate();
-        // A flush ends at a byte boundary and not with a last block, so any block may follow.
+        // A sync flush ends at a byte boundary and writes no final block, so any block may follow.
         self.output.deflate(&mut tables, &input, FlushCompress::Sync)?;
         spare_tables::keep_deflate(tables);
         Ok(())

@@ -1,5 +1,5 @@
-//! A response body or a tunnel that is open at its target. It counts as load, and the end of a body
-//! decides the outcome of its attempt.
+//! Tracks a response body or a tunnel that is open at its target. Both count as load on the target,
+//! and the way a body ends decides the outcome of its attempt.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -19,27 +19,27 @@ use crate::routes::active::ActiveRoute;
 use crate::transport::body::Progress;
 use crate::transport::exchange_error::ExchangeError;
 
-/// Counts at its target until it is dropped.
+/// Counts a body or a tunnel as load on its target until it is dropped.
 pub(crate) struct OpenBody {
     route: Arc<ActiveRoute>,
     index: usize,
-    /// None once the outcome is known.
+    /// The attempt that produced the body. `None` once its outcome is known.
     undecided: Option<Box<Undecided>>,
 }
 
-/// An attempt that has had a good response head.
+/// An attempt that has received a good response head, and whose outcome depends on the body.
 pub(crate) struct Undecided {
     pub(crate) observation: Observation,
     pub(crate) worker: Rc<Worker>,
     pub(crate) upload: Rc<Progress>,
     pub(crate) is_over_relay: bool,
-    /// Since when the next part of the body is waited for. Only that time is the target's: a slow
-    /// client must not make it look slow.
+    /// When the wait for the next part of the body began. Only this waiting time is attributed to
+    /// the target, so that a slow client does not make the target look slow.
     pub(crate) waiting_since: Option<Moment>,
 }
 
 impl OpenBody {
-    /// One more body at the target with this index.
+    /// Registers an open body at the target with this index.
     pub(crate) fn begin(
         route: Arc<ActiveRoute>,
         index: usize,
@@ -49,19 +49,23 @@ impl OpenBody {
         OpenBody { route, index, undecided }
     }
 
-    /// Looks at the result of polling the target's body, and returns the outcome if that decides it.
+    /// Inspects the result of polling the target's body. Returns the attempt's outcome if the
+    /// result decides it.
     #[inline]
     pub(crate) fn watch(
         &mut self,
         polled: &Poll<Option<Result<Frame<Bytes>, ExchangeError>>>,
     ) -> Option<RequestOutcome> {
         let undecided = self.undecided.as_mut()?;
-        // When its target breaks off, a relay resets only the stream.
+
+        // If its target breaks off, a relay resets only the stream. A broken connection is
+        // therefore not the target's fault.
         let has_lost_relay = undecided.is_over_relay
             && matches!(polled, Poll::Ready(Some(Err(error @ ExchangeError::Http2(_)))) if error.ends_connection());
         if undecided.observation.attempt.times_body() && !has_lost_relay {
             undecided.time(polled.is_pending());
         }
+
         let outcome = match polled {
             Poll::Ready(Some(Err(error))) => {
                 undecided.observation.attempt.leave_body();
@@ -70,16 +74,18 @@ impl OpenBody {
             Poll::Ready(Some(Ok(frame))) => outcome::of_grpc_status(frame.trailers_ref()?),
             Poll::Ready(None) | Poll::Pending => return None,
         };
+
         self.decide(if has_lost_relay { RequestOutcome::Good } else { outcome });
         Some(outcome)
     }
 
-    /// The body has been received to its end.
+    /// Records that the whole body has been received.
     pub(crate) fn complete(&mut self) {
         self.decide(RequestOutcome::Good);
     }
 
-    /// A relay has passed bytes on. From the first ones on, which are the hello, the target owes an answer.
+    /// Records that this relay has forwarded bytes to the target. The first bytes are the TLS
+    /// hello, and start the wait for the target's answer.
     pub(super) fn expect_answer(&mut self) {
         if let Some(undecided) = &mut self.undecided
             && !undecided.observation.attempt.is_due()
@@ -90,13 +96,17 @@ impl OpenBody {
         }
     }
 
-    /// The other node no longer waits for the answer to its hello. It gives a target `timeouts.connect`,
-    /// of which the network may have taken a part.
+    /// Records that the sending node has stopped waiting for the answer to its TLS hello.
+    ///
+    /// That node waits for `timeouts.connect`, but the network may have used a part of it. The
+    /// target has therefore timed out if it had at least half of that time.
     pub(super) fn give_up_on_answer(&mut self) {
         let Some(undecided) = &self.undecided else { return };
+
         let attempt = &undecided.observation.attempt;
         let waited = undecided.worker.clock.now().since(attempt.last_sent());
         let is_late = attempt.is_due() && waited >= self.route.payload.policy.timeouts.connect / 2;
+
         self.decide(if is_late {
             RequestOutcome::Failed(Fault::TimedOut)
         } else {
@@ -109,13 +119,13 @@ impl OpenBody {
         self.route.payload.policy.passthrough.as_ref().is_some_and(|it| it.answers_postgres)
     }
 
-    /// Records for `check` that the target has declined TLS.
+    /// Records that the target has declined TLS, so that `tradewind check` can report it.
     pub(super) fn refused_tls(&self) {
         *self.route.payload.upstreams[self.index].known.last_error.locked() =
             Some(TargetError::Handshake);
     }
 
-    /// A TCP target has closed its connection at once.
+    /// Records that a TCP target has closed its connection right after accepting it.
     pub(super) fn closed_at_once(&self, now: Moment) {
         self.route.payload.upstreams[self.index].known.cell.closed_at_once(now);
     }
@@ -143,11 +153,13 @@ impl Undecided {
 impl Drop for OpenBody {
     fn drop(&mut self) {
         if let Some(undecided) = &mut self.undecided {
-            // Clients and timeouts end event streams and downloads as a matter of course.
+            // Clients and timeouts routinely end event streams and downloads, so this is not the
+            // target's fault.
             undecided.time(false);
             undecided.observation.attempt.leave_body();
             self.decide(RequestOutcome::Good);
         }
+
         self.route.payload.upstreams[self.index].known.cell.body_done();
     }
 }

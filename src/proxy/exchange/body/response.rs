@@ -24,11 +24,11 @@ use crate::upstream::pool::Lease;
 
 /// A response body as the client sees it.
 pub(crate) enum ProxyBody {
-    /// Made by the proxy itself.
+    /// A complete body that the proxy has in memory.
     Full(Option<Bytes>),
-    /// Streamed from a target.
+    /// A body that is streamed from a target or from the cache.
     Streamed(Box<ResponseBody>),
-    /// The same, compressed here.
+    /// A streamed body that this node compresses.
     Compressed(Box<CompressedBody>),
     /// The stream of an HTTP/2 client becomes a tunnel.
     Tunnel(Box<Tunnel>),
@@ -38,18 +38,20 @@ pub(crate) enum ProxyBody {
     Closed,
 }
 
-/// A response body from a target.
+/// A response body that is streamed from a target or from the cache.
 pub(crate) struct ResponseBody {
     watch: Watch,
-    /// Ends the body early, once everything before it was passed on.
+    /// An error that is returned at the next poll, so that the data before it can be written first.
     broken: Option<BodyError>,
     source: Source,
-    /// None once the rest of the request body holds them.
+    /// The guard for the target's load, and the request's recorder. `None` once they have moved to
+    /// an upload that outlasts the response.
     counted: Option<(Option<OpenBody>, Rc<RequestRecorder>)>,
     progress: Rc<Progress>,
-    /// Its bytes are not those that the client gets.
+    /// Whether a wrapper counts the sent bytes, because it changes them by compression.
     pub(crate) is_counted_elsewhere: bool,
-    /// Present where its frames go straight to hyper, so that they may be placeholders.
+    /// The splicing state. Set only if the frames go straight to hyper, because spliced frames are
+    /// placeholders.
     pub(in crate::exchange) splicing: Option<Rc<Splicing>>,
 }
 
@@ -57,33 +59,31 @@ pub(crate) struct ResponseBody {
 enum Source {
     /// The connection to the target; returned to its pool at the end of the body.
     Target(Lease),
-    /// A task that receives it ahead of the client.
+    /// A task that buffers the body ahead of the client.
     Ahead(ResponseAhead),
-    /// The cache: a stored body, or that of a fetch.
+    /// A stored body, or the body of a cache fetch.
     Cache(CacheSource),
 }
 
 /// A body as the cache delivers it.
 pub(crate) type CacheSource = Pin<Box<dyn Body<Data = Bytes, Error = ExchangeError>>>;
 
-/// How far ahead of its client a response is received.
+/// The limits for buffering a response ahead of its client.
 pub(crate) struct Ahead {
     pub(crate) bytes: u64,
     pub(crate) buffers: Arc<Buffers>,
 }
 
 impl ProxyBody {
-    /// No body.
     pub(crate) fn empty() -> ProxyBody {
         ProxyBody::Full(None)
     }
 
-    /// These bytes.
     pub(crate) fn full(bytes: Bytes) -> ProxyBody {
         ProxyBody::Full(Some(bytes).filter(|bytes| !bytes.is_empty()))
     }
 
-    /// Bytes of a body made by the proxy itself.
+    /// The length of a `Full` body, or 0 for any other kind.
     pub(crate) fn own_length(&self) -> usize {
         match self {
             ProxyBody::Full(Some(bytes)) => bytes.len(),
@@ -91,7 +91,7 @@ impl ProxyBody {
         }
     }
 
-    /// The deadlines of its rule.
+    /// The rule's timeouts for a streamed body, or the defaults for any other kind.
     pub(crate) fn timeouts(&self) -> BodyTimeouts {
         match self {
             ProxyBody::Streamed(body) => body.timeouts(),
@@ -102,7 +102,8 @@ impl ProxyBody {
 }
 
 impl ResponseBody {
-    /// A body that comes from a target over `lease`; trailers with these names are not passed on.
+    /// Creates a body that streams from a target over `lease`. Trailers that are listed in `named`
+    /// are dropped.
     pub(crate) fn new(
         timeouts: BodyTimeouts,
         named: Vec<HeaderName>,
@@ -112,11 +113,13 @@ impl ResponseBody {
         progress: Rc<Progress>,
         ahead: Option<Ahead>,
     ) -> ResponseBody {
-        // A client may read nothing of the response before all of its request is sent.
+        // Some clients read the response only after they have sent the whole request.
         lease.send_in_background();
+
         let (watch, broken) = (Watch::new(timeouts, named), None);
         recorder.activity.ends_by(watch.timeouts.until);
         recorder.activity.allow_pause(timeouts.idle);
+
         let (source, open) = match ahead.filter(|_| !lease.is_end_stream()) {
             None => (Source::Target(lease), Some(open)),
             Some(Ahead { bytes, buffers }) => {
@@ -124,6 +127,7 @@ impl ResponseBody {
                 (Source::Ahead(ahead), None)
             }
         };
+
         let counted = Some((open, recorder));
         let mut whole = ResponseBody {
             watch,
@@ -134,13 +138,13 @@ impl ResponseBody {
             is_counted_elsewhere: false,
             splicing: None,
         };
+
         if whole.source.is_end_stream() {
             whole.ended();
         }
         whole
     }
 
-    /// A body that comes from the cache.
     pub(crate) fn of_cache(
         timeouts: BodyTimeouts,
         source: CacheSource,
@@ -149,6 +153,7 @@ impl ResponseBody {
     ) -> ResponseBody {
         recorder.activity.ends_by(timeouts.until);
         recorder.activity.allow_pause(timeouts.idle);
+
         let mut whole = ResponseBody {
             watch: Watch::new(timeouts, Vec::new()),
             broken: None,
@@ -158,17 +163,20 @@ impl ResponseBody {
             is_counted_elsewhere: false,
             splicing: None,
         };
+
         if whole.source.is_end_stream() {
             whole.ended();
         }
         whole
     }
 
-    /// Returns an error one poll late: hyper drops what it has not yet written when it sees one.
+    /// Polls the next frame. An error is returned one poll late, because hyper drops its unwritten
+    /// data when it sees an error.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         if let Some(error) = self.broken.take() {
             return Poll::Ready(Some(Err(error)));
         }
+
         let polled = if self.progress.poll_evicted(true, cx).is_ready() {
             Poll::Ready(Some(Err(ExchangeError::Request)))
         } else if let Some(splicing) = &self.splicing
@@ -179,6 +187,7 @@ impl ResponseBody {
         } else {
             self.source.poll_frame(cx)
         };
+
         if let Some((Some(open), recorder)) = &mut self.counted
             && let Some(outcome) = open.watch(&polled)
         {
@@ -187,6 +196,7 @@ impl ResponseBody {
         if polled.is_ready() && !self.progress.is_complete() {
             self.progress.answered.set(Instant::now());
         }
+
         match ready!(self.watch.over(polled, &self.progress.moved, cx)) {
             Some(Err(error)) => {
                 self.record(|recorder| recorder.breaks_off(&error));
@@ -202,7 +212,7 @@ impl ResponseBody {
         self.watch.timeouts
     }
 
-    /// How long it is, if that is known.
+    /// The remaining length of the body, if known.
     pub(crate) fn size(&self) -> Option<u64> {
         self.source.size_hint().exact()
     }
@@ -213,12 +223,13 @@ impl ResponseBody {
         }
     }
 
-    /// The response is complete. The request runs on until the rest of its body is sent.
+    /// Records that the response is complete. An unfinished upload continues in the background.
     fn ended(&mut self) {
         self.record(|recorder| recorder.ends(Outcome::Forwarded));
         if let Some((Some(open), _)) = &mut self.counted {
             open.complete();
         }
+
         if let Source::Target(lease) = &mut self.source
             && let Some(rest) = lease.give_back()
         {
@@ -266,11 +277,13 @@ impl Body for ResponseBody {
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let body = self.get_mut();
         let frame = ready!(body.poll(cx));
+
         if let Some(Ok(data)) = frame.as_ref().map(|frame| frame.as_ref().map(Frame::data_ref))
             && !body.is_counted_elsewhere
         {
             body.record(|recorder| recorder.sent(data.map_or(0, Bytes::len)));
         }
+
         if !matches!(frame, Some(Err(_))) && (ends(&frame) || body.source.is_end_stream()) {
             if let Some(Ok(frame)) = &frame
                 && let Some(trailers) = frame.trailers_ref()
@@ -279,6 +292,7 @@ impl Body for ResponseBody {
             }
             body.ended();
         }
+
         Poll::Ready(frame)
     }
 
@@ -303,9 +317,9 @@ impl Body for ProxyBody {
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         match self.get_mut() {
             ProxyBody::Full(bytes) => Poll::Ready(bytes.take().map(|b| Ok(Frame::data(b)))),
-            // `client/http2` sends no body then.
+            // The stream handlers in `downstream` send no body for these variants.
             ProxyBody::Tunnel(_) | ProxyBody::Refused => Poll::Ready(None),
-            // hyper drops what it has not yet written, which is the head.
+            // The error makes hyper drop the response head, which it has not written yet.
             ProxyBody::Closed => Poll::Ready(Some(Err(BodyError::Withheld))),
             ProxyBody::Streamed(body) => Pin::new(&mut **body).poll_frame(cx),
             ProxyBody::Compressed(body) => body.poll(cx),

@@ -1,7 +1,7 @@
-//! The tables of encoders, which each thread keeps for the next bodies.
+//! Keeps the tables of finished encoders on each thread, so that later bodies can reuse them.
 //!
-//! New tables for zstd take longer than the compression of 100 KiB, because their memory comes from the
-//! kernel page by page. A thread keeps about 5 MiB at most.
+//! Allocating new zstd tables takes longer than compressing 100 KiB, because their memory comes
+//! from the kernel page by page. A thread keeps about 5 MiB at most.
 
 use std::cell::RefCell;
 use std::io;
@@ -10,14 +10,16 @@ use flate2::{Compress, Compression};
 use libdeflater::{CompressionLvl, Compressor};
 use zstd::stream::raw::{self, CParameter, Operation};
 
-/// The base-2 logarithm of how far back repetitions are found: 256 KiB.
+/// The base-2 logarithm of the compression window of 256 KiB.
 pub(super) const WINDOW: u32 = 18;
 const ZSTD_LEVEL: i32 = 3;
-/// With zlib-rs it gives about the size of zlib's level 4 (`benches/compression.py`).
+/// The zlib-rs level whose output is about as large as that of zlib's level 4
+/// (`benches/compression.py`).
 const DEFLATE_LEVEL: Compression = Compression::new(3);
-/// The level at which libdeflate gives about the same size.
+/// The libdeflate level whose output is about as large as that of `DEFLATE_LEVEL`.
 const COMPLETE_GZIP_LEVEL: i32 = 2;
-/// For each coding. Most bodies are compressed without a pause, so a thread seldom needs more.
+/// The most spare tables per coding and thread. Most bodies are compressed without a pause, so a
+/// thread seldom needs more.
 const SPARES_MAX: usize = 2;
 
 thread_local! {
@@ -28,17 +30,19 @@ thread_local! {
     ));
 }
 
-/// Compresses a complete body with gzip. That never pauses, so a thread needs only one set of tables.
+/// Compresses a complete body with gzip. The call never yields, so a thread needs only one set of
+/// tables.
 pub(super) fn gzip_complete(body: &[u8]) -> io::Result<Vec<u8>> {
     COMPLETE_GZIP.with_borrow_mut(|tables| {
         let mut output = vec![0; tables.gzip_compress_bound(body.len())];
         let length = tables.gzip_compress(body, &mut output).map_err(io::Error::other)?;
-        // The result may wait for a slow client, so it must not keep the unused room.
+        // The copy drops the unused capacity, because the result may have to wait for a slow
+        // client.
         Ok(output[..length].to_vec())
     })
 }
 
-/// Tables for a new zstd frame. A known `length` makes them smaller, and the body must have it.
+/// Returns tables for a new zstd frame. A known `length` makes them smaller, and must be exact.
 pub(super) fn take_zstd(length: Option<u64>) -> io::Result<raw::Encoder<'static>> {
     let mut tables = match ZSTD.with_borrow_mut(Vec::pop) {
         Some(spare) => spare,
@@ -48,6 +52,7 @@ pub(super) fn take_zstd(length: Option<u64>) -> io::Result<raw::Encoder<'static>
             new
         }
     };
+
     tables.reinit()?;
     tables.set_pledged_src_size(length)?;
     Ok(tables)
@@ -62,12 +67,12 @@ pub(super) fn take_deflate() -> Compress {
     tables
 }
 
-/// Keeps tables that are no longer used, if there is room.
+/// Keeps zstd tables for reuse, if there is room.
 pub(super) fn keep_zstd(tables: raw::Encoder<'static>) {
     ZSTD.with_borrow_mut(|spares| keep(spares, tables));
 }
 
-/// The same for deflate.
+/// Keeps deflate tables for reuse, if there is room.
 pub(super) fn keep_deflate(tables: Compress) {
     DEFLATE.with_borrow_mut(|spares| keep(spares, tables));
 }

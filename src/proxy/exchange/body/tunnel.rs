@@ -1,5 +1,7 @@
-//! A tunnel: a connection that stopped being HTTP carries bytes both ways until one side is done or
-//! nothing moves. A silent tunnel holds no buffer. Which requests become one: `upgrade`.
+//! Copies bytes in both directions for a connection that no longer speaks HTTP, until it is closed
+//! or stays idle.
+//!
+//! An idle tunnel holds no buffer. The module `upgrade` decides which requests become tunnels.
 
 mod silence;
 mod target_watch;
@@ -35,15 +37,17 @@ use crate::upstream::silence::Watched;
 
 /// The answer with which a PostgreSQL server agrees to TLS.
 const POSTGRES_CONSENT: u8 = b'S';
-/// A TCP target that closes within this time, and without a dialogue, has probably turned its client away.
+/// A TCP target that closes within this time, before bytes have flowed both ways, has probably
+/// rejected its client.
 const AT_ONCE: Duration = Duration::from_secs(1);
 
 /// The target's side of a tunnel, waiting for the client's side.
 pub(crate) struct Tunnel {
-    /// The connection to the target, and what was read of it behind the head of the response.
+    /// The connection to the target, and the bytes that were already read after the response head.
     target: (Box<Watched>, Bytes),
     timeouts: BodyTimeouts,
-    /// Present for a connection that is passed through, whose resets are passed on.
+    /// The kind of a passthrough connection, whose resets are forwarded. `None` for an HTTP
+    /// upgrade.
     pub(crate) carried: Option<Carried>,
     pub(crate) target_watch: Option<TargetWatch>,
     open: OpenBody,
@@ -56,7 +60,7 @@ struct Running<'t> {
     open: RefCell<&'t mut OpenBody>,
     recorder: &'t RequestRecorder,
     counted: Option<Arc<TunnelBytes>>,
-    /// Whether the hello has yet to come through the tunnel, as it does at a relay.
+    /// Whether the TLS hello has yet to arrive through the tunnel, as happens at a relay.
     expects_hello: bool,
     moved: Cell<Instant>,
     stall: UploadStall,
@@ -66,7 +70,8 @@ struct Running<'t> {
     is_broken: Cell<bool>,
 }
 
-/// The sides that get a reset when a tunnel has ended, so that they do not take a part for the whole.
+/// The sides that are reset when a tunnel ends, so that they do not mistake a truncated stream for
+/// a complete one.
 #[derive(Clone, Copy)]
 struct Resets {
     client: bool,
@@ -96,7 +101,7 @@ impl Tunnel {
         Tunnel { target, timeouts, carried: None, target_watch: None, open, recorder }
     }
 
-    /// That of the client's connection.
+    /// The activity tracker of the client's connection.
     pub(crate) fn activity(&self) -> Rc<Activity> {
         self.recorder.activity.clone()
     }
@@ -116,26 +121,28 @@ impl Tunnel {
         false
     }
 
-    /// Carries bytes until the end; `early` was read behind the client's request already. Returns whether
-    /// the client's connection is to be closed in order.
+    /// Runs the tunnel to its end. `early` holds the bytes that were already read after the
+    /// client's request. Returns whether the client's connection should be closed gracefully.
     pub(crate) async fn carry(
         mut self,
         client: &mut dyn TunnelEnd,
         early: impl Into<Bytes>,
     ) -> bool {
         let resets = self.run(client, early.into(), pending()).await;
+
         if resets.client && self.carried.is_some() {
             self.open.give_up_on_answer();
         }
         if resets.target && self.carried.is_some() {
             self.reset_on_drop();
         }
+
         !resets.client
     }
 
-    /// Carries bytes over a stream, until the client resets it at the latest. Where one side breaks
-    /// off, the other one is reset and not closed in order (RFC 9113, section 8.5; RFC 8441, section
-    /// 5).
+    /// Runs the tunnel over a client's stream, until the tunnel ends or the client resets the
+    /// stream. If one side breaks off, the other side is reset instead of closed gracefully (RFC
+    /// 9113, section 8.5; RFC 8441, section 5).
     pub(crate) async fn carry_stream(
         mut self,
         mut client: impl TunnelEnd,
@@ -173,6 +180,7 @@ impl Tunnel {
                 running.download(behind_head, &target, &client)
             )
         };
+
         let Running { up, down, stall, .. } = &running;
         let given_up = async {
             reset.await;
@@ -180,10 +188,11 @@ impl Tunnel {
                 pending().await
             }
         };
+
         let target_watch = self.target_watch.take();
         let target_gone = async {
             match target_watch {
-                // Boxed, because few rules ask for it.
+                // The future is boxed because few rules use it.
                 Some(watch) => Box::pin(watch.gone()).await,
                 None => pending().await,
             }
@@ -192,7 +201,8 @@ impl Tunnel {
         };
         let mut silence = SilenceWatch::new(&running, &client, &target, &self.timeouts);
 
-        // The later branches need no waker for what the first one changes, because they are polled after it.
+        // The later branches are polled after the first, so they see its changes without needing a
+        // waker.
         let resets = tokio::select! {
             biased;
             both = both => if both.is_ok() && !running.is_broken.get() { Resets::NONE } else { Resets::BOTH },
@@ -201,13 +211,14 @@ impl Tunnel {
             () = poll_fn(|cx| if up.is_writing.get() { stall.poll(cx) } else { Poll::Pending }) => Resets::BOTH,
             silent = poll_fn(|cx| silence.poll(cx)) => running.end_silent(silent, &client, &target),
         };
+
         if up.is_writing.get() || down.is_writing.get() {
             self.recorder.cut_off();
         }
         resets
     }
 
-    /// Closes the connection to the target without an orderly end.
+    /// Closes the connection to the target with a reset.
     pub(crate) fn reset_on_drop(mut self) {
         self.target.0.reset_on_drop();
     }
@@ -228,6 +239,7 @@ impl Running<'_> {
                 self.open.borrow_mut().expect_answer();
             }
         };
+
         let copied = copy(
             early,
             (client, target),
@@ -236,8 +248,10 @@ impl Running<'_> {
             received,
         )
         .await;
+
         if let Err(Failed::Writing) = copied {
-            // What the target has sent before may still arrive.
+            // The tunnel stays open, because bytes that the target has already sent may still
+            // arrive.
             self.is_broken.set(true);
         } else if is_orderly_end(copied, self.carried == Some(Carried::TerminatedTls)) {
             self.up.has_ended.set(true);
@@ -259,6 +273,7 @@ impl Running<'_> {
             first = target.read().await;
         }
         self.judge(first.as_ref().ok().and_then(|bytes| bytes.first().copied()));
+
         let sent = |bytes| {
             self.recorder.sent(bytes);
             self.recorder.count_bytes(self.counted.as_deref());
@@ -276,14 +291,17 @@ impl Running<'_> {
             }
             Err(error) => Err(Failed::Reading(error)),
         };
+
         if self.carried.is_some_and(Carried::is_tcp) && !self.up.has_ended.get() {
             self.note_close_by_target();
         }
         if !is_orderly_end(copied, self.carried.is_none()) || self.is_broken.get() {
-            // Over HTTP/2 the connection's task sends what was written; a reset discards it.
+            // Over HTTP/2, the connection's task must first send the written bytes, which a reset
+            // would discard.
             yield_now().await;
             return Err(());
         }
+
         self.down.has_ended.set(true);
         client.shutdown().await.map_err(|_| ())
     }
@@ -296,11 +314,12 @@ impl Running<'_> {
         }
     }
 
-    /// A TLS target is judged by its first byte. For a TCP target, it is enough to accept the connection.
+    /// Decides the outcome of a passthrough attempt. A TLS target is judged by its first byte,
+    /// whereas a TCP target only has to accept the connection.
     fn judge(&self, first_byte: Option<u8>) {
         let outcome = match self.carried {
             None => return,
-            // A relay sees the answer to the SSLRequest of the other node.
+            // At a relay, the first byte is the answer to the sending node's SSLRequest.
             Some(Carried::Tls)
                 if first_byte == Some(POSTGRES_CONSENT)
                     && self.open.borrow().answers_postgres() =>
@@ -310,12 +329,13 @@ impl Running<'_> {
             Some(Carried::Tls) => outcome::of_answer_to_hello(first_byte, self.up.has_ended.get()),
             Some(Carried::Tcp | Carried::TerminatedTls) => RequestOutcome::Good,
         };
+
         self.open.borrow_mut().decide(outcome);
         self.recorder.connection_decided(outcome);
     }
 
-    /// A side to which everything was sent is closed in order, because a reset would discard what it has
-    /// not read yet.
+    /// Decides which sides of a silent tunnel are reset. A side to which everything was sent is
+    /// closed gracefully, because a reset would discard its unread bytes.
     fn end_silent(&self, why: Silent, client: &SharedEnd<'_>, target: &SharedEnd<'_>) -> Resets {
         if why == Silent::Displaced || client.undelivered() > 0 || target.undelivered() > 0 {
             self.recorder.cut_off();
@@ -328,10 +348,10 @@ impl Running<'_> {
     }
 }
 
-/// Whether a direction has ended in order.
+/// Whether one direction of the tunnel has ended gracefully.
 fn is_orderly_end(copied: Result<(), Failed>, may_omit_close_notify: bool) -> bool {
     match copied {
-        // Many programs close TLS without close_notify. A relay does so after a reset.
+        // Many programs close TLS without close_notify, but from a relay that signals a reset.
         Err(Failed::Reading(error)) => {
             error.kind() == ErrorKind::UnexpectedEof && may_omit_close_notify
         }

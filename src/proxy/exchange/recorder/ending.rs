@@ -19,10 +19,13 @@ use crate::routes::active::{ActiveRoute, RouteTraffic, TargetState, Upstream};
 use crate::transport::failure::Failure;
 
 impl RequestRecorder {
-    /// The target of a connection that is passed through has accepted it, or failed to. The outcome
-    /// is counted now: otherwise only the failures would be known, while the good connections last for hours.
+    /// Records whether the target has accepted a passthrough connection.
+    ///
+    /// The outcome is counted at once. Good connections last for hours, so counting at the end
+    /// would show only the failures.
     pub(crate) fn connection_decided(&self, outcome: RequestOutcome) {
         self.decided(outcome);
+
         let record = &mut *self.record.borrow_mut();
         if let RequestOutcome::Failed(_) = outcome {
             record.status = StatusCode::BAD_GATEWAY.as_u16();
@@ -30,13 +33,16 @@ impl RequestRecorder {
                 *target.last_error.locked() = Some(TargetError::Handshake);
             }
         }
+
         if self.from.get().is_none() {
             self.judge(record);
         }
     }
 
-    /// The target has ended a TCP connection before its client. Without any byte, that counts as an empty
-    /// response: it is normal for some protocols, but rollouts and `check` notice a change.
+    /// Records that the target has closed a TCP connection before the client.
+    ///
+    /// If the target has sent nothing, this is counted as an empty response. That is normal for
+    /// some protocols, but lets rollouts and `tradewind check` notice a change.
     pub(crate) fn closed_by_target(&self) {
         let record = &mut *self.record.borrow_mut();
         if record.sent == 0 && self.from.get().is_none() {
@@ -50,22 +56,24 @@ impl RequestRecorder {
         record.sent > 0 && record.received > 0
     }
 
-    /// A tunnel ends before it has delivered all its bytes.
+    /// Records that a tunnel has ended before it delivered all its bytes.
     pub(crate) fn cut_off(&self) {
         self.record.borrow_mut().is_cut_off = true;
     }
 
-    /// Counts a connection that is passed through as open, unless another node does.
+    /// Counts a passthrough connection as open, and returns its byte counters. Returns `None` at a
+    /// relay, because the sending node counts the connection.
     pub(crate) fn open_tunnel(&self) -> Option<Arc<TunnelBytes>> {
         let route = self.route.get()?;
         let target = target(Some(route), self.attempts(), self.target.get())?;
         self.from.get().is_none().then(|| self.worker.metrics.tunnels.open(&route.id, &target.text))
     }
 
-    /// Gives the metrics what a tunnel has carried so far, since its end may be hours away.
+    /// Adds a tunnel's new bytes to the metrics, because the tunnel may stay open for hours.
     pub(crate) fn count_bytes(&self, tunnel: Option<&TunnelBytes>) {
         let record = &*self.record.borrow();
         let (received, sent) = self.new_bytes(record);
+
         if record.responded.is_some()
             && let Some((counters, counted_at)) = self.counted()
         {
@@ -88,6 +96,7 @@ impl RequestRecorder {
         if self.is_judged.replace(true) {
             return;
         }
+
         self.count_symptom(record);
         if let Some(route) = self.route.get() {
             route.payload.stats.counters.ended();
@@ -120,12 +129,14 @@ impl RequestRecorder {
     fn count_symptom(&self, record: &RequestRecord) {
         let Some(symptom) = self.symptom(record) else { return };
         let route = self.route.get();
+
         // An auth service approves with an empty 200, and asks for a sign-in with a redirect.
         if self.role.get() == Role::Subrequest
             && matches!(symptom, Symptom::Empty | Symptom::Redirected)
         {
             return;
         }
+
         if record.outcome == Outcome::Truncated {
             if self.has_former_target(record) {
                 return;
@@ -134,10 +145,12 @@ impl RequestRecorder {
                 *target.last_error.locked() = Some(TargetError::Broken);
             }
         }
+
         let rule = route.map(|route| &route.payload);
         let counters =
             rule.map_or(&self.worker.metrics.unrouted, |rule| &rule.stats.counters).symptoms();
         counters.count(symptom, record.status);
+
         let upstreams = rule.map(|rule| &rule.upstreams).filter(|_| record.attempts > 0);
         if let Some(upstreams) = upstreams.filter(|_| symptom == Symptom::Rejected)
             && let replicas = upstreams.replicas_of(self.target.get())
@@ -147,8 +160,8 @@ impl RequestRecorder {
         }
     }
 
-    /// Whether the rule no longer has the target. A deployment ends the streams of such a target as a
-    /// matter of course, which says nothing about its successor.
+    /// Whether the request's target has since left the rule. Deployments routinely cut the streams
+    /// of removed targets, which must not count against their successors.
     #[cold]
     fn has_former_target(&self, record: &RequestRecord) -> bool {
         let (routes, route) = (self.worker.routes.load(), self.route.get());
@@ -157,14 +170,16 @@ impl RequestRecorder {
         else {
             return false;
         };
+
         let is_other = |it: &Upstream| it.known.endpoint.address != used.endpoint.address;
         !used.endpoint.is_current() || current.payload.upstreams.iter().all(is_other)
     }
 
-    /// Passes the record to everything that reads finished requests.
+    /// Passes the finished record to the metrics, the access log and the trace.
     fn finish(&self) {
         let record = &*self.record.borrow();
         let Worker { tally, access_log, .. } = &*self.worker;
+
         if record.responded.is_some()
             && self.role.get() != Role::Client
             && let Some((counters, counted_at)) = self.counted()
@@ -176,9 +191,11 @@ impl RequestRecorder {
                 exchanges.ended(response_class);
             }
         }
+
         if matches!(self.role.get(), Role::Fetch | Role::Mirror) {
             return;
         }
+
         let (relay, from) = (self.relay.take(), self.from.get());
         if from.is_none() {
             tally.duration.observe(record.duration);
@@ -187,23 +204,28 @@ impl RequestRecorder {
         if let Some(overhead) = record.overhead {
             tally.overhead.observe(overhead);
         }
+
         let rule = self.route.get().map(|route| route.id.as_str());
         if let (Some(access_log), Some(mut texts)) = (access_log, self.texts.take()) {
             let target = target(self.route.get(), record.attempts, self.target.get());
             texts.add_route(rule.map(str::as_bytes), target.map(|target| target.text.as_bytes()));
+
             let detour = relay.as_ref().and_then(|it| Some(it.through.as_ref()?.node.as_bytes()));
             let relay = relay.as_ref().map(|relay| relay.node.as_bytes());
             texts.add_nodes(relay, from.map(|node| node.as_bytes()), detour);
             if let Some(id) = self.refused_by.take() {
                 texts.add_refused_by(id.as_str().as_bytes());
             }
+
             let replica = target.and_then(|target| target.endpoint.ip());
             access_log.send(&RequestRecord { replica, ..*record }, texts);
         }
+
         if let Some(trace) = self.trace.get() {
             let has_failed = self.symptom(record) == Some(Symptom::Failed);
             trace.finish(self.method.as_str(), self.route.get(), record, has_failed);
         }
+
         tracing::debug!(
             rule,
             version = record.rule_version.map(|version| version.get()),
@@ -228,14 +250,17 @@ impl Drop for RequestRecorder {
             Role::Mirror => return self.finish(),
             _ => {}
         }
+
         let now = Instant::now();
         self.worker.metrics.in_flight.add(-1);
         self.activity.ends(now);
+
         if std::thread::panicking() && self.record.get_mut().status == 0 {
             // The connection sends this response in place of the phase that panicked.
             self.respond(Failure::Internal.status());
             self.fails(Failure::Internal);
         }
+
         let record = self.record.get_mut();
         if let Some(upload) = self.upload.take() {
             record.received += upload.received();
@@ -244,6 +269,7 @@ impl Drop for RequestRecorder {
             }
         }
         record.duration = now - self.begun;
+
         if !self.is_omitted.get() {
             self.finish();
         }

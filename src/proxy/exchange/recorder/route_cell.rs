@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use crate::routes::active::ActiveRoute;
 
-/// Keeps the earlier routes too, so that readers can borrow the latest one without a guard.
+/// A replaceable route. Earlier routes are kept, so that readers can borrow the latest route
+/// without a guard.
 #[derive(Default)]
 pub(super) struct RouteCell {
     route: OnceCell<Arc<ActiveRoute>>,

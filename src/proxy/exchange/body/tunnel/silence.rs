@@ -1,7 +1,7 @@
-//! Decides when a tunnel in which nothing moves has to end.
+//! Decides when an idle tunnel has to end.
 //!
-//! The node writes megabytes ahead of a slow reader. So once it has nothing to do, it asks the kernel, and
-//! bytes that still leave a socket count as movement.
+//! Socket buffers can hold megabytes for a slow reader. When a tunnel seems idle, the node
+//! therefore queries the kernel, and treats bytes that still leave a socket as activity.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -16,9 +16,10 @@ use crate::transport::half_closed::Listed;
 use crate::transport::reused_timer::Timer;
 use crate::transport::splice::tunnel::SharedEnd;
 
-/// The kernel is asked so often within `timeouts.idle`.
+/// How often the kernel is queried within `timeouts.idle`.
 const CHECKS_PER_TIMEOUT: u32 = 8;
-/// The intervals for a half-closed tunnel, which grow with its silence. Most are closed before the first.
+/// The shortest interval between checks of a half-closed tunnel. The interval grows while the
+/// tunnel is silent. Most tunnels close before the first check.
 const MIN_HALF_CLOSED_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_HALF_CLOSED_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -27,9 +28,10 @@ const MAX_HALF_CLOSED_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) enum Silent {
     /// `timeouts.idle` or `timeouts.total` has expired.
     Expired,
-    /// The side that has stopped sending no longer answers keep-alive probes, and its bytes have arrived.
+    /// The side that has stopped sending no longer answers keep-alive probes, and all its bytes
+    /// have been delivered.
     PeerGone,
-    /// It is half-closed, and a new client needs its place.
+    /// The tunnel is half-closed, and a new client needs its slot.
     Displaced,
 }
 
@@ -40,7 +42,7 @@ pub(super) struct SilenceWatch<'w, 't, 'e> {
     timeouts: &'w BodyTimeouts,
     timer: Timer,
     was_half_closed: bool,
-    /// The last movement. The fields below describe the time since then.
+    /// The time of the last activity. `undelivered` and `listed` refer to the silence since then.
     since: Instant,
     /// The undelivered bytes of both sockets at the last check.
     undelivered: Option<u32>,
@@ -56,6 +58,7 @@ impl<'w, 't, 'e> SilenceWatch<'w, 't, 'e> {
     ) -> Self {
         let since = running.moved.get();
         let first_check = timeouts.deadline(since).min(since + timeouts.idle / CHECKS_PER_TIMEOUT);
+
         SilenceWatch {
             running,
             client,
@@ -88,13 +91,14 @@ impl<'w, 't, 'e> SilenceWatch<'w, 't, 'e> {
             }
             ready!(Pin::new(&mut self.timer).poll(cx));
 
-            // A busy tunnel is not worth a question to the kernel.
+            // The kernel is not queried if the tunnel was active recently.
             let now = Instant::now();
             let first_check = self.next_check(self.since);
             if now < first_check {
                 self.timer.reset(first_check);
                 continue;
             }
+
             if let Some(why) = self.check(now) {
                 return Poll::Ready(why);
             }
@@ -112,7 +116,8 @@ impl<'w, 't, 'e> SilenceWatch<'w, 't, 'e> {
         let has_delivered = self.undelivered.is_some_and(|before| before != undelivered);
         self.undelivered = Some(undelivered);
 
-        // The guard of the client's connection decides how long a write to it may take.
+        // A pending write to the client has its own timeout, in the guard of the client's
+        // connection.
         if has_delivered || down.is_writing.get() {
             self.since = now;
         }
@@ -125,10 +130,12 @@ impl<'w, 't, 'e> SilenceWatch<'w, 't, 'e> {
         if has_bytes || !self.was_half_closed {
             return None;
         }
+
         let closed_side = if up.has_ended.get() { self.client } else { self.target };
         if closed_side.is_gone() {
             return Some(Silent::PeerGone);
         }
+
         if self.listed.is_none() {
             let half_closed = &recorder.worker.shedding.half_closed;
             let kept_until = self.since + recorder.worker.bounds.half_closed;
@@ -137,7 +144,7 @@ impl<'w, 't, 'e> SilenceWatch<'w, 't, 'e> {
         None
     }
 
-    /// The time of the check that follows a check or a movement at `last`.
+    /// The time of the next check, after a check or activity at `last`.
     fn next_check(&self, last: Instant) -> Instant {
         let mut interval = self.timeouts.idle / CHECKS_PER_TIMEOUT;
         if self.was_half_closed {

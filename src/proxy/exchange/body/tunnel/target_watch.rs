@@ -1,6 +1,7 @@
-//! `connections.closeWithTarget`: finds out that the target of a tunnel has failed its check or left its rule.
+//! Detects that the target of a tunnel has failed its health check or left its rule, for
+//! `connections.closeWithTarget`.
 //!
-//! A thread has one task for each such target, however many tunnels lead there.
+//! A thread runs one task for each watched target, however many tunnels lead to it.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -18,25 +19,26 @@ use crate::routes::sites::Routes;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The target of one tunnel.
+/// Notifies a tunnel when its target is gone.
 pub(crate) struct TargetWatch(watch::Receiver<()>);
 
-/// What the tunnels of one task have in common.
+/// Identifies a watched target. Tunnels with the same key share one task.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
     rule: RuleId,
     replica: u64,
-    /// Present for the tunnel of another node, which may use another version of the rule.
+    /// The digest of the target's settings, for a relayed tunnel. The sending node may use another
+    /// version of the rule.
     relayed_settings: Option<u64>,
 }
 
 thread_local! {
-    /// The removal of an entry ends its tunnels.
+    /// The targets that this thread watches. Removing an entry ends the target's tunnels.
     static WATCHED: RefCell<BTreeMap<Key, watch::Sender<()>>> = RefCell::default();
 }
 
 impl TargetWatch {
-    /// Watches the target with this index, if the rule asks for that.
+    /// Watches the target with this index. Returns `None` unless the rule has `closeWithTarget`.
     pub(crate) fn begin(
         worker: &Rc<Worker>,
         route: &ActiveRoute,
@@ -53,6 +55,7 @@ impl TargetWatch {
             replica: target.replica_identity,
             relayed_settings: is_relayed.then(|| settings_digest(route, index)),
         };
+
         WATCHED.with_borrow_mut(|watched| {
             let tunnels = watched.entry(key).or_insert_with_key(|key| {
                 let tunnels = watch::Sender::new(());
@@ -70,7 +73,7 @@ impl TargetWatch {
 
     /// Returns when the tunnel has to end.
     pub(super) async fn gone(mut self) {
-        // Nothing is ever sent, so this only ends with the channel.
+        // Nothing is ever sent, so the wait ends only when the channel closes.
         let _ = self.0.changed().await;
     }
 }
@@ -91,11 +94,12 @@ fn is_gone(routes: &Routes, key: &Key, target: &TargetState) -> bool {
     };
     let Some(route) = current else { return true };
 
-    // A name that is not resolved yet stands for any of its addresses.
+    // A name that is not resolved yet matches any address.
     let is_same = |other: &&Upstream| {
         other.known.identity == target.identity
             && other.known.endpoint.ip().zip(target.endpoint.ip()).is_none_or(|(a, b)| a == b)
     };
+
     let rule = &route.payload;
     let still_applies = rule.policy.forwarding.closes_with_target || rule.upstreams.is_empty();
     still_applies && rule.upstreams.iter().filter(is_same).all(Upstream::is_down)
