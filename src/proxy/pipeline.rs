@@ -117,14 +117,14 @@ impl Pipeline {
             Err(reply) => local::deliver(exchange, reply),
         };
 
-        let status = result.map_or_else(
-            |failure| {
+        let status = match result.map(|response| response.status()) {
+            Ok(status) => status,
+            Err(failure) => {
                 refusal::record_failure(exchange, failure);
                 exchange.recorder.fails(failure);
                 failure.status()
-            },
-            |response| response.status(),
-        );
+            }
+        };
         exchange.recorder.respond(status);
         exchange.client.take_tunnel()
     }

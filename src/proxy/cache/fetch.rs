@@ -165,7 +165,7 @@ impl Fetch {
     /// If all waiting clients leave before the response head arrives, the fetch is cancelled,
     /// because it may be a long poll. A revalidation is never cancelled in this way.
     pub(super) fn spawn_for_client(self) -> impl Future<Output = Option<FetchResult>> + use<> {
-        let announcer = self.announcer.as_ref().filter(|_| self.stale.is_none());
+        let announcer = if self.stale.is_none() { self.announcer.as_ref() } else { None };
         let waiter = announcer.map(Announcer::add_waiter);
         let abandoned = announcer.map(Announcer::abandoned);
 
@@ -195,24 +195,24 @@ impl Fetch {
     /// Spawns a fetch that no client waits for. Its status is counted for rollouts, like that of a
     /// client's request.
     pub(super) fn spawn_in_background(self) {
-        let is_own = self.exchange.client.node().is_none();
-        let route = self.exchange.route.clone().filter(|_| is_own);
+        let is_from_child = self.exchange.client.node().is_some();
+        let route = if is_from_child { None } else { self.exchange.route.clone() };
 
         let fetch = tokio::task::spawn_local(self.holding_thread().run());
         tokio::task::spawn_local(async move {
-            let result = fetch.await.ok()?;
+            let Ok(result) = fetch.await else { return };
             let status = match &result.response {
-                Ok(FetchResponse {
-                    origin: ResponseOrigin { parent: Some(parent), .. }, ..
-                }) if parent.is_hit || parent.is_stale => {
-                    parent.is_stale.then_some(StatusCode::BAD_GATEWAY)?
-                }
-                Ok(response) => response.origin.status,
+                Ok(response) => match &response.origin.parent {
+                    Some(parent) if parent.is_stale => StatusCode::BAD_GATEWAY,
+                    Some(parent) if parent.is_hit => return,
+                    _ => response.origin.status,
+                },
                 Err(failure) => failure.status(),
             };
 
-            route?.payload.stats.counters.cache().count_background(status.as_u16());
-            Some(())
+            if let Some(route) = route {
+                route.payload.stats.counters.cache().count_background(status.as_u16());
+            }
         });
     }
 
@@ -315,7 +315,8 @@ impl Fetch {
         body: ProxyBody,
         origin: ResponseOrigin,
     ) -> FetchResponse {
-        let (status, length) = (origin.status, body.size_hint().exact());
+        let status = origin.status;
+        let length = body.size_hint().exact();
         let shared = SharedBody::new(length);
         let is_sliceable =
             length.is_some_and(|it| slice::is_sliceable(&self.cache.store, status, &headers, it));
@@ -338,11 +339,15 @@ impl Fetch {
             Ok((Err(reason), _)) | Err(reason) => Err(reason),
         };
 
-        let stored =
-            head_entry.clone().map(drop).inspect_err(|reason| self.refuse(*reason, &origin));
+        let stored = head_entry.clone().map(drop);
+        if let Err(reason) = stored {
+            self.refuse(reason, &origin);
+        }
+
         let content = match &head_entry {
             Ok(head) => {
-                let (source, store) = (bodies::source(body), self.cache.store.clone());
+                let source = bodies::source(body);
+                let store = self.cache.store.clone();
                 Content::Arriving(Box::pin(Slicing::new(
                     source,
                     store,
@@ -412,16 +417,9 @@ impl Fetch {
         origin: ResponseOrigin,
     ) -> FetchResponse {
         let mut headers = stored_head::updated(&entry.headers, not_modified, origin.timing.wall);
-        let stored = self.shared_head(entry.status, &headers, &origin).and_then(|head| {
-            let (headers, terms, parent) =
-                (head.headers.clone(), head.terms.clone(), head.parent.clone());
-            let entry = self.cache.store.refresh(&self.ticket, entry, headers, terms, parent)?;
-            self.announce(Announcement::Response(
-                Arc::new(head),
-                SharedBody::of_entry(entry.clone()),
-            ));
-            Ok(entry)
-        });
+        let stored = self
+            .shared_head(entry.status, &headers, &origin)
+            .and_then(|head| self.store_refreshed(entry, head));
         if let Err(reason) = stored {
             self.refuse(reason, &origin);
         }
@@ -436,6 +434,21 @@ impl Fetch {
         let content = Content::Stored(stored.as_ref().unwrap_or(entry).clone());
         let response = FetchResponse::whole(headers, content, origin, stored.map(drop));
         FetchResponse { status: entry.status, ..response }
+    }
+
+    /// Stores a revalidated entry with its new head, and announces it to the waiters.
+    fn store_refreshed(
+        &self,
+        entry: &Arc<Entry>,
+        head: SharedHead,
+    ) -> Result<Arc<Entry>, Unstored> {
+        let headers = head.headers.clone();
+        let terms = head.terms.clone();
+        let parent = head.parent.clone();
+        let entry = self.cache.store.refresh(&self.ticket, entry, headers, terms, parent)?;
+
+        self.announce(Announcement::Response(Arc::new(head), SharedBody::of_entry(entry.clone())));
+        Ok(entry)
     }
 
     /// Builds the head for the store and for waiters. Fails if the response is not storable.
@@ -464,7 +477,8 @@ impl Fetch {
             terms.freshness = terms.freshness.into_stale(origin.timing.received);
         }
 
-        let (target, parent) = (origin.source.clone(), parent.map(|it| it.node.clone()));
+        let target = origin.source.clone();
+        let parent = parent.map(|parent| parent.node.clone());
         Ok(SharedHead { status, headers, terms, target, parent, hides_failure })
     }
 
@@ -478,7 +492,7 @@ impl Fetch {
         }
 
         let is_reserved = receiver::grow(store, &mut shared.lock(), length, length);
-        is_reserved.then_some(()).ok_or(Unstored::NoMemory)
+        if is_reserved { Ok(()) } else { Err(Unstored::NoMemory) }
     }
 
     /// Records that the response is not storable, and wakes the waiters so that they send their own
@@ -490,7 +504,8 @@ impl Fetch {
         let is_only_too_old = reason == Unstored::Expired
             && origin.parent.as_ref().is_some_and(|it| it.is_hit || it.is_stale);
 
-        let (store, now) = (&self.cache.store, origin.timing.received);
+        let store = &self.cache.store;
+        let now = origin.timing.received;
         if origin.status.is_server_error() || origin.status == StatusCode::TOO_MANY_REQUESTS {
             // An overloaded target needs shared fetches most, and its next response may be storable.
             store.note_unstored(key, credentials, reason, now);
@@ -503,8 +518,10 @@ impl Fetch {
         let is_replacement = origin.status.as_u16() < 400
             || matches!(origin.status, StatusCode::NOT_FOUND | StatusCode::GONE);
         let is_for_everybody = !credentials.is_some() && reason != Unstored::RequestNoStore;
-        if let Some(stale) =
-            self.stale.as_ref().filter(|_| is_replacement && is_for_everybody && !is_only_too_old)
+        if is_replacement
+            && is_for_everybody
+            && !is_only_too_old
+            && let Some(stale) = &self.stale
         {
             self.cache.store.remove(&stale.entry);
         }
@@ -537,8 +554,10 @@ impl Fetch {
 
     /// Returns the stale entry if `status` is a 304 in reply to that entry's validators.
     fn confirmed_by(&self, status: StatusCode) -> Option<&Arc<Entry>> {
-        let is_confirmation = self.is_conditional && status == StatusCode::NOT_MODIFIED;
-        self.stale.as_ref().filter(|_| is_confirmation).map(|stale| &stale.entry)
+        if !self.is_conditional || status != StatusCode::NOT_MODIFIED {
+            return None;
+        }
+        self.stale.as_ref().map(|stale| &stale.entry)
     }
 
     /// Removes the conditional headers except `If-Range`, which belongs to the client's range.
@@ -564,7 +583,8 @@ impl FetchResponse {
         origin: ResponseOrigin,
         stored: Result<(), Unstored>,
     ) -> FetchResponse {
-        let (status, stored) = (origin.status, Some(stored));
+        let status = origin.status;
+        let stored = Some(stored);
         FetchResponse { status, headers, content, origin, stored, head_entry: None, arriving: None }
     }
 }

@@ -108,7 +108,8 @@ impl Fetches {
             });
         }
 
-        let (sender, ticket) = (watch::Sender::new(None), Arc::new(begin()));
+        let sender = watch::Sender::new(None);
+        let ticket = Arc::new(begin());
         let listed = ListedFetch {
             ticket: ticket.clone(),
             begun: Instant::now(),
@@ -144,7 +145,8 @@ impl Fetches {
         }
 
         fetch.repeated = Instant::now();
-        let (ticket, announcement) = (ticket.clone(), fetch.announcement.clone());
+        let ticket = ticket.clone();
+        let announcement = fetch.announcement.clone();
         Some(Announcer { fetches: self.clone(), key, ticket, announcement, is_repetition: true })
     }
 

@@ -72,7 +72,10 @@ impl ChildRequest {
             has_cache.then(|| route.clone())
         })?;
 
-        Bypass::of(exchange).is_none().then_some(ChildRequest { route, target, query, required })
+        if Bypass::of(exchange).is_some() {
+            return None;
+        }
+        Some(ChildRequest { route, target, query, required })
     }
 
     /// Waits up to `PURGE_WAIT` for this node to apply all purges that the child has applied. If
@@ -133,7 +136,7 @@ fn key_at_parent(query: &ParentQuery, exchange: &Exchange) -> CacheKey {
     let mut hasher = blake3::Hasher::new_derive_key("tradewind/cache/parent/v1");
     let mut add = |part: &[u8]| _ = hasher.update(&part.len().to_le_bytes()).update(part);
 
-    let (resource, outgoing) = (&query.resource, &exchange.outgoing);
+    let resource = &query.resource;
     add(&query.key.0);
     add(resource.rule.as_str().as_bytes());
     add(resource.host.as_bytes());
@@ -141,6 +144,7 @@ fn key_at_parent(query: &ParentQuery, exchange: &Exchange) -> CacheKey {
     add(resource.query.as_deref().unwrap_or_default().as_bytes());
     add(resource.ignored.as_bytes());
 
+    let outgoing = &exchange.outgoing;
     add(outgoing.host.as_ref().map_or(&[], |host| host.as_bytes()));
     add(outgoing.uri.path_and_query().map_or("", PathAndQuery::as_str).as_bytes());
     for name in KEYED_FIELDS {

@@ -44,7 +44,9 @@ impl ParentQuery {
         let time =
             |name: &str| word(name).map(|it| it.parse().map(Duration::from_millis)).transpose();
 
-        let (host, path, query) = (decoded("host")?, decoded("path")?, decoded("query")?);
+        let host = decoded("host")?;
+        let path = decoded("path")?;
+        let query = decoded("query")?;
         let resource = Resource::new(rule.clone(), &host, &path, Some(&*query));
 
         Some(ParentQuery {

@@ -153,7 +153,8 @@ impl<'r> Keyed<'r> {
         settings: &'r Arc<CacheFilter>,
         set: Option<SetNumber>,
     ) -> Keyed<'r> {
-        let (filters, received) = (&route.payload.policy.filters, &exchange.parts.headers);
+        let filters = &route.payload.policy.filters;
+        let received = &exchange.parts.headers;
         let is_edited = !filters.request.is_empty()
             || !exchange.added_headers.is_empty()
             || exchange.presence.connection && headers::names_fields(received);
@@ -215,7 +216,8 @@ impl<'r> Keyed<'r> {
     }
 
     fn into_request(self, exchange: &Exchange) -> CacheRequest {
-        let (uri, url) = (&exchange.parts.uri, exchange.url());
+        let uri = &exchange.parts.uri;
+        let url = exchange.url();
         let query = key::kept_query(self.settings, uri);
         let rule = self.route.id.clone();
 

@@ -129,7 +129,9 @@ impl Receiver {
     /// Waits until the fastest reader of an unstored body needs data, and until `more` bytes fit
     /// into the window. Returns false if no reader is left.
     async fn make_room(&self, more: usize) -> bool {
-        let (store, body) = (&*self.store, &*self.body);
+        let store = &*self.store;
+        let body = &*self.body;
+
         let demand = poll_fn(|cx| {
             let mut buffer = body.lock();
             match buffer.least_unread() {

@@ -81,10 +81,15 @@ pub(crate) fn member(
         (0..upstreams.len()).find(|index| is_it(*index) && is_member(route, set, *index))
     };
 
-    find(&has_address).or_else(|| {
-        let pool = target.pool.as_ref().filter(|_| !(0..upstreams.len()).any(has_address))?;
-        find(&|index| route.added_by(index) == Some(pool))
-    })
+    if let Some(index) = find(&has_address) {
+        return Some(index);
+    }
+
+    let pool = target.pool.as_ref()?;
+    if (0..upstreams.len()).any(has_address) {
+        return None;
+    }
+    find(&|index| route.added_by(index) == Some(pool))
 }
 
 /// Describes the target at `index` as the source of a response.
@@ -95,7 +100,11 @@ pub(super) fn source(route: &ActiveRoute, index: usize, head: &HeaderMap) -> Opt
     let address = (*route.payload.upstreams.get(index)?.known.endpoint.address).clone();
     let names_itself =
         || head.values().any(|it| it.to_str().is_ok_and(|it| it.contains(address.host())));
-    let pool = route.added_by(index).filter(|_| !names_itself()).cloned();
+    let pool = match route.added_by(index) {
+        Some(pool) if !names_itself() => Some(pool.clone()),
+        _ => None,
+    };
+
     Some(Source { address, pool })
 }
 

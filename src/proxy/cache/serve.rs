@@ -178,7 +178,8 @@ impl<'r> Serving<'r> {
     /// Finds the entry for the request, fresh or stale. Updates `vary`, `stale` and `forward` for a
     /// later fetch.
     fn find(&mut self, now: Moment) -> Option<Found> {
-        let (store, request) = (&self.cache.store, &self.request);
+        let store = &self.cache.store;
+        let request = &self.request;
         let lookup = store.lookup(&request.key, &request.terms(&self.fields), now, |target| {
             request.uses(self.route, target, now)
         });
@@ -279,21 +280,25 @@ impl<'r> Serving<'r> {
 
         // The fetch was sent without `Range`. Reading up to a range far into the body only pays off
         // if the body is stored.
-        let is_late = |it: &FetchResponse| {
-            let Content::Arriving(source) = &it.content else { return false };
-            let length = source.size_hint().exact().map_or(usize::MAX, |length| length as usize);
-            matches!(range::requested(&self.exchange.parts.headers, length), Requested::Part(part) if part.start >= SLICE_BYTES)
-        };
-        if result
-            .response
-            .as_ref()
-            .is_ok_and(|it| it.status == StatusCode::OK && it.stored != Some(Ok(())) && is_late(it))
-        {
+        if result.response.as_ref().is_ok_and(|fetched| {
+            fetched.status == StatusCode::OK
+                && fetched.stored != Some(Ok(()))
+                && self.wants_late_range(fetched)
+        }) {
             drop(result);
             return unshared(self.cache, self.exchange, self.request).await;
         }
 
         self.of_own_fetch(result)
+    }
+
+    /// Whether the client's range begins beyond the first slice of a body that is still arriving.
+    fn wants_late_range(&self, fetched: &FetchResponse) -> bool {
+        let Content::Arriving(source) = &fetched.content else { return false };
+
+        let length = source.size_hint().exact().map_or(usize::MAX, |length| length as usize);
+        let requested = range::requested(&self.exchange.parts.headers, length);
+        matches!(requested, Requested::Part(part) if part.start >= SLICE_BYTES)
     }
 
     /// Fetches for this request alone. The fetch is cancelled if the client leaves before a
@@ -313,8 +318,9 @@ impl<'r> Serving<'r> {
         let store = &self.cache.store;
         // Only purges that were applied before this request joined can affect it.
         let may_be_purged = store.stamp() != running.ticket.stamp();
-        let (joined, patience, may_be_personal) =
-            (Instant::now(), self.patience(), self.may_be_personal());
+        let joined = Instant::now();
+        let patience = self.patience();
+        let may_be_personal = self.may_be_personal();
 
         // Wait for the response head. Each timeout means that the fetch is stalled.
         let mut until = running.begun + patience;
@@ -349,10 +355,10 @@ impl<'r> Serving<'r> {
                 }
 
                 let stale = self.stale_unless_complete(&body, running.begun).await;
-                return stale.map_or_else(
-                    || self.read_along(&head, &body),
-                    |it| Waited::Served(Box::new(it)),
-                );
+                return match stale {
+                    Some(stale) => Waited::Served(Box::new(stale)),
+                    None => self.read_along(&head, &body),
+                };
             }
             Some(Announcement::Unstorable(status)) if freshness::is_error(status) => {
                 self.stale_on_error(Some(status))
@@ -405,9 +411,10 @@ impl<'r> Serving<'r> {
         begun: Instant,
     ) -> Option<Served> {
         let allowed = self.request.settings.stale_if_error;
-        self.stale
-            .as_ref()
-            .filter(|stale| stale.freshness.may_serve_on_error(self.now(), allowed))?;
+        let stale = self.stale.as_ref()?;
+        if !stale.freshness.may_serve_on_error(self.now(), allowed) {
+            return None;
+        }
 
         match timeout_at(begun + self.patience(), body.completion()).await {
             Ok(true) => None,
@@ -418,7 +425,9 @@ impl<'r> Serving<'r> {
 
     /// Serves the response to another request's fetch, under the same conditions as a stored entry.
     fn read_along(&mut self, head: &SharedHead, body: &Arc<SharedBody>) -> Waited {
-        let (now, freshness) = (self.now(), head.terms.freshness);
+        let now = self.now();
+        let freshness = head.terms.freshness;
+
         if !head.terms.suits(&self.request.terms(&self.fields)) {
             if head.terms.variant.names() == self.vary.names() {
                 return Waited::Alone;
@@ -437,9 +446,11 @@ impl<'r> Serving<'r> {
             return Waited::Alone;
         }
 
-        let content = body.entry().map(Content::Stored);
-        let Some(content) = content.or_else(|| Some(Content::Arriving(Box::pin(body.reader()?))))
-        else {
+        let content = if let Some(entry) = body.entry() {
+            Content::Stored(entry)
+        } else if let Some(reader) = body.reader() {
+            Content::Arriving(Box::pin(reader))
+        } else {
             return Waited::Alone;
         };
 
@@ -488,7 +499,8 @@ impl<'r> Serving<'r> {
 
     /// Finds an entry from a target whose entries may be served only in place of a failure.
     fn last_resort(&self, now: Moment) -> Option<Found> {
-        let (store, request) = (&self.cache.store, &self.request);
+        let store = &self.cache.store;
+        let request = &self.request;
         let lookup = store.lookup(&request.key, &request.terms(&self.fields), now, |target| {
             request::is_last_resort(self.route, request.set, target)
         });

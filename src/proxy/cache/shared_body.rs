@@ -180,8 +180,11 @@ impl Buffer {
     }
 
     fn wake_readers(&mut self) {
-        let waiting = self.readers.iter_mut().flatten().filter_map(|it| it.waker.take());
-        waiting.for_each(Waker::wake);
+        for position in self.readers.iter_mut().flatten() {
+            if let Some(waker) = position.waker.take() {
+                waker.wake();
+            }
+        }
     }
 
     fn set_position(&mut self, number: usize, position: Option<Position>) {

@@ -56,11 +56,12 @@ impl Slice {
     /// Returns the slice that contains `offset`. `whole` and `entry` are the key and the head entry
     /// of the response.
     pub(super) fn at(offset: usize, whole: CacheKey, entry: &Entry) -> Option<Slice> {
-        let (head, length) =
-            (&entry.headers, entry.sliced_length().filter(|length| offset < *length)?);
+        let length = entry.sliced_length().filter(|length| offset < *length)?;
         let start = offset - offset % SLICE_BYTES;
-        let (validator, coding) =
-            (strong_validator(head)?.clone(), head.get(CONTENT_ENCODING).cloned());
+
+        let head = &entry.headers;
+        let validator = strong_validator(head)?.clone();
+        let coding = head.get(CONTENT_ENCODING).cloned();
 
         Some(Slice {
             whole,

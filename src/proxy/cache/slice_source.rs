@@ -63,7 +63,7 @@ impl SliceSource {
         head: Arc<Entry>,
         target: Option<usize>,
     ) -> Rc<SliceSource> {
-        let (mut exchange, (held, passes_through)) = (inner(client), Default::default());
+        let mut exchange = inner(client);
         conditions::remove(&mut exchange.parts.headers);
         exchange.preferred_target = target;
 
@@ -72,8 +72,8 @@ impl SliceSource {
             exchange,
             request: request.clone(),
             head,
-            held,
-            passes_through,
+            held: RefCell::default(),
+            passes_through: Cell::new(false),
         })
     }
 
@@ -91,7 +91,8 @@ impl SliceSource {
     /// Adds the stored slices of `wanted` to `held`, up to the first missing slice. Returns the
     /// offset of that slice.
     fn hold(&self, wanted: &Range<usize>) -> Option<usize> {
-        let (route, now) = (self.exchange.route.as_deref()?, self.exchange.worker.clock.now());
+        let route = self.exchange.route.as_deref()?;
+        let now = self.exchange.worker.clock.now();
         let fields = request::compared_fields(&self.exchange);
 
         for offset in (wanted.start - wanted.start % SLICE_BYTES..wanted.end).step_by(SLICE_BYTES) {
@@ -129,7 +130,7 @@ impl SliceSource {
 
         let mut is_different = false;
         for attempt in 0..PAUSES.len() + TRIES_FOR_VERSION {
-            if let Some(pause) = PAUSES.get(attempt).filter(|_| !is_different) {
+            if !is_different && let Some(pause) = PAUSES.get(attempt) {
                 tokio::time::sleep(Duration::from_millis(*pause)).await;
             }
 
@@ -163,12 +164,11 @@ impl SliceSource {
         let served =
             serve::by_key(&self.cache, &self.asking_for(&slice), &self.request_for(&slice)).await;
         self.passes_through.set(served.status.unstored.is_some());
-        let (body, Range { start, end }) = (body_of(served, &slice)?, slice.bytes);
-        let ahead = (end..wanted.end).step_by(SLICE_BYTES).take(if self.passes_through.get() {
-            0
-        } else {
-            AHEAD
-        });
+        let body = body_of(served, &slice)?;
+
+        let Range { start, end } = slice.bytes;
+        let prefetch_count = if self.passes_through.get() { 0 } else { AHEAD };
+        let ahead = (end..wanted.end).step_by(SLICE_BYTES).take(prefetch_count);
         for slice in ahead.filter_map(|offset| Slice::at(offset, self.request.key, &self.head)) {
             serve::prefetch(&self.cache, &self.asking_for(&slice), &self.request_for(&slice));
         }
@@ -183,14 +183,16 @@ impl SliceSource {
     }
 
     fn request_for(&self, slice: &Slice) -> CacheRequest {
-        let (key, slice) = (slice.key(), Some(Box::new(slice.clone())));
+        let key = slice.key();
+        let slice = Some(Box::new(slice.clone()));
         CacheRequest { key, slice, revalidates: false, ..self.request.clone() }
     }
 
     /// Removes the head entry from the store. If the head `was_new`, slicing does not work for this
     /// file, so the key is marked as unstorable for a while.
     pub(super) fn give_up(&self, was_new: bool) {
-        let (store, now) = (&self.cache.store, self.exchange.worker.clock.now());
+        let store = &self.cache.store;
+        let now = self.exchange.worker.clock.now();
 
         store.remove(&self.head);
         if was_new {
@@ -211,10 +213,11 @@ fn is_whole_file(served: &Served, slice: &Slice) -> bool {
 
 fn body_of(served: Served, slice: &Slice) -> Result<CacheSource, Missed> {
     let (head, body) = served.result.map_err(|_| Missed::Failed)?.into_parts();
+    if slice.is(head.status, &head.headers, body.size_hint().exact()) {
+        return Ok(bodies::source(body));
+    }
+
     match head.status.as_u16() {
-        _ if slice.is(head.status, &head.headers, body.size_hint().exact()) => {
-            Ok(bodies::source(body))
-        }
         200..=399 | 404 | 410 | 416 => Err(Missed::Different),
         _ => Err(Missed::Failed),
     }

@@ -96,12 +96,9 @@ impl Body for SlicedBody {
                     // request.
                     polled => {
                         if polled.is_pending() {
-                            ready!(
-                                body.stall
-                                    .get_or_insert_with(|| Box::pin(sleep(MAX_PATIENCE)))
-                                    .as_mut()
-                                    .poll(cx)
-                            );
+                            let stall =
+                                body.stall.get_or_insert_with(|| Box::pin(sleep(MAX_PATIENCE)));
+                            ready!(stall.as_mut().poll(cx));
                         }
 
                         body.source.passes_through.set(true);

@@ -66,13 +66,18 @@ impl Slicing {
     /// Stores a slice as the 206 response that the target would have sent for it.
     fn insert(&self, slice: &Slice, body: Bytes) -> bool {
         let Entry { headers, terms, target, parent, .. } = &*self.head;
-        let (mut headers, terms, target, parent) =
-            (headers.clone(), terms.clone(), target.clone(), parent.clone());
+        let mut headers = headers.clone();
         headers.insert(CONTENT_RANGE, range::content_range(&slice.bytes, slice.length));
         headers.insert(CONTENT_LENGTH, body.len().into());
 
-        let entry =
-            NewEntry { status: StatusCode::PARTIAL_CONTENT, headers, terms, target, parent, body };
+        let entry = NewEntry {
+            status: StatusCode::PARTIAL_CONTENT,
+            headers,
+            terms: terms.clone(),
+            target: target.clone(),
+            parent: parent.clone(),
+            body,
+        };
         self.store
             .insert(&self.ticket, slice.key(), entry, |other| *other == self.head.target)
             .is_ok()

@@ -73,7 +73,8 @@ fn parent_request(
     request: &CacheRequest,
     ticket: &FetchTicket,
 ) -> Option<ParentRequest> {
-    let (relaying, settings) = (&fetch.worker.relaying, &request.settings);
+    let relaying = &fetch.worker.relaying;
+    let settings = &request.settings;
     if settings.parent == ParentChoice::None
         || relaying.parents.load().is_empty()
         || connection_auth::is_used(&fetch.parts.headers)

@@ -76,7 +76,8 @@ impl SenderClock {
     /// cancellation may be right behind it.
     pub(crate) fn hold(&self, expiry: Expiry, now: Instant) -> Duration {
         let delay = (now - self.begun.get()).saturating_sub(expiry.sent);
-        if delay > self.last_delay.replace(delay) + MIN_GAP {
+        let last_delay = self.last_delay.replace(delay);
+        if delay > last_delay + MIN_GAP {
             self.held_until.set(now + HOLD);
         }
 

@@ -59,10 +59,13 @@ impl TrustedForwarding {
         peer: &Peer<'_>,
         is_proxy: impl Fn(IpAddr) -> bool,
     ) -> Option<TrustedForwarding> {
-        let tells = |name: &HeaderName| {
+        let is_forwarding = |name: &HeaderName| {
             *name == FORWARDED || headers::is_forwarding_header(name.as_str().as_bytes())
         };
-        let peer_text = peer.text.to_str().ok().filter(|_| headers.keys().any(tells))?;
+        let peer_text = peer.text.to_str().ok()?;
+        if !headers.keys().any(is_forwarding) {
+            return None;
+        }
 
         let [addresses, schemes] =
             [X_FORWARDED_FOR, X_FORWARDED_PROTO].map(|it| texts(headers, &it));
@@ -98,26 +101,17 @@ impl TrustedForwarding {
         // ends. There are fewer schemes if a proxy replaces or keeps the value instead.
         let without_scheme = usize::from(peer.announced && adds_peer);
         let behind = first.map_or(0, |(.., behind)| behind).saturating_sub(without_scheme);
-        let said = schemes.iter().rev().nth(behind).or(schemes.first());
-        let said = said.and_then(|scheme| known_scheme(scheme));
-        let scheme = said.or(first.and_then(|(_, scheme, _)| scheme)).unwrap_or(peer.scheme);
+        let stated = schemes.iter().rev().nth(behind).or(schemes.first());
+        let stated = stated.and_then(|scheme| known_scheme(scheme));
+        let scheme = stated.or(first.and_then(|(_, scheme, _)| scheme)).unwrap_or(peer.scheme);
 
         let own = (!peer.announced).then_some(peer_text);
         let addresses: Vec<&str> = hops.iter().map(|hop| hop.text).chain(own).collect();
         let forwarded_for = HeaderValue::try_from(addresses.join(", ")).ok()?;
-        let forwarded = (!elements.is_empty()).then(|| {
-            let own = match peer_text.contains(':') {
-                true => format!("for=\"[{peer_text}]\""),
-                false => format!("for={peer_text}"),
-            };
-            let own = adds_peer.then_some(own);
-            let all: Vec<&str> = elements.iter().copied().chain(own.as_deref()).collect();
-            HeaderValue::try_from(all.join(", ").into_bytes()).ok()
-        });
+        let forwarded = join_elements(&elements, adds_peer.then_some(peer_text));
 
         let client = client.unwrap_or_else(|| peer.text.clone());
         let host = headers.get(X_FORWARDED_HOST).cloned();
-        let forwarded = forwarded.flatten();
         Some(TrustedForwarding { client, client_address, scheme, forwarded_for, host, forwarded })
     }
 }
@@ -153,12 +147,28 @@ fn elements(headers: &HeaderMap) -> Vec<&str> {
     lines.flat_map(|line| unquoted(line, ',')).filter(|text| !text.is_empty()).collect()
 }
 
+/// Builds `Forwarded` for the target from the received elements, and appends `peer` if it is given.
+/// Returns `None` if no element was received.
+fn join_elements(elements: &[&str], peer: Option<&str>) -> Option<HeaderValue> {
+    if elements.is_empty() {
+        return None;
+    }
+
+    let appended = peer.map(|peer| {
+        if peer.contains(':') { format!("for=\"[{peer}]\"") } else { format!("for={peer}") }
+    });
+    let all: Vec<&str> = elements.iter().copied().chain(appended.as_deref()).collect();
+    HeaderValue::try_from(all.join(", ").into_bytes()).ok()
+}
+
 /// Splits `text` at the separators outside quoted strings (RFC 9110, section 5.6.4). A quoted
 /// string may contain the `Host` that a client sent.
 fn unquoted(text: &str, separator: char) -> impl Iterator<Item = &str> {
-    let (mut quoted, mut escaped) = (false, false);
+    let mut quoted = false;
+    let mut escaped = false;
     let separates = move |character: char| {
-        if std::mem::take(&mut escaped) {
+        if escaped {
+            escaped = false;
             return false;
         }
 

@@ -211,7 +211,8 @@ impl RequestRecorder {
     /// Takes over the attempts, the timing and the target of the cache fetch that this request has
     /// waited for.
     pub(crate) fn adopt(&self, fetch: &RequestRecorder) {
-        let (mut record, fetched) = (self.record.borrow_mut(), fetch.record.borrow());
+        let mut record = self.record.borrow_mut();
+        let fetched = fetch.record.borrow();
         record.attempts += fetched.attempts;
         record.hedge = fetched.hedge.or(record.hedge);
         record.overhead = fetched.overhead;
@@ -341,10 +342,16 @@ impl RequestRecorder {
 
         for (entered, (most, in_flight)) in route.limits().enumerate() {
             let is_full = in_flight.fetch_add(1, Relaxed) >= most;
-            if is_full && !self.worker.shedding.half_closed.end_one(Limit::of_rule(in_flight)) {
+            if !is_full {
+                continue;
+            }
+
+            let has_made_room = self.worker.shedding.half_closed.end_one(Limit::of_rule(in_flight));
+            if !has_made_room {
                 // A refused request must hold no slot, even while its body is still being read.
-                let taken = route.limits().take(entered + 1);
-                taken.for_each(|(_, in_flight)| _ = in_flight.fetch_sub(1, Relaxed));
+                for (_, in_flight) in route.limits().take(entered + 1) {
+                    in_flight.fetch_sub(1, Relaxed);
+                }
                 return Err(Failure::RuleFull);
             }
         }
@@ -366,9 +373,12 @@ impl RequestRecorder {
 
     /// Releases the slots that `enter_limit` has taken, if any.
     pub(crate) fn leave_limit(&self) {
-        if let Some(route) = self.route.get().filter(|_| self.limited.take()) {
-            let limits = route.payload.limits();
-            limits.for_each(|(_, in_flight)| _ = in_flight.fetch_sub(1, Relaxed));
+        let Some(route) = self.route.get() else { return };
+        let was_limited = self.limited.take();
+        if was_limited {
+            for (_, in_flight) in route.payload.limits() {
+                in_flight.fetch_sub(1, Relaxed);
+            }
         }
     }
 

@@ -72,9 +72,9 @@ pub(crate) fn failed(failure: Failure, node: &str, accepts_json: bool) -> Respon
         announce_quota(quota, headers);
     }
 
-    let said = format!("tradewind-{node}; error={}", failure.cause());
-    if let Ok(said) = HeaderValue::from_bytes(said.as_bytes()) {
-        headers.insert(PROXY_STATUS, said);
+    let proxy_status = format!("tradewind-{node}; error={}", failure.cause());
+    if let Ok(value) = HeaderValue::from_bytes(proxy_status.as_bytes()) {
+        headers.insert(PROXY_STATUS, value);
     }
 
     response

@@ -198,7 +198,8 @@ impl Exchange {
     /// of `route`. It has a record of its own, and does not keep the client's connection busy.
     pub(crate) fn subrequest(&self, parts: request::Parts, route: Arc<ActiveRoute>) -> Exchange {
         let recorder = self.recorder.for_subrequest(&parts);
-        let (worker, client) = (self.worker.clone(), self.client.clone());
+        let worker = self.worker.clone();
+        let client = self.client.clone();
 
         let mut subrequest = Exchange {
             trusted: self.trusted.clone(),
@@ -245,7 +246,8 @@ impl Exchange {
     }
 
     fn duplicate(&self, recorder: Rc<RequestRecorder>) -> Exchange {
-        let (worker, client) = (self.worker.clone(), self.client.clone());
+        let worker = self.worker.clone();
+        let client = self.client.clone();
 
         Exchange {
             trusted: self.trusted.clone(),
@@ -278,15 +280,8 @@ impl Exchange {
         };
         self.deadline = timeouts.total.map(|total| self.begun() + total);
 
-        if route
-            .payload
-            .policy
-            .filters
-            .access_log
-            .applying(&self.input)
-            .next()
-            .is_some_and(|is_on| !is_on)
-        {
+        let access_log = &route.payload.policy.filters.access_log;
+        if access_log.applying(&self.input).next().is_some_and(|is_on| !is_on) {
             self.recorder.keep_out_of_log();
         }
 
@@ -386,7 +381,9 @@ impl Exchange {
         }
 
         let request = self.received();
-        stage.applying(&self.input).for_each(|filter| filter.edit(head, &request));
+        for filter in stage.applying(&self.input) {
+            filter.edit(head, &request);
+        }
     }
 }
 

@@ -64,7 +64,8 @@ impl RequestTrace {
             Vec::new()
         };
 
-        let (id, first_attempt) = (rng.random::<u64>().max(1), rng.random());
+        let id = rng.random::<u64>().max(1);
+        let first_attempt = rng.random();
         let attempts = RefCell::default();
         RequestTrace { tracer: tracer.clone(), context, id, first_attempt, attributes, attempts }
     }

@@ -104,7 +104,10 @@ impl UpgradeRequest {
     /// `Sec-WebSocket-Accept`.
     pub(crate) fn agreed(&self, asked: &HeaderMap, parts: &response::Parts) -> Option<HeaderValue> {
         let mut lines = parts.headers.get_all(UPGRADE).iter();
-        let chosen = lines.next().filter(|_| lines.next().is_none())?;
+        let chosen = lines.next()?;
+        if lines.next().is_some() {
+            return None;
+        }
 
         let among = |offered: &[u8]| {
             let named = |one: &[u8]| members(offered).any(|other| other.eq_ignore_ascii_case(one));
@@ -143,7 +146,10 @@ fn protocols(headers: &HeaderMap, may_open_websocket: bool) -> Option<HeaderValu
     });
     let offered: Vec<&[u8]> = offered.collect();
 
-    HeaderValue::from_bytes(&offered.join(&b", "[..])).ok().filter(|_| !offered.is_empty())
+    if offered.is_empty() {
+        return None;
+    }
+    HeaderValue::from_bytes(&offered.join(&b", "[..])).ok()
 }
 
 /// Whether `text` is the `name[/version]` of a protocol that a tunnel may carry.

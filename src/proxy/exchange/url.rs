@@ -160,9 +160,9 @@ pub(crate) fn authority<'r>(
             parse(host)?;
             // From HTTP/2 on, `Host` must match the authority (RFC 9113, section 8.3.1). In
             // HTTP/1.1 the absolute URI takes precedence.
-            let [said, meant] =
-                [host, authority.as_str()].map(|it| without_default_port(it, scheme));
-            let agree = said.eq_ignore_ascii_case(meant);
+            let from_host = without_default_port(host, scheme);
+            let from_uri = without_default_port(authority.as_str(), scheme);
+            let agree = from_host.eq_ignore_ascii_case(from_uri);
             if version >= Version::HTTP_2 && !agree {
                 return Err(BadRequest::BadTarget);
             }

@@ -12,7 +12,8 @@ pub fn check(bytes: &[u8]) -> bool {
     let name = server_name(bytes);
     assert_eq!(server_name(&bytes[..handshake_length(bytes)]), name);
 
-    let (mut acceptor, mut unread) = (Acceptor::default(), bytes);
+    let mut acceptor = Acceptor::default();
+    let mut unread = bytes;
     while matches!(acceptor.read_tls(&mut unread), Ok(1..)) {}
     if let Ok(Some(accepted)) = acceptor.accept() {
         let hello = accepted.client_hello();

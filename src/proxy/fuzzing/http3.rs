@@ -39,7 +39,9 @@ pub(super) fn read(bytes: &[u8]) -> bool {
 }
 
 fn message(bytes: &[u8], piece: usize) -> Message {
-    let (mut decoder, mut message) = (FrameDecoder::default(), Message::default());
+    let mut decoder = FrameDecoder::default();
+    let mut message = Message::default();
+
     for piece in bytes.chunks(piece.min(bytes.len()).max(1)) {
         let mut piece = Bytes::copy_from_slice(piece);
         loop {

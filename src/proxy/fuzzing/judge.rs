@@ -49,7 +49,8 @@ impl Seen {
         };
         let absolute = parts.uri.authority().map(|authority| authority.as_str().to_owned());
 
-        let (mut added, mut rewrite) = (Vec::new(), Rewrite::default());
+        let mut added = Vec::new();
+        let mut rewrite = Rewrite::default();
         for filter in &route.rule.filters {
             match filter {
                 Filter::RequestHeaders(edits) => {
@@ -298,7 +299,8 @@ fn chunked(mut rest: &[u8]) -> (Vec<u8>, bool) {
 /// Asserts that all trailers may be forwarded. Returns whether the trailer section is complete.
 fn judge_trailers(mut rest: &[u8]) -> bool {
     while let Some(at) = rest.windows(2).position(|two| two == b"\r\n") {
-        let (line, more) = (&rest[..at], &rest[at + 2..]);
+        let line = &rest[..at];
+        let more = &rest[at + 2..];
         if line.is_empty() {
             assert!(more.is_empty(), "{} bytes behind the trailers", more.len());
             return true;

@@ -59,8 +59,9 @@ impl Marks {
         let mut marks = self.unstored.get(&key).unwrap_or_default();
         let mark = &mut marks[usize::from(credentials.is_some())];
 
-        let noted = mark.last.filter(|_| !is_lasting || mark.lasting == mark.last);
-        if noted.is_some_and(|(last, at)| last == reason && now.since(at) < RENEWAL_INTERVAL) {
+        let is_recent =
+            mark.last.is_some_and(|(last, at)| last == reason && now.since(at) < RENEWAL_INTERVAL);
+        if is_recent && (!is_lasting || mark.lasting == mark.last) {
             return;
         }
 

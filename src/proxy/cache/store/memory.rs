@@ -77,7 +77,9 @@ impl Charge {
     /// All such bodies together may take half of the memory, because a body that turns out to be
     /// too large keeps its bytes until clients have read them.
     pub(crate) fn grow(&mut self, bytes: usize) -> bool {
-        let (bytes, memory) = (bytes as u64, self.owner.memory());
+        let bytes = bytes as u64;
+        let memory = self.owner.memory();
+
         let half = memory.limit() / 2;
         let add = |grown: u64| grown.checked_add(bytes).filter(|sum| *sum <= half);
         if memory.grown.fetch_update(Relaxed, Relaxed, add).is_err() {

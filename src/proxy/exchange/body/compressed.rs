@@ -106,7 +106,8 @@ impl CompressedBody {
 
             match Pin::new(&mut *self.body).poll_frame(cx) {
                 Poll::Pending => {
-                    if std::mem::take(&mut self.is_unflushed)
+                    let was_unflushed = std::mem::take(&mut self.is_unflushed);
+                    if was_unflushed
                         && encoder.flush().is_ok()
                         && let Some(data) = encoder.take(1)
                     {

@@ -221,7 +221,8 @@ fn with_room(output: &mut Vec<u8>) -> OutBuffer<'_, Vec<u8>> {
 
 /// A gzip stream that begins with this input.
 fn gzip_stream(input: &[u8]) -> io::Result<Writer> {
-    let (mut tables, mut output) = (spare_tables::take_deflate(), GzipOutput::new());
+    let mut tables = spare_tables::take_deflate();
+    let mut output = GzipOutput::new();
     output.deflate(&mut tables, input, FlushCompress::None)?;
     Ok(Writer::Gzip(tables, output))
 }

@@ -116,22 +116,22 @@ impl ResponseBody {
         // Some clients read the response only after they have sent the whole request.
         lease.send_in_background();
 
-        let (watch, broken) = (Watch::new(timeouts, named), None);
+        let watch = Watch::new(timeouts, named);
         recorder.activity.ends_by(watch.timeouts.until);
         recorder.activity.allow_pause(timeouts.idle);
 
-        let (source, open) = match ahead.filter(|_| !lease.is_end_stream()) {
-            None => (Source::Target(lease), Some(open)),
-            Some(Ahead { bytes, buffers }) => {
+        let (source, open) = match ahead {
+            Some(Ahead { bytes, buffers }) if !lease.is_end_stream() => {
                 let ahead = ResponseAhead::begin(lease, bytes as usize, buffers, timeouts, open);
                 (Source::Ahead(ahead), None)
             }
+            _ => (Source::Target(lease), Some(open)),
         };
 
         let counted = Some((open, recorder));
         let mut whole = ResponseBody {
             watch,
-            broken,
+            broken: None,
             source,
             counted,
             progress,

@@ -173,7 +173,8 @@ impl Tunnel {
             is_broken: Cell::new(false),
         };
 
-        let (client, target) = (SharedEnd::new(client), SharedEnd::new(&mut *self.target.0));
+        let client = SharedEnd::new(client);
+        let target = SharedEnd::new(&mut *self.target.0);
         let both = async {
             tokio::try_join!(
                 running.upload(early, &client, &target),

@@ -151,8 +151,9 @@ impl RequestRecorder {
             rule.map_or(&self.worker.metrics.unrouted, |rule| &rule.stats.counters).symptoms();
         counters.count(symptom, record.status);
 
-        let upstreams = rule.map(|rule| &rule.upstreams).filter(|_| record.attempts > 0);
-        if let Some(upstreams) = upstreams.filter(|_| symptom == Symptom::Rejected)
+        if record.attempts > 0
+            && symptom == Symptom::Rejected
+            && let Some(upstreams) = rule.map(|rule| &rule.upstreams)
             && let replicas = upstreams.replicas_of(self.target.get())
             && replicas.len() < upstreams.len()
         {
@@ -164,7 +165,8 @@ impl RequestRecorder {
     /// of removed targets, which must not count against their successors.
     #[cold]
     fn has_former_target(&self, record: &RequestRecord) -> bool {
-        let (routes, route) = (self.worker.routes.load(), self.route.get());
+        let routes = self.worker.routes.load();
+        let route = self.route.get();
         let current = route.and_then(|route| routes.route(&route.id));
         let Some((current, used)) = current.zip(target(route, record.attempts, self.target.get()))
         else {
@@ -196,7 +198,8 @@ impl RequestRecorder {
             return;
         }
 
-        let (relay, from) = (self.relay.take(), self.from.get());
+        let relay = self.relay.take();
+        let from = self.from.get();
         if from.is_none() {
             tally.duration.observe(record.duration);
             self.judge(record);
@@ -278,6 +281,9 @@ impl Drop for RequestRecorder {
 
 /// The target of the last attempt, if there was any.
 fn target(route: Option<&Arc<ActiveRoute>>, attempts: u32, target: usize) -> Option<&TargetState> {
-    let upstream = route.filter(|_| attempts > 0)?.payload.upstreams.get(target)?;
+    if attempts == 0 {
+        return None;
+    }
+    let upstream = route?.payload.upstreams.get(target)?;
     Some(&upstream.known)
 }
