@@ -7,19 +7,18 @@
 //! *view*) that the driver publishes. Writes and digests go to the driver's mailbox.
 //!
 //! - `configuration` reads rules.
-//! - `write` changes rules, with the help of `preconditions` (ETags), `answers` (idempotency keys),
+//! - `write` changes rules, with the help of `preconditions` (ETags), `idempotency` (repeated writes),
 //!   `protection` (checks without an orchestrator) and `refusals` (error responses).
 //! - `gossip` and `sealing_keys` serve other nodes, and `seed` serves provisional nodes.
 //! - `purges` issues and lists cache purges.
-//! - `look` serves status, health checks, metrics and draining.
+//! - `status` serves status, health checks, metrics and draining.
 //! - `explain` and `tap` help operators to debug requests.
 
-mod answers;
 mod configuration;
 mod event_stream;
 mod explain;
 mod gossip;
-mod look;
+mod idempotency;
 mod preconditions;
 mod protection;
 mod purges;
@@ -27,6 +26,7 @@ mod refusals;
 mod sealing_keys;
 mod seed;
 mod state;
+mod status;
 mod tap;
 mod write;
 
@@ -54,10 +54,10 @@ use tradewind_control::wire::problem_document::ProblemDocument;
 use tradewind_platform::identity::stream::PortTls;
 use tradewind_platform::tls::store::Certificates;
 
-pub(crate) use self::look::{event_json, not_ready_cause};
 pub(crate) use self::purges::issue_client_purges;
 pub(crate) use self::state::{Bodies, PeerState};
 use self::state::{CONFIGURATION_BYTES, DIGEST_BYTES};
+pub(crate) use self::status::{event_json, not_ready_cause};
 use super::peers::bytes::Direction;
 use super::peers::client::{NODE_HEADER, REGION_HEADER};
 
@@ -82,24 +82,24 @@ fn router(server: ErasedArc<PeerState>) -> Router {
         .route("/v1/purges", get(purges::list))
         .route("/v1/parents", get(gossip::parents))
         .route("/v1/latency-info", get(gossip::latency_info))
-        .route("/v1/status", get(look::status))
+        .route("/v1/status", get(status::status))
         .route("/v1/explain", get(explain::explain))
-        .route("/v1/events", get(look::events))
+        .route("/v1/events", get(status::events))
         .route("/v1/requests", get(tap::requests).with_state(server.access_log.clone()))
-        .route("/v1/traffic", get(look::traffic))
+        .route("/v1/traffic", get(status::traffic))
         .route("/v1/sealing-keys", get(sealing_keys::all))
         .route("/v1/seed/status", get(seed::status))
         .route("/v1/seed/ledger", get(seed::ledger))
         .route("/v1/seed/overrides", get(seed::overrides))
         .route("/v1/seed/sealing-keys", get(seed::sealing_keys))
-        .route("/v1/drain", post(|server, query| look::set_draining(server, query, true)))
-        .route("/v1/undrain", post(|server, query| look::set_draining(server, query, false)))
+        .route("/v1/drain", post(|server, query| status::set_draining(server, query, true)))
+        .route("/v1/undrain", post(|server, query| status::set_draining(server, query, false)))
         // HAProxy checks with OPTIONS unless its configuration names a method.
-        .route("/livez", get(look::livez).options(look::livez))
-        .route("/readyz", get(look::readyz).options(look::readyz))
-        .route("/healthz", get(look::readyz).options(look::readyz))
-        .route("/metrics", get(look::metrics))
-        .route("/version", get(look::version))
+        .route("/livez", get(status::livez).options(status::livez))
+        .route("/readyz", get(status::readyz).options(status::readyz))
+        .route("/healthz", get(status::readyz).options(status::readyz))
+        .route("/metrics", get(status::metrics))
+        .route("/version", get(status::version))
         .route("/openapi.json", get(async || openapi::response(Port::Peer)))
         .fallback(not_found)
         .method_not_allowed_fallback(problem::method_not_allowed)

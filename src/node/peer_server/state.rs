@@ -27,7 +27,7 @@ use super::super::disk::Disk;
 use super::super::message::Message;
 use super::super::subscriber::writes::Orchestrators;
 use super::super::view::View;
-use super::answers;
+use super::idempotency;
 use crate::certificates::fleet::SealingKeys;
 use crate::joined::Joined;
 use crate::net::address_policy::PeerPolicy;
@@ -95,7 +95,7 @@ pub(crate) struct Bodies {
     /// Limits how many expensive responses, such as lists of all rules, are built at once.
     large: Semaphore,
     /// The recent writes that had an `Idempotency-Key`.
-    pub(super) answers: Mutex<VecDeque<answers::Remembered>>,
+    pub(super) answers: Mutex<VecDeque<idempotency::Remembered>>,
 }
 
 impl Default for Bodies {

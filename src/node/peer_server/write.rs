@@ -49,7 +49,7 @@ use super::super::activation::RuleState;
 use super::super::blocking::run_blocking;
 use super::super::message::Message;
 use super::super::subscriber::writes::{Forwarded, RefusalKind};
-use super::answers::{self, Lookup};
+use super::idempotency::{self, Lookup};
 use super::preconditions::Condition;
 use super::protection::{check_ready_rules, port_conflict, prepare_overrides};
 use super::refusals::{not_allowed_here, not_json, refuse, refused_by_orchestrator, unreadable};
@@ -283,8 +283,8 @@ async fn respond(
     // Claim the idempotency key, unless an earlier request has used it.
     let mut attempt = None;
     if options.has_key {
-        let hash = answers::hash(&writes, options.overlay);
-        match answers::look_up(&server.bodies.answers, &options.id, hash) {
+        let hash = idempotency::hash(&writes, options.overlay);
+        match idempotency::look_up(&server.bodies.answers, &options.id, hash) {
             Lookup::New(new) => attempt = Some(new),
             Lookup::Done(status, body) => return problem::json(status, &body),
             Lookup::UnderWay => {
