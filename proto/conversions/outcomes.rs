@@ -11,7 +11,9 @@ use tradewind_model::reports::hedges::HedgeCounts;
 use tradewind_model::reports::outcome_counts::{
     MAX_LISTED, OtherAttempts, OutcomeSummary, Outcomes, RuleOutcomes, Symptom, TargetError,
 };
-use tradewind_model::reports::places::{Dimension, Place, ReplicaFault, ReplicaSet, RulePlaces};
+use tradewind_model::reports::places::{
+    Dimension, ReplicaFault, ReplicaSet, RuleSymptomPlaces, SymptomPlace,
+};
 use tradewind_model::reports::traffic::Attempts;
 use tradewind_model::reports::tunnels::Tunnels;
 
@@ -81,8 +83,8 @@ message!(OtherAttempts {
 });
 message!((String, String) as proto::CutOffRelay { 0: node, 1: region });
 message!(Tunnels { rule, url = AsIs, open, received = AsIs, sent = AsIs });
-message!(RulePlaces { rule, places = SkipInvalid });
-message!(Place as proto::BadPlace { symptom, dimension, value, is_mostly_bad: mostly_bad });
+message!(RuleSymptomPlaces as proto::RulePlaces { rule, places = SkipInvalid });
+message!(SymptomPlace as proto::BadPlace { symptom, dimension, value, is_mostly_bad: mostly_bad });
 message!(ReplicaSet { url = AsIs, replicas = SkipInvalid });
 message!((IpAddr, Option<ReplicaFault>) as proto::ReplicaState { 0: address, 1: fault });
 parsed!(as_str: Symptom, Dimension, ReplicaFault);

@@ -27,7 +27,7 @@ use tradewind_model::protocol::follow::{RelayList, RelayNode};
 use crate::fleet::followers::{Follower, Followers};
 
 /// How long after the end of its stream a relay is still expected to reconnect.
-const RECENT_LOSS: Duration = Duration::from_secs(60);
+const RECONNECT_GRACE_PERIOD: Duration = Duration::from_secs(60);
 
 /// Everything that an orchestrator knows about relays.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -103,7 +103,7 @@ fn announced_relay(node: &Follower, now: Moment) -> Option<AnnouncedRelay> {
 
     let presence = if node.stream.is_some() {
         Presence::Connected
-    } else if node.lost.is_some_and(|lost| now.since(lost) < RECENT_LOSS) {
+    } else if node.lost.is_some_and(|lost| now.since(lost) < RECONNECT_GRACE_PERIOD) {
         Presence::RecentlyLost
     } else {
         Presence::Lost

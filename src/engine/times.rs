@@ -172,7 +172,7 @@ const fn secs(seconds: u64) -> Duration {
 // fields.
 /// How long a node collects the sightings of other nodes before it forwards them. It is short, so
 /// that sightings survive many hops.
-pub(crate) const FORWARD_SIGHTINGS: Duration = ms(250);
+pub(crate) const SIGHTING_FORWARD_DELAY: Duration = ms(250);
 /// How long overrides must differ from a peer's before the difference is examined. A shorter
 /// difference may be an edit that is still spreading.
 pub(crate) const LASTING_DIFFERENCE: Duration = ms(350);

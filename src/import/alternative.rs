@@ -12,7 +12,7 @@ pub(super) type Alternative = Map<String, Value>;
 
 /// A condition on the path of a request. The variants are listed from lowest to highest precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Path<'a> {
+pub(super) enum PathCondition<'a> {
     Any,
     Regex(&'a str),
     /// A prefix without a trailing slash.
@@ -20,46 +20,52 @@ pub(super) enum Path<'a> {
     Exact(&'a str),
 }
 
-impl<'a> Path<'a> {
-    pub(super) fn of(alternative: &'a Alternative) -> Path<'a> {
+impl<'a> PathCondition<'a> {
+    pub(super) fn of(alternative: &'a Alternative) -> PathCondition<'a> {
         let text = |key: &str| alternative.get("path")?.get(key)?.as_str();
         let prefix = text("prefix").map(|it| it.trim_end_matches('/')).filter(|it| !it.is_empty());
-        let path = text("regex").map(Path::Regex).or(text("exact").map(Path::Exact));
-        path.or(prefix.map(Path::Prefix)).unwrap_or(Path::Any)
+        let path =
+            text("regex").map(PathCondition::Regex).or(text("exact").map(PathCondition::Exact));
+        path.or(prefix.map(PathCondition::Prefix)).unwrap_or(PathCondition::Any)
     }
 
     /// The text that every matching path begins with, ignoring case.
     pub(super) fn start(self) -> String {
         match self {
-            Path::Any => String::new(),
-            Path::Regex(regex) => literal_start(regex.strip_prefix("(?i)").unwrap_or(regex)).0,
-            Path::Prefix(text) | Path::Exact(text) => text.to_owned(),
+            PathCondition::Any => String::new(),
+            PathCondition::Regex(regex) => {
+                literal_start(regex.strip_prefix("(?i)").unwrap_or(regex)).0
+            }
+            PathCondition::Prefix(text) | PathCondition::Exact(text) => text.to_owned(),
         }
     }
 
     /// The precedence of this condition. Among rules for the same host, the highest rank wins.
     pub(super) fn rank(self) -> (u8, usize) {
         match self {
-            Path::Any => (0, 0),
-            Path::Regex(_) => (1, 0),
-            Path::Prefix(prefix) => (2, prefix.len()),
-            Path::Exact(_) => (3, 0),
+            PathCondition::Any => (0, 0),
+            PathCondition::Regex(_) => (1, 0),
+            PathCondition::Prefix(prefix) => (2, prefix.len()),
+            PathCondition::Exact(_) => (3, 0),
         }
     }
 
     /// Whether this condition holds for every path for which `other` holds.
-    pub(super) fn includes(self, other: Path<'_>) -> bool {
+    pub(super) fn includes(self, other: PathCondition<'_>) -> bool {
         match (self, other) {
-            (Path::Any, _) => true,
-            (Path::Prefix(prefix), Path::Prefix(path) | Path::Exact(path)) => path
+            (PathCondition::Any, _) => true,
+            (
+                PathCondition::Prefix(prefix),
+                PathCondition::Prefix(path) | PathCondition::Exact(path),
+            ) => path
                 .strip_prefix(prefix)
                 .is_some_and(|rest| rest.is_empty() || rest.starts_with('/')),
             _ => self == other,
         }
     }
 
-    fn overlaps(self, other: Path<'_>) -> bool {
-        if !matches!(self, Path::Regex(_)) && !matches!(other, Path::Regex(_)) {
+    fn overlaps(self, other: PathCondition<'_>) -> bool {
+        if !matches!(self, PathCondition::Regex(_)) && !matches!(other, PathCondition::Regex(_)) {
             return self.includes(other) || other.includes(self);
         }
 
@@ -89,7 +95,7 @@ pub(super) fn overlap(one: &Alternative, other: &Alternative) -> bool {
     !schemes_differ
         && !methods_differ
         && !values_differ
-        && Path::of(one).overlaps(Path::of(other))
+        && PathCondition::of(one).overlaps(PathCondition::of(other))
         && !negations(one).any(|not| unmet(not, other).is_empty())
         && !negations(other).any(|not| unmet(not, one).is_empty())
 }
@@ -98,7 +104,7 @@ pub(super) fn overlap(one: &Alternative, other: &Alternative) -> bool {
 pub(super) fn unmet(conditions: &Alternative, given: &Alternative) -> Alternative {
     let follows = |key: &str, value: &Value| match key {
         "not" => true,
-        "path" => Path::of(conditions).includes(Path::of(given)),
+        "path" => PathCondition::of(conditions).includes(PathCondition::of(given)),
         _ => given.get(key) == Some(value),
     };
 

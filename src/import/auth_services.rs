@@ -11,8 +11,8 @@ use serde_json::json;
 use super::choices::NodePort;
 use super::draft::Draft;
 use super::ids::at_port;
-use super::placement::Regions;
-use super::weights::Set;
+use super::placement::AllowedRegions;
+use super::weights::TargetSet;
 
 /// Replaces each auth service URL in `drafts` by the id of a new rule, and returns these rules with
 /// their ids. The new rules match a host that no client requests.
@@ -20,7 +20,7 @@ pub(super) fn extract_rules(
     drafts: &mut [Draft],
     mut new_id: impl FnMut(&str) -> String,
 ) -> Vec<(String, Draft)> {
-    let mut rules: BTreeMap<(String, Regions, NodePort), (String, Draft)> = BTreeMap::new();
+    let mut rules: BTreeMap<(String, AllowedRegions, NodePort), (String, Draft)> = BTreeMap::new();
     for draft in drafts {
         let settings = draft.filters.0.iter_mut().filter_map(|one| one.get_mut("forwardAuth"));
         for rule in settings.filter_map(|settings| settings.get_mut("rule")) {
@@ -42,13 +42,13 @@ pub(super) fn extract_rules(
 
 /// Builds the draft for an auth service. The service receives the client's headers, so it is
 /// restricted to the same `regions` as the route.
-fn service_draft(url: &str, regions: Regions) -> Draft {
+fn service_draft(url: &str, regions: AllowedRegions) -> Draft {
     let host = url.rsplit("://").next().unwrap_or_default();
     let hash = blake3::hash(url.as_bytes()).to_hex();
     let suffix = match regions {
-        Regions::Any => "",
-        Regions::OwnFirst => "-own-first",
-        Regions::Own => "-own",
+        AllowedRegions::Any => "",
+        AllowedRegions::OwnFirst => "-own-first",
+        AllowedRegions::Own => "-own",
     };
 
     let mut service = Draft {
@@ -59,12 +59,12 @@ fn service_draft(url: &str, regions: Regions) -> Draft {
         ..Draft::default()
     };
 
-    service.set_services(vec![Set {
+    service.set_services(vec![TargetSet {
         // The hash is long enough that nobody can craft another URL with the same pool.
         service: format!("auth/{}", &hash[..32]),
         weight: 1,
         targets: vec![json!({ "url": url })],
-        ..Set::default()
+        ..TargetSet::default()
     }]);
 
     service

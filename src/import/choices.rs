@@ -9,9 +9,9 @@ pub mod gateway_verdict;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use self::gateway_verdict::Verdict;
+use self::gateway_verdict::GatewayVerdict;
 pub use super::draft::NodePort;
-use super::placement::Placement;
+use super::placement::TargetPlacement;
 
 /// The entrances that the user has named. An empty list means that the flag was not given.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -42,7 +42,7 @@ pub struct Choices {
     pub has_gateway_services: bool,
     /// The decision of `sync` for each Gateway, keyed by `NAMESPACE/NAME`. If a Gateway has its own
     /// address, its assigned ports are in `mapped_listeners`.
-    pub verdicts: BTreeMap<String, Verdict>,
+    pub verdicts: BTreeMap<String, GatewayVerdict>,
     /// Whether mirrors are left out, because a second backend may not expect their requests.
     pub ignores_mirrors: bool,
     /// The namespace and name of the ConfigMap with the settings of ingress-nginx.
@@ -50,7 +50,7 @@ pub struct Choices {
     /// Whether ingress-nginx runs without `--enable-ssl-passthrough`.
     pub ignores_ssl_passthrough: bool,
     /// How the targets behind these entrances are written.
-    pub placement: Placement,
+    pub placement: TargetPlacement,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -78,8 +78,8 @@ impl Choices {
     }
 
     /// The verdict of the Gateway with this `NAMESPACE/NAME`.
-    pub fn verdict(&self, gateway: &str) -> &Verdict {
-        self.verdicts.get(gateway).unwrap_or(Verdict::BY_FLAGS)
+    pub fn verdict(&self, gateway: &str) -> &GatewayVerdict {
+        self.verdicts.get(gateway).unwrap_or(GatewayVerdict::BY_FLAGS)
     }
 
     /// Whether the Gateway with this `NAMESPACE/NAME` has its own address, or `--map-listener` names it.

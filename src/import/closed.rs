@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tradewind_rules::schema::problems::Problems;
 use tradewind_rules::wire::document::ParsedRule;
 
-use super::alternative::{Alternative, Path};
+use super::alternative::{Alternative, PathCondition};
 use super::draft::Draft;
 use super::filters::Filters;
 use super::missing::Note;
@@ -50,7 +50,7 @@ pub(super) fn widen(alternatives: &mut [Alternative]) {
     };
 
     for alternative in alternatives {
-        let start = Path::of(alternative).start();
+        let start = PathCondition::of(alternative).start();
         alternative.retain(|key, value| is_valid(key, value));
 
         // The start is cut back to whole segments, because a prefix matches only whole segments.

@@ -2,18 +2,18 @@
 
 /// The outcome of a Kubernetes status condition, such as `Accepted`.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Condition {
+pub struct RouteCondition {
     pub holds: bool,
     pub reason: &'static str,
     pub message: String,
 }
 
-impl Condition {
-    pub fn holds(reason: &'static str) -> Condition {
-        Condition { holds: true, reason, message: String::new() }
+impl RouteCondition {
+    pub fn holds(reason: &'static str) -> RouteCondition {
+        RouteCondition { holds: true, reason, message: String::new() }
     }
 
-    pub fn fails(reason: &'static str, message: impl Into<String>) -> Condition {
-        Condition { holds: false, reason, message: message.into() }
+    pub fn fails(reason: &'static str, message: impl Into<String>) -> RouteCondition {
+        RouteCondition { holds: false, reason, message: message.into() }
     }
 }

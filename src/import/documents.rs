@@ -13,19 +13,19 @@ use super::compose::merge::with_tags_in_keys;
 use super::compose::{projects, services};
 use super::docker::containers::Container;
 use super::docker::instance::Instance;
-use super::docker::setup::Setup;
-use super::host::{Host, Variables, is_blank};
+use super::docker::setup::TraefikSetup;
+use super::host::{ConfigHost, Variables, is_blank};
 use super::kubernetes::api::object::{AnyObject, Object};
 use super::kubernetes::{self, Cluster};
 use super::missing::Note;
-use super::syntax::fields::Fields;
+use super::syntax::fields::UnreadFields;
 use super::template;
 use super::translation::Translation;
 
 /// The contents of all files that have been read so far.
 #[derive(Debug, Default)]
 pub struct Documents {
-    traefik: Setup,
+    traefik: TraefikSetup,
     cluster: Cluster,
     compose_files: Vec<projects::File>,
     translation: Translation,
@@ -57,8 +57,11 @@ impl Documents {
             return Ok(());
         }
 
-        let text =
-            if looks_dynamic(text) { rendered(text, variables)? } else { with_tags_in_keys(text) };
+        let text = if looks_dynamic(text) {
+            render_templates(text, variables)?
+        } else {
+            with_tags_in_keys(text)
+        };
         let documents = if name.to_ascii_lowercase().ends_with(".toml") {
             vec![parse_toml(&text)?]
         } else {
@@ -140,7 +143,7 @@ impl Documents {
             return false;
         }
 
-        let mut root = Fields::of(document);
+        let mut root = UnreadFields::of(document);
         if is_dynamic {
             self.traefik.configuration.add(&mut root, name, &mut self.translation);
             self.traefik.dynamic_files.push(PathBuf::from(name));
@@ -180,7 +183,7 @@ impl Documents {
     }
 
     /// Translates everything that was read. Fails if a Compose file refers to an unreadable file.
-    pub fn translate_on(self, host: &dyn Host) -> Result<Translated, Problems> {
+    pub fn translate_on(self, host: &dyn ConfigHost) -> Result<Translated, Problems> {
         let Documents { mut traefik, mut cluster, compose_files, mut translation } = self;
         cluster.has_traefik = !traefik.static_files.is_empty() || !traefik.installations.is_empty();
 
@@ -213,14 +216,14 @@ fn misplaced_key(document: &Value) -> Option<String> {
         return None;
     }
 
-    let mut root = Fields::of(document.clone());
+    let mut root = UnreadFields::of(document.clone());
     if let Some(key) = SECTIONS.iter().find(|key| root.take(key).is_some()) {
         return Some(format!("{key} has to be inside of http"));
     }
 
     let mut http = root.section("http")?;
     for (name, router) in http.entries("routers") {
-        if Fields::of(router).take("rule").is_none() {
+        if UnreadFields::of(router).take("rule").is_none() {
             return Some(format!("the router {name} has no rule"));
         }
     }
@@ -242,7 +245,7 @@ fn looks_dynamic(text: &str) -> bool {
 }
 
 /// Evaluates the Go templates in a dynamic file of Traefik.
-fn rendered(text: &str, variables: Variables<'_>) -> Result<String, Problems> {
+fn render_templates(text: &str, variables: Variables<'_>) -> Result<String, Problems> {
     let mut rendered = String::new();
     for (index, line) in text.split_inclusive('\n').enumerate() {
         // The file may also hold static settings, whose `defaultRule` is rendered per container.

@@ -11,10 +11,10 @@ use super::alternative::Alternative;
 use super::filters::Filters;
 use super::missing::Note;
 use super::order::Order;
-use super::passthrough::HostClaim;
-use super::placement::Regions;
+use super::passthrough::TlsHostClaim;
+use super::placement::AllowedRegions;
 use super::sticky::cookie_name;
-use super::weights::{Set, targets};
+use super::weights::{TargetSet, targets};
 
 /// A named port of the nodes, or `None` for their ordinary ports.
 pub type NodePort = Option<String>;
@@ -45,15 +45,15 @@ pub(crate) struct Draft {
     /// settings.
     pub(super) data: Map<String, Value>,
     /// The services from which `targets` is made.
-    pub(super) sets: Vec<Set>,
-    pub(super) regions: Regions,
+    pub(super) sets: Vec<TargetSet>,
+    pub(super) regions: AllowedRegions,
     pub(super) notes: Vec<Note>,
     /// The route's position in the order of the other proxy. `None` if rule precedence already
     /// yields that order.
     pub(super) order: Option<Order>,
     /// The route's claim to the TLS connections of its hosts. `None` if the rule does not compete
     /// with TLS passthrough, such as a helper rule for another route.
-    pub(super) claim: Option<HostClaim>,
+    pub(super) claim: Option<TlsHostClaim>,
     /// The path at which the auth service redirects clients by itself. Used for releases without
     /// `signInUrl`.
     pub(super) redirecting_auth_path: Option<&'static str>,
@@ -77,7 +77,7 @@ impl Draft {
 
     /// Sets the services that receive the requests. An unnamed sticky cookie is named after the
     /// first service.
-    pub(super) fn set_services(&mut self, sets: Vec<Set>) {
+    pub(super) fn set_services(&mut self, sets: Vec<TargetSet>) {
         let sticky = self.data.get_mut("balance").and_then(|balance| balance.get_mut("sticky"));
         if let (Some(sticky), Some(first)) = (sticky, sets.first())
             && sticky["cookie"].is_null()
@@ -213,7 +213,8 @@ impl Draft {
             matching.insert("hosts".to_owned(), json!(self.hosts));
         }
         let alternatives = self.with_exclusions();
-        let is_any = alternatives.iter().any(Map::is_empty) || self.passes() && self.has_targets();
+        let is_any = alternatives.iter().any(Map::is_empty)
+            || self.forwards_connections() && self.has_targets();
         if !is_any {
             matching.insert("any".to_owned(), json!(alternatives));
         }

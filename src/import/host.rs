@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 pub(crate) type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// The machine on which the configuration is stored.
-pub trait Host {
+pub trait ConfigHost {
     /// The value of an environment variable.
     fn variable(&self, name: &str) -> Option<String>;
     /// Reads a file. Returns `None` if the file does not exist.
@@ -24,14 +24,14 @@ pub fn is_blank(text: &str) -> bool {
     text.lines().map(str::trim).all(|line| matches!(line, "" | "---") || line.starts_with('#'))
 }
 
-/// An in-memory `Host` for tests, as pairs of path and content. Names that start with `$` are
+/// An in-memory `ConfigHost` for tests, as pairs of path and content. Names that start with `$` are
 /// variables.
 #[cfg(test)]
 #[derive(Default)]
 pub(super) struct MemoryHost<'a>(pub(super) &'a [(&'a str, &'a str)]);
 
 #[cfg(test)]
-impl Host for MemoryHost<'_> {
+impl ConfigHost for MemoryHost<'_> {
     fn variable(&self, name: &str) -> Option<String> {
         let found = self.0.iter().find(|(key, _)| key.strip_prefix('$') == Some(name));
         found.map(|(_, value)| (*value).to_owned())

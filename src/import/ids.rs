@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-const ID_BYTES: usize = 128;
+const MAX_ID_BYTES: usize = 128;
 
 /// Appends a named port to the name of a rule. Each port has its own ids, so all versions of a rule
 /// are at the same port.
@@ -26,16 +26,16 @@ pub(super) fn id(prefix: &str, name: &str, taken: &mut BTreeSet<String>) -> Stri
     let hash = || blake3::hash(name.as_bytes()).to_hex()[..8].to_owned();
     let mut id = match text.len() {
         0 => format!("rule-{}", hash()),
-        1..=ID_BYTES => text.to_owned(),
-        _ => format!("{}-{}", &text[..ID_BYTES - 9], hash()),
+        1..=MAX_ID_BYTES => text.to_owned(),
+        _ => format!("{}-{}", &text[..MAX_ID_BYTES - 9], hash()),
     };
 
     if taken.contains(&id) {
-        id = format!("{}-{}", &id[..id.len().min(ID_BYTES - 9)], hash());
+        id = format!("{}-{}", &id[..id.len().min(MAX_ID_BYTES - 9)], hash());
     }
     let mut number = 2;
     while !taken.insert(id.clone()) {
-        id = format!("{}.{number}", &id[..id.len().min(ID_BYTES - 6)]);
+        id = format!("{}.{number}", &id[..id.len().min(MAX_ID_BYTES - 6)]);
         number += 1;
     }
 

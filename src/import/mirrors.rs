@@ -19,7 +19,7 @@ pub(super) fn extract_rules(
     mut new_id: impl FnMut(&str) -> String,
 ) -> Vec<(String, Draft)> {
     let mut rules: BTreeMap<String, (String, Draft)> = BTreeMap::new();
-    for draft in drafts.iter_mut().filter(|it| it.has_targets() && !it.passes()) {
+    for draft in drafts.iter_mut().filter(|it| it.has_targets() && !it.forwards_connections()) {
         for (mut settings, mut service) in std::mem::take(&mut draft.mirrors) {
             if is_ignored {
                 draft.note(ignored());

@@ -14,7 +14,7 @@ use regex_automata::meta::Regex;
 use serde_json::{Value, json};
 use tradewind_model::limits::CONDITIONS;
 
-use super::alternative::{Alternative, Path, condition_rank, negations, overlap, unmet};
+use super::alternative::{Alternative, PathCondition, condition_rank, negations, overlap, unmet};
 use super::draft::Draft;
 use super::host_patterns;
 use super::missing::Note;
@@ -31,7 +31,7 @@ pub(super) struct Order {
 }
 
 /// One alternative of a route with a higher priority, before any exclusions were added.
-struct Earlier {
+struct EarlierAlternative {
     source: String,
     /// The host patterns of the route, sorted.
     hosts: Vec<String>,
@@ -41,7 +41,7 @@ struct Earlier {
 
 /// Earlier alternatives by host pattern, and by the start of their path in lower case.
 #[derive(Default)]
-struct Index(BTreeMap<String, BTreeMap<String, Vec<Rc<Earlier>>>>);
+struct Index(BTreeMap<String, BTreeMap<String, Vec<Rc<EarlierAlternative>>>>);
 
 /// Excludes the requests of earlier routes from each draft. Removes and returns the drafts that are
 /// completely shadowed.
@@ -61,9 +61,9 @@ pub(super) fn apply(drafts: &mut Vec<Draft>) -> Vec<Draft> {
         for equals in of_proxy.chunk_by(|one, next| one.1 == next.1) {
             // Routes of equal priority do not exclude each other, so they are indexed afterwards.
             let originals: Vec<_> =
-                equals.iter().flat_map(|it| Earlier::all(&drafts[it.2])).collect();
+                equals.iter().flat_map(|it| EarlierAlternative::all(&drafts[it.2])).collect();
             for &(_, _, position) in equals {
-                is_shadowed[position] = !give_way(&mut drafts[position], &index);
+                is_shadowed[position] = !exclude_earlier_routes(&mut drafts[position], &index);
             }
             for earlier in originals {
                 index.insert(earlier);
@@ -76,7 +76,7 @@ pub(super) fn apply(drafts: &mut Vec<Draft>) -> Vec<Draft> {
 }
 
 /// Excludes the requests of earlier routes from a draft; returns whether any request is left.
-fn give_way(draft: &mut Draft, index: &Index) -> bool {
+fn exclude_earlier_routes(draft: &mut Draft, index: &Index) -> bool {
     let mut kept = Vec::new();
     for mut alternative in draft.all_alternatives() {
         let mut excluded: Vec<Alternative> = negations(&alternative).cloned().collect();
@@ -124,8 +124,8 @@ fn overtaken<'a>(
     draft: &'a Draft,
     alternative: &Alternative,
     index: &'a Index,
-) -> Vec<(&'a str, &'a Earlier)> {
-    let path = Path::of(alternative);
+) -> Vec<(&'a str, &'a EarlierAlternative)> {
+    let path = PathCondition::of(alternative);
     let (conditions, further) = condition_rank(alternative);
     let start = path.start().to_lowercase();
 
@@ -135,7 +135,8 @@ fn overtaken<'a>(
         for (level, pattern) in host_patterns::covering(host).iter().enumerate() {
             for earlier in index.near(pattern, &start) {
                 let (earlier_conditions, earlier_further) = condition_rank(&earlier.alternative);
-                let earlier_rank = (0, Path::of(&earlier.alternative).rank(), earlier_conditions);
+                let earlier_rank =
+                    (0, PathCondition::of(&earlier.alternative).rank(), earlier_conditions);
                 // A more specific host takes precedence over everything else.
                 let list = match (level, path.rank(), conditions).cmp(&earlier_rank) {
                     Ordering::Less => continue,
@@ -164,10 +165,12 @@ fn join_paths(conditions: Vec<Alternative>) -> Vec<Alternative> {
     let mut joined = Vec::new();
     let mut expressions: Vec<String> = Vec::new();
     for condition in conditions {
-        let expression = match Path::of(&condition) {
-            Path::Regex(regex) if condition.len() == 1 => without_group_names(regex),
-            Path::Prefix(prefix) if condition.len() == 1 => format!("{}(?:/.*)?", literal(prefix)),
-            Path::Exact(path) if condition.len() == 1 => literal(path),
+        let expression = match PathCondition::of(&condition) {
+            PathCondition::Regex(regex) if condition.len() == 1 => without_group_names(regex),
+            PathCondition::Prefix(prefix) if condition.len() == 1 => {
+                format!("{}(?:/.*)?", literal(prefix))
+            }
+            PathCondition::Exact(path) if condition.len() == 1 => literal(path),
             _ => {
                 joined.push(condition);
                 continue;
@@ -195,11 +198,11 @@ fn without_group_names(regex: &str) -> String {
     parts.fold(first, |text, part| text + "(?:" + part.split_once('>').map_or(part, |it| it.1))
 }
 
-impl Earlier {
-    fn all(draft: &Draft) -> Vec<Earlier> {
+impl EarlierAlternative {
+    fn all(draft: &Draft) -> Vec<EarlierAlternative> {
         let mut hosts: Vec<String> = host_patterns::of(draft).map(str::to_owned).collect();
         hosts.sort();
-        let earlier = |alternative| Earlier {
+        let earlier = |alternative| EarlierAlternative {
             source: draft.source.clone(),
             hosts: hosts.clone(),
             alternative,
@@ -243,8 +246,8 @@ impl Earlier {
 }
 
 impl Index {
-    fn insert(&mut self, earlier: Earlier) {
-        let start = Path::of(&earlier.alternative).start().to_lowercase();
+    fn insert(&mut self, earlier: EarlierAlternative) {
+        let start = PathCondition::of(&earlier.alternative).start().to_lowercase();
         let earlier = Rc::new(earlier);
         for host in &earlier.hosts {
             let by_start = self.0.entry(host.clone()).or_default();
@@ -254,7 +257,7 @@ impl Index {
 
     /// Returns the alternatives with this host pattern whose path start is a prefix of `start`, or
     /// begins with `start`.
-    fn near(&self, pattern: &str, start: &str) -> Vec<&Earlier> {
+    fn near(&self, pattern: &str, start: &str) -> Vec<&EarlierAlternative> {
         let Some(by_start) = self.0.get(pattern) else { return Vec::new() };
         let shorter = start.char_indices().filter_map(|(end, _)| by_start.get(&start[..end]));
         let longer =

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use tradewind_model::rule::passthrough::Carried;
-use tradewind_rules::filters::{Kind, named};
+use tradewind_rules::filters::{FilterKind, named};
 
 use super::alternative::Alternative;
 use super::draft::Draft;
@@ -19,14 +19,14 @@ use super::missing::Note;
 /// host through at all ordinary ports, whereas other proxies can also serve it over HTTPS at a
 /// different port.
 #[derive(Clone, Debug, Default)]
-pub(super) struct HostClaim {
+pub(super) struct TlsHostClaim {
     /// The creation time of the Ingress or Gateway API route, as a text that sorts chronologically.
     pub(super) created: Option<String>,
 }
 
-impl HostClaim {
+impl TlsHostClaim {
     /// Whether this claim was created before `other`. Returns false if either time is unknown.
-    fn is_older_than(&self, other: &HostClaim) -> bool {
+    fn is_older_than(&self, other: &TlsHostClaim) -> bool {
         self.created.is_some() && self.created < other.created
     }
 }
@@ -48,7 +48,7 @@ impl Draft {
         }
     }
 
-    pub(super) fn passes(&self) -> bool {
+    pub(super) fn forwards_connections(&self) -> bool {
         self.carried.is_some()
     }
 
@@ -75,7 +75,8 @@ pub(super) fn settle_whole_port(drafts: &mut Vec<Draft>) -> Option<(Vec<Draft>, 
     // A catch-all that terminates TLS gets only the server names that no other route has. A rule
     // cannot express that.
     let has_name = |it: &Draft| {
-        !it.hosts.is_empty() && (it.passes() || it.claim.is_some() && it.serves_https())
+        !it.hosts.is_empty()
+            && (it.forwards_connections() || it.claim.is_some() && it.serves_https())
     };
     let gives_way = first.carried == Some(Carried::TerminatedTls) && drafts.iter().any(has_name);
 
@@ -99,7 +100,8 @@ pub(super) fn settle_whole_port(drafts: &mut Vec<Draft>) -> Option<(Vec<Draft>, 
 /// A route that serves a host over HTTPS keeps the host, unless that route is known to be newer.
 /// Otherwise the passthrough draft with the highest priority gets the host.
 pub(super) fn settle(drafts: &mut Vec<Draft>) -> Vec<Draft> {
-    let mut passing: Vec<Draft> = drafts.extract_if(.., |draft| draft.passes()).collect();
+    let mut passing: Vec<Draft> =
+        drafts.extract_if(.., |draft| draft.forwards_connections()).collect();
     if passing.is_empty() {
         return Vec::new();
     }
@@ -121,7 +123,7 @@ pub(super) fn settle(drafts: &mut Vec<Draft>) -> Vec<Draft> {
             _ => taken.insert(host.clone()),
         });
 
-        reduce(&mut draft);
+        strip_http_settings(&mut draft);
         if had_hosts && draft.hosts.is_empty() {
             shadowed.push(draft);
         } else {
@@ -145,7 +147,7 @@ pub(super) fn left_out_note(host: &str, website: &str) -> Note {
 }
 
 /// The oldest claim to each host that is served over HTTPS, and the source of its route.
-fn websites(drafts: &[Draft]) -> BTreeMap<&str, (&HostClaim, &str)> {
+fn websites(drafts: &[Draft]) -> BTreeMap<&str, (&TlsHostClaim, &str)> {
     let mut websites = BTreeMap::new();
     for draft in drafts.iter().filter(|draft| draft.serves_https()) {
         let Some(claim) = &draft.claim else { continue };
@@ -161,12 +163,12 @@ fn websites(drafts: &[Draft]) -> BTreeMap<&str, (&HostClaim, &str)> {
     websites
 }
 
-fn reduce(draft: &mut Draft) {
+fn strip_http_settings(draft: &mut Draft) {
     draft.order = None;
 
     let is_kept = |key: &String| {
         ["passthrough", "tcp", "abort", "accessLog"].contains(&key.as_str())
-            || named(key).is_some_and(Kind::protects)
+            || named(key).is_some_and(FilterKind::protects)
     };
     draft.filters.0.retain(|filter| filter.keys().any(is_kept));
 

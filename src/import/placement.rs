@@ -3,14 +3,14 @@
 
 use serde_json::{Value, json};
 
-use super::alternative::Path;
+use super::alternative::PathCondition;
 use super::draft::Draft;
 use super::missing::Note;
-use super::weights::Set;
+use super::weights::TargetSet;
 
 /// The flags `--pools`, `--region` and `--via` of `sync`.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Placement {
+pub struct TargetPlacement {
     /// The prefix of pool names. Without it, routes list their own targets.
     pub pools: Option<String>,
     pub region: Option<String>,
@@ -22,7 +22,7 @@ pub struct Placement {
 /// The regions to which a node may send requests. The variants are ordered from least to most
 /// strict.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Regions {
+pub(super) enum AllowedRegions {
     #[default]
     Any,
     /// Other regions are used only while the node's own region has no available target.
@@ -30,13 +30,13 @@ pub(super) enum Regions {
     Own,
 }
 
-impl Placement {
+impl TargetPlacement {
     pub fn has_pools(&self) -> bool {
         self.pools.is_some()
     }
 
     /// Sets `region` and `via` on the targets of a service.
-    pub(super) fn locate(&self, set: &mut Set) {
+    pub(super) fn locate(&self, set: &mut TargetSet) {
         let Some(region) = &self.region else { return };
         for target in set.targets.iter_mut().chain(&mut set.leaving) {
             target["region"] = json!(region);
@@ -78,12 +78,12 @@ impl Placement {
     }
 }
 
-impl Regions {
+impl AllowedRegions {
     fn steps(self) -> Option<Value> {
         match self {
-            Regions::Any => None,
-            Regions::OwnFirst => Some(json!([["own"], ["any"]])),
-            Regions::Own => Some(json!([["own"]])),
+            AllowedRegions::Any => None,
+            AllowedRegions::OwnFirst => Some(json!([["own"], ["any"]])),
+            AllowedRegions::Own => Some(json!([["own"]])),
         }
     }
 
@@ -91,7 +91,8 @@ impl Regions {
     /// if its requests must stay in their region.
     pub(super) fn note(self, why: &str, instead: &str) -> Option<Note> {
         let note = Note::new(format!("tradewind.dev/regions: {why}"), instead);
-        (self != Regions::Any).then_some(Note { closes: self == Regions::Own, ..note })
+        (self != AllowedRegions::Any)
+            .then_some(Note { closes: self == AllowedRegions::Own, ..note })
     }
 }
 
@@ -105,11 +106,13 @@ fn note_missing_region(draft: &mut Draft) {
 /// Whether a route matches only ACME HTTP challenges, like a solver of cert-manager. Such a route
 /// gets no `home`: it exists in only one cluster, but the CA may connect to any node.
 fn is_acme_solver(draft: &Draft) -> bool {
-    draft.all_alternatives().iter().all(|alternative| match Path::of(alternative) {
-        Path::Any => false,
-        Path::Prefix(path) | Path::Exact(path) => path.starts_with("/.well-known/acme-challenge/"),
+    draft.all_alternatives().iter().all(|alternative| match PathCondition::of(alternative) {
+        PathCondition::Any => false,
+        PathCondition::Prefix(path) | PathCondition::Exact(path) => {
+            path.starts_with("/.well-known/acme-challenge/")
+        }
         // On a host with `use-regex`, the solver's path is an expression, too.
-        Path::Regex(regex) => {
+        PathCondition::Regex(regex) => {
             let path = regex.trim_start_matches("(?i)").replace(['^', '(', '?', ':', '\\'], "");
             path.starts_with("/.well-known/acme-challenge/") && !path.contains('|')
         }

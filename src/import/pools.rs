@@ -12,24 +12,24 @@ use super::draft::Draft;
 use super::missing::Note;
 use super::recipe::Recipe;
 use super::translation::Imported;
-use super::weights::{Set, scaled};
+use super::weights::{TargetSet, scaled};
 
 /// The longest part of a pool's name that is taken from the name of a service.
 const MAX_SEGMENT_BYTES: usize = 128;
 
 /// Collects the services of one source, each of which becomes a pool.
-pub(super) struct Pools<'a> {
+pub(super) struct ServicePools<'a> {
     /// The prefix of pool names.
     name: &'a str,
-    services: BTreeMap<String, Set>,
+    services: BTreeMap<String, TargetSet>,
 }
 
-impl<'a> Pools<'a> {
-    pub(super) fn new(name: &'a str) -> Pools<'a> {
-        Pools { name, services: BTreeMap::new() }
+impl<'a> ServicePools<'a> {
+    pub(super) fn new(name: &'a str) -> ServicePools<'a> {
+        ServicePools { name, services: BTreeMap::new() }
     }
 
-    pub(super) fn add(&mut self, set: Set) {
+    pub(super) fn add(&mut self, set: TargetSet) {
         self.services.entry(set.service.clone()).or_insert(set);
     }
 
@@ -70,7 +70,7 @@ impl<'a> Pools<'a> {
 
     /// Builds a pool rule for each service, even if it has no endpoints.
     pub(super) fn into_rules(self, mut new_id: impl FnMut(&str) -> String) -> Vec<Imported> {
-        let rule = |set: Set| {
+        let rule = |set: TargetSet| {
             let id = new_id(&format!("pool.{}", set.service.replace('/', ".")));
             pool_rule(&id, &format!("{}/{}", self.name, set.service), set)
         };
@@ -95,7 +95,7 @@ pub(super) fn segment(name: &str) -> String {
 }
 
 /// Builds the rule of a pool. Invalid or surplus endpoints are left out with a note.
-pub(super) fn pool_rule(id: &str, name: &str, set: Set) -> Option<Imported> {
+pub(super) fn pool_rule(id: &str, name: &str, set: TargetSet) -> Option<Imported> {
     let source = format!("pool {name}");
     let mut targets: Vec<Value> = set.targets.iter().cloned().chain(set.marked_leaving()).collect();
     let recipe = Recipe::of(Draft { sets: vec![set], ..Draft::default() });

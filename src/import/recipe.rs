@@ -4,7 +4,7 @@
 use serde_json::Value;
 
 use super::draft::Draft;
-use super::weights::Set;
+use super::weights::TargetSet;
 
 /// A draft without the endpoints of its services.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ impl Recipe {
     }
 
     /// Rebuilds the draft. `fill` adds the current endpoints to each set.
-    pub(super) fn draft(&self, mut fill: impl FnMut(&mut Set)) -> Draft {
+    pub(super) fn draft(&self, mut fill: impl FnMut(&mut TargetSet)) -> Draft {
         let mut draft = Draft::clone(&self.0);
         for set in &mut draft.sets {
             fill(set);

@@ -33,7 +33,7 @@ pub(super) fn gather(drafts: &mut Vec<Draft>) {
             let has_templates = Value::Object((*filter).clone()).to_string().contains("emplate\"");
             is_shared
                 && !has_templates
-                && MOVED.iter().any(|key| filter.contains_key(*key))
+                && MOVABLE_FILTERS.iter().any(|key| filter.contains_key(*key))
                 // Nodes of earlier releases would serve the rules without their site.
                 && !filter.contains_key("access")
         };
@@ -165,5 +165,5 @@ impl Overlapping {
 }
 
 /// The filters that have the same effect in a site as in a rule.
-const MOVED: [&str; 6] =
+const MOVABLE_FILTERS: [&str; 6] =
     ["access", "redirect", "cors", "requestHeaders", "responseHeaders", "errors"];

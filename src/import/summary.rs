@@ -18,7 +18,7 @@ pub struct Summary {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Outcome {
+enum RouteOutcome {
     Whole,
     Changed,
     Closed,
@@ -31,10 +31,11 @@ impl Summary {
         routes: impl Iterator<Item = &'a str>,
         notes: impl Iterator<Item = (&'a str, &'a Note)>,
     ) -> Summary {
-        let mut outcomes: BTreeMap<&str, Outcome> = routes.map(|it| (it, Outcome::Whole)).collect();
+        let mut outcomes: BTreeMap<&str, RouteOutcome> =
+            routes.map(|it| (it, RouteOutcome::Whole)).collect();
         let mut other_settings = 0;
         for (location, note) in notes.filter(|(_, note)| !note.is_advice) {
-            let outcome = if note.closes { Outcome::Closed } else { Outcome::Changed };
+            let outcome = if note.closes { RouteOutcome::Closed } else { RouteOutcome::Changed };
             match outcomes.get_mut(location) {
                 Some(known) => *known = outcome.max(*known),
                 None => other_settings += 1,
@@ -43,7 +44,7 @@ impl Summary {
 
         let count = |wanted| outcomes.values().filter(|outcome| **outcome == wanted).count();
         let [whole, changed, closed] =
-            [Outcome::Whole, Outcome::Changed, Outcome::Closed].map(count);
+            [RouteOutcome::Whole, RouteOutcome::Changed, RouteOutcome::Closed].map(count);
         Summary { whole, changed, closed, other_settings }
     }
 

@@ -19,7 +19,7 @@ pub(super) fn render(text: &str, data: &Value, variables: Variables<'_>) -> Resu
         rendered.push_str(if action.starts_with("- ") { before.trim_end() } else { before });
         rest = if action.ends_with(" -") { next.trim_start() } else { next };
 
-        let mut reader = Reader { rest: action.trim_matches('-'), data, variables };
+        let mut reader = TemplateEvaluator { rest: action.trim_matches('-'), data, variables };
         match reader.pipeline(0)? {
             Value::String(value) if reader.rest.is_empty() => rendered.push_str(&value),
             _ => return Err(format!("{{{{{action}}}}} does not result in a string")),
@@ -29,20 +29,20 @@ pub(super) fn render(text: &str, data: &Value, variables: Variables<'_>) -> Resu
     Ok(rendered + rest)
 }
 
-struct Reader<'a> {
+struct TemplateEvaluator<'a> {
     rest: &'a str,
     data: &'a Value,
     variables: Variables<'a>,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> TemplateEvaluator<'a> {
     fn pipeline(&mut self, depth: usize) -> Result<Value, String> {
         if depth > MAX_DEPTH {
             return Err("the parentheses are nested too deeply".to_owned());
         }
 
         let mut value = self.command(None, depth)?;
-        while self.takes('|') {
+        while self.consume('|') {
             value = self.command(Some(value), depth)?;
         }
         Ok(value)
@@ -66,16 +66,16 @@ impl<'a> Reader<'a> {
     }
 
     fn operand(&mut self, depth: usize) -> Result<Value, String> {
-        if self.takes('(') {
+        if self.consume('(') {
             let value = self.pipeline(depth + 1)?;
-            if !self.takes(')') {
+            if !self.consume(')') {
                 return Err("( is not closed".to_owned());
             }
             return Ok(value);
         }
 
         for quote in ['"', '`'] {
-            if self.takes(quote) {
+            if self.consume(quote) {
                 let (text, rest) = self.rest.split_once(quote).ok_or("a quote is not closed")?;
                 self.rest = rest;
                 return Ok(json!(text));
@@ -123,7 +123,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    fn takes(&mut self, mark: char) -> bool {
+    fn consume(&mut self, mark: char) -> bool {
         self.rest = self.rest.trim_start();
         let rest = self.rest.strip_prefix(mark);
         self.rest = rest.unwrap_or(self.rest);

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tradewind_model::rule::ports::{DEFAULT_PORT, Ports};
+use tradewind_model::rule::ports::{DEFAULT_PORT, RulePorts};
 use tradewind_model::rule::{Action, Rule};
 use tradewind_model::text::invisible::is_invisible;
 use tradewind_rules::schema::problems::Problems;
@@ -16,11 +16,11 @@ use super::ids::{at_port, id};
 use super::input_state::InputState;
 use super::missing::Note;
 use super::older_releases::{Substitute, substitute};
-use super::placement::Placement;
-use super::pools::Pools;
+use super::placement::TargetPlacement;
+use super::pools::ServicePools;
 use super::recipe::Recipe;
 use super::summary::Summary;
-use super::weights::Set;
+use super::weights::TargetSet;
 use super::{auth_services, closed, mirrors, order, passthrough, shared_sites};
 
 /// The drafts and notes that have been collected from all sources so far.
@@ -28,7 +28,7 @@ use super::{auth_services, closed, mirrors, order, passthrough, shared_sites};
 pub struct Translation {
     pub(super) drafts: Vec<Draft>,
     /// Services that get a pool even if no route uses them.
-    pub(super) services: Vec<Set>,
+    pub(super) services: Vec<TargetSet>,
     /// Notes that belong to no rule, each with its location in the input.
     pub(super) notes: BTreeSet<(String, Note)>,
     /// The entrances that this fleet serves.
@@ -43,7 +43,7 @@ pub type SourceAtPort = (String, NodePort);
 
 /// Returns the port of a translated rule. Such a rule never has more than one port.
 pub fn port_of(rule: &Rule) -> NodePort {
-    Ports::of(rule).names().find(|name| *name != DEFAULT_PORT).map(str::to_owned)
+    RulePorts::of(rule).names().find(|name| *name != DEFAULT_PORT).map(str::to_owned)
 }
 
 /// A translated rule, with notes about the settings that it could not express.
@@ -77,7 +77,7 @@ impl Imported {
     pub(super) fn of_draft(
         id: &str,
         draft: Draft,
-        placement: &Placement,
+        placement: &TargetPlacement,
     ) -> Result<Imported, (String, Vec<Note>)> {
         let source = draft.source.clone();
         let mut notes = draft.notes.clone();
@@ -164,7 +164,7 @@ impl Translation {
         ));
         drafts.extend(self.drafts.drain(..).map(|it| (id(prefix, &it.name, &mut ids), it)));
 
-        let pools = self.location(&mut drafts, |name| id(prefix, name, &mut ids));
+        let pools = self.place_targets(&mut drafts, |name| id(prefix, name, &mut ids));
         let mut rules: Vec<Imported> =
             drafts.into_iter().filter_map(|(id, draft)| self.check(&id, draft)).collect();
         rules.extend(pools);
@@ -243,7 +243,7 @@ impl Translation {
 
     /// Sets the region of all targets. With `--pools`, also moves the targets into pools, and
     /// returns the pool rules.
-    fn location(
+    fn place_targets(
         &mut self,
         drafts: &mut [(String, Draft)],
         new_id: impl FnMut(&str) -> String,
@@ -254,7 +254,7 @@ impl Translation {
         }
 
         let Some(name) = &placement.pools else { return Vec::new() };
-        let mut pools = Pools::new(name);
+        let mut pools = ServicePools::new(name);
         for (_, draft) in drafts {
             pools.take_targets(draft);
         }

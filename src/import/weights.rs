@@ -7,7 +7,7 @@ use super::filters::Filters;
 
 /// Targets that share a weight, such as the servers of a service.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Set {
+pub(super) struct TargetSet {
     /// The name for the `group` field of the targets.
     pub(super) name: String,
     /// The name that identifies the service in every cluster, such as `default/shop/80`. Invariant:
@@ -23,12 +23,12 @@ pub(super) struct Set {
     pub(super) request_headers: Option<Value>,
     /// The Kubernetes Service whose endpoints are the targets, if any. It is recorded because
     /// endpoints change often.
-    pub(super) origin: Option<Origin>,
+    pub(super) origin: Option<EndpointSource>,
 }
 
 /// The port of a service whose endpoints are the targets of a set.
 #[derive(Clone, Debug)]
-pub(super) struct Origin {
+pub(super) struct EndpointSource {
     /// The namespace and name of the Service.
     pub(super) service: (String, String),
     pub(super) port_name: String,
@@ -36,7 +36,7 @@ pub(super) struct Origin {
     pub(super) server_name: Option<String>,
 }
 
-impl Origin {
+impl EndpointSource {
     pub(super) fn target(&self, address: &str) -> Value {
         let mut target = json!({ "url": format!("{}://{address}", self.scheme) });
         if let Some(name) = &self.server_name {
@@ -46,7 +46,7 @@ impl Origin {
     }
 }
 
-impl Set {
+impl TargetSet {
     /// The targets that accept new clients. Leaving targets are used only if there are no others.
     pub(super) fn active(&self) -> &[Value] {
         if self.targets.is_empty() { &self.leaving } else { &self.targets }
@@ -74,15 +74,15 @@ impl Set {
 ///
 /// Within a priority level, each set receives its share regardless of how many targets it has. With
 /// `keeps_leaving`, targets that are shutting down are kept for their sticky clients.
-pub(super) fn targets(sets: &[Set], keeps_leaving: bool) -> Vec<Value> {
-    let mut sets: Vec<&Set> = sets.iter().filter(|set| !set.active().is_empty()).collect();
+pub(super) fn targets(sets: &[TargetSet], keeps_leaving: bool) -> Vec<Value> {
+    let mut sets: Vec<&TargetSet> = sets.iter().filter(|set| !set.active().is_empty()).collect();
     sets.sort_by_key(|set| set.priority);
 
     let mut all: Vec<Value> = Vec::new();
     for level in sets.chunk_by(|one, next| one.priority == next.priority) {
-        let size = |set: &Set| set.active().len() as u64;
+        let size = |set: &TargetSet| set.active().len() as u64;
         let product = level.iter().fold(1, |all, set| common_multiple(all, size(set)));
-        let weight = |set: &Set| set.weight.saturating_mul(product / size(set));
+        let weight = |set: &TargetSet| set.weight.saturating_mul(product / size(set));
         let highest = level.iter().map(|set| weight(set)).max().unwrap_or_default();
 
         for set in level {
@@ -138,15 +138,15 @@ fn common_multiple(a: u64, b: u64) -> u64 {
 mod tests {
     use super::*;
 
-    fn set(name: &str, weight: u64, targets: usize) -> Set {
+    fn set(name: &str, weight: u64, targets: usize) -> TargetSet {
         let url = |index: usize| json!({ "url": format!("http://{name}{index}") });
         let targets = (0..targets).map(url).collect();
-        Set { name: name.to_owned(), weight, targets, ..Set::default() }
+        TargetSet { name: name.to_owned(), weight, targets, ..TargetSet::default() }
     }
 
     #[test]
     fn each_set_gets_its_share_whatever_its_size() {
-        let shares = |sets: Vec<Set>| -> Vec<(String, u64)> {
+        let shares = |sets: Vec<TargetSet>| -> Vec<(String, u64)> {
             let targets = targets(&sets, false);
             let one = |target: &Value| {
                 (

@@ -19,8 +19,8 @@ use tradewind_platform::ticks;
 use super::net::address_policy::PeerPolicy;
 use super::options::NodeOptions;
 use super::peers::names;
-use super::subscriber::writes::Orchestrators;
-use super::view::View;
+use super::subscriber::writes::OrchestratorClients;
+use super::view::NodeView;
 
 /// Returns the configured addresses that need no DNS lookup, so that they are excluded before the
 /// first rules are activated.
@@ -32,9 +32,9 @@ pub(crate) fn configured(options: &NodeOptions) -> BTreeSet<SocketAddr> {
 
 /// The task that keeps the excluded addresses up to date.
 pub(crate) struct FleetAddresses {
-    pub(crate) orchestrators: Orchestrators,
+    pub(crate) orchestrators: OrchestratorClients,
     pub(crate) peers: Arc<PeerPolicy>,
-    pub(crate) view: Arc<ArcSwap<View>>,
+    pub(crate) view: Arc<ArcSwap<NodeView>>,
     /// The excluded addresses, shared with the address policy for targets.
     pub(crate) excluded: Arc<ArcSwap<BTreeSet<SocketAddr>>>,
 }
@@ -54,7 +54,7 @@ impl FleetAddresses {
                 resolved.retain(|authority, _| known.contains(authority));
 
                 for authority in known {
-                    let lookup = timeout(RESOLVE_DEADLINE, names::look_up(authority.clone()));
+                    let lookup = timeout(RESOLVE_TIMEOUT, names::look_up(authority.clone()));
                     lookups.spawn(async move { (authority, lookup.await) });
                 }
                 resolve_at = Instant::now() + RESOLVE_INTERVAL;
@@ -97,4 +97,4 @@ fn canonical(address: SocketAddr) -> SocketAddr {
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between lookups of the orchestrators' names.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(30);
-const RESOLVE_DEADLINE: Duration = Duration::from_secs(5);
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -21,7 +21,7 @@ const NO_TOKEN: &str = "this is no join token, and no file with one: copy it as 
 
 /// Where the join token is read from.
 #[derive(Clone)]
-pub enum TokenSource {
+pub enum JoinTokenSource {
     /// A file. It is read again on each use, because an operator may replace it.
     File(PathBuf),
     /// The value of the flag itself, or the content of a pipe that was read once.
@@ -35,29 +35,29 @@ pub(crate) struct SignedToken {
     pub(crate) content: JoinToken,
 }
 
-impl TokenSource {
+impl JoinTokenSource {
     /// Interprets a value of `--join`: a token, a file, or `-` for standard input.
-    pub fn of(given: &str) -> TokenSource {
+    pub fn of(given: &str) -> JoinTokenSource {
         let once =
-            |text: std::io::Result<String>| TokenSource::Text(text.unwrap_or_default().into());
+            |text: std::io::Result<String>| JoinTokenSource::Text(text.unwrap_or_default().into());
         if given == "-" {
             return once(read_limited(std::io::stdin()));
         }
 
         match std::fs::metadata(given) {
-            Ok(found) if found.is_file() || found.is_dir() => TokenSource::File(given.into()),
+            Ok(found) if found.is_file() || found.is_dir() => JoinTokenSource::File(given.into()),
             Ok(_) => once(std::fs::File::open(given).and_then(read_limited)),
-            Err(_) if given.contains(PREFIX) => TokenSource::Text(given.into()),
+            Err(_) if given.contains(PREFIX) => JoinTokenSource::Text(given.into()),
             // A secret store may write the file later.
-            Err(_) => TokenSource::File(given.into()),
+            Err(_) => JoinTokenSource::File(given.into()),
         }
     }
 
     /// Returns the current content of the source, without validating it.
     pub(crate) fn text(&self) -> Result<String, String> {
         let text = match self {
-            TokenSource::Text(text) => text.to_string(),
-            TokenSource::File(path) => match std::fs::File::open(path).and_then(read_limited) {
+            JoinTokenSource::Text(text) => text.to_string(),
+            JoinTokenSource::File(path) => match std::fs::File::open(path).and_then(read_limited) {
                 Ok(text) => text,
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                     return Err(NO_TOKEN.to_owned());
@@ -163,7 +163,7 @@ mod tests {
     fn a_file_is_read_each_time_and_may_appear_later() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("token");
-        let source = TokenSource::of(path.to_str().unwrap());
+        let source = JoinTokenSource::of(path.to_str().unwrap());
         assert_eq!(source.text(), Err(NO_TOKEN.to_owned()));
         for text in ["first", "second"] {
             std::fs::write(&path, format!("{text}\n")).unwrap();
@@ -174,7 +174,7 @@ mod tests {
     #[test]
     fn no_message_shows_a_damaged_token() {
         for given in ["tw1-secret", "\"tw1-secret\"", "w1-secret", &"secret".repeat(100)] {
-            let why = TokenSource::of(given).read().err().unwrap();
+            let why = JoinTokenSource::of(given).read().err().unwrap();
             assert!(!why.contains("secret"), "{why}");
         }
     }

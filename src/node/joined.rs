@@ -21,13 +21,13 @@ use tradewind_model::ledger::trust::keys_since;
 use tradewind_model::lock::Locked;
 use tradewind_model::protocol::group::GroupMembership;
 use tradewind_platform::identity::name::Identity;
-use tradewind_platform::identity::tls::{ControlTls, Credentials};
+use tradewind_platform::identity::tls::{ClusterCredentials, ControlTls};
 use tradewind_platform::storage::deferred;
 
 use super::disk::MEMBERSHIP;
-use super::join_token::{SignedToken, TokenSource};
+use super::join_token::{JoinTokenSource, SignedToken};
 use super::machine;
-use super::view::{Revocation, View};
+use super::view::{NodeView, Revocation};
 
 /// A node's certificate, followed by the certificate of its CA.
 pub(crate) type Chain = Vec<CertificateDer<'static>>;
@@ -50,26 +50,26 @@ pub struct Joined {
     /// certificate.
     pub(crate) port_tls: Arc<ControlTls>,
     /// The token of `--join`.
-    pub(crate) token: Option<TokenSource>,
+    pub(crate) token: Option<JoinTokenSource>,
     /// The join token that was read from `token` at start-up, if there was one.
     pub(crate) first_token: Option<SignedToken>,
     path: PathBuf,
-    current: Arc<Mutex<Current>>,
+    current: Arc<Mutex<MembershipState>>,
     /// Why the provisional membership was refused. The node must then shut down.
     refusal: watch::Sender<Option<String>>,
 }
 
 /// Why the membership file cannot be used. The file was not changed.
 #[derive(Debug, thiserror::Error)]
-pub enum ReadError {
+pub enum MembershipReadError {
     #[error("{} is damaged: join again with a new token", .0.display())]
     Damaged(PathBuf),
     #[error("{} cannot be read: {}", .0.display(), .1)]
     Unreadable(PathBuf, std::io::Error),
 }
 
-struct Current {
-    stored: Stored,
+struct MembershipState {
+    stored: StoredMembership,
     /// The identity in the current certificate.
     identity: Identity,
     /// Whether this process obtained the certificate, rather than reading it from disk.
@@ -79,7 +79,7 @@ struct Current {
 
 /// The content of the membership file. Earlier releases ignore the optional fields.
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Stored {
+struct StoredMembership {
     /// The address of an orchestrator, as `HOST:PORT`.
     address: String,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -105,16 +105,16 @@ struct Stored {
 
 impl Joined {
     /// Reads the membership from the data directory, if there is one.
-    pub fn read(data: &Path) -> Result<Option<Joined>, ReadError> {
+    pub fn read(data: &Path) -> Result<Option<Joined>, MembershipReadError> {
         let path = data.join(MEMBERSHIP);
         let text = match std::fs::read(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(ReadError::Unreadable(path, error)),
+            Err(error) => return Err(MembershipReadError::Unreadable(path, error)),
         };
 
         let joined = serde_json::from_slice(&text).ok().and_then(|it| Joined::of(it, data));
-        joined.map(Some).ok_or(ReadError::Damaged(path))
+        joined.map(Some).ok_or(MembershipReadError::Damaged(path))
     }
 
     /// Creates a provisional membership with a new key, for a node that wants to join with `token`.
@@ -124,13 +124,13 @@ impl Joined {
             .map_err(|error| error.to_string())?;
 
         let mut addresses = token.content.addresses().into_iter();
-        let stored = Stored {
+        let stored = StoredMembership {
             address: addresses.next().unwrap_or_default(),
             other_addresses: addresses.collect(),
             cluster_key: token.key().to_string(),
             key: pair.serialize_der(),
             provisional: Some(token.identity(pair.der_bytes()).uri()),
-            ..Stored::default()
+            ..StoredMembership::default()
         };
         Joined::of(stored, data).ok_or_else(|| "the token names no valid identity".to_owned())
     }
@@ -145,12 +145,12 @@ impl Joined {
     ) -> Result<Joined, String> {
         let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
             .map_err(|error| error.to_string())?;
-        let stored = Stored {
+        let stored = StoredMembership {
             address,
             cluster_key: cluster_key.to_string(),
             key: pair.serialize_der(),
             chain: certify(pair.der_bytes())?.iter().map(|one| one.to_vec()).collect(),
-            ..Stored::default()
+            ..StoredMembership::default()
         };
 
         let joined = Joined::of(stored, data).ok_or(INVALID_CERTIFICATE)?;
@@ -159,7 +159,7 @@ impl Joined {
         Ok(joined)
     }
 
-    fn of(stored: Stored, data: &Path) -> Option<Joined> {
+    fn of(stored: StoredMembership, data: &Path) -> Option<Joined> {
         let key = PublicKey::parse(&stored.cluster_key)?;
         let tls_with = |credentials| ControlTls::new(vec![key], credentials).ok();
 
@@ -170,8 +170,10 @@ impl Joined {
             (identity, tls_with(None)?, port_tls)
         } else {
             let chain: Chain = stored.chain.iter().cloned().map(CertificateDer::from).collect();
-            let tls =
-                tls_with(Some(Credentials { chain: chain.clone(), key: stored.key.clone() }))?;
+            let tls = tls_with(Some(ClusterCredentials {
+                chain: chain.clone(),
+                key: stored.key.clone(),
+            }))?;
             (tls.peer(&chain)?.identity, tls.clone(), tls)
         };
 
@@ -185,7 +187,7 @@ impl Joined {
             token: None,
             first_token: None,
             path: data.join(MEMBERSHIP),
-            current: Arc::new(Mutex::new(Current {
+            current: Arc::new(Mutex::new(MembershipState {
                 stored,
                 identity,
                 is_new: false,
@@ -229,7 +231,7 @@ impl Joined {
     /// Whether the certificate comes from an earlier process and lacks the node's advertised
     /// address.
     pub(crate) fn lacks_own_address(&self) -> bool {
-        let Current { is_new: false, peer_port: Some(port), .. } = *self.current() else {
+        let MembershipState { is_new: false, peer_port: Some(port), .. } = *self.current() else {
             return false;
         };
         !self.tls.addresses().into_iter().any(|ip| port.is_advertised(ip))
@@ -252,7 +254,7 @@ impl Joined {
         let identity = identity.filter(|it| it.name == self.identity.name);
         let identity = identity.ok_or(INVALID_CERTIFICATE)?;
 
-        let credentials = Credentials { chain, key: pair.serialize_der() };
+        let credentials = ClusterCredentials { chain, key: pair.serialize_der() };
         self.update(|stored| {
             stored.cluster_key = cluster_key.to_string();
             stored.key.clone_from(&credentials.key);
@@ -312,7 +314,7 @@ impl Joined {
     }
 
     /// Returns the cluster keys whose signatures on credentials are valid, the newest last.
-    pub(crate) fn counting_keys(&self, view: &View) -> Vec<PublicKey> {
+    pub(crate) fn valid_cluster_keys(&self, view: &NodeView) -> Vec<PublicKey> {
         let ledger = view.status.rule_set.ledger.as_ref();
         let is_retired = |key: &PublicKey| {
             retirement_of_key(key)
@@ -335,7 +337,7 @@ impl Joined {
 
     /// Applies `change` and writes the membership file. Only the first membership must reach the
     /// disk before it takes effect.
-    fn update(&self, change: impl FnOnce(&mut Stored)) -> Result<(), String> {
+    fn update(&self, change: impl FnOnce(&mut StoredMembership)) -> Result<(), String> {
         let mut current = self.current();
         let mut stored = current.stored.clone();
         change(&mut stored);
@@ -353,16 +355,16 @@ impl Joined {
         Ok(())
     }
 
-    fn current(&self) -> MutexGuard<'_, Current> {
+    fn current(&self) -> MutexGuard<'_, MembershipState> {
         self.current.locked()
     }
 }
 
-fn self_signed(name: &str) -> Option<Credentials> {
+fn self_signed(name: &str) -> Option<ClusterCredentials> {
     let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).ok()?;
     let parameters = rcgen::CertificateParams::new([name.to_owned()]).ok()?;
     let certificate = parameters.self_signed(&pair).ok()?;
-    Some(Credentials { chain: vec![certificate.der().clone()], key: pair.serialize_der() })
+    Some(ClusterCredentials { chain: vec![certificate.der().clone()], key: pair.serialize_der() })
 }
 
 const INVALID_CERTIFICATE: &str = "the orchestrator sent a certificate that is not this node's";

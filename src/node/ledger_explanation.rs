@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tradewind_control::port::explain::Explained;
+use tradewind_control::port::explain::ExplainedRequest;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::record::Record;
@@ -19,13 +19,17 @@ use tradewind_proxy::routes::active::RouteTargets;
 use tradewind_proxy::routes::sites::Routes;
 use tradewind_proxy::routes::table::{RouteChange, RoutesState};
 use tradewind_routing::pools::Pools;
-use tradewind_rules::wire::combined_settings::Level;
+use tradewind_rules::wire::combined_settings::SettingsLevel;
 use tradewind_rules::wire::document::{decode_rule_data, may_be_for_host};
 use tradewind_rules::wire::pools::is_pool;
 use tradewind_rules::wire::protection::StoredRules;
 
 /// Implements [`Explain`](tradewind_control::port::explain::Explain).
-pub fn explain_ledger(query: &str, ledger: &Ledger, pools: &Pools) -> Result<Explained, String> {
+pub fn explain_ledger(
+    query: &str,
+    ledger: &Ledger,
+    pools: &Pools,
+) -> Result<ExplainedRequest, String> {
     let request = described_request(query)?;
     let routes = routes_for(ledger, pools, &host_of(&request).unwrap_or_default());
     let found = explain::explain(&routes, &request, None);
@@ -35,8 +39,8 @@ pub fn explain_ledger(query: &str, ledger: &Ledger, pools: &Pools) -> Result<Exp
     let active =
         routes.routes().map(|route| (route.id.clone(), route.rule_with_targets())).collect();
     let document =
-        explanation_document(&found, |id| Level::of(id, ledger.record(id)?.body.data()?));
-    Ok(Explained { document, rule: found.rule, involved, active })
+        explanation_document(&found, |id| SettingsLevel::of(id, ledger.record(id)?.body.data()?));
+    Ok(ExplainedRequest { document, rule: found.rule, involved, active })
 }
 
 /// Builds a route table from the rules that may match `host`, and from the auth services and pools

@@ -53,7 +53,7 @@ use tradewind_proxy::listener::threads::ProxyHandle;
 use self::disk::Disk;
 pub use self::error::NodeError;
 pub use self::ledger_explanation::explain_ledger;
-use self::message::Message;
+use self::message::DriverMessage;
 pub use self::options::{NodeOptions, PeerAuth};
 use self::peer_server::PeerState;
 pub use self::traffic::limits::NodeLimits;
@@ -64,7 +64,7 @@ pub struct Node {
     peer: SocketAddr,
     /// A second handle of the peer port for a hand-over.
     peer_socket: std::net::TcpListener,
-    messages: mpsc::Sender<Message>,
+    messages: mpsc::Sender<DriverMessage>,
     ended: watch::Sender<bool>,
     disk: Disk,
     proxy: ProxyHandle,
@@ -90,7 +90,7 @@ impl Node {
     pub fn alarm(&self) -> impl AsyncFn(Option<String>) + use<> {
         let messages = self.messages.clone();
         // The driver may have ended.
-        async move |alarm| drop(messages.send(Message::Alarm(alarm)).await)
+        async move |alarm| drop(messages.send(DriverMessage::Alarm(alarm)).await)
     }
 
     /// The address of the node's peer port.

@@ -22,7 +22,7 @@ use super::activation::Activated;
 use super::subscriber::failure::FollowFailure;
 
 /// A message in the driver's mailbox.
-pub(crate) enum Message {
+pub(crate) enum DriverMessage {
     /// An input for the engine.
     Input(Box<Input>),
     /// The activation thread has changed the active rules.
@@ -70,32 +70,32 @@ pub(crate) enum Message {
     /// Reconnects to the orchestrator, so that it sees the node's new certificate.
     Reconnect,
     /// Stops the driver, which replies once the state is stored.
-    End(End, oneshot::Sender<()>),
+    End(EndCause, oneshot::Sender<()>),
 }
 
-/// Answers a `Message::Digest`.
+/// Answers a `DriverMessage::Digest`.
 pub(crate) type DigestReplySender = oneshot::Sender<(DigestReply, DigestDetails)>;
 
-/// Answers a `Message::Purge`.
+/// Answers a `DriverMessage::Purge`.
 pub(crate) type PurgeReply = oneshot::Sender<Result<Receipt, PurgeRefused>>;
 
 /// Why the driver stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum EndCause {
     /// Another process has taken over as this node.
     Replaced,
     /// The node shuts down without a successor, and reports this to the orchestrator.
     ForGood,
 }
 
-impl Message {
-    pub(crate) fn input(input: Input) -> Message {
-        Message::Input(Box::new(input))
+impl DriverMessage {
+    pub(crate) fn input(input: Input) -> DriverMessage {
+        DriverMessage::Input(Box::new(input))
     }
 
     /// Whether the message has so many rules that the engine may need milliseconds to process it.
     pub(crate) fn is_long_work(&self) -> bool {
-        let Message::Input(input) = self else { return false };
+        let DriverMessage::Input(input) = self else { return false };
         let rules = match &**input {
             Input::FileRead { rules, .. } => rules.len(),
             Input::Stream { message: StreamMessage::Delta(delta), .. } => delta.records.len(),

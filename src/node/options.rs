@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use tradewind_control::port::access::Access;
+use tradewind_control::port::access::PortAccess;
 use tradewind_control::port::own_address::OwnAddress;
 pub use tradewind_control::port::signature::PeerAuth;
-use tradewind_control::port::token::{ClusterState, Token};
+use tradewind_control::port::token::{ClusterState, PortAuthenticator};
 use tradewind_control::wire::stream::orchestrator_url;
 use tradewind_engine::config::Pace;
 use tradewind_model::ids::{ClusterId, NodeId, PeerAddr, RuleId};
@@ -30,7 +30,7 @@ use super::net::connect::ControlDistance;
 use super::peers::names;
 use super::traffic::options::{NEEDS_CERTIFICATE, TrafficOptions};
 use super::traffic::relays::NamedRelay;
-use super::view::View;
+use super::view::NodeView;
 
 /// Options of a node.
 #[derive(Clone)]
@@ -174,17 +174,21 @@ impl NodeOptions {
     }
 
     /// The access rules of the peer port.
-    pub(crate) fn access(&self, view: &Arc<ArcSwap<View>>, clock: Clock) -> Access {
+    pub(crate) fn access(&self, view: &Arc<ArcSwap<NodeView>>, clock: Clock) -> PortAccess {
         let token = self.port_token(view, clock);
-        Access::new(token, self.peer_listen.ip(), vec![self.id.to_string()])
+        PortAccess::new(token, self.peer_listen.ip(), vec![self.id.to_string()])
             .for_peers(self.peer_auth.unwrap_or_default(), self.peer_advertise)
     }
 
     /// Returns the verifier for the credentials of other nodes and of API clients.
-    pub(crate) fn port_token(&self, view: &Arc<ArcSwap<View>>, clock: Clock) -> Token {
-        let token = Token::new(self.token.as_deref());
+    pub(crate) fn port_token(
+        &self,
+        view: &Arc<ArcSwap<NodeView>>,
+        clock: Clock,
+    ) -> PortAuthenticator {
+        let token = PortAuthenticator::new(self.token.as_deref());
         let Some(joined) = self.joined.clone() else { return token };
-        token.with_cluster(State { joined, view: view.clone(), clock })
+        token.with_cluster(NodeClusterState { joined, view: view.clone(), clock })
     }
 
     /// The simulated delay of connections to targets.
@@ -195,19 +199,19 @@ impl NodeOptions {
 }
 
 /// The cluster's keys and revocations, against which the peer port checks credentials.
-struct State {
+struct NodeClusterState {
     joined: Joined,
-    view: Arc<ArcSwap<View>>,
+    view: Arc<ArcSwap<NodeView>>,
     clock: Clock,
 }
 
-impl ClusterState for State {
+impl ClusterState for NodeClusterState {
     fn cluster(&self) -> ClusterId {
         self.joined.identity.cluster
     }
 
     fn keys(&self) -> Vec<PublicKey> {
-        self.joined.counting_keys(&self.view.load())
+        self.joined.valid_cluster_keys(&self.view.load())
     }
 
     fn written(&self, id: &RuleId) -> Option<WallTime> {

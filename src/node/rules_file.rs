@@ -26,7 +26,7 @@ use tradewind_rules::schema::read_state::ReadState;
 use tradewind_rules::wire::document::read_file;
 
 use super::blocking::run_blocking;
-use super::message::Message;
+use super::message::DriverMessage;
 
 /// Parses the text of a rules file; returns the rules by id, or all problems.
 ///
@@ -66,7 +66,7 @@ pub(crate) async fn watch_file(
     path: PathBuf,
     first: oneshot::Sender<()>,
     clock: Clock,
-    messages: mpsc::Sender<Message>,
+    messages: mpsc::Sender<DriverMessage>,
     state: Arc<ArcSwap<String>>,
     mut ended: watch::Receiver<bool>,
 ) {
@@ -83,11 +83,11 @@ pub(crate) async fn watch_file(
             Ok(rules) => {
                 tracing::info!(rules = rules.len(), "loaded the rules file");
                 state.store(Arc::new("ok".to_string()));
-                Message::input(Input::FileRead { rules, wall: clock.wall() })
+                DriverMessage::input(Input::FileRead { rules, wall: clock.wall() })
             }
             Err(why) => {
                 tracing::error!(%why, "cannot load the rules file: its last valid rules stay");
-                let failed = Message::RulesFileFailed(why.as_str().into());
+                let failed = DriverMessage::RulesFileFailed(why.as_str().into());
                 state.store(Arc::new(why));
                 failed
             }
@@ -106,7 +106,7 @@ pub(crate) async fn watch_file(
 /// A file that is read again when it has changed.
 pub struct WatchedFile {
     path: PathBuf,
-    changes: Changes,
+    changes: ChangeDetector,
     /// The hash of the content that was returned last. `Some(None)` means that an error was
     /// returned.
     last: Option<Option<blake3::Hash>>,
@@ -114,7 +114,7 @@ pub struct WatchedFile {
 
 impl WatchedFile {
     pub fn new(path: PathBuf) -> WatchedFile {
-        WatchedFile { path, changes: Changes::default(), last: None }
+        WatchedFile { path, changes: ChangeDetector::default(), last: None }
     }
 
     /// Returns the file's content. The first call returns at once. Later calls wait until the
@@ -156,8 +156,8 @@ fn load(content: std::io::Result<Vec<u8>>, path: &Path) -> Result<BTreeMap<RuleI
 
 /// Detects from metadata when a changed file is to be read.
 #[derive(Debug, Default)]
-struct Changes {
-    last: Option<Identity>,
+struct ChangeDetector {
+    last: Option<FileStamp>,
     /// How many times in a row the metadata was the same.
     same: u32,
 }
@@ -165,34 +165,34 @@ struct Changes {
 /// Metadata that changes with the content: the inode, the length, and the time of the last status
 /// change, which programs can't set.
 #[derive(Debug, PartialEq, Eq)]
-struct Identity {
+struct FileStamp {
     file: (u64, u64),
     length: u64,
     changed: (i64, i64),
 }
 
-impl Changes {
+impl ChangeDetector {
     /// Whether the file should be read, because it may have changed and is no longer being written.
     ///
     /// Timestamps are coarse, so the file is read repeatedly for a while after a change. Some file
     /// systems keep no change time, so the file is also read once a minute.
     fn is_due(&mut self, metadata: Option<Metadata>) -> bool {
-        let now = metadata.map(Identity::from);
+        let now = metadata.map(FileStamp::from);
         self.same = if now == self.last { self.same.saturating_add(1) } else { 0 };
         self.last = now;
-        (SETTLED..RECENT).contains(&self.same)
-            || (self.same > 0 && self.same.is_multiple_of(PERIODIC))
+        (SETTLE_POLLS..RECENT_CHANGE_POLLS).contains(&self.same)
+            || (self.same > 0 && self.same.is_multiple_of(FORCED_READ_POLLS))
     }
 
     /// Whether the metadata is still that of the last check.
     fn is_same(&self, metadata: Option<Metadata>) -> bool {
-        metadata.map(Identity::from) == self.last
+        metadata.map(FileStamp::from) == self.last
     }
 }
 
-impl From<Metadata> for Identity {
-    fn from(metadata: Metadata) -> Identity {
-        Identity {
+impl From<Metadata> for FileStamp {
+    fn from(metadata: Metadata) -> FileStamp {
+        FileStamp {
             file: (metadata.dev(), metadata.ino()),
             length: metadata.len(),
             changed: (metadata.ctime(), metadata.ctime_nsec()),
@@ -203,11 +203,11 @@ impl From<Metadata> for Identity {
 /// Interval between checks of the metadata.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The number of polls with unchanged metadata after which a write is complete (two seconds).
-const SETTLED: u32 = 4;
+const SETTLE_POLLS: u32 = 4;
 /// The number of polls after a change until which the file is read on every poll (five seconds).
-const RECENT: u32 = 10;
+const RECENT_CHANGE_POLLS: u32 = 10;
 /// The number of polls between two reads of an unchanged file (one minute).
-const PERIODIC: u32 = 120;
+const FORCED_READ_POLLS: u32 = 120;
 
 #[cfg(test)]
 mod tests {
@@ -229,11 +229,11 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("rules.yaml");
         write(&path, "one").unwrap();
-        let mut changes = Changes::default();
+        let mut changes = ChangeDetector::default();
         let mut reads = || -> Vec<u32> {
-            (0..PERIODIC).filter(|_| changes.is_due(metadata(&path).ok())).collect()
+            (0..FORCED_READ_POLLS).filter(|_| changes.is_due(metadata(&path).ok())).collect()
         };
-        let after_a_change: Vec<u32> = (SETTLED..RECENT).collect();
+        let after_a_change: Vec<u32> = (SETTLE_POLLS..RECENT_CHANGE_POLLS).collect();
         assert_eq!(reads(), after_a_change);
         assert_eq!(reads(), [0], "once a minute in any case");
 
@@ -259,7 +259,7 @@ mod tests {
     fn a_file_that_grows_is_not_read() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("rules.yaml");
-        let mut changes = Changes::default();
+        let mut changes = ChangeDetector::default();
         for length in 1..100 {
             write(&path, "a".repeat(length)).unwrap();
             assert!(!changes.is_due(metadata(&path).ok()));

@@ -13,7 +13,7 @@ use tradewind_model::protocol::peer::Neighbour;
 use tradewind_model::reports::budget::SummaryBudget;
 
 /// The state of the engine after its last input.
-pub(crate) struct View {
+pub(crate) struct NodeView {
     pub(crate) at: Moment,
     pub(crate) status: Status,
     pub(crate) neighbours: Vec<Neighbour>,
@@ -48,10 +48,10 @@ pub(crate) enum Revocation {
     Drained,
 }
 
-impl View {
-    pub(crate) fn of(engine: &Engine, now: Moment) -> View {
+impl NodeView {
+    pub(crate) fn of(engine: &Engine, now: Moment) -> NodeView {
         let stored = engine.stored_state();
-        View {
+        NodeView {
             at: now,
             status: engine.status(now),
             neighbours: engine.neighbours(),
@@ -101,7 +101,7 @@ mod tests {
     const DAY_MS: u64 = 86_400_000;
 
     /// A node that has just started, with a beacon of this day on its disk.
-    fn restarted(day: Option<u64>) -> View {
+    fn restarted(day: Option<u64>) -> NodeView {
         let key = samples::key(1);
         let config = EngineConfig {
             node: samples::node(),
@@ -119,7 +119,7 @@ mod tests {
         };
         let beacon = day.map(|day| Beacon::sign(samples::head(), day * DAY_MS, &key));
         let stored = StoredState { beacon, ..StoredState::default() };
-        View::of(&Engine::new(config, stored, 7, Moment::START), Moment::START)
+        NodeView::of(&Engine::new(config, stored, 7, Moment::START), Moment::START)
     }
 
     #[test]

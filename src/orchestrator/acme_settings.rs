@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use tradewind_platform::http_client::dialer::Dialer;
+use tradewind_platform::http_client::dialer::HttpDialer;
 
 /// How certificates are ordered (ACME, RFC 8555).
 #[derive(Clone)]
@@ -27,7 +27,7 @@ pub struct AcmeSettings {
     /// The URL of an application that decides whether a name may get a certificate on demand.
     pub ask: Option<String>,
     /// Connects to the application at `ask`.
-    pub ask_dialer: Dialer,
+    pub ask_dialer: HttpDialer,
     /// Whether to check that a name points to the fleet before its first certificate is ordered.
     pub rehearses: bool,
     /// The port to which CAs send HTTP-01 challenges.
@@ -58,7 +58,7 @@ impl AcmeSettings {
             dns_hook: None,
             from_rules: false,
             ask: None,
-            ask_dialer: Dialer::default(),
+            ask_dialer: HttpDialer::default(),
             rehearses: true,
             http_port: 80,
             pace: AcmePace::default(),

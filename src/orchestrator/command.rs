@@ -19,7 +19,7 @@ use crate::indexes::formats::UnknownField;
 use crate::indexes::ports::PortError;
 
 /// A request to the commit driver.
-pub(crate) enum Command {
+pub(crate) enum DriverCommand {
     /// A write, with a claim to hosts if the author's token is limited to hosts.
     Write(Write, Option<Box<HostClaim>>, oneshot::Sender<Result<Answer, DriverError>>),
     /// Overrides that a node hands in for adoption. While writes are fenced, none of them is
@@ -42,7 +42,7 @@ pub(crate) enum Command {
     /// A beacon is due.
     Beat,
     /// Merges these ledgers and the ledgers that nodes have sent, and then accepts writes again.
-    Recover(Vec<Offer>, Request, oneshot::Sender<Result<Recovery, DriverError>>),
+    Recover(Vec<Offer>, RecoveryRequest, oneshot::Sender<Result<Recovery, DriverError>>),
     /// Waits until this orchestrator has applied all earlier writes of other orchestrators.
     CatchUp(oneshot::Sender<()>),
     /// An event of the log that is shared with other orchestrators.
@@ -51,7 +51,7 @@ pub(crate) enum Command {
 }
 
 /// The result of a command, which is sent once the command's group is stored.
-pub(crate) enum Reply {
+pub(crate) enum CommandReply {
     /// The command has no result value.
     Done,
     Write(Result<Answer, DriverError>),
@@ -62,16 +62,16 @@ pub(crate) enum Reply {
 }
 
 /// The result of a recovery. After an error, nothing was touched.
-pub(crate) type Recovery = Result<Outcome, RecoverError>;
+pub(crate) type Recovery = Result<RecoveryOutcome, RecoverError>;
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Request {
+pub(crate) struct RecoveryRequest {
     pub(crate) consent: Consent,
     /// Whether to report the outcome without applying it.
     pub(crate) dry_run: bool,
 }
 
-pub(crate) struct Outcome {
+pub(crate) struct RecoveryOutcome {
     pub(crate) recovered: Recovered,
     pub(crate) position: Position,
     pub(crate) rules: usize,
@@ -114,16 +114,22 @@ pub(crate) enum DriverError {
     Stopped,
 }
 
-impl Command {
+impl DriverCommand {
     /// Answers the sender of the command, if it still waits.
-    pub(crate) fn answer(self, reply: Reply) {
+    pub(crate) fn answer(self, reply: CommandReply) {
         match (self, reply) {
-            (Command::Write(_, _, to), Reply::Write(answer)) => drop(to.send(answer)),
-            (Command::HandIn(_, to), Reply::HandIn(settled)) => drop(to.send(settled)),
-            (Command::Forget(_, to), Reply::Forget(forgetting)) => drop(to.send(forgetting)),
-            (Command::Discard(_, _, to), Reply::Discard(discarded)) => drop(to.send(discarded)),
-            (Command::Recover(_, _, to), Reply::Recover(outcome)) => drop(to.send(outcome)),
-            (Command::Saw(_, _, to) | Command::CatchUp(to), _) => drop(to.send(())),
+            (DriverCommand::Write(_, _, to), CommandReply::Write(answer)) => drop(to.send(answer)),
+            (DriverCommand::HandIn(_, to), CommandReply::HandIn(settled)) => drop(to.send(settled)),
+            (DriverCommand::Forget(_, to), CommandReply::Forget(forgetting)) => {
+                drop(to.send(forgetting))
+            }
+            (DriverCommand::Discard(_, _, to), CommandReply::Discard(discarded)) => {
+                drop(to.send(discarded))
+            }
+            (DriverCommand::Recover(_, _, to), CommandReply::Recover(outcome)) => {
+                drop(to.send(outcome))
+            }
+            (DriverCommand::Saw(_, _, to) | DriverCommand::CatchUp(to), _) => drop(to.send(())),
             _ => {}
         }
     }
@@ -132,11 +138,11 @@ impl Command {
     /// overrides again.
     pub(crate) fn fail(self, why: &DriverError) {
         let reply = match &self {
-            Command::Write(..) => Reply::Write(Err(why.clone())),
-            Command::Forget(..) => Reply::Forget(Err(why.clone())),
-            Command::Discard(..) => Reply::Discard(Err(why.clone())),
-            Command::Recover(..) => Reply::Recover(Err(why.clone())),
-            _ => Reply::Done,
+            DriverCommand::Write(..) => CommandReply::Write(Err(why.clone())),
+            DriverCommand::Forget(..) => CommandReply::Forget(Err(why.clone())),
+            DriverCommand::Discard(..) => CommandReply::Discard(Err(why.clone())),
+            DriverCommand::Recover(..) => CommandReply::Recover(Err(why.clone())),
+            _ => CommandReply::Done,
         };
         self.answer(reply);
     }
@@ -145,10 +151,10 @@ impl Command {
     /// must not take effect later.
     pub(crate) fn is_abandoned(&self) -> bool {
         match self {
-            Command::Write(_, _, to) => to.is_closed(),
-            Command::Forget(_, to) => to.is_closed(),
-            Command::Discard(_, _, to) => to.is_closed(),
-            Command::Recover(_, _, to) => to.is_closed(),
+            DriverCommand::Write(_, _, to) => to.is_closed(),
+            DriverCommand::Forget(_, to) => to.is_closed(),
+            DriverCommand::Discard(_, _, to) => to.is_closed(),
+            DriverCommand::Recover(_, _, to) => to.is_closed(),
             _ => false,
         }
     }
@@ -157,33 +163,39 @@ impl Command {
     pub(crate) fn has_caller(&self) -> bool {
         matches!(
             self,
-            Command::Write(..) | Command::Forget(..) | Command::Discard(..) | Command::Recover(..)
+            DriverCommand::Write(..)
+                | DriverCommand::Forget(..)
+                | DriverCommand::Discard(..)
+                | DriverCommand::Recover(..)
         )
     }
 
     /// Whether the command changes rules, and must therefore wait until any newer state is known.
     pub(crate) fn writes(&self) -> bool {
-        matches!(self, Command::Write(..) | Command::HandIn(..))
+        matches!(self, DriverCommand::Write(..) | DriverCommand::HandIn(..))
     }
 
     /// Whether the command can run without the log that is shared with other orchestrators.
     pub(crate) fn is_local(&self) -> bool {
         matches!(
             self,
-            Command::Greeted(..) | Command::ShutDown(_) | Command::Saw(..) | Command::CatchUp(_)
+            DriverCommand::Greeted(..)
+                | DriverCommand::ShutDown(_)
+                | DriverCommand::Saw(..)
+                | DriverCommand::CatchUp(_)
         )
     }
 }
 
-impl Reply {
+impl CommandReply {
     /// Whether the reply is a refusal, which remains valid even if its group is not stored.
     pub(crate) fn is_refusal(&self) -> bool {
         match self {
-            Reply::Write(answer) => answer.is_err(),
-            Reply::Forget(forgetting) => !matches!(forgetting, Ok(Forgetting::Done)),
-            Reply::Discard(discarded) => discarded.is_err(),
-            Reply::Recover(outcome) => !matches!(outcome, Ok(Ok(_))),
-            Reply::HandIn(_) | Reply::Done => false,
+            CommandReply::Write(answer) => answer.is_err(),
+            CommandReply::Forget(forgetting) => !matches!(forgetting, Ok(Forgetting::Done)),
+            CommandReply::Discard(discarded) => discarded.is_err(),
+            CommandReply::Recover(outcome) => !matches!(outcome, Ok(Ok(_))),
+            CommandReply::HandIn(_) | CommandReply::Done => false,
         }
     }
 }

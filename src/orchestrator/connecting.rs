@@ -8,12 +8,12 @@ use http::Uri;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tradewind_model::network::without_brackets;
-use tradewind_platform::http_client::stream::Stream;
+use tradewind_platform::http_client::stream::IoStream;
 use tradewind_platform::identity::stream;
 use tradewind_platform::identity::tls::ControlTls;
 
 /// The result that tonic expects from a connector.
-pub(crate) type Connected = io::Result<TokioIo<Box<dyn Stream>>>;
+pub(crate) type Connected = io::Result<TokioIo<Box<dyn IoStream>>>;
 
 /// Connects to the host and port of a URL. Also returns the host, without brackets.
 pub(crate) async fn dial(uri: &Uri) -> io::Result<(String, TcpStream)> {

@@ -76,7 +76,7 @@ impl Dependencies {
         self.state().silent.iter().map(problem).collect()
     }
 
-    async fn look(&self, now: Moment) {
+    async fn run_checks(&self, now: Moment) {
         let data = self.data.clone();
         let disk = tokio::task::spawn_blocking(move || rustix::fs::statvfs(&data).ok()).await;
         let room = disk.ok().flatten().map(|disk| {
@@ -113,7 +113,7 @@ pub(crate) async fn watch(
     stopping: CancellationToken,
 ) {
     loop {
-        dependencies.look(clock.now()).await;
+        dependencies.run_checks(clock.now()).await;
         tokio::select! {
             () = tokio::time::sleep(CHECK_INTERVAL) => {}
             () = stopping.cancelled() => return,
@@ -146,14 +146,14 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let dependencies = Dependencies::new(home.path(), Some(&options));
         let now = Moment::START + Duration::from_secs(1);
-        dependencies.look(now).await;
+        dependencies.run_checks(now).await;
         let members = dependencies.members();
         assert_eq!(members, [(there.to_string(), true), (gone.to_string(), false)]);
         let problems = dependencies.silent_members();
         assert_eq!(problems[0].text(), format!("the member {gone} of etcd does not answer"));
         assert!(dependencies.free_bytes().is_some_and(|free| free > 0));
         silent.listen(1).unwrap();
-        dependencies.look(now).await;
+        dependencies.run_checks(now).await;
         assert!(dependencies.silent_members().is_empty());
         assert!(Dependencies::new(home.path(), None).members().is_empty());
     }

@@ -6,11 +6,11 @@ use tradewind_model::ledger::record::Record;
 use tradewind_model::limits;
 use tradewind_model::record_kind::RecordKind;
 
-use super::records::Records;
+use super::records::LedgerRecords;
 use super::store::error::StoreError;
 
 /// A query for the rules that have changed since a revision.
-pub(crate) struct Since {
+pub(crate) struct ChangedSinceQuery {
     pub(crate) revision: Revision,
     pub(crate) prefix: String,
     /// Whether to list only the rules that the commit directly after `revision` changed.
@@ -22,12 +22,12 @@ pub(crate) struct Since {
 /// A rule that has changed since the queried revision.
 pub(crate) struct ChangedSince {
     pub(crate) current: Record,
-    pub(crate) earlier: Earlier,
+    pub(crate) earlier: RuleAtRevision,
 }
 
 /// The state of a rule at the queried revision.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Earlier {
+pub(crate) enum RuleAtRevision {
     Rule(Record),
     NoRule,
     /// The rule's history does not reach back to that revision.
@@ -37,8 +37,8 @@ pub(crate) enum Earlier {
 /// Returns one page of the rules that have changed since a revision, sorted by id, and the id after
 /// which the next page begins. A page ends at `most` rules or about `most_bytes`.
 pub(crate) fn changed_since(
-    records: &Records,
-    since: &Since,
+    records: &LedgerRecords,
+    since: &ChangedSinceQuery,
     (most, most_bytes): (usize, usize),
 ) -> Result<(Vec<ChangedSince>, String), StoreError> {
     let view = records.view();
@@ -59,7 +59,7 @@ pub(crate) fn changed_since(
         }
 
         let earlier = earlier(in_force(), since.revision);
-        if current.body.is_retired() && earlier == Earlier::NoRule {
+        if current.body.is_retired() && earlier == RuleAtRevision::NoRule {
             continue;
         }
 
@@ -77,15 +77,15 @@ pub(crate) fn changed_since(
 
 /// Finds the state of a rule at `revision`. `versions` are the versions that were in force, newest
 /// first.
-fn earlier<'a>(versions: impl Iterator<Item = &'a Filed>, revision: Revision) -> Earlier {
+fn earlier<'a>(versions: impl Iterator<Item = &'a Filed>, revision: Revision) -> RuleAtRevision {
     let mut oldest = None;
     let mut count = 0;
     for filed in versions {
         if filed.record.revision <= revision {
             if filed.record.body.is_retired() {
-                return Earlier::NoRule;
+                return RuleAtRevision::NoRule;
             }
-            return Earlier::Rule(filed.record.clone());
+            return RuleAtRevision::Rule(filed.record.clone());
         }
         oldest = Some(filed);
         count += 1;
@@ -96,7 +96,7 @@ fn earlier<'a>(versions: impl Iterator<Item = &'a Filed>, revision: Revision) ->
         let is_whole = count < limits::HISTORY && oldest.kind != FiledKind::Merged;
         is_whole || oldest.record.created == oldest.record.changed
     });
-    if is_first { Earlier::NoRule } else { Earlier::Forgotten }
+    if is_first { RuleAtRevision::NoRule } else { RuleAtRevision::Forgotten }
 }
 
 #[cfg(test)]
@@ -135,15 +135,15 @@ mod tests {
             filed(2, "a", Written),
         ];
         let at = |revision| earlier(versions.iter(), Revision(revision));
-        assert_eq!(at(1), Earlier::NoRule);
-        assert_eq!(at(3), Earlier::Rule(versions[3].record.clone()));
-        assert_eq!([at(6), at(8)], [Earlier::NoRule, Earlier::NoRule]);
-        assert_eq!(at(9), Earlier::Rule(versions[0].record.clone()));
+        assert_eq!(at(1), RuleAtRevision::NoRule);
+        assert_eq!(at(3), RuleAtRevision::Rule(versions[3].record.clone()));
+        assert_eq!([at(6), at(8)], [RuleAtRevision::NoRule, RuleAtRevision::NoRule]);
+        assert_eq!(at(9), RuleAtRevision::Rule(versions[0].record.clone()));
         // It came from a node, and may have lived there for long.
         let merged = [filed(9, "c", Written), filed(4, "b", Merged)];
-        assert_eq!(earlier(merged.iter(), Revision(3)), Earlier::Forgotten);
+        assert_eq!(earlier(merged.iter(), Revision(3)), RuleAtRevision::Forgotten);
         let full: Vec<Filed> =
             (0..limits::HISTORY as u64).map(|at| filed(100 - at, "x", Written)).collect();
-        assert_eq!(earlier(full.iter(), Revision(3)), Earlier::Forgotten);
+        assert_eq!(earlier(full.iter(), Revision(3)), RuleAtRevision::Forgotten);
     }
 }

@@ -16,7 +16,7 @@ use tradewind_rules::wire::rollout_proto::decode;
 
 /// The memory that the path expressions of all rules take.
 #[derive(Clone)]
-pub(crate) struct Expressions(RegexSizes);
+pub(crate) struct ExpressionSizes(RegexSizes);
 
 /// A rule whose expressions would exceed the limit for all rules.
 #[derive(Clone, Debug)]
@@ -25,18 +25,18 @@ pub(crate) struct TooLarge {
     pub(crate) reason: String,
 }
 
-impl Expressions {
-    pub(crate) fn of(ledger: &Ledger) -> Expressions {
+impl ExpressionSizes {
+    pub(crate) fn of(ledger: &Ledger) -> ExpressionSizes {
         let mut sizes = RegexSizes::new(limits::REGEX_LEDGER_BYTES);
         for record in ledger.records() {
             sizes.set(&record.id, bytes_of(&record.body));
         }
-        Expressions(sizes)
+        ExpressionSizes(sizes)
     }
 
     /// Returns the sizes after these changes. Fails if any change, applied in order, exceeds the
     /// limit.
-    pub(crate) fn after(&self, intents: &[Intent]) -> Result<Expressions, TooLarge> {
+    pub(crate) fn after(&self, intents: &[Intent]) -> Result<ExpressionSizes, TooLarge> {
         let mut next = self.clone();
         for Intent { id, body, .. } in intents {
             let bytes = bytes_of(body);

@@ -6,10 +6,10 @@ use serde_json::json;
 use tradewind_control::wire::fleet::document::changes::{Change, Commit, VersionChange};
 use tradewind_control::wire::fleet::document::nodes::{Addresses, Arrival, NodeEntry};
 use tradewind_control::wire::fleet::document::{FleetDocument, Source};
-use tradewind_control::wire::fleet::facts::{Feed, FleetFacts};
-use tradewind_control::wire::fleet::outline::{Hashes, Outline, OutlinedNode};
+use tradewind_control::wire::fleet::facts::{FeedSource, FleetFacts};
+use tradewind_control::wire::fleet::outline::{FleetOutline, Hashes, OutlinedNode};
 use tradewind_control::wire::fleet::readiness::add_readiness;
-use tradewind_control::wire::fleet::selection::{MAX_LISTED, Selection};
+use tradewind_control::wire::fleet::selection::{FleetSelection, MAX_LISTED};
 use tradewind_control::wire::fleet::writer::fleet_document;
 use tradewind_control::wire::groups_proto::{GroupRow, group_rows};
 use tradewind_control::wire::purges::response::{DASHBOARD_PURGES, list_json};
@@ -26,20 +26,24 @@ use tradewind_model::moment::Moment;
 use tradewind_model::protocol::follow::{FeedState, Path};
 use tradewind_platform::telemetry::clock::Clock;
 
-use super::fleet::document_cache::Reader;
+use super::fleet::document_cache::DocumentReader;
 use super::inventory;
 use super::problems::{listed, problems_of};
-use super::shared::Shared;
+use super::shared::OrchestratorContext;
 use super::store::recent_changes::RecentChange;
 
 /// The document or one of its lists, as JSON text.
-pub(crate) fn text(shared: &Shared, reader: Reader, selection: &Selection) -> Bytes {
+pub(crate) fn text(
+    shared: &OrchestratorContext,
+    reader: DocumentReader,
+    selection: &FleetSelection,
+) -> Bytes {
     let respond = |now| selection.response(make(shared, selection, now));
     shared.fleet.document.text(shared.clock, reader, selection, respond)
 }
 
 /// The parts of the outline that a node with these hashes lacks, as JSON text.
-pub(crate) fn outline(shared: &Shared, known: Hashes) -> Bytes {
+pub(crate) fn outline(shared: &OrchestratorContext, known: Hashes) -> Bytes {
     let outline = shared.fleet.document.outline(shared.clock, |now| {
         let view = shared.records.view();
         let followers = shared.fleet.followers();
@@ -52,7 +56,7 @@ pub(crate) fn outline(shared: &Shared, known: Hashes) -> Bytes {
             state,
             relay_address,
         };
-        Outline::new(
+        FleetOutline::new(
             json!(changes(shared, &followers, &view.ledger, now)),
             nodes.map(outlined).collect(),
         )
@@ -63,10 +67,10 @@ pub(crate) fn outline(shared: &Shared, known: Hashes) -> Bytes {
 
 /// Returns the decoded rules for a selection, and the total number of rules that it matches.
 fn selected_rules(
-    shared: &Shared,
+    shared: &OrchestratorContext,
     traffic: &FleetTraffic,
     ledger: &Ledger,
-    selection: &Selection,
+    selection: &FleetSelection,
     now: Moment,
 ) -> (Rules, usize) {
     let pools = shared.records.pools.of(ledger);
@@ -85,10 +89,10 @@ fn selected_rules(
 /// Returns the traffic overview and the decoded rules for a selection, and the total number of
 /// rules that it matches.
 fn selected_traffic(
-    shared: &Shared,
+    shared: &OrchestratorContext,
     traffic: &FleetTraffic,
     ledger: &Ledger,
-    selection: &Selection,
+    selection: &FleetSelection,
     now: Moment,
 ) -> (Overview, Rules, usize) {
     if !selection.is_whole() && !selection.is_of_rules() && !selection.is_of_targets() {
@@ -108,7 +112,11 @@ fn selected_traffic(
     (overview, rules, total)
 }
 
-pub(crate) fn make(shared: &Shared, selection: &Selection, now: Moment) -> FleetDocument {
+pub(crate) fn make(
+    shared: &OrchestratorContext,
+    selection: &FleetSelection,
+    now: Moment,
+) -> FleetDocument {
     let view = shared.records.view();
     let traffic = shared.fleet.traffic();
     let (overview, rules, rules_total) =
@@ -209,9 +217,9 @@ fn node_row(
     }
 }
 
-fn feed(follower: &Follower, state: NodeState, seen: &Observation) -> Feed {
+fn feed(follower: &Follower, state: NodeState, seen: &Observation) -> FeedSource {
     if let Some(fed) = seen.fed(follower, state) {
-        return if fed.is_stuck() { Feed::None } else { Feed::Neighbour };
+        return if fed.is_stuck() { FeedSource::None } else { FeedSource::Neighbour };
     }
 
     // A stream can fail in one direction, so that the node's reports arrive while it receives
@@ -222,9 +230,9 @@ fn feed(follower: &Follower, state: NodeState, seen: &Observation) -> Feed {
         .is_some_and(|report| report.feed != FeedState::Live && report.path == Path::Peer);
 
     match state {
-        NodeState::Gone | NodeState::Silent | NodeState::ShutDown => Feed::None,
-        _ if lags && state != NodeState::Behind => Feed::Neighbour,
-        _ => Feed::Stream,
+        NodeState::Gone | NodeState::Silent | NodeState::ShutDown => FeedSource::None,
+        _ if lags && state != NodeState::Behind => FeedSource::Neighbour,
+        _ => FeedSource::Stream,
     }
 }
 
@@ -234,9 +242,14 @@ fn arrival(follower: &Follower, followers: &Followers, head: Position) -> Option
     (!spread.reached.is_empty()).then_some(Arrival { after_ms, by_stream: spread.by_stream > 0 })
 }
 
-fn changes(shared: &Shared, followers: &Followers, ledger: &Ledger, now: Moment) -> Vec<Change> {
+fn changes(
+    shared: &OrchestratorContext,
+    followers: &Followers,
+    ledger: &Ledger,
+    now: Moment,
+) -> Vec<Change> {
     let recent = shared.records.recent_changes();
-    recent.iter().take(CHANGES).map(|one| change(one, followers, ledger, now)).collect()
+    recent.iter().take(MAX_LISTED_CHANGES).map(|one| change(one, followers, ledger, now)).collect()
 }
 
 /// Describes a commit, and how many of the connected nodes it has reached.
@@ -277,4 +290,4 @@ pub(crate) fn commit(change: &RecentChange) -> Commit {
     }
 }
 
-const CHANGES: usize = 50;
+const MAX_LISTED_CHANGES: usize = 50;

@@ -15,7 +15,7 @@ use tradewind_model::rule::HostPattern;
 use tradewind_platform::identity::name::Identity;
 use tradewind_rules::wire::named_hosts::NamedHosts;
 
-use crate::rules_by_host::{Listing, RulesByHost};
+use crate::rules_by_host::{RuleCategory, RulesByHost};
 
 /// The changes that the holder of a limited token wants to make.
 pub(crate) struct HostClaim {
@@ -118,7 +118,7 @@ fn claimants<'a>(
         // One of the token's own rules per host pattern is enough to show that the token holds that
         // pattern.
         let mut last_own_key = None;
-        for (key, id) in rules.naming(Listing::All, Some(host)) {
+        for (key, id) in rules.naming(RuleCategory::All, Some(host)) {
             if !identity.may_write(id.as_str()) {
                 ids.insert(id.clone());
             } else if last_own_key != Some(key) {
@@ -128,7 +128,7 @@ fn claimants<'a>(
         }
     }
 
-    let with_expressions = rules.with_pattern(Listing::Expressions, None);
+    let with_expressions = rules.with_pattern(RuleCategory::Expressions, None);
     ids.extend(with_expressions.filter(|id| !identity.may_write(id.as_str())).cloned());
     ids
 }

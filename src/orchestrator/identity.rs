@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 use tradewind_control::port::erased_arc::ErasedArc;
-use tradewind_control::port::token::{ClusterState, Token};
+use tradewind_control::port::token::{ClusterState, PortAuthenticator};
 use tradewind_engine::fleet::followers::Followers;
 use tradewind_engine::problems::groups::groups_with_token_of;
 use tradewind_model::ids::{ClusterId, RuleId};
@@ -19,7 +19,7 @@ use tradewind_model::ledger::marks::retirement_of_key;
 use tradewind_model::ledger::trust::Trust;
 use tradewind_model::moment::{WallTime, millis};
 use tradewind_model::network::without_brackets;
-use tradewind_platform::identity::authority::{Authority, SKEW, Voucher, is_cluster_ca};
+use tradewind_platform::identity::authority::{ClusterCa, SKEW, Voucher, is_cluster_ca};
 use tradewind_platform::identity::grant::Grant;
 use tradewind_platform::identity::name::{Identity, Role, revocation};
 use tradewind_platform::identity::tls::ControlTls;
@@ -27,11 +27,11 @@ use tradewind_platform::storage::deferred;
 use tradewind_platform::telemetry::clock::Clock;
 
 use super::store::key_file::ClusterKeys;
-use super::view::Published;
+use super::view::PublishedView;
 
 /// The CA and the TLS credentials of an orchestrator whose fleet has a CA.
 pub(crate) struct OwnIdentity {
-    pub(crate) authority: Arc<Authority>,
+    pub(crate) authority: Arc<ClusterCa>,
     pub(crate) tls: Arc<ControlTls>,
 }
 
@@ -47,9 +47,9 @@ impl OwnIdentity {
         let cluster = of.cluster();
         let key = &of.key;
         let voucher = Voucher { cluster, key, links: &of.links, vouched: of.vouched };
-        let authority = Authority::open(keys, voucher)?;
+        let authority = ClusterCa::open(keys, voucher)?;
 
-        let own = own(&authority, cluster, advertised, issued)?;
+        let own = issue_own_credentials(&authority, cluster, advertised, issued)?;
         let tls = ControlTls::new(of.trust().keys(), Some(own)).map_err(io::Error::other)?;
 
         write_local_token(data, listen, (cluster, key), (issued, now))?;
@@ -60,7 +60,7 @@ impl OwnIdentity {
 
 /// Writes the certificate of the CA, unless the file holds something else. The file name is common,
 /// so the user may have such a file for `--target-ca` or `--acme-ca`.
-fn write_ca(path: &Path, authority: &Authority, keys: &[PublicKey]) {
+fn write_ca(path: &Path, authority: &ClusterCa, keys: &[PublicKey]) {
     let exists = path.symlink_metadata().is_ok();
     if exists && !std::fs::read(path).is_ok_and(|file| is_cluster_ca(&file, keys)) {
         tracing::warn!(
@@ -84,8 +84,8 @@ fn write_local_token(
     let grant = Grant {
         serial: rand::random(),
         identity: identity(cluster, Role::Operator, LOCAL, issued),
-        expires: WallTime(now.0 + millis(LOCAL_TOKEN)),
-        valid: LOCAL_TOKEN,
+        expires: WallTime(now.0 + millis(LOCAL_TOKEN_LIFETIME)),
+        valid: LOCAL_TOKEN_LIFETIME,
         address: local(listen).to_string(),
         other_addresses: Vec::new(),
         key: key.public(),
@@ -102,17 +102,17 @@ fn local(listen: SocketAddr) -> SocketAddr {
     if is_everywhere { SocketAddr::from(([127, 0, 0, 1], listen.port())) } else { listen }
 }
 
-fn own(
-    authority: &Authority,
+fn issue_own_credentials(
+    authority: &ClusterCa,
     cluster: ClusterId,
     advertised: &str,
     issued: WallTime,
-) -> io::Result<tradewind_platform::identity::tls::Credentials> {
+) -> io::Result<tradewind_platform::identity::tls::ClusterCredentials> {
     let host = advertised.rsplit_once(':').map_or(advertised, |(host, _)| host);
     let identity = identity(cluster, Role::Orchestrator, "orchestrator", issued);
     let host = without_brackets(host);
     let names = [host.to_owned(), "localhost".to_owned(), "127.0.0.1".to_owned()];
-    authority.credentials(&identity, &names, OWN_CERTIFICATE).map_err(io::Error::other)
+    authority.credentials(&identity, &names, OWN_CERTIFICATE_LIFETIME).map_err(io::Error::other)
 }
 
 fn identity(cluster: ClusterId, role: Role, name: &str, issued: WallTime) -> Identity {
@@ -131,14 +131,14 @@ fn identity(cluster: ClusterId, role: Role, name: &str, issued: WallTime) -> Ide
 /// The cluster keys and the ledger records, such as revocations, against which credentials are
 /// verified.
 #[derive(Clone)]
-pub(crate) struct Verifier {
+pub(crate) struct CredentialVerifier {
     pub(crate) cluster: ClusterId,
     pub(crate) trust: Trust,
     pub(crate) current_key: PublicKey,
-    pub(crate) published: Arc<Published>,
+    pub(crate) published: Arc<PublishedView>,
 }
 
-impl ClusterState for Verifier {
+impl ClusterState for CredentialVerifier {
     fn cluster(&self) -> ClusterId {
         self.cluster
     }
@@ -168,13 +168,13 @@ pub(crate) struct ClusterIdentity {
     pub(crate) id: ClusterId,
     pub(crate) name: String,
     pub(crate) keys: ClusterKeys,
-    pub(crate) verifier: Verifier,
+    pub(crate) verifier: CredentialVerifier,
     /// The credentials that are valid at the ports of this orchestrator.
-    pub(crate) token: Token,
+    pub(crate) token: PortAuthenticator,
     /// The TLS credentials of this orchestrator. Like `authority`, they are `None` in a cluster
     /// without a CA.
     pub(crate) tls: Option<Arc<ControlTls>>,
-    pub(crate) authority: Option<Arc<Authority>>,
+    pub(crate) authority: Option<Arc<ClusterCa>>,
     /// Where other machines reach the gRPC port, `HOST:PORT`.
     pub(crate) advertised: Option<String>,
     pub(crate) grpc_addr: SocketAddr,
@@ -257,7 +257,7 @@ pub(crate) async fn renew(
 
         let advertised = cluster.advertised.as_deref().unwrap_or_default();
         issued = cluster.issue_time();
-        let renewed = own(authority, cluster.id, advertised, issued)
+        let renewed = issue_own_credentials(authority, cluster.id, advertised, issued)
             .and_then(|own| tls.renew(own).map_err(io::Error::other));
         if let Err(error) = renewed {
             tracing::error!(%error, "the certificate of this orchestrator cannot be renewed");
@@ -285,10 +285,10 @@ const CA_FILE: &str = "ca.pem";
 const DAY: Duration = Duration::from_secs(86_400);
 /// How often the age of the certificate and revocations are checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-const OWN_CERTIFICATE: Duration = Duration::from_secs(30 * 86_400);
+const OWN_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(30 * 86_400);
 /// The lifetime of the token for local commands, which is rewritten at each start and with each new
 /// certificate.
-const LOCAL_TOKEN: Duration = Duration::from_secs(365 * 86_400);
+const LOCAL_TOKEN_LIFETIME: Duration = Duration::from_secs(365 * 86_400);
 
 #[cfg(test)]
 mod tests {

@@ -11,7 +11,7 @@ use tradewind_platform::identity::name::{Identity, Role};
 
 use super::certificates::names;
 use super::server::Orchestrator;
-use super::service::identity::NODE_CERTIFICATE;
+use super::service::identity::NODE_CERTIFICATE_LIFETIME;
 
 impl Orchestrator {
     /// The first key of the cluster, from which a node can follow every rotation.
@@ -53,7 +53,12 @@ impl Orchestrator {
         };
 
         authority
-            .certify(&identity, key, &[NODE_HOST, "127.0.0.1"].map(String::from), NODE_CERTIFICATE)
+            .certify(
+                &identity,
+                key,
+                &[NODE_HOST, "127.0.0.1"].map(String::from),
+                NODE_CERTIFICATE_LIFETIME,
+            )
             .map_err(|error| error.to_string())
     }
 

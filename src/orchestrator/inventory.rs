@@ -15,12 +15,12 @@ use tradewind_engine::traffic::overview::Rules;
 use tradewind_model::ledger::Ledger;
 use tradewind_platform::telemetry::metric_text::samples;
 
-use super::shared::Shared;
+use super::shared::OrchestratorContext;
 
 /// Adds the `sync` sources, certificates and relays to a fleet document that lists these `rules`.
 /// The caller must hold no lock.
 pub(super) fn add_to_document(
-    shared: &Shared,
+    shared: &OrchestratorContext,
     traffic: &FleetTraffic,
     rules: &Rules,
     document: &mut FleetDocument,
@@ -49,7 +49,7 @@ pub(super) fn add_to_document(
 }
 
 /// Writes the metrics of `sync` sources, certificates and relays.
-pub(super) fn write_metrics(shared: &Shared, text: &mut String) {
+pub(super) fn write_metrics(shared: &OrchestratorContext, text: &mut String) {
     let view = shared.records.view();
     let sources = shared.fleet.heartbeats.statuses(&view.ledger);
     let sources = sources.iter().take(MAX_SERIES).map(|status| {
@@ -71,7 +71,7 @@ pub(super) fn write_metrics(shared: &Shared, text: &mut String) {
     write_relay_metrics(shared, text);
 }
 
-fn write_relay_metrics(shared: &Shared, text: &mut String) {
+fn write_relay_metrics(shared: &OrchestratorContext, text: &mut String) {
     let traffic = shared.fleet.traffic();
     let now = shared.clock.now();
     let relays = relay_overviews(&shared.fleet.followers(), &traffic, now);
@@ -96,7 +96,7 @@ fn write_relay_metrics(shared: &Shared, text: &mut String) {
     samples("tradewind_relay_cut_off_nodes", "gauge", help, cut_off, text);
 }
 
-fn ordered_certificates(shared: &Shared, ledger: &Ledger) -> Vec<CertificateStatus> {
+fn ordered_certificates(shared: &OrchestratorContext, ledger: &Ledger) -> Vec<CertificateStatus> {
     let now = shared.clock.wall();
     let records = &shared.records.certificate_records;
     records.map_names(ledger, |name, issued| CertificateStatus::of_ordered(name, issued, now))

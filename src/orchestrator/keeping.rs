@@ -15,9 +15,9 @@ use tradewind_model::limits;
 use tradewind_platform::identity::authority::{Voucher, begin_renewal, finish_renewal};
 use tradewind_platform::identity::sealing::SealingKey;
 
-use super::command::Request;
+use super::command::RecoveryRequest;
 pub use super::opening::{move_from_etcd, move_to_etcd};
-use super::recover::{self, Failure};
+use super::recover::{self, FailedRecovery};
 use super::server::{Orchestrator, OrchestratorError, OrchestratorOptions};
 use super::store::backup;
 use super::store::error::StoreError;
@@ -96,15 +96,15 @@ pub async fn recover(options: RecoverOptions) -> Result<RecoverReport, RecoverFa
     let orchestrator = Orchestrator::start(local).await.map_err(RecoverFailure::Start)?;
     let token = options.token.as_deref();
     let consent = Consent { new_fleet: options.new_fleet, loss: options.accept_loss };
-    let request = Request { consent, dry_run: false };
+    let request = RecoveryRequest { consent, dry_run: false };
     let done = recover::recover(orchestrator.shared(), &options.from, token, request).await;
     orchestrator.shutdown().await;
 
     let done = done.map_err(|failure| match failure {
-        Failure::Recover(error) => RecoverFailure::Refused(error),
-        Failure::TooManyNodes => RecoverFailure::TooManyNodes,
+        FailedRecovery::Recover(error) => RecoverFailure::Refused(error),
+        FailedRecovery::TooManyNodes => RecoverFailure::TooManyNodes,
         // A recovery writes no rules of its own, so the driver's error is not a refused write.
-        Failure::Driver(_) => RecoverFailure::Unknown,
+        FailedRecovery::Driver(_) => RecoverFailure::Unknown,
     })?;
     Ok(RecoverReport {
         position: done.outcome.position,
@@ -138,7 +138,11 @@ pub fn rotate_keys(directory: &Path) -> Result<PublicKey, StoreError> {
     let vouched = begin_renewal(directory, cluster, &old);
     let vouched = vouched.map_err(StoreError::io("replace the CA in", directory))?;
 
-    links.push(KeyLink::sign(&old, key.public(), (cluster, serial, Epoch(serial * EPOCHS))));
+    links.push(KeyLink::sign(
+        &old,
+        key.public(),
+        (cluster, serial, Epoch(serial * EPOCHS_PER_KEY)),
+    ));
     former_account_keys.insert(serial, SealingKey::for_account(&old));
     let public = key.public();
     let keys = ClusterKeys { key, links, vouched, former_account_keys };
@@ -151,7 +155,7 @@ pub fn rotate_keys(directory: &Path) -> Result<PublicKey, StoreError> {
 
 /// The number of epochs reserved for each cluster key, which is more than recoveries and merges
 /// ever use.
-const EPOCHS: u64 = 1_000_000;
+const EPOCHS_PER_KEY: u64 = 1_000_000;
 
 /// Returns the public cluster key, for `--trust` at the nodes. This works while the orchestrator
 /// runs.

@@ -5,27 +5,29 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use tradewind_model::lock::Locked;
-use tradewind_platform::telemetry::histogram::{Count, FROM_A_MILLISECOND, Histogram};
+use tradewind_platform::telemetry::histogram::{
+    FROM_A_MILLISECOND, Histogram, SingleWriterCounter,
+};
 
 /// The metrics of commits. Only the driver writes the counters.
 pub(crate) struct Metrics {
     pub(crate) propagation: Mutex<Histogram<14>>,
-    pub(crate) commits: Count,
-    pub(crate) frame_bytes: Count,
-    pub(crate) refused_writes: Count,
-    pub(crate) adopted: Count,
-    pub(crate) conflicts: Count,
+    pub(crate) commits: SingleWriterCounter,
+    pub(crate) frame_bytes: SingleWriterCounter,
+    pub(crate) refused_writes: SingleWriterCounter,
+    pub(crate) adopted: SingleWriterCounter,
+    pub(crate) conflicts: SingleWriterCounter,
 }
 
 impl Metrics {
     pub(crate) fn new() -> Metrics {
         Metrics {
             propagation: Mutex::new(Histogram::new(&FROM_A_MILLISECOND)),
-            commits: Count::default(),
-            frame_bytes: Count::default(),
-            refused_writes: Count::default(),
-            adopted: Count::default(),
-            conflicts: Count::default(),
+            commits: SingleWriterCounter::default(),
+            frame_bytes: SingleWriterCounter::default(),
+            refused_writes: SingleWriterCounter::default(),
+            adopted: SingleWriterCounter::default(),
+            conflicts: SingleWriterCounter::default(),
         }
     }
 

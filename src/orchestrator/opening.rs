@@ -14,7 +14,7 @@ use super::etcd::address::EtcdOptions;
 use super::etcd::log::{LogError, LogPosition, SharedLog};
 use super::store::error::StoreError;
 use super::store::recent_changes::RecentChanges;
-use super::store::{Opened, STORE, Store};
+use super::store::{OpenedStore, STORE_FILE, Store};
 
 /// Where an orchestrator keeps its data.
 #[derive(Clone, Debug)]
@@ -35,7 +35,7 @@ impl Storage {
 
 /// An opened store.
 pub(crate) struct Start {
-    pub(crate) opened: Opened,
+    pub(crate) opened: OpenedStore,
     pub(crate) changes: RecentChanges,
     /// The shared log, and the position of the local copy in it.
     pub(crate) log: Option<(Arc<SharedLog>, LogPosition)>,
@@ -49,14 +49,14 @@ pub(crate) async fn open(storage: Storage, now: WallTime) -> Result<Start, Store
     };
 
     let log = Arc::new(SharedLog::new(&options)?);
-    let has_store = storage.data.join(STORE).exists();
+    let has_store = storage.data.join(STORE_FILE).exists();
 
     // Without a local copy there is nothing to serve, so a first start waits for etcd.
-    let until = Instant::now() + ETCD_START;
+    let until = Instant::now() + ETCD_START_TIMEOUT;
     let mut state = log.state().await;
     while let Err(error) = &state
         && !has_store
-        && error.is_passing()
+        && error.is_transient()
         && Instant::now() < until
     {
         tracing::warn!(%error, "waiting for etcd");
@@ -77,7 +77,7 @@ pub(crate) async fn open(storage: Storage, now: WallTime) -> Result<Start, Store
         Err(error) => return Err(error.into()),
     };
 
-    let path = storage.data.join(STORE);
+    let path = storage.data.join(STORE_FILE);
     let mut opened = match &end {
         Some(_) => blocking(move || Store::open_copy(&storage.data, &storage.keys)).await?,
         // Without a log, a key without a store means that the rules were lost, which `open` fences.
@@ -108,27 +108,27 @@ pub(crate) async fn open(storage: Storage, now: WallTime) -> Result<Start, Store
 }
 
 /// Fences an empty store, because it must not serve nodes while rules exist, or existed, elsewhere.
-fn fence_if_empty(opened: &mut Opened, fence: Fence) {
+fn fence_if_empty(opened: &mut OpenedStore, fence: Fence) {
     if is_untouched(opened) {
         opened.held.commits.raise_fence(fence);
     }
 }
 
-fn open_single(storage: &Storage) -> Result<Opened, StoreError> {
+fn open_single(storage: &Storage) -> Result<OpenedStore, StoreError> {
     let opened = Store::open(&storage.data, &storage.keys)?;
     match opened.held.position {
-        Some(_) => Err(StoreError::OtherLog(storage.data.join(STORE), IS_COPY)),
+        Some(_) => Err(StoreError::OtherLog(storage.data.join(STORE_FILE), IS_COPY)),
         None => Ok(opened),
     }
 }
 
 /// Whether a store has no commits, as after an interrupted first start.
-fn is_untouched(opened: &Opened) -> bool {
+fn is_untouched(opened: &OpenedStore) -> bool {
     opened.held.commits.ledger().head().revision.0 == 0
 }
 
 async fn complete(
-    opened: Opened,
+    opened: OpenedStore,
     log: Option<(Arc<SharedLog>, LogPosition)>,
     now: WallTime,
 ) -> Result<Start, StoreError> {
@@ -172,7 +172,7 @@ pub async fn move_to_etcd(
 ) -> Result<(), StoreError> {
     let storage = Storage::of(data, keys, None);
     let log = SharedLog::new(to)?;
-    let path = storage.data.join(STORE);
+    let path = storage.data.join(STORE_FILE);
 
     let state = log.state().await?;
     if state.end.is_some() {
@@ -212,7 +212,7 @@ pub async fn move_from_etcd(
     keys: Option<&Path>,
     from: &EtcdOptions,
 ) -> Result<(), StoreError> {
-    let path = data.join(STORE);
+    let path = data.join(STORE_FILE);
     require_store(&path)?;
     let start = open(Storage::of(data, keys, Some(from.clone())), WallTime(0)).await?;
     let Some((log, position)) = start.log else { return Ok(()) };
@@ -244,7 +244,7 @@ fn require_store(path: &Path) -> Result<(), StoreError> {
 }
 
 /// How long a first start waits for etcd, which may start at the same time.
-const ETCD_START: Duration = Duration::from_secs(30);
+const ETCD_START_TIMEOUT: Duration = Duration::from_secs(30);
 const OTHER_KEY: &str = "belongs to another fleet than the store in etcd: name another prefix, or \
                          use the cluster.key of that fleet and an empty --data directory; if \
                          the key was replaced, copy cluster.key and authority.key from the \

@@ -10,9 +10,9 @@ use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::fleet::document::problems::ProblemEntry;
 use tradewind_model::lock::Locked;
 
-use super::fleet::others::Others;
+use super::fleet::others::OtherOrchestrators;
 use super::problems::{describe, problems_in};
-use super::shared::Shared;
+use super::shared::OrchestratorContext;
 
 /// The interval between evaluations is this multiple of the last evaluation's duration, clamped to
 /// `MIN_INTERVAL` and `MAX_INTERVAL`.
@@ -29,12 +29,12 @@ const FIRST_TURN_DELAY: Duration = Duration::from_secs(15);
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Runs the timers for evaluating, saving and notifying, until the orchestrator stops.
-pub(crate) async fn run(shared: ErasedArc<Shared>) {
+pub(crate) async fn run(shared: ErasedArc<OrchestratorContext>) {
     let timers = async { tokio::join!(evaluate(&shared), notify(&shared)) };
     tokio::join!(shared.stopping.run_until_cancelled(timers), save(&shared));
 }
 
-async fn evaluate(shared: &ErasedArc<Shared>) {
+async fn evaluate(shared: &ErasedArc<OrchestratorContext>) {
     let baselines = shared.on_call.baselines.locked().clone();
     let started = shared.clock.now();
     shared.fleet.intake.change(move |traffic| traffic.resume(&baselines, started));
@@ -58,7 +58,7 @@ async fn evaluate(shared: &ErasedArc<Shared>) {
 }
 
 /// Finds the current problems, records them, and logs the changes. This blocks.
-fn evaluate_once(shared: &Shared) {
+fn evaluate_once(shared: &OrchestratorContext) {
     let traffic = shared.fleet.traffic();
     *shared.on_call.baselines.locked() = traffic.baselines(shared.clock.now());
     let found = problems_in(shared, &traffic);
@@ -82,7 +82,7 @@ fn log(problem: &ProblemEntry) {
     }
 }
 
-async fn notify(shared: &Shared) {
+async fn notify(shared: &OrchestratorContext) {
     sleep(FIRST_TURN_DELAY).await;
     loop {
         let now = shared.clock.wall().0;
@@ -100,7 +100,7 @@ async fn notify(shared: &Shared) {
     }
 }
 
-fn is_own_turn(others: &Others, turn: u64) -> bool {
+fn is_own_turn(others: &OtherOrchestrators, turn: u64) -> bool {
     let Some(own) = others.own_url.get() else { return true };
     let members = others.members.borrow();
     let before = members.iter().filter(|url| *url < own).count();
@@ -108,7 +108,7 @@ fn is_own_turn(others: &Others, turn: u64) -> bool {
     turn % count as u64 == before as u64
 }
 
-async fn save(shared: &ErasedArc<Shared>) {
+async fn save(shared: &ErasedArc<OrchestratorContext>) {
     let mut has_failed = false;
     loop {
         let has_changed = tokio::select! {

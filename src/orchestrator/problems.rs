@@ -14,7 +14,7 @@ use tradewind_engine::commits::filed::Filed;
 use tradewind_engine::fleet::followers::Follower;
 use tradewind_engine::fleet::node_problems::with_revocations;
 use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::{Finding, Next};
+use tradewind_engine::fleet::problem::{Finding, NextStep};
 use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_engine::problems::assessment::presentation::{lines, rank};
 use tradewind_engine::problems::assessment::{Circumstances, assess};
@@ -52,18 +52,18 @@ use super::certificates::uploads::UploadKeys;
 use super::dependencies::Dependencies;
 use super::fleet::state::relay_regions;
 use super::indexes::certificate_records::HeldCertificates;
-use super::records::Records;
-use super::shared::Shared;
+use super::records::LedgerRecords;
+use super::shared::OrchestratorContext;
 use super::suspects;
-use crate::store::conflicts::Conflict;
+use crate::store::conflicts::EditConflict;
 
 /// Everything that needs attention now, the worst first.
-pub(crate) fn all_problems(shared: &Shared) -> Vec<Finding> {
+pub(crate) fn all_problems(shared: &OrchestratorContext) -> Vec<Finding> {
     problems_in(shared, &shared.fleet.traffic())
 }
 
 /// Returns all findings for this snapshot of the traffic, the worst first.
-pub(crate) fn problems_in(shared: &Shared, traffic: &FleetTraffic) -> Vec<Finding> {
+pub(crate) fn problems_in(shared: &OrchestratorContext, traffic: &FleetTraffic) -> Vec<Finding> {
     let now = shared.clock.now();
     let view = shared.records.view();
     let rules = shared.fleet.listed_rules(
@@ -78,7 +78,7 @@ pub(crate) fn problems_in(shared: &Shared, traffic: &FleetTraffic) -> Vec<Findin
 /// Prepares findings for display: grouped, annotated with their history and silences, and the worst
 /// first. If `rule` is given, only its problems are listed.
 pub(crate) fn listed(
-    shared: &Shared,
+    shared: &OrchestratorContext,
     found: &[Finding],
     rule: Option<&RuleId>,
 ) -> Vec<ProblemEntry> {
@@ -90,7 +90,7 @@ pub(crate) fn listed(
     // The list is cut by severity, so that no warning displaces an error. The exit code of `check`
     // depends on errors.
     all.sort_by_key(|(shown, problem)| (shown.severity, rank(shown, problem.silence.is_some())));
-    let more = if all.len() > PROBLEMS { all.drain(PROBLEMS - 1..).count() } else { 0 };
+    let more = if all.len() > MAX_PROBLEMS { all.drain(MAX_PROBLEMS - 1..).count() } else { 0 };
     all.sort_by_key(|(shown, problem)| rank(shown, problem.silence.is_some()));
 
     let mut problems: Vec<_> = all.into_iter().map(|(_, problem)| problem).collect();
@@ -104,7 +104,7 @@ pub(crate) fn listed(
     }
 
     if more > 0 {
-        let next = Next::run("tradewind check --since 1m");
+        let next = NextStep::run("tradewind check --since 1m");
         let text = format!("{more} more problems");
         let notice = Finding::new(Severity::Notice, ProblemKind::More, text, next);
         problems.push(describe(&notice, shared.clock));
@@ -118,7 +118,7 @@ pub(crate) fn describe(found: &Finding, clock: Clock) -> ProblemEntry {
 
 /// Returns all findings for this snapshot of the traffic and these decoded rules, the worst first.
 pub(crate) fn problems_of(
-    shared: &Shared,
+    shared: &OrchestratorContext,
     traffic: &FleetTraffic,
     rules: &Rules,
     now: Moment,
@@ -190,21 +190,27 @@ pub(crate) fn problems_of(
     );
 
     // Read errors are ignored, because a failing store is reported as a problem of its own.
-    problems
-        .extend(shared.records.store.conflicts(PROBLEMS).iter().flatten().map(Conflict::problem));
+    problems.extend(
+        shared.records.store.conflicts(MAX_PROBLEMS).iter().flatten().map(EditConflict::problem),
+    );
     problems.extend(archived(&shared.records));
     if store_works {
         problems.extend(shared.dependencies.silent_members());
     }
 
-    problems.extend(of_setup(shared, traffic, &view.ledger, now));
-    let mut found = of_clients(shared, traffic, overview, rules, now);
+    problems.extend(setup_findings(shared, traffic, &view.ledger, now));
+    let mut found = request_findings(shared, traffic, overview, rules, now);
     found.extend(problems);
     assess_all(shared, traffic, &mut found, now);
     found
 }
 
-fn assess_all(shared: &Shared, traffic: &FleetTraffic, found: &mut [Finding], now: Moment) {
+fn assess_all(
+    shared: &OrchestratorContext,
+    traffic: &FleetTraffic,
+    found: &mut [Finding],
+    now: Moment,
+) {
     let view = shared.records.view();
     let of_rules = found.iter().filter(|it| it.kind.is_failure_of_rules());
     let ids: BTreeSet<&RuleId> = of_rules.flat_map(Finding::rules).collect();
@@ -223,7 +229,7 @@ fn current_links(node: &Follower) -> Option<(&str, &NodeLinks)> {
 }
 
 /// Whether a node was revoked, and has not been let in again since.
-fn is_revoked(shared: &Shared, follower: &Follower) -> bool {
+fn is_revoked(shared: &OrchestratorContext, follower: &Follower) -> bool {
     let view = shared.records.view();
     let name = follower.hello.node.as_str();
     let Some(revoked) = revocation_of_node(name).and_then(|id| view.written(&id)) else {
@@ -236,8 +242,8 @@ fn is_revoked(shared: &Shared, follower: &Follower) -> bool {
 }
 
 /// Returns the findings about requests that fail or are refused.
-fn of_clients(
-    shared: &Shared,
+fn request_findings(
+    shared: &OrchestratorContext,
     traffic: &FleetTraffic,
     overview: &Overview,
     rules: &Rules,
@@ -251,12 +257,17 @@ fn of_clients(
 }
 
 /// What is wrong with clocks, authentication and releases, and which clients and nodes are refused.
-fn of_setup(shared: &Shared, traffic: &FleetTraffic, ledger: &Ledger, now: Moment) -> Vec<Finding> {
+fn setup_findings(
+    shared: &OrchestratorContext,
+    traffic: &FleetTraffic,
+    ledger: &Ledger,
+    now: Moment,
+) -> Vec<Finding> {
     let mut found = Vec::from_iter(shared.fleet.clocks().finding(now));
 
     let protection = shared.records.protection.of(ledger);
     found.extend(protection.protected_auth_services(ledger));
-    found.extend(protection.opened_locks(shared.fleet.clock.wall()));
+    found.extend(protection.optional_protection(shared.fleet.clock.wall()));
     found.extend(shared.records.passthrough.problems(ledger));
 
     found.extend(shared.records.ports.problems(ledger, &shared.fleet.followers()));
@@ -272,7 +283,7 @@ fn of_setup(shared: &Shared, traffic: &FleetTraffic, ledger: &Ledger, now: Momen
 
 /// Reports tokens that a revoked token has issued between a restore of the store and the merge that
 /// followed.
-pub(crate) fn tokens_of_revoked_issuers(shared: &Shared) -> Vec<Finding> {
+pub(crate) fn tokens_of_revoked_issuers(shared: &OrchestratorContext) -> Vec<Finding> {
     let view = shared.records.view();
     let mut findings = Vec::new();
     for token in
@@ -287,7 +298,7 @@ pub(crate) fn tokens_of_revoked_issuers(shared: &Shared) -> Vec<Finding> {
                 token.issuer
             );
             let flag = if token.is_of_group() { "--force --group " } else { "" };
-            let next = Next::run(format!("tradewind revoke {flag}{holder}"));
+            let next = NextStep::run(format!("tradewind revoke {flag}{holder}"));
             findings.push(
                 Finding::new(Severity::Error, ProblemKind::TokenOfRevokedIssuer, text, next)
                     .about(holder),
@@ -298,7 +309,7 @@ pub(crate) fn tokens_of_revoked_issuers(shared: &Shared) -> Vec<Finding> {
 }
 
 /// What is wrong with the certificates that are ordered for the fleet.
-fn fleet_certificates(shared: &Shared) -> Vec<Finding> {
+fn fleet_certificates(shared: &OrchestratorContext) -> Vec<Finding> {
     let HeldCertificates { account, names: held } = shared.records.certificates();
     let status = &shared.acme_status;
     let mut problems = Vec::new();
@@ -344,7 +355,7 @@ fn fleet_certificates(shared: &Shared) -> Vec<Finding> {
 
 /// Reports hosts of rules for which HTTPS does not work and no certificate is being ordered.
 fn hosts_without_certificates(
-    shared: &Shared,
+    shared: &OrchestratorContext,
     traffic: &FleetTraffic,
     now: Moment,
 ) -> Vec<Finding> {
@@ -367,7 +378,7 @@ fn hosts_without_certificates(
 }
 
 /// What is wrong with the certificates that were uploaded.
-fn uploaded_certificates(shared: &Shared) -> Vec<Finding> {
+fn uploaded_certificates(shared: &OrchestratorContext) -> Vec<Finding> {
     let held = shared.records.uploads();
     if held.all.is_empty() {
         return Vec::new();
@@ -393,7 +404,7 @@ fn fenced(fence: &Fence) -> Finding {
     let next = match fence {
         Fence::StoreFailed(_) => "correct the disk, then start the orchestrator again".into(),
         Fence::Unread => "wait a moment; if it stays so, look at etcd".into(),
-        _ => Next::run("tradewind orchestrator recover --dry-run"),
+        _ => NextStep::run("tradewind orchestrator recover --dry-run"),
     };
     let text = format!("the orchestrator takes no writes: {fence}");
     Finding::new(Severity::Error, ProblemKind::Fenced, text, next)
@@ -433,7 +444,7 @@ fn without_token(from: Option<IpAddr>, has_authority: bool) -> Finding {
 /// Reports regions that are drained, are not ready or have lost their visitors, and `ready` rules
 /// that lack their intended effect.
 fn readiness(
-    shared: &Shared,
+    shared: &OrchestratorContext,
     traffic: &FleetTraffic,
     overview: &Overview,
     now: Moment,
@@ -470,13 +481,13 @@ fn readiness(
 }
 
 /// Returns a notice for each host in maintenance.
-fn maintenance(records: &Records) -> Vec<Finding> {
+fn maintenance(records: &LedgerRecords) -> Vec<Finding> {
     let hosts = records.hosts_in_maintenance();
-    let more = hosts.len().saturating_sub(NAMED);
-    let next = || Next::run("tradewind maintenance list");
+    let more = hosts.len().saturating_sub(MAX_INDIVIDUAL_NOTICES);
+    let next = || NextStep::run("tradewind maintenance list");
     let notice = |text| Finding::new(Severity::Notice, ProblemKind::Maintenance, text, next());
 
-    let named = hosts.into_iter().take(NAMED).map(|(host, since)| {
+    let named = hosts.into_iter().take(MAX_INDIVIDUAL_NOTICES).map(|(host, since)| {
         let host = if host == "*" { "'*'" } else { &host };
         notice(format!("{host} is in maintenance"))
             .about(host)
@@ -489,17 +500,18 @@ fn maintenance(records: &Records) -> Vec<Finding> {
 
 /// Returns notices for rule versions that lost in a merge, until an operator restores or discards
 /// them.
-fn archived(records: &Records) -> Vec<Finding> {
+fn archived(records: &LedgerRecords) -> Vec<Finding> {
     // The archive is small enough to read here, and a failing store is reported as a problem of its
     // own.
-    let (versions, total) = records.store.archived(("", 0), NAMED).unwrap_or_default();
+    let (versions, total) =
+        records.store.archived(("", 0), MAX_INDIVIDUAL_NOTICES).unwrap_or_default();
     let view = records.view();
     let mut notices: Vec<Finding> =
         versions.iter().map(|version| archived_notice(&version.filed, &view.ledger)).collect();
 
     let more = total.saturating_sub(notices.len() as u64);
     if more > 0 {
-        let next = Next::run("tradewind rule archived");
+        let next = NextStep::run("tradewind rule archived");
         let text = format!("{more} more versions are archived");
         notices.push(Finding::new(Severity::Notice, ProblemKind::Archived, text, next));
     }
@@ -521,13 +533,13 @@ fn archived_notice(Filed { record, node, .. }: &Filed, ledger: &Ledger) -> Findi
 
     let of = node.as_ref().map_or_else(|| "here".to_owned(), |node| format!("at {node}"));
     let text = format!("rule {id} {version} was in force {of} {fate}: it is archived");
-    let next = Next::run(format!("tradewind rule history {id}"));
+    let next = NextStep::run(format!("tradewind rule history {id}"));
     Finding::new(Severity::Notice, ProblemKind::Archived, text, next)
         .with_rule(id.clone())
         .with_node(node.clone())
 }
 
 /// The maximum length of a list of problems. Nobody would read a longer list.
-const PROBLEMS: usize = 100;
+const MAX_PROBLEMS: usize = 100;
 /// How many archived versions, or hosts in maintenance, get a notice of their own.
-const NAMED: usize = 20;
+const MAX_INDIVIDUAL_NOTICES: usize = 20;

@@ -20,12 +20,12 @@ use tradewind_engine::purges::progress::Progress;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::purge::{Purge, PurgePositions};
 use tradewind_model::protocol::purge_batch::PurgeBatch;
-use tradewind_platform::storage::journal::Journal;
+use tradewind_platform::storage::journal::JournalFile;
 
 use super::fleet::state::FleetState;
 use super::identity::ClusterIdentity;
 use super::indexes::cached_hosts::CachedHosts;
-use super::records::Records;
+use super::records::LedgerRecords;
 
 /// The file of the batches, in the data directory.
 const FILE_NAME: &str = "purges.log";
@@ -36,7 +36,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The purge logs, and the queue of the task that appends to this orchestrator's own log.
-pub(crate) struct Purges {
+pub(crate) struct OrchestratorPurges {
     cluster: ErasedArc<ClusterIdentity>,
     logs: watch::Sender<PurgeLogs>,
     requests: mpsc::Sender<Submission>,
@@ -46,11 +46,11 @@ pub(crate) struct Purges {
 
 /// Seals and stores batches.
 pub(crate) struct PurgeWriter {
-    purges: Arc<Purges>,
+    purges: Arc<OrchestratorPurges>,
     requests: mpsc::Receiver<Submission>,
     issuer: Issuer<Reply>,
     /// The file in which batches are stored. It stays `None` only after a write has panicked.
-    journal: Option<Journal>,
+    journal: Option<JournalFile>,
     /// The positions up to which the journal has stored the logs.
     stored: PurgePositions,
     has_failed: bool,
@@ -64,22 +64,24 @@ struct Submission {
 
 type Reply = oneshot::Sender<Receipt>;
 
-impl Purges {
+impl OrchestratorPurges {
     /// Reads the batches that earlier processes have stored. This blocks.
     pub(crate) fn open(
         data: &Path,
         cluster: ErasedArc<ClusterIdentity>,
-    ) -> (Arc<Purges>, PurgeWriter) {
+    ) -> (Arc<OrchestratorPurges>, PurgeWriter) {
         let (sender, requests) = mpsc::channel(MAX_QUEUED_REQUESTS);
         let logs = watch::Sender::default();
         let cached_hosts = CachedHosts::default();
         let started = cluster.clock.now();
-        let purges = Arc::new(Purges { cluster, logs, requests: sender, cached_hosts, started });
+        let purges =
+            Arc::new(OrchestratorPurges { cluster, logs, requests: sender, cached_hosts, started });
 
         let mut invalid = 0;
-        let journal = Journal::open(data.join(FILE_NAME), 2 * RETAINED_BYTES as u64, |record| {
-            invalid += purges.insert_trusted(decode_batch(record).ok());
-        });
+        let journal =
+            JournalFile::open(data.join(FILE_NAME), 2 * RETAINED_BYTES as u64, |record| {
+                invalid += purges.insert_trusted(decode_batch(record).ok());
+            });
         warn_of_untrusted(invalid);
 
         let writer = PurgeWriter {
@@ -108,7 +110,7 @@ impl Purges {
     pub(crate) async fn issue(
         &self,
         request: PurgeRequest,
-        records: &Records,
+        records: &LedgerRecords,
         fleet: &FleetState,
     ) -> Result<Purged, PurgeRefused> {
         let (reply, issued) = oneshot::channel();

@@ -15,7 +15,7 @@ use tradewind_platform::telemetry::clock::Clock;
 use tradewind_rules::schema::read_state::ReadState;
 use tradewind_rules::wire::rollout_proto::versions;
 
-use super::command::{Command, DriverError};
+use super::command::{DriverCommand, DriverError};
 use super::indexes::certificate_records::{CertificateRecords, HeldCertificates, HeldUploads};
 use super::indexes::joining::JoiningIndex;
 use super::indexes::maintenance::Maintenance;
@@ -26,21 +26,21 @@ use super::indexes::protection::ProtectionIndex;
 use super::indexes::readiness::ReadinessIndex;
 use super::indexes::search::SearchIndex;
 use super::indexes::sites::SitesIndex;
-use super::indexes::staged_rules::{Group, Rollouts};
+use super::indexes::staged_rules::{RolloutIndex, RolloutRules};
 use super::indexes::targets::TargetIndex;
 use super::store::Store;
 use super::store::error::StoreError;
 use super::store::recent_changes::{Period, RecentChange, RecentChanges};
-use super::view::{Published, View};
+use super::view::{LedgerView, PublishedView};
 use crate::indexes::ports::PortIndex;
 
 /// Reads and writes the records of the ledger.
-pub(crate) struct Records {
-    pub(crate) published: Arc<Published>,
+pub(crate) struct LedgerRecords {
+    pub(crate) published: Arc<PublishedView>,
     pub(crate) store: Arc<Store>,
-    pub(crate) commands: mpsc::Sender<Command>,
+    pub(crate) commands: mpsc::Sender<DriverCommand>,
     pub(crate) changes: RecentChanges,
-    pub(crate) rollouts: Rollouts,
+    pub(crate) rollouts: RolloutIndex,
     pub(crate) maintenance: Maintenance,
     pub(crate) certificate_records: CertificateRecords,
     pub(crate) never_matching: Arc<NeverMatching>,
@@ -61,17 +61,17 @@ pub(crate) struct Records {
     pub(crate) clock: Clock,
 }
 
-impl Records {
+impl LedgerRecords {
     /// Starts with empty indexes, which read the ledger when they are first used.
     pub(crate) fn new(
-        published: Arc<Published>,
+        published: Arc<PublishedView>,
         store: Store,
-        commands: mpsc::Sender<Command>,
+        commands: mpsc::Sender<DriverCommand>,
         changes: RecentChanges,
-        rollouts: Rollouts,
+        rollouts: RolloutIndex,
         clock: Clock,
-    ) -> Records {
-        Records {
+    ) -> LedgerRecords {
+        LedgerRecords {
             published,
             store: Arc::new(store),
             awaits_nodes: watch::Sender::new(true),
@@ -96,7 +96,7 @@ impl Records {
     }
 
     /// The newest commit.
-    pub(crate) fn view(&self) -> Arc<View> {
+    pub(crate) fn view(&self) -> Arc<LedgerView> {
         self.published.load()
     }
 
@@ -113,7 +113,7 @@ impl Records {
     /// Sends a command to the driver, and waits for the answer.
     pub(crate) async fn ask<T>(
         &self,
-        command: impl FnOnce(oneshot::Sender<T>) -> Command,
+        command: impl FnOnce(oneshot::Sender<T>) -> DriverCommand,
     ) -> Result<T, DriverError> {
         let (reply, answer) = oneshot::channel();
         self.commands.send(command(reply)).await.map_err(|_| DriverError::Stopped)?;
@@ -122,7 +122,7 @@ impl Records {
 
     /// Commits one write through the driver.
     pub(crate) async fn write(&self, write: Write) -> Result<Answer, DriverError> {
-        self.ask(|reply| Command::Write(write, None, reply)).await?
+        self.ask(|reply| DriverCommand::Write(write, None, reply)).await?
     }
 
     /// Why the store accepts no writes at present, or `None` if it works.
@@ -178,7 +178,7 @@ impl Records {
     }
 
     /// The rollouts of the newest commit.
-    pub(crate) fn rollouts_under_way(&self) -> Vec<Group> {
+    pub(crate) fn rollouts_under_way(&self) -> Vec<RolloutRules> {
         self.rollouts.groups(&self.view().ledger, self.clock.now())
     }
 }

@@ -18,21 +18,21 @@ use tradewind_model::ledger::delta::Delta;
 use tradewind_model::limits;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::exchange::PullFrame;
-use tradewind_platform::http_client::client::{HttpClient, HttpError, Options};
-use tradewind_platform::http_client::dialer::Dialer;
+use tradewind_platform::http_client::client::{HttpClient, HttpClientOptions, HttpError};
+use tradewind_platform::http_client::dialer::HttpDialer;
 
-use super::command::{Command, DriverError, Outcome, Request};
-use super::shared::Shared;
+use super::command::{DriverCommand, DriverError, RecoveryOutcome, RecoveryRequest};
+use super::shared::OrchestratorContext;
 
 /// The result of a successful recovery.
 pub(crate) struct Done {
-    pub(crate) outcome: Outcome,
+    pub(crate) outcome: RecoveryOutcome,
     /// The named nodes that supplied no ledger, each with the reason.
     pub(crate) failures: Vec<(String, String)>,
 }
 
 /// Why nothing was recovered. Nothing was touched.
-pub(crate) enum Failure {
+pub(crate) enum FailedRecovery {
     /// The engine refused.
     Recover(RecoverError),
     /// The driver did not answer.
@@ -65,37 +65,37 @@ enum PullError {
 /// Merges the ledgers of the followers and of the nodes at the URLs in `from`, so that writes are
 /// accepted again.
 pub(crate) async fn recover(
-    shared: &Shared,
+    shared: &OrchestratorContext,
     from: &[String],
     token: Option<&str>,
-    request: Request,
-) -> Result<Done, Failure> {
+    request: RecoveryRequest,
+) -> Result<Done, FailedRecovery> {
     if from.len() > limits::RECOVER_FROM {
-        return Err(Failure::TooManyNodes);
+        return Err(FailedRecovery::TooManyNodes);
     }
 
     let ((offers, failures), ()) =
-        tokio::join!(pull_all(from, token), followers_answer(shared, from.is_empty()));
+        tokio::join!(pull_all(from, token), wait_for_followers(shared, from.is_empty()));
 
-    let outcome = shared.records.ask(|reply| Command::Recover(offers, request, reply)).await;
-    let outcome = outcome.and_then(|outcome| outcome).map_err(Failure::Driver)?;
-    let outcome = outcome.map_err(Failure::Recover)?;
+    let outcome = shared.records.ask(|reply| DriverCommand::Recover(offers, request, reply)).await;
+    let outcome = outcome.and_then(|outcome| outcome).map_err(FailedRecovery::Driver)?;
+    let outcome = outcome.map_err(FailedRecovery::Recover)?;
     Ok(Done { outcome, failures })
 }
 
 /// Waits for followers to send their ledgers. If they are the only source (`only_these`), first
 /// gives them time to reconnect.
-async fn followers_answer(shared: &Shared, only_these: bool) {
+async fn wait_for_followers(shared: &OrchestratorContext, only_these: bool) {
     if shared.records.view().fence.is_none() {
         return;
     }
 
     if only_these {
         let start = Instant::from(shared.clock.instant(Moment::START));
-        sleep_until(start + shared.fleet.beacon_interval * RECONNECTED).await;
+        sleep_until(start + shared.fleet.beacon_interval * RECONNECT_BEACON_INTERVALS).await;
     }
 
-    let until = Instant::now() + if only_these { PATIENCE } else { SHORT_PATIENCE };
+    let until = Instant::now() + if only_these { FOLLOWER_TIMEOUT } else { SHORT_FOLLOWER_TIMEOUT };
     let mut freed = shared.fleet.fetches.subscribe();
     while !shared.fleet.fetches.is_idle() {
         if timeout_at(until, freed.changed()).await.is_err() {
@@ -109,7 +109,7 @@ async fn pull_all(from: &[String], token: Option<&str>) -> (Vec<Offer>, Vec<(Str
     for url in from.iter().cloned() {
         let authorization = token.map(|token| format!("Bearer {token}"));
         pulls.spawn(async move {
-            let pulled = timeout(PULL, pull(&url, authorization)).await;
+            let pulled = timeout(PULL_TIMEOUT, pull(&url, authorization)).await;
             (url, pulled.unwrap_or(Err(PullError::Late)))
         });
     }
@@ -143,7 +143,7 @@ async fn pull(url: &str, authorization: Option<String>) -> Result<Offer, PullErr
     }
     let request = request.body(Bytes::new()).map_err(|_| PullError::Url)?;
 
-    let client = HttpClient::new(Dialer::default(), Options::new(PULL));
+    let client = HttpClient::new(HttpDialer::default(), HttpClientOptions::new(PULL_TIMEOUT));
     let response = client.send(request).await.map_err(PullError::Request)?;
     if response.status() != http::StatusCode::OK {
         return Err(PullError::Status(response.status()));
@@ -174,10 +174,10 @@ async fn read_ledger(mut body: hyper::body::Incoming) -> Result<Delta, PullError
 }
 
 /// The number of beacon intervals after a start within which nodes reconnect.
-const RECONNECTED: u32 = 6;
+const RECONNECT_BEACON_INTERVALS: u32 = 6;
 /// How long followers may take to send their ledgers, if the operator has named no nodes.
-const PATIENCE: Duration = Duration::from_secs(10);
+const FOLLOWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long followers may take to send their ledgers, if named nodes are queried too.
-const SHORT_PATIENCE: Duration = Duration::from_secs(2);
+const SHORT_FOLLOWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long one named node may take for a whole ledger.
-const PULL: Duration = Duration::from_secs(60);
+const PULL_TIMEOUT: Duration = Duration::from_secs(60);

@@ -28,7 +28,7 @@ pub(crate) struct RulesByHost {
 /// Which rules a look-up finds. The rare kinds have lists of their own, because one host may have
 /// thousands of rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Listing {
+pub(crate) enum RuleCategory {
     /// All rules and sites, except pools.
     All,
     Sites,
@@ -42,7 +42,7 @@ pub(crate) enum Listing {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Entry {
-    listing: Listing,
+    listing: RuleCategory,
     /// The key of a host pattern, as `host_index` builds it. For `Mirroring`, it is a rule id.
     key: Arc<str>,
     /// The listed rule. It is `None` only in the lower bound of a search.
@@ -87,7 +87,7 @@ impl RulesByHost {
     /// The rules with exactly this host pattern. `None` selects the rules without hosts.
     pub(crate) fn with_pattern(
         &self,
-        listing: Listing,
+        listing: RuleCategory,
         pattern: Option<&HostPattern>,
     ) -> impl Iterator<Item = &RuleId> {
         self.with_key(listing, key(pattern).into())
@@ -96,7 +96,7 @@ impl RulesByHost {
     /// The rules that have a host in common with a pattern. Some may be repeated.
     pub(crate) fn overlapping(
         &self,
-        listing: Listing,
+        listing: RuleCategory,
         pattern: Option<&HostPattern>,
     ) -> impl Iterator<Item = &RuleId> {
         let named = self.naming(listing, pattern).map(|(_, id)| id);
@@ -107,7 +107,7 @@ impl RulesByHost {
     /// host. Each rule comes with the key of its overlapping pattern, and equal keys are adjacent.
     pub(crate) fn naming(
         &self,
-        listing: Listing,
+        listing: RuleCategory,
         pattern: Option<&HostPattern>,
     ) -> impl Iterator<Item = (&str, &RuleId)> {
         let own: Arc<str> = key(pattern).into();
@@ -126,17 +126,17 @@ impl RulesByHost {
 
     /// The rules that mirror their requests to the rule `id`.
     pub(crate) fn mirroring_to(&self, id: &RuleId) -> impl Iterator<Item = &RuleId> {
-        self.with_key(Listing::Mirroring, id.as_str().into())
+        self.with_key(RuleCategory::Mirroring, id.as_str().into())
     }
 
-    fn with_key(&self, listing: Listing, wanted: Arc<str>) -> impl Iterator<Item = &RuleId> {
+    fn with_key(&self, listing: RuleCategory, wanted: Arc<str>) -> impl Iterator<Item = &RuleId> {
         let later = self.starting_at(listing, wanted.clone());
         later.take_while(move |(key, _)| **key == *wanted).map(|(_, id)| id)
     }
 
     fn starting_at(
         &self,
-        listing: Listing,
+        listing: RuleCategory,
         key: Arc<str>,
     ) -> impl Iterator<Item = (&str, &RuleId)> {
         let later = self.entries.range(Entry { listing, key, id: None }..);
@@ -158,17 +158,17 @@ fn entries_of(record: &Record) -> BTreeSet<Entry> {
     for version in NamedHosts::of_versions(data) {
         let keys: Vec<String> = version.indexed_patterns().into_iter().map(key).collect();
         for (listing, is_listed) in [
-            (Listing::All, true),
-            (Listing::Sites, version.is_site),
-            (Listing::Sticky, version.is_sticky),
-            (Listing::TerminatingTls, version.terminates_tls),
-            (Listing::Expressions, !version.expressions.is_empty()),
+            (RuleCategory::All, true),
+            (RuleCategory::Sites, version.is_site),
+            (RuleCategory::Sticky, version.is_sticky),
+            (RuleCategory::TerminatingTls, version.terminates_tls),
+            (RuleCategory::Expressions, !version.expressions.is_empty()),
         ] {
             if is_listed {
                 entries.extend(keys.iter().map(|key| entry(listing, key)));
             }
         }
-        entries.extend(version.mirrors.iter().map(|id| entry(Listing::Mirroring, id)));
+        entries.extend(version.mirrors.iter().map(|id| entry(RuleCategory::Mirroring, id)));
     }
     entries
 }

@@ -14,10 +14,10 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
-use tradewind_control::port::access::Access;
+use tradewind_control::port::access::PortAccess;
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::explain::Explain;
-use tradewind_control::port::token::Token;
+use tradewind_control::port::token::PortAuthenticator;
 use tradewind_control::port::{background, connections};
 use tradewind_engine::commits::fence::Fence;
 use tradewind_engine::fleet::followers::Followers;
@@ -26,45 +26,45 @@ use tradewind_model::ids::ClusterId;
 use tradewind_model::ledger::head::SignedHead;
 use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::release::VERSION;
-use tradewind_platform::identity::stream::PortTls;
-use tradewind_platform::net::sockets::Inherited;
+use tradewind_platform::identity::stream::ControlPortTls;
+use tradewind_platform::net::sockets::InheritedSockets;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::telemetry::tracer::{TraceOptions, Tracer};
 use tradewind_platform::tls::store::Certificates;
 
 use super::acme_settings::AcmeSettings;
 use super::certificates::keeper;
-use super::command::Command;
-use super::commit::deciding::State;
-use super::commit::driver::Driver;
+use super::command::DriverCommand;
+use super::commit::deciding::DecisionState;
+use super::commit::driver::CommitDriver;
 use super::commit::log_tasks;
 use super::commit::log_writer::Sharing;
 use super::dependencies::{self, Dependencies};
 use super::etcd::address::EtcdOptions;
-use super::fleet::others::Others;
+use super::fleet::others::OtherOrchestrators;
 use super::fleet::state::FleetState;
 use super::fleet::traffic_intake::TrafficIntake;
 use super::fleet::{relays, shared_limits};
 use super::http::router;
-use super::identity::{self, ClusterIdentity, OwnIdentity, Verifier};
+use super::identity::{self, ClusterIdentity, CredentialVerifier, OwnIdentity};
 use super::indexes::rollout_settings::RolloutSetting;
-use super::indexes::staged_rules::Rollouts;
+use super::indexes::staged_rules::RolloutIndex;
 use super::metrics::Metrics;
 use super::on_call::state::OnCall;
 use super::on_call::webhook::Webhook;
 use super::opening::{self, Start, Storage};
-use super::purges::{PurgeWriter, Purges};
-use super::records::Records;
+use super::purges::{OrchestratorPurges, PurgeWriter};
+use super::records::LedgerRecords;
 use super::rollouts;
 use super::service::colleague::listen_to_all;
 use super::service::grpc_connection::BOUNDS;
 use super::service::port::serve_grpc;
-use super::shared::Shared;
+use super::shared::OrchestratorContext;
 use super::store::error::StoreError;
 use super::store::node_table::StoredNodes;
 use super::store::recent_changes::RecentChanges;
-use super::store::{Held, Opened};
-use super::view::{Published, View};
+use super::store::{OpenedStore, StoreContents};
+use super::view::{LedgerView, PublishedView};
 use crate::rules_by_host::RulesByHost;
 
 /// How to run an orchestrator.
@@ -114,10 +114,10 @@ pub struct OrchestratorOptions {
 
 /// A running orchestrator.
 pub struct Orchestrator {
-    shared: ErasedArc<Shared>,
+    shared: ErasedArc<OrchestratorContext>,
     grpc_addr: SocketAddr,
     http_addr: SocketAddr,
-    driver: Option<Driver>,
+    driver: Option<CommitDriver>,
     tasks: Vec<JoinHandle<()>>,
 }
 
@@ -186,13 +186,13 @@ impl Orchestrator {
     /// # Errors
     /// After an error, nothing is left running.
     pub async fn start(options: OrchestratorOptions) -> Result<Orchestrator, OrchestratorError> {
-        Orchestrator::start_with(options, Inherited::default()).await
+        Orchestrator::start_with(options, InheritedSockets::default()).await
     }
 
     /// Starts with inherited listening sockets, and closes the unused ones.
     pub async fn start_with(
         options: OrchestratorOptions,
-        mut inherited: Inherited,
+        mut inherited: InheritedSockets,
     ) -> Result<Orchestrator, OrchestratorError> {
         check(&options)?;
 
@@ -214,12 +214,12 @@ impl Orchestrator {
             tracing::info!(%key, "created the cluster key: keep a copy of it in a safe place");
         }
 
-        let (commands, receiver) = mpsc::channel(COMMANDS);
+        let (commands, receiver) = mpsc::channel(MAX_QUEUED_COMMANDS);
         let commits = opened.held.commits.clone();
         let tick = opened.held.tick;
         let commits_end = Some(commits.ledger().head().epoch);
         let (shared, purge_writer) =
-            share(&options, (grpc_addr, clock), &storage, changes, commands, opened)
+            build_shared(&options, (grpc_addr, clock), &storage, changes, commands, opened)
                 .map_err(OrchestratorError::Runtime)?;
 
         let sharing = log.clone().map(|(log, place)| {
@@ -227,22 +227,24 @@ impl Orchestrator {
             let commands = shared.records.commands.clone();
             Sharing::new(log, shared.cluster.keys.key.public(), place, runtime, commands)
         });
-        let state = State::with_index(commits, shared.records.view().hosts.clone());
-        let driver = Driver::spawn(shared.clone(), state, sharing, tick, receiver)
+        let state = DecisionState::with_index(commits, shared.records.view().hosts.clone());
+        let driver = CommitDriver::spawn(shared.clone(), state, sharing, tick, receiver)
             .map_err(OrchestratorError::Runtime)?;
 
         let is_of_former_key =
             commits_end < shared.cluster.trust().first_epoch(&shared.cluster.keys.key.public());
         if log.is_some() || is_of_former_key {
             // Nodes must not follow a copy that is not complete.
-            drop(shared.records.ask(Command::CatchUp).await);
+            drop(shared.records.ask(DriverCommand::CatchUp).await);
         }
 
-        let access = Access::new(shared.cluster.token.clone(), http_addr.ip(), Vec::new());
+        let access = PortAccess::new(shared.cluster.token.clone(), http_addr.ip(), Vec::new());
         let following = log.map(|(log, _)| log_tasks::follow(shared.clone(), log));
         let mut tasks = spawn_tasks(&shared, storage.data);
-        let tls =
-            PortTls { cluster: shared.cluster.tls.clone(), files: options.control_certificates };
+        let tls = ControlPortTls {
+            cluster: shared.cluster.tls.clone(),
+            files: options.control_certificates,
+        };
         tasks.extend([
             background::spawn(purge_writer.run(shared.stopping.clone())),
             background::spawn(serve_grpc(shared.clone(), options.token, tls.clone(), grpc)),
@@ -284,7 +286,7 @@ impl Orchestrator {
         self.shared.records.view().fence.as_ref().map(ToString::to_string)
     }
 
-    pub(crate) fn shared(&self) -> &Shared {
+    pub(crate) fn shared(&self) -> &OrchestratorContext {
         &self.shared
     }
 
@@ -298,7 +300,7 @@ impl Orchestrator {
             }
         }
 
-        drop(self.shared.records.commands.send(Command::Stop).await);
+        drop(self.shared.records.commands.send(DriverCommand::Stop).await);
         let driver = self.driver.take();
         let tracer = self.shared.tracer.clone();
         let end = move || {
@@ -317,7 +319,7 @@ impl Drop for Orchestrator {
     /// Stops the orchestrator like `shutdown`, but does not wait for calls in progress.
     fn drop(&mut self) {
         self.shared.stopping.cancel();
-        drop(self.shared.records.commands.try_send(Command::Stop));
+        drop(self.shared.records.commands.try_send(DriverCommand::Stop));
         for task in &self.tasks {
             task.abort();
         }
@@ -325,15 +327,15 @@ impl Drop for Orchestrator {
 }
 
 /// Builds the state that the orchestrator's tasks share, and the task that issues purges.
-fn share(
+fn build_shared(
     options: &OrchestratorOptions,
     (grpc_addr, clock): (SocketAddr, Clock),
     storage: &Storage,
     changes: RecentChanges,
-    commands: mpsc::Sender<Command>,
-    opened: Opened,
-) -> std::io::Result<(ErasedArc<Shared>, PurgeWriter)> {
-    let Opened { store, keys, held: Held { commits, nodes, .. }, .. } = opened;
+    commands: mpsc::Sender<DriverCommand>,
+    opened: OpenedStore,
+) -> std::io::Result<(ErasedArc<OrchestratorContext>, PurgeWriter)> {
+    let OpenedStore { store, keys, held: StoreContents { commits, nodes, .. }, .. } = opened;
     let followers = known_followers(nodes, *commits.ledger().signed());
     // `Unread` is no error: the directory is empty, and the rules are read from the log next.
     if let Some(fence) = commits.fence().filter(|fence| **fence != Fence::Unread) {
@@ -348,15 +350,15 @@ fn share(
     let own = advertised.as_deref().map(open).transpose()?;
 
     let published =
-        Arc::new(Published::new(View::new(&commits, &RulesByHost::of(commits.ledger()))));
-    let verifier = Verifier {
+        Arc::new(PublishedView::new(LedgerView::new(&commits, &RulesByHost::of(commits.ledger()))));
+    let verifier = CredentialVerifier {
         cluster,
         trust: commits.trust().clone(),
         current_key: keys.key.public(),
         published: published.clone(),
     };
 
-    let token = Token::new(options.token.as_deref());
+    let token = PortAuthenticator::new(options.token.as_deref());
     let cluster = ErasedArc::new(ClusterIdentity {
         id: cluster,
         name: options.cluster.clone(),
@@ -370,10 +372,10 @@ fn share(
         clock,
     });
 
-    let (purges, purge_writer) = Purges::open(&storage.data, cluster.clone());
-    let rollouts = Rollouts::new(options.rollouts.clone());
-    let records = Records::new(published, store, commands, changes, rollouts, clock);
-    let shared = Shared {
+    let (purges, purge_writer) = OrchestratorPurges::open(&storage.data, cluster.clone());
+    let rollouts = RolloutIndex::new(options.rollouts.clone());
+    let records = LedgerRecords::new(published, store, commands, changes, rollouts, clock);
+    let shared = OrchestratorContext {
         records: ErasedArc::new(records),
         fleet: ErasedArc::new(FleetState::new(
             followers,
@@ -383,7 +385,7 @@ fn share(
         )),
         cluster,
         purges,
-        others: Others::new(options.token.clone()),
+        others: OtherOrchestrators::new(options.token.clone()),
         on_call: OnCall::open(&storage.data, options.notify.clone()),
         dependencies: Arc::new(Dependencies::new(&storage.data, storage.shared.as_ref())),
         metrics: Metrics::new(),
@@ -399,14 +401,14 @@ fn share(
 }
 
 /// Starts the tasks that run in the background of every orchestrator.
-fn spawn_tasks(shared: &ErasedArc<Shared>, data: PathBuf) -> Vec<JoinHandle<()>> {
-    let Shared { records, fleet, cluster, clock, .. } = &**shared;
+fn spawn_tasks(shared: &ErasedArc<OrchestratorContext>, data: PathBuf) -> Vec<JoinHandle<()>> {
+    let OrchestratorContext { records, fleet, cluster, clock, .. } = &**shared;
     let stopping = || shared.stopping.clone();
     let never_matching = records.never_matching.clone();
     vec![
         background::spawn(beat(shared.clone())),
         background::spawn(super::problem_tasks::run(shared.clone())),
-        background::spawn(rollouts::controller::carry_on(
+        background::spawn(rollouts::controller::advance_rollouts(
             records.clone(),
             fleet.clone(),
             stopping(),
@@ -482,7 +484,7 @@ fn start_tracer(
 }
 
 /// Sends nodes the addresses of the relays of other regions.
-async fn follow_relays(shared: ErasedArc<Shared>, stopping: CancellationToken) {
+async fn follow_relays(shared: ErasedArc<OrchestratorContext>, stopping: CancellationToken) {
     let relays = || {
         let view = shared.records.view();
         let now = shared.clock.now();
@@ -492,7 +494,10 @@ async fn follow_relays(shared: ErasedArc<Shared>, stopping: CancellationToken) {
 }
 
 /// Uses an inherited socket of this address, or opens one.
-fn listen(at: SocketAddr, inherited: &mut Inherited) -> Result<TcpListener, OrchestratorError> {
+fn listen(
+    at: SocketAddr,
+    inherited: &mut InheritedSockets,
+) -> Result<TcpListener, OrchestratorError> {
     let mut open = || {
         if let Some(socket) = inherited.take(at)?.pop() {
             return TcpListener::from_std(socket);
@@ -511,7 +516,7 @@ fn address(listener: &TcpListener) -> Result<SocketAddr, OrchestratorError> {
 }
 
 /// Makes the driver send beacons.
-async fn beat(shared: ErasedArc<Shared>) {
+async fn beat(shared: ErasedArc<OrchestratorContext>) {
     let mut ticks = interval(shared.fleet.beacon_interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -519,16 +524,16 @@ async fn beat(shared: ErasedArc<Shared>) {
             _ = ticks.tick() => {}
             () = shared.stopping.cancelled() => return,
         }
-        if shared.records.commands.send(Command::Beat).await.is_err() {
+        if shared.records.commands.send(DriverCommand::Beat).await.is_err() {
             return;
         }
     }
 }
 
 async fn serve_http(
-    shared: ErasedArc<Shared>,
-    access: Access,
-    tls: PortTls,
+    shared: ErasedArc<OrchestratorContext>,
+    access: PortAccess,
+    tls: ControlPortTls,
     listener: TcpListener,
 ) {
     let stopping = shared.stopping.clone();
@@ -563,6 +568,6 @@ impl fmt::Debug for OrchestratorOptions {
 /// The length of the accept queue, which is large because a whole fleet reconnects at once.
 const BACKLOG: u32 = 4_096;
 /// The capacity of the driver's queue. Callers wait while it is full.
-const COMMANDS: usize = 1_024;
+const MAX_QUEUED_COMMANDS: usize = 1_024;
 /// How long calls in progress may take at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,6 +1,6 @@
 //! The parts of one orchestrator's state, which its driver, services and tasks share.
 //!
-//! Code that needs only some parts takes those, and no part knows `Shared`. Locks in the parts are
+//! Code that needs only some parts takes those, and no part knows `OrchestratorContext`. Locks in the parts are
 //! held for a few map operations, never across an await.
 
 use std::sync::Arc;
@@ -14,21 +14,21 @@ use tradewind_platform::telemetry::tracer::Tracer;
 use super::acme_settings::AcmeSettings;
 use super::acme_status::AcmeStatus;
 use super::dependencies::Dependencies;
-use super::fleet::others::Others;
+use super::fleet::others::OtherOrchestrators;
 use super::fleet::state::FleetState;
 use super::identity::ClusterIdentity;
 use super::metrics::Metrics;
 use super::on_call::state::OnCall;
-use super::purges::Purges;
-use super::records::Records;
+use super::purges::OrchestratorPurges;
+use super::records::LedgerRecords;
 
-pub(crate) struct Shared {
-    pub(crate) records: ErasedArc<Records>,
+pub(crate) struct OrchestratorContext {
+    pub(crate) records: ErasedArc<LedgerRecords>,
     pub(crate) fleet: ErasedArc<FleetState>,
     pub(crate) cluster: ErasedArc<ClusterIdentity>,
-    pub(crate) others: Others,
+    pub(crate) others: OtherOrchestrators,
     pub(crate) on_call: OnCall,
-    pub(crate) purges: Arc<Purges>,
+    pub(crate) purges: Arc<OrchestratorPurges>,
     pub(crate) dependencies: Arc<Dependencies>,
     pub(crate) metrics: Metrics,
     pub(crate) tracer: Option<Arc<Tracer>>,

@@ -69,15 +69,15 @@ pub(crate) struct Store {
 }
 
 /// What a store held when it was opened.
-pub(crate) struct Opened {
+pub(crate) struct OpenedStore {
     pub(crate) store: Store,
     pub(crate) keys: ClusterKeys,
-    pub(crate) held: Held,
+    pub(crate) held: StoreContents,
     /// Whether the cluster key was created just now.
     pub(crate) is_new: bool,
 }
 
-pub(crate) struct Held {
+pub(crate) struct StoreContents {
     pub(crate) commits: Commits,
     pub(crate) nodes: StoredNodes,
     /// An upper bound on the ticks of all earlier beacons.
@@ -87,7 +87,7 @@ pub(crate) struct Held {
 }
 
 /// The changes that are written to disk atomically.
-pub(crate) struct Group<'a> {
+pub(crate) struct CommitGroup<'a> {
     pub(crate) before: &'a Ledger,
     pub(crate) commits: &'a Commits,
     pub(crate) filed: &'a [Filed],
@@ -108,10 +108,10 @@ pub(crate) struct Group<'a> {
     pub(crate) is_base: bool,
 }
 
-impl<'a> Group<'a> {
+impl<'a> CommitGroup<'a> {
     /// Creates a group with only the changes between two ledgers.
-    pub(crate) fn between(before: &'a Ledger, commits: &'a Commits) -> Group<'a> {
-        Group {
+    pub(crate) fn between(before: &'a Ledger, commits: &'a Commits) -> CommitGroup<'a> {
+        CommitGroup {
             before,
             commits,
             filed: &[],
@@ -130,7 +130,7 @@ impl<'a> Group<'a> {
 
 impl Store {
     /// Opens the store in `directory`, or creates it. The cluster key is in the directory `keys`.
-    pub(crate) fn open(directory: &Path, keys: &Path) -> Result<Opened, StoreError> {
+    pub(crate) fn open(directory: &Path, keys: &Path) -> Result<OpenedStore, StoreError> {
         let key_file = KeyFile::within(keys);
         let store = Store::open_file(directory, keys)?;
         let head = store.head()?;
@@ -141,7 +141,7 @@ impl Store {
             (None, None) => {
                 let opened = store.begin(key_file.begun()?, None)?;
                 key_file.settle()?;
-                Ok(Opened { is_new: true, ..opened })
+                Ok(OpenedStore { is_new: true, ..opened })
             }
             (None, Some(head)) => match key_file.unfinished()? {
                 Some(keys) if keys.key.public() == head.key => {
@@ -155,7 +155,7 @@ impl Store {
 
     /// Opens the store as a copy of an existing shared log. An empty directory is not treated as
     /// data loss.
-    pub(crate) fn open_copy(directory: &Path, keys: &Path) -> Result<Opened, StoreError> {
+    pub(crate) fn open_copy(directory: &Path, keys: &Path) -> Result<OpenedStore, StoreError> {
         let key_file = KeyFile::within(keys);
         let key = key_file.settled()?;
         let key = key.ok_or_else(|| StoreError::NoSharedKey(key_file.path().to_owned()))?;
@@ -170,10 +170,10 @@ impl Store {
     fn open_file(directory: &Path, keys: &Path) -> Result<Store, StoreError> {
         for directory in [directory, keys] {
             fs::create_dir_all(directory).map_err(StoreError::io("make", directory))?;
-            private_file::correct_all(directory, &[STORE, ".key", ".token"]);
+            private_file::correct_all(directory, &[STORE_FILE, ".key", ".token"]);
         }
 
-        let path = directory.join(STORE);
+        let path = directory.join(STORE_FILE);
         let newer = |format: NewerFormat| StoreError::Newer(path.clone(), format.to_string());
         format::check_file(&path, FORMAT).map_err(newer)?;
         let file = StoreFile::open(&path)?;
@@ -183,7 +183,7 @@ impl Store {
 
         Ok(Store {
             database: Mutex::new(Some(file)),
-            opened: identity(&path),
+            opened: file_identity(&path),
             path,
             directory_of_keys: keys.to_owned(),
             keys: OnceLock::new(),
@@ -192,8 +192,8 @@ impl Store {
     }
 
     /// Opens the file again after it failed, and reads what it holds.
-    pub(crate) fn reopen(&self, keys: &ClusterKeys) -> Result<Held, StoreError> {
-        self.check_log_position(keys)?;
+    pub(crate) fn reopen(&self, keys: &ClusterKeys) -> Result<StoreContents, StoreError> {
+        self.check_file_identity(keys)?;
 
         let mut database = self.database.locked();
         // The old handle is closed first, because the file cannot be open twice.
@@ -207,8 +207,8 @@ impl Store {
 
     /// Checks that the store's file was not deleted or replaced. If it was, restores a missing key
     /// file, because the key is enough to recover the rules from the nodes.
-    pub(crate) fn check_log_position(&self, keys: &ClusterKeys) -> Result<(), StoreError> {
-        if identity(&self.path) == self.opened {
+    pub(crate) fn check_file_identity(&self, keys: &ClusterKeys) -> Result<(), StoreError> {
+        if file_identity(&self.path) == self.opened {
             return Ok(());
         }
 
@@ -224,7 +224,7 @@ impl Store {
     ///
     /// # Errors
     /// After an error, the group may or may not be on disk.
-    pub(crate) fn write(&self, group: &Group<'_>) -> Result<(), StoreError> {
+    pub(crate) fn write(&self, group: &CommitGroup<'_>) -> Result<(), StoreError> {
         self.write_all([group])
     }
 
@@ -234,7 +234,7 @@ impl Store {
     /// After an error, the groups may or may not be on disk.
     pub(crate) fn write_all<'a, 'g: 'a>(
         &self,
-        groups: impl IntoIterator<Item = &'a Group<'g>>,
+        groups: impl IntoIterator<Item = &'a CommitGroup<'g>>,
     ) -> Result<(), StoreError> {
         let _no_backup = backup::exclude(self.directory(), &self.backup_hangs);
         let mut transaction = self.begin_write()?;
@@ -256,7 +256,7 @@ impl Store {
             transaction.open_table(META)?.remove(LOG_POSITION)?;
             transaction.commit()?;
         }
-        self.write(&Group { position, ..Group::between(commits.ledger(), commits) })
+        self.write(&CommitGroup { position, ..CommitGroup::between(commits.ledger(), commits) })
     }
 
     /// Closes the store and releases its lock. Every later call fails.
@@ -288,22 +288,23 @@ impl Store {
     }
 
     /// Begins an empty history.
-    fn begin(self, keys: ClusterKeys, fence: Option<Fence>) -> Result<Opened, StoreError> {
+    fn begin(self, keys: ClusterKeys, fence: Option<Fence>) -> Result<OpenedStore, StoreError> {
         let ledger = Ledger::genesis(keys.cluster(), |head| head.sign(&keys.key));
         let commits = Commits::new(ledger.clone(), keys.key.public(), fence).trusting(keys.trust());
         self.trust(&keys);
 
-        self.write(&Group { tick: Some(0), ..Group::between(&ledger, &commits) })?;
-        let held = Held { commits, nodes: StoredNodes::default(), tick: 0, position: None };
-        Ok(Opened { store: self, keys, held, is_new: false })
+        self.write(&CommitGroup { tick: Some(0), ..CommitGroup::between(&ledger, &commits) })?;
+        let held =
+            StoreContents { commits, nodes: StoredNodes::default(), tick: 0, position: None };
+        Ok(OpenedStore { store: self, keys, held, is_new: false })
     }
 
-    fn read(self, keys: ClusterKeys, head: &SignedHead) -> Result<Opened, StoreError> {
+    fn read(self, keys: ClusterKeys, head: &SignedHead) -> Result<OpenedStore, StoreError> {
         let held = self.load(&keys, head)?;
-        Ok(Opened { store: self, keys, held, is_new: false })
+        Ok(OpenedStore { store: self, keys, held, is_new: false })
     }
 
-    fn load(&self, keys: &ClusterKeys, head: &SignedHead) -> Result<Held, StoreError> {
+    fn load(&self, keys: &ClusterKeys, head: &SignedHead) -> Result<StoreContents, StoreError> {
         self.trust(keys);
         if !keys.trust().knows(&head.key) {
             return Err(StoreError::Damaged("it was signed by another key".to_owned()));
@@ -312,9 +313,9 @@ impl Store {
     }
 
     /// Returns a reader of the current state, which later writes do not affect.
-    pub(crate) fn reader(&self) -> Result<Reader, StoreError> {
+    pub(crate) fn reader(&self) -> Result<StoreReader, StoreError> {
         let transaction = self.database()?.begin_read()?;
-        Ok(Reader { transaction, keys: self.keys.get().cloned() })
+        Ok(StoreReader { transaction, keys: self.keys.get().cloned() })
     }
 
     fn trust(&self, keys: &ClusterKeys) {
@@ -323,13 +324,13 @@ impl Store {
 }
 
 /// Reads the tables of a store from one consistent snapshot.
-pub(crate) struct Reader {
+pub(crate) struct StoreReader {
     pub(crate) transaction: ReadTransaction,
     keys: Option<(PublicKey, Trust)>,
 }
 
-impl Reader {
-    pub(crate) fn held(&self) -> Result<Held, StoreError> {
+impl StoreReader {
+    pub(crate) fn held(&self) -> Result<StoreContents, StoreError> {
         let read = self;
         let head = read.meta("head")?.ok_or_else(|| StoreError::Damaged("the head".to_owned()))?;
         let head = coding::decode_signed_head(&head).map_err(damaged("the head"))?;
@@ -364,7 +365,7 @@ impl Reader {
         for hello in &nodes.hellos {
             commits.admit(hello.node.clone(), hello.key);
         }
-        Ok(Held { commits, nodes, tick, position })
+        Ok(StoreContents { commits, nodes, tick, position })
     }
 
     fn meta(&self, name: &str) -> Result<Option<Vec<u8>>, StoreError> {
@@ -414,7 +415,7 @@ impl Reader {
     }
 }
 
-fn identity(path: &Path) -> Option<(u64, u64)> {
+fn file_identity(path: &Path) -> Option<(u64, u64)> {
     fs::metadata(path).ok().map(|found| (found.dev(), found.ino()))
 }
 
@@ -450,7 +451,7 @@ fn read_ledger(
     ledger.map_err(|refusal| StoreError::Damaged(format!("its ledger {refusal}")))
 }
 
-fn write_group(transaction: &WriteTransaction, group: &Group<'_>) -> Result<(), redb::Error> {
+fn write_group(transaction: &WriteTransaction, group: &CommitGroup<'_>) -> Result<(), redb::Error> {
     if group.is_base {
         transaction.open_table(HISTORY)?.retain(|_, _| false)?;
         transaction.open_table(WRITES)?.retain(|_, _| false)?;
@@ -504,7 +505,7 @@ fn write_group(transaction: &WriteTransaction, group: &Group<'_>) -> Result<(), 
         meta.insert(LOG_POSITION_NAME, position.encode_name().as_slice())?;
     }
 
-    let format = if meta.get(LOG_POSITION)?.is_some() { FORMAT } else { SINGLE };
+    let format = if meta.get(LOG_POSITION)?.is_some() { FORMAT } else { STANDALONE_FORMAT };
     meta.insert(FORMAT_NAME, [format].as_slice())?;
     Ok(())
 }
@@ -512,7 +513,7 @@ fn write_group(transaction: &WriteTransaction, group: &Group<'_>) -> Result<(), 
 /// Writes the ledger's changed records and its branches. Returns the written records.
 fn write_ledger(
     transaction: &WriteTransaction,
-    group: &Group<'_>,
+    group: &CommitGroup<'_>,
 ) -> Result<Vec<Arc<Record>>, redb::Error> {
     let before = group.before;
     let after = group.commits.ledger();
@@ -565,11 +566,11 @@ const LOG_POSITION: &str = "log";
 /// The name in `META` of the hash of the shared log's last entry.
 const LOG_POSITION_NAME: &str = "log-entry";
 /// The name of the store within its directory.
-pub(crate) const STORE: &str = "store.redb";
+pub(crate) const STORE_FILE: &str = "store.redb";
 /// The newest version of this table layout. A store with a newer one is not touched.
 const FORMAT: u8 = 2;
 /// The format version of a standalone store, which earlier releases can open too.
-const SINGLE: u8 = 1;
+const STANDALONE_FORMAT: u8 = 1;
 
 #[cfg(test)]
 #[path = "tests/store.rs"]

@@ -23,7 +23,7 @@ use tradewind_model::rule::outline::{Outline, OutlineReader, RuleChange};
 use tradewind_rules::wire::protection::{StoredRules, newest};
 use tradewind_rules::wire::rollout_proto::rollout_of;
 
-use super::records::Records;
+use super::records::LedgerRecords;
 
 /// How many histories are read for each kind of suspect in one evaluation.
 const SUSPECTS_MAX: usize = 20;
@@ -34,7 +34,7 @@ const SYNC_MESSAGE: &str = "sync with ";
 
 /// Collects the rule versions that may be to blame for failed or refused requests.
 pub(super) fn versions(
-    records: &Records,
+    records: &LedgerRecords,
     traffic: &FleetTraffic,
     rules: &Rules,
     now: Moment,
@@ -89,7 +89,7 @@ fn current_version(record: &Record, now: WallTime) -> PastVersion {
 
 /// The versions of a rule, the newest first.
 fn past_versions(
-    records: &Records,
+    records: &LedgerRecords,
     ledger: &Ledger,
     id: &RuleId,
     now: WallTime,
@@ -120,7 +120,7 @@ fn past_version(Filed { record, note, .. }: Filed, now: WallTime) -> PastVersion
 /// Whether the commit at `revision` removed protection from a rule other than `id`, and none of the
 /// commit's rules has changed since.
 fn has_moved_protection(
-    records: &Records,
+    records: &LedgerRecords,
     ledger: &Ledger,
     id: &RuleId,
     revision: Revision,
@@ -145,7 +145,7 @@ fn has_moved_protection(
 
 /// The versions of a rule that were in force, the newest first. Read errors are ignored, because a
 /// failing store is reported as a problem of its own.
-fn in_force(records: &Records, id: &RuleId) -> Vec<Filed> {
+fn in_force(records: &LedgerRecords, id: &RuleId) -> Vec<Filed> {
     let history = records.store.history(id).unwrap_or_default();
     history.into_iter().map(|entry| entry.filed).filter(Filed::was_in_force).collect()
 }

@@ -28,23 +28,23 @@ use tradewind_model::protocol::exchange::FromOrchestrator;
 use crate::rules_by_host::RulesByHost;
 
 /// An immutable snapshot of the orchestrator's committed state.
-pub(crate) struct View {
+pub(crate) struct LedgerView {
     pub(crate) ledger: Ledger,
     pub(crate) hosts: RulesByHost,
     pub(crate) fence: Option<Fence>,
     pub(crate) beacon: Option<Arc<BeaconFrame>>,
     /// Heads whose content is in the ledger.
     pub(crate) known: KnownHeads,
-    frames: Vector<Arc<Frame>>,
+    frames: Vector<Arc<DeltaFrame>>,
     frame_bytes: usize,
     // Frames that span several commits are cached for other followers at the same position.
-    joined: Mutex<Vec<Arc<Frame>>>,
+    joined: Mutex<Vec<Arc<DeltaFrame>>>,
     // Large frames are cached only while they are being sent to a follower.
-    large: Mutex<Vec<Weak<Frame>>>,
+    large: Mutex<Vec<Weak<DeltaFrame>>>,
 }
 
 /// A delta, encoded for the streams of followers.
-pub(crate) struct Frame {
+pub(crate) struct DeltaFrame {
     pub(crate) from: Option<Position>,
     pub(crate) to: SignedHead,
     pub(crate) parts: Vec<Bytes>,
@@ -57,29 +57,29 @@ pub(crate) struct BeaconFrame {
 }
 
 /// What a follower gets next.
-pub(crate) enum Next {
+pub(crate) enum NextFrame {
     /// The follower is up to date.
     Current,
     /// A frame of ordinary size.
-    Frame(Arc<Frame>),
+    Frame(Arc<DeltaFrame>),
     /// A frame so large that beacons must be sent between its parts.
-    Large(Arc<Frame>),
+    Large(Arc<DeltaFrame>),
 }
 
 /// Holds the newest view, and notifies subscribers when it changes.
-pub(crate) struct Published {
-    view: ArcSwap<View>,
+pub(crate) struct PublishedView {
+    view: ArcSwap<LedgerView>,
     changed: watch::Sender<()>,
 }
 
-impl View {
+impl LedgerView {
     /// When a record of the ledger was created, or `None` if it does not exist.
     pub(crate) fn written(&self, id: &RuleId) -> Option<WallTime> {
         self.ledger.record(id).map(|record| record.created)
     }
 
-    pub(crate) fn new(commits: &Commits, hosts: &RulesByHost) -> View {
-        View {
+    pub(crate) fn new(commits: &Commits, hosts: &RulesByHost) -> LedgerView {
+        LedgerView {
             ledger: commits.ledger().clone(),
             hosts: hosts.clone(),
             fence: commits.fence().cloned(),
@@ -99,13 +99,13 @@ impl View {
         commits: &Commits,
         hosts: &RulesByHost,
         beacon: Option<Beacon>,
-    ) -> (View, usize) {
+    ) -> (LedgerView, usize) {
         let beacon = beacon.map(|beacon| Arc::new(BeaconFrame::new(beacon)));
-        let mut next = View {
+        let mut next = LedgerView {
             beacon: beacon.or_else(|| self.beacon.clone()),
             frames: self.frames.clone(),
             frame_bytes: self.frame_bytes,
-            ..View::new(commits, hosts)
+            ..LedgerView::new(commits, hosts)
         };
 
         let from = self.ledger.position();
@@ -130,16 +130,16 @@ impl View {
     /// are too large to keep.
     fn add_frame(&mut self, from: Position) -> usize {
         let Changes::Delta(delta) = self.ledger.changes_since(Some(from)) else { return 0 };
-        if delta.size() > SHARED_BYTES {
+        if delta.size() > MAX_CACHED_DELTA_BYTES {
             return 0;
         }
 
-        let frame = Frame::new(Some(from), &delta);
+        let frame = DeltaFrame::new(Some(from), &delta);
         let bytes = frame.bytes();
         self.frame_bytes += bytes;
         self.frames.push_back(Arc::new(frame));
 
-        while self.frames.len() > FRAMES || self.frame_bytes > FRAMES_BYTES {
+        while self.frames.len() > MAX_FRAMES || self.frame_bytes > MAX_TOTAL_FRAME_BYTES {
             let Some(oldest) = self.frames.pop_front() else { break };
             self.frame_bytes -= oldest.bytes();
         }
@@ -147,60 +147,62 @@ impl View {
     }
 
     /// What a follower at `cursor` gets next.
-    pub(crate) fn next(&self, cursor: Option<Position>) -> Next {
+    pub(crate) fn next(&self, cursor: Option<Position>) -> NextFrame {
         let head = self.ledger.position();
         if cursor.is_some_and(|at| at >= head) {
-            return Next::Current;
+            return NextFrame::Current;
         }
 
         // A follower that is only a few frames behind receives them one by one.
         if let Ok(index) = self.frames.binary_search_by(|frame| frame.from.cmp(&cursor))
             && let Some(frame) = self.frames.get(index)
-            && self.frames.len() - index <= ONE_BY_ONE
+            && self.frames.len() - index <= MAX_SEPARATE_FRAMES
         {
-            return Next::Frame(frame.clone());
+            return NextFrame::Frame(frame.clone());
         }
 
         // Any other follower receives all its missing changes in one frame.
         let mut joined = self.joined.locked();
         if let Some(frame) = joined.iter().find(|frame| frame.from == cursor) {
-            return Next::Frame(frame.clone());
+            return NextFrame::Frame(frame.clone());
         }
 
-        let Changes::Delta(delta) = self.ledger.changes_since(cursor) else { return Next::Current };
-        if delta.size() > SHARED_BYTES {
+        let Changes::Delta(delta) = self.ledger.changes_since(cursor) else {
+            return NextFrame::Current;
+        };
+        if delta.size() > MAX_CACHED_DELTA_BYTES {
             drop(joined);
-            return Next::Large(self.large(cursor, &delta));
+            return NextFrame::Large(self.large(cursor, &delta));
         }
 
-        let frame = Arc::new(Frame::new(cursor, &delta));
-        if joined.len() < JOINED {
+        let frame = Arc::new(DeltaFrame::new(cursor, &delta));
+        if joined.len() < MAX_JOINED_FRAMES {
             joined.push(frame.clone());
         }
-        Next::Frame(frame)
+        NextFrame::Frame(frame)
     }
 }
 
-impl View {
+impl LedgerView {
     /// Encodes a large delta, or reuses the frame that is being sent to another follower. The lock
     /// is held while encoding, so that followers that need the same frame wait for it.
-    fn large(&self, cursor: Option<Position>, delta: &Delta) -> Arc<Frame> {
+    fn large(&self, cursor: Option<Position>, delta: &Delta) -> Arc<DeltaFrame> {
         let mut large = self.large.locked();
         let mut sent = large.iter().filter_map(Weak::upgrade);
         if let Some(frame) = sent.find(|frame| frame.from == cursor) {
             return frame;
         }
 
-        let frame = Arc::new(Frame::new(cursor, delta));
+        let frame = Arc::new(DeltaFrame::new(cursor, delta));
         large.retain(|held| held.strong_count() > 0);
         large.push(Arc::downgrade(&frame));
         frame
     }
 }
 
-impl Frame {
-    fn new(from: Option<Position>, delta: &Delta) -> Frame {
-        Frame { from, to: delta.to, parts: delta_frames(delta).collect() }
+impl DeltaFrame {
+    fn new(from: Option<Position>, delta: &Delta) -> DeltaFrame {
+        DeltaFrame { from, to: delta.to, parts: delta_frames(delta).collect() }
     }
 
     fn bytes(&self) -> usize {
@@ -216,12 +218,12 @@ impl BeaconFrame {
     }
 }
 
-impl Published {
-    pub(crate) fn new(view: View) -> Published {
-        Published { view: ArcSwap::from_pointee(view), changed: watch::Sender::new(()) }
+impl PublishedView {
+    pub(crate) fn new(view: LedgerView) -> PublishedView {
+        PublishedView { view: ArcSwap::from_pointee(view), changed: watch::Sender::new(()) }
     }
 
-    pub(crate) fn load(&self) -> Arc<View> {
+    pub(crate) fn load(&self) -> Arc<LedgerView> {
         self.view.load_full()
     }
 
@@ -235,7 +237,7 @@ impl Published {
     pub(crate) async fn catch_up(
         &self,
         is_far_enough: impl Fn(Position) -> bool,
-    ) -> Result<Arc<View>, Position> {
+    ) -> Result<Arc<LedgerView>, Position> {
         let mut changed = self.subscribe();
         let caught_up = changed.wait_for(|()| is_far_enough(self.load().ledger.position()));
         let is_in_time = tokio::time::timeout(MAX_LAG, caught_up).await.is_ok();
@@ -243,7 +245,7 @@ impl Published {
     }
 
     /// Makes a view visible to readers, without waking subscribers.
-    pub(crate) fn store(&self, view: View) {
+    pub(crate) fn store(&self, view: LedgerView) {
         self.view.store(Arc::new(view));
     }
 
@@ -257,16 +259,16 @@ impl Published {
 const MAX_LAG: Duration = Duration::from_secs(5);
 /// How many frames are kept. A follower that is further behind receives only the newest version of
 /// each rule.
-const FRAMES: usize = 256;
+const MAX_FRAMES: usize = 256;
 /// The maximum total size of the kept frames.
-const FRAMES_BYTES: usize = 16 << 20;
+const MAX_TOTAL_FRAME_BYTES: usize = 16 << 20;
 /// How many frames a follower may be behind before they are joined into one.
-const ONE_BY_ONE: usize = 4;
+const MAX_SEPARATE_FRAMES: usize = 4;
 /// How many joined frames one view caches.
-const JOINED: usize = 64;
+const MAX_JOINED_FRAMES: usize = 64;
 /// The size of the largest delta that is cached. A larger delta is kept only while it is being
 /// sent.
-const SHARED_BYTES: usize = 4 << 20;
+const MAX_CACHED_DELTA_BYTES: usize = 4 << 20;
 
 #[cfg(test)]
 #[path = "tests/view.rs"]

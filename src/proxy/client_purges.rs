@@ -11,7 +11,7 @@ use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::purge::Purge;
 
-use crate::transport::failure::{Failure, Quota};
+use crate::transport::failure::{Quota, RequestFailure};
 
 /// The rate limit for the purges of one rule at one node. MediaWiki never retries a purge, but
 /// stays below this limit: each of its eight connections waits for a batch, and there are 20
@@ -26,18 +26,18 @@ const ISSUE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The purges of one request, whose client waits until they are issued.
 pub struct ClientPurge {
     pub purges: Vec<Purge>,
-    pub reply: oneshot::Sender<Result<(), Failure>>,
+    pub reply: oneshot::Sender<Result<(), RequestFailure>>,
 }
 
 /// The sending end of the purge queue, which the traffic threads use.
 pub struct PurgeQueue {
     sender: mpsc::Sender<ClientPurge>,
-    window: Mutex<Window>,
+    window: Mutex<QuotaWindow>,
 }
 
 /// The purges of each rule in the current window of `QUOTA`.
 #[derive(Default)]
-struct Window {
+struct QuotaWindow {
     begun: Moment,
     counts: HashMap<RuleId, u32>,
 }
@@ -50,15 +50,15 @@ impl PurgeQueue {
     }
 
     /// Counts a purge against the rule's quota. Fails if the quota is used up.
-    pub(crate) fn admit(&self, rule: &RuleId, now: Moment) -> Result<(), Failure> {
+    pub(crate) fn admit(&self, rule: &RuleId, now: Moment) -> Result<(), RequestFailure> {
         let mut window = self.window.locked();
         if now.since(window.begun).as_secs() >= u64::from(QUOTA.window) {
-            *window = Window { begun: now, counts: HashMap::new() };
+            *window = QuotaWindow { begun: now, counts: HashMap::new() };
         }
 
         let count = window.counts.entry(rule.clone()).or_default();
         if *count == QUOTA.count {
-            return Err(Failure::Limited(QUOTA));
+            return Err(RequestFailure::Limited(QUOTA));
         }
 
         *count += 1;
@@ -66,15 +66,15 @@ impl PurgeQueue {
     }
 
     /// Waits until the purges are issued. The node issues them even if the client leaves.
-    pub(crate) async fn issue(&self, purges: Vec<Purge>) -> Result<(), Failure> {
+    pub(crate) async fn issue(&self, purges: Vec<Purge>) -> Result<(), RequestFailure> {
         let (reply, issued) = oneshot::channel();
         self.sender
             .try_send(ClientPurge { purges, reply })
-            .map_err(|_| Failure::PurgeUnavailable)?;
+            .map_err(|_| RequestFailure::PurgeUnavailable)?;
 
         match timeout(ISSUE_TIMEOUT, issued).await {
             Ok(Ok(result)) => result,
-            _ => Err(Failure::PurgeUnavailable),
+            _ => Err(RequestFailure::PurgeUnavailable),
         }
     }
 }
@@ -90,7 +90,7 @@ mod tests {
         for _ in 0..QUOTA.count {
             assert_eq!(queue.admit(&shop, Moment::START), Ok(()));
         }
-        assert_eq!(queue.admit(&shop, Moment::START), Err(Failure::Limited(QUOTA)));
+        assert_eq!(queue.admit(&shop, Moment::START), Err(RequestFailure::Limited(QUOTA)));
         assert_eq!(queue.admit(&bank, Moment::START), Ok(()));
         assert_eq!(queue.admit(&shop, Moment::START + Duration::from_secs(5)), Ok(()));
     }

@@ -39,14 +39,14 @@ use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 use tradewind_rules::wire::document::rules_from_yaml_or_json;
 
-use self::judge::{Seen, judge, judge_http2};
-use self::wire::{Received, Recorded, Sent, until_quiet};
+use self::judge::{ExpectedRequest, judge, judge_http2};
+use self::wire::{Recorded, ScriptedClient, Sent, until_quiet};
 use crate::cache::Cache;
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::bounds::Bounds;
 use crate::exchange::client::{Client, Gateway};
-use crate::exchange::reply::Reply;
+use crate::exchange::reply::LocalReply;
 use crate::exchange::shedding::Shedding;
 use crate::forward::attempt::TargetAttempt;
 use crate::listener::threads::{ProxyConfig, pipeline};
@@ -54,9 +54,9 @@ use crate::phases::observe;
 use crate::pipeline::Pipeline;
 use crate::routes::active::ActiveRoute;
 use crate::routes::table::{RouteChange, RoutesState};
-use crate::transport::body::{BodyTimeouts, Progress, RequestBody};
+use crate::transport::body::{BodyProgress, BodyTimeouts, RequestBody};
 use crate::transport::client_body::ClientBody;
-use crate::upstream::http1::connection::Connection;
+use crate::upstream::http1::connection::Http1Connection;
 use crate::upstream::http1::request::BodyFraming;
 use crate::upstream::relays::Relaying;
 use crate::upstream::resolve::AddressPolicy;
@@ -94,7 +94,7 @@ struct Bench {
 struct Onward {
     went: Cell<bool>,
     /// The client's request, if it is forwarded over HTTP/1.1.
-    seen: RefCell<Option<Seen>>,
+    seen: RefCell<Option<ExpectedRequest>>,
     recorded: Rc<Recorded>,
     sent: Sent,
 }
@@ -156,7 +156,7 @@ impl Bench {
         let _inside = self.runtime.enter();
         let peer = Rc::new(Client::new(IpAddr::V4(Ipv4Addr::LOCALHOST), None, Gateway::default()));
         let onward = Rc::new(Onward::default());
-        let received = Received::new(bytes);
+        let received = ScriptedClient::new(bytes);
         let ends = received.ends.clone();
 
         let answers = service_fn(|request| self.answer(peer.clone(), onward.clone(), request));
@@ -191,8 +191,8 @@ impl Bench {
 
         match self.pipeline.before_target(&mut exchange).await {
             Ok(()) => {}
-            Err(Reply::Failure(_)) => return Ok(Response::new(ProxyBody::empty())),
-            Err(Reply::Response(response)) => {
+            Err(LocalReply::Failure(_)) => return Ok(Response::new(ProxyBody::empty())),
+            Err(LocalReply::Response(response)) => {
                 judge::answered(&exchange.parts.uri, &response);
                 return Ok(*response);
             }
@@ -200,17 +200,17 @@ impl Bench {
 
         let route = exchange.route.clone().expect("a request that goes on has a rule");
         let body = exchange.body.take().expect("only forwarding takes the body");
-        let progress = Progress::new(worker.clock, exchange.begun());
+        let progress = BodyProgress::new(worker.clock, exchange.begun());
         let policy = &route.payload.policy;
         let timeouts = BodyTimeouts { idle: policy.timeouts.idle, until: None };
-        let room = policy.room(u64::MAX);
+        let room = policy.body_limit(u64::MAX);
         let Ok(body) = RequestBody::new(body, Vec::new(), timeouts, room, progress.clone()) else {
             return Ok(Response::new(ProxyBody::empty()));
         };
 
-        let seen = Seen::new(&exchange.parts, &route, exchange.upgrade.is_tunnel());
+        let seen = ExpectedRequest::new(&exchange.parts, &route, exchange.upgrade.is_tunnel());
         let trying = TargetAttempt::begin(worker, &route, 0, &progress, worker.clock.now());
-        self.leads_to_the_same(&seen, &exchange, trying.fields(&exchange), &route).await;
+        self.assert_same_rule(&seen, &exchange, trying.fields(&exchange), &route).await;
 
         onward.went.set(true);
         if route.rule.targets()[0].address.scheme == Scheme::H2c {
@@ -225,9 +225,9 @@ impl Bench {
 
     /// Asserts that the forwarded request matches the same rule as the original. The check is
     /// skipped if the rule rewrites the host or the path.
-    async fn leads_to_the_same(
+    async fn assert_same_rule(
         &self,
-        seen: &Seen,
+        seen: &ExpectedRequest,
         exchange: &Exchange,
         fields: HeaderMap,
         route: &Arc<ActiveRoute>,
@@ -250,8 +250,8 @@ impl Bench {
 
         match self.pipeline.before_target(&mut again).await {
             Ok(()) => assert_eq!(again.route.as_ref().map(|again| &again.id), Some(&route.id)),
-            Err(Reply::Response(_)) => panic!("a target would answer by itself"),
-            Err(Reply::Failure(failure)) => panic!("a target would refuse: {failure:?}"),
+            Err(LocalReply::Response(_)) => panic!("a target would answer by itself"),
+            Err(LocalReply::Failure(failure)) => panic!("a target would refuse: {failure:?}"),
         }
     }
 }
@@ -260,7 +260,7 @@ impl Onward {
     /// Writes the request to an in-memory target that never answers.
     async fn send(&self, trying: &TargetAttempt<'_>, exchange: &Exchange, body: RequestBody) {
         let announced = BodyFraming::of(&body, &exchange.parts.headers, exchange.presence);
-        let mut connection = Connection::new(Box::new(self.sent.clone()));
+        let mut connection = Http1Connection::new(Box::new(self.sent.clone()));
         let head = |out: &mut Vec<u8>| trying.write_head(exchange, out);
         connection.begin(head, false, announced, self.recorded.of(body));
 

@@ -1,7 +1,7 @@
 //! The life of a request: the only file that knows the order of the phases.
 //!
 //! A phase before the target is a function of the `Exchange` that returns `Ok` to continue, or a
-//! `Reply` that ends the request. A phase after the target changes the response, and runs for local
+//! `LocalReply` that ends the request. A phase after the target changes the response, and runs for local
 //! responses and errors too. The phases are plain calls, without a chain of trait objects, so a
 //! phase that a rule does not use costs one branch.
 
@@ -18,7 +18,7 @@ use crate::cache::Cache;
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::body::tunnel::Tunnel;
 use crate::exchange::client::Client;
-use crate::exchange::reply::Reply;
+use crate::exchange::reply::LocalReply;
 use crate::exchange::upgrade::UpgradeRequest;
 use crate::exchange::worker::Worker;
 use crate::exchange::{Exchange, reply, spliced};
@@ -34,7 +34,7 @@ use crate::phases::{
     refusal, relayed, rewrite, route, sticky,
 };
 use crate::transport::client_body::ClientBody;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 
 /// Runs the phases for one traffic thread, and holds their state.
 pub(crate) struct Pipeline {
@@ -131,7 +131,7 @@ impl Pipeline {
 
     /// The phases that a request has to pass before a target receives it. `phases/explain/walk.rs`
     /// follows this list, and a test compares the two.
-    pub(crate) async fn before_target(&self, exchange: &mut Exchange) -> Result<(), Reply> {
+    pub(crate) async fn before_target(&self, exchange: &mut Exchange) -> Result<(), LocalReply> {
         // These phases apply regardless of which rule matches.
         acme::answer_challenge(&self.challenges, exchange)?;
         admission::admit(exchange)?;
@@ -167,7 +167,7 @@ impl Pipeline {
     fn after_target(
         &self,
         exchange: &mut Exchange,
-        result: Result<Response<ProxyBody>, Failure>,
+        result: Result<Response<ProxyBody>, RequestFailure>,
     ) -> Response<ProxyBody> {
         let failure = result.as_ref().err().copied();
         if let Some(failure) = failure {

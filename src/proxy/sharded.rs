@@ -9,13 +9,13 @@ pub(crate) const SHARDS: usize = 64;
 
 /// A `T` for each shard.
 #[derive(Debug)]
-pub(crate) struct Sharded<T>(Box<[Shard<T>]>);
+pub(crate) struct Sharded<T>(Box<[PaddedMutex<T>]>);
 
 /// One shard. It is aligned to two cache lines to prevent false sharing, because processors fetch
 /// cache lines in pairs.
 #[derive(Debug, Default)]
 #[repr(align(128))]
-struct Shard<T>(Mutex<T>);
+struct PaddedMutex<T>(Mutex<T>);
 
 impl<T> Sharded<T> {
     /// Locks the shard that `byte` selects. The byte should be random or come from a hash.
@@ -31,6 +31,6 @@ impl<T> Sharded<T> {
 
 impl<T: Default> Default for Sharded<T> {
     fn default() -> Sharded<T> {
-        Sharded((0..SHARDS).map(|_| Shard::default()).collect())
+        Sharded((0..SHARDS).map(|_| PaddedMutex::default()).collect())
     }
 }

@@ -29,7 +29,7 @@ const MAX_ENTRIES: usize = 1_024;
 
 /// A way from this node to a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Path {
+pub enum ForwardingPath {
     /// This node connects to the target.
     Direct,
     /// The relay at this address connects to the target.
@@ -42,7 +42,7 @@ pub enum Path {
 
 /// The requests to which the failure of a path applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Subject {
+pub enum AffectedRequests {
     /// All requests for the target.
     Target,
     /// The requests of the rule with this hash of its id.
@@ -53,7 +53,7 @@ pub enum Subject {
 
 /// Why a path does not seem to reach its target. This decides for how long the path is avoided.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Evidence {
+pub enum PathFailure {
     /// A request received no answer. It may have been a long poll, so the next request or probe
     /// decides.
     NoAnswer,
@@ -89,7 +89,7 @@ pub enum Blockage {
 /// The paths that have failed to reach one target.
 #[derive(Clone, Debug, Default)]
 pub struct PathHealth {
-    failed: BTreeMap<(Subject, Path), Entry>,
+    failed: BTreeMap<(AffectedRequests, ForwardingPath), Entry>,
     /// Why the last attempt ended at the relays, if it did.
     pub blockage: Option<Blockage>,
     next_log: Moment,
@@ -112,7 +112,7 @@ impl PathHealth {
 
     /// Whether the direct path has failed, and has not passed a probe since.
     pub fn avoids_direct(&self) -> bool {
-        self.failed.contains_key(&(Subject::Target, Path::Direct))
+        self.failed.contains_key(&(AffectedRequests::Target, ForwardingPath::Direct))
     }
 
     /// Whether the last attempt was refused by all relays, and is recent.
@@ -121,7 +121,12 @@ impl PathHealth {
     }
 
     /// Whether requests should take this path.
-    pub fn standing(&self, subject: Subject, path: Path, now: Moment) -> PathStanding {
+    pub fn standing(
+        &self,
+        subject: AffectedRequests,
+        path: ForwardingPath,
+        now: Moment,
+    ) -> PathStanding {
         match self.failed.get(&(subject, path)) {
             None => PathStanding::Clear,
             Some(entry) if now < entry.avoided_until => PathStanding::Avoided(entry.avoided_until),
@@ -130,17 +135,17 @@ impl PathHealth {
     }
 
     /// Whether the last request or health check on this path recently failed to reach the target.
-    pub fn fails(&self, path: Path, now: Moment) -> bool {
+    pub fn fails(&self, path: ForwardingPath, now: Moment) -> bool {
         self.failed.iter().any(|((subject, failed), entry)| {
             *failed == path
-                && !matches!(subject, Subject::Rule(_))
+                && !matches!(subject, AffectedRequests::Rule(_))
                 && entry.is_confirmed
                 && now.since(entry.avoided_until) < TRIAL_INTERVAL / 2
         })
     }
 
     /// The paths that are avoided for a subject.
-    pub fn avoided(&self, subject: Subject, now: Moment) -> Vec<Path> {
+    pub fn avoided(&self, subject: AffectedRequests, now: Moment) -> Vec<ForwardingPath> {
         let mut avoided = Vec::new();
         for ((of, path), entry) in &self.failed {
             if *of == subject && now < entry.avoided_until {
@@ -151,23 +156,29 @@ impl PathHealth {
     }
 
     /// Records that a path has not reached the target.
-    pub fn failed(&mut self, subject: Subject, path: Path, evidence: Evidence, now: Moment) {
+    pub fn failed(
+        &mut self,
+        subject: AffectedRequests,
+        path: ForwardingPath,
+        evidence: PathFailure,
+        now: Moment,
+    ) {
         let avoidance = match evidence {
             // Probes test the direct path, so no request has to.
-            _ if path == Path::Direct => Duration::MAX,
-            Evidence::NoAnswer => Duration::ZERO,
-            Evidence::NoConnection => TRIAL_INTERVAL,
-            Evidence::Unserved => UNSERVED_TTL,
-            Evidence::CheckFails(validity) => validity,
+            _ if path == ForwardingPath::Direct => Duration::MAX,
+            PathFailure::NoAnswer => Duration::ZERO,
+            PathFailure::NoConnection => TRIAL_INTERVAL,
+            PathFailure::Unserved => UNSERVED_TTL,
+            PathFailure::CheckFails(validity) => validity,
         };
         let avoided_until = now + avoidance;
 
         match self.failed.get_mut(&(subject, path)) {
-            Some(_) if evidence == Evidence::NoAnswer => {}
+            Some(_) if evidence == PathFailure::NoAnswer => {}
             Some(entry) => *entry = Entry { avoided_until, is_confirmed: true, ..*entry },
             None => {
                 self.make_room();
-                let is_confirmed = evidence != Evidence::NoAnswer;
+                let is_confirmed = evidence != PathFailure::NoAnswer;
                 let entry = Entry { avoided_until, is_logged: false, is_confirmed };
                 self.failed.insert((subject, path), entry);
             }
@@ -176,8 +187,13 @@ impl PathHealth {
 
     /// Whether the caller should log the failure of this path. Returns `true` only once until the
     /// path works again, however many rules and checks are affected.
-    pub fn claim_log(&mut self, subject: Subject, path: Path, now: Moment) -> bool {
-        if path != Path::Direct && now < self.next_log {
+    pub fn claim_log(
+        &mut self,
+        subject: AffectedRequests,
+        path: ForwardingPath,
+        now: Moment,
+    ) -> bool {
+        if path != ForwardingPath::Direct && now < self.next_log {
             return false;
         }
         if self.failed.iter().any(|((_, other), entry)| *other == path && entry.is_logged) {
@@ -191,8 +207,8 @@ impl PathHealth {
 
     /// Records that a request uses this relay. If the request is a trial, other requests avoid the
     /// relay until it succeeds.
-    pub fn begin_request(&mut self, relay: Path, now: Moment) {
-        if let Some(entry) = self.failed.get_mut(&(Subject::Target, relay))
+    pub fn begin_request(&mut self, relay: ForwardingPath, now: Moment) {
+        if let Some(entry) = self.failed.get_mut(&(AffectedRequests::Target, relay))
             && entry.avoided_until <= now
         {
             entry.avoided_until = now + TRIAL_INTERVAL;
@@ -200,9 +216,14 @@ impl PathHealth {
     }
 
     /// Records that a path has reached the target. Returns whether its failure was logged.
-    pub fn reached(&mut self, subject: Subject, path: Path, now: Moment) -> bool {
+    pub fn reached(
+        &mut self,
+        subject: AffectedRequests,
+        path: ForwardingPath,
+        now: Moment,
+    ) -> bool {
         let was_logged = self.failed.remove(&(subject, path)).is_some_and(|entry| entry.is_logged);
-        if was_logged && path != Path::Direct {
+        if was_logged && path != ForwardingPath::Direct {
             self.next_log = now + LOG_PAUSE;
         }
 
@@ -222,10 +243,10 @@ impl PathHealth {
     }
 }
 
-impl Path {
+impl ForwardingPath {
     /// Whether the path leads through a third region.
     pub fn is_detour(self) -> bool {
-        matches!(self, Path::Detour(..))
+        matches!(self, ForwardingPath::Detour(..))
     }
 }
 
@@ -240,10 +261,11 @@ impl PathStanding {
 mod tests {
     use std::net::{IpAddr, Ipv4Addr};
 
-    use super::Subject::{Check, Rule, Target};
+    use super::AffectedRequests::{Check, Rule, Target};
     use super::*;
 
-    const RELAY: Path = Path::Relay(SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7600));
+    const RELAY: ForwardingPath =
+        ForwardingPath::Relay(SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7600));
 
     fn at(seconds: u64) -> Moment {
         Moment::START + Duration::from_secs(seconds)
@@ -252,7 +274,7 @@ mod tests {
     #[test]
     fn a_relay_gets_one_trial_a_minute_until_it_works() {
         let mut paths = PathHealth::default();
-        paths.failed(Target, RELAY, Evidence::NoConnection, at(0));
+        paths.failed(Target, RELAY, PathFailure::NoConnection, at(0));
 
         let mut trials = Vec::new();
         for second in 0..150 {
@@ -270,7 +292,7 @@ mod tests {
     #[test]
     fn one_unanswered_request_only_makes_the_next_one_a_trial() {
         let mut paths = PathHealth::default();
-        paths.failed(Target, RELAY, Evidence::NoAnswer, at(0));
+        paths.failed(Target, RELAY, PathFailure::NoAnswer, at(0));
         assert_eq!(paths.standing(Target, RELAY, at(0)), PathStanding::DueForTrial(at(0)));
         assert!(!paths.reached(Target, RELAY, at(1)));
     }
@@ -278,11 +300,11 @@ mod tests {
     #[test]
     fn evidence_expires_and_concerns_only_its_subject() {
         let mut paths = PathHealth::default();
-        paths.failed(Rule(1), Path::Parent(7), Evidence::Unserved, at(0));
-        paths.failed(Check(1), RELAY, Evidence::CheckFails(Duration::from_secs(2)), at(0));
+        paths.failed(Rule(1), ForwardingPath::Parent(7), PathFailure::Unserved, at(0));
+        paths.failed(Check(1), RELAY, PathFailure::CheckFails(Duration::from_secs(2)), at(0));
         paths.blockage = Some(Blockage::Refused(at(0)));
 
-        assert_eq!(paths.avoided(Rule(1), at(29)), [Path::Parent(7)]);
+        assert_eq!(paths.avoided(Rule(1), at(29)), [ForwardingPath::Parent(7)]);
         assert_eq!(paths.avoided(Check(1), at(1)), [RELAY]);
         for (subject, second) in [(Rule(1), 30), (Check(1), 2), (Rule(2), 0), (Target, 0)] {
             assert_eq!(paths.avoided(subject, at(second)), []);
@@ -293,13 +315,13 @@ mod tests {
     #[test]
     fn a_lasting_failure_is_logged_once_and_a_flapping_relay_rarely() {
         for (path, is_flapping, expected) in
-            [(RELAY, false, 1), (RELAY, true, 10), (Path::Direct, true, 100)]
+            [(RELAY, false, 1), (RELAY, true, 10), (ForwardingPath::Direct, true, 100)]
         {
             let mut paths = PathHealth::default();
             let mut lines = 0;
             for second in 0..100 {
                 for subject in [Target, Check(1)] {
-                    paths.failed(subject, path, Evidence::NoConnection, at(second));
+                    paths.failed(subject, path, PathFailure::NoConnection, at(second));
                     lines += u32::from(paths.claim_log(subject, path, at(second)));
                 }
                 if is_flapping {
@@ -313,12 +335,12 @@ mod tests {
     #[test]
     fn old_entries_give_way_but_the_direct_path_waits_for_its_probe() {
         let mut paths = PathHealth::default();
-        paths.failed(Target, Path::Direct, Evidence::NoAnswer, at(0));
+        paths.failed(Target, ForwardingPath::Direct, PathFailure::NoAnswer, at(0));
         for rule in 0..2_000 {
-            paths.failed(Rule(rule), Path::Parent(7), Evidence::Unserved, at(rule));
+            paths.failed(Rule(rule), ForwardingPath::Parent(7), PathFailure::Unserved, at(rule));
         }
         assert_eq!(paths.failed.len(), MAX_ENTRIES);
-        assert!(paths.standing(Rule(1_999), Path::Parent(7), at(2_000)).is_avoided());
+        assert!(paths.standing(Rule(1_999), ForwardingPath::Parent(7), at(2_000)).is_avoided());
 
         paths.reached(Target, RELAY, at(10_000));
         assert!(paths.avoids_direct() && paths.failed.len() == 1);

@@ -26,12 +26,12 @@ pub struct Bucket {
     /// while the bucket is full.
     full_at: Moment,
     /// The fleet-wide state, if the fleet shares the limit.
-    shared: Option<Box<Shared>>,
+    shared: Option<Box<FleetBucket>>,
 }
 
 /// What a node knows about the requests of a client at all nodes.
 #[derive(Clone, Debug)]
-struct Shared {
+struct FleetBucket {
     limit: RateLimit,
     /// When the bucket is full again, counting the admitted requests of all nodes.
     full_at: Moment,
@@ -80,7 +80,7 @@ impl Bucket {
         }
 
         self.shared = limit.map(|limit| {
-            Box::new(Shared {
+            Box::new(FleetBucket {
                 limit,
                 full_at: self.full_at,
                 attempts_full_at: self.full_at,
@@ -192,7 +192,7 @@ impl Bucket {
     }
 }
 
-impl Shared {
+impl FleetBucket {
     /// The size of the fleet's bucket, as the time in which it fills.
     fn capacity(&self) -> Duration {
         self.limit.filling() + REPORT_DELAY_MAX

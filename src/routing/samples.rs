@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use tradewind_model::moment::Moment;
-use tradewind_model::reports::outcome::{Fault, RequestOutcome};
+use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
 use tradewind_model::rule::Outlier;
 
 use crate::balance::{Selector, TargetCell};
@@ -12,7 +12,7 @@ use crate::balance::{Selector, TargetCell};
 pub const SUCCESS: RequestOutcome = RequestOutcome::Good;
 
 /// A failure that applies to all rules of its target.
-pub const FAILURE: RequestOutcome = RequestOutcome::Failed(Fault::Unreachable);
+pub const FAILURE: RequestOutcome = RequestOutcome::Failed(AttemptFault::Unreachable);
 
 pub fn ms(milliseconds: f64) -> Duration {
     Duration::from_secs_f64(milliseconds / 1e3)

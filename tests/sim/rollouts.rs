@@ -11,7 +11,7 @@ use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_model::ids::{NodeId, Version};
 use tradewind_model::moment::WallTime;
 use tradewind_model::reports::latencies::Latencies;
-use tradewind_model::reports::outcome_counts::{Observed, OutcomeSummary, Symptom};
+use tradewind_model::reports::outcome_counts::{ObservedTraffic, OutcomeSummary, Symptom};
 use tradewind_model::reports::responses::Responses;
 use tradewind_model::reports::traffic::{RolloutFigures, TrafficSummary};
 use tradewind_model::rule::rollout::{Rollout, Scope, Stage, Unclear};
@@ -36,16 +36,22 @@ struct Node {
     millis: f64,
     /// The share of its requests that get a 404 with every version.
     not_found: f64,
-    now: Observed,
-    before: Observed,
+    now: ObservedTraffic,
+    before: ObservedTraffic,
     /// When the clients of the hanging requests will give up.
     waiting: VecDeque<u64>,
 }
 
 impl Node {
     /// One second of its requests.
-    fn serve(&mut self, rng: &mut ChaCha8Rng, load: f64, fault: Fault, second: u64) -> Observed {
-        let mut new = Observed::default();
+    fn serve(
+        &mut self,
+        rng: &mut ChaCha8Rng,
+        load: f64,
+        fault: Fault,
+        second: u64,
+    ) -> ObservedTraffic {
+        let mut new = ObservedTraffic::default();
         for _ in 0..arrivals(rng, self.rate * load) {
             let status = match if rng.random_bool(0.1) { fault } else { Fault::None } {
                 Fault::Hangs(patience) => {
@@ -82,7 +88,7 @@ impl Node {
 
     fn report(
         &self,
-        new: &Observed,
+        new: &ObservedTraffic,
         version: Version,
         uses_new: bool,
     ) -> (TrafficSummary, OutcomeSummary) {
@@ -178,7 +184,7 @@ fn roll_out(seed: u64, fault: Fault) -> Result<(), String> {
             Decision::Advance(step) => {
                 (rollout.begun, rollout.scope) = (step.begun, step.scope);
                 (version, since) = (version.next().unwrap(), second);
-                nodes.iter_mut().for_each(|node| node.now = Observed::default());
+                nodes.iter_mut().for_each(|node| node.now = ObservedTraffic::default());
             }
             Decision::Wait(_) | Decision::Unclear(_) => {}
         }

@@ -13,20 +13,20 @@ use http::{Method, Request, StatusCode, Version};
 use http_body::Body;
 use tradewind_model::ids::PeerAddr;
 use tradewind_model::network::without_brackets;
-use tradewind_platform::identity::tls::Peer;
+use tradewind_platform::identity::tls::CertifiedPeer;
 
 use super::caller::{Caller, Right, matches_pattern, required};
-use super::connections::Addresses;
+use super::connections::ConnectionDetails;
 use super::lasting::Lasting;
 use super::problem;
 use super::signature::{ACCEPT_SIGNATURE, ContentDigest, PeerAuth, SIGNATURE, names_own};
-use super::token::Token;
+use super::token::PortAuthenticator;
 use crate::wire::problem_document::ProblemDocument;
 
 /// Decides which requests a control port accepts.
 #[derive(Clone)]
-pub struct Access {
-    token: Token,
+pub struct PortAccess {
+    token: PortAuthenticator,
     /// The names that are accepted in `Host`, besides IP addresses and `localhost`. `None` accepts
     /// any name.
     names: Option<Vec<String>>,
@@ -36,16 +36,16 @@ pub struct Access {
     advertised: Option<SocketAddr>,
 }
 
-impl Access {
+impl PortAccess {
     /// Creates the checks for a port that listens on `listen` and has the host names `names`.
-    pub fn new(token: Token, listen: IpAddr, names: Vec<String>) -> Access {
+    pub fn new(token: PortAuthenticator, listen: IpAddr, names: Vec<String>) -> PortAccess {
         let names = listen.is_loopback().then_some(names);
-        Access { token, names, peer_auth: PeerAuth::default(), advertised: None }
+        PortAccess { token, names, peer_auth: PeerAuth::default(), advertised: None }
     }
 
     /// Sets how other nodes authenticate, and the address at which they reach this port.
-    pub fn for_peers(self, peer_auth: PeerAuth, advertised: Option<PeerAddr>) -> Access {
-        Access { peer_auth, advertised: advertised.map(|peer| peer.0), ..self }
+    pub fn for_peers(self, peer_auth: PeerAuth, advertised: Option<PeerAddr>) -> PortAccess {
+        PortAccess { peer_auth, advertised: advertised.map(|peer| peer.0), ..self }
     }
 
     /// Refuses requests for an unknown host, requests that a node forwarded, and cross-origin
@@ -56,7 +56,7 @@ impl Access {
             return problem::refusal(StatusCode::FORBIDDEN, "proxied", detail);
         }
         if !request.method().is_safe() {
-            Access::check_origin(request)?;
+            PortAccess::check_origin(request)?;
         }
 
         let bad = |detail| problem::refusal(StatusCode::BAD_REQUEST, "bad_host", detail);
@@ -79,7 +79,8 @@ impl Access {
         };
 
         // DNS rebinding fails over TLS, because the certificate lacks the name of the other site.
-        let is_tls = request.extensions().get::<Addresses>().is_some_and(|ends| ends.is_tls);
+        let is_tls =
+            request.extensions().get::<ConnectionDetails>().is_some_and(|ends| ends.is_tls);
         match &self.names {
             Some(names) if !is_tls && !is_own(host, names) => problem::refusal(
                 StatusCode::MISDIRECTED_REQUEST,
@@ -138,7 +139,7 @@ impl Access {
             };
         }
 
-        let is_known = request.extensions().get::<Peer>().is_some();
+        let is_known = request.extensions().get::<CertifiedPeer>().is_some();
         if digest && !is_known && self.peer_auth == PeerAuth::Signed {
             return unauthorized("nodes have to sign this request (--peer-auth signed)");
         }
@@ -163,7 +164,7 @@ impl Access {
     }
 
     fn own_addresses<B>(&self, request: &Request<B>) -> Vec<SocketAddr> {
-        let local = request.extensions().get::<Addresses>().map(|ends| ends.local);
+        let local = request.extensions().get::<ConnectionDetails>().map(|ends| ends.local);
         local.into_iter().chain(self.advertised).collect()
     }
 
@@ -174,7 +175,8 @@ impl Access {
     }
 
     fn log_refusal<B>(&self, request: &Request<B>) {
-        self.token.log_refusal(request.extensions().get().map(|ends: &Addresses| ends.remote));
+        self.token
+            .log_refusal(request.extensions().get().map(|ends: &ConnectionDetails| ends.remote));
     }
 
     /// Authenticates the caller, and checks that it has the right that the endpoint requires. The
@@ -185,7 +187,7 @@ impl Access {
 
         // A browser sends the cookie with requests of other pages of the same host, too.
         let is_trusted = method.is_safe() || has_own_origin(request) == Some(true);
-        let accepts_cookie = is_trusted && is_of_page(method, path);
+        let accepts_cookie = is_trusted && is_dashboard_endpoint(method, path);
         let logged_in =
             || if accepts_cookie { self.token.logged_in(request.headers()) } else { None };
 
@@ -207,7 +209,7 @@ impl Access {
 
     fn caller<B>(&self, request: &Request<B>) -> Result<Caller, &'static str> {
         let authorization = request.headers().get(AUTHORIZATION).map(HeaderValue::as_bytes);
-        let peer = request.extensions().get::<Peer>();
+        let peer = request.extensions().get::<CertifiedPeer>();
         self.token.caller(authorization, peer, is_exposed(request)).map_err(|why| why.as_str())
     }
 
@@ -215,7 +217,7 @@ impl Access {
     /// on which others could read a token.
     pub(super) fn page_with_tls<B>(&self, request: &Request<B>) -> Option<String> {
         let host = request.headers().get(HOST)?.to_str().ok()?;
-        let ends = request.extensions().get::<Addresses>()?;
+        let ends = request.extensions().get::<ConnectionDetails>()?;
         let has_tls = self.token.has_tls() || ends.has_certificate_files;
         (has_tls && ends.is_exposed).then(|| format!("https://{host}/"))
     }
@@ -253,7 +255,8 @@ impl Access {
         request: &Request<B>,
         token: &str,
     ) -> Result<String, &'static str> {
-        let is_tls = request.extensions().get::<Addresses>().is_some_and(|ends| ends.is_tls);
+        let is_tls =
+            request.extensions().get::<ConnectionDetails>().is_some_and(|ends| ends.is_tls);
         let origin = request.headers().get(ORIGIN).map(HeaderValue::as_bytes);
         // A reverse proxy in front of the port may terminate TLS.
         let is_secure = is_tls || origin.is_some_and(|origin| origin.starts_with(b"https://"));
@@ -280,7 +283,7 @@ impl Access {
     }
 }
 
-/// Copies the head of a request, for `Access::end_with_credential`.
+/// Copies the head of a request, for `PortAccess::end_with_credential`.
 pub fn head_of<B>(request: &Request<B>) -> Request<()> {
     let mut head = Request::new(());
     *head.method_mut() = request.method().clone();
@@ -324,11 +327,11 @@ fn is_health<B>(request: &Request<B>) -> bool {
 }
 
 fn is_exposed<B>(request: &Request<B>) -> bool {
-    request.extensions().get::<Addresses>().is_some_and(|ends| ends.is_exposed)
+    request.extensions().get::<ConnectionDetails>().is_some_and(|ends| ends.is_exposed)
 }
 
 /// Whether the endpoint belongs to the dashboard, and therefore accepts a login cookie.
-fn is_of_page(method: &Method, path: &str) -> bool {
+fn is_dashboard_endpoint(method: &Method, path: &str) -> bool {
     let patterns = match *method {
         Method::GET => PAGE_READS,
         Method::POST => PAGE_WRITES,
@@ -396,11 +399,15 @@ fn is_own(host: &str, names: &[String]) -> bool {
 mod tests {
     use super::*;
 
-    fn access(listen: [u8; 4]) -> Access {
-        Access::new(Token::new(Some("secret")), listen.into(), vec!["fra1".to_owned()])
+    fn access(listen: [u8; 4]) -> PortAccess {
+        PortAccess::new(
+            PortAuthenticator::new(Some("secret")),
+            listen.into(),
+            vec!["fra1".to_owned()],
+        )
     }
 
-    fn status(access: &Access, uri: &str, hosts: &[&str]) -> u16 {
+    fn status(access: &PortAccess, uri: &str, hosts: &[&str]) -> u16 {
         let mut request = Request::builder().uri(uri);
         for host in hosts {
             request = request.header(HOST, host.as_bytes());
@@ -445,7 +452,7 @@ mod tests {
                 request = request.header(*name, *value);
             }
             let body = http_body_util::Full::new(bytes::Bytes::from_static(body.as_bytes()));
-            Access::check_post(&request.body(body).unwrap()).is_ok()
+            PortAccess::check_post(&request.body(body).unwrap()).is_ok()
         };
         assert!(post(&[("content-type", "application/json; charset=utf-8")], "{}"));
         assert!(post(&[], ""), "curl -X POST");
@@ -497,14 +504,17 @@ mod tests {
     fn pages_of_other_origins_are_refused() {
         let check = |origin: &str, host: &str| {
             let request = Request::post("/login").header(ORIGIN, origin).header(HOST, host);
-            Access::check_origin(&request.body(()).unwrap()).is_ok()
+            PortAccess::check_origin(&request.body(()).unwrap()).is_ok()
         };
         assert!(check("http://localhost:7401", "LOCALHOST:7401"));
         assert!(check("https://fleet.example", "fleet.example"));
         for origin in ["http://localhost:7402", "http://evil.example", "null", "localhost:7401"] {
             assert!(!check(origin, "localhost:7401"), "{origin}");
         }
-        assert!(Access::check_origin(&Request::post("/login").body(()).unwrap()).is_ok(), "curl");
+        assert!(
+            PortAccess::check_origin(&Request::post("/login").body(()).unwrap()).is_ok(),
+            "curl"
+        );
     }
 
     #[test]

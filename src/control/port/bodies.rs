@@ -30,7 +30,7 @@ pub struct HeldBody {
 
 /// Why a body was not read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BodyError {
+pub enum BodyReadError {
     /// The body exceeds this limit, in bytes.
     #[error("a request has at most {0} bytes")]
     TooLarge(usize),
@@ -53,7 +53,11 @@ impl BodyMemory {
 
     /// Reads a body of at most `most` bytes. A large body is returned only when no other large body
     /// is being processed. Keep the `HeldBody` until the body is processed.
-    pub async fn read<B>(&self, mut body: B, most: usize) -> Result<(Bytes, HeldBody), BodyError>
+    pub async fn read<B>(
+        &self,
+        mut body: B,
+        most: usize,
+    ) -> Result<(Bytes, HeldBody), BodyReadError>
     where
         B: Body<Data = Bytes> + Unpin,
     {
@@ -63,10 +67,10 @@ impl BodyMemory {
         let mut held: Option<OwnedSemaphorePermit> = None;
 
         while let Some(frame) = body.frame().await {
-            let frame = frame.map_err(|_| BodyError::Incomplete)?;
+            let frame = frame.map_err(|_| BodyReadError::Incomplete)?;
             let Ok(data) = frame.into_data() else { continue };
             if bytes.len() + data.len() > most {
-                return Err(BodyError::TooLarge(most));
+                return Err(BodyReadError::TooLarge(most));
             }
             bytes.extend_from_slice(&data);
 
@@ -77,27 +81,28 @@ impl BodyMemory {
                 continue;
             }
             let more = self.free.clone().try_acquire_many_owned(wanted);
-            let more = more.map_err(|_| BodyError::Full)?;
+            let more = more.map_err(|_| BodyReadError::Full)?;
             match &mut held {
                 Some(held) => held.merge(more),
                 None => held = Some(more),
             }
         }
 
-        let turn = if bytes.len() > SMALL { Some(self.turn().await?) } else { None };
+        let turn =
+            if bytes.len() > SMALL_BODY_BYTES { Some(self.wait_for_turn().await?) } else { None };
         Ok((bytes.freeze(), HeldBody { _memory: Arc::new([held, turn]) }))
     }
 
-    async fn turn(&self) -> Result<OwnedSemaphorePermit, BodyError> {
-        let turn = timeout(TURN, self.large.clone().acquire_owned()).await;
-        turn.ok().and_then(Result::ok).ok_or(BodyError::Busy)
+    async fn wait_for_turn(&self) -> Result<OwnedSemaphorePermit, BodyReadError> {
+        let turn = timeout(TURN_TIMEOUT, self.large.clone().acquire_owned()).await;
+        turn.ok().and_then(Result::ok).ok_or(BodyReadError::Busy)
     }
 }
 
 /// Documents up to this length are read within milliseconds and a few MiB.
-const SMALL: usize = 256 << 10;
+const SMALL_BODY_BYTES: usize = 256 << 10;
 /// How long a large document waits for the large documents ahead of it.
-const TURN: Duration = Duration::from_secs(30);
+const TURN_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[cfg(test)]
 mod tests {
@@ -129,8 +134,11 @@ mod tests {
         drop(sender);
         let (bytes, held) = first.await.unwrap().unwrap();
         assert_eq!((bytes.len(), memory.free.available_permits()), (2_000, 1));
-        assert_eq!(memory.read(body(1_025), 4_000).await.unwrap_err(), BodyError::Full);
-        assert_eq!(memory.read(body(4_001), 4_000).await.unwrap_err(), BodyError::TooLarge(4_000));
+        assert_eq!(memory.read(body(1_025), 4_000).await.unwrap_err(), BodyReadError::Full);
+        assert_eq!(
+            memory.read(body(4_001), 4_000).await.unwrap_err(),
+            BodyReadError::TooLarge(4_000)
+        );
         drop(held);
         assert_eq!(memory.free.available_permits(), 3);
     }
@@ -138,12 +146,15 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn large_documents_take_turns_and_small_ones_do_not_wait() {
         let memory = BodyMemory::new(4, 1 << 20);
-        let first = memory.read(body(SMALL + 1), 1 << 20).await.unwrap();
-        memory.read(body(SMALL), 1 << 20).await.unwrap();
-        assert_eq!(memory.read(body(SMALL + 1), 1 << 20).await.unwrap_err(), BodyError::Busy);
+        let first = memory.read(body(SMALL_BODY_BYTES + 1), 1 << 20).await.unwrap();
+        memory.read(body(SMALL_BODY_BYTES), 1 << 20).await.unwrap();
+        assert_eq!(
+            memory.read(body(SMALL_BODY_BYTES + 1), 1 << 20).await.unwrap_err(),
+            BodyReadError::Busy
+        );
         let second = tokio::spawn({
             let memory = memory.clone();
-            async move { memory.read(body(SMALL + 1), 1 << 20).await.map(|_| ()) }
+            async move { memory.read(body(SMALL_BODY_BYTES + 1), 1 << 20).await.map(|_| ()) }
         });
         tokio::task::yield_now().await;
         assert!(!second.is_finished());

@@ -61,7 +61,7 @@ pub enum Right {
 
 /// A control port that speaks HTTP.
 #[derive(Clone, Copy, Debug)]
-pub enum Port {
+pub enum ControlPort {
     /// The HTTP port of an orchestrator.
     Orchestrator,
     /// The peer port of a node.
@@ -183,7 +183,7 @@ impl std::fmt::Display for Caller {
     }
 }
 
-impl Port {
+impl ControlPort {
     /// Lists the port's endpoints, such as `GET /v1/configuration/{}`.
     pub(crate) fn endpoints(self) -> Vec<String> {
         self.table().map(|(method, path, _)| format!("{method} {path}")).collect()
@@ -196,8 +196,8 @@ impl Port {
 
     fn table(self) -> impl Iterator<Item = &'static Endpoint> {
         let own = match self {
-            Port::Orchestrator => ORCHESTRATOR,
-            Port::Peer => PEER,
+            ControlPort::Orchestrator => ORCHESTRATOR,
+            ControlPort::Peer => PEER,
         };
         own.iter().chain(BOTH)
     }

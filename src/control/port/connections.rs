@@ -17,7 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tower::ServiceExt;
 use tradewind_model::lock::Locked;
-use tradewind_platform::identity::stream::{self, PortTls};
+use tradewind_platform::identity::stream::{self, ControlPortTls};
 use tradewind_platform::net::stall::WriteTimeout;
 
 use super::tls_files::watch_certificates;
@@ -54,7 +54,7 @@ impl Default for PortBounds {
 
 /// A request extension with the addresses and the TLS state of the connection.
 #[derive(Clone, Copy, Debug)]
-pub struct Addresses {
+pub struct ConnectionDetails {
     pub(crate) local: SocketAddr,
     pub remote: SocketAddr,
     /// See `ServerStream::is_exposed`.
@@ -69,7 +69,7 @@ pub async fn serve(
     listener: TcpListener,
     router: Router,
     bounds: PortBounds,
-    tls: PortTls,
+    tls: ControlPortTls,
     ended: watch::Receiver<bool>,
 ) {
     if let Some(files) = tls.files.clone() {
@@ -104,11 +104,11 @@ pub fn accept(
     listener: TcpListener,
     bounds: PortBounds,
 ) -> mpsc::Receiver<(TcpStream, ConnectionPermit)> {
-    let (sender, receiver) = mpsc::channel(WAITING);
+    let (sender, receiver) = mpsc::channel(ACCEPT_QUEUE_LENGTH);
     tokio::spawn(async move {
         let limiter = ConnectionLimiter::new(bounds);
         let at = listener.local_addr().map_or_else(|_| String::new(), |at| at.to_string());
-        let mut reached = Reached { at, logged: None };
+        let mut reached = RefusalLog { at, logged: None };
 
         loop {
             let accepted = tokio::select! {
@@ -142,7 +142,7 @@ pub fn accept(
     receiver
 }
 
-async fn connection(stream: TcpStream, router: Router, bounds: PortBounds, tls: PortTls) {
+async fn connection(stream: TcpStream, router: Router, bounds: PortBounds, tls: ControlPortTls) {
     let Ok((stream, peer)) = stream::accept(stream, &tls).await else { return };
 
     let first_request = Arc::new(Notify::new());
@@ -153,7 +153,7 @@ async fn connection(stream: TcpStream, router: Router, bounds: PortBounds, tls: 
     let is_tls = stream.is_tls();
     let ends = tcp.local_addr().and_then(|local| Ok((local, tcp.peer_addr()?)));
     let has_certificate_files = tls.files.is_some();
-    let addresses = ends.ok().map(|(local, remote)| Addresses {
+    let addresses = ends.ok().map(|(local, remote)| ConnectionDetails {
         local,
         remote,
         is_exposed,
@@ -182,7 +182,7 @@ async fn connection(stream: TcpStream, router: Router, bounds: PortBounds, tls: 
     builder
         .http2()
         .timer(TokioTimer::new())
-        .max_concurrent_streams(STREAMS)
+        .max_concurrent_streams(MAX_STREAMS)
         .max_header_list_size(HEAD_BYTES as u32)
         .keep_alive_interval(bounds.head)
         .keep_alive_timeout(bounds.stalled);
@@ -203,12 +203,12 @@ async fn connection(stream: TcpStream, router: Router, bounds: PortBounds, tls: 
 }
 
 /// Logs the limit that causes connections to be refused, at most once a minute.
-struct Reached {
+struct RefusalLog {
     at: String,
     logged: Option<Instant>,
 }
 
-impl Reached {
+impl RefusalLog {
     fn log(&mut self, limit: &str) {
         if self.logged.is_none_or(|logged| logged.elapsed() >= LOG_INTERVAL) {
             self.logged = Some(Instant::now());
@@ -305,7 +305,7 @@ fn source_of(address: IpAddr) -> IpAddr {
 }
 
 /// The maximum number of accepted connections that wait to be served.
-const WAITING: usize = 64;
+const ACCEPT_QUEUE_LENGTH: usize = 64;
 /// The minimum time between two log messages about a limit.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause after a failed accept.
@@ -313,7 +313,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// The largest request head; peers send small ones.
 const HEAD_BYTES: usize = 32 << 10;
 /// The maximum number of concurrent requests on one HTTP/2 connection.
-const STREAMS: u32 = 64;
+const MAX_STREAMS: u32 = 64;
 
 #[cfg(test)]
 mod tests {
@@ -343,7 +343,7 @@ mod tests {
             let router = Router::new()
                 .route("/", get(|| async { "here" }))
                 .route("/large", get(|| async { vec![b'x'; 64 << 20] }));
-            runtime.spawn(serve(listener, router, bounds, PortTls::default(), over));
+            runtime.spawn(serve(listener, router, bounds, ControlPortTls::default(), over));
             Bed { at, runtime, _ended: ended }
         }
 

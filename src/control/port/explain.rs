@@ -12,10 +12,10 @@ use tradewind_rules::wire::explanation::ExplanationDocument;
 
 /// Explains what a ledger's rules do with the request that a query of `GET /v1/explain` describes.
 /// An error says what is wrong with the query.
-pub type Explain = fn(query: &str, &Ledger, &Pools) -> Result<Explained, String>;
+pub type Explain = fn(query: &str, &Ledger, &Pools) -> Result<ExplainedRequest, String>;
 
 /// An explanation, and the rules behind it.
-pub struct Explained {
+pub struct ExplainedRequest {
     /// The part of the response that nodes and orchestrators have in common.
     pub document: ExplanationDocument,
     /// The rule that handles the request.

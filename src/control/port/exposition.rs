@@ -9,7 +9,7 @@ use http::header::{ACCEPT, CONTENT_TYPE, HeaderMap, VARY};
 
 /// The format that a port uses if the scraper has no preference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Usual {
+pub enum DefaultFormat {
     /// Prometheus text, the default of nodes.
     Text,
     /// OpenMetrics, the default of orchestrators.
@@ -17,7 +17,7 @@ pub enum Usual {
 }
 
 /// Builds the response to a scrape. `metrics` must be Prometheus text.
-pub fn response(request: &HeaderMap, usual: Usual, metrics: String) -> Response {
+pub fn response(request: &HeaderMap, usual: DefaultFormat, metrics: String) -> Response {
     let (kind, body) = if prefers_openmetrics(request, usual) {
         ("application/openmetrics-text; version=1.0.0", to_openmetrics(&metrics))
     } else {
@@ -28,7 +28,7 @@ pub fn response(request: &HeaderMap, usual: Usual, metrics: String) -> Response 
     (headers, body).into_response()
 }
 
-fn prefers_openmetrics(request: &HeaderMap, usual: Usual) -> bool {
+fn prefers_openmetrics(request: &HeaderMap, usual: DefaultFormat) -> bool {
     let mut text = 0;
     let mut openmetrics = 0;
 
@@ -37,7 +37,7 @@ fn prefers_openmetrics(request: &HeaderMap, usual: Usual) -> bool {
         let mut parts = range.split(';').map(str::trim);
         let best = match parts.next().unwrap_or_default().to_ascii_lowercase().as_str() {
             "application/openmetrics-text" => &mut openmetrics,
-            "*/*" if usual == Usual::OpenMetrics => &mut openmetrics,
+            "*/*" if usual == DefaultFormat::OpenMetrics => &mut openmetrics,
             "text/plain" | "*/*" => &mut text,
             _ => continue,
         };
@@ -47,7 +47,7 @@ fn prefers_openmetrics(request: &HeaderMap, usual: Usual) -> bool {
         *best = (*best).max((quality.unwrap_or(1.0).clamp(0.0, 1.0) * 1e3) as u32);
     }
 
-    openmetrics > text || (openmetrics == text && usual == Usual::OpenMetrics)
+    openmetrics > text || (openmetrics == text && usual == DefaultFormat::OpenMetrics)
 }
 
 /// Converts Prometheus text to OpenMetrics, which declares counters without `_total`.
@@ -107,7 +107,7 @@ mod tests {
         let prometheus = "application/openmetrics-text;version=1.0.0;escaping=allow-utf-8;q=0.6,\
                           application/openmetrics-text;version=0.0.1;q=0.5,\
                           text/plain;version=1.0.0;q=0.4,text/plain;version=0.0.4;q=0.3,*/*;q=0.2";
-        let both = [Usual::Text, Usual::OpenMetrics];
+        let both = [DefaultFormat::Text, DefaultFormat::OpenMetrics];
         for (accept, expected) in [
             (prometheus, [true, true]),
             ("text/plain;version=0.0.4;q=1,*/*;q=0.1", [false, false]),

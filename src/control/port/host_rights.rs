@@ -130,7 +130,7 @@ pub fn refuse_hosts(
     let new = unlisted.iter().copied().filter(|host| own.including(Some(host)).is_empty());
     let new: Vec<HostPattern> = new.cloned().collect();
     let wanted = indexed(unlisted);
-    let (id, _) = foreign.iter().find(|(_, data)| names_any(data, &wanted, &own, &new))?;
+    let (id, _) = foreign.iter().find(|(_, data)| claims_any(data, &wanted, &own, &new))?;
     Some(format!("{identity} may not {action} for hosts of {id}: a token with --host allows that"))
 }
 
@@ -164,7 +164,7 @@ pub(super) fn has_hosts_of(identity: &Identity, data: &Bytes) -> bool {
 /// Whether the rule in `data` claims one of `hosts` through its host patterns, or one of the `new`
 /// hosts through `hostRegex`. An expression such as `www[.].+` often covers the whole fleet, so it
 /// does not claim hosts that the token's own rules already have.
-fn names_any(
+fn claims_any(
     data: &Bytes,
     hosts: &HostIndex<&HostPattern>,
     own: &HostIndex<&HostPattern>,

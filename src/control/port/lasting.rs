@@ -33,7 +33,7 @@ impl<B> Lasting<B> {
 
     /// Whether the reader has lost access. Checks again only if a check is due.
     fn is_over(&mut self) -> bool {
-        if !self.ended && self.checked.elapsed() >= INTERVAL {
+        if !self.ended && self.checked.elapsed() >= CHECK_INTERVAL {
             self.checked = Instant::now();
             self.ended = !(self.may_read)();
         }
@@ -57,7 +57,7 @@ impl<B: Body + Unpin> Body for Lasting<B> {
                 return Poll::Ready(frame);
             }
 
-            let next = self.checked + INTERVAL;
+            let next = self.checked + CHECK_INTERVAL;
             let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(next)));
             if timer.deadline() < next {
                 timer.as_mut().reset(next);
@@ -76,7 +76,7 @@ impl<B: Body + Unpin> Body for Lasting<B> {
 }
 
 /// The time between two checks of the reader's access.
-const INTERVAL: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 #[cfg(test)]
 mod tests {
@@ -100,7 +100,7 @@ mod tests {
                 while is_busy
                     && sender.send(Ok(Frame::data(Bytes::from_static(b"x")))).await.is_ok()
                 {
-                    tokio::time::sleep(INTERVAL / 10).await;
+                    tokio::time::sleep(CHECK_INTERVAL / 10).await;
                 }
                 sender.closed().await;
             });
@@ -111,13 +111,13 @@ mod tests {
             let body = Lasting::new(inner, Box::new(move || asked.load(Relaxed)), Some(end));
             let begun = Instant::now();
             tokio::spawn(async move {
-                tokio::time::sleep(INTERVAL * 5).await;
+                tokio::time::sleep(CHECK_INTERVAL * 5).await;
                 may_read.store(false, Relaxed);
             });
             let whole = body.collect().await.unwrap();
             assert!(whole.trailers().is_some_and(|end| end.contains_key("etag")));
             let took = begun.elapsed();
-            assert!(took >= INTERVAL * 5 && took <= INTERVAL * 7, "{took:?}");
+            assert!(took >= CHECK_INTERVAL * 5 && took <= CHECK_INTERVAL * 7, "{took:?}");
         }
     }
 }

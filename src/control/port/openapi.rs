@@ -6,21 +6,21 @@ use axum::response::{IntoResponse, Response};
 use http::header::CONTENT_TYPE;
 use serde_json::{Value, json};
 
-use super::caller::Port;
+use super::caller::ControlPort;
 
 /// Responds with the OpenAPI description of `port`.
-pub fn response(port: Port) -> Response {
+pub fn response(port: ControlPort) -> Response {
     static TEXTS: [OnceLock<String>; 2] = [const { OnceLock::new() }; 2];
     let text = TEXTS[port as usize].get_or_init(|| text(port));
     ([(CONTENT_TYPE, "application/json")], text.as_str()).into_response()
 }
 
-fn text(port: Port) -> String {
+fn text(port: ControlPort) -> String {
     let mut description: Value =
         serde_saphyr::from_str(include_str!("../openapi.yaml")).expect("a test has read the file");
     let tag = json!(match port {
-        Port::Orchestrator => "orchestrator",
-        Port::Peer => "node",
+        ControlPort::Orchestrator => "orchestrator",
+        ControlPort::Peer => "node",
     });
 
     let is_served =
@@ -44,7 +44,7 @@ mod tests {
     /// A test of `caller` compares its table with the routers.
     #[test]
     fn each_port_describes_exactly_its_endpoints_and_which_of_them_need_a_token() {
-        for port in [Port::Peer, Port::Orchestrator] {
+        for port in [ControlPort::Peer, ControlPort::Orchestrator] {
             let description: Value = serde_json::from_str(&text(port)).unwrap();
             let mut described = BTreeSet::new();
             for (path, item) in description["paths"].as_object().unwrap() {

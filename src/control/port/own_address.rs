@@ -52,7 +52,8 @@ impl OwnAddress {
             return self.fixed();
         }
 
-        let networks = [Ipv4Addr::new(192, 0, 2, 1).into(), Ipv6Addr::from(DOCUMENTATION).into()];
+        let networks =
+            [Ipv4Addr::new(192, 0, 2, 1).into(), Ipv6Addr::from(DOCUMENTATION_ADDRESS).into()];
         let known = networks.into_iter().chain(neighbouring_addresses());
         let mut own = known.filter_map(|ip| self.towards(SocketAddr::new(ip, 9)));
 
@@ -118,7 +119,7 @@ fn is_link_local(ip: IpAddr) -> bool {
 const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 /// An IPv6 documentation address (RFC 3849; RFC 5737 has those of IPv4), used only to select the
 /// default route.
-const DOCUMENTATION: [u16; 8] = [0x2001, 0xdb8, 0, 0, 0, 0, 0, 1];
+const DOCUMENTATION_ADDRESS: [u16; 8] = [0x2001, 0xdb8, 0, 0, 0, 0, 0, 1];
 
 #[cfg(test)]
 mod tests {

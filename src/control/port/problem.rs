@@ -4,7 +4,7 @@ use axum::response::{IntoResponse, Response};
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Method, StatusCode};
 
-use super::caller::Port;
+use super::caller::ControlPort;
 use crate::wire::problem_document::{PROBLEM_JSON, ProblemDocument};
 
 /// Builds a problem document from a status, a stable error code and a description.
@@ -48,7 +48,7 @@ pub fn json(status: StatusCode, value: &serde_json::Value) -> Response {
 }
 
 /// The response to an unknown path, with the endpoints that the port has.
-pub fn no_endpoint(port: Port, code: &str, detail: &str) -> Response {
+pub fn no_endpoint(port: ControlPort, code: &str, detail: &str) -> Response {
     let problem = of(StatusCode::NOT_FOUND, code, detail);
     answer(&problem.with("endpoints", port.endpoints()))
 }

@@ -16,22 +16,22 @@ use tradewind_model::moment::WallTime;
 use tradewind_model::reports::expiry::Expiry;
 use tradewind_platform::identity::grant::{BadToken, Grant, REVOKED_CERTIFICATE};
 use tradewind_platform::identity::name::Identity;
-use tradewind_platform::identity::tls::Peer;
+use tradewind_platform::identity::tls::CertifiedPeer;
 
 use super::caller::{Caller, Right};
 use super::session::Sessions;
-use super::signature::Verifier;
+use super::signature::SignatureVerifier;
 use super::tokens_in_use::TokensInUse;
 
 /// Checks the credentials that a control port requires: the cluster token, a certificate or token
 /// certified by the cluster key, or none.
 #[derive(Clone)]
-pub struct Token {
-    secret: Option<Secret>,
+pub struct PortAuthenticator {
+    secret: Option<ClusterSecret>,
     cluster: Option<Arc<dyn ClusterState>>,
     /// The dashboard's sessions. `None` if the port requires no credentials.
     sessions: Option<Arc<Sessions>>,
-    refused: Arc<Mutex<Refused>>,
+    refused: Arc<Mutex<RefusedCalls>>,
     in_use: TokensInUse,
 }
 
@@ -48,15 +48,15 @@ pub trait ClusterState: Send + Sync {
 }
 
 #[derive(Clone)]
-struct Secret {
+struct ClusterSecret {
     /// `blake3::Hash` compares in constant time, and shows nothing of the token.
     hash: blake3::Hash,
-    verifier: Arc<Verifier>,
+    verifier: Arc<SignatureVerifier>,
 }
 
 /// Tracks the last call that was refused for lack of valid credentials.
 #[derive(Default)]
-struct Refused {
+struct RefusedCalls {
     last: Option<(Instant, Option<SocketAddr>)>,
     logged: Option<Instant>,
 }
@@ -79,15 +79,15 @@ impl BadCredential {
     }
 }
 
-impl Token {
-    pub fn new(token: Option<&str>) -> Token {
-        let secret = token.map(|token| Secret {
+impl PortAuthenticator {
+    pub fn new(token: Option<&str>) -> PortAuthenticator {
+        let secret = token.map(|token| ClusterSecret {
             hash: blake3::hash(token.as_bytes()),
-            verifier: Arc::new(Verifier::new(token)),
+            verifier: Arc::new(SignatureVerifier::new(token)),
         });
         let sessions = token.map(|token| Arc::new(Sessions::new(token.as_bytes())));
 
-        Token {
+        PortAuthenticator {
             secret,
             cluster: None,
             sessions,
@@ -98,11 +98,11 @@ impl Token {
 
     /// Adds support for the certificates and tokens of a cluster with a CA. Callers without
     /// credentials are then always refused.
-    pub fn with_cluster(self, state: impl ClusterState + 'static) -> Token {
+    pub fn with_cluster(self, state: impl ClusterState + 'static) -> PortAuthenticator {
         // Without a cluster token the session key is random, so a restart ends all logins.
         let sessions = || Arc::new(Sessions::new(&rand::random::<[u8; 32]>()));
         let sessions = Some(self.sessions.unwrap_or_else(sessions));
-        Token { cluster: Some(Arc::new(state)), sessions, ..self }
+        PortAuthenticator { cluster: Some(Arc::new(state)), sessions, ..self }
     }
 
     /// Whether the credential of `identity` has been revoked.
@@ -128,7 +128,7 @@ impl Token {
     pub fn caller(
         &self,
         authorization: Option<&[u8]>,
-        peer: Option<&Peer>,
+        peer: Option<&CertifiedPeer>,
         is_exposed: bool,
     ) -> Result<Caller, BadCredential> {
         if self.admits(authorization) {
@@ -141,7 +141,7 @@ impl Token {
             return Ok(Caller::Known(grant.identity));
         }
 
-        let Some(Peer { identity, expired, key, .. }) = peer else {
+        let Some(CertifiedPeer { identity, expired, key, .. }) = peer else {
             return Err(BadCredential::Missing);
         };
         if self.is_certificate_revoked(identity, key) {
@@ -155,13 +155,13 @@ impl Token {
 
     /// Whether the peer is a node with a valid certificate. This guards data that is only for nodes
     /// and must never travel in clear text.
-    pub fn is_certified_node(&self, peer: Option<&Peer>) -> bool {
+    pub fn is_certified_node(&self, peer: Option<&CertifiedPeer>) -> bool {
         let caller = peer.and_then(|peer| self.caller(None, Some(peer), false).ok());
         caller.is_some_and(|caller| caller.certificate().is_some())
     }
 
     /// Returns the verifier for signatures that were made with the cluster token.
-    pub(crate) fn verifier(&self) -> Option<&Verifier> {
+    pub(crate) fn verifier(&self) -> Option<&SignatureVerifier> {
         self.secret.as_ref().map(|secret| &*secret.verifier)
     }
 
@@ -277,7 +277,7 @@ fn bearer(authorization: Option<&[u8]>) -> Option<&[u8]> {
     scheme.eq_ignore_ascii_case(SCHEME).then_some(rest)
 }
 
-impl Token {
+impl PortAuthenticator {
     /// Logs that a call was refused; at most once a minute.
     pub fn log_refusal(&self, from: Option<SocketAddr>) {
         let now = Instant::now();
@@ -299,7 +299,7 @@ impl Token {
     }
 }
 
-impl Token {
+impl PortAuthenticator {
     /// Returns the source of the last refused call, if there was one within a minute. The inner
     /// `None` means that its address is unknown.
     pub fn refused_lately(&self) -> Option<Option<IpAddr>> {
@@ -325,14 +325,14 @@ mod tests {
 
     #[test]
     fn only_the_token_is_admitted() {
-        let token = Token::new(Some("secret"));
+        let token = PortAuthenticator::new(Some("secret"));
         assert!(token.admits(Some(b"Bearer secret")));
         assert!(token.admits(Some(b"bearer secret")));
         for offered in ["secret", "Bearer secre", "Bearer secrets", "Basic secret", "", "Bearer "] {
             assert!(!token.admits(Some(offered.as_bytes())), "{offered}");
         }
         assert!(!token.admits(None));
-        assert!(Token::new(None).admits(None));
+        assert!(PortAuthenticator::new(None).admits(None));
     }
 
     /// A node that heard of an orchestrator at this time, and of one revocation.
@@ -369,11 +369,12 @@ mod tests {
             issued: WallTime(5),
             issuers: Vec::new(),
         };
-        let fresh = Peer { identity, expires: WallTime(60), expired: None, key: key.public() };
-        let old = Peer { expired: Some(fresh.expires), ..fresh.clone() };
-        let caller = |peer: &Peer, heard: u64, revoked: Option<u64>| {
+        let fresh =
+            CertifiedPeer { identity, expires: WallTime(60), expired: None, key: key.public() };
+        let old = CertifiedPeer { expired: Some(fresh.expires), ..fresh.clone() };
+        let caller = |peer: &CertifiedPeer, heard: u64, revoked: Option<u64>| {
             let state = State(key.public(), WallTime(heard), revoked.map(WallTime));
-            Token::new(None).with_cluster(state).caller(None, Some(peer), false)
+            PortAuthenticator::new(None).with_cluster(state).caller(None, Some(peer), false)
         };
         let is_node = |caller: Result<Caller, _>| caller.is_ok_and(|one| one.has(Right::Node));
         assert!(is_node(caller(&fresh, u64::MAX, None)));

@@ -33,7 +33,7 @@ struct InUse {
 impl TokensInUse {
     /// Records that a request has carried this token.
     pub(super) fn note_token(&self, grant: &Grant, is_of_former_key: bool, now: WallTime) {
-        let valid = if grant.valid.is_zero() { USUAL } else { grant.valid };
+        let valid = if grant.valid.is_zero() { ASSUMED_LIFETIME } else { grant.valid };
         let begins = WallTime(grant.expires.0.saturating_sub(millis(valid)));
         let ends = Some(grant.expires).filter(|ends| is_ending(begins, *ends, now));
         let is_old = grant.signing.is_none() && grant.identity.role > Role::Reader;
@@ -85,6 +85,6 @@ impl TokensInUse {
 }
 
 /// The assumed lifetime of tokens from earlier releases, which do not state theirs.
-const USUAL: Duration = Duration::from_secs(90 * 86_400);
+const ASSUMED_LIFETIME: Duration = Duration::from_secs(90 * 86_400);
 const MAX_HOLDERS: usize = 100;
 const DAY: Duration = Duration::from_secs(86_400);

@@ -45,7 +45,7 @@ pub fn rule(bytes: &[u8]) -> bool {
             Ok(rules) => {
                 found |= !rules.is_empty();
                 for rule in &rules {
-                    comes_back(rule);
+                    check_new_rule(rule);
                 }
             }
             Err(problems) => assert!(!problems.to_string().is_empty()),
@@ -56,7 +56,7 @@ pub fn rule(bytes: &[u8]) -> bool {
         && let Ok(parsed) = rule_from_proto(message)
     {
         found = true;
-        comes_back(&parsed);
+        check_new_rule(&parsed);
     }
 
     if let Ok(rule) = decode_rule_data(bytes) {
@@ -66,7 +66,7 @@ pub fn rule(bytes: &[u8]) -> bool {
         let parsed =
             rule_data_from_json("a", &shown).unwrap_or_else(|why| panic!("{why}: {shown}"));
         assert_eq!(parsed.rule, rule);
-        stays(&parsed);
+        check_accepted_rule(&parsed);
     }
 
     found
@@ -74,8 +74,8 @@ pub fn rule(bytes: &[u8]) -> bool {
 
 /// Asserts that a newly written rule keeps its value and its bytes in a round trip through every
 /// format.
-fn comes_back(parsed: &ParsedRule) {
-    stays(parsed);
+fn check_new_rule(parsed: &ParsedRule) {
+    check_accepted_rule(parsed);
     let ParsedRule { id, rule, data, .. } = parsed;
 
     let yaml = rule_to_yaml(id, data).expect("a rule can be shown");
@@ -89,7 +89,7 @@ fn comes_back(parsed: &ParsedRule) {
 
 /// Asserts that a rule that this or an earlier release has accepted survives the ledger and JSON
 /// unchanged, and can be routed.
-fn stays(parsed: &ParsedRule) {
+fn check_accepted_rule(parsed: &ParsedRule) {
     let ParsedRule { id, rule, data, .. } = parsed;
     assert!(data.len() <= limits::RULE_BYTES);
     assert_eq!(decode_rule_data(data).as_ref(), Ok(rule), "the ledger's bytes");
@@ -97,12 +97,12 @@ fn stays(parsed: &ParsedRule) {
     let json = rule_data_to_json(data).expect("a rule can be shown");
     let again = rule_data_from_json(id.as_str(), &json).unwrap_or_else(|why| panic!("{why}"));
     assert_eq!((&again.rule, &again.data), (rule, data), "{json}");
-    serves(id, rule);
+    check_routing(id, rule);
 }
 
 /// Asserts that a rule compiles, can be matched, and leaves no trace when it is removed from the
 /// table.
-fn serves(id: &RuleId, rule: &Rule) {
+fn check_routing(id: &RuleId, rule: &Rule) {
     let route = Route::compile(id.clone(), Arc::new(rule.clone()), WallTime(1), |_| ())
         .unwrap_or_else(|refused| panic!("{refused:?}"));
 
@@ -244,7 +244,7 @@ fn delta_parts(mut bytes: &[u8]) -> bool {
             Ok(Some(delta)) => {
                 found = true;
                 assert!(assembly.is_empty());
-                arrives(&delta);
+                check_delta_round_trip(&delta);
             }
             Ok(None) => assert!(!assembly.is_empty()),
             Err(_) => assert!(assembly.is_empty(), "an error keeps nothing"),
@@ -253,7 +253,7 @@ fn delta_parts(mut bytes: &[u8]) -> bool {
     found
 }
 
-fn arrives(delta: &Delta) {
+fn check_delta_round_trip(delta: &Delta) {
     assert!(delta.branches.len() <= limits::BRANCHES);
     let mut assembly = DeltaAssembly::default();
     let mut whole = None;

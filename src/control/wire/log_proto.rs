@@ -46,7 +46,7 @@ pub struct LogHead {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogValue {
     pub id: LogId,
-    pub content: Content,
+    pub content: LogContent,
     /// The hash of the previous entry, if this value is an entry. The first release did not write
     /// it.
     pub previous: Option<EntryHash>,
@@ -54,7 +54,7 @@ pub struct LogValue {
 
 /// Where the bytes of a value are.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Content {
+pub enum LogContent {
     /// The bytes are stored in the value itself.
     Inline(Bytes),
     /// The bytes are stored separately, in this many parts.
@@ -88,15 +88,15 @@ fields! {
     EntryHash as Bytes: |it| it.0.to_wire(), |wire, name| field::exact(wire, name).map(EntryHash);
     LogValue as proto::LogValue: |it| {
         let (inline, parts) = match &it.content {
-            Content::Inline(bytes) => (bytes.clone(), 0),
-            Content::Parts(parts) => (Bytes::new(), *parts),
+            LogContent::Inline(bytes) => (bytes.clone(), 0),
+            LogContent::Parts(parts) => (Bytes::new(), *parts),
         };
         let previous = EmptyIsNone.write(&it.previous);
         proto::LogValue { id: it.id.to_wire(), inline, parts, previous }
     }, |wire, _| {
         let content = match wire.parts {
-            0 => Content::Inline(wire.inline.clone()),
-            parts => Content::Parts(parts),
+            0 => LogContent::Inline(wire.inline.clone()),
+            parts => LogContent::Parts(parts),
         };
         let previous = EmptyIsNone.read(&wire.previous, "previous")?;
         Ok(LogValue { id: field::exact(&wire.id, "id")?, content, previous })

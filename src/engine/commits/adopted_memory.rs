@@ -34,7 +34,7 @@ impl AdoptedMemory {
 
     /// Whether `known`, the ledger's version of the rule, was adopted from an override with the
     /// same node and base as `offered`.
-    pub(super) fn stands_on(&self, offered: &Override, known: u64) -> bool {
+    pub(super) fn has_same_author_and_base(&self, offered: &Override, known: u64) -> bool {
         self.bases.get(&offered.id).is_some_and(|(version, base, node, _)| {
             version.get() == known && *base == offered.base && *node == offered.node
         })

@@ -27,7 +27,7 @@ use crate::protection::prerequisites::ready;
 use crate::times::TIMES;
 
 /// The commit message in the history entry of an override.
-const ADOPTED: &str = "written at a node while it had no orchestrator";
+const ADOPTED_MESSAGE: &str = "written at a node while it had no orchestrator";
 
 /// The result of settling the overrides that a node handed in.
 #[derive(Clone, Debug, Default)]
@@ -102,7 +102,8 @@ impl Commits {
         // Two edits by one author during one outage have the same base, and the later one
         // deliberately replaces the earlier. With two authors the intent is unknown, so both edits
         // are filed.
-        let moved_on = known != offered.base && !self.adopted.stands_on(offered, known);
+        let moved_on =
+            known != offered.base && !self.adopted.has_same_author_and_base(offered, known);
         let is_in_sequence = self.adopted.is_in_sequence(offered, known);
 
         // Forgotten rules may have used any version up to `top`, so the version of a new rule is
@@ -122,7 +123,7 @@ impl Commits {
                 }
 
                 self.adopted.insert(offered);
-                let mut lost = self.filed(offered, FiledKind::Conflict, now);
+                let mut lost = self.history_entry(offered, FiledKind::Conflict, now);
                 if is_in_sequence {
                     lost.note = CommitNote::new(offered.author(), SUPERSEDED);
                 }
@@ -147,7 +148,7 @@ impl Commits {
         }
 
         self.adopted.insert(offered);
-        let adopted = self.filed(offered, FiledKind::Adopted, now);
+        let adopted = self.history_entry(offered, FiledKind::Adopted, now);
         self.adopted.note_base(&adopted);
         adoption.filed.push(adopted);
         if !moved_on {
@@ -250,7 +251,7 @@ impl Commits {
     }
 
     /// Builds the history entry of an override.
-    fn filed(&self, offered: &Override, kind: FiledKind, now: WallTime) -> Filed {
+    fn history_entry(&self, offered: &Override, kind: FiledKind, now: WallTime) -> Filed {
         let adopted = (kind == FiledKind::Adopted).then(|| self.ledger.record(&offered.id));
         let record = match adopted.flatten() {
             Some(record) => (**record).clone(),
@@ -265,7 +266,7 @@ impl Commits {
         };
 
         let origin = adopted.map(|_| EditOrigin { base: offered.base, written: offered.written });
-        let note = CommitNote::new(offered.author(), ADOPTED).with_origin(origin);
+        let note = CommitNote::new(offered.author(), ADOPTED_MESSAGE).with_origin(origin);
         Filed { record, kind, node: Some(offered.node.clone()), note }
     }
 }

@@ -23,7 +23,7 @@ use super::fence::{Fence, HeadVerdict, classify_head, judge_head};
 use super::filed::{Filed, FiledKind};
 use super::known_heads::{KnownHeads, Line};
 use super::sequencer::{Commits, unsigned};
-use super::unmerged::NOT_KNOWN;
+use super::unmerged::UNKNOWN_FINGERPRINT;
 use crate::merge::{Merge, merge};
 
 /// A ledger that is offered for merging.
@@ -227,7 +227,7 @@ impl Commits {
     /// Drops the awaited heads that have been merged, and lifts their fence if none remains.
     pub(super) fn end_fence(&mut self) {
         self.unmerged.retain(|head| {
-            if head.fingerprint == NOT_KNOWN {
+            if head.fingerprint == UNKNOWN_FINGERPRINT {
                 head.position() > self.ledger.position()
             } else {
                 classify_head(head, &self.ledger, &self.known).is_news()

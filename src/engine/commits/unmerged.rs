@@ -11,7 +11,7 @@ use tradewind_model::ledger::head::{Head, Position};
 use super::fence::Fence;
 
 /// The placeholder fingerprint of a head of which only the position is known.
-pub(super) const NOT_KNOWN: Fingerprint = Fingerprint([0; 32]);
+pub(super) const UNKNOWN_FINGERPRINT: Fingerprint = Fingerprint([0; 32]);
 /// The limit on unmerged heads. A real fleet has only a few.
 const MAX_HEADS: usize = 1_024;
 
@@ -33,7 +33,8 @@ impl Unmerged {
         let mut unmerged = Unmerged::default();
         if let Some(Fence::Ahead { node, position } | Fence::Forked { node, position }) = fence {
             let Position { epoch, revision } = *position;
-            unmerged.insert(Head { epoch, revision, fingerprint: NOT_KNOWN, ..*own }, node);
+            unmerged
+                .insert(Head { epoch, revision, fingerprint: UNKNOWN_FINGERPRINT, ..*own }, node);
         }
         unmerged
     }

@@ -3,11 +3,11 @@
 
 use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::moment::Moment;
-use tradewind_model::reports::outcome_counts::Observed;
+use tradewind_model::reports::outcome_counts::ObservedTraffic;
 use tradewind_model::reports::traffic::{Figures, TrafficSummary};
 use tradewind_model::rule::rollout::Rollout;
 
-use crate::rollout::comparison::{Comparison, Verdict};
+use crate::rollout::comparison::{Verdict, VersionComparison};
 use crate::rollout::decision::{self, Decision, Situation};
 use crate::rollout::figures::{Group, Groups, NodeFigures, RolloutTraffic, Single};
 
@@ -33,12 +33,12 @@ pub fn worse(groups: &Groups) -> Option<String> {
 /// it is also left out while they may still do so. If one node has most of the requests, the other
 /// nodes are also judged without it.
 pub fn judge(groups: &Groups, rules: usize, late: bool) -> Verdict {
-    Comparison::of(&groups.nodes()).endings(groups, rules, late)
+    VersionComparison::of(&groups.nodes()).endings(groups, rules, late)
 }
 
 /// Describes how the new version is slower. Returns `None` if it is not.
 pub fn slower(groups: &Groups) -> Option<String> {
-    Comparison::of(&groups.nodes()).slower()
+    VersionComparison::of(&groups.nodes()).slower()
 }
 
 impl RolloutTraffic {
@@ -70,8 +70,8 @@ impl Groups {
     /// Splits the sums into the figures of single nodes, as far as possible.
     fn nodes(&self) -> Vec<NodeFigures> {
         let one = |node: Option<&NodeId>, uses_new, [now, before]: [Figures; 2]| {
-            let [now, before] =
-                [now, before].map(|figures| Observed { figures, ..Observed::default() });
+            let [now, before] = [now, before]
+                .map(|figures| ObservedTraffic { figures, ..ObservedTraffic::default() });
             NodeFigures { node: node.cloned(), uses_new, now, before, ..NodeFigures::default() }
         };
 

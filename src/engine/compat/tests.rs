@@ -19,7 +19,7 @@ use super::problems::traffic_problems;
 use super::rollout::{decide, judge, slower, worse};
 use crate::fleet::followers::Followers;
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, Next};
+use crate::fleet::problem::{Finding, NextStep};
 use crate::fleet::problem_kind::ProblemKind;
 use crate::rollout::comparison::Verdict;
 use crate::rollout::decision::{Decision, Situation};
@@ -29,7 +29,7 @@ use crate::traffic::overview::{Overview, Rules};
 
 #[test]
 fn a_problem_has_all_fields_of_its_finding_and_finds_the_command_in_its_text() {
-    let next = Next::advise("if that is not intended", "tradewind rollback 7 --yes");
+    let next = NextStep::advise("if that is not intended", "tradewind rollback 7 --yes");
     let found =
         Finding::new(Severity::Error, ProblemKind::RuleFails, "shop fails".to_owned(), next);
     let found = found.with_node(node()).with_region("fra".to_owned()).with_rule(id("shop"));

@@ -4,7 +4,7 @@
 //! while there is no deficit.
 
 use super::harm::Harm;
-use super::{BASELINE_SECONDS, Detector, Incident, MAX_RISE_SECONDS, Tally};
+use super::{BASELINE_SECONDS, Detector, Incident, MAX_RISE_SECONDS, RequestTally};
 
 impl Detector {
     /// Returns the current drop in traffic as an incident, whose `rate` is that of the missing
@@ -34,13 +34,21 @@ impl Detector {
     pub(super) fn judge_loss_until(&mut self, second: u64) {
         if second > self.second && self.usual.good + self.pending.good > 0.0 {
             let good = std::mem::take(&mut self.pending.good);
-            self.judge_loss(Tally { seconds: 1.0, good, bad: 0.0, squares: [good.powi(2), 0.0] });
-            self.judge_loss(Tally { seconds: (second - self.second) as f64, ..Tally::default() });
+            self.judge_loss(RequestTally {
+                seconds: 1.0,
+                good,
+                bad: 0.0,
+                squares: [good.powi(2), 0.0],
+            });
+            self.judge_loss(RequestTally {
+                seconds: (second - self.second) as f64,
+                ..RequestTally::default()
+            });
         }
         self.second = self.second.max(second);
     }
 
-    fn judge_loss(&mut self, sample: Tally) {
+    fn judge_loss(&mut self, sample: RequestTally) {
         let (due, limit) = self.usual.deficit_terms();
         let seconds_to_limit = (limit - self.deficit) / due;
         let ended = self.add_to_deficit(sample);

@@ -38,24 +38,24 @@ pub(crate) enum Norm {
 #[derive(Clone, Debug)]
 pub(crate) struct Detector {
     norm: Norm,
-    usual: Tally,
+    usual: RequestTally,
     /// By how many good requests the recent traffic falls short of half the usual rate.
     deficit: f64,
     /// The traffic since the deficit began.
-    in_deficit: Tally,
+    in_deficit: RequestTally,
     /// The second in which chance no longer explained the deficit.
     loss_found: Option<u64>,
     /// Whether an incident from before a restart may still be going on.
     is_resumed: bool,
     first: u64,
     baseline_until: u64,
-    run: Option<Box<Run>>,
+    run: Option<Box<CusumRun>>,
     /// The harm of the incidents just before this run, so that repeated crashes of a server add up.
     earlier: Option<Box<Harm>>,
     /// The last second with requests. Its requests are judged only after it has ended, because the
     /// reports of single nodes differ.
     second: u64,
-    pending: Tally,
+    pending: RequestTally,
 }
 
 /// An ongoing period in which too many requests are bad.
@@ -84,18 +84,18 @@ pub(crate) struct Incident {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Run {
+struct CusumRun {
     since: u64,
     score: f64,
-    /// Whether the score has reached `ALARM`.
+    /// Whether the score has reached `ALARM_SCORE`.
     is_alarming: bool,
     /// The first second in which the verdict was not `Harmless`.
     found: Option<u64>,
-    verdict: Verdict,
-    all: Tally,
-    recent: Tally,
+    verdict: RunVerdict,
+    all: RequestTally,
+    recent: RequestTally,
     /// The traffic since the last second with a good request.
-    since_last_success: Tally,
+    since_last_success: RequestTally,
     /// The number of seconds with a bad request.
     active: u32,
     last_bad: u64,
@@ -106,7 +106,7 @@ struct Run {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Verdict {
+enum RunVerdict {
     #[default]
     Harmless,
     Suspected,
@@ -114,7 +114,7 @@ enum Verdict {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Tally {
+struct RequestTally {
     seconds: f64,
     good: f64,
     bad: f64,
@@ -130,7 +130,7 @@ impl Default for Detector {
 
 impl Detector {
     pub(crate) fn new(norm: Norm) -> Detector {
-        let none = Tally::default();
+        let none = RequestTally::default();
         Detector {
             norm,
             usual: none,
@@ -161,7 +161,8 @@ impl Detector {
             self.pending.seconds = 1.0;
         } else if second > self.second {
             self.judge_pending();
-            self.pending = Tally { seconds: (second - self.second) as f64, ..Tally::default() };
+            self.pending =
+                RequestTally { seconds: (second - self.second) as f64, ..RequestTally::default() };
             self.second = second;
         }
 
@@ -183,7 +184,7 @@ impl Detector {
             judged.judge_pending();
         }
 
-        let run = judged.run.filter(|it| it.verdict != Verdict::Harmless)?;
+        let run = judged.run.filter(|it| it.verdict != RunVerdict::Harmless)?;
         let usual = judged.usual;
         let silence = (MIN_SILENCE + 2 * run.longest_gap).min(MAX_SILENCE);
 
@@ -191,7 +192,7 @@ impl Detector {
             since: run.since,
             last: run.last_bad,
             found: run.found.unwrap_or(run.last_bad),
-            is_certain: run.verdict == Verdict::Certain,
+            is_certain: run.verdict == RunVerdict::Certain,
             share: run.recent.share(),
             share_before: usual.share(),
             lost: 1.0 - run.recent.good_rate() / usual.good_rate(),
@@ -207,14 +208,14 @@ impl Detector {
     /// Exports the baseline for `resume`. Returns `None` unless an incident is ongoing or has been
     /// resumed.
     pub(crate) fn usual_before_incident(&self, second: u64) -> Option<[f64; 5]> {
-        let Tally { seconds, good, bad, squares } = self.usual;
+        let RequestTally { seconds, good, bad, squares } = self.usual;
         (self.is_resumed || self.incident(second).is_some())
             .then_some([seconds, good, bad, squares[0], squares[1]])
     }
 
     /// Restores the baseline that an earlier process saved during an incident.
     pub(crate) fn resume(&mut self, [seconds, good, bad, squares @ ..]: [f64; 5]) {
-        self.usual = Tally { seconds, good, bad, squares };
+        self.usual = RequestTally { seconds, good, bad, squares };
         self.is_resumed = true;
     }
 
@@ -229,7 +230,7 @@ impl Detector {
     }
 
     fn judge_pending(&mut self) {
-        let mut sample = Tally {
+        let mut sample = RequestTally {
             squares: [self.pending.good.powi(2), self.pending.bad.powi(2)],
             ..self.pending
         };
@@ -248,7 +249,7 @@ impl Detector {
             // causes.
             let (due, limit) = self.usual.deficit_terms();
             if matches!(self.norm, Norm::Usual) && self.deficit + due * sample.seconds > limit {
-                let pause = Tally { seconds: sample.seconds, ..Tally::default() };
+                let pause = RequestTally { seconds: sample.seconds, ..RequestTally::default() };
                 self.usual = std::mem::take(&mut self.in_deficit).plus(pause);
                 self.deficit = 0.0;
             }
@@ -259,11 +260,11 @@ impl Detector {
             sample.seconds -= idle;
         }
 
-        let first = Run { since: self.second, last_bad: self.second, ..Run::default() };
+        let first = CusumRun { since: self.second, last_bad: self.second, ..CusumRun::default() };
         let mut run = self.run.take().unwrap_or_else(|| Box::new(first));
         run.add(sample, self.weigh(&sample), self.second);
         run.verdict = self.verdict(&run);
-        run.found = run.found.or((run.verdict != Verdict::Harmless).then_some(self.second));
+        run.found = run.found.or((run.verdict != RunVerdict::Harmless).then_some(self.second));
 
         let is_over = run.has_recovered() || self.has_become_usual(&run);
         self.run = Some(run);
@@ -274,28 +275,32 @@ impl Detector {
 
     /// Returns the change of the score: the log-likelihood ratio of `sample` under a raised share
     /// of bad requests versus a normal share.
-    fn weigh(&self, sample: &Tally) -> f64 {
+    fn weigh(&self, sample: &RequestTally) -> f64 {
         let (fine, high) = match self.norm {
-            Norm::Rare => (RARE, RARE + RISE),
+            Norm::Rare => (RARE_SHARE, RARE_SHARE + SHARE_RISE),
             Norm::Usual | Norm::Baseline { .. } | Norm::Steady => {
-                let fine = (self.usual.share() + MARGIN).min(1.0 - RISE - MARGIN);
-                (fine, fine + RISE)
+                let fine = (self.usual.share() + SHARE_MARGIN).min(1.0 - SHARE_RISE - SHARE_MARGIN);
+                (fine, fine + SHARE_RISE)
             }
         };
         sample.bad * (high / fine).ln() + sample.good * ((1.0 - high) / (1.0 - fine)).ln()
     }
 
-    fn verdict(&self, run: &Run) -> Verdict {
+    fn verdict(&self, run: &CusumRun) -> RunVerdict {
         if let Norm::Rare = self.norm {
             // Two bad requests are enough if there have hardly been any others.
-            let is_high =
-                run.all.bad >= 2.0 && self.usual.plus(run.all).share() >= 2.0 * (RARE + RISE);
-            return if run.is_alarming || is_high { Verdict::Certain } else { Verdict::Harmless };
+            let is_high = run.all.bad >= 2.0
+                && self.usual.plus(run.all).share() >= 2.0 * (RARE_SHARE + SHARE_RISE);
+            return if run.is_alarming || is_high {
+                RunVerdict::Certain
+            } else {
+                RunVerdict::Harmless
+            };
         }
 
         let is_lasting = run.is_alarming && run.active >= MIN_ACTIVE_SECONDS;
         let has_baseline = self.usual.good >= MIN_BASELINE;
-        if run.verdict == Verdict::Certain || !is_lasting || !has_baseline {
+        if run.verdict == RunVerdict::Certain || !is_lasting || !has_baseline {
             return run.verdict;
         }
 
@@ -303,12 +308,12 @@ impl Detector {
         let is_baseline = run.since < self.baseline_until;
         // Responses to long polls become rarer gradually, whereas a hang is sudden.
         let is_sudden = run.since_last_success.bad >= run.all.bad * NEARLY_ALL;
-        let was_serving = !is_baseline || is_sudden && self.usual.share() < MOSTLY_POLLS;
+        let was_serving = !is_baseline || is_sudden && self.usual.share() < LONG_POLL_SHARE;
         if was_serving
             && run.since_last_success.bad >= RECENT_BAD
-            && compare(&self.usual, &run.since_last_success) == Verdict::Certain
+            && compare(&self.usual, &run.since_last_success) == RunVerdict::Certain
         {
-            return Verdict::Certain;
+            return RunVerdict::Certain;
         }
 
         // A quiet rule has too few good requests for their absence to be significant. It is enough
@@ -319,16 +324,16 @@ impl Detector {
         let is_replaced = run.all.good == 0.0
             && (self.second - run.since) as f64 >= BASELINE_SECONDS
             && run.all.bad >= MIN_BASELINE
-            && missing >= if has_their_pace { CERTAIN } else { MAX_SCORE }
+            && missing >= if has_their_pace { CERTAIN_DEVIATIONS } else { MAX_SCORE }
             && has_risen(&self.usual, &run.all);
 
         match (compare(&self.usual, &run.all), self.norm) {
             _ if is_baseline || !self.is_comparable(run) => run.verdict,
-            _ if is_replaced => Verdict::Certain,
-            (Verdict::Suspected, Norm::Baseline { delay, .. })
+            _ if is_replaced => RunVerdict::Certain,
+            (RunVerdict::Suspected, Norm::Baseline { delay, .. })
                 if run.since < self.first + delay =>
             {
-                Verdict::Harmless
+                RunVerdict::Harmless
             }
             (verdict, _) => verdict,
         }
@@ -336,19 +341,19 @@ impl Detector {
 
     /// Whether the run is short enough to be compared with the baseline. Traffic drifts, so the
     /// baseline is only valid for the beginning of a run.
-    fn is_comparable(&self, run: &Run) -> bool {
+    fn is_comparable(&self, run: &CusumRun) -> bool {
         (self.second - run.since) as f64 <= self.usual.seconds.max(BASELINE_SECONDS)
     }
 
-    fn has_become_usual(&self, run: &Run) -> bool {
+    fn has_become_usual(&self, run: &CusumRun) -> bool {
         match (self.norm, run.verdict) {
             (Norm::Rare, _) => false,
             // Learning a scanner's requests would make the test insensitive for minutes after the
             // scan.
-            (Norm::Usual, Verdict::Harmless) if self.usual.good >= MIN_BASELINE => {
+            (Norm::Usual, RunVerdict::Harmless) if self.usual.good >= MIN_BASELINE => {
                 self.second > run.since + MAX_SCAN_SECONDS
             }
-            (_, Verdict::Harmless) => self.usual.good < MIN_BASELINE || !self.is_comparable(run),
+            (_, RunVerdict::Harmless) => self.usual.good < MIN_BASELINE || !self.is_comparable(run),
             _ => self.second > run.since + MAX_RISE_SECONDS && run.recent.share() < NEARLY_ALL,
         }
     }
@@ -357,13 +362,13 @@ impl Detector {
     /// by itself is not learned, unless it may be the normal behaviour of these clients.
     fn end_run(&mut self) {
         let Some(run) = self.run.take() else { return };
-        if run.verdict != Verdict::Harmless {
+        if run.verdict != RunVerdict::Harmless {
             self.earlier = Some(Box::new(run.harm(self.earlier.as_deref())));
         }
 
         let can_become_baseline = matches!(self.norm, Norm::Baseline { .. });
         let is_ordinary =
-            run.verdict == Verdict::Harmless && (!run.is_alarming || can_become_baseline);
+            run.verdict == RunVerdict::Harmless && (!run.is_alarming || can_become_baseline);
         if is_ordinary || self.has_become_usual(&run) && !run.has_recovered() {
             self.learn(run.all);
         }
@@ -371,14 +376,14 @@ impl Detector {
 
     /// Updates the deficit with `more`. If no deficit remains, returns the traffic since the
     /// deficit began.
-    fn add_to_deficit(&mut self, more: Tally) -> Option<Tally> {
+    fn add_to_deficit(&mut self, more: RequestTally) -> Option<RequestTally> {
         self.deficit =
             (self.deficit + self.usual.deficit_terms().0 * more.seconds - more.good).max(0.0);
         self.in_deficit = self.in_deficit.plus(more);
         (self.deficit == 0.0).then(|| std::mem::take(&mut self.in_deficit))
     }
 
-    fn learn(&mut self, more: Tally) {
+    fn learn(&mut self, more: RequestTally) {
         self.is_resumed = false;
         self.add_to_deficit(more);
 
@@ -394,53 +399,62 @@ impl Detector {
 
 /// Returns by how many standard deviations the rate in `during` exceeds `factor` times the rate in
 /// `before`.
-fn deviation(before: &Tally, during: &Tally, count: fn(&Tally) -> f64, factor: f64) -> f64 {
+fn deviation(
+    before: &RequestTally,
+    during: &RequestTally,
+    count: fn(&RequestTally) -> f64,
+    factor: f64,
+) -> f64 {
     let part = factor * during.seconds / (factor * during.seconds + before.seconds);
     let both = count(before) + count(during);
     (count(during) - both * part) / (both * part * (1.0 - part)).sqrt()
 }
 
 /// Whether there are more bad requests than chance explains.
-fn has_risen(before: &Tally, during: &Tally) -> bool {
-    deviation(before, during, |it| it.bad, 1.0) / during.bad_burst().sqrt() >= SIGNIFICANT
+fn has_risen(before: &RequestTally, during: &RequestTally) -> bool {
+    deviation(before, during, |it| it.bad, 1.0) / during.bad_burst().sqrt()
+        >= SIGNIFICANT_DEVIATIONS
 }
 
 /// Judges whether good requests have turned into bad ones.
-fn compare(before: &Tally, during: &Tally) -> Verdict {
+fn compare(before: &RequestTally, during: &RequestTally) -> RunVerdict {
     let usual = before.good_rate();
     let bad_rate = during.bad / during.seconds;
     let good =
         |factor| deviation(before, during, |it| it.good, factor) / before.good_burst().sqrt();
-    let drift = (DRIFT * (before.seconds + during.seconds / 2.0)).min(0.5);
+    let drift = (DRIFT_PER_SECOND * (before.seconds + during.seconds / 2.0)).min(0.5);
 
     // `lost` and `added` are fractions of the usual rate of good requests.
     let lost = 1.0 - during.good_rate() / usual;
     let added = ((bad_rate - before.bad / before.seconds) / usual).min(NEARLY_ALL);
 
     if !has_risen(before, during) {
-        Verdict::Harmless
-    } else if good(1.0 - drift) <= -CERTAIN && lost * RETRY_FACTOR >= added {
-        Verdict::Certain
+        RunVerdict::Harmless
+    } else if good(1.0 - drift) <= -CERTAIN_DEVIATIONS && lost * RETRY_FACTOR >= added {
+        RunVerdict::Certain
     } else if during.seconds.min(before.seconds) >= SUSPICION_SECONDS
         && during.bad / during.bad_burst() >= SUSPICION_BURSTS
         && bad_rate <= usual * 2.0
         // The baseline already lacks the requests that hung before the first client gave up.
-        && good((1.0 - added * NEARLY_ALL) * (1.0 + drift)) < SIGNIFICANT
+        && good((1.0 - added * NEARLY_ALL) * (1.0 + drift)) < SIGNIFICANT_DEVIATIONS
     {
-        Verdict::Suspected
+        RunVerdict::Suspected
     } else {
-        Verdict::Harmless
+        RunVerdict::Harmless
     }
 }
 
-impl Run {
-    fn add(&mut self, sample: Tally, weight: f64, second: u64) {
+impl CusumRun {
+    fn add(&mut self, sample: RequestTally, weight: f64, second: u64) {
         self.score = (self.score + weight).min(MAX_SCORE);
-        self.is_alarming |= self.score >= ALARM;
+        self.is_alarming |= self.score >= ALARM_SCORE;
 
         self.all = self.all.plus(sample);
-        self.since_last_success =
-            if sample.good > 0.0 { Tally::default() } else { self.since_last_success.plus(sample) };
+        self.since_last_success = if sample.good > 0.0 {
+            RequestTally::default()
+        } else {
+            self.since_last_success.plus(sample)
+        };
         self.recent =
             self.recent.times(if self.recent.bad < RECENT_BAD { 1.0 } else { 0.5 }).plus(sample);
         if self.since_last_success.bad >= RECENT_BAD / 2.0 {
@@ -479,7 +493,7 @@ impl Run {
     }
 }
 
-impl Tally {
+impl RequestTally {
     fn share(&self) -> f64 {
         if self.bad > 0.0 { self.bad / (self.good + self.bad) } else { 0.0 }
     }
@@ -507,15 +521,15 @@ impl Tally {
     }
 
     /// Scales the tally down to the size that a baseline needs, so that old traffic loses weight.
-    fn as_baseline(self) -> Tally {
+    fn as_baseline(self) -> RequestTally {
         let needed =
             (BASELINE_SECONDS / self.seconds).max(BASELINE_REQUESTS / (self.good + self.bad));
         self.times(needed.min(MAX_BASELINE_SECONDS / self.seconds).min(1.0))
     }
 
-    fn plus(self, more: Tally) -> Tally {
-        let Tally { seconds, good, bad, squares } = self;
-        Tally {
+    fn plus(self, more: RequestTally) -> RequestTally {
+        let RequestTally { seconds, good, bad, squares } = self;
+        RequestTally {
             seconds: seconds + more.seconds,
             good: good + more.good,
             bad: bad + more.bad,
@@ -523,9 +537,9 @@ impl Tally {
         }
     }
 
-    fn times(self, factor: f64) -> Tally {
+    fn times(self, factor: f64) -> RequestTally {
         let [seconds, good, bad] = [self.seconds, self.good, self.bad].map(|it| it * factor);
-        Tally { seconds, good, bad, squares: self.squares.map(|it| it * factor) }
+        RequestTally { seconds, good, bad, squares: self.squares.map(|it| it * factor) }
     }
 }
 
@@ -555,7 +569,7 @@ impl Incident {
 
     /// The range of seconds in which a change may have caused the incident, if requests go wrong
     /// only after `delay` seconds.
-    pub(crate) fn causes(&self, delay: u64) -> RangeInclusive<u64> {
+    pub(crate) fn cause_period(&self, delay: u64) -> RangeInclusive<u64> {
         // Good requests may have outweighed the first few bad ones.
         let unnoticed = (MIN_BASELINE / self.rate).min(MAX_BASELINE_SECONDS) as u64;
         self.since.saturating_sub(SETTLING_SECONDS + delay + unnoticed)..=self.found
@@ -608,20 +622,20 @@ const EXPECTED_TRAFFIC_SHARE: f64 = 0.5;
 /// share of all requests is bad.
 const REPLACED_SHARE: f64 = 0.5;
 /// The score at which a run can become an incident. Four failures in a row reach it.
-const ALARM: f64 = 6.4;
+const ALARM_SCORE: f64 = 6.4;
 /// The cap on the score. At this score, about 150 good requests end an incident.
 const MAX_SCORE: f64 = 12.0;
 /// By how much the share of bad requests may exceed the baseline and still be normal.
-const MARGIN: f64 = 0.01;
+const SHARE_MARGIN: f64 = 0.01;
 /// The rise above the normal share that the test looks for.
-const RISE: f64 = 0.08;
+const SHARE_RISE: f64 = 0.08;
 /// The normal share of bad requests for `Norm::Rare`. It makes the score begin to grow at 5 %.
-const RARE: f64 = 0.02;
+const RARE_SHARE: f64 = 0.02;
 /// The number of standard deviations at which a change is significant.
-const SIGNIFICANT: f64 = 3.0;
-const CERTAIN: f64 = 4.0;
+const SIGNIFICANT_DEVIATIONS: f64 = 3.0;
+const CERTAIN_DEVIATIONS: f64 = 4.0;
 /// The fraction by which traffic may change per second without a fault.
-const DRIFT: f64 = 0.0007;
+const DRIFT_PER_SECOND: f64 = 0.0007;
 /// How many bad requests each lost good request may cause, because clients retry.
 const RETRY_FACTOR: f64 = 3.0;
 /// A baseline covers at least this time and `BASELINE_REQUESTS` requests, but no more than
@@ -646,7 +660,7 @@ const MAX_SCAN_SECONDS: u64 = 300;
 const MAX_RISE_SECONDS: u64 = 3_600;
 /// Above this share of bad requests in the baseline, the traffic is treated as long polls. Even the
 /// loss of all responses may then only mean that there are no events.
-const MOSTLY_POLLS: f64 = 0.25;
+const LONG_POLL_SHARE: f64 = 0.25;
 /// How long a detector remembers that its baseline has reached the `share` of `Norm::Baseline`.
 const BASELINE_RETENTION_SECONDS: u64 = 900;
 /// The minimum number of seconds without a bad request that ends an incident. The time is longer if

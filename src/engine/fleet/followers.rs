@@ -65,7 +65,7 @@ pub struct Follower {
     /// When the node's stream was opened.
     opened: Option<Moment>,
     /// The addresses of the node whose open stream was replaced by a stream with other addresses.
-    replaced: Option<Addresses>,
+    replaced: Option<NodeAddresses>,
     /// The number of open streams that have replaced each other in quick succession.
     takeovers: u32,
     sighted: Option<Fed>,
@@ -92,7 +92,7 @@ pub struct Since {
 }
 
 /// A node's peer address and traffic addresses.
-type Addresses = (Option<PeerAddr>, Vec<String>);
+type NodeAddresses = (Option<PeerAddr>, Vec<String>);
 
 /// The result of an attempt to forget a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,7 +129,7 @@ impl Gate {
     /// Creates a gate that waits for known followers. At revision 0 the gate is open at once.
     pub fn after_start(revision: u64, followers: &Followers, now: Moment) -> Gate {
         let silent: BTreeSet<NodeId> = followers.known.keys().cloned().collect();
-        let awaited = if revision == 0 { 0 } else { silent.len().min(AWAITED) };
+        let awaited = if revision == 0 { 0 } else { silent.len().min(AWAITED_NODES) };
         Gate { awaited, silent, until: now + TIMES.first_nodes }
     }
 
@@ -343,7 +343,10 @@ impl Followers {
         let after = (Bound::Excluded(node), Bound::Unbounded);
         let others = self.known.range::<NodeId, _>(after).chain(self.known.range(..node));
         let connected = others.filter(|(_, follower)| follower.stream.is_some());
-        connected.filter_map(|(_, follower)| follower.reached_from(here)).take(INTRODUCED).collect()
+        connected
+            .filter_map(|(_, follower)| follower.reached_from(here))
+            .take(INTRODUCED_PEERS)
+            .collect()
     }
 
     /// Whether two nodes seem to go by this name.
@@ -485,7 +488,7 @@ impl Since {
     }
 }
 
-fn addresses(hello: &Hello) -> Addresses {
+fn addresses(hello: &Hello) -> NodeAddresses {
     (hello.peer_address, hello.traffic_addresses.clone())
 }
 
@@ -498,16 +501,16 @@ fn is_same_node(one: &Hello, other: &Hello) -> bool {
 
 /// Returns the period over which a fleet of this size spreads its attempts to reconnect.
 pub fn reconnect_spread(nodes: usize) -> Duration {
-    Duration::from_secs(1).mul_f64(nodes as f64 / RECONNECTS)
+    Duration::from_secs(1).mul_f64(nodes as f64 / RECONNECTS_PER_SECOND)
 }
 
 /// The number of nodes that may reconnect per second. An orchestrator can handle several times as
 /// many.
-const RECONNECTS: f64 = 1_000.0;
+const RECONNECTS_PER_SECOND: f64 = 1_000.0;
 /// The number of known followers that the gate waits for after a start.
-const AWAITED: usize = 3;
+const AWAITED_NODES: usize = 3;
 /// The number of peers that are introduced to a new node, enough that some of them answer.
-const INTRODUCED: usize = 16;
+const INTRODUCED_PEERS: usize = 16;
 /// The number of quick stream replacements after which a name is considered contested.
 ///
 /// A bad connection or a hand-over causes fewer. During a hand-over, the two processes take the

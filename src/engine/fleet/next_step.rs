@@ -3,32 +3,32 @@
 /// Advice for an operator. Any command in the text is also kept separately, for scripts and for
 /// copying.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Next {
+pub struct NextStep {
     pub(crate) text: String,
     pub(crate) command: Option<String>,
 }
 
-impl Next {
+impl NextStep {
     /// A command that needs no explanation.
-    pub fn run(command: impl AsRef<str>) -> Next {
+    pub fn run(command: impl AsRef<str>) -> NextStep {
         let words: Vec<String> = command.as_ref().split_whitespace().map(quoted).collect();
-        Next { text: command.as_ref().to_owned(), command: Some(words.join(" ")) }
+        NextStep { text: command.as_ref().to_owned(), command: Some(words.join(" ")) }
     }
 
     /// Advice that ends with a command.
-    pub fn advise(advice: &str, command: impl AsRef<str>) -> Next {
-        Next::run(command).within(&format!("{advice}: "), "")
+    pub fn advise(advice: &str, command: impl AsRef<str>) -> NextStep {
+        NextStep::run(command).within(&format!("{advice}: "), "")
     }
 
     /// Adds text before and after the step's text.
-    pub fn within(self, before: &str, after: &str) -> Next {
-        Next { text: format!("{before}{}{after}", self.text), ..self }
+    pub fn within(self, before: &str, after: &str) -> NextStep {
+        NextStep { text: format!("{before}{}{after}", self.text), ..self }
     }
 }
 
-impl<T: Into<String>> From<T> for Next {
-    fn from(text: T) -> Next {
-        Next { text: text.into(), command: None }
+impl<T: Into<String>> From<T> for NextStep {
+    fn from(text: T) -> NextStep {
+        NextStep { text: text.into(), command: None }
     }
 }
 

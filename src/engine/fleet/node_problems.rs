@@ -12,16 +12,16 @@ use super::followers::{Follower, Followers};
 use super::node_state::{
     Condition, NodeState, Observation, Severity, conditions, correct, next_step, reason,
 };
-use super::problem::{Finding, Next, named};
+use super::problem::{Finding, NextStep, named};
 use super::problem_kind::ProblemKind;
 
 /// Nodes that share a problem.
-struct Shared<'a> {
+struct SharedProblem<'a> {
     nodes: Vec<&'a Follower>,
     severity: Severity,
     since: Option<Moment>,
     why: String,
-    next: Next,
+    next: NextStep,
 }
 
 /// Everything that is wrong with nodes, in no particular order.
@@ -37,8 +37,8 @@ pub fn with_revocations(
     is_revoked: impl Fn(&Follower) -> bool,
 ) -> Vec<Finding> {
     let mut problems = Vec::new();
-    let mut alike: BTreeMap<(NodeState, String), Shared<'_>> = BTreeMap::new();
-    let mut rejected: BTreeMap<(&RuleId, Version), Shared<'_>> = BTreeMap::new();
+    let mut alike: BTreeMap<(NodeState, String), SharedProblem<'_>> = BTreeMap::new();
+    let mut rejected: BTreeMap<(&RuleId, Version), SharedProblem<'_>> = BTreeMap::new();
 
     for follower in followers.iter() {
         if follower.stream.is_none() && is_revoked(follower) {
@@ -68,7 +68,7 @@ pub fn with_revocations(
                 NodeState::Alarm | NodeState::NoNeighbours => {
                     let key = (condition.state, condition.detail.clone());
                     let Condition { detail: why, since, .. } = condition;
-                    let first = Shared { nodes: Vec::new(), severity, since, why, next };
+                    let first = SharedProblem { nodes: Vec::new(), severity, since, why, next };
                     let shared = alike.entry(key).or_insert(first);
                     shared.nodes.push(follower);
                     shared.since = earlier(shared.since, since);
@@ -89,7 +89,7 @@ pub fn with_revocations(
         (ProblemKind::NodeBehind, "do not have the newest rules"),
         (FED, "get their rules from neighbours instead of their streams"),
     ] {
-        if problems.iter().filter(|it| it.kind == kind).count() >= MANY {
+        if problems.iter().filter(|it| it.kind == kind).count() >= MIN_MERGED_NODES {
             let same: Vec<Finding> = problems.extract_if(.., |it| it.kind == kind).collect();
             problems.extend(Finding::each(&same, |some| of_many(some, what)));
         }
@@ -114,7 +114,7 @@ pub fn with_revocations(
 fn revoked(follower: &Follower) -> Finding {
     let text = "it was revoked, and serves its last rules if it still runs".to_owned();
     let forget = format!("tradewind forget {}", follower.hello.node);
-    let next = Next::advise("let it join again with a new token, or stop it and", forget);
+    let next = NextStep::advise("let it join again with a new token, or stop it and", forget);
     of_one(follower, Finding::new(Severity::Notice, ProblemKind::NodeRevoked, text, next))
 }
 
@@ -131,7 +131,7 @@ fn of_many(same: &[Finding], what: &str) -> Finding {
     let in_region = region.as_ref().map_or(String::new(), |region| format!(" in {region}"));
     let nodes: Vec<&str> = same.iter().flat_map(|it| &it.node).map(NodeId::as_str).collect();
     let text = format!("{}{in_region} {what}", named(&nodes, "nodes"));
-    let next = Next::advise(
+    let next = NextStep::advise(
         "check their machines and their network to the orchestrator",
         "tradewind status",
     );
@@ -151,7 +151,7 @@ fn lagging(follower: &Follower) -> Option<Finding> {
 }
 
 fn note_rejected<'a>(
-    rejected: &mut BTreeMap<(&'a RuleId, Version), Shared<'a>>,
+    rejected: &mut BTreeMap<(&'a RuleId, Version), SharedProblem<'a>>,
     follower: &'a Follower,
     severity: Severity,
 ) {
@@ -159,7 +159,7 @@ fn note_rejected<'a>(
     let format = follower.hello.rule_format;
 
     for one in follower.rejected() {
-        let shared = rejected.entry((&one.id, one.version)).or_insert_with(|| Shared {
+        let shared = rejected.entry((&one.id, one.version)).or_insert_with(|| SharedProblem {
             nodes: Vec::new(),
             severity,
             since,
@@ -176,7 +176,7 @@ fn of_one(follower: &Follower, mut found: Finding) -> Finding {
     found.with_node(follower.hello.node.clone()).with_region(region_of(follower))
 }
 
-impl Shared<'_> {
+impl SharedProblem<'_> {
     fn problem(&self, state: NodeState, nodes: &[&Follower], text: String) -> Finding {
         let only = if let [node] = nodes { Some(*node) } else { None };
         Finding::new(self.severity, kind(state), text, self.next.clone())
@@ -213,7 +213,7 @@ fn kind(state: NodeState) -> ProblemKind {
 
 const FED: ProblemKind = ProblemKind::NodeFedByNeighbour;
 /// The number of nodes in the same state at which their problems are merged.
-const MANY: usize = 3;
+const MIN_MERGED_NODES: usize = 3;
 
 #[cfg(test)]
 #[path = "../tests/problems.rs"]

@@ -14,7 +14,7 @@ use tradewind_model::rule::RULE_FORMAT;
 use tradewind_model::words;
 
 use super::followers::{Fed, Follower, Followers};
-use super::next_step::Next;
+use super::next_step::NextStep;
 use crate::times::TIMES;
 
 /// The state of the orchestrator against which nodes are assessed.
@@ -170,7 +170,7 @@ pub fn conditions(follower: &Follower, seen: &Observation) -> Vec<Condition> {
 }
 
 /// What to do about a node in this state.
-pub(super) fn next_step(follower: &Follower, state: NodeState, seen: &Observation) -> Next {
+pub(super) fn next_step(follower: &Follower, state: NodeState, seen: &Observation) -> NextStep {
     let hello = &follower.hello;
     let command = |words: &str| format!("tradewind {words} {}", hello.node);
 
@@ -182,26 +182,26 @@ pub(super) fn next_step(follower: &Follower, state: NodeState, seen: &Observatio
             format!("nodes of a group are forgotten after {}", span(LOST_RETENTION)).into()
         }
         NodeState::Gone => {
-            Next::advise("check its process, its log and its network, or", command("forget"))
+            NextStep::advise("check its process, its log and its network, or", command("forget"))
         }
-        NodeState::ShutDown => Next::advise("if it does not come back", command("forget")),
+        NodeState::ShutDown => NextStep::advise("if it does not come back", command("forget")),
         NodeState::Silent => {
             "check that its process is not stopped or overloaded, and its network".into()
         }
         NodeState::Alarm if follower.is_contested(seen.now) => {
             "give one of the two nodes another --id".into()
         }
-        NodeState::Alarm if follower.fed(seen.now).is_none() => Next::default(),
-        NodeState::Alarm | NodeState::Behind => Next::run(command("status --node")),
+        NodeState::Alarm if follower.fed(seen.now).is_none() => NextStep::default(),
+        NodeState::Alarm | NodeState::Behind => NextStep::run(command("status --node")),
         NodeState::Rejecting => {
             follower.rejected().first().map(|it| correct(it, hello.rule_format)).unwrap_or_default()
         }
-        NodeState::NoNeighbours => Next::from(
+        NodeState::NoNeighbours => NextStep::from(
             "check that its peer port and those of other nodes reach each other \
              (--peer-advertise, firewalls)",
         ),
-        NodeState::Draining => Next::run(command("undrain")),
-        NodeState::Live => Next::default(),
+        NodeState::Draining => NextStep::run(command("undrain")),
+        NodeState::Live => NextStep::default(),
     }
 }
 
@@ -320,14 +320,14 @@ fn is_too_new(rejected: &RejectedRule, format: u32) -> bool {
 }
 
 /// What to do about a rule that is rejected.
-pub fn correct(rejected: &RejectedRule, format: u32) -> Next {
+pub fn correct(rejected: &RejectedRule, format: u32) -> NextStep {
     if is_too_new(rejected, format) {
         return "update the node; until then it uses an earlier version, if it has one".into();
     }
 
     let id = &rejected.id;
     let way = if rejected.version.get() > 1 { "rollback" } else { "delete" };
-    Next::advise("correct the rule, or", format!("tradewind rule {way} {id}"))
+    NextStep::advise("correct the rule, or", format!("tradewind rule {way} {id}"))
 }
 
 fn rejecting(follower: &Follower) -> Option<Condition> {

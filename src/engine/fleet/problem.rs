@@ -8,11 +8,11 @@ use tradewind_model::moment::Moment;
 use tradewind_model::reports::places::Dimension;
 use tradewind_model::words;
 
-pub use super::next_step::Next;
+pub use super::next_step::NextStep;
 use super::node_state::Severity;
 use super::problem_kind::ProblemKind;
 pub use crate::detector::harm::Harm;
-use crate::places::locator::Location;
+use crate::places::locator::SymptomLocation;
 
 words! {
     /// Whether a problem should page an operator. The most urgent level comes first.
@@ -28,7 +28,7 @@ words! {
 
 /// What a clause adds to a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
+pub enum ClauseRole {
     /// Where the problem occurs.
     Place,
     /// Evidence for the problem, or further facts.
@@ -63,7 +63,7 @@ pub struct Finding {
     /// A human-readable text that names the subject and what is wrong with it.
     pub what: String,
     /// The place, the evidence and the cause, in the order in which people read them.
-    pub clauses: Vec<(Role, String)>,
+    pub clauses: Vec<(ClauseRole, String)>,
     /// Advice for the operator, which may be empty.
     pub next: String,
     /// The command of the next step, ready for a shell.
@@ -104,9 +104,9 @@ impl Finding {
         severity: Severity,
         kind: ProblemKind,
         what: String,
-        next: impl Into<Next>,
+        next: impl Into<NextStep>,
     ) -> Finding {
-        let Next { text: next, command } = next.into();
+        let NextStep { text: next, command } = next.into();
         Finding {
             severity,
             kind,
@@ -148,7 +148,7 @@ impl Finding {
     pub fn text(&self) -> String {
         let mut text = self.what.clone();
         for (role, clause) in &self.clauses {
-            text.extend([if *role == Role::Commit { " " } else { "; " }, clause]);
+            text.extend([if *role == ClauseRole::Commit { " " } else { "; " }, clause]);
         }
         text
     }
@@ -156,7 +156,7 @@ impl Finding {
     /// Adds clauses with this role.
     pub fn with(
         mut self,
-        role: Role,
+        role: ClauseRole,
         clauses: impl IntoIterator<Item = impl Into<String>>,
     ) -> Finding {
         self.clauses.extend(clauses.into_iter().map(|clause| (role, clause.into())));
@@ -202,7 +202,7 @@ impl Finding {
     }
 
     /// Narrows the finding to the node, region, host or path in `location`.
-    pub(crate) fn located(mut self, location: &Location<'_>) -> Finding {
+    pub(crate) fn located(mut self, location: &SymptomLocation<'_>) -> Finding {
         self.share = location.share.or(self.share);
         self.path = location.value(Dimension::Path).map(str::to_owned);
         self.host = location.value(Dimension::Host).map(str::to_owned);
@@ -255,8 +255,8 @@ pub fn problem_id(kind: &str, subject: &str) -> String {
 
 /// Abbreviates a list of names, as in `fra1` or `9 nodes (fra1, fra2, fra3 and 6 more)`.
 pub fn named(all: &[&str], what: &str) -> String {
-    let first = || all.iter().take(NAMED).copied().collect::<Vec<_>>().join(", ");
-    match (all.len(), all.len().saturating_sub(NAMED)) {
+    let first = || all.iter().take(MAX_NAMES).copied().collect::<Vec<_>>().join(", ");
+    match (all.len(), all.len().saturating_sub(MAX_NAMES)) {
         (1, _) => first(),
         (count, 0) => format!("{count} {what} ({})", first()),
         (count, more) => format!("{count} {what} ({} and {more} more)", first()),
@@ -264,4 +264,4 @@ pub fn named(all: &[&str], what: &str) -> String {
 }
 
 /// The maximum number of names that `named` spells out.
-const NAMED: usize = 3;
+const MAX_NAMES: usize = 3;

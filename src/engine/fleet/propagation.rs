@@ -25,13 +25,13 @@ pub struct Propagation {
 #[derive(Clone, Debug, Default)]
 struct Track {
     // Invariant: positions strictly rise.
-    steps: VecDeque<Step>,
+    steps: VecDeque<TrackStep>,
     // This is set once older steps have been dropped.
     cut: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Step {
+struct TrackStep {
     active: Position,
     at: Moment,
     path: Path,
@@ -93,7 +93,7 @@ impl Propagation {
         }
 
         let first = track.steps.is_empty();
-        track.steps.push_back(Step { active, at: now, path });
+        track.steps.push_back(TrackStep { active, at: now, path });
         while track.steps.len() > most {
             track.steps.pop_front();
             track.cut = true;
@@ -166,7 +166,7 @@ impl Propagation {
 impl Track {
     /// Returns the first step at or beyond `position`, and whether its time is reliable. The time
     /// is unreliable if a dropped step may have reached the position earlier.
-    fn first_at(&self, position: Position) -> Option<(Step, bool)> {
+    fn first_at(&self, position: Position) -> Option<(TrackStep, bool)> {
         let at = self.steps.partition_point(|step| step.active < position);
         self.steps.get(at).map(|step| (*step, at > 0 || !self.cut))
     }

@@ -20,13 +20,13 @@ use tradewind_model::protocol::follow::FeedState;
 
 use super::super::port::Ticket;
 use super::super::times::TIMES;
-use super::orchestrators::{Choice, Orchestrators};
+use super::orchestrators::{KnownOrchestrators, OrchestratorChoice};
 
 /// The stream from the orchestrator, its state, and the timers for replacing it.
 pub(super) struct Feed {
     pub(super) state: FeedState,
-    pub(super) orchestrators: Orchestrators,
-    stream: Option<Stream>,
+    pub(super) orchestrators: KnownOrchestrators,
+    stream: Option<FeedStream>,
     /// When the measurement began that chooses the orchestrator for the next stream.
     choosing: Option<Moment>,
     /// When to measure the orchestrators next, while there is a stream.
@@ -45,7 +45,7 @@ pub(super) struct Feed {
     calm_since: Option<Moment>,
 }
 
-struct Stream {
+struct FeedStream {
     ticket: Ticket,
     url: Arc<str>,
     /// When the node began to open the stream.
@@ -66,7 +66,7 @@ struct Stream {
 
 /// An action that the feed requests from the engine.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum FeedAction {
     /// Measure the connect time of these orchestrators.
     Ask(Vec<Arc<str>>),
     /// Open a stream to this orchestrator, replacing any open stream.
@@ -77,7 +77,7 @@ impl Feed {
     pub(super) fn new(configured: &[String], pace: (Duration, Duration), now: Moment) -> Feed {
         Feed {
             state: FeedState::Lost,
-            orchestrators: Orchestrators::new(configured),
+            orchestrators: KnownOrchestrators::new(configured),
             stream: None,
             choosing: None,
             ask_at: now,
@@ -91,7 +91,7 @@ impl Feed {
     }
 
     /// Returns the action that is due now, if any.
-    pub(super) fn step(&mut self, now: Moment, rng: &mut ChaCha8Rng) -> Option<Step> {
+    pub(super) fn step(&mut self, now: Moment, rng: &mut ChaCha8Rng) -> Option<FeedAction> {
         let several = self.orchestrators.are_several();
         let Some(stream) = &self.stream else {
             if now < self.reopen_at {
@@ -100,7 +100,7 @@ impl Feed {
             return if several {
                 self.choose(now, rng)
             } else {
-                self.orchestrators.first().map(Step::Open)
+                self.orchestrators.first().map(FeedAction::Open)
             };
         };
         if !several {
@@ -114,27 +114,27 @@ impl Feed {
                 TIMES.slow_opening
             };
             self.ask_at = now + pause;
-            return Some(Step::Ask(self.orchestrators.ask()));
+            return Some(FeedAction::Ask(self.orchestrators.begin_measurement()));
         }
 
         if stream.open && self.state == FeedState::Live && self.has_news {
             self.has_news = false;
-            return self.orchestrators.nearer(&stream.url, now).map(Step::Open);
+            return self.orchestrators.nearer(&stream.url, now).map(FeedAction::Open);
         }
         None
     }
 
     /// Measures all orchestrators, and then chooses the nearest one that answers.
-    fn choose(&mut self, now: Moment, rng: &mut ChaCha8Rng) -> Option<Step> {
+    fn choose(&mut self, now: Moment, rng: &mut ChaCha8Rng) -> Option<FeedAction> {
         let Some(asked) = self.choosing else {
             self.choosing = Some(now);
-            return Some(Step::Ask(self.orchestrators.ask()));
+            return Some(FeedAction::Ask(self.orchestrators.begin_measurement()));
         };
 
         match self.orchestrators.choose(asked, now) {
-            Choice::Open(url) => Some(Step::Open(url)),
-            Choice::Wait => None,
-            Choice::Nobody => {
+            OrchestratorChoice::Open(url) => Some(FeedAction::Open(url)),
+            OrchestratorChoice::Wait => None,
+            OrchestratorChoice::Nobody => {
                 self.choosing = None;
                 self.back_off(now, rng);
                 None
@@ -151,7 +151,7 @@ impl Feed {
 
         self.choosing = None;
         self.ask_at = now + TIMES.slow_opening;
-        self.stream = Some(Stream {
+        self.stream = Some(FeedStream {
             ticket,
             url,
             asked: now,
@@ -258,7 +258,7 @@ impl Feed {
     }
 
     /// Records that a valid, new beacon has arrived on the stream.
-    pub(super) fn beacon(&mut self, now: Moment) {
+    pub(super) fn record_beacon(&mut self, now: Moment) {
         if let Some(stream) = &mut self.stream {
             stream.last_beacon = now;
             stream.last_received = now;
@@ -278,7 +278,7 @@ impl Feed {
 
     /// Returns the stream's ticket if the stream has been silent or unanswered for too long, and
     /// should be closed.
-    pub(super) fn given_up(&mut self, now: Moment) -> Option<Ticket> {
+    pub(super) fn timed_out(&mut self, now: Moment) -> Option<Ticket> {
         let several = self.orchestrators.are_several();
         let stream = self.stream.as_mut()?;
         if !stream.open {
@@ -299,7 +299,7 @@ impl Feed {
     }
 
     /// Updates the state of the stream. Returns the new state if it has changed.
-    pub(super) fn judge(
+    pub(super) fn update_state(
         &mut self,
         now: Moment,
         behind_since: Option<Moment>,
@@ -319,7 +319,7 @@ impl Feed {
             FeedState::Lost
         } else if lagging {
             FeedState::Lagging
-        } else if self.state == FeedState::Live || self.settled(now) {
+        } else if self.state == FeedState::Live || self.has_recovered(now) {
             FeedState::Live
         } else {
             self.state
@@ -336,7 +336,7 @@ impl Feed {
     }
 
     /// Whether the stream has kept up for long enough to be live again.
-    fn settled(&self, now: Moment) -> bool {
+    fn has_recovered(&self, now: Moment) -> bool {
         let required =
             if self.state == FeedState::Lagging { TIMES.keeps_up } else { Duration::ZERO };
         self.calm_since.is_some_and(|since| now.since(since) >= required)
@@ -378,7 +378,7 @@ impl Feed {
     }
 }
 
-impl Stream {
+impl FeedStream {
     /// Returns when the open stream is considered broken, if nothing more arrives.
     ///
     /// The timeout is shorter if there are `several` orchestrators, but only after the first

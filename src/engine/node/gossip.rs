@@ -22,13 +22,13 @@ use tradewind_model::protocol::follow::{FeedState, Path};
 use super::super::port::{Effect, PullWhat, Pulled, Ticket};
 use super::super::times::TIMES;
 use super::Engine;
-use super::override_comparison::Question;
+use super::override_comparison::ComparisonMessage;
 use super::replica::HeadNews;
 
 /// How many times longer the pull of a whole ledger may take than that of a delta.
-const WHOLE_LEDGER: u32 = 10;
+const WHOLE_LEDGER_TIMEOUT_FACTOR: u32 = 10;
 /// The round trip that is assumed for a peer that has not been measured.
-const FAR: Duration = Duration::from_secs(1);
+const UNKNOWN_RTT: Duration = Duration::from_secs(1);
 
 impl Engine {
     /// Records the details that accompany a peer's digest or reply, whose head is `head`. Call this
@@ -45,7 +45,7 @@ impl Engine {
         link.is_live = details.is_live;
         link.takes_sightings = details.sightings.is_some();
         link.comparison.theirs = details.buckets;
-        self.hear_sightings(from, head, details.sightings, now);
+        self.receive_sightings(from, head, details.sightings, now);
     }
 
     /// Returns the details to send with the digest or reply that `poll` has just returned.
@@ -87,8 +87,8 @@ impl Engine {
             orchestrator: digest.orchestrator,
             purges: digest.purges,
         };
-        let (want, newer) = self.receive(peer, &remote, now);
-        let Question { marks, buckets } = self.answer_comparison(peer, &remote);
+        let (want, newer) = self.receive_peer_state(peer, &remote, now);
+        let ComparisonMessage { marks, buckets } = self.answer_comparison(peer, &remote);
 
         let is_news = |own: &Beacon| remote.beacon.is_none_or(|theirs| own.is_newer_than(&theirs));
         let reply = DigestReply {
@@ -103,7 +103,7 @@ impl Engine {
         };
         let details = DigestDetails { buckets, ..DigestDetails::default() };
         self.send(Effect::ReplyDigest { ticket, reply }, peer, details);
-        self.turn_over(now);
+        self.apply_neighbour_changes(now);
     }
 
     pub(super) fn digest_answered(
@@ -115,7 +115,7 @@ impl Engine {
     ) {
         self.neighbourhood.measured(to, rtt, now);
         let has_queued_digest = self.peers.end_digest(to);
-        self.receive(to, &reply, now);
+        self.receive_peer_state(to, &reply, now);
 
         let comparison_needs_digest = self.continue_comparison(to, &reply, now);
         if comparison_needs_digest || has_queued_digest {
@@ -127,7 +127,7 @@ impl Engine {
     /// lacks.
     ///
     /// Returns the rules that this node wants from the peer, and the versions that the peer lacks.
-    fn receive(
+    fn receive_peer_state(
         &mut self,
         peer: PeerAddr,
         remote: &DigestReply,
@@ -282,14 +282,14 @@ impl Engine {
         what: fn(Vec<RuleId>) -> PullWhat,
         now: Moment,
     ) -> Vec<RuleId> {
-        let ids = self.peers.may_pull_rules(lacking);
+        let ids = self.peers.pullable_rules(lacking);
         let may_ask = !ids.is_empty() && !self.peers.is_avoided(from, now);
         if !may_ask || !self.neighbourhood.may_pull(from, now) {
             return Vec::new();
         }
 
         debug!(peer = %from, rules = ?ids, "pulling single rules that this node lacks");
-        let ticket = self.ticket();
+        let ticket = self.next_ticket();
         let until = now + self.config.pace.pull_deadline;
         self.peers.begin_pull(ticket, from, ids.clone(), until);
         self.effects.push_back(Effect::Pull { ticket, from, what: what(ids.clone()) });
@@ -314,7 +314,7 @@ impl Engine {
         }
 
         let ids = self.peers.begin_digest(peer, now);
-        let Question { marks, buckets } =
+        let ComparisonMessage { marks, buckets } =
             std::mem::take(&mut self.peers.link(peer).comparison.next);
         let versions = ids
             .into_iter()
@@ -422,11 +422,11 @@ impl Engine {
 
         let since = if self.replica.resync { None } else { self.replica.position() };
         // A whole ledger needs more time, whereas a slow delta is better pulled from another peer.
-        let deadline =
-            self.config.pace.pull_deadline * if since.is_none() { WHOLE_LEDGER } else { 1 };
+        let deadline = self.config.pace.pull_deadline
+            * if since.is_none() { WHOLE_LEDGER_TIMEOUT_FACTOR } else { 1 };
 
         debug!(peer = %from, since = since.map(|position| position.revision.0), stream = self.feed.state.as_str(), "pulling changes from a peer, because the stream is not live");
-        let ticket = self.ticket();
+        let ticket = self.next_ticket();
         self.peers.begin_pull(ticket, from, Vec::new(), now + deadline);
         self.effects.push_back(Effect::Pull { ticket, from, what: PullWhat::Since(since) });
     }
@@ -440,13 +440,17 @@ impl Engine {
             .peers()
             .filter(|(peer, known)| useful(*known) && !self.peers.is_avoided(*peer, now))
             .max_by_key(|(peer, known)| {
-                (*known, Reverse(self.neighbourhood.rtt(*peer).unwrap_or(FAR)), Reverse(*peer))
+                (
+                    *known,
+                    Reverse(self.neighbourhood.rtt(*peer).unwrap_or(UNKNOWN_RTT)),
+                    Reverse(*peer),
+                )
             })
             .map(|(peer, _)| peer)
     }
 
     /// Verifies and applies the response to a pull.
-    pub(super) fn pulled(&mut self, ticket: Ticket, pulled: Pulled, now: Moment) {
+    pub(super) fn pull_answered(&mut self, ticket: Ticket, pulled: Pulled, now: Moment) {
         let Some(from) = self.peers.end_pull(ticket) else { return };
         self.neighbourhood.pulled(from);
 

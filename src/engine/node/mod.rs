@@ -44,10 +44,10 @@ use tradewind_model::protocol::peer::{Neighbour, PeerCard};
 
 use self::feed::Feed;
 use self::neighbourhood::Neighbourhood;
-use self::override_writes::{Batch, OverrideWrites};
+use self::override_writes::{OverrideBatch, OverrideWrites};
 use self::peers::Peers;
-use self::purges::Purges;
-use self::replica::Replica;
+use self::purges::NodePurges;
+use self::replica::RuleReplica;
 use super::config::{EngineConfig, Status, StoredState, Topology};
 use super::port::{Changed, Effect, Event, Input, Ticket, WriteRefused};
 use super::times::TIMES;
@@ -124,7 +124,7 @@ pub struct Engine {
     /// Takes the place of `config` when a provisional node is certified.
     once_certified: Option<EngineConfig>,
     rng: ChaCha8Rng,
-    replica: Replica,
+    replica: RuleReplica,
     feed: Feed,
     /// The orchestrator URLs that the stream has announced. They are only used after a beacon has
     /// proven the orchestrator's key.
@@ -136,7 +136,7 @@ pub struct Engine {
     peers: Peers,
     neighbourhood: Neighbourhood,
     override_writes: OverrideWrites,
-    purges: Purges,
+    purges: NodePurges,
     sightings: sightings::Sightings,
     effects: VecDeque<Effect>,
     /// The details of each digest and reply in `effects`, in the same order.
@@ -177,7 +177,7 @@ impl Engine {
             region: config.region.clone(),
         };
         let remembered = keep.neighbours.clone();
-        let replica = Replica::new(keep, config.trusted.clone(), now);
+        let replica = RuleReplica::new(keep, config.trusted.clone(), now);
         let neighbourhood = Neighbourhood::new(
             card,
             config.topology.clone(),
@@ -197,7 +197,7 @@ impl Engine {
             peers: Peers::default(),
             neighbourhood,
             override_writes: OverrideWrites::default(),
-            purges: Purges::new(seed, now),
+            purges: NodePurges::new(seed, now),
             sightings: sightings::Sightings::default(),
             effects: VecDeque::new(),
             details: VecDeque::new(),
@@ -226,7 +226,7 @@ impl Engine {
         }
 
         engine.effects.push_back(Effect::Activate { changed: Changed::Everything });
-        engine.settle(now);
+        engine.run_due_work(now);
         engine
     }
 
@@ -241,14 +241,14 @@ impl Engine {
                 }
             }
             Input::OrchestratorMeasured { url, time } => self.feed.measured(&url, time, now),
-            Input::Stream { ticket, message } => self.streamed(ticket, message, now),
+            Input::Stream { ticket, message } => self.handle_stream_message(ticket, message, now),
             Input::DigestReceived { ticket, digest } => self.digest_received(ticket, digest, now),
             Input::DigestAnswered { to, reply, rtt } => self.digest_answered(to, reply, rtt, now),
             Input::DigestFailed { to } => {
                 self.peers.end_digest(to);
                 self.peer_failed(to);
             }
-            Input::PullAnswered { ticket, pulled } => self.pulled(ticket, pulled, now),
+            Input::PullAnswered { ticket, pulled } => self.pull_answered(ticket, pulled, now),
             Input::PullFailed { ticket } => {
                 if let Some(from) = self.peers.end_pull(ticket) {
                     self.peers.avoid(from, now + TIMES.avoid);
@@ -258,7 +258,7 @@ impl Engine {
             Input::NeighboursAnswered { from, card, list, rtt } => {
                 self.neighbourhood.answered(from, list, rtt, now, &mut self.rng);
                 if let Some(card) = card {
-                    self.neighbourhood.introduce(&card);
+                    self.neighbourhood.update_card(&card);
                 }
             }
             Input::NeighboursFailed { from } => {
@@ -267,7 +267,7 @@ impl Engine {
                 }
             }
             Input::WriteByHand { ticket, writes, writer, wall } => {
-                if !self.override_writes.queue(Batch { ticket, writes, writer, wall }) {
+                if !self.override_writes.queue(OverrideBatch { ticket, writes, writer, wall }) {
                     let result = Err(WriteRefused::TooMany);
                     self.effects.push_back(Effect::AnswerWrite { ticket, result });
                 }
@@ -284,7 +284,7 @@ impl Engine {
             Input::Purges(input) => self.purge_input(input, now),
         }
 
-        self.settle(now);
+        self.run_due_work(now);
     }
 
     /// Returns the next effect to carry out, or `None` if there are no more.
@@ -308,7 +308,7 @@ impl Engine {
             self.remember_at,
             self.overlays_at,
             report,
-            self.feed.deadline(behind, self.allowance()),
+            self.feed.deadline(behind, self.lag_allowance()),
             self.peers.deadline(),
             self.purges_deadline(),
         ]
@@ -319,7 +319,10 @@ impl Engine {
 
     /// Returns the state to write to disk. Its large parts are shared with the engine, not copied.
     pub fn stored_state(&self) -> StoredState {
-        StoredState { neighbours: self.neighbourhood.known(), ..self.replica.stored_state() }
+        StoredState {
+            neighbours: self.neighbourhood.addresses_to_store(),
+            ..self.replica.stored_state()
+        }
     }
 
     /// Returns the node's ledger, overrides, overlays and rules file.
@@ -359,17 +362,17 @@ impl Engine {
     }
 
     /// Does the work that has become due, through the passing of time or through the last input.
-    fn settle(&mut self, now: Moment) {
+    fn run_due_work(&mut self, now: Moment) {
         self.expire(now);
-        self.judge_feed(now);
+        self.maintain_stream(now);
 
         for from in self.neighbourhood.tick(now, &mut self.rng) {
             self.effects.push_back(Effect::FetchNeighbours { from });
         }
-        self.turn_over(now);
+        self.apply_neighbour_changes(now);
 
         self.pull_if_behind(now);
-        self.tell_witnesses(now);
+        self.update_witnesses(now);
         self.settle_purges(now);
         if now >= self.compare_at {
             self.compare(now);
@@ -444,7 +447,7 @@ impl Engine {
         }
 
         self.neighbourhood.resolved(seeds, fixed, now, &mut self.rng);
-        self.turn_over(now);
+        self.apply_neighbour_changes(now);
     }
 
     /// Offers a beacon to the replica, and returns whether it is new.
@@ -461,7 +464,7 @@ impl Engine {
     }
 
     /// Forgets the neighbours that were removed, and sends a digest to those that were added.
-    fn turn_over(&mut self, now: Moment) {
+    fn apply_neighbour_changes(&mut self, now: Moment) {
         let turnover = self.neighbourhood.take_turnover();
         for peer in turnover.down {
             self.neighbour_down(peer);
@@ -477,7 +480,7 @@ impl Engine {
     }
 
     fn peer_failed(&mut self, peer: PeerAddr) {
-        self.peers.doubt(peer);
+        self.peers.mark_not_live(peer);
         self.sightings.beacon_source.take_if(|source| *source == peer);
         if self.neighbourhood.failed(peer) {
             self.neighbour_down(peer);
@@ -494,13 +497,13 @@ impl Engine {
         self.effects.push_back(Effect::Tell(event));
     }
 
-    fn ticket(&mut self) -> Ticket {
+    fn next_ticket(&mut self) -> Ticket {
         self.tickets += 1;
         Ticket(self.tickets)
     }
 
     /// Returns how long the node may lack a known revision before its stream is considered lagging.
-    fn allowance(&self) -> Duration {
+    fn lag_allowance(&self) -> Duration {
         if self.feed.state == FeedState::Lost {
             return Duration::ZERO;
         }

@@ -28,15 +28,15 @@ use super::super::times::TIMES;
 use super::unverified_addresses::UnverifiedAddresses;
 
 /// The limit on the peers that are taken from a `Welcome`, and on the neighbours that are stored.
-const INTRODUCED: usize = 16;
+const MAX_BOOTSTRAP_PEERS: usize = 16;
 /// The number of unmeasured candidates that one round of discovery contacts.
-const ASK_AT_ONCE: usize = 4;
+const CANDIDATES_PER_ROUND: usize = 4;
 /// The number of consecutive failures after which a peer is dropped.
-const FAILURES: u32 = 3;
+const MAX_FAILURES: u32 = 3;
 /// Round trips that differ by less than this are treated as equal.
-const STICKY: Duration = Duration::from_micros(200);
+const RTT_MARGIN: Duration = Duration::from_micros(200);
 /// The round trip that is assumed for an unmeasured neighbour. It is longer than any real one.
-const UNMEASURED: Duration = Duration::from_secs(60);
+const UNKNOWN_RTT: Duration = Duration::from_secs(60);
 
 /// A node's neighbours, the candidates to replace them, and the timers of discovery.
 pub(super) struct Neighbourhood {
@@ -50,9 +50,9 @@ pub(super) struct Neighbourhood {
     remembered: Vec<PeerAddr>,
     pace: Pace,
     /// The current neighbours.
-    active: BTreeMap<PeerAddr, Active>,
+    active: BTreeMap<PeerAddr, ActiveNeighbour>,
     /// The known peers that are not neighbours.
-    passive: BTreeMap<PeerAddr, Candidate>,
+    passive: BTreeMap<PeerAddr, NeighbourCandidate>,
     /// When each unanswered request for a neighbour list was sent.
     asking: BTreeMap<PeerAddr, Moment>,
     unverified: UnverifiedAddresses,
@@ -65,7 +65,7 @@ pub(super) struct Neighbourhood {
     turnover: Turnover,
 }
 
-struct Active {
+struct ActiveNeighbour {
     card: PeerCard,
     kind: NeighbourKind,
     rtt: Option<Duration>,
@@ -74,7 +74,7 @@ struct Active {
     failures: u32,
 }
 
-struct Candidate {
+struct NeighbourCandidate {
     card: PeerCard,
     rtt: Option<Duration>,
     failures: u32,
@@ -99,14 +99,15 @@ impl Neighbourhood {
         if let Topology::Fixed(list) = &topology {
             for address in list.iter().filter(|address| **address != own.address) {
                 let card = PeerCard::unknown(*address);
-                active.insert(*address, Active::new(card, NeighbourKind::Fixed, None, now));
+                active
+                    .insert(*address, ActiveNeighbour::new(card, NeighbourKind::Fixed, None, now));
             }
         }
 
         let seeds: Vec<PeerAddr> = seeds.into_iter().filter(|at| *at != own.address).collect();
         let mut passive = BTreeMap::new();
         for seed in seeds.iter().take(limits::PASSIVE_VIEW) {
-            passive.insert(*seed, Candidate::new(PeerCard::unknown(*seed)));
+            passive.insert(*seed, NeighbourCandidate::new(PeerCard::unknown(*seed)));
         }
 
         Neighbourhood {
@@ -160,15 +161,16 @@ impl Neighbourhood {
 
     /// Returns the neighbours to store: those that answer or, if none does, those from before the
     /// restart.
-    pub(super) fn known(&self) -> Vec<PeerAddr> {
+    pub(super) fn addresses_to_store(&self) -> Vec<PeerAddr> {
         let answering =
             self.active.iter().filter(|(_, peer)| peer.rtt.is_some() && peer.failures == 0);
-        let current: Vec<PeerAddr> = answering.map(|(at, _)| *at).take(INTRODUCED).collect();
+        let current: Vec<PeerAddr> =
+            answering.map(|(at, _)| *at).take(MAX_BOOTSTRAP_PEERS).collect();
         if current.is_empty() { self.remembered.clone() } else { current }
     }
 
     /// Returns the addresses at which discovery starts.
-    fn beginning(&self) -> Vec<PeerAddr> {
+    fn bootstrap_addresses(&self) -> Vec<PeerAddr> {
         [&self.seeds[..], &self.introduced, &self.remembered].concat()
     }
 
@@ -181,7 +183,7 @@ impl Neighbourhood {
 
         // Fixed neighbours stay in `active` even while they do not answer.
         let answers =
-            |active: &&Active| active.kind != NeighbourKind::Fixed || active.failures == 0;
+            |active: &&ActiveNeighbour| active.kind != NeighbourKind::Fixed || active.failures == 0;
         u32::try_from(self.active.values().filter(answers).count()).ok()
     }
 
@@ -211,9 +213,10 @@ impl Neighbourhood {
         }
         let inbound = self.count(NeighbourKind::Inbound);
         let room = inbound < self.inbound_cap() && self.active.len() < limits::NEIGHBOURS;
-        if room && (self.is_given(card.address) || self.unverified.may_ask(card.address, now)) {
+        if room && (self.is_configured(card.address) || self.unverified.may_ask(card.address, now))
+        {
             let rtt = self.passive.remove(&card.address).and_then(|candidate| candidate.rtt);
-            let active = Active::new(card.clone(), NeighbourKind::Inbound, rtt, now);
+            let active = ActiveNeighbour::new(card.clone(), NeighbourKind::Inbound, rtt, now);
             debug!(peer = %card.address, "a peer has chosen this node as its neighbour");
             self.active.insert(card.address, active);
             self.turnover.up.push(card.address);
@@ -223,7 +226,7 @@ impl Neighbourhood {
     /// Whether this node may pull from `address` now. Pulls from unverified addresses are
     /// rate-limited.
     pub(super) fn may_pull(&mut self, address: PeerAddr, now: Moment) -> bool {
-        self.is_given(address) || self.unverified.may_pull(address, now)
+        self.is_configured(address) || self.unverified.may_pull(address, now)
     }
 
     /// Marks an address as verified, because it has answered a pull.
@@ -248,7 +251,7 @@ impl Neighbourhood {
     pub(super) fn failed(&mut self, address: PeerAddr) -> bool {
         if let Some(active) = self.active.get_mut(&address) {
             active.failures += 1;
-            if active.kind == NeighbourKind::Fixed || active.failures < FAILURES {
+            if active.kind == NeighbourKind::Fixed || active.failures < MAX_FAILURES {
                 return false;
             }
             debug!(peer = %address, "dropping a neighbour that does not answer");
@@ -259,7 +262,7 @@ impl Neighbourhood {
         if let Some(candidate) = self.passive.get_mut(&address) {
             candidate.failures += 1;
             candidate.rtt = None;
-            if candidate.failures >= FAILURES && !self.seeds.contains(&address) {
+            if candidate.failures >= MAX_FAILURES && !self.seeds.contains(&address) {
                 self.passive.remove(&address);
             }
         }
@@ -285,7 +288,7 @@ impl Neighbourhood {
                 continue;
             }
             fresh += 1;
-            self.remember(Candidate::new(card), rng);
+            self.add_candidate(NeighbourCandidate::new(card), rng);
         }
 
         if fresh > 0 {
@@ -295,7 +298,7 @@ impl Neighbourhood {
     }
 
     /// Updates the card of a neighbour or candidate.
-    pub(super) fn introduce(&mut self, card: &PeerCard) {
+    pub(super) fn update_card(&mut self, card: &PeerCard) {
         if let Some(active) = self.active.get_mut(&card.address) {
             active.card = card.clone();
         } else if let Some(candidate) = self.passive.get_mut(&card.address) {
@@ -336,7 +339,8 @@ impl Neighbourhood {
                     continue;
                 }
                 let card = PeerCard::unknown(*address);
-                self.active.insert(*address, Active::new(card, NeighbourKind::Fixed, None, now));
+                self.active
+                    .insert(*address, ActiveNeighbour::new(card, NeighbourKind::Fixed, None, now));
                 self.turnover.up.push(*address);
             }
 
@@ -346,7 +350,7 @@ impl Neighbourhood {
 
         for seed in self.seeds.clone() {
             if !self.knows(&seed) {
-                self.remember(Candidate::new(PeerCard::unknown(seed)), rng);
+                self.add_candidate(NeighbourCandidate::new(PeerCard::unknown(seed)), rng);
             }
         }
         self.explore_anew(now);
@@ -363,12 +367,13 @@ impl Neighbourhood {
     /// the seeds of one region.
     pub(super) fn introduced(&mut self, peers: Vec<PeerAddr>, now: Moment, rng: &mut ChaCha8Rng) {
         let own = self.own.address;
-        self.introduced = peers.into_iter().filter(|at| *at != own).take(INTRODUCED).collect();
+        self.introduced =
+            peers.into_iter().filter(|at| *at != own).take(MAX_BOOTSTRAP_PEERS).collect();
 
         let is_new = |at| !self.knows(at);
         let should_explore = self.active.is_empty() || self.introduced.iter().any(is_new);
         if should_explore && self.discovers().is_some() {
-            self.return_to_beginning(rng);
+            self.add_bootstrap_candidates(rng);
             self.explore_anew(now);
         }
     }
@@ -380,10 +385,10 @@ impl Neighbourhood {
     }
 
     /// Makes every bootstrap address a candidate, unless it is already known.
-    fn return_to_beginning(&mut self, rng: &mut ChaCha8Rng) {
-        for at in self.beginning() {
+    fn add_bootstrap_candidates(&mut self, rng: &mut ChaCha8Rng) {
+        for at in self.bootstrap_addresses() {
             if !self.knows(&at) {
-                self.remember(Candidate::new(PeerCard::unknown(at)), rng);
+                self.add_candidate(NeighbourCandidate::new(PeerCard::unknown(at)), rng);
             }
         }
     }
@@ -399,9 +404,9 @@ impl Neighbourhood {
 
         debug!("contacting the seeds again, because this node may be cut off");
         self.bootstrapped_at = Some(now + jitter);
-        for at in self.beginning() {
+        for at in self.bootstrap_addresses() {
             if !self.active.contains_key(&at) {
-                self.remember(Candidate::new(PeerCard::unknown(at)), rng);
+                self.add_candidate(NeighbourCandidate::new(PeerCard::unknown(at)), rng);
             }
         }
         self.explore_anew(now + jitter);
@@ -427,7 +432,7 @@ impl Neighbourhood {
         }
         self.explore_wait = (self.explore_wait * 2).min(self.pace.explore);
         self.explore_at = now + self.explore_wait.mul_f64(rng.random_range(0.8..1.2));
-        let ask = self.whom_to_ask(now, rng);
+        let ask = self.peers_to_explore(now, rng);
         for address in &ask {
             self.asking.insert(*address, now);
         }
@@ -435,12 +440,12 @@ impl Neighbourhood {
     }
 
     /// Draws a few unmeasured candidates and one neighbour.
-    fn whom_to_ask(&mut self, now: Moment, rng: &mut ChaCha8Rng) -> Vec<PeerAddr> {
+    fn peers_to_explore(&mut self, now: Moment, rng: &mut ChaCha8Rng) -> Vec<PeerAddr> {
         if self.discovers().is_none() {
             return Vec::new();
         }
         if self.active.is_empty() {
-            self.return_to_beginning(rng);
+            self.add_bootstrap_candidates(rng);
         }
 
         let asking = &self.asking;
@@ -449,9 +454,10 @@ impl Neighbourhood {
             .iter()
             .filter(|(at, candidate)| candidate.rtt.is_none() && !asking.contains_key(at))
             .map(|(at, _)| *at)
-            .filter(|at| self.is_given(*at) || !self.unverified.must_wait(*at, now))
+            .filter(|at| self.is_configured(*at) || !self.unverified.must_wait(*at, now))
             .collect();
-        let mut ask: Vec<PeerAddr> = unmeasured.sample(rng, ASK_AT_ONCE).copied().collect();
+        let mut ask: Vec<PeerAddr> =
+            unmeasured.sample(rng, CANDIDATES_PER_ROUND).copied().collect();
         ask.retain(|at| self.seeds.contains(at) || self.unverified.may_ask(*at, now));
 
         let known: Vec<PeerAddr> =
@@ -487,7 +493,7 @@ impl Neighbourhood {
             }
 
             let Some((worst_rtt, worst)) = self.slowest_near() else { return };
-            if rtt + STICKY > worst_rtt.mul_f64(0.8) {
+            if rtt + RTT_MARGIN > worst_rtt.mul_f64(0.8) {
                 return;
             }
 
@@ -509,7 +515,7 @@ impl Neighbourhood {
     /// Returns the near neighbour with the longest round trip.
     fn slowest_near(&self) -> Option<(Duration, PeerAddr)> {
         let near = self.active.iter().filter(|(_, peer)| peer.kind == NeighbourKind::Near);
-        near.map(|(address, peer)| (peer.rtt.unwrap_or(UNMEASURED), *address)).max()
+        near.map(|(address, peer)| (peer.rtt.unwrap_or(UNKNOWN_RTT), *address)).max()
     }
 
     /// Fills the places for far neighbours with random candidates, and regularly replaces one of
@@ -559,7 +565,7 @@ impl Neighbourhood {
         if let Some(active) = self.active.get_mut(&address) {
             active.kind = kind;
         } else if let Some(candidate) = self.passive.remove(&address) {
-            let active = Active::new(candidate.card, kind, candidate.rtt, now);
+            let active = ActiveNeighbour::new(candidate.card, kind, candidate.rtt, now);
             self.active.insert(address, active);
             self.turnover.up.push(address);
         }
@@ -569,7 +575,7 @@ impl Neighbourhood {
     /// Turns a neighbour back into a candidate, which keeps its measured round trip.
     fn demote(&mut self, address: PeerAddr) {
         if let Some(active) = self.active.remove(&address) {
-            let candidate = Candidate { card: active.card, rtt: active.rtt, failures: 0 };
+            let candidate = NeighbourCandidate { card: active.card, rtt: active.rtt, failures: 0 };
             if self.passive.len() < limits::PASSIVE_VIEW {
                 self.passive.insert(address, candidate);
             }
@@ -578,7 +584,7 @@ impl Neighbourhood {
     }
 
     /// Adds a candidate, and evicts a random one if the list is full.
-    fn remember(&mut self, candidate: Candidate, rng: &mut ChaCha8Rng) {
+    fn add_candidate(&mut self, candidate: NeighbourCandidate, rng: &mut ChaCha8Rng) {
         if self.passive.len() >= limits::PASSIVE_VIEW {
             let held: Vec<PeerAddr> = self.passive.keys().copied().collect();
             if let Some(evicted) = held.choose(rng) {
@@ -597,7 +603,7 @@ impl Neighbourhood {
     }
 
     /// Whether the operator has configured `address`, as a seed or as a fixed neighbour.
-    fn is_given(&self, address: PeerAddr) -> bool {
+    fn is_configured(&self, address: PeerAddr) -> bool {
         self.seeds.contains(&address)
             || matches!(&self.topology, Topology::Fixed(list) if list.contains(&address))
     }
@@ -616,15 +622,20 @@ impl Neighbourhood {
     }
 }
 
-impl Active {
-    fn new(card: PeerCard, kind: NeighbourKind, rtt: Option<Duration>, now: Moment) -> Active {
-        Active { card, kind, rtt, since: now, last_received: now, failures: 0 }
+impl ActiveNeighbour {
+    fn new(
+        card: PeerCard,
+        kind: NeighbourKind,
+        rtt: Option<Duration>,
+        now: Moment,
+    ) -> ActiveNeighbour {
+        ActiveNeighbour { card, kind, rtt, since: now, last_received: now, failures: 0 }
     }
 }
 
-impl Candidate {
-    fn new(card: PeerCard) -> Candidate {
-        Candidate { card, rtt: None, failures: 0 }
+impl NeighbourCandidate {
+    fn new(card: PeerCard) -> NeighbourCandidate {
+        NeighbourCandidate { card, rtt: None, failures: 0 }
     }
 }
 

@@ -15,16 +15,16 @@ use tradewind_model::moment::Moment;
 use super::super::times::TIMES;
 
 /// The smallest gain in connect time for which a node moves to another orchestrator.
-const MARGIN: Duration = Duration::from_millis(5);
+const MIN_SWITCH_GAIN: Duration = Duration::from_millis(5);
 
-pub(super) struct Orchestrators {
-    known: Vec<Known>,
+pub(super) struct KnownOrchestrators {
+    known: Vec<OrchestratorHealth>,
     /// The number of leading entries in `known` that come from the configuration.
     configured: usize,
 }
 
 /// The measurements and failures of one orchestrator.
-struct Known {
+struct OrchestratorHealth {
     url: Arc<str>,
     /// The smoothed connect time.
     distance: Option<Duration>,
@@ -41,7 +41,7 @@ struct Known {
 
 /// Which orchestrator to open a stream to.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Choice {
+pub(super) enum OrchestratorChoice {
     /// Open a stream to this URL.
     Open(Arc<str>),
     /// A better orchestrator may still answer.
@@ -50,15 +50,15 @@ pub(super) enum Choice {
     Nobody,
 }
 
-impl Orchestrators {
-    pub(super) fn new(configured: &[String]) -> Orchestrators {
-        let mut known: Vec<Known> = Vec::new();
+impl KnownOrchestrators {
+    pub(super) fn new(configured: &[String]) -> KnownOrchestrators {
+        let mut known: Vec<OrchestratorHealth> = Vec::new();
         for url in configured {
             if !known.iter().any(|entry| *entry.url == **url) {
-                known.push(Known::new(url));
+                known.push(OrchestratorHealth::new(url));
             }
         }
-        Orchestrators { configured: known.len(), known }
+        KnownOrchestrators { configured: known.len(), known }
     }
 
     /// Replaces the announced orchestrators with `urls`. Does nothing on a node that has no
@@ -69,17 +69,17 @@ impl Orchestrators {
         }
 
         let former = self.known.split_off(self.configured);
-        let mut former: Vec<Option<Known>> = former.into_iter().map(Some).collect();
+        let mut former: Vec<Option<OrchestratorHealth>> = former.into_iter().map(Some).collect();
         for url in urls {
             if self.known.iter().any(|entry| *entry.url == **url) {
                 continue;
             }
 
-            let same = |entry: &&mut Option<Known>| {
+            let same = |entry: &&mut Option<OrchestratorHealth>| {
                 entry.as_ref().is_some_and(|entry| *entry.url == **url)
             };
             let held = former.iter_mut().find(same).and_then(Option::take);
-            self.known.push(held.unwrap_or_else(|| Known::new(url)));
+            self.known.push(held.unwrap_or_else(|| OrchestratorHealth::new(url)));
         }
     }
 
@@ -105,7 +105,7 @@ impl Orchestrators {
     }
 
     /// Marks all orchestrators as being measured, and returns their URLs.
-    pub(super) fn ask(&mut self) -> Vec<Arc<str>> {
+    pub(super) fn begin_measurement(&mut self) -> Vec<Arc<str>> {
         for entry in &mut self.known {
             entry.is_asked = true;
         }
@@ -147,19 +147,19 @@ impl Orchestrators {
     ///
     /// All measurements began at `asked`, so the first orchestrator to answer is the nearest. It is
     /// chosen at once, unless another with fewer recent failures may still answer.
-    pub(super) fn choose(&self, asked: Moment, now: Moment) -> Choice {
+    pub(super) fn choose(&self, asked: Moment, now: Moment) -> OrchestratorChoice {
         let is_late = now.since(asked) >= TIMES.answer;
         let answering = self.known.iter().filter(|entry| entry.answers(now));
         let best = answering.min_by_key(|entry| (entry.penalty(now), entry.distance));
         let rest = self.known.iter().filter(|entry| entry.is_asked && !entry.answers(now));
 
         match best {
-            Some(best) if is_late => Choice::Open(best.url.clone()),
+            Some(best) if is_late => OrchestratorChoice::Open(best.url.clone()),
             Some(best) if rest.clone().all(|entry| entry.penalty(now) >= best.penalty(now)) => {
-                Choice::Open(best.url.clone())
+                OrchestratorChoice::Open(best.url.clone())
             }
-            None if is_late || rest.clone().next().is_none() => Choice::Nobody,
-            _ => Choice::Wait,
+            None if is_late || rest.clone().next().is_none() => OrchestratorChoice::Nobody,
+            _ => OrchestratorChoice::Wait,
         }
     }
 
@@ -184,14 +184,14 @@ impl Orchestrators {
         let held = self.known.iter().find(|entry| *entry.url == *followed)?.distance?;
         let steady = self.known.iter().filter(|entry| entry.answers(now) && entry.is_steady(now));
         let nearest = steady.min_by_key(|entry| entry.distance)?;
-        let is_clear = nearest.distance? * 3 / 2 + MARGIN <= held;
+        let is_clear = nearest.distance? * 3 / 2 + MIN_SWITCH_GAIN <= held;
         is_clear.then(|| nearest.url.clone())
     }
 }
 
-impl Known {
-    fn new(url: &str) -> Known {
-        Known {
+impl OrchestratorHealth {
+    fn new(url: &str) -> OrchestratorHealth {
+        OrchestratorHealth {
             url: Arc::from(url),
             distance: None,
             is_asked: false,

@@ -19,7 +19,7 @@ use super::Engine;
 /// The state of the override comparison with one peer. A difference at the first contact is treated
 /// as lasting.
 #[derive(Default)]
-pub(super) struct Comparison {
+pub(super) struct OverrideComparison {
     /// Whether the summaries were seen to be equal since they last differed.
     pub(super) agrees: bool,
     /// When the summaries began to differ, or when the difference was last examined.
@@ -27,10 +27,10 @@ pub(super) struct Comparison {
     /// The peer's buckets, from the message that is being handled.
     pub(super) theirs: Option<OverrideBuckets>,
     /// The marks and buckets to send in the next digest.
-    pub(super) next: Question,
+    pub(super) next: ComparisonMessage,
 }
 
-impl Comparison {
+impl OverrideComparison {
     /// Records that the summaries differ. Returns whether the difference has lasted long enough to
     /// be examined now.
     fn note_difference(&mut self, now: Moment) -> bool {
@@ -50,18 +50,22 @@ impl Comparison {
 
 /// The part of a digest or reply that serves to compare overrides.
 #[derive(Default)]
-pub(super) struct Question {
+pub(super) struct ComparisonMessage {
     pub(super) marks: Vec<OverrideMark>,
     pub(super) buckets: Option<OverrideBuckets>,
 }
 
 impl Engine {
     /// Returns the marks and buckets for the reply to a peer's digest.
-    pub(super) fn answer_comparison(&mut self, peer: PeerAddr, remote: &DigestReply) -> Question {
+    pub(super) fn answer_comparison(
+        &mut self,
+        peer: PeerAddr,
+        remote: &DigestReply,
+    ) -> ComparisonMessage {
         let link = self.peers.link(peer);
         if let Some(theirs) = link.comparison.theirs.take() {
             let own = OverrideBuckets::of(&self.replica.set.overrides, theirs.0.len());
-            return Question { marks: self.marks(&theirs), buckets: Some(own) };
+            return ComparisonMessage { marks: self.marks(&theirs), buckets: Some(own) };
         }
 
         // A digest that only announces new versions is no request for a comparison.
@@ -70,7 +74,7 @@ impl Engine {
             remote.overrides.is_some_and(|theirs| theirs != self.replica.set.overrides.summary());
         let wants_all = link.is_live.is_none() && differs && compares;
         let marks = if wants_all { self.marks(&OverrideBuckets::default()) } else { Vec::new() };
-        Question { marks, buckets: None }
+        ComparisonMessage { marks, buckets: None }
     }
 
     /// Advances the comparison after a peer's reply. Returns whether another digest must be sent.
@@ -87,7 +91,7 @@ impl Engine {
         let Some(summary) = reply.overrides else { return false };
 
         let next = match link.comparison.theirs.take() {
-            Some(theirs) => Question { marks: self.marks(&theirs), buckets: None },
+            Some(theirs) => ComparisonMessage { marks: self.marks(&theirs), buckets: None },
             None => {
                 let overrides = &self.replica.set.overrides;
                 if summary == overrides.summary() || !reply.want.is_empty() {
@@ -103,9 +107,12 @@ impl Engine {
                     let count =
                         OverrideBuckets::count_for(summary.count.max(overrides.summary().count));
                     let buckets = OverrideBuckets::of(overrides, count);
-                    Question { marks: Vec::new(), buckets: Some(buckets) }
+                    ComparisonMessage { marks: Vec::new(), buckets: Some(buckets) }
                 } else {
-                    Question { marks: self.marks(&OverrideBuckets::default()), buckets: None }
+                    ComparisonMessage {
+                        marks: self.marks(&OverrideBuckets::default()),
+                        buckets: None,
+                    }
                 }
             }
         };

@@ -15,21 +15,21 @@ use tradewind_model::limits;
 use tradewind_model::moment::WallTime;
 
 use super::super::port::{Expected, OverrideWrite, Ticket, WriteRefused, Written};
-use super::replica::Replica;
+use super::replica::RuleReplica;
 
 /// The largest plausible difference between the clocks of a fleet, in milliseconds: one day.
-const CLOCK_AHEAD: u64 = 24 * 3600 * 1000;
-const WAITING: usize = 1_024;
+const MAX_CLOCK_SKEW_MS: u64 = 24 * 3600 * 1000;
+const MAX_QUEUED_BATCHES: usize = 1_024;
 
 /// The queued batches of writes, and the batch that is being stored.
 #[derive(Default)]
 pub(super) struct OverrideWrites {
-    pub(super) waiting: VecDeque<Batch>,
+    pub(super) waiting: VecDeque<OverrideBatch>,
     pub(super) storing: Option<Storing>,
 }
 
 /// The writes of one request.
-pub(super) struct Batch {
+pub(super) struct OverrideBatch {
     pub(super) ticket: Ticket,
     pub(super) writes: Vec<OverrideWrite>,
     pub(super) writer: Option<WriterKey>,
@@ -48,8 +48,8 @@ pub(super) struct Storing {
 
 impl OverrideWrites {
     /// Queues a batch. Returns `false` if the queue is full.
-    pub(super) fn queue(&mut self, batch: Batch) -> bool {
-        if self.waiting.len() >= WAITING {
+    pub(super) fn queue(&mut self, batch: OverrideBatch) -> bool {
+        if self.waiting.len() >= MAX_QUEUED_BATCHES {
             return false;
         }
         self.waiting.push_back(batch);
@@ -59,10 +59,10 @@ impl OverrideWrites {
 
 /// Checks a batch. Returns its signed overrides, and the answer to send once they are stored.
 pub(super) fn decide(
-    replica: &Replica,
+    replica: &RuleReplica,
     key: &PrivateKey,
     node: &tradewind_model::ids::NodeId,
-    batch: &Batch,
+    batch: &OverrideBatch,
 ) -> Result<(Vec<Override>, Vec<Written>), WriteRefused> {
     let open = replica.open_mode();
     let certificate = replica.certificate.clone().filter(|own| own.key == key.public());
@@ -81,7 +81,7 @@ pub(super) fn decide(
     let mut written = Vec::new();
     for write in &batch.writes {
         let held = replica.set.effective(&write.id).filter(|rule| rule.origin != Origin::File);
-        check(write, held.as_ref())?;
+        check_preconditions(write, held.as_ref())?;
 
         let current = held.as_ref().map(|rule| rule.version);
         let same = held.as_ref().is_some_and(|rule| rule.body == write.body);
@@ -180,14 +180,17 @@ fn name_prerequisites(
 /// Of two otherwise equal rules the older one takes precedence, so the timestamp is later than that
 /// of every known rule, even if the local clock is behind. Times far in the future come from a
 /// wrong clock and are ignored.
-fn next_time(replica: &Replica, wall: WallTime) -> WallTime {
+fn next_time(replica: &RuleReplica, wall: WallTime) -> WallTime {
     let ledger = replica.set.ledger.as_ref().map(|ledger| ledger.newest_time());
     let known = replica.set.overrides.iter().map(|held| held.written).chain(ledger);
-    let plausible = known.filter(|at| at.0 < wall.0.saturating_add(CLOCK_AHEAD));
+    let plausible = known.filter(|at| at.0 < wall.0.saturating_add(MAX_CLOCK_SKEW_MS));
     plausible.max().map_or(wall, |newest| wall.max(WallTime(newest.0 + 1)))
 }
 
-fn check(write: &OverrideWrite, held: Option<&Effective>) -> Result<(), WriteRefused> {
+fn check_preconditions(
+    write: &OverrideWrite,
+    held: Option<&Effective>,
+) -> Result<(), WriteRefused> {
     let id = || write.id.clone();
     let current = held.map(|rule| rule.version);
     let lives = held.is_some_and(|rule| !rule.body.is_retired());
@@ -217,7 +220,7 @@ fn check(write: &OverrideWrite, held: Option<&Effective>) -> Result<(), WriteRef
 }
 
 fn next_version(
-    replica: &Replica,
+    replica: &RuleReplica,
     write: &OverrideWrite,
     current: Option<Version>,
 ) -> Result<Version, WriteRefused> {

@@ -17,17 +17,17 @@ use tradewind_model::moment::Moment;
 
 use super::super::port::Ticket;
 use super::super::times::TIMES;
-use super::override_comparison::Comparison;
+use super::override_comparison::OverrideComparison;
 
 /// The limit on tracked peers: all neighbours, and as many other peers.
-const LINKS: usize = limits::NEIGHBOURS * 2;
+const MAX_LINKS: usize = limits::NEIGHBOURS * 2;
 /// The limit on concurrent pulls of single rules.
-const RULE_PULLS: usize = 8;
+const MAX_RULE_PULLS: usize = 8;
 
 /// The reported state of each peer, and the requests in flight.
 #[derive(Default)]
 pub(super) struct Peers {
-    links: BTreeMap<PeerAddr, Link>,
+    links: BTreeMap<PeerAddr, PeerLink>,
     pulls: BTreeMap<Ticket, UnansweredPull>,
     /// The peers that have failed a pull, each with the time until which it is avoided.
     avoid: BTreeMap<PeerAddr, Moment>,
@@ -35,7 +35,7 @@ pub(super) struct Peers {
 
 /// The state that one peer has reported, and the digest that is queued for it.
 #[derive(Default)]
-pub(super) struct Link {
+pub(super) struct PeerLink {
     /// The position of the peer's ledger.
     pub(super) known: Option<Position>,
     pub(super) overrides: Option<OverrideSummary>,
@@ -50,7 +50,7 @@ pub(super) struct Link {
     pub(super) takes_sightings: bool,
     /// The sequence number of the newest sighting that was sent to the peer.
     pub(super) last_sighting: u64,
-    pub(super) comparison: Comparison,
+    pub(super) comparison: OverrideComparison,
     /// When the unanswered digest was sent.
     in_flight: Option<Moment>,
     /// Whether another digest must follow the one in flight.
@@ -69,8 +69,8 @@ struct UnansweredPull {
 impl Peers {
     /// Returns the state of a peer, creating it if necessary. A new entry evicts another if the map
     /// is full.
-    pub(super) fn link(&mut self, peer: PeerAddr) -> &mut Link {
-        if self.links.len() >= LINKS && !self.links.contains_key(&peer) {
+    pub(super) fn link(&mut self, peer: PeerAddr) -> &mut PeerLink {
+        if self.links.len() >= MAX_LINKS && !self.links.contains_key(&peer) {
             self.links.pop_first();
         }
         self.links.entry(peer).or_default()
@@ -95,7 +95,7 @@ impl Peers {
     }
 
     /// Stops assuming that a peer has a live stream, because the peer does not answer.
-    pub(super) fn doubt(&mut self, peer: PeerAddr) {
+    pub(super) fn mark_not_live(&mut self, peer: PeerAddr) {
         if let Some(link) = self.links.get_mut(&peer) {
             link.is_live = link.is_live.map(|_| false);
         }
@@ -149,8 +149,8 @@ impl Peers {
 
     /// Returns the `ids` that can be pulled now, which excludes those already being pulled. The
     /// result is empty if too many pulls are in flight.
-    pub(super) fn may_pull_rules(&self, ids: &[RuleId]) -> Vec<RuleId> {
-        if self.pulls.values().filter(|pull| !pull.ids.is_empty()).count() >= RULE_PULLS {
+    pub(super) fn pullable_rules(&self, ids: &[RuleId]) -> Vec<RuleId> {
+        if self.pulls.values().filter(|pull| !pull.ids.is_empty()).count() >= MAX_RULE_PULLS {
             return Vec::new();
         }
 

@@ -53,7 +53,7 @@ impl Engine {
         self.neighbourhood = Neighbourhood::new(
             self.neighbourhood.own.clone(),
             config.topology.clone(),
-            (config.seeds.clone(), self.neighbourhood.known()),
+            (config.seeds.clone(), self.neighbourhood.addresses_to_store()),
             config.pace.clone(),
             now,
         );

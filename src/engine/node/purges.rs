@@ -31,7 +31,7 @@ const ALONE_TIMEOUT: Duration = Duration::from_secs(10);
 const CONTACT_OVERDUE: Duration = Duration::from_secs(3);
 
 /// A node's purge logs, and its contact with the sources of purges.
-pub(super) struct Purges {
+pub(super) struct NodePurges {
     pub(super) logs: PurgeLogs,
     pub(super) peers: PurgePeers,
     issuer: Issuer<u64>,
@@ -43,14 +43,14 @@ pub(super) struct Purges {
     is_alone: bool,
 }
 
-impl Purges {
+impl NodePurges {
     /// Creates empty purge logs. `seed` is the engine's random seed, which differs at each start.
-    pub(super) fn new(seed: u64, now: Moment) -> Purges {
+    pub(super) fn new(seed: u64, now: Moment) -> NodePurges {
         // The salt is published, and must not reveal the engine's random choices.
         let mut salt = [0; 8];
         salt.copy_from_slice(&blake3::hash(&seed.to_be_bytes()).as_bytes()[..8]);
 
-        Purges {
+        NodePurges {
             logs: PurgeLogs::default(),
             peers: PurgePeers::default(),
             issuer: Issuer::new(u64::from_be_bytes(salt)),
@@ -150,7 +150,7 @@ impl Engine {
     }
 
     pub(super) fn purges_deadline(&self) -> Option<Moment> {
-        let Purges { issuer, peers, contact_at, is_alone, .. } = &self.purges;
+        let NodePurges { issuer, peers, contact_at, is_alone, .. } = &self.purges;
         let alone_at = (!is_alone).then(|| *contact_at + ALONE_TIMEOUT);
         [issuer.deadline(), peers.deadline(), alone_at].into_iter().flatten().min()
     }
@@ -273,7 +273,7 @@ impl Engine {
             }
         };
 
-        let Purges { issuer, logs, wall: (wall, wall_at), .. } = &mut self.purges;
+        let NodePurges { issuer, logs, wall: (wall, wall_at), .. } = &mut self.purges;
         let time = WallTime(wall.0 + millis(now.since(*wall_at)));
         let Some((batch, requests)) = issuer.seal(signer, logs, now, time) else { return };
 

@@ -31,7 +31,7 @@ use super::super::protection::prerequisites::ready;
 use super::waiting_overrides::WaitingOverrides;
 
 /// A node's verified copy of the rules, and the keys that it trusts.
-pub(super) struct Replica {
+pub(super) struct RuleReplica {
     pub(super) set: RuleSet,
     pub(super) waiting: WaitingOverrides,
     pub(super) trust: Trust,
@@ -75,7 +75,7 @@ pub(super) enum HeadNews {
 
 /// The outcome of receiving an override from a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Taken {
+pub(super) enum OverrideOutcome {
     /// The override is now in force.
     Won,
     /// The override waits for its prerequisites.
@@ -87,7 +87,7 @@ pub(super) enum Taken {
 }
 
 /// What a delta changed.
-pub(super) struct Applied {
+pub(super) struct AppliedDelta {
     pub(super) changed: Changed,
     pub(super) rules: usize,
     /// Overrides that are not in force any more.
@@ -97,9 +97,9 @@ pub(super) struct Applied {
     pub(super) uncertified: usize,
 }
 
-impl Replica {
+impl RuleReplica {
     /// Restores the stored state, and verifies it against the keys that are trusted now.
-    pub(super) fn new(keep: StoredState, trusted: Vec<PublicKey>, now: Moment) -> Replica {
+    pub(super) fn new(keep: StoredState, trusted: Vec<PublicKey>, now: Moment) -> RuleReplica {
         // A configured key that has replaced the stored key by rotation is no change of trust.
         let is_new_trust = !trusted.iter().all(|key| keep.trust.knows(key));
         let trust = keep.trust.with_configured(trusted);
@@ -127,7 +127,7 @@ impl Replica {
             }
         }
 
-        let mut replica = Replica {
+        let mut replica = RuleReplica {
             set,
             waiting: WaitingOverrides::default(),
             trust,
@@ -220,7 +220,7 @@ impl Replica {
     ///
     /// Called when the orchestrator sends a delta or a beacon, which shows that it has the content
     /// of the offered ledger.
-    pub(super) fn offer_was_seen(&mut self) -> bool {
+    pub(super) fn drop_set_aside(&mut self) -> bool {
         self.set_aside.take().is_some()
     }
 
@@ -367,7 +367,7 @@ impl Replica {
     /// An orchestrator merges this node's ledger before it streams a different history, whereas a
     /// peer just passes on what it has. A peer's history is therefore only accepted if no version
     /// decreases.
-    pub(super) fn apply(&mut self, delta: &Delta, path: Path) -> Result<Applied, Refusal> {
+    pub(super) fn apply(&mut self, delta: &Delta, path: Path) -> Result<AppliedDelta, Refusal> {
         self.learn_provisionally(&delta.to);
         let next = self.ledger_after(delta, path)?;
 
@@ -402,7 +402,7 @@ impl Replica {
 
         ids.extend(void.iter().map(|(id, _)| id.clone()));
         let changed = if replaced { Changed::Everything } else { Changed::Rules(ids) };
-        Ok(Applied { changed, rules, void, uncertified: uncertified.len() })
+        Ok(AppliedDelta { changed, rules, void, uncertified: uncertified.len() })
     }
 
     /// Verifies a delta, and returns the ledger that results from it. If a peer sends a different
@@ -500,11 +500,11 @@ impl Replica {
     }
 
     /// Accepts a peer's override if it is valid and wins over the local version.
-    pub(super) fn take_override(&mut self, offered: Override, now: Moment) -> Taken {
+    pub(super) fn take_override(&mut self, offered: Override, now: Moment) -> OverrideOutcome {
         let ledger = self.set.ledger.as_ref();
         match offered.void_beside(ledger) {
-            Some(Void::Overtaken) => return Taken::Nothing,
-            Some(Void::TooFar) => return Taken::Refused("version_jump"),
+            Some(Void::Overtaken) => return OverrideOutcome::Nothing,
+            Some(Void::TooFar) => return OverrideOutcome::Refused("version_jump"),
             None => {}
         }
 
@@ -513,25 +513,25 @@ impl Replica {
         let held = self.set.overrides.of(&offered.id);
         if held.is_some_and(|held| held.hash() == offered.hash()) || self.waiting.contains(&offered)
         {
-            return Taken::Nothing;
+            return OverrideOutcome::Nothing;
         }
 
         if let Err(reason) = self.check_author(&offered) {
-            return Taken::Refused(reason);
+            return OverrideOutcome::Refused(reason);
         }
         if let Some(fault) = offered.writer_fault(&self.trust, self.set.ledger.as_ref()) {
-            return Taken::Refused(fault.as_str());
+            return OverrideOutcome::Refused(fault.as_str());
         }
 
         let (merged, taken) = if offered.requires.iter().all(|mark| self.set.has(mark)) {
-            (self.set.overrides.merge(Arc::new(offered)), Taken::Won)
+            (self.set.overrides.merge(Arc::new(offered)), OverrideOutcome::Won)
         } else {
-            (self.waiting.add(offered, now), Taken::Waiting)
+            (self.waiting.add(offered, now), OverrideOutcome::Waiting)
         };
         match merged {
             Merged::Won(_) => taken,
-            Merged::Known | Merged::Lost => Taken::Nothing,
-            Merged::Full => Taken::Refused("too_many_overrides"),
+            Merged::Known | Merged::Lost => OverrideOutcome::Nothing,
+            Merged::Full => OverrideOutcome::Refused("too_many_overrides"),
         }
     }
 
@@ -563,7 +563,7 @@ impl Replica {
     }
 
     /// Puts an override of this node in force, and keeps it until an orchestrator has settled it.
-    pub(super) fn author(&mut self, own: Override) {
+    pub(super) fn add_own_override(&mut self, own: Override) {
         if own.certificate.is_none() {
             self.pins.insert(own.node.clone(), own.key);
         }

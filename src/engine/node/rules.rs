@@ -25,17 +25,17 @@ use super::super::port::{Changed, Effect, Event, PullWhat, Ticket, WriteRefused}
 use super::super::times::TIMES;
 use super::Engine;
 use super::override_writes::{self, Storing};
-use super::replica::{Applied, Taken};
+use super::replica::{AppliedDelta, OverrideOutcome};
 
-const NAMED: usize = 5;
+const MAX_RULES_IN_ALARM: usize = 5;
 /// The number of rules of one delta that the debug log names. A delta may hold the whole ledger.
 const MAX_LOGGED_RULES: usize = 100;
 
 impl Engine {
     /// Activates, stores and announces the changes of a delta that the replica has accepted.
-    pub(super) fn applied(
+    pub(super) fn delta_applied(
         &mut self,
-        applied: Applied,
+        applied: AppliedDelta,
         delta: &Delta,
         path: Path,
         from: Option<PeerAddr>,
@@ -58,7 +58,7 @@ impl Engine {
         });
 
         if applied.uncertified > 0 {
-            let ids = applied.void.iter().rev().take(applied.uncertified.min(NAMED));
+            let ids = applied.void.iter().rev().take(applied.uncertified.min(MAX_RULES_IN_ALARM));
             let ids: Vec<&str> = ids.map(|(id, _)| id.as_str()).collect();
             let alarm = format!(
                 "{} rules that were written without an orchestrator are not in force any more ({}): \
@@ -124,15 +124,15 @@ impl Engine {
         for incoming in offered {
             let mark = incoming.mark();
             let taken = self.replica.take_override(incoming, now);
-            has_news |= matches!(taken, Taken::Won | Taken::Waiting);
+            has_news |= matches!(taken, OverrideOutcome::Won | OverrideOutcome::Waiting);
             match taken {
-                Taken::Won => {
+                OverrideOutcome::Won => {
                     let event = Event::OverrideTaken(mark.id.clone(), mark.version, mark.node);
                     self.emit(event);
                     won.push(mark.id);
                 }
-                Taken::Waiting | Taken::Nothing => {}
-                Taken::Refused(reason) => self.refused(reason, from),
+                OverrideOutcome::Waiting | OverrideOutcome::Nothing => {}
+                OverrideOutcome::Refused(reason) => self.refused(reason, from),
             }
         }
         if !has_news {
@@ -214,7 +214,7 @@ impl Engine {
                 writer: None,
                 requires: Vec::new(),
             };
-            self.replica.author(unsigned.sign(&self.config.key));
+            self.replica.add_own_override(unsigned.sign(&self.config.key));
         }
 
         self.overrides_won(won, Some(from), now);
@@ -314,7 +314,7 @@ impl Engine {
                     self.answer(answer, Ok(written));
                 }
                 Ok((overrides, written)) => {
-                    let store = self.ticket();
+                    let store = self.next_ticket();
                     let extra = overrides.clone();
                     self.effects.push_back(Effect::Store { ticket: Some(store), extra });
                     self.override_writes.storing =
@@ -340,7 +340,7 @@ impl Engine {
             let mark = own.mark();
             won.push(mark.id.clone());
             self.emit(Event::OverrideTaken(mark.id, mark.version, mark.node));
-            self.replica.author(own);
+            self.replica.add_own_override(own);
         }
 
         self.overrides_won(won, None, now);
@@ -365,7 +365,7 @@ impl Engine {
         let was_damaged = self.drop_damaged_ledger();
         if !was_damaged {
             self.replica.resync = false;
-            self.fork(other, from, now);
+            self.raise_fork_alarm(other, from, now);
         }
     }
 
@@ -382,7 +382,7 @@ impl Engine {
 
     /// Raises the alarm that two signed histories contradict each other. The node keeps its ledger
     /// and waits for a higher epoch.
-    pub(super) fn fork(&mut self, other: &Head, from: Option<PeerAddr>, now: Moment) {
+    pub(super) fn raise_fork_alarm(&mut self, other: &Head, from: Option<PeerAddr>, now: Moment) {
         let Some(mine) = self.replica.position() else { return };
 
         let here = self.followed_url();

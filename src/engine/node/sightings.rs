@@ -19,7 +19,7 @@ use tradewind_model::protocol::report_details::{
     SignedSummary,
 };
 
-use super::super::times::FORWARD_SIGHTINGS;
+use super::super::times::SIGHTING_FORWARD_DELAY;
 use super::Engine;
 
 /// The limit on the traffic summaries in one message. Further sightings are sent without summaries.
@@ -28,7 +28,7 @@ const SUMMARY_BYTES: usize = 256 << 10;
 /// The sightings received from other nodes, and how far they have been forwarded.
 #[derive(Default)]
 pub(super) struct Sightings {
-    newest: BTreeMap<NodeId, Heard>,
+    newest: BTreeMap<NodeId, ReceivedSighting>,
     /// The sequence number of the last sighting that was received.
     last: u64,
     /// The sequence number of the last sighting that was reported to the orchestrator.
@@ -43,7 +43,7 @@ pub(super) struct Sightings {
     pub(super) tell_at: Option<Moment>,
 }
 
-struct Heard {
+struct ReceivedSighting {
     sighting: Sighting,
     arrived: Moment,
     number: u64,
@@ -52,7 +52,7 @@ struct Heard {
 impl Engine {
     /// Records the sightings in a peer's digest or reply. Earlier releases send none, so their
     /// `head` is recorded as an unconfirmed sighting.
-    pub(super) fn hear_sightings(
+    pub(super) fn receive_sightings(
         &mut self,
         from: PeerAddr,
         head: Option<&SignedHead>,
@@ -84,10 +84,13 @@ impl Engine {
             let is_urgent = has_moved && sighting.rejected.is_some();
             self.report_due |= is_urgent;
             *has_news |= is_urgent;
-            *tell_at = tell_at.map(|at| at.min(now + FORWARD_SIGHTINGS));
+            *tell_at = tell_at.map(|at| at.min(now + SIGHTING_FORWARD_DELAY));
 
             *last += 1;
-            newest.insert(sighting.node.clone(), Heard { sighting, arrived: now, number: *last });
+            newest.insert(
+                sighting.node.clone(),
+                ReceivedSighting { sighting, arrived: now, number: *last },
+            );
         }
     }
 
@@ -121,7 +124,7 @@ impl Engine {
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn take_sightings(&mut self, now: Moment) -> Vec<Sighting> {
         let reported = std::mem::replace(&mut self.sightings.reported, self.sightings.last);
-        limited(self.sightings.after(reported, now))
+        fit_into_message(self.sightings.after(reported, now))
     }
 
     /// Returns the sightings for a digest to `peer`. Only a witness receives any.
@@ -141,11 +144,11 @@ impl Engine {
 
         let last_sent =
             std::mem::replace(&mut self.peers.link(peer).last_sighting, self.sightings.last);
-        limited(own.into_iter().chain(self.sightings.after(last_sent, now)))
+        fit_into_message(own.into_iter().chain(self.sightings.after(last_sent, now)))
     }
 
     /// Sends changes to the witnesses at once, and repeats the sightings before they expire.
-    pub(super) fn tell_witnesses(&mut self, now: Moment) {
+    pub(super) fn update_witnesses(&mut self, now: Moment) {
         let has_news = std::mem::take(&mut self.sightings.has_news);
         if !self.needs_witness(now) {
             self.sightings.tell_at = None;
@@ -203,7 +206,7 @@ impl Sightings {
     }
 }
 
-impl Heard {
+impl ReceivedSighting {
     fn age(&self, now: Moment) -> Duration {
         self.sighting.age + now.since(self.arrived)
     }
@@ -211,7 +214,7 @@ impl Heard {
 
 /// Cuts sightings down to the limits of one message. A list of rejected rules is kept whole or left
 /// out.
-fn limited(all: impl Iterator<Item = Sighting>) -> Vec<Sighting> {
+fn fit_into_message(all: impl Iterator<Item = Sighting>) -> Vec<Sighting> {
     let mut room = MAX_SIGHTED_REJECTIONS;
     let mut bytes = 0;
     let fit = |mut sighting: Sighting| {

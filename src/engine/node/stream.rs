@@ -19,18 +19,18 @@ use super::super::config::NamedOrchestrators;
 use super::super::port::{Changed, Effect, Event, StreamMessage, Ticket};
 use super::super::times::TIMES;
 use super::Engine;
-use super::feed::Step;
+use super::feed::FeedAction;
 
 impl Engine {
     /// Closes a stream that has timed out, updates the feed's state, and opens a new stream if one
     /// is due.
-    pub(super) fn judge_feed(&mut self, now: Moment) {
-        if let Some(ticket) = self.feed.given_up(now) {
+    pub(super) fn maintain_stream(&mut self, now: Moment) {
+        if let Some(ticket) = self.feed.timed_out(now) {
             self.close_stream(ticket, now);
         }
 
         let behind = self.replica.behind_since();
-        if let Some(state) = self.feed.judge(now, behind, self.allowance()) {
+        if let Some(state) = self.feed.update_state(now, behind, self.lag_allowance()) {
             self.emit(Event::Feed(state));
             self.report_due = true;
 
@@ -49,11 +49,11 @@ impl Engine {
         for _ in 0..2 {
             match self.feed.step(now, &mut self.rng) {
                 None => return,
-                Some(Step::Ask(urls)) => {
+                Some(FeedAction::Ask(urls)) => {
                     self.effects.push_back(Effect::MeasureOrchestrators(urls));
                 }
-                Some(Step::Open(orchestrator)) => {
-                    let ticket = self.ticket();
+                Some(FeedAction::Open(orchestrator)) => {
+                    let ticket = self.next_ticket();
                     self.feed.opening(ticket, orchestrator.clone(), now);
                     self.offered = None;
                     self.last_streamed = self.replica.beacon().copied();
@@ -157,13 +157,18 @@ impl Engine {
         }
     }
 
-    pub(super) fn streamed(&mut self, ticket: Ticket, message: StreamMessage, now: Moment) {
+    pub(super) fn handle_stream_message(
+        &mut self,
+        ticket: Ticket,
+        message: StreamMessage,
+        now: Moment,
+    ) {
         if self.feed.open_ticket() != Some(ticket) {
             return;
         }
 
         let of_ledger = matches!(message, StreamMessage::Delta(_) | StreamMessage::Beacon(_));
-        let dropped_set_aside = of_ledger && self.replica.offer_was_seen();
+        let dropped_set_aside = of_ledger && self.replica.drop_set_aside();
         if dropped_set_aside {
             self.store();
         }
@@ -203,8 +208,8 @@ impl Engine {
         // delivered it first, or a later beacon of another orchestrator.
         if is_newest || rises && self.replica.accepts_beacon(beacon) {
             self.last_streamed = Some(*beacon);
-            self.feed.beacon(now);
-            self.know_orchestrators(beacon.key);
+            self.feed.record_beacon(now);
+            self.accept_announced_orchestrators(beacon.key);
         }
         if is_newest {
             self.replica.note_beacon_head(beacon, now);
@@ -221,7 +226,7 @@ impl Engine {
 
     /// Starts using the orchestrators that the stream has announced. The node will send them its
     /// token, so a beacon must have proven `key` first.
-    fn know_orchestrators(&mut self, key: PublicKey) {
+    fn accept_announced_orchestrators(&mut self, key: PublicKey) {
         let Some(urls) = self.offered.take() else { return };
         if self.replica.name_orchestrators(NamedOrchestrators { key, urls }) {
             self.feed.orchestrators.learn(self.replica.named_orchestrators());
@@ -262,7 +267,7 @@ impl Engine {
                     let source = self.replica.trust.source();
                     self.emit(Event::Trusted(delta.to.key, source));
                 }
-                self.applied(applied, delta, path, from, now);
+                self.delta_applied(applied, delta, path, from, now);
             }
             Err(Refusal::NotNewer) => {}
             Err(refusal) => {
@@ -285,7 +290,7 @@ impl Engine {
                 // The replacement was complete and signed, so there really are two conflicting
                 // histories.
                 self.replica.resync = false;
-                self.fork(&delta.to.head, from, now);
+                self.raise_fork_alarm(&delta.to.head, from, now);
                 false
             }
             Refusal::Contradiction(..) | Refusal::WrongFingerprint => {

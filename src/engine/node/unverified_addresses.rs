@@ -19,7 +19,7 @@ use tradewind_model::moment::Moment;
 use super::super::times::TIMES;
 
 /// The burst of requests to unverified addresses, which lets a new node explore quickly.
-const BURST: u32 = 32;
+const REQUEST_BURST: u32 = 32;
 
 /// Unverified addresses, and the peers that named them.
 #[derive(Default)]
@@ -49,7 +49,7 @@ impl UnverifiedAddresses {
 
         make_room(&mut self.sources, source, |spent| *spent);
         let spent = self.sources.entry(source).or_default();
-        take(spent, now, limits::NEW_ADDRESSES_PER_LIST as u32, TIMES.name_address)
+        take_token(spent, now, limits::NEW_ADDRESSES_PER_LIST as u32, TIMES.name_address)
     }
 
     /// Whether this address is unverified and was asked a short time ago.
@@ -63,7 +63,9 @@ impl UnverifiedAddresses {
         if self.answered.contains(&address) {
             return true;
         }
-        if self.must_wait(address, now) || !take(&mut self.asked, now, BURST, TIMES.ask_another) {
+        if self.must_wait(address, now)
+            || !take_token(&mut self.asked, now, REQUEST_BURST, TIMES.ask_another)
+        {
             return false;
         }
 
@@ -99,7 +101,7 @@ impl UnverifiedAddresses {
 
 /// Takes a token from a bucket that holds `most` tokens and gains one per `every`. Returns `false`
 /// if the bucket is empty. `spent` is the time at which it is full again.
-fn take(spent: &mut Moment, now: Moment, most: u32, every: Duration) -> bool {
+fn take_token(spent: &mut Moment, now: Moment, most: u32, every: Duration) -> bool {
     let next = (*spent).max(now) + every;
     let room = next.since(now) <= every * most;
     if room {

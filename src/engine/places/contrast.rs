@@ -9,34 +9,34 @@ const MIN_RATIO: f64 = 4.0;
 const MIN_EVIDENCE: f64 = 8.0;
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Counts {
+pub(crate) struct PlaceCounts {
     pub(crate) requests: f64,
     pub(crate) bad: f64,
 }
 
-impl Counts {
+impl PlaceCounts {
     pub(super) fn share(self) -> f64 {
         if self.bad > 0.0 { (self.bad / self.requests).min(1.0) } else { 0.0 }
     }
 
-    pub(super) fn plus(self, more: Counts) -> Counts {
-        Counts { requests: self.requests + more.requests, bad: self.bad + more.bad }
+    pub(super) fn plus(self, more: PlaceCounts) -> PlaceCounts {
+        PlaceCounts { requests: self.requests + more.requests, bad: self.bad + more.bad }
     }
 
-    pub(super) fn minus(self, part: Counts) -> Counts {
-        Counts {
+    pub(super) fn minus(self, part: PlaceCounts) -> PlaceCounts {
+        PlaceCounts {
             requests: (self.requests - part.requests).max(0.0),
             bad: (self.bad - part.bad).max(0.0),
         }
     }
 
-    pub(super) fn times(self, factor: f64) -> Counts {
-        Counts { requests: self.requests * factor, bad: self.bad * factor }
+    pub(super) fn times(self, factor: f64) -> PlaceCounts {
+        PlaceCounts { requests: self.requests * factor, bad: self.bad * factor }
     }
 
     /// Whether this place has nearly all of the bad requests, while its `peers` were fine at the
     /// same time.
-    pub(super) fn stands_out(self, peers: Counts, all_bad: f64) -> bool {
+    pub(super) fn stands_out(self, peers: PlaceCounts, all_bad: f64) -> bool {
         let evidence =
             || self.log_likelihood() + peers.log_likelihood() - self.plus(peers).log_likelihood();
         self.bad >= all_bad * MIN_PART
@@ -46,7 +46,7 @@ impl Counts {
 
     /// Whether `good` consecutive good requests are enough to show that this place has recovered.
     pub(super) fn has_recovered(self, good: f64) -> bool {
-        let before = Counts { requests: (self.requests - good).max(self.bad), ..self };
+        let before = PlaceCounts { requests: (self.requests - good).max(self.bad), ..self };
         good * before.share() >= MIN_EVIDENCE
     }
 

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use tradewind_model::ids::NodeId;
 use tradewind_model::reports::outcome_counts::Symptom;
-use tradewind_model::reports::places::{Dimension, Place, Senders};
+use tradewind_model::reports::places::{Dimension, Senders, SymptomPlace};
 use tradewind_model::rule::target::TargetAddress;
 
-use super::contrast::Counts;
+use super::contrast::PlaceCounts;
 use super::samples::REPEAT_SECONDS;
 use crate::detector::harm::Harm;
 use crate::detector::{Incident, MIN_BASELINE, MIN_SILENCE, RECENT_BAD, moment};
@@ -38,7 +38,7 @@ const MISSED_FAILURES: f64 = 2.0;
 pub(crate) struct Locator {
     splits: BTreeMap<Symptom, Split>,
     /// For each node, the second of its last report and the places in that report.
-    witnesses: BTreeMap<NodeId, (u64, Vec<Place>)>,
+    witnesses: BTreeMap<NodeId, (u64, Vec<SymptomPlace>)>,
     /// The second since which nodes have reported a path or host at which most requests fail.
     path_fails_since: Option<u64>,
     /// For each symptom, the second since which nodes have reported a broken path.
@@ -47,7 +47,7 @@ pub(crate) struct Locator {
 
 /// The attributes that the requests with one symptom have in common, such as a path or a node.
 #[derive(Debug, Default)]
-pub(crate) struct Location<'a> {
+pub(crate) struct SymptomLocation<'a> {
     values: BTreeMap<Dimension, &'a str>,
     /// The share of requests with the symptom at the node or region that stands out, if any.
     pub(crate) share: Option<f64>,
@@ -56,19 +56,19 @@ pub(crate) struct Location<'a> {
 /// The recent counts for one symptom, in total and split by node and region.
 #[derive(Clone, Debug, Default)]
 struct Split {
-    all: Part,
+    all: SplitPart,
     /// The counts as `[by node, by region]`.
-    parts: [BTreeMap<String, Part>; 2],
+    parts: [BTreeMap<String, SplitPart>; 2],
     /// The last second with requests.
     second: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Part {
-    counts: Counts,
+struct SplitPart {
+    counts: PlaceCounts,
     /// The counts of the whole rule before this part's first bad request. They are excluded when
     /// the part is compared with its peers.
-    before: Counts,
+    before: PlaceCounts,
     /// The time that `counts` covers.
     seconds: f64,
     /// The first second with a bad request.
@@ -97,14 +97,18 @@ impl Locator {
         }
         let Some(split) = self.splits.get_mut(&symptom) else { return };
 
-        split.count(origin, Counts { requests: requests.max(bad) as f64, bad: bad as f64 }, second);
+        split.count(
+            origin,
+            PlaceCounts { requests: requests.max(bad) as f64, bad: bad as f64 },
+            second,
+        );
         if split.all.counts.bad < MIN_BAD && self.broken_path(symptom, second).is_none() {
             self.splits.remove(&symptom);
         }
     }
 
     /// Records the places that a node has found in its own samples.
-    pub(crate) fn hear(&mut self, node: &NodeId, places: &[Place], second: u64) {
+    pub(crate) fn record_places(&mut self, node: &NodeId, places: &[SymptomPlace], second: u64) {
         self.witnesses.retain(|other, (heard, _)| other != node && is_current(*heard, second));
         if !places.is_empty() && self.witnesses.len() < MAX_WITNESSES {
             self.witnesses.insert(node.clone(), (second, places.to_vec()));
@@ -138,7 +142,7 @@ impl Locator {
             .then(|| all.incident(since, all.counts.share(), symptom == Symptom::Failed))
     }
 
-    pub(crate) fn locate(&self, symptom: Symptom, second: u64) -> Location<'_> {
+    pub(crate) fn locate(&self, symptom: Symptom, second: u64) -> SymptomLocation<'_> {
         let mut votes: BTreeMap<(Dimension, &str), usize> = BTreeMap::new();
         for place in self.reported(symptom, second) {
             *votes.entry((place.dimension, &place.value)).or_default() += 1;
@@ -148,7 +152,7 @@ impl Locator {
             self.reported(symptom, second).filter(|it| it.dimension == Dimension::Status).count();
         let agreed =
             votes.into_iter().filter(|(_, count)| count * 2 > voters).map(|(place, _)| place);
-        let mut location = Location { values: agreed.collect(), share: None };
+        let mut location = SymptomLocation { values: agreed.collect(), share: None };
 
         // Nodes may disagree, because only some of them have had other clients in the meantime.
         let senders: Vec<_> = self
@@ -166,7 +170,7 @@ impl Locator {
 
         // If a path or host stands out, no node is blamed: that path or host may be requested at
         // only one node.
-        if location.requests().is_none()
+        if location.path_or_host().is_none()
             && let Some((dimension, name, part)) = self.splits.get(&symptom).and_then(Split::origin)
         {
             location.values.insert(dimension, name);
@@ -203,12 +207,12 @@ impl Locator {
             .any(|it| matches!(it.dimension, Dimension::Path | Dimension::Host) && it.is_mostly_bad)
     }
 
-    fn reported(&self, symptom: Symptom, second: u64) -> impl Iterator<Item = &Place> {
+    fn reported(&self, symptom: Symptom, second: u64) -> impl Iterator<Item = &SymptomPlace> {
         self.places(second).filter(move |place| place.symptom == symptom)
     }
 
     /// The places that nodes have reported recently.
-    pub(crate) fn places(&self, second: u64) -> impl Iterator<Item = &Place> {
+    pub(crate) fn places(&self, second: u64) -> impl Iterator<Item = &SymptomPlace> {
         let current = self.witnesses.values().filter(move |(heard, _)| is_current(*heard, second));
         current.flat_map(|(_, places)| places)
     }
@@ -218,7 +222,7 @@ fn is_current(heard: u64, second: u64) -> bool {
     second <= heard + REPEAT_SECONDS + MIN_SILENCE
 }
 
-impl<'a> Location<'a> {
+impl<'a> SymptomLocation<'a> {
     pub(crate) fn value(&self, dimension: Dimension) -> Option<&'a str> {
         self.values.get(&dimension).copied()
     }
@@ -235,7 +239,7 @@ impl<'a> Location<'a> {
     }
 
     /// The path, or else the host, to which the symptom is limited.
-    pub(crate) fn requests(&self) -> Option<&'a str> {
+    pub(crate) fn path_or_host(&self) -> Option<&'a str> {
         self.value(Dimension::Path).or(self.value(Dimension::Host))
     }
 
@@ -269,14 +273,14 @@ impl<'a> Location<'a> {
 }
 
 impl Split {
-    fn count(&mut self, (node, region): (&NodeId, &str), new: Counts, second: u64) {
+    fn count(&mut self, (node, region): (&NodeId, &str), new: PlaceCounts, second: u64) {
         self.decay_until(second);
 
         for (parts, name) in self.parts.iter_mut().zip([node.as_str(), region]) {
             if new.bad > 0.0 && !name.is_empty() && !parts.contains_key(name) {
                 parts.insert(
                     name.to_owned(),
-                    Part { before: self.all.counts, since: second, ..Part::default() },
+                    SplitPart { before: self.all.counts, since: second, ..SplitPart::default() },
                 );
             }
             if let Some(part) = parts.get_mut(name) {
@@ -309,9 +313,9 @@ impl Split {
     }
 
     /// The node that stands out, or else the region.
-    fn origin(&self) -> Option<(Dimension, &str, &Part)> {
+    fn origin(&self) -> Option<(Dimension, &str, &SplitPart)> {
         let all = self.all.counts;
-        let stands_out = |part: &Part| {
+        let stands_out = |part: &SplitPart| {
             part.counts.stands_out(all.minus(part.before).minus(part.counts), all.bad)
         };
 
@@ -324,7 +328,7 @@ impl Split {
     }
 }
 
-impl Part {
+impl SplitPart {
     fn incident(&self, since: u64, share: f64, is_certain: bool) -> Incident {
         let harm = Harm {
             requests: self.bad,
@@ -349,7 +353,7 @@ impl Part {
         }
     }
 
-    fn count(&mut self, new: Counts, second: u64) {
+    fn count(&mut self, new: PlaceCounts, second: u64) {
         self.counts = self.counts.plus(new);
         self.seconds = self.seconds.max(1.0);
         self.good_in_a_row += new.requests;

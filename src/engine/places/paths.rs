@@ -2,7 +2,7 @@
 
 use tradewind_model::reports::clients::ClientSet;
 use tradewind_model::reports::outcome_counts::Symptom;
-use tradewind_model::reports::places::{Dimension, Place, RequestSample};
+use tradewind_model::reports::places::{Dimension, RequestSample, SymptomPlace};
 
 /// The maximum number of tracked paths. A new path then evicts the path with the fewest good
 /// requests.
@@ -27,7 +27,7 @@ const REMOVAL_SECONDS: u64 = 3_600;
 
 /// The paths that have had good requests.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Paths(Vec<(String, Past)>);
+pub(super) struct PathHistories(Vec<(String, Past)>);
 
 #[derive(Clone, Debug, Default)]
 struct Past {
@@ -50,7 +50,7 @@ struct Streak {
     clients: ClientSet,
 }
 
-impl Paths {
+impl PathHistories {
     pub(super) fn count(&mut self, sample: &RequestSample, second: u64) {
         let known = self.0.iter().position(|(path, _)| *path == sample.path);
         let client = ClientSet::of(sample.client);
@@ -98,15 +98,15 @@ impl Paths {
     }
 
     /// Returns the first broken path for each symptom.
-    pub(super) fn broken(&self, second: u64) -> Vec<Place> {
-        let mut places: Vec<Place> = Vec::new();
+    pub(super) fn broken(&self, second: u64) -> Vec<SymptomPlace> {
+        let mut places: Vec<SymptomPlace> = Vec::new();
         for (path, past) in &self.0 {
             let Some(streak) = past.streak.as_ref().filter(|it| past.is_broken(it, second)) else {
                 continue;
             };
 
             if places.iter().all(|it| it.symptom != streak.symptom) {
-                places.push(Place {
+                places.push(SymptomPlace {
                     symptom: streak.symptom,
                     dimension: Dimension::BrokenPath,
                     value: path.clone(),
@@ -156,7 +156,7 @@ mod tests {
     /// Whether a path is broken after a good request of each caller, and ten failures of this client.
     fn is_broken(callers: &[u8], client: u8, pause: u64) -> bool {
         let sample = |client: u8| RequestSample::new("POST", "/hook", [client, 1, 1, 1].into());
-        let mut paths = Paths::default();
+        let mut paths = PathHistories::default();
         callers.iter().for_each(|caller| paths.count(&sample(*caller), 0));
         for second in 1..=10 {
             paths

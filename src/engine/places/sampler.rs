@@ -7,7 +7,7 @@ use std::time::Duration;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome_counts::{RuleOutcomes, Symptom};
-use tradewind_model::reports::places::{RequestSample, RulePlaces};
+use tradewind_model::reports::places::{RequestSample, RuleSymptomPlaces};
 
 use super::samples::RuleSamples;
 
@@ -38,7 +38,7 @@ const RETENTION: Duration = Duration::from_secs(6 * 3_600);
 /// The rules that a node samples.
 #[derive(Default)]
 pub struct Sampler {
-    candidates: BTreeMap<RuleId, Candidate>,
+    candidates: BTreeMap<RuleId, SamplingCandidate>,
     sampled: BTreeMap<RuleId, Sampled>,
 }
 
@@ -50,7 +50,7 @@ struct Sampled {
 
 /// A rule that has had bad requests lately.
 #[derive(Default)]
-struct Candidate {
+struct SamplingCandidate {
     /// Whether the rule ranks high enough for its bad requests to be examined.
     is_examined: bool,
     requests: f64,
@@ -68,7 +68,7 @@ impl Sampler {
         outcomes: &[RuleOutcomes],
         mut take_samples: impl FnMut(&RuleId, u16) -> Option<Vec<RequestSample>>,
         now: Moment,
-    ) -> Vec<RulePlaces> {
+    ) -> Vec<RuleSymptomPlaces> {
         for rule in outcomes {
             self.count(rule, now);
         }
@@ -93,7 +93,7 @@ impl Sampler {
                 samples.learn(&[], now)
             };
 
-            reported.extend(places.map(|places| RulePlaces { rule: rule.clone(), places }));
+            reported.extend(places.map(|places| RuleSymptomPlaces { rule: rule.clone(), places }));
             true
         });
 
@@ -141,7 +141,7 @@ impl Sampler {
     }
 }
 
-impl Candidate {
+impl SamplingCandidate {
     /// The weighted number of requests with the rule's worst symptom. The first request is ignored,
     /// because among many rules a single bad request occurs by chance.
     fn harm(&self) -> f64 {

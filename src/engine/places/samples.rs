@@ -8,10 +8,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use tradewind_model::moment::Moment;
 use tradewind_model::network::is_private;
 use tradewind_model::reports::outcome_counts::Symptom;
-use tradewind_model::reports::places::{Dimension, Place, RequestSample, Senders};
+use tradewind_model::reports::places::{Dimension, RequestSample, Senders, SymptomPlace};
 
-use super::contrast::Counts;
-use super::paths::Paths;
+use super::contrast::PlaceCounts;
+use super::paths::PathHistories;
 use crate::detector::second;
 
 const MAX_SAMPLES: usize = 600;
@@ -35,14 +35,14 @@ const COMMON_PART: f64 = 0.6;
 pub struct RuleSamples {
     /// The samples with the second of each, oldest first.
     samples: VecDeque<(u64, RequestSample)>,
-    paths: Paths,
-    reported: Vec<Place>,
+    paths: PathHistories,
+    reported: Vec<SymptomPlace>,
     reported_at: u64,
 }
 
 /// The samples that are examined for one symptom: its latest bad requests, and all other requests
 /// since the oldest of them.
-struct Window<'a> {
+struct SymptomWindow<'a> {
     symptom: Symptom,
     samples: Vec<&'a RequestSample>,
     bad: usize,
@@ -54,7 +54,11 @@ struct Window<'a> {
 impl RuleSamples {
     /// Learns the paths of a rule whose bad requests are not being examined. Returns the places if
     /// they have to be reported.
-    pub(super) fn learn(&mut self, new: &[RequestSample], now: Moment) -> Option<Vec<Place>> {
+    pub(super) fn learn(
+        &mut self,
+        new: &[RequestSample],
+        now: Moment,
+    ) -> Option<Vec<SymptomPlace>> {
         self.samples = VecDeque::new();
         for sample in new {
             self.paths.count(sample, second(now));
@@ -67,7 +71,7 @@ impl RuleSamples {
     }
 
     /// Adds the requests since the last summary, and returns the places if they have to be reported.
-    pub fn update(&mut self, new: Vec<RequestSample>, now: Moment) -> Option<Vec<Place>> {
+    pub fn update(&mut self, new: Vec<RequestSample>, now: Moment) -> Option<Vec<SymptomPlace>> {
         let second = second(now);
         for sample in &new {
             self.paths.count(sample, second);
@@ -81,7 +85,7 @@ impl RuleSamples {
         }
 
         let windows = Symptom::ALL.into_iter().filter_map(|symptom| self.window(symptom, second));
-        let places: Vec<Place> = windows
+        let places: Vec<SymptomPlace> = windows
             .flat_map(|window| {
                 window.places(self.reported.iter().any(|it| it.symptom == window.symptom))
             })
@@ -93,7 +97,7 @@ impl RuleSamples {
         !self.reported.is_empty() && second >= self.reported_at + REPEAT_SECONDS
     }
 
-    fn report(&mut self, mut places: Vec<Place>, second: u64) -> Option<Vec<Place>> {
+    fn report(&mut self, mut places: Vec<SymptomPlace>, second: u64) -> Option<Vec<SymptomPlace>> {
         places.extend(self.paths.broken(second));
         if places == self.reported && !self.is_due(second) {
             return None;
@@ -104,7 +108,7 @@ impl RuleSamples {
         Some(places)
     }
 
-    fn window(&self, symptom: Symptom, second: u64) -> Option<Window<'_>> {
+    fn window(&self, symptom: Symptom, second: u64) -> Option<SymptomWindow<'_>> {
         let all = self.samples.iter().enumerate().rev();
         let mut bad: Vec<(usize, u64)> = all
             .filter(|(_, (_, it))| it.symptom == Some(symptom))
@@ -120,7 +124,7 @@ impl RuleSamples {
         }
 
         let (first, _) = bad.last()?;
-        Some(Window {
+        Some(SymptomWindow {
             symptom,
             samples: self.samples.range(first..).map(|(_, it)| it).collect(),
             bad: bad.len(),
@@ -159,8 +163,8 @@ impl RuleSamples {
     }
 }
 
-impl Window<'_> {
-    fn places(&self, was_reported: bool) -> Vec<Place> {
+impl SymptomWindow<'_> {
+    fn places(&self, was_reported: bool) -> Vec<SymptomPlace> {
         let min_share = if was_reported { MIN_SHARE / 2.0 } else { MIN_SHARE };
         let is_frequent = self.bad as f64 >= self.samples.len() as f64 * min_share;
         if !is_frequent && self.symptom != Symptom::Failed {
@@ -168,14 +172,14 @@ impl Window<'_> {
         }
 
         let dimensions = [Dimension::Path, Dimension::Host, Dimension::Replica, Dimension::Target];
-        let mut places: Vec<Place> =
+        let mut places: Vec<SymptomPlace> =
             dimensions.into_iter().filter_map(|it| self.standing_out(it)).collect();
         if places.is_empty() && !is_frequent {
             return places;
         }
 
         if let Some(senders) = self.senders {
-            places.push(Place {
+            places.push(SymptomPlace {
                 symptom: self.symptom,
                 dimension: Dimension::Client,
                 value: senders.as_str().to_owned(),
@@ -190,7 +194,7 @@ impl Window<'_> {
             if dimension != Dimension::Network
                 || is_of_clients && count >= self.bad as f64 * COMMON_PART
             {
-                places.push(Place {
+                places.push(SymptomPlace {
                     symptom: self.symptom,
                     dimension,
                     value,
@@ -222,14 +226,14 @@ impl Window<'_> {
         Some((value, count))
     }
 
-    fn standing_out(&self, dimension: Dimension) -> Option<Place> {
+    fn standing_out(&self, dimension: Dimension) -> Option<SymptomPlace> {
         let (value, _) = self.commonest(dimension)?;
 
-        let mut own = Counts::default();
-        let mut peers = Counts::default();
+        let mut own = PlaceCounts::default();
+        let mut peers = PlaceCounts::default();
         let mut good_in_a_row = 0.0;
         for sample in &self.samples {
-            let one = Counts { requests: 1.0, bad: f64::from(self.is_bad(sample)) };
+            let one = PlaceCounts { requests: 1.0, bad: f64::from(self.is_bad(sample)) };
             let values = values(sample, dimension);
             if values.contains(&value) {
                 own = own.plus(one);
@@ -244,7 +248,7 @@ impl Window<'_> {
             && own.stands_out(peers, self.bad as f64)
             && !own.has_recovered(good_in_a_row);
 
-        is_place.then(|| Place {
+        is_place.then(|| SymptomPlace {
             symptom: self.symptom,
             dimension,
             value,

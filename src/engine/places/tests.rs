@@ -54,7 +54,7 @@ impl Fleet {
                 if let Some(places) = samples.update((0..100).map(sample).collect(), s(self.second))
                 {
                     self.reports += 1;
-                    self.locator.hear(&id, &places, self.second);
+                    self.locator.record_places(&id, &places, self.second);
                 }
             }
         }

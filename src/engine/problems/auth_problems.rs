@@ -13,7 +13,7 @@ use crate::fleet::problem_kind::ProblemKind;
 use crate::traffic::fleet_traffic::FleetTraffic;
 
 /// One fault of one source, and the nodes that report it.
-pub(super) struct Reported<'a> {
+pub(super) struct ReportedAuthFault<'a> {
     problem: &'a AuthProblem,
     nodes: Vec<&'a NodeId>,
     /// The rules whose requests have failed at any of the nodes.
@@ -22,7 +22,7 @@ pub(super) struct Reported<'a> {
 
 /// Returns the authentication problems that nodes have reported recently.
 pub fn auth_problems(traffic: &FleetTraffic, now: Moment) -> Vec<Finding> {
-    reported(traffic, now, |_| true).iter().map(Reported::to_problem).collect()
+    reported(traffic, now, |_| true).iter().map(ReportedAuthFault::to_problem).collect()
 }
 
 /// Returns the worst authentication fault that makes requests of `rule` fail.
@@ -30,7 +30,7 @@ pub(super) fn blocking_rule<'a>(
     traffic: &'a FleetTraffic,
     rule: &RuleId,
     now: Moment,
-) -> Option<Reported<'a>> {
+) -> Option<ReportedAuthFault<'a>> {
     let is_blocking = |problem: &AuthProblem| {
         problem.fault.blocks_requests()
             && (problem.rule == *rule || problem.failing_rules.contains(rule))
@@ -42,12 +42,12 @@ fn reported(
     traffic: &FleetTraffic,
     now: Moment,
     is_wanted: impl Fn(&AuthProblem) -> bool,
-) -> Vec<Reported<'_>> {
-    let mut found: BTreeMap<(AuthFault, &str), Reported<'_>> = BTreeMap::new();
+) -> Vec<ReportedAuthFault<'_>> {
+    let mut found: BTreeMap<(AuthFault, &str), ReportedAuthFault<'_>> = BTreeMap::new();
     for (node, summary) in traffic.nodes(now) {
         for problem in summary.auth_problems.iter().filter(|problem| is_wanted(problem)) {
             let key = (problem.fault, problem.source.as_str());
-            let first = Reported { problem, nodes: Vec::new(), rules: BTreeSet::new() };
+            let first = ReportedAuthFault { problem, nodes: Vec::new(), rules: BTreeSet::new() };
             let reported = found.entry(key).or_insert(first);
             reported.nodes.push(node);
             reported.rules.extend(&problem.failing_rules);
@@ -57,7 +57,7 @@ fn reported(
     found.into_values().collect()
 }
 
-impl Reported<'_> {
+impl ReportedAuthFault<'_> {
     /// Describes the fault as the cause of a rule's failing requests.
     pub(super) fn cause(&self) -> String {
         let AuthProblem { fault, source, .. } = self.problem;

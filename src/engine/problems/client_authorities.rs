@@ -12,7 +12,7 @@ use crate::fleet::problem_kind::ProblemKind;
 
 /// How long before and after its expiry a CA is reported. The report ends because a filter may keep
 /// an expired CA beside its successor.
-const NOTICE: Duration = Duration::from_secs(14 * 24 * 3_600);
+const NOTICE_PERIOD: Duration = Duration::from_secs(14 * 24 * 3_600);
 
 /// The latest expiry of each CA of one filter, by subject. The expiry is `None` if the certificate
 /// cannot be read.
@@ -27,7 +27,7 @@ pub fn authority_problems<'a>(
     let mut found: BTreeMap<_, Vec<&RuleId>> = BTreeMap::new();
     for (rule, authorities) in filters {
         let is_over = authorities.values().all(|end| end.is_none_or(|end| end <= now));
-        let is_near = |end: WallTime| Duration::from_millis(end.0.abs_diff(now.0)) <= NOTICE;
+        let is_near = |end: WallTime| Duration::from_millis(end.0.abs_diff(now.0)) <= NOTICE_PERIOD;
         for (subject, end) in authorities.iter().filter(|it| is_over || it.1.is_none_or(is_near)) {
             found.entry((subject, *end, is_over)).or_default().push(rule);
         }

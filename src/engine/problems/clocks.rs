@@ -18,11 +18,11 @@ use crate::fleet::problem_kind::ProblemKind;
 /// The latest clock reading of each machine.
 #[derive(Clone, Debug, Default)]
 pub struct Clocks {
-    read: BTreeMap<String, Reading>,
+    read: BTreeMap<String, ClockReading>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Reading {
+struct ClockReading {
     /// By how many milliseconds the remote clock is ahead.
     ahead: i64,
     /// An upper bound for `ahead`, which the node has measured against a beacon.
@@ -34,17 +34,17 @@ impl Clocks {
     /// Records that the machine `who` reported the time `theirs` when the local time was `own`.
     pub fn heard(&mut self, who: &str, theirs: WallTime, own: WallTime, now: Moment) {
         let ahead = difference(theirs, own);
-        let held = self.read.get(who).filter(|held| now.since(held.at) < FRESH);
+        let held = self.read.get(who).filter(|held| now.since(held.at) < BEST_READING_LIFETIME);
 
         // The reading with less delay is kept, unless the difference is so large that the clock may
         // have been corrected.
-        if held.is_some_and(|held| held.ahead > ahead && held.ahead.abs_diff(ahead) < LIMIT_MS) {
+        if held.is_some_and(|held| held.ahead > ahead && held.ahead.abs_diff(ahead) < MAX_SKEW_MS) {
             return;
         }
 
         if self.read.len() < limits::FOLLOWERS || self.read.contains_key(who) {
             let ahead_of_beacon = self.read.get(who).and_then(|held| held.ahead_of_beacon);
-            self.read.insert(who.to_owned(), Reading { ahead, ahead_of_beacon, at: now });
+            self.read.insert(who.to_owned(), ClockReading { ahead, ahead_of_beacon, at: now });
         }
     }
 
@@ -73,7 +73,7 @@ impl Clocks {
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn finding(&self, now: Moment) -> Option<Finding> {
         let wrong: Vec<(&str, i64)> =
-            self.current(now).filter(|(_, ahead)| ahead.unsigned_abs() >= LIMIT_MS).collect();
+            self.current(now).filter(|(_, ahead)| ahead.unsigned_abs() >= MAX_SKEW_MS).collect();
         let (_, first) = *wrong.first()?;
 
         let all = self.current(now).count();
@@ -98,7 +98,7 @@ impl Clocks {
     }
 
     fn current(&self, now: Moment) -> impl Iterator<Item = (&str, i64)> {
-        let fresh = self.read.iter().filter(move |(_, held)| now.since(held.at) < KEPT);
+        let fresh = self.read.iter().filter(move |(_, held)| now.since(held.at) < MAX_READING_AGE);
         fresh.map(|(who, held)| {
             let certain =
                 held.ahead_of_beacon.map_or(held.ahead, |most| held.ahead.max(most.min(0)));
@@ -114,11 +114,11 @@ fn difference(theirs: WallTime, own: WallTime) -> i64 {
 
 /// Skew below this limit is ignored. The limit allows for message delays, and for a few days of
 /// drift without a time server.
-const LIMIT_MS: u64 = 5_000;
+const MAX_SKEW_MS: u64 = 5_000;
 /// How long a reading takes precedence over newer readings with more delay.
-const FRESH: Duration = Duration::from_secs(10);
+const BEST_READING_LIFETIME: Duration = Duration::from_secs(10);
 /// Readings older than this are ignored.
-const KEPT: Duration = Duration::from_secs(60);
+const MAX_READING_AGE: Duration = Duration::from_secs(60);
 
 #[cfg(test)]
 mod tests {
@@ -180,6 +180,6 @@ mod tests {
         assert_eq!(clocks.largest(later), Duration::from_millis(20));
         clocks.heard("a", WallTime(OWN.0 - 60_000), OWN, later);
         assert_eq!(clocks.largest(later), Duration::from_secs(60), "it was set");
-        assert!(clocks.finding(later + KEPT).is_none(), "it says nothing any more");
+        assert!(clocks.finding(later + MAX_READING_AGE).is_none(), "it says nothing any more");
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tradewind_model::moment::Moment;
 
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, Next};
+use crate::fleet::problem::{Finding, NextStep};
 use crate::fleet::problem_kind::ProblemKind;
 
 /// The state of the other orchestrators, by URL.
@@ -32,7 +32,8 @@ impl Colleagues {
     pub fn named<'a>(&mut self, urls: impl Iterator<Item = &'a String>, now: Moment) {
         let urls: Vec<&String> = urls.collect();
         self.known.retain(|url, held| {
-            let is_dead = |since: Moment| (LEAVING..REMEMBERED).contains(&now.since(since));
+            let is_dead =
+                |since: Moment| (SHUTDOWN_GRACE..SILENCE_RETENTION).contains(&now.since(since));
             urls.contains(&url) || held.silent.is_some_and(is_dead)
         });
 
@@ -84,22 +85,23 @@ impl Colleague {
         }
 
         let text = format!("the orchestrator {url}: {}", self.trouble);
-        let next = Next::run(format!("tradewind check --orchestrator {url}"));
+        let next = NextStep::run(format!("tradewind check --orchestrator {url}"));
         Some(Finding::new(Severity::Error, ProblemKind::OrchestratorTrouble, text, next).about(url))
     }
 
     fn silent_since(&self, now: Moment) -> Option<Moment> {
-        self.silent.filter(|since| (PATIENCE..REMEMBERED).contains(&now.since(*since)))
+        self.silent
+            .filter(|since| (SILENCE_TIMEOUT..SILENCE_RETENTION).contains(&now.since(*since)))
     }
 }
 
 /// An orchestrator that shuts down normally leaves the cluster's list within this time of going
 /// silent.
-const LEAVING: Duration = Duration::from_secs(2);
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 /// How long an orchestrator may be silent before it is reported. A restart takes less time.
-const PATIENCE: Duration = Duration::from_secs(5);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a silent orchestrator is reported.
-const REMEMBERED: Duration = Duration::from_secs(86_400);
+const SILENCE_RETENTION: Duration = Duration::from_secs(86_400);
 
 #[cfg(test)]
 mod tests {

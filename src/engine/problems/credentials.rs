@@ -2,7 +2,7 @@
 
 use crate::fleet::followers::Followers;
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, Next, named};
+use crate::fleet::problem::{Finding, NextStep, named};
 use crate::fleet::problem_kind::ProblemKind;
 
 /// Returns a notice that names the holders of credentials which a former cluster key has certified.
@@ -12,7 +12,7 @@ pub fn former_key_problem(holders: &[String]) -> Option<Finding> {
         "a former cluster key has certified the credentials of {}",
         named(&holders, "holders")
     );
-    let next = Next::run("tradewind keys");
+    let next = NextStep::run("tradewind keys");
     (!holders.is_empty())
         .then(|| Finding::new(Severity::Notice, ProblemKind::FormerKey, text, next))
 }
@@ -25,7 +25,7 @@ pub fn old_token_problems(holders: &[String]) -> Vec<Finding> {
             "the token of {name} is of an earlier release: rules that it writes at a node while no \
              orchestrator can be reached carry the name of the node, and it is not limited to hosts"
         );
-        let next = Next::run(format!("tradewind token {name} --role {role}"));
+        let next = NextStep::run(format!("tradewind token {name} --role {role}"));
         Finding::new(Severity::Notice, ProblemKind::OldToken, text, next).about(name)
     };
     holders.iter().map(problem).collect()

@@ -9,7 +9,7 @@ use tradewind_model::moment::WallTime;
 use tradewind_model::reports::expiry::Expiry;
 
 use crate::fleet::node_state::{Severity, span};
-use crate::fleet::problem::{Finding, Next, named};
+use crate::fleet::problem::{Finding, NextStep, named};
 use crate::fleet::problem_kind::ProblemKind;
 
 /// Returns a problem for each expiring certificate that nodes report.
@@ -39,7 +39,7 @@ pub fn certificate_problems<'a>(
 pub fn token_problems(tokens: &[Expiry], now: WallTime) -> Vec<Finding> {
     let problem = |(holder, at): &Expiry| {
         let (role, name) = holder.split_once(' ').unwrap_or(("reader", holder));
-        let next = Next::run(format!("tradewind token {name} --role {role}"));
+        let next = NextStep::run(format!("tradewind token {name} --role {role}"));
         let text = format!("the token of {name} {}", expires(*at, now));
         expiry_problem(ProblemKind::TokenExpires, text, next, *at <= now).about(holder)
     };
@@ -49,7 +49,7 @@ pub fn token_problems(tokens: &[Expiry], now: WallTime) -> Vec<Finding> {
 pub(super) fn expiry_problem(
     kind: ProblemKind,
     text: String,
-    next: impl Into<Next>,
+    next: impl Into<NextStep>,
     is_over: bool,
 ) -> Finding {
     let severity = if is_over { Severity::Error } else { Severity::Warning };

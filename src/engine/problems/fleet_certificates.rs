@@ -8,7 +8,7 @@ use tradewind_model::moment::WallTime;
 use tradewind_model::text::plural::plural;
 
 use crate::fleet::node_state::{Severity, span};
-use crate::fleet::problem::{Finding, Next, named};
+use crate::fleet::problem::{Finding, NextStep, named};
 use crate::fleet::problem_kind::ProblemKind;
 
 /// Returns a problem for each name whose certificate is missing or is not renewed in time. `orders`
@@ -40,7 +40,7 @@ pub fn certificate_problems<'a>(
              know the private keys",
             plural(replaced, "certificate")
         );
-        let next = Next::run("tradewind certificate list");
+        let next = NextStep::run("tradewind certificate list");
         problems.push(Finding::new(
             Severity::Notice,
             ProblemKind::CertificatesReplaced,
@@ -71,7 +71,7 @@ pub fn of_other_ca<'a>(
         severity = Severity::Error;
     }
 
-    let next = Next::run("tradewind certificate list");
+    let next = NextStep::run("tradewind certificate list");
     Some(Finding::new(severity, ProblemKind::CertificatesOfFormerCa, text, next))
 }
 
@@ -123,7 +123,7 @@ fn ca_unavailable(waiting: &[&ManagedName], now: WallTime) -> Finding {
     let first = waiting.iter().min_by_key(|state| state.retry).unwrap_or(&waiting[0]);
     let names: Vec<&str> = waiting.iter().map(|state| state.name.as_str()).collect();
     let text = format!("there is no certificate for {}: {}", named(&names, "names"), first.failure);
-    Finding::new(Severity::Error, ProblemKind::CertificateMissing, text, again(first, now))
+    Finding::new(Severity::Error, ProblemKind::CertificateMissing, text, renewal_advice(first, now))
         .about(names[0])
 }
 
@@ -135,7 +135,7 @@ fn missing(state: &ManagedName, orders: bool, now: WallTime) -> Option<Finding> 
 
     if !state.failure.is_empty() {
         let text = format!("there is no certificate for {name}: {}", state.failure);
-        return Some(problem(text, again(state, now)));
+        return Some(problem(text, renewal_advice(state, now)));
     }
 
     // If another orchestrator ordered certificates, it would start a due order within a second.
@@ -156,7 +156,7 @@ fn late(state: &ManagedName, certificate: &FleetCertificate, now: WallTime) -> O
                 Severity::Warning,
                 ProblemKind::CertificateNotRenewed,
                 text,
-                again(state, now),
+                renewal_advice(state, now),
             )
             .about(name)
         });
@@ -173,13 +173,18 @@ fn late(state: &ManagedName, certificate: &FleetCertificate, now: WallTime) -> O
 
     let severity = if is_over { Severity::Error } else { Severity::Warning };
     Some(
-        Finding::new(severity, ProblemKind::CertificateNotRenewed, text, again(state, now))
-            .about(name),
+        Finding::new(
+            severity,
+            ProblemKind::CertificateNotRenewed,
+            text,
+            renewal_advice(state, now),
+        )
+        .about(name),
     )
 }
 
 /// Advises the operator to correct the cause and then to renew the certificate.
-fn again(state: &ManagedName, now: WallTime) -> Next {
+fn renewal_advice(state: &ManagedName, now: WallTime) -> NextStep {
     let left = Duration::from_millis(state.retry.0.saturating_sub(now.0));
     let name = &state.name;
     let by_itself = if left.is_zero() {
@@ -194,7 +199,7 @@ fn again(state: &ManagedName, now: WallTime) -> Next {
         "correct it"
     };
 
-    Next::advise(", then", format!("tradewind certificate renew {name}"))
+    NextStep::advise(", then", format!("tradewind certificate renew {name}"))
         .within(correction, &by_itself)
 }
 

@@ -19,7 +19,7 @@ use super::expiry::{expires, expiry_problem};
 use super::relay_regions::names;
 use crate::fleet::followers::{Follower, Followers};
 use crate::fleet::node_state::{NodeState, Observation, Severity, node_state, span};
-use crate::fleet::problem::{Finding, Next};
+use crate::fleet::problem::{Finding, NextStep};
 use crate::fleet::problem_kind::ProblemKind;
 
 /// How long a group may be without nodes before that is an error. A hand-over, or the switch to another
@@ -191,7 +191,7 @@ impl Group<'_> {
         let problem = if is_empty && now.since(since) >= RECONNECT_GRACE {
             let mut text = format!("group {name} has lost all its nodes without a goodbye");
             let forget =
-                Next::advise("; if it was removed", format!("tradewind forget --group {name}"));
+                NextStep::advise("; if it was removed", format!("tradewind forget --group {name}"));
             let mut next =
                 forget.clone().within("check its autoscaler, its machines and their network", "");
 
@@ -252,13 +252,13 @@ impl Group<'_> {
         Some(Finding::new(Severity::Warning, ProblemKind::TokenRevoked, text, self.replace_token()))
     }
 
-    fn replace_token(&self) -> Next {
+    fn replace_token(&self) -> NextStep {
         let region = match self.region {
             "" => String::new(),
             region => format!(" --region {region}"),
         };
         let advice = "put a new token into the template and into the --join file of the nodes";
-        Next::advise(advice, format!("tradewind join-token --group {}{region}", self.name))
+        NextStep::advise(advice, format!("tradewind join-token --group {}{region}", self.name))
     }
 }
 

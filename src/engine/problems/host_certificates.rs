@@ -8,7 +8,7 @@ use tradewind_model::reports::connections::TlsHost;
 
 use crate::detector::{Incident, NEARLY_ALL, second};
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, Next, Role, named};
+use crate::fleet::problem::{ClauseRole, Finding, NextStep, named};
 use crate::fleet::problem_kind::ProblemKind;
 use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::node_row::NodeRow;
@@ -82,7 +82,7 @@ fn host_finding(
         (
             ProblemKind::CertificateRejected,
             "clients reject the certificate",
-            Next::advise(advice, "tradewind certificate list"),
+            NextStep::advise(advice, "tradewind certificate list"),
         )
     } else {
         (ProblemKind::HostWithoutCertificate, "there is no certificate", ordering.next_step(name))
@@ -92,7 +92,7 @@ fn host_finding(
     let affected = group.iter().filter_map(|(.., incident)| Some(incident.as_ref()?.rate)).sum();
     let found = Finding { affected, ..Finding::new(severity, kind, text, next) };
     found
-        .with(Role::Evidence, [format!("{name} is a host of {rule}, and {effect}")])
+        .with(ClauseRole::Evidence, [format!("{name} is a host of {rule}, and {effect}")])
         .about(name)
         .with_rules(group.iter().map(|(host, ..)| &host.rule))
         .with_rule(rule.clone())
@@ -100,20 +100,20 @@ fn host_finding(
 }
 
 impl Ordering {
-    fn next_step(self, name: &str) -> Next {
+    fn next_step(self, name: &str) -> NextStep {
         let upload = "tradewind certificate put FILE";
         let add = format!("tradewind certificate add {name}");
 
         match self {
-            Ordering::Off => Next::advise(
+            Ordering::Off => NextStep::advise(
                 "start the orchestrator with --acme and --acme-rules, or upload one",
                 upload,
             ),
             Ordering::AddedNames => {
-                Next::advise("start the orchestrator with --acme-rules, or order this one", add)
+                NextStep::advise("start the orchestrator with --acme-rules, or order this one", add)
             }
             Ordering::RuleHosts => {
-                Next::advise("--acme-rules has skipped it; remove the cause, and order it", add)
+                NextStep::advise("--acme-rules has skipped it; remove the cause, and order it", add)
             }
         }
     }

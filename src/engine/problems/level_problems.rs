@@ -8,7 +8,7 @@ use tradewind_model::rule::balance::RegionPreference;
 use tradewind_model::rule::{Rule, Target};
 
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, Next, named};
+use crate::fleet::problem::{Finding, NextStep, named};
 use crate::fleet::problem_kind::ProblemKind;
 use crate::traffic::overview::{Overview, Rules};
 
@@ -87,7 +87,7 @@ fn without_target(id: &RuleId, rule: &Rule, overview: &Overview) -> Option<Findi
     let text =
         format!("{id}: the nodes in {} answer 503, because {why}", named(&regions, "regions"));
     let next =
-        Next::advise("allow them a region with a target", format!("tradewind rule get {id}"));
+        NextStep::advise("allow them a region with a target", format!("tradewind rule get {id}"));
     let problem = Finding::new(Severity::Warning, ProblemKind::NoAllowedTarget, text, next);
     Some(problem.with_rule(id.clone()))
 }

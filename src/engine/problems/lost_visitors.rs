@@ -8,11 +8,11 @@ use tradewind_model::moment::Moment;
 
 use crate::detector::{Incident, MIN_SILENCE, second};
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, Next, Role, named};
+use crate::fleet::problem::{ClauseRole, Finding, NextStep, named};
 use crate::fleet::problem_kind::ProblemKind;
 use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::node_row::NodeRow;
-use crate::traffic::timelines::{ChartOutcome, Subject};
+use crate::traffic::timelines::{ChartOutcome, TimelineSubject};
 use crate::traffic::window::STEP;
 
 /// The share of its requests that a node must lose to be reported. It is below 1, because health
@@ -23,12 +23,12 @@ const LOST_SHARE: f64 = 0.75;
 const MISSING_SHARE: f64 = 0.5;
 /// The fraction by which the fleet's traffic may have grown during a loss. Such growth would hide
 /// the loss of a small node.
-const DRIFT: f64 = 0.1;
+const GROWTH_ALLOWANCE: f64 = 0.1;
 /// How many history steps before and after the loss are compared.
 const COMPARED_STEPS: usize = 6;
 /// The fraction by which the fleet's traffic may have grown when a node dies. It is small, because
 /// the time of death is known exactly.
-const SUDDEN_DRIFT: f64 = 0.02;
+const DEATH_GROWTH_ALLOWANCE: f64 = 0.02;
 /// The largest gain in the fleet's traffic that still suggests that a dead node's visitors have
 /// moved, as a share of that node's requests.
 const SURPLUS_SHARE: f64 = 0.75;
@@ -89,7 +89,7 @@ pub fn lost_visitors(
     let problem = |region: &str, lost: &[(&NodeId, Incident)]| {
         let loss = lost[0].1;
         let rate: f64 = lost.iter().map(|(_, loss)| loss.rate).sum();
-        let decrease = fleet_decrease(traffic, loss.since, DRIFT, now);
+        let decrease = fleet_decrease(traffic, loss.since, GROWTH_ALLOWANCE, now);
         let has_moved = decrease.is_some_and(|it| it < missing * MISSING_SHARE);
 
         let mut subject =
@@ -104,7 +104,7 @@ pub fn lost_visitors(
         };
 
         let text = format!("{subject}: visitors with {rate:.1} requests/s no longer arrive");
-        let next = Next::advise(
+        let next = NextStep::advise(
             "check the firewall before the client ports, the load balancer and DNS",
             "tradewind top",
         );
@@ -112,7 +112,7 @@ pub fn lost_visitors(
         let is_certain = loss.is_certain && decrease.is_some() && !has_moved;
         let severity = if is_certain { Severity::Warning } else { Severity::Notice };
         let mut found = Finding::new(severity, ProblemKind::VisitorsLost, text, next)
-            .with(Role::Evidence, [others]);
+            .with(ClauseRole::Evidence, [others]);
         found.affected = if is_certain { rate } else { 0.0 };
         found.region = (!region.is_empty()).then(|| region.to_owned());
         found.with_nodes(lost.iter().map(|(node, _)| *node)).with_since(loss.began())
@@ -132,7 +132,7 @@ pub(super) fn may_have_stranded_visitors(
     died: u64,
     now: Moment,
 ) -> bool {
-    let subject = Subject::Node(node.clone());
+    let subject = TimelineSubject::Node(node.clone());
     let rate_in = |steps| {
         let interval = traffic.series(&subject, (died / STEP.as_secs()) as u32 + 1, steps, 1)[0]?;
         Some(f64::from(interval.rate(ChartOutcome::Served) + interval.rate(ChartOutcome::Failed)))
@@ -146,7 +146,7 @@ pub(super) fn may_have_stranded_visitors(
     let rate = rate_in(COMPARED_STEPS as u32).unwrap_or(lately);
 
     // A larger gain has another cause, such as a crawler, and may hide the loss.
-    fleet_decrease(traffic, died, SUDDEN_DRIFT, now)
+    fleet_decrease(traffic, died, DEATH_GROWTH_ALLOWANCE, now)
         .is_none_or(|decrease| !(-rate * SURPLUS_SHARE..rate * MISSING_SHARE).contains(&decrease))
 }
 

@@ -9,13 +9,13 @@ use tradewind_model::rule::HostPattern;
 use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::outline::Outline;
 
-use super::rule_problems::Facts;
+use super::rule_problems::RuleFacts;
 use crate::detector::{Incident, MIN_SILENCE, NEARLY_ALL, second};
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, Next, named};
+use crate::fleet::problem::{Finding, NextStep, named};
 use crate::fleet::problem_kind::ProblemKind;
 use crate::protection::host_index::HostIndex;
-use crate::refusals::changes::{Change, reroutings};
+use crate::refusals::changes::{SuspectChange, reroutings};
 
 /// The share of the missing requests that must appear elsewhere. It is low because visitors
 /// leave after an error.
@@ -24,7 +24,7 @@ const MIN_MOVED_SHARE: f64 = 0.25;
 /// A commit that has moved requests from a rule that served them to a rule that answers them badly.
 pub(super) struct Takeover<'a> {
     pub(super) from: &'a RuleId,
-    pub(super) change: Change<'a>,
+    pub(super) change: SuspectChange<'a>,
     pub(super) symptom: Symptom,
     /// The incident at the new rule. It is certain if the rule `from` has lost a matching amount of
     /// traffic.
@@ -33,14 +33,14 @@ pub(super) struct Takeover<'a> {
 
 /// Finds the rule and the commit from which the rule `to` has taken over the requests that it
 /// answers badly.
-pub(super) fn takeover<'a>(facts: &Facts<'a>, to: &RuleId) -> Option<Takeover<'a>> {
-    let Facts { traffic, now, .. } = *facts;
+pub(super) fn takeover<'a>(facts: &RuleFacts<'a>, to: &RuleId) -> Option<Takeover<'a>> {
+    let RuleFacts { traffic, now, .. } = *facts;
     let watch = traffic.watch(to)?;
     let (symptom, incident) = watch.prevailing(second(now))?;
     let rule = &facts.rules.get(to)?.1;
     let hosts = &rule.hosts;
 
-    let judge = |change: Change<'a>, from: &'a RuleId| {
+    let judge = |change: SuspectChange<'a>, from: &'a RuleId| {
         if from == to {
             return None;
         }
@@ -52,7 +52,7 @@ pub(super) fn takeover<'a>(facts: &Facts<'a>, to: &RuleId) -> Option<Takeover<'a
         let before = before.map(|outline| &outline.hosts);
 
         let is_certain = former.traffic_drop.incident(second(now)).is_some_and(|traffic_drop| {
-            change.is_within(&traffic_drop.causes(0), now)
+            change.is_within(&traffic_drop.cause_period(0), now)
                 && incident.rate >= traffic_drop.rate * MIN_MOVED_SHARE
         });
 
@@ -94,7 +94,7 @@ pub(super) fn takeover<'a>(facts: &Facts<'a>, to: &RuleId) -> Option<Takeover<'a
 
 /// Returns notices for the rules whose steady traffic has almost stopped, except for the
 /// `explained` rules.
-pub(super) fn ended(facts: &Facts<'_>, explained: &[&RuleId]) -> Vec<Finding> {
+pub(super) fn ended(facts: &RuleFacts<'_>, explained: &[&RuleId]) -> Vec<Finding> {
     let second = second(facts.now);
     let rules = facts.traffic.watches().filter_map(|(id, watch)| {
         let traffic_drop = watch.traffic_drop.incident(second).filter(|it| it.is_certain)?;
@@ -120,7 +120,7 @@ fn stopped(rules: &[(&RuleId, Incident)]) -> Finding {
     let text =
         format!("{}: the traffic of {rate:.1} requests/s has stopped", named(&names, "rules"));
     let advice = "if that is not expected, check DNS, the load balancer, and the recent changes";
-    let next = Next::advise(advice, "tradewind rule history");
+    let next = NextStep::advise(advice, "tradewind rule history");
 
     let found = Finding::new(Severity::Notice, ProblemKind::TrafficStopped, text, next);
     let found = found.with_rules(rules.iter().map(|(id, _)| *id));

@@ -16,7 +16,7 @@ use tradewind_model::rule::NodeSelector;
 use crate::detector::{RECENT_BAD, second};
 use crate::fleet::followers::Followers;
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, Next, named};
+use crate::fleet::problem::{Finding, NextStep, named};
 use crate::fleet::problem_kind::ProblemKind;
 use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::overview::Overview;
@@ -94,7 +94,7 @@ fn not_ready_problem(region: &str, nodes: &[(&NodeId, &NotReady)]) -> Option<Fin
         NotReadyCause::NoTarget => (
             Severity::Error,
             format!("rule {concerned} has no usable target there"),
-            Next::advise(
+            NextStep::advise(
                 &format!("check the targets of {concerned}"),
                 format!("tradewind latency --node {first}"),
             ),
@@ -107,10 +107,10 @@ fn not_ready_problem(region: &str, nodes: &[(&NodeId, &NotReady)]) -> Option<Fin
         NotReadyCause::Starting => (
             Severity::Warning,
             "the first rules are not loaded completely".to_owned(),
-            Next::run(format!("tradewind status --node {first}")),
+            NextStep::run(format!("tradewind status --node {first}")),
         ),
         NotReadyCause::Draining => {
-            (Severity::Notice, "draining or shutting down".to_owned(), Next::default())
+            (Severity::Notice, "draining or shutting down".to_owned(), NextStep::default())
         }
     };
 
@@ -163,7 +163,7 @@ pub fn drain_notices(
 
         let text = format!("region {region} is drained{by}{why}: {arriving}");
         let age = Duration::from_millis(wall.0.saturating_sub(since.0));
-        let next = Next::run(format!("tradewind undrain --region {region}"));
+        let next = NextStep::run(format!("tradewind undrain --region {region}"));
         Finding::new(Severity::Notice, ProblemKind::RegionDrained, text, next)
             .with_region(region.clone())
             .with_since(Some(now - age).filter(|since| *since > Moment::START))
@@ -225,7 +225,7 @@ pub fn drain_problems(
         && running(followers).all(is_drained)
     {
         let text = "all regions are drained, so no node is ready for clients".to_owned();
-        let next = Next::run(format!("tradewind undrain --region {}", node.region));
+        let next = NextStep::run(format!("tradewind undrain --region {}", node.region));
         problems.push(Finding::new(Severity::Warning, ProblemKind::AllRegionsDrained, text, next));
     }
 

@@ -19,7 +19,7 @@ use tradewind_model::reports::refusal::{CERTIFICATE_EXPIRED, RefusalCause, Refus
 use super::auth_problems::auth_problems;
 use crate::detector::{Incident, MIN_ACTIVE_SECONDS, MIN_BASELINE, NEARLY_ALL, RECENT_BAD, second};
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, Next, Role, named};
+use crate::fleet::problem::{ClauseRole, Finding, NextStep, named};
 use crate::fleet::problem_kind::ProblemKind;
 use crate::refusals::changes::{BLAME_PERIOD, Versions, relevant_changes};
 use crate::refusals::history::{Ongoing, RuleHistory};
@@ -50,11 +50,11 @@ struct Judged<'a> {
     cause: RefusalCause,
     ongoing: Ongoing,
     incident: Option<Incident>,
-    verdict: Verdict<'a>,
+    verdict: RefusalVerdict<'a>,
 }
 
 #[derive(Clone, Copy)]
-enum Verdict<'a> {
+enum RefusalVerdict<'a> {
     /// A commit has locked clients out.
     Rise(Rise<'a>),
     /// Authentication has refused previously accepted clients since the given second, and no commit
@@ -164,7 +164,7 @@ fn judge<'a>(
         !is_ban && !is_sign_in && ongoing.refused >= ongoing.all_refused * MAIN_REASON_SHARE;
     let loss = incident
         .filter(|it| is_reason && it.is_lasting_loss() && now.since(it.began()) < BLAME_PERIOD);
-    let loss = loss.map(|it| Verdict::Loss(it.since));
+    let loss = loss.map(|it| RefusalVerdict::Loss(it.since));
 
     let without_commit = match cause {
         // A limit that stops a few clients works as intended, even if a commit has just added it.
@@ -173,9 +173,11 @@ fn judge<'a>(
         _ if ongoing.share() < NEARLY_ALL || !(are_real_clients(&ongoing) || has_expired) => None,
         RefusalCause::Authentication => {
             let lockout = incident.filter(|it| it.is_certain && it.lost >= NEARLY_ALL);
-            Some(lockout.map_or(Verdict::NearlyAll, |it| Verdict::CredentialsRefused(it.since)))
+            Some(lockout.map_or(RefusalVerdict::NearlyAll, |it| {
+                RefusalVerdict::CredentialsRefused(it.since)
+            }))
         }
-        _ => Some(Verdict::NearlyAll),
+        _ => Some(RefusalVerdict::NearlyAll),
     };
 
     let senders = traffic
@@ -189,16 +191,16 @@ fn judge<'a>(
         &changes,
         now,
     )
-    .map(Verdict::Rise);
+    .map(RefusalVerdict::Rise);
 
     let verdict = match (rise, without_commit) {
         // The limit remains an error for as long as it refuses most clients.
-        (Some(Verdict::Rise(rise)), Some(Verdict::MostClientsLimited))
+        (Some(RefusalVerdict::Rise(rise)), Some(RefusalVerdict::MostClientsLimited))
             if rise.change.after.age >= ERROR_PERIOD =>
         {
-            Verdict::MostClientsLimited
+            RefusalVerdict::MostClientsLimited
         }
-        (None, Some(Verdict::NearlyAll)) => loss.unwrap_or(Verdict::NearlyAll),
+        (None, Some(RefusalVerdict::NearlyAll)) => loss.unwrap_or(RefusalVerdict::NearlyAll),
         (rise, without_commit) => rise.or(without_commit).or(loss)?,
     };
 
@@ -207,14 +209,18 @@ fn judge<'a>(
 
 /// Judges the refusals of a rate limit. Counts clients rather than requests, because one abusive
 /// client can send most of the requests.
-fn judge_limit<'a>(ongoing: &Ongoing, loss: Option<Verdict<'a>>) -> Option<Verdict<'a>> {
+fn judge_limit<'a>(
+    ongoing: &Ongoing,
+    loss: Option<RefusalVerdict<'a>>,
+) -> Option<RefusalVerdict<'a>> {
     let refused = ongoing.limited.refused();
     let clients = ongoing.limited.clients();
     if refused >= LIMITED_CLIENTS_MIN {
-        return if refused * 2 > clients { Some(Verdict::MostClientsLimited) } else { loss };
+        return if refused * 2 > clients { Some(RefusalVerdict::MostClientsLimited) } else { loss };
     }
 
-    (refused == clients && ongoing.clients.has_private()).then_some(Verdict::OnlyClientLimited)
+    (refused == clients && ongoing.clients.has_private())
+        .then_some(RefusalVerdict::OnlyClientLimited)
 }
 
 /// Builds one problem from findings with the same subject and kind. `group` is sorted worst first.
@@ -225,29 +231,32 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
 
     let mut clauses = Vec::new();
     let (mut text, next) = match &first.verdict {
-        Verdict::Rise(rise) => {
+        RefusalVerdict::Rise(rise) => {
             let text = rise_text(subject, cause, &requests, rise, &mut clauses);
             if let Some(address) = shared_address(subject, cause, traffic, now) {
-                clauses.push((Role::Cause, format!("all clients are counted as {address}")));
+                clauses.push((ClauseRole::Cause, format!("all clients are counted as {address}")));
             }
             (text, rise.change.undo_step())
         }
-        Verdict::CredentialsRefused(_) => {
+        RefusalVerdict::CredentialsRefused(_) => {
             credentials_texts(subject, &requests, traffic, now, &mut clauses)
         }
-        Verdict::MostClientsLimited | Verdict::OnlyClientLimited => limit_texts(
+        RefusalVerdict::MostClientsLimited | RefusalVerdict::OnlyClientLimited => limit_texts(
             first,
             &requests,
             shared_address(subject, cause, traffic, now),
             &mut clauses,
         ),
-        Verdict::NearlyAll | Verdict::Loss(_) if cause == RefusalCause::NoRule => (
+        RefusalVerdict::NearlyAll | RefusalVerdict::Loss(_) if cause == RefusalCause::NoRule => (
             format!("no rule matches {requests} any more"),
-            Next::advise("if that is not intended", format!("tradewind rule history {subject}")),
+            NextStep::advise(
+                "if that is not intended",
+                format!("tradewind rule history {subject}"),
+            ),
         ),
-        Verdict::NearlyAll | Verdict::Loss(_) => (
+        RefusalVerdict::NearlyAll | RefusalVerdict::Loss(_) => (
             format!("{subject} refuses {requests}: {}", cause_text(cause)),
-            Next::advise("to see which clients", format!("tradewind tap --rule {subject}")),
+            NextStep::advise("to see which clients", format!("tradewind tap --rule {subject}")),
         ),
     };
 
@@ -261,18 +270,18 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
     if let Some((filter, status)) =
         location.value(Dimension::Filter).zip(location.value(Dimension::Status))
     {
-        clauses.push((Role::Evidence, format!("{filter} answers {status}")));
+        clauses.push((ClauseRole::Evidence, format!("{filter} answers {status}")));
     }
 
     let since = match first.verdict {
-        Verdict::Rise(Rise { onset, .. })
-        | Verdict::CredentialsRefused(onset)
-        | Verdict::Loss(onset) => Some(Moment::START + Duration::from_secs(onset)),
+        RefusalVerdict::Rise(Rise { onset, .. })
+        | RefusalVerdict::CredentialsRefused(onset)
+        | RefusalVerdict::Loss(onset) => Some(Moment::START + Duration::from_secs(onset)),
         _ => None,
     };
 
     let mut found = Finding { clauses, ..Finding::new(first.severity(), first.kind(), text, next) }
-        .with(Role::Place, location.clauses(&[]));
+        .with(ClauseRole::Place, location.clauses(&[]));
     found.harm = first.incident.map(|it| it.harm);
     found.share = Some(share);
     found.rule = Some(subject.clone());
@@ -281,7 +290,10 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
 
     // Refusals with any other verdict are probably intended, so they are not counted as affected.
     if first.severity() == Severity::Error
-        || matches!(first.verdict, Verdict::Rise(Rise { is_certain: false, .. }) | Verdict::Loss(_))
+        || matches!(
+            first.verdict,
+            RefusalVerdict::Rise(Rise { is_certain: false, .. }) | RefusalVerdict::Loss(_)
+        )
     {
         found.affected =
             group.iter().map(|it| it.ongoing.refused / it.ongoing.seconds.max(1.0)).sum();
@@ -315,7 +327,7 @@ fn rise_text(
     cause: RefusalCause,
     requests: &str,
     rise: &Rise<'_>,
-    clauses: &mut Vec<(Role, String)>,
+    clauses: &mut Vec<(ClauseRole, String)>,
 ) -> String {
     let since = rise.change.since_text();
     let outline = &rise.change.after.outline;
@@ -338,11 +350,11 @@ fn rise_text(
     let noun = outline.noun();
     let text = format!("{noun} {subject} refuses {requests} {since}: {}", cause_text(cause));
     if let Some(share) = rise.share_before {
-        clauses.push((Role::Evidence, format!("{:.0} % were refused before", share * 100.0)));
+        clauses.push((ClauseRole::Evidence, format!("{:.0} % were refused before", share * 100.0)));
     }
     if outline.is_site && outline.hosts.is_empty() {
         clauses.push((
-            Role::Cause,
+            ClauseRole::Cause,
             "the site has no match.hosts, so it applies to every host".to_owned(),
         ));
     }
@@ -357,15 +369,15 @@ fn credentials_texts(
     requests: &str,
     traffic: &FleetTraffic,
     now: Moment,
-    clauses: &mut Vec<(Role, String)>,
-) -> (String, Next) {
+    clauses: &mut Vec<(ClauseRole, String)>,
+) -> (String, NextStep) {
     let text =
         format!("{subject} refuses {requests}: it no longer accepts the clients' credentials");
 
     let mut faults = auth_problems(traffic, now).into_iter();
     match faults.find(|fault| fault.rule.as_ref() == Some(subject)) {
         Some(fault) => {
-            clauses.push((Role::Cause, format!("the probable cause is at {}", fault.what)));
+            clauses.push((ClauseRole::Cause, format!("the probable cause is at {}", fault.what)));
             (text, fault.next.into())
         }
         None => (
@@ -384,17 +396,18 @@ fn limit_texts(
     finding: &Judged<'_>,
     requests: &str,
     address: Option<IpAddr>,
-    clauses: &mut Vec<(Role, String)>,
-) -> (String, Next) {
+    clauses: &mut Vec<(ClauseRole, String)>,
+) -> (String, NextStep) {
     let subject = finding.subject;
     let whom = match finding.verdict {
-        Verdict::MostClientsLimited => "most clients",
+        RefusalVerdict::MostClientsLimited => "most clients",
         _ => "every client address",
     };
     let text = format!("the rate limit of {subject} refuses {whom}, and {requests}");
 
     let raise = "raise `rate` in its rateLimit and apply it again";
-    clauses.extend(address.map(|it| (Role::Cause, format!("all clients are counted as {it}"))));
+    clauses
+        .extend(address.map(|it| (ClauseRole::Cause, format!("all clients are counted as {it}"))));
     let advice = match address {
         Some(address) => format!(
             "if {address} is a load balancer, start the nodes with `--trusted-proxies \
@@ -402,7 +415,7 @@ fn limit_texts(
         ),
         None => raise.to_owned(),
     };
-    (text, Next::advise(&advice, format!("tradewind get {subject}")))
+    (text, NextStep::advise(&advice, format!("tradewind get {subject}")))
 }
 
 /// Returns the client address if all requests that the rate limits of `subject` refuse come from
@@ -435,13 +448,19 @@ fn cause_text(cause: RefusalCause) -> &'static str {
 impl Judged<'_> {
     fn severity(&self) -> Severity {
         match &self.verdict {
-            Verdict::Rise(rise) if rise.is_certain && rise.change.after.age < ERROR_PERIOD => {
+            RefusalVerdict::Rise(rise)
+                if rise.is_certain && rise.change.after.age < ERROR_PERIOD =>
+            {
                 Severity::Error
             }
-            Verdict::MostClientsLimited | Verdict::CredentialsRefused(_) => Severity::Error,
-            Verdict::Loss(_) if self.is_outage() => Severity::Error,
-            Verdict::Rise(_) | Verdict::OnlyClientLimited | Verdict::Loss(_) => Severity::Warning,
-            Verdict::NearlyAll => Severity::Notice,
+            RefusalVerdict::MostClientsLimited | RefusalVerdict::CredentialsRefused(_) => {
+                Severity::Error
+            }
+            RefusalVerdict::Loss(_) if self.is_outage() => Severity::Error,
+            RefusalVerdict::Rise(_)
+            | RefusalVerdict::OnlyClientLimited
+            | RefusalVerdict::Loss(_) => Severity::Warning,
+            RefusalVerdict::NearlyAll => Severity::Notice,
         }
     }
 
@@ -453,18 +472,18 @@ impl Judged<'_> {
 
     fn kind(&self) -> ProblemKind {
         match self.verdict {
-            Verdict::Rise(_) | Verdict::Loss(_) => ProblemKind::RefusalsRose,
-            Verdict::CredentialsRefused(_) => ProblemKind::CredentialsRefused,
-            Verdict::MostClientsLimited | Verdict::OnlyClientLimited => {
+            RefusalVerdict::Rise(_) | RefusalVerdict::Loss(_) => ProblemKind::RefusalsRose,
+            RefusalVerdict::CredentialsRefused(_) => ProblemKind::CredentialsRefused,
+            RefusalVerdict::MostClientsLimited | RefusalVerdict::OnlyClientLimited => {
                 ProblemKind::LimitRefusesMost
             }
-            Verdict::NearlyAll => ProblemKind::MostlyRefused,
+            RefusalVerdict::NearlyAll => ProblemKind::MostlyRefused,
         }
     }
 
     fn revision(&self) -> Option<Revision> {
         match &self.verdict {
-            Verdict::Rise(rise) => Some(rise.change.after.revision),
+            RefusalVerdict::Rise(rise) => Some(rise.change.after.revision),
             _ => None,
         }
     }

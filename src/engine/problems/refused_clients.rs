@@ -26,7 +26,7 @@ pub fn refused_clients(traffic: &FleetTraffic, now: Moment) -> Vec<Finding> {
 
     let mut found: Vec<_> = found.into_iter().collect();
     found.sort_by_key(|(_, rate)| Reverse(rate.round() as u64));
-    found.truncate(SHOWN);
+    found.truncate(MAX_SHOWN_CLIENTS);
 
     let problem = |((rule, limit, client, is_dry_run), rate): ((&RuleId, _, _, bool), f64)| {
         let does = if is_dry_run { "would refuse" } else { "refuses" };
@@ -40,7 +40,7 @@ pub fn refused_clients(traffic: &FleetTraffic, now: Moment) -> Vec<Finding> {
 }
 
 /// The maximum number of clients that are reported.
-const SHOWN: usize = 3;
+const MAX_SHOWN_CLIENTS: usize = 3;
 
 #[cfg(test)]
 mod tests {

@@ -13,13 +13,13 @@ use tradewind_model::rule::{Rule, TargetAddress};
 
 use super::relay_regions::{Diagnosis, RelayRegions};
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, Next, Role, named};
+use crate::fleet::problem::{ClauseRole, Finding, NextStep, named};
 use crate::fleet::problem_kind::ProblemKind;
 use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::overview::Overview;
 
 /// One problem, and the nodes that report it.
-pub(super) struct Reported<'a> {
+pub(super) struct ReportedRelayProblem<'a> {
     pub(super) problem: RelayProblem,
     pub(super) nodes: Vec<&'a NodeId>,
 }
@@ -46,7 +46,7 @@ fn cut_off_relay(relay: &str, region: &str) -> Finding {
     let next =
         format!("check the network, the firewalls and DNS between {relay} and those targets");
     Finding::new(Severity::Warning, ProblemKind::RelayCutOff, text, next)
-        .with(Role::Evidence, ["other relays reach them, and take its requests"])
+        .with(ClauseRole::Evidence, ["other relays reach them, and take its requests"])
         .about(relay)
         .with_node(NodeId::parse(relay))
         .with_region(region.to_owned())
@@ -74,7 +74,7 @@ pub(super) fn reported_for_rule<'a>(
     traffic: &'a FleetTraffic,
     rule: &Rule,
     now: Moment,
-) -> Vec<Reported<'a>> {
+) -> Vec<ReportedRelayProblem<'a>> {
     let used = rule.targets().iter().filter(|target| target.weight > 0);
     let regions: Vec<&str> = used.filter_map(|target| target.address.via.as_deref()).collect();
     if regions.is_empty() {
@@ -122,15 +122,15 @@ pub(super) fn reported(
     traffic: &FleetTraffic,
     now: Moment,
     is_wanted: impl Fn(&str, &RelayProblem) -> bool,
-) -> Vec<Reported<'_>> {
-    let mut found: BTreeMap<_, Reported<'_>> = BTreeMap::new();
+) -> Vec<ReportedRelayProblem<'_>> {
+    let mut found: BTreeMap<_, ReportedRelayProblem<'_>> = BTreeMap::new();
     for (node, summary) in traffic.nodes(now) {
         for problem in summary.relay_problems.iter().filter(|it| is_wanted(&summary.region, it)) {
             // Nodes that fail to reach different relays of a working region have separate problems.
             let is_partial = problem.fault == RelayFault::PartlyUnreachable;
             let relays = is_partial.then_some(&problem.unreachable);
             let entry = found.entry((problem.fault, &problem.region, relays));
-            let first = || Reported { problem: problem.clone(), nodes: Vec::new() };
+            let first = || ReportedRelayProblem { problem: problem.clone(), nodes: Vec::new() };
             entry.or_insert_with(first).nodes.push(node);
         }
     }
@@ -138,7 +138,7 @@ pub(super) fn reported(
     found.into_values().collect()
 }
 
-impl Reported<'_> {
+impl ReportedRelayProblem<'_> {
     /// Formats the nodes as `fra1` or `2 nodes (fra1, fra2)`.
     pub(super) fn node_names(&self) -> String {
         named(&self.nodes.iter().map(|node| node.as_str()).collect::<Vec<_>>(), "nodes")
@@ -146,7 +146,7 @@ impl Reported<'_> {
 }
 
 fn problems(
-    reports: Vec<Reported<'_>>,
+    reports: Vec<ReportedRelayProblem<'_>>,
     regions: Option<&RelayRegions<'_>>,
     now: Moment,
 ) -> Vec<Finding> {
@@ -154,7 +154,7 @@ fn problems(
 }
 
 fn problem(
-    mut reported: Reported<'_>,
+    mut reported: ReportedRelayProblem<'_>,
     regions: Option<&RelayRegions<'_>>,
     now: Moment,
 ) -> Option<Finding> {
@@ -178,7 +178,7 @@ fn problem(
     };
     let Diagnosis { cause, next } = known.unwrap_or_else(|| Diagnosis::from(problem));
     let command = (fault == RelayFault::Refused).then(|| "tradewind status".to_owned());
-    let next = Next { text: next, command };
+    let next = NextStep { text: next, command };
 
     let (severity, kind) = match fault {
         RelayFault::NoCertificate => (Severity::Error, ProblemKind::RelayNeedsCertificate),

@@ -11,7 +11,7 @@ use tradewind_model::moment::Moment;
 use tradewind_model::reports::relay_problem::{RelayName, RelayProblem};
 
 use crate::fleet::followers::{Follower, Followers};
-use crate::fleet::problem::{Finding, Role, named};
+use crate::fleet::problem::{ClauseRole, Finding, named};
 use crate::traffic::overview::Overview;
 
 /// The regions of a fleet and their relays.
@@ -77,7 +77,7 @@ impl RelayRegions<'_> {
         let is_running = |relay: &&RelayName| {
             let follower = NodeId::parse(&relay.node).and_then(|node| self.followers.get(&node));
             let seen = follower.filter(|it| it.stream.is_some()).and_then(|it| it.last_seen);
-            seen.is_some_and(|seen| now.since(seen) < RUNNING_WITHIN)
+            seen.is_some_and(|seen| now.since(seen) < MAX_REPORT_AGE)
         };
         let RelayName { node, address } = problem.unreachable.iter().find(is_running)?;
 
@@ -110,7 +110,7 @@ impl RelayRegions<'_> {
             }
 
             problem.clauses.push((
-                Role::Cause,
+                ClauseRole::Cause,
                 format!(
                     "no relay of region {region} is connected, so the target itself may be healthy"
                 ),
@@ -155,4 +155,4 @@ pub(super) fn names(nodes: &[&Follower]) -> String {
 }
 
 /// A node is considered running for this long after its last report. Nodes report every second.
-const RUNNING_WITHIN: Duration = Duration::from_secs(3);
+const MAX_REPORT_AGE: Duration = Duration::from_secs(3);

@@ -28,18 +28,18 @@ pub fn mixed_releases(own: &str, followers: &Followers) -> Option<Finding> {
     }
 
     let mut text = format!("the fleet runs mixed versions: {own} at this orchestrator");
-    for (release, names) in nodes.iter().take(LISTED) {
+    for (release, names) in nodes.iter().take(MAX_LISTED_RELEASES) {
         text.push_str(&format!(", {release} at {}", named(names, "nodes")));
     }
-    if nodes.len() > LISTED {
-        text.push_str(&format!(", and {} more", nodes.len() - LISTED));
+    if nodes.len() > MAX_LISTED_RELEASES {
+        text.push_str(&format!(", and {} more", nodes.len() - MAX_LISTED_RELEASES));
     }
 
     let next = "finish the upgrade, orchestrators first; older nodes lack newer features";
     Some(Finding::new(Severity::Notice, ProblemKind::MixedVersions, text, next.to_owned()))
 }
 
-const LISTED: usize = 5;
+const MAX_LISTED_RELEASES: usize = 5;
 
 #[cfg(test)]
 mod tests {

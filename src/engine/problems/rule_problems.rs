@@ -21,16 +21,16 @@ use super::target_problems::TargetFaults;
 use super::{auth_problems, moved_traffic, starved_nodes};
 use crate::detector::{Incident, MIN_SILENCE, NEARLY_ALL, second};
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, Next, Role, named, problem_id};
+use crate::fleet::problem::{ClauseRole, Finding, NextStep, named, problem_id};
 use crate::fleet::problem_kind::ProblemKind;
-use crate::places::locator::Location;
-use crate::refusals::changes::{BLAME_PERIOD, Change, Versions, blamed, edits};
+use crate::places::locator::SymptomLocation;
+use crate::refusals::changes::{BLAME_PERIOD, SuspectChange, Versions, blamed, edits};
 use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::overview::{Rules, recoveries};
 use crate::traffic::rule_watch::RuleWatch;
 
 /// The inputs from which the problems of rules are derived.
-pub(super) struct Facts<'a> {
+pub(super) struct RuleFacts<'a> {
     pub(super) traffic: &'a FleetTraffic,
     pub(super) rules: &'a Rules,
     pub(super) versions: &'a Versions,
@@ -45,11 +45,11 @@ struct Trouble<'a> {
     watch: &'a RuleWatch,
     incident: Incident,
     severity: Severity,
-    change: Option<Change<'a>>,
+    change: Option<SuspectChange<'a>>,
     /// The rule that served these requests before the change.
     taken_from: Option<&'a RuleId>,
     causes: Causes<'a>,
-    location: Location<'a>,
+    location: SymptomLocation<'a>,
     /// Whether the rule passes connections through, so that there is no HTTP status.
     is_passed: bool,
 }
@@ -65,7 +65,7 @@ struct Causes<'a> {
     /// A region that nodes cannot reach over relays.
     cut_off: Option<String>,
     clauses: Vec<String>,
-    next: Option<Next>,
+    next: Option<NextStep>,
 }
 
 /// Returns the rules whose edits can affect the requests of the rule `id`: the rule itself and its
@@ -79,7 +79,7 @@ pub fn sources<'a>(id: &'a RuleId, rules: &'a Rules) -> Vec<&'a RuleId> {
     ids
 }
 
-impl<'a> Facts<'a> {
+impl<'a> RuleFacts<'a> {
     /// Returns the problems of rules, and a map from each blamed target to the id of one problem
     /// that blames it.
     pub(super) fn findings(&self) -> (Vec<Finding>, BTreeMap<&'a TargetAddress, String>) {
@@ -89,7 +89,7 @@ impl<'a> Facts<'a> {
             let own = watch.incidents(second(self.now)).filter_map(|(symptom, incident)| {
                 let is_untried =
                     symptom == Symptom::Failed && watch.last_served < Some(incident.last);
-                if is_untried && self.has_target_back(id, &incident, &recoveries) {
+                if is_untried && self.has_recovered_target(id, &incident, &recoveries) {
                     return None;
                 }
 
@@ -147,7 +147,7 @@ impl<'a> Facts<'a> {
 
     /// Whether a target of the rule has recovered since the incident, as the requests of other
     /// rules show. A quiet rule would otherwise remain an error until its next request.
-    fn has_target_back(
+    fn has_recovered_target(
         &self,
         id: &RuleId,
         incident: &Incident,
@@ -168,7 +168,7 @@ impl<'a> Facts<'a> {
         watch: &RuleWatch,
         symptom: Symptom,
         incident: &Incident,
-    ) -> Option<Change<'a>> {
+    ) -> Option<SuspectChange<'a>> {
         let delay = match (symptom, watch.failed_with) {
             (Symptom::Abandoned | Symptom::Slow, _) => LONG_POLL_SECONDS,
             (Symptom::AbandonedLate | Symptom::Unfinished, _) | (Symptom::Failed, 504) => {
@@ -185,7 +185,7 @@ impl<'a> Facts<'a> {
         (id, watch): (&'a RuleId, &'a RuleWatch),
         symptom: Symptom,
         mut incident: Incident,
-        change: Option<Change<'a>>,
+        change: Option<SuspectChange<'a>>,
     ) -> Option<Trouble<'a>> {
         let rule = self.rules.get(id).map(|(_, rule)| &**rule);
         let location = watch.locator.locate(symptom, second(self.now));
@@ -228,7 +228,9 @@ impl<'a> Facts<'a> {
             Symptom::Cancelled if !(is_massive || is_explained && incident.is_certain) => (is_loss
                 && incident.share >= UNUSUAL_CANCELLED_SHARE)
                 .then_some(Severity::Warning)?,
-            Symptom::Slow if !is_massive || slowest(watch).0 < UNBEARABLE_MS => Severity::Warning,
+            Symptom::Slow if !is_massive || slowest(watch).0 < ERROR_LATENCY_MS => {
+                Severity::Warning
+            }
             _ if incident.is_certain => Severity::Error,
             Symptom::Abandoned | Symptom::Rejected if hits_many => Severity::Error,
             _ => Severity::Warning,
@@ -264,7 +266,7 @@ impl<'a> Facts<'a> {
         id: &RuleId,
         rule: &'a Rule,
         symptom: Symptom,
-        location: &Location<'_>,
+        location: &SymptomLocation<'_>,
     ) -> Causes<'a> {
         let mut causes = Causes::default();
         if matches!(symptom, Symptom::Slow | Symptom::Abandoned)
@@ -277,7 +279,7 @@ impl<'a> Facts<'a> {
             };
         }
 
-        let is_of_path = location.requests().is_some();
+        let is_of_path = location.path_or_host().is_some();
         let mut addresses: Vec<_> = rule.targets().iter().map(|target| &target.address).collect();
         // A target that only fails its health check is the less likely cause.
         addresses.sort_by_key(|it| self.faults.get(it).is_some_and(|fault| !fault.fails_requests));
@@ -342,7 +344,9 @@ impl<'a> Facts<'a> {
         {
             causes.clauses.push(format!("they exceed limits.maxInFlight of {by}"));
             let advice = "raise that limit, unless the targets have become slow";
-            causes.next.get_or_insert_with(|| Next::advise(advice, format!("tradewind get {by}")));
+            causes
+                .next
+                .get_or_insert_with(|| NextStep::advise(advice, format!("tradewind get {by}")));
         }
 
         if let Some(auth) = auth_problems::blocking_rule(self.traffic, id, self.now) {
@@ -356,7 +360,7 @@ impl<'a> Facts<'a> {
 fn is_total_loss(
     watch: &RuleWatch,
     incident: &Incident,
-    location: &Location<'_>,
+    location: &SymptomLocation<'_>,
     is_broken_path: bool,
 ) -> bool {
     let was_serving =
@@ -408,7 +412,7 @@ fn finding(group: &[Trouble<'_>]) -> Finding {
     let next = match first.change.filter(|it| it.after.sync_source.is_none() && !it.after.is_staged)
     {
         Some(change) if group.iter().flat_map(|it| it.change).any(|it| it.id != change.id) => {
-            Next::advise(
+            NextStep::advise(
                 "if that is not intended, undo this commit",
                 format!("tradewind rollback {} --yes", change.after.revision.0),
             )
@@ -417,10 +421,16 @@ fn finding(group: &[Trouble<'_>]) -> Finding {
     };
 
     let mut found = Finding::new(first.severity, first.kind(), text, next)
-        .with(Role::Commit, first.change.map(|it| format!("{}, the likely cause", it.since_text())))
-        .with(Role::Evidence, first.taken_from.map(|from| format!("{from} served them before")))
-        .with(Role::Place, place)
-        .with(Role::Cause, first.causes.clauses.iter().chain(&first.causes.partial_text));
+        .with(
+            ClauseRole::Commit,
+            first.change.map(|it| format!("{}, the likely cause", it.since_text())),
+        )
+        .with(
+            ClauseRole::Evidence,
+            first.taken_from.map(|from| format!("{from} served them before")),
+        )
+        .with(ClauseRole::Place, place)
+        .with(ClauseRole::Cause, first.causes.clauses.iter().chain(&first.causes.partial_text));
 
     found.affected = affected;
     found.harm = Some(first.incident.harm);
@@ -495,24 +505,24 @@ impl Trouble<'_> {
         }
     }
 
-    fn next(&self) -> Next {
+    fn next(&self) -> NextStep {
         let history = format!("tradewind rule history {}", self.id);
         match (self.change, self.causes.targets.first(), &self.causes.next) {
             (_, None, Some(next)) => next.clone(),
             // Without the new rule, its requests go back, and lose no protection.
             (Some(change), ..) if self.taken_from.is_some() && change.creates_open_rule() => {
                 let command = format!("tradewind rule delete {}", change.id);
-                Next::advise("if that is not intended, delete the new rule", command)
+                NextStep::advise("if that is not intended, delete the new rule", command)
             }
             (Some(change), ..) => change.undo_step(),
             (None, Some(address), _) => {
-                Next::advise(&format!("check the service at {address}, or"), history)
+                NextStep::advise(&format!("check the service at {address}, or"), history)
             }
             (None, None, None) => self.next_at_place(),
         }
     }
 
-    fn next_at_place(&self) -> Next {
+    fn next_at_place(&self) -> NextStep {
         let mut tap = format!("tradewind tap --rule {}", self.id);
         tap.extend((self.symptom == Symptom::Failed).then_some(" --status 5xx"));
         tap.extend(self.location.value(Dimension::Node).map(|node| format!(" --node {node}")));
@@ -520,7 +530,7 @@ impl Trouble<'_> {
         let is_answered =
             matches!(self.symptom, Symptom::Rejected | Symptom::Redirected | Symptom::Empty);
         let advice =
-            match (self.location.requests(), self.location.origin(), self.location.server()) {
+            match (self.location.path_or_host(), self.location.origin(), self.location.server()) {
                 (Some(path), ..) => format!("check how the application handles {path}"),
                 (_, Some(origin), _) if is_answered => {
                     format!("check whether the targets block or limit {origin}")
@@ -537,7 +547,7 @@ impl Trouble<'_> {
                 _ => "to see their targets and paths".to_owned(),
             };
 
-        Next::advise(&advice, tap)
+        NextStep::advise(&advice, tap)
     }
 }
 
@@ -550,4 +560,4 @@ const NAMED_CAUSES: usize = 2;
 /// The default timeout for a response head.
 const TIMEOUT_SECONDS: u64 = 60;
 /// The latency below which a slow rule is only a warning.
-const UNBEARABLE_MS: f64 = 1_000.0;
+const ERROR_LATENCY_MS: f64 = 1_000.0;

@@ -9,9 +9,9 @@ use tradewind_model::reports::places::Dimension;
 
 use crate::detector::second;
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, Role, named};
+use crate::fleet::problem::{ClauseRole, Finding, named};
 use crate::fleet::problem_kind::ProblemKind;
-use crate::places::locator::Location;
+use crate::places::locator::SymptomLocation;
 use crate::traffic::fleet_traffic::FleetTraffic;
 
 pub(super) const ADVICE: &str = "give the node more cores or a higher CPU limit, or add nodes";
@@ -21,11 +21,11 @@ pub(super) const ADVICE: &str = "give the node more cores or a higher CPU limit,
 pub(super) fn of_rule(
     traffic: &FleetTraffic,
     id: &RuleId,
-    location: &Location<'_>,
+    location: &SymptomLocation<'_>,
     now: Moment,
 ) -> Option<String> {
     // A lack of CPU time hits all paths and targets alike.
-    if location.requests().is_some() || location.server().is_some() {
+    if location.path_or_host().is_some() || location.server().is_some() {
         return None;
     }
 
@@ -56,7 +56,7 @@ pub(super) fn by_region(traffic: &FleetTraffic, now: Moment) -> BTreeMap<&str, V
 pub(super) fn finding(nodes: &[&NodeId]) -> Finding {
     Finding::new(Severity::Warning, ProblemKind::NodeLacksCpu, text(nodes), ADVICE)
         .with(
-            Role::Evidence,
+            ClauseRole::Evidence,
             ["a traffic thread is always busy or waits for a core, so targets seem slow"],
         )
         .with_nodes(nodes.iter().copied())

@@ -15,7 +15,7 @@ use tradewind_model::words;
 
 use crate::fleet::followers::Followers;
 use crate::fleet::node_state::{Severity, span};
-use crate::fleet::problem::{Finding, Next, named};
+use crate::fleet::problem::{Finding, NextStep, named};
 use crate::fleet::problem_kind::ProblemKind;
 
 /// The heartbeats that one orchestrator has received, by prefix.
@@ -23,11 +23,11 @@ use crate::fleet::problem_kind::ProblemKind;
 pub struct SyncSources {
     /// When the orchestrator began to listen.
     started: Moment,
-    heard: BTreeMap<String, Heard>,
+    heard: BTreeMap<String, LastHeartbeat>,
 }
 
 #[derive(Clone, Debug)]
-struct Heard {
+struct LastHeartbeat {
     source: SyncSource,
     at: Moment,
     /// The last heartbeat without a failure, or else the first heartbeat.
@@ -106,7 +106,8 @@ impl SyncSources {
             Some(before) if failure.is_some() && before.is_of(&source) => before.worked,
             _ => now,
         };
-        self.heard.insert(prefix, Heard { source, at: now, worked, failure, warnings, balancer });
+        self.heard
+            .insert(prefix, LastHeartbeat { source, at: now, worked, failure, warnings, balancer });
         Ok(())
     }
 
@@ -200,7 +201,7 @@ impl SyncSources {
     }
 }
 
-impl Heard {
+impl LastHeartbeat {
     fn is_of(&self, source: &SyncSource) -> bool {
         self.source.fingerprint == source.fingerprint
     }
@@ -281,7 +282,7 @@ impl SourceStatus {
                     ),
                 };
                 let marker = Marker::Heartbeat.as_str();
-                let dismiss = Next::run(format!("tradewind rule delete {prefix}{marker}"));
+                let dismiss = NextStep::run(format!("tradewind rule delete {prefix}{marker}"));
                 let next = dismiss.within(&format!("{start}; if it was retired on purpose: "), "");
                 (ProblemKind::SyncSilent, "has stopped or is cut off".to_owned(), next)
             }

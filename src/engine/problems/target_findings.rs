@@ -10,15 +10,15 @@ use tradewind_model::reports::traffic::TargetCondition;
 use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::target::{Target, TargetAddress};
 
-use super::target_problems::{Fault, FaultKind, TargetFaults};
+use super::target_problems::{TargetFault, TargetFaultKind, TargetFaults};
 use crate::detector::harm::Harm;
-use crate::fleet::problem::{Finding, Role, named};
+use crate::fleet::problem::{ClauseRole, Finding, named};
 use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::overview::Rules;
 use crate::traffic::rule_target::TargetPlace;
 
 /// The minimum number of targets with the same fault that are shown as one problem.
-const MANY: usize = 3;
+const MIN_GROUP_SIZE: usize = 3;
 
 /// Returns the problems of targets. The problem of a target in `blamed` becomes part of the problem
 /// whose id is stored there.
@@ -35,7 +35,7 @@ pub(super) fn findings(
 
     let mut alike: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (address, fault) in faults {
-        let detail = (fault.kind != FaultKind::Slow).then_some(&fault.text);
+        let detail = (fault.kind != TargetFaultKind::Slow).then_some(&fault.text);
         alike.entry((fault.kind, detail, blamed.get(address))).or_default().push((*address, fault));
     }
 
@@ -44,7 +44,7 @@ pub(super) fn findings(
     for ((.., whole), mut same) in alike {
         // The text describes the first target, so the most recent fault goes first.
         same.sort_by_key(|(_, fault)| Reverse(fault.since));
-        for group in same.chunks(if same.len() < MANY { 1 } else { same.len() }) {
+        for group in same.chunks(if same.len() < MIN_GROUP_SIZE { 1 } else { same.len() }) {
             found.extend(Finding::each(group, |some| Finding {
                 part_of: whole.cloned(),
                 ..finding(some, &users)
@@ -76,7 +76,8 @@ fn users<'a>(
     let mut all: BTreeMap<_, _> =
         faults.keys().map(|address| (*address, Users::default())).collect();
     let works = |it: &Target| {
-        it.weight > 0 && faults.get(&it.address).is_none_or(|it| it.kind != FaultKind::Unreachable)
+        it.weight > 0
+            && faults.get(&it.address).is_none_or(|it| it.kind != TargetFaultKind::Unreachable)
     };
 
     for (id, (version, rule)) in rules {
@@ -109,7 +110,7 @@ fn users<'a>(
 }
 
 fn finding(
-    same: &[(&TargetAddress, &Fault<'_>)],
+    same: &[(&TargetAddress, &TargetFault<'_>)],
     all_users: &BTreeMap<&TargetAddress, Users<'_>>,
 ) -> Finding {
     let (address, fault) = same[0];
@@ -119,31 +120,34 @@ fn finding(
         next = format!("{next}; {advice}");
     }
 
-    let colon = if fault.kind == FaultKind::Slow { ":" } else { "" };
+    let colon = if fault.kind == TargetFaultKind::Slow { ":" } else { "" };
     let mut found = Finding::new(severity, kind, format!("{address}{colon} {}", fault.text), next);
     if same.len() > 1 {
         let others: Vec<String> =
             same[1..].iter().map(|(address, _)| address.to_string()).collect();
         let others: Vec<&str> = others.iter().map(String::as_str).collect();
-        found =
-            found.with(Role::Evidence, [format!("likewise {}", named(&others, "more targets"))]);
+        found = found
+            .with(ClauseRole::Evidence, [format!("likewise {}", named(&others, "more targets"))]);
     }
 
     let in_region = users.region.map(|region| format!(" in region {region}")).unwrap_or_default();
-    if let FaultKind::Rejects(id) = fault.kind {
+    if let TargetFaultKind::Rejects(id) = fault.kind {
         found.what.push_str(&in_region);
         found.rule = Some(id.clone());
     } else {
         let ids: Vec<&str> = users.rules.iter().map(|id| id.as_str()).collect();
-        found = found
-            .with(Role::Place, [format!("it is a target of {}{in_region}", named(&ids, "rules"))]);
+        found = found.with(
+            ClauseRole::Place,
+            [format!("it is a target of {}{in_region}", named(&ids, "rules"))],
+        );
         found.rule = users.rules.first().copied().cloned();
     }
 
     found.target = Some(address.to_string());
     found.affected = same.iter().map(|(_, fault)| fault.affected).sum();
     found.is_of_last_target = users.is_last_target;
-    found.harm = (fault.kind == FaultKind::Unreachable && !users.fails_check).then_some(users.harm);
+    found.harm =
+        (fault.kind == TargetFaultKind::Unreachable && !users.fails_check).then_some(users.harm);
 
     let rules = same.iter().flat_map(|(address, _)| &all_users[address].rules);
     found

@@ -25,11 +25,11 @@ const PASSED_HANDSHAKE: &str =
     "fails the TLS handshake, which passthrough (`ssl-passthrough` on an Ingress) leaves to it";
 
 /// The worst fault of each target.
-pub type TargetFaults<'a> = BTreeMap<&'a TargetAddress, Fault<'a>>;
+pub type TargetFaults<'a> = BTreeMap<&'a TargetAddress, TargetFault<'a>>;
 
 /// What is wrong with a target.
-pub struct Fault<'a> {
-    pub(super) kind: FaultKind<'a>,
+pub struct TargetFault<'a> {
+    pub(super) kind: TargetFaultKind<'a>,
     /// The description of the fault, worded to follow the target's URL.
     pub text: String,
     /// When the fault began, if known.
@@ -42,7 +42,7 @@ pub struct Fault<'a> {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum FaultKind<'a> {
+pub(super) enum TargetFaultKind<'a> {
     Unreachable,
     /// The target rejects the requests of the given rule.
     Rejects(&'a RuleId),
@@ -58,75 +58,78 @@ pub(super) enum FaultKind<'a> {
     Slow,
 }
 
-impl FaultKind<'_> {
+impl TargetFaultKind<'_> {
     /// Returns the severity, the problem kind and the next step for this fault.
     pub(super) fn problem(self, address: &TargetAddress) -> (Severity, ProblemKind, String) {
         let (kind, next) = match self {
-            FaultKind::Unreachable => (
+            TargetFaultKind::Unreachable => (
                 ProblemKind::TargetUnreachable,
                 format!("check the service at {address}, and the network to it"),
             ),
-            FaultKind::Rejects(_) => (
+            TargetFaultKind::Rejects(_) => (
                 ProblemKind::TargetRejects,
                 format!("compare the version and the settings of {address} with theirs"),
             ),
-            FaultKind::NameGone => (
+            TargetFaultKind::NameGone => (
                 ProblemKind::TargetNameGone,
                 format!("restore the DNS record of {}, or correct the target", address.host()),
             ),
-            FaultKind::Ejected => (
+            TargetFaultKind::Ejected => (
                 ProblemKind::TargetEjected,
                 format!("check the service at {address}, and the network from those nodes"),
             ),
-            FaultKind::Replicas => (
+            TargetFaultKind::Replicas => (
                 ProblemKind::ReplicasFailing,
                 "check those servers; `tradewind targets --replicas` lists them".to_owned(),
             ),
-            FaultKind::Planned => (
+            TargetFaultKind::Planned => (
                 ProblemKind::TargetOutOfService,
                 "nothing during a deployment, which may take ten minutes".to_owned(),
             ),
-            FaultKind::Fallback => {
+            TargetFaultKind::Fallback => {
                 (ProblemKind::FallbackInUse, format!("check the network from there to {address}"))
             }
-            FaultKind::Slow => {
+            TargetFaultKind::Slow => {
                 (ProblemKind::TargetSlow, format!("check the load of the service at {address}"))
             }
         };
 
         let severity =
-            if self == FaultKind::Unreachable { Severity::Error } else { Severity::Warning };
+            if self == TargetFaultKind::Unreachable { Severity::Error } else { Severity::Warning };
         (severity, kind, next)
     }
 }
 
-impl Fault<'_> {
+impl TargetFault<'_> {
     /// Whether the fault affects only some nodes or replicas, so that the target as a whole is not
     /// to blame.
     pub(super) fn is_partial(&self) -> bool {
-        matches!(self.kind, FaultKind::Ejected | FaultKind::Replicas | FaultKind::Fallback)
+        matches!(
+            self.kind,
+            TargetFaultKind::Ejected | TargetFaultKind::Replicas | TargetFaultKind::Fallback
+        )
     }
 
     pub(super) fn is_slowness(&self) -> bool {
-        self.kind == FaultKind::Slow
+        self.kind == TargetFaultKind::Slow
     }
 
     /// Whether the fault can cause `symptom` in the requests of `rule`.
     pub(super) fn explains(&self, rule: &RuleId, symptom: Symptom) -> bool {
         match self.kind {
-            FaultKind::Unreachable => {
+            TargetFaultKind::Unreachable => {
                 matches!(
                     symptom,
                     Symptom::Failed | Symptom::Abandoned | Symptom::AbandonedLate | Symptom::Slow
                 )
             }
-            FaultKind::Rejects(id) => id == rule && symptom == Symptom::Rejected,
-            FaultKind::Slow => symptom == Symptom::Slow,
-            FaultKind::NameGone
-            | FaultKind::Ejected
-            | FaultKind::Replicas
-            | FaultKind::Planned
-            | FaultKind::Fallback => false,
+            TargetFaultKind::Rejects(id) => id == rule && symptom == Symptom::Rejected,
+            TargetFaultKind::Slow => symptom == Symptom::Slow,
+            TargetFaultKind::NameGone
+            | TargetFaultKind::Ejected
+            | TargetFaultKind::Replicas
+            | TargetFaultKind::Planned
+            | TargetFaultKind::Fallback => false,
         }
     }
 }
@@ -158,16 +161,18 @@ pub fn faults<'a>(
 
         let kind = match target.state {
             TargetState::Unreachable { .. } | TargetState::Ejected { .. } if is_planned => {
-                FaultKind::Planned
+                TargetFaultKind::Planned
             }
-            TargetState::Unreachable { .. } => FaultKind::Unreachable,
-            _ if error == Some(TargetError::NameGone) => FaultKind::NameGone,
-            TargetState::Ejected { .. } => FaultKind::Ejected,
-            _ if matches!(replicas, Some((FaultKind::Planned, _))) => FaultKind::Planned,
-            _ if replicas.is_some() => FaultKind::Replicas,
-            _ if fallbacks.contains_key(url.as_str()) => FaultKind::Fallback,
-            TargetState::Slow { .. } => FaultKind::Slow,
-            _ if is_stalled => FaultKind::Slow,
+            TargetState::Unreachable { .. } => TargetFaultKind::Unreachable,
+            _ if error == Some(TargetError::NameGone) => TargetFaultKind::NameGone,
+            TargetState::Ejected { .. } => TargetFaultKind::Ejected,
+            _ if matches!(replicas, Some((TargetFaultKind::Planned, _))) => {
+                TargetFaultKind::Planned
+            }
+            _ if replicas.is_some() => TargetFaultKind::Replicas,
+            _ if fallbacks.contains_key(url.as_str()) => TargetFaultKind::Fallback,
+            TargetState::Slow { .. } => TargetFaultKind::Slow,
+            _ if is_stalled => TargetFaultKind::Slow,
             TargetState::Used | TargetState::Draining => continue,
         };
 
@@ -178,18 +183,18 @@ pub fn faults<'a>(
             error => error.map(TargetError::as_str),
         };
         let detail = match (kind, avoiding.get(address), replicas) {
-            (FaultKind::Ejected, Some((nodes, _)), _) => {
+            (TargetFaultKind::Ejected, Some((nodes, _)), _) => {
                 format!("is not used at {}", node_names(nodes))
             }
-            (FaultKind::Replicas | FaultKind::Planned, _, Some((_, text))) => text,
-            (FaultKind::Planned, ..) => {
+            (TargetFaultKind::Replicas | TargetFaultKind::Planned, _, Some((_, text))) => text,
+            (TargetFaultKind::Planned, ..) => {
                 "has taken itself out of service by failing its health check".to_owned()
             }
-            (FaultKind::Fallback, ..) => format!(
+            (TargetFaultKind::Fallback, ..) => format!(
                 "is reached only through relays from {}",
                 node_names(&fallbacks[url.as_str()])
             ),
-            (FaultKind::Slow, ..) if is_stalled => TargetError::Stalled.as_str().to_owned(),
+            (TargetFaultKind::Slow, ..) if is_stalled => TargetError::Stalled.as_str().to_owned(),
             _ => target.state.detail(),
         };
         let text = with_reason(kind, detail, checks.get(url.as_str()).copied(), error);
@@ -197,12 +202,21 @@ pub fn faults<'a>(
         let is_worst = faults.get(address).is_none_or(|known| kind < known.kind);
         if is_worst && !is_hidden_by_relays(address, overview, traffic, now) {
             let fails_requests = target.attempts.unsuccessful() > 0;
-            let may_be_overload =
-                matches!(kind, FaultKind::Slow | FaultKind::Ejected | FaultKind::Unreachable);
+            let may_be_overload = matches!(
+                kind,
+                TargetFaultKind::Slow | TargetFaultKind::Ejected | TargetFaultKind::Unreachable
+            );
             let hot_key = if may_be_overload { hot_keys.get(address).cloned() } else { None };
             faults.insert(
                 address,
-                Fault { kind, text, since: target.since, fails_requests, affected: 0.0, hot_key },
+                TargetFault {
+                    kind,
+                    text,
+                    since: target.since,
+                    fails_requests,
+                    affected: 0.0,
+                    hot_key,
+                },
             );
         }
     }
@@ -212,21 +226,23 @@ pub fn faults<'a>(
 
 /// The text of a fault, with the reason of a failed health check or the target's last error.
 fn with_reason(
-    kind: FaultKind<'_>,
+    kind: TargetFaultKind<'_>,
     detail: String,
     check: Option<&str>,
     error: Option<&str>,
 ) -> String {
     match (kind, check, error) {
-        (FaultKind::NameGone, _, Some(error)) => {
+        (TargetFaultKind::NameGone, _, Some(error)) => {
             format!("{error}; nodes still use its last addresses")
         }
-        (FaultKind::Unreachable, Some(reason), _) => format!("fails its health check ({reason})"),
-        (FaultKind::Unreachable, None, Some(error)) => error.to_owned(),
-        (FaultKind::Ejected, Some(reason), _) => {
+        (TargetFaultKind::Unreachable, Some(reason), _) => {
+            format!("fails its health check ({reason})")
+        }
+        (TargetFaultKind::Unreachable, None, Some(error)) => error.to_owned(),
+        (TargetFaultKind::Ejected, Some(reason), _) => {
             format!("{detail}; its health check fails ({reason})")
         }
-        (FaultKind::Ejected, None, Some(error)) => format!("{detail}; it {error}"),
+        (TargetFaultKind::Ejected, None, Some(error)) => format!("{detail}; it {error}"),
         _ => detail,
     }
 }
@@ -237,7 +253,7 @@ fn passthrough_targets(rules: &Rules) -> BTreeSet<&TargetAddress> {
 }
 
 /// Returns the kind and the text of the fault if some replicas of a target are out of use.
-fn unused_replicas(rows: &ReplicaRows<'_>) -> Option<(FaultKind<'static>, String)> {
+fn unused_replicas(rows: &ReplicaRows<'_>) -> Option<(TargetFaultKind<'static>, String)> {
     let unused = rows.iter().filter(|(_, nodes)| !nodes.is_empty());
     let addresses: Vec<String> = unused.map(|(address, _)| address.to_string()).collect();
     if addresses.is_empty() {
@@ -247,7 +263,11 @@ fn unused_replicas(rows: &ReplicaRows<'_>) -> Option<(FaultKind<'static>, String
     let is_planned = |nodes: &Vec<_>| {
         nodes.is_empty() || nodes.iter().any(|(_, it)| *it == ReplicaFault::Planned)
     };
-    let kind = if rows.values().all(is_planned) { FaultKind::Planned } else { FaultKind::Replicas };
+    let kind = if rows.values().all(is_planned) {
+        TargetFaultKind::Planned
+    } else {
+        TargetFaultKind::Replicas
+    };
 
     let nodes = node_names(&rows.values().flatten().map(|(node, _)| *node).collect());
     let listed = named(&Vec::from_iter(addresses.iter().map(String::as_str)), "addresses");
@@ -322,7 +342,7 @@ fn rejecting<'a>(traffic: &FleetTraffic, rules: &'a Rules, second: u64) -> Targe
         };
 
         for (index, own) in watched() {
-            let Some(own) = own.incident(second).filter(|it| it.is_lasting(REJECTED)) else {
+            let Some(own) = own.incident(second).filter(|it| it.is_lasting(REJECTED_SHARE)) else {
                 continue;
             };
             // Among thousands of quiet rules, some have a few rejections in a row by chance.
@@ -337,7 +357,8 @@ fn rejecting<'a>(traffic: &FleetTraffic, rules: &'a Rules, second: u64) -> Targe
             let siblings = watched().filter(|(other, it)| {
                 *other != index && it.last_second() > active && is_sibling(*other)
             });
-            let serves: Vec<bool> = siblings.map(|(_, it)| it.share() <= 1.0 - REJECTED).collect();
+            let serves: Vec<bool> =
+                siblings.map(|(_, it)| it.share() <= 1.0 - REJECTED_SHARE).collect();
             let serving = serves.iter().filter(|serves| **serves).count();
 
             if serving > 0 && serving as f64 >= serves.len() as f64 * MIN_SERVING_SIBLINGS {
@@ -345,8 +366,8 @@ fn rejecting<'a>(traffic: &FleetTraffic, rules: &'a Rules, second: u64) -> Targe
                 let answer =
                     if status == 0 { "with gRPC errors".to_owned() } else { status.to_string() };
                 let text = format!("answers {answer} where other targets of {id} succeed");
-                let fault = Fault {
-                    kind: FaultKind::Rejects(id),
+                let fault = TargetFault {
+                    kind: TargetFaultKind::Rejects(id),
                     text,
                     since: Some(own.began()),
                     fails_requests: true,
@@ -366,4 +387,4 @@ fn rejecting<'a>(traffic: &FleetTraffic, rules: &'a Rules, second: u64) -> Targe
 const MIN_SERVING_SIBLINGS: f64 = 0.5;
 /// The share of its requests that a target must reject to be faulty. Another target must serve the
 /// same share to be considered healthy.
-const REJECTED: f64 = 0.8;
+const REJECTED_SHARE: f64 = 0.8;

@@ -11,12 +11,12 @@ use tradewind_model::moment::Moment;
 use tradewind_model::reports::connections::ConnectionFault;
 
 use super::level_problems::level_problems;
-use super::rule_problems::Facts;
+use super::rule_problems::RuleFacts;
 use super::target_problems::TargetFaults;
 use super::{starved_nodes, target_findings, target_problems};
 use crate::detector::{Incident, MIN_BASELINE, second};
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, Next, named};
+use crate::fleet::problem::{Finding, NextStep, named};
 use crate::fleet::problem_kind::ProblemKind;
 use crate::problems::assessment::presentation::worst_first;
 use crate::refusals::changes::Versions;
@@ -36,7 +36,8 @@ pub fn traffic_problems(
     let mut faults = target_problems::faults(overview, traffic, rules, now);
     let starved = excuse_slow_targets(&mut faults, overview, traffic, now);
 
-    let (mut found, blamed) = Facts { traffic, rules, versions, faults: &faults, now }.findings();
+    let (mut found, blamed) =
+        RuleFacts { traffic, rules, versions, faults: &faults, now }.findings();
     found.extend(failing_nodes(&found));
     found.extend(starved);
     found.extend(never_answered(overview, traffic, now));
@@ -88,7 +89,7 @@ fn failing_nodes(of_rules: &[Finding]) -> Vec<Finding> {
         .filter(|it| it.kind == ProblemKind::RuleFails && it.severity == Severity::Error)
     {
         let Some(node) = &whole.node else { continue };
-        let next = Next::advise("check the network from there to the targets", "tradewind top");
+        let next = NextStep::advise("check the network from there to the targets", "tradewind top");
         let part = Finding::new(
             Severity::Error,
             ProblemKind::NodeFails,
@@ -192,7 +193,7 @@ fn of_nodes(
         let (affected, part) = Incident::together(&incidents);
 
         let text = format!("{}: {part} {what}", named(&names, "nodes"));
-        let next = Next::advise(advice, "tradewind top");
+        let next = NextStep::advise(advice, "tradewind top");
         let found = Finding {
             affected,
             harm: Some(incidents[0].harm),
@@ -218,7 +219,7 @@ fn never_answered(overview: &Overview, traffic: &FleetTraffic, now: Moment) -> V
         let first = ids[0];
         let names: Vec<&str> = ids.iter().map(|id| id.as_str()).collect();
         let text = format!("{}: all clients leave without a response", named(&names, "rules"));
-        let next = Next::advise(
+        let next = NextStep::advise(
             "unless these are long polls, check the targets",
             format!("tradewind tap --rule {first}"),
         );

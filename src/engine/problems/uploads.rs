@@ -10,7 +10,7 @@ use tradewind_model::reports::expiry::is_ending;
 use super::expiry::{expires, expiry_problem};
 use crate::fleet::followers::Followers;
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, Next, named};
+use crate::fleet::problem::{Finding, NextStep, named};
 use crate::fleet::problem_kind::ProblemKind;
 
 /// The first rule format whose nodes serve uploaded certificates.
@@ -96,7 +96,7 @@ pub fn expiry_problems(
         let (from, next) = if source == MANUAL_SOURCE {
             ("certificate put", "renew it, then: tradewind certificate put FILE".into())
         } else {
-            let next = Next::advise(
+            let next = NextStep::advise(
                 "renew that Secret; if no `sync --secrets` follows it any more",
                 format!("tradewind certificate remove --from {source}"),
             );
@@ -131,7 +131,7 @@ pub fn exposed_problem(names: &[&str]) -> Option<Finding> {
         Severity::Warning,
         ProblemKind::CertificatesExposed,
         text,
-        Next::advise(next, "tradewind certificate list"),
+        NextStep::advise(next, "tradewind certificate list"),
     ))
 }
 

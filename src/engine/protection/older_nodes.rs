@@ -61,14 +61,14 @@ pub struct Held {
 
 /// Why a node serves a host without its protection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Cause<'a> {
+enum GapCause<'a> {
     NotUnderstood,
     Rejected,
     OlderSite(&'a RuleId),
 }
 
 /// An unprotected host pattern, the index of the rule that should protect it, and the cause.
-type Gap<'a> = (Option<&'a HostPattern>, usize, Cause<'a>);
+type Gap<'a> = (Option<&'a HostPattern>, usize, GapCause<'a>);
 
 /// Returns the reason why every node must understand a rule, whatever its format. A site's limits
 /// are treated as protection here, because a node that rejects the site serves its rules without
@@ -112,7 +112,7 @@ pub fn check_sites(
         let known: BTreeSet<_> = known.map(|(host, at, _)| (host, &before[at].id)).collect();
 
         for (host, at, cause) in gaps(after, nodes[0]) {
-            if let Cause::OlderSite(older) = cause
+            if let GapCause::OlderSite(older) = cause
                 && !known.contains(&(host, &after[at].id))
             {
                 let nodes = nodes.iter().map(|node| node.hello.node.clone()).collect();
@@ -145,12 +145,12 @@ pub fn open_hosts(rules: &[&Held], followers: &Followers) -> Vec<Finding> {
         host == first_host && nodes == first_nodes
     });
 
-    let rest = open.split_off(open.len().min(DESCRIBED));
+    let rest = open.split_off(open.len().min(MAX_DESCRIBED_HOSTS));
     let mut problems: Vec<Finding> =
         open.iter().map(|(gap, nodes)| describe(*gap, rules[gap.1], nodes)).collect();
 
     if !rest.is_empty() {
-        let hosts = rest.iter().take(LISTED).map(|((host, ..), _)| host_text(*host));
+        let hosts = rest.iter().take(MAX_LISTED_HOSTS).map(|((host, ..), _)| host_text(*host));
         let text = format!(
             "{} more hosts are open at nodes of earlier releases, among them {}",
             rest.len(),
@@ -212,7 +212,7 @@ fn gaps<'a>(rules: &[&'a Held], follower: &Follower) -> Vec<Gap<'a>> {
 /// The protecting sites that a node below `FAILS_CLOSED` ignores, because their hosts have an older site.
 pub fn ignored_sites<'a>(rules: &[&'a Held], node: &Hello) -> Vec<&'a Held> {
     let gaps = gaps_at(rules, node, &BTreeSet::new()).into_iter();
-    gaps.filter(|(_, _, cause)| matches!(cause, Cause::OlderSite(_)))
+    gaps.filter(|(_, _, cause)| matches!(cause, GapCause::OlderSite(_)))
         .map(|(_, at, _)| rules[at])
         .collect()
 }
@@ -227,12 +227,12 @@ fn gaps_at<'a>(rules: &[&'a Held], node: &Hello, rejected: &BTreeSet<&RuleId>) -
     for (at, Held { id, outline, .. }) in here {
         for pattern in outline.patterns() {
             let cause = if node.rule_format < outline.format {
-                Some(Cause::NotUnderstood)
+                Some(GapCause::NotUnderstood)
             } else if rejected.contains(id) {
-                Some(Cause::Rejected)
+                Some(GapCause::Rejected)
             } else if outline.is_site {
                 let oldest = *oldest_sites.entry(pattern).or_insert(id);
-                (oldest != id).then_some(Cause::OlderSite(oldest))
+                (oldest != id).then_some(GapCause::OlderSite(oldest))
             } else {
                 None
             };
@@ -251,11 +251,11 @@ fn gaps_at<'a>(rules: &[&'a Held], node: &Hello, rejected: &BTreeSet<&RuleId>) -
 fn describe((host, _, cause): Gap<'_>, rule: &Held, nodes: &[&str]) -> Finding {
     let Held { id, outline, .. } = rule;
     let (why, or) = match cause {
-        Cause::NotUnderstood => ("does not understand it".to_owned(), String::new()),
-        Cause::Rejected => {
+        GapCause::NotUnderstood => ("does not understand it".to_owned(), String::new()),
+        GapCause::Rejected => {
             ("rejects it and serves the host all the same".to_owned(), format!(", or correct {id}"))
         }
-        Cause::OlderSite(older) => (
+        GapCause::OlderSite(older) => (
             format!("applies only the older site {older}"),
             format!(", or move the filters of {id} to {older}"),
         ),
@@ -286,6 +286,6 @@ const PROTECTS: &str = "protects its hosts";
 const KIND: ProblemKind = ProblemKind::HostOpen;
 /// The number of open hosts that are shown as separate problems. The list of all problems holds
 /// 100.
-const DESCRIBED: usize = 50;
+const MAX_DESCRIBED_HOSTS: usize = 50;
 /// The number of further open hosts that the summary problem names.
-const LISTED: usize = 200;
+const MAX_LISTED_HOSTS: usize = 200;

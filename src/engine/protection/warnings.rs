@@ -29,7 +29,7 @@ pub struct Loss<'a> {
 
 /// What a filter must have in common with another in order to replace it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Compared {
+pub enum FilterComparison {
     /// The filters must have the same kind.
     Kinds,
     /// The filters must have the same kind and the same settings.
@@ -57,7 +57,7 @@ pub fn removed_protection<'a>(
         (losses[0].rule.clone(), format!("this change removes {kinds} from requests of {hosts}"))
     };
 
-    let mut losses = lost_protection(changes, others, Compared::Kinds);
+    let mut losses = lost_protection(changes, others, FilterComparison::Kinds);
     if !losses.is_empty() {
         let served = served();
         losses.retain(|loss| !served.is_vacated(loss.host));
@@ -69,7 +69,7 @@ pub fn removed_protection<'a>(
 pub fn lost_protection<'a>(
     changes: &'a [RuleChange],
     others: impl Iterator<Item = (&'a RuleId, &'a Outline)>,
-    compared: Compared,
+    compared: FilterComparison,
 ) -> Vec<Loss<'a>> {
     if changes.iter().all(|change| change.loosened().is_none()) {
         return Vec::new();
@@ -141,11 +141,11 @@ fn replaces(
     other: &Outline,
     before: &Outline,
     protection: &Protection,
-    compared: Compared,
+    compared: FilterComparison,
 ) -> bool {
     let is_like = |own: &Protection| {
         covers(own, protection)
-            && (compared == Compared::Kinds || own.settings == protection.settings)
+            && (compared == FilterComparison::Kinds || own.settings == protection.settings)
     };
 
     let has_requests = other.is_site

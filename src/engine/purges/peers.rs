@@ -22,14 +22,14 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The position hashes that peers have reported, and the pull in flight.
 #[derive(Debug, Default)]
 pub(crate) struct PurgePeers {
-    peers: BTreeMap<PeerAddr, Peer>,
+    peers: BTreeMap<PeerAddr, PurgePeer>,
     /// Hashes that this node has had, the newest last.
     own_hashes: VecDeque<u64>,
     pull: Option<Pull>,
 }
 
 #[derive(Debug)]
-struct Peer {
+struct PurgePeer {
     hash: u64,
     /// Whether the peer may have batches that this node lacks.
     may_be_ahead: bool,
@@ -68,7 +68,7 @@ impl PurgePeers {
         let checked = same.and_then(|peer| peer.checked);
         let checked = checked.filter(|at| now.since(*at) < RECHECK_INTERVAL);
         let is_covered = hash == 0 || checked.is_some() || self.own_hashes.contains(&hash);
-        self.peers.insert(address, Peer { hash, may_be_ahead: !is_covered, checked });
+        self.peers.insert(address, PurgePeer { hash, may_be_ahead: !is_covered, checked });
         is_covered
     }
 

@@ -15,7 +15,7 @@ use tradewind_model::reports::refusal::RefusalCause;
 use tradewind_model::rule::outline::{Outline, ProtectionKind};
 
 use crate::detector::{Incident, MIN_SILENCE, second};
-use crate::fleet::problem::Next;
+use crate::fleet::problem::NextStep;
 use crate::protection::host_index::HostIndex;
 
 /// How long after its commit a change can be blamed for refusals.
@@ -48,7 +48,7 @@ pub struct PastVersion {
 
 /// A change of a rule or site that may be blamed for a problem.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Change<'v> {
+pub(crate) struct SuspectChange<'v> {
     /// The rule or site that was changed.
     pub(crate) id: &'v RuleId,
     pub(crate) after: &'v PastVersion,
@@ -74,7 +74,7 @@ pub(crate) fn relevant_changes<'v>(
     rule: &RuleId,
     subject: &'v RuleId,
     cause: RefusalCause,
-) -> Vec<Change<'v>> {
+) -> Vec<SuspectChange<'v>> {
     let current = |id: &RuleId| versions.get(id)?.first()?.outline.as_ref();
     let refused_rule = current(rule);
 
@@ -88,7 +88,9 @@ pub(crate) fn relevant_changes<'v>(
     if protection_kind(cause) == Some(ProtectionKind::Authentication) {
         for service in current(subject).into_iter().flat_map(|outline| &outline.auth_rules) {
             let edits = recent_changes(versions, service, refused_rule);
-            changes.extend(edits.into_iter().map(|it| Change { is_of_auth_service: true, ..it }));
+            changes.extend(
+                edits.into_iter().map(|it| SuspectChange { is_of_auth_service: true, ..it }),
+            );
         }
         changes.sort_by_key(|change| change.after.age);
     }
@@ -101,7 +103,7 @@ pub(crate) fn relevant_changes<'v>(
 pub(crate) fn edits<'v>(
     versions: &'v Versions,
     ids: impl Iterator<Item = &'v RuleId>,
-) -> Vec<Change<'v>> {
+) -> Vec<SuspectChange<'v>> {
     let changes = ids.flat_map(|id| recent_changes(versions, id, None));
     let mut edits: Vec<_> =
         changes.filter(|it| it.before.is_some_and(|it| !it.is_staged)).collect();
@@ -110,7 +112,7 @@ pub(crate) fn edits<'v>(
 }
 
 /// Returns the changes that have created or deleted a rule, or altered which requests it matches.
-pub(crate) fn reroutings(versions: &Versions) -> impl Iterator<Item = Change<'_>> {
+pub(crate) fn reroutings(versions: &Versions) -> impl Iterator<Item = SuspectChange<'_>> {
     versions.keys().flat_map(|id| recent_changes(versions, id, None)).filter(|change| {
         let before = change.outline_before();
         let after = change.after.outline.as_ref();
@@ -125,13 +127,13 @@ pub(crate) fn reroutings(versions: &Versions) -> impl Iterator<Item = Change<'_>
 /// If no request was served between several changes, the oldest of them is blamed, so that undoing
 /// it restores a version that worked.
 pub(crate) fn blamed<'v>(
-    changes: &[Change<'v>],
+    changes: &[SuspectChange<'v>],
     (incident, delay): (&Incident, u64),
     last_served: Option<u64>,
     now: Moment,
-) -> Option<Change<'v>> {
+) -> Option<SuspectChange<'v>> {
     // On a quiet rule, the first request after a change may come much later.
-    let start = *incident.causes(delay).start();
+    let start = *incident.cause_period(delay).start();
     let start = last_served.unwrap_or(u64::MAX).min(start);
     let Incident { since, found, .. } = *incident;
 
@@ -151,16 +153,16 @@ pub(crate) fn blamed<'v>(
 
 /// Returns the oldest change after the last served request. `changes` is sorted newest first.
 pub(crate) fn first_untried<'v>(
-    changes: &[Change<'v>],
+    changes: &[SuspectChange<'v>],
     last_served: Option<u64>,
     now: Moment,
-) -> Option<Change<'v>> {
+) -> Option<SuspectChange<'v>> {
     let served = last_served?;
     let newest = changes.first()?.second(now)?;
 
     // Requests are reported a second late, so those reported just after a change may predate it. In
     // a quick series of changes, they may instead belong to a change that worked.
-    let is_untried = |change: &&Change<'_>| {
+    let is_untried = |change: &&SuspectChange<'_>| {
         let is_apart = served + 1 < newest || std::ptr::eq(*change, &changes[0]);
         let tried = change.second(now).map(|at| if is_apart { at + 2 } else { at });
         tried.is_some_and(|tried| served < tried && tried < second(now))
@@ -173,13 +175,13 @@ fn recent_changes<'v>(
     versions: &'v Versions,
     id: &'v RuleId,
     refused_rule: Option<&'v Outline>,
-) -> Vec<Change<'v>> {
+) -> Vec<SuspectChange<'v>> {
     let Some(versions) = versions.get(id) else { return Vec::new() };
 
     let recent = versions.iter().enumerate().take_while(|(_, one)| one.age < BLAME_PERIOD);
     let changes = recent.filter_map(|(index, after)| {
         let before = versions.get(index + 1);
-        (before.is_some() || after.is_first).then(|| Change {
+        (before.is_some() || after.is_first).then(|| SuspectChange {
             id,
             after,
             before: before.filter(|before| before.outline.is_some()),
@@ -192,7 +194,7 @@ fn recent_changes<'v>(
     changes.collect()
 }
 
-impl Change<'_> {
+impl SuspectChange<'_> {
     /// Whether the change may be the cause of the current refusals: it has added or altered the
     /// refusing setting, and has not been undone.
     pub(crate) fn is_suspect(&self, cause: RefusalCause) -> bool {
@@ -215,7 +217,7 @@ impl Change<'_> {
     }
 
     /// Whether this change restores the settings from before the `earlier` change of the same rule.
-    pub(crate) fn undoes(&self, earlier: &Change<'_>, cause: RefusalCause) -> bool {
+    pub(crate) fn undoes(&self, earlier: &SuspectChange<'_>, cause: RefusalCause) -> bool {
         self.id == earlier.id
             && !self.is_of_auth_service
             && is_alike(earlier.outline_before(), self.after.outline.as_ref(), cause)
@@ -246,10 +248,10 @@ impl Change<'_> {
     }
 
     /// Advises the operator how to undo the change.
-    pub(crate) fn undo_step(&self) -> Next {
+    pub(crate) fn undo_step(&self) -> NextStep {
         let id = self.id;
         if let Some(source) = &self.after.sync_source {
-            return Next::from(format!(
+            return NextStep::from(format!(
                 "{id} follows {source}, so correct it there: check that its container is running and has \
                  the right labels, or check its Kubernetes objects"
             ));
@@ -257,11 +259,11 @@ impl Change<'_> {
 
         let Some(command) = self.undo_command() else {
             let advice = "if that is not intended, correct the rule and apply it again";
-            return Next::advise(advice, format!("tradewind get {id}"));
+            return NextStep::advise(advice, format!("tradewind get {id}"));
         };
 
         let later = if self.has_successors() { " and the later ones" } else { "" };
-        Next::advise(&format!("if that is not intended, undo this change{later}"), command)
+        NextStep::advise(&format!("if that is not intended, undo this change{later}"), command)
     }
 
     /// Whether the change created a rule. False for a new site, which applies to the requests of

@@ -13,7 +13,7 @@ use tradewind_model::reports::refusal::{RefusalCause, RefusalReason, Refusals, R
 use crate::detector::{Detector, Incident, MIN_BASELINE, MIN_SILENCE, NEARLY_ALL};
 
 /// How many seconds with requests are kept for each rule.
-const STEPS: usize = 30;
+const MAX_STEPS: usize = 30;
 /// The maximum number of refusal reasons that are kept per rule and second.
 const REASONS_MAX: usize = 16;
 /// Refusals have ended after a pause of `MIN_SILENCE` plus this many average gaps between requests.
@@ -22,7 +22,7 @@ const SILENCE_GAPS: u64 = 8;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RuleHistory {
     /// One step for each second with requests, oldest first.
-    steps: VecDeque<Step>,
+    steps: VecDeque<RefusalSecond>,
     /// Detects a rise in refusals. It has counted all steps except the newest.
     pub(crate) detector: Detector,
     /// The time that the last summary covered, rounded to whole seconds and at least 1.
@@ -38,7 +38,7 @@ pub(crate) struct RuleHistory {
 
 /// The requests of one second.
 #[derive(Clone, Debug, Default)]
-struct Step {
+struct RefusalSecond {
     second: u64,
     served: u64,
     refused: u64,
@@ -87,13 +87,13 @@ impl RuleHistory {
 
     /// The reasons for which the rule had refusals lately.
     pub(crate) fn reasons(&self) -> BTreeSet<&RefusalReason> {
-        self.steps.iter().flat_map(Step::causes).map(|one| &one.reason).collect()
+        self.steps.iter().flat_map(RefusalSecond::causes).map(|one| &one.reason).collect()
     }
 
     /// The rule or site whose `limits.maxInFlight` refuses requests in this second.
     pub(crate) fn full_limit(&self, second: u64) -> Option<&RuleId> {
         let recent = self.steps.iter().filter(|it| it.second + MIN_SILENCE >= second);
-        let mut reasons = recent.flat_map(Step::causes).map(|refusals| &refusals.reason);
+        let mut reasons = recent.flat_map(RefusalSecond::causes).map(|refusals| &refusals.reason);
         reasons.find(|reason| reason.cause == RefusalCause::ConcurrencyLimit)?.by.as_ref()
     }
 
@@ -160,12 +160,12 @@ impl RuleHistory {
                 last.count_in(&mut self.detector);
                 self.has_served |=
                     (last.refused as f64) < NEARLY_ALL * (last.served + last.refused) as f64;
-                self.steps.drain(..self.steps.len().saturating_sub(STEPS - 1));
-                self.steps.push_back(Step { second, ..Step::default() });
+                self.steps.drain(..self.steps.len().saturating_sub(MAX_STEPS - 1));
+                self.steps.push_back(RefusalSecond { second, ..RefusalSecond::default() });
             }
             None => {
                 self.first = second;
-                self.steps = [Step { second, ..Step::default() }].into();
+                self.steps = [RefusalSecond { second, ..RefusalSecond::default() }].into();
             }
         }
 
@@ -186,7 +186,7 @@ impl RuleHistory {
     }
 }
 
-impl Step {
+impl RefusalSecond {
     fn causes(&self) -> &[Refusals] {
         self.details.as_ref().map_or(&[], |details| &details.0)
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::refusal::RefusalCause;
 
-use super::changes::{Change, blamed, first_untried};
+use super::changes::{SuspectChange, blamed, first_untried};
 use super::history::{Ongoing, RuleHistory};
 use crate::detector::{Incident, MIN_SILENCE, NEARLY_ALL, second};
 
@@ -29,7 +29,7 @@ const UNOBSERVED_AGE_MAX: Duration = Duration::from_secs(300);
 /// A change after which clients are refused.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rise<'v> {
-    pub(crate) change: Change<'v>,
+    pub(crate) change: SuspectChange<'v>,
     /// The second in which the refusals began.
     pub(crate) onset: u64,
     /// The share of refused requests before the change. `None` if there were too few requests.
@@ -46,7 +46,7 @@ pub(crate) fn find_rise<'v>(
     are_many: bool,
     cause: RefusalCause,
     ongoing: &Ongoing,
-    changes: &[Change<'v>],
+    changes: &[SuspectChange<'v>],
     now: Moment,
 ) -> Option<Rise<'v>> {
     if cause == RefusalCause::NoCredentials && ongoing.share() < NO_CREDENTIALS_SHARE_MIN {
@@ -59,8 +59,8 @@ pub(crate) fn find_rise<'v>(
         changes.get(1..).unwrap_or_default().windows(2).filter(|it| it[0].undoes(&it[1], cause));
     let repairs: Vec<_> = repairs.map(|it| it[0].after.revision).collect();
     let is_suspect =
-        |it: &&Change<'_>| it.is_suspect(cause) && !repairs.contains(&it.after.revision);
-    let suspects: Vec<Change<'v>> = changes.iter().filter(is_suspect).copied().collect();
+        |it: &&SuspectChange<'_>| it.is_suspect(cause) && !repairs.contains(&it.after.revision);
+    let suspects: Vec<SuspectChange<'v>> = changes.iter().filter(is_suspect).copied().collect();
 
     // The caller has already counted the clients of a rate limit, and ignores a limit that refuses
     // only a few.
@@ -101,15 +101,16 @@ fn without_verdict<'v>(
     history: &RuleHistory,
     cause: RefusalCause,
     ongoing: &Ongoing,
-    suspects: &[Change<'v>],
+    suspects: &[SuspectChange<'v>],
     now: Moment,
-) -> Option<Change<'v>> {
+) -> Option<SuspectChange<'v>> {
     if ongoing.share() < NEARLY_ALL {
         return None;
     }
 
     let observed = now.since(Moment::START).max(UNOBSERVED_AGE_MAX);
-    let is_seen = |change: &&Change<'_>| change.time_in_force().is_none_or(|age| age <= observed);
+    let is_seen =
+        |change: &&SuspectChange<'_>| change.time_in_force().is_none_or(|age| age <= observed);
     let mut suspects = suspects.iter().filter(is_seen);
     let is_sign_in = cause == RefusalCause::NoCredentials;
 
@@ -135,7 +136,11 @@ fn without_verdict<'v>(
 }
 
 /// The first second whose summaries have only requests from after a change.
-pub(crate) fn effective_from(history: &RuleHistory, change: &Change<'_>, now: Moment) -> u64 {
+pub(crate) fn effective_from(
+    history: &RuleHistory,
+    change: &SuspectChange<'_>,
+    now: Moment,
+) -> u64 {
     let delay = Duration::from_secs(1 + history.summary_seconds);
     second(now + delay - change.after.age)
 }

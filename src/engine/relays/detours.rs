@@ -26,10 +26,10 @@ use tradewind_model::protocol::relay::{ProbeSize, RelayState};
 use tradewind_model::protocol::report_details::DetourLink;
 
 use super::directory::{RelayDirectory, RelayId};
-use super::health::Health;
+use super::health::RelayHealth;
 
 /// The number of detours to each region. Each uses a different transit region.
-const PER_REGION: usize = 3;
+const DETOURS_PER_REGION: usize = 3;
 /// The time between probes of a reserve detour.
 const RESERVE_INTERVAL: Duration = Duration::from_secs(300);
 /// The minimum time between two alarms. An alarm is a late direct probe that triggers probes of the
@@ -39,7 +39,7 @@ const ALARM_PAUSE: Duration = Duration::from_secs(60);
 const ALARM_LIFETIME: Duration = Duration::from_secs(5);
 /// How much nearer a region must be to replace a transit region. The margin exists because a new
 /// detour needs a probe.
-const MIDDLE_MARGIN: Duration = Duration::from_millis(10);
+const TRANSIT_MARGIN: Duration = Duration::from_millis(10);
 /// The share of the direct round trip that a detour must save to be clearly faster. It must also
 /// save `MIN_GAIN`. A smaller gain may be jitter, and does not justify traffic that the provider
 /// bills twice.
@@ -54,7 +54,7 @@ const TUNNEL_ROUND_TRIPS: u32 = 4;
 /// The detours of a node.
 #[derive(Debug)]
 pub struct Detours {
-    regions: BTreeMap<String, Destination>,
+    regions: BTreeMap<String, RegionPaths>,
     rng: ChaCha8Rng,
 }
 
@@ -98,7 +98,7 @@ pub struct KnownDetour {
 
 /// The direct path and the detours to one region.
 #[derive(Debug, Default)]
-struct Destination {
+struct RegionPaths {
     direct: Direct,
     /// The detours, with the nearest transit region first.
     detours: Vec<Detour>,
@@ -121,7 +121,7 @@ struct Direct {
 #[derive(Debug)]
 struct Detour {
     through: RelayId,
-    health: Health,
+    health: RelayHealth,
     /// The relay at the far end. `None` until a probe has succeeded.
     node: Option<NodeId>,
     is_taken: bool,
@@ -137,7 +137,7 @@ struct Detour {
 }
 
 /// The relays of one region, as the directory knows them.
-type Relays<'d> = [(&'d RelayId, &'d Health)];
+type Relays<'d> = [(&'d RelayId, &'d RelayHealth)];
 
 impl Detours {
     /// Creates an empty set of detours.
@@ -199,7 +199,7 @@ impl Detours {
     /// each.
     pub fn begin_probes(&mut self, most: usize, now: Moment) -> Vec<DetourId> {
         let mut due = Vec::new();
-        for (region, Destination { direct, detours, .. }) in &mut self.regions {
+        for (region, RegionPaths { direct, detours, .. }) in &mut self.regions {
             for detour in detours.iter_mut().filter(|it| it.is_probe_due(*direct, now)) {
                 if due.len() < most {
                     detour.health.begin_probe(now);
@@ -288,7 +288,7 @@ impl Detours {
     }
 
     fn find(&mut self, id: &DetourId) -> Option<(&mut Detour, Direct)> {
-        let Destination { direct, detours, .. } = self.regions.get_mut(&id.region)?;
+        let RegionPaths { direct, detours, .. } = self.regions.get_mut(&id.region)?;
         Some((detours.iter_mut().find(|detour| detour.through == id.through)?, *direct))
     }
 }
@@ -302,10 +302,10 @@ impl Direct {
         // Watched and trusted relays come first, because other round trips may be minutes old or
         // predate a failure.
         let current = all().filter(|it| it.is_watched(now) && it.is_trusted());
-        let current = current.filter_map(Health::round_trip).min();
-        let round_trip = current.or_else(|| all().filter_map(Health::round_trip).min());
+        let current = current.filter_map(RelayHealth::round_trip).min();
+        let round_trip = current.or_else(|| all().filter_map(RelayHealth::round_trip).min());
 
-        let is_late = |it: &Health| {
+        let is_late = |it: &RelayHealth| {
             // The first probe of a distant relay always seems late, so measured relays take precedence.
             let is_telling = it.round_trip().is_some() || round_trip.is_none();
             is_telling && it.is_late(if it.has_connection(now) { 1 } else { 3 }, now)
@@ -313,7 +313,7 @@ impl Direct {
 
         Direct {
             is_in_use,
-            fails: !all().any(Health::is_trusted),
+            fails: !all().any(RelayHealth::is_trusted),
             is_late: is_in_use && all().any(is_late),
             round_trip,
         }
@@ -324,7 +324,7 @@ impl Direct {
     }
 }
 
-impl Destination {
+impl RegionPaths {
     /// Updates the state of the direct path. Schedules probes of the reserves when that path
     /// becomes late, or fails without having been late.
     fn follow_direct(&mut self, direct: Direct, now: Moment) {
@@ -365,7 +365,7 @@ impl Destination {
     fn follow_transit_regions(
         &mut self,
         destination: &str,
-        all: &BTreeMap<&str, Vec<(&RelayId, &Health)>>,
+        all: &BTreeMap<&str, Vec<(&RelayId, &RelayHealth)>>,
         rng: &mut ChaCha8Rng,
         now: Moment,
     ) {
@@ -381,7 +381,7 @@ impl Destination {
             let known = || self.detours.iter().filter(|it| it.through.region == *region);
             let is_taken = known().any(|it| it.is_taken);
             let is_chosen = known().any(|it| !it.is_last_resort);
-            let distance = if is_chosen { distance } else { distance + MIDDLE_MARGIN };
+            let distance = if is_chosen { distance } else { distance + TRANSIT_MARGIN };
             let is_drained = best == Some(RelayState::Draining);
             transit_regions.push((
                 (is_drained, !is_taken, distance),
@@ -392,7 +392,7 @@ impl Destination {
 
         // Keep or create a detour through each of the best regions.
         let mut before = std::mem::take(&mut self.detours);
-        for ((is_drained, ..), relays) in transit_regions.into_iter().take(PER_REGION) {
+        for ((is_drained, ..), relays) in transit_regions.into_iter().take(DETOURS_PER_REGION) {
             let known = before.iter().position(|it| relays.contains(&&it.through));
             let mut any = || relays[rng.random_range(0..relays.len())].clone();
             let detour = match known.map(|at| before.remove(at)) {
@@ -404,7 +404,7 @@ impl Destination {
                     }
                     detour
                 }
-                None => Detour::new(any(), Health::new(Duration::ZERO, rng.random(), now)),
+                None => Detour::new(any(), RelayHealth::new(Duration::ZERO, rng.random(), now)),
             };
             self.detours.push(Detour { is_last_resort: is_drained, ..detour });
         }
@@ -445,7 +445,7 @@ impl Destination {
 }
 
 impl Detour {
-    fn new(through: RelayId, health: Health) -> Detour {
+    fn new(through: RelayId, health: RelayHealth) -> Detour {
         Detour {
             through,
             health,

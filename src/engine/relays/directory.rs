@@ -22,7 +22,7 @@ use tradewind_model::moment::Moment;
 use tradewind_model::protocol::follow::{RelayList, RelayNode};
 use tradewind_model::protocol::relay::{ProbeAnswer, ProbeSize, RelayState};
 
-use super::health::Health;
+use super::health::RelayHealth;
 
 /// The relays that a node knows.
 #[derive(Debug)]
@@ -64,7 +64,7 @@ pub struct KnownRelay {
 struct Entry {
     /// The relay's node. `None` for a relay that the operator has configured, until it answers.
     node: Option<NodeId>,
-    source: Source,
+    source: RelaySource,
     /// Whether the operator has configured the relay. Such a relay is never dropped.
     is_named: bool,
     /// Whether the relay was draining in the latest list that contained it.
@@ -72,11 +72,11 @@ struct Entry {
     /// Whether the relay is revoked. A listed relay is then only hidden, because this node's ledger
     /// may not yet show that it has rejoined, and the list is not sent again.
     is_revoked: bool,
-    health: Health,
+    health: RelayHealth,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Source {
+enum RelaySource {
     /// The relay is in the orchestrator's latest list.
     Listed,
     /// The relay was listed earlier, was configured by the operator, or has answered a probe.
@@ -118,8 +118,8 @@ impl RelayDirectory {
 
     /// Applies an orchestrator's list of relays.
     pub fn take_list(&mut self, list: RelayList, now: Moment) {
-        for entry in self.entries.values_mut().filter(|entry| entry.source == Source::Listed) {
-            entry.source = Source::Remembered;
+        for entry in self.entries.values_mut().filter(|entry| entry.source == RelaySource::Listed) {
+            entry.source = RelaySource::Remembered;
         }
 
         for RelayNode { region, node, address } in list.relays {
@@ -133,7 +133,7 @@ impl RelayDirectory {
                 entry.health.set_draining(is_draining);
             }
             entry.node = Some(node);
-            entry.source = Source::Listed;
+            entry.source = RelaySource::Listed;
         }
 
         self.removed = Some(list.removed.into_iter().collect());
@@ -142,7 +142,7 @@ impl RelayDirectory {
 
     /// Adds the relays that a neighbour reports, if their regions need more relays.
     pub fn take_hints(&mut self, hints: Vec<RelayNode>, now: Moment) {
-        let is_hint = |entry: &&Entry| entry.source == Source::Hint;
+        let is_hint = |entry: &&Entry| entry.source == RelaySource::Hint;
         let waiting = self.entries.values().filter(is_hint).count();
         let mut room = limits::RELAY_HINTS.saturating_sub(waiting);
 
@@ -160,7 +160,7 @@ impl RelayDirectory {
                 room -= 1;
                 let entry = self.entry(id, Duration::ZERO, now);
                 entry.node = Some(node);
-                entry.source = Source::Hint;
+                entry.source = RelaySource::Hint;
             }
         }
     }
@@ -237,12 +237,12 @@ impl RelayDirectory {
                 if let Some(is_draining) = is_draining {
                     entry.health.set_draining(is_draining);
                 }
-                if entry.source != Source::Listed {
+                if entry.source != RelaySource::Listed {
                     entry.node = Some(node);
-                    entry.source = Source::Remembered;
+                    entry.source = RelaySource::Remembered;
                 }
             }
-            Err(_) if entry.source == Source::Hint => drop(self.entries.remove(id)),
+            Err(_) if entry.source == RelaySource::Hint => drop(self.entries.remove(id)),
             Err(cause) => entry.health.probe_failed(cause, now),
         }
 
@@ -258,7 +258,7 @@ impl RelayDirectory {
     }
 
     /// The relays of the other regions that requests may use, by region.
-    pub(super) fn by_region(&self) -> BTreeMap<&str, Vec<(&RelayId, &Health)>> {
+    pub(super) fn by_region(&self) -> BTreeMap<&str, Vec<(&RelayId, &RelayHealth)>> {
         let mut regions: BTreeMap<&str, Vec<_>> = BTreeMap::new();
         for (id, entry) in self.usable().filter(|(id, _)| id.region != self.region) {
             regions.entry(&id.region).or_default().push((id, &entry.health));
@@ -336,7 +336,7 @@ impl RelayDirectory {
     /// Lists the relays to store for the next start. Relays that only the operator has configured
     /// are left out.
     pub fn to_store(&self) -> Vec<RelayNode> {
-        let learned = |entry: &Entry| entry.source == Source::Listed || !entry.is_named;
+        let learned = |entry: &Entry| entry.source == RelaySource::Listed || !entry.is_named;
         self.usable().filter(|(_, entry)| learned(entry)).filter_map(relay_node).collect()
     }
 
@@ -345,16 +345,18 @@ impl RelayDirectory {
     fn entry(&mut self, id: RelayId, spread: Duration, now: Moment) -> &mut Entry {
         self.entries.entry(id).or_insert_with(|| Entry {
             node: None,
-            source: Source::Remembered,
+            source: RelaySource::Remembered,
             is_named: false,
             is_listed_draining: false,
             is_revoked: false,
-            health: Health::new(spread, self.rng.random_range(0.0..1.0), now),
+            health: RelayHealth::new(spread, self.rng.random_range(0.0..1.0), now),
         })
     }
 
     fn usable(&self) -> impl Iterator<Item = (&RelayId, &Entry)> {
-        self.entries.iter().filter(|(_, entry)| entry.source != Source::Hint && !entry.is_revoked)
+        self.entries
+            .iter()
+            .filter(|(_, entry)| entry.source != RelaySource::Hint && !entry.is_revoked)
     }
 
     fn of_region<'a>(&'a self, region: &'a str) -> impl Iterator<Item = &'a Entry> {
@@ -381,7 +383,7 @@ impl RelayDirectory {
     }
 
     fn is_obsolete(&self, id: &RelayId, entry: &Entry, now: Moment) -> bool {
-        if entry.is_named || entry.source == Source::Listed {
+        if entry.is_named || entry.source == RelaySource::Listed {
             return false;
         }
 
@@ -390,7 +392,7 @@ impl RelayDirectory {
         let is_expired = self.removed.is_some()
             && failed_since.is_some_and(|since| now.since(since) >= UNLISTED_LIFETIME);
         let has_moved = self.of_region(&id.region).any(|other| {
-            let is_better = other.source == Source::Listed || failed_since.is_some();
+            let is_better = other.source == RelaySource::Listed || failed_since.is_some();
             other.node == entry.node && other.health.is_reached() && is_better
         });
 
@@ -404,8 +406,10 @@ impl RelayDirectory {
         let mut remembered = Vec::new();
         for (id, entry) in &self.entries {
             match entry.source {
-                Source::Listed if entry.is_serving() => *counts.entry(&id.region).or_default() += 1,
-                Source::Remembered if !entry.is_named => remembered.push((id, &entry.health)),
+                RelaySource::Listed if entry.is_serving() => {
+                    *counts.entry(&id.region).or_default() += 1
+                }
+                RelaySource::Remembered if !entry.is_named => remembered.push((id, &entry.health)),
                 _ => {}
             }
         }

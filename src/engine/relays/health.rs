@@ -15,8 +15,8 @@ use tradewind_model::protocol::relay::{ProbeSize, RelayState};
 
 /// The health of one relay.
 #[derive(Clone, Debug)]
-pub(super) struct Health {
-    reach: Reach,
+pub(super) struct RelayHealth {
+    reach: Reachability,
     is_draining: bool,
     /// The number of failures since the relay last worked for `STABLE_AFTER`.
     failures: u32,
@@ -45,18 +45,18 @@ pub(super) struct Health {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Reach {
+enum Reachability {
     Unknown,
     Reached { since: Moment },
     Failed { since: Moment, cause: &'static str },
 }
 
-impl Health {
+impl RelayHealth {
     /// Creates the state of a relay whose first probe is due within `spread`. `unit` is a random
     /// number from 0 to 1.
-    pub(super) fn new(spread: Duration, unit: f64, now: Moment) -> Health {
-        Health {
-            reach: Reach::Unknown,
+    pub(super) fn new(spread: Duration, unit: f64, now: Moment) -> RelayHealth {
+        RelayHealth {
+            reach: Reachability::Unknown,
             is_draining: false,
             failures: 0,
             checked: now,
@@ -76,16 +76,16 @@ impl Health {
 
     pub(super) fn state(&self) -> RelayState {
         match self.reach {
-            Reach::Failed { .. } => RelayState::Unreachable,
+            Reachability::Failed { .. } => RelayState::Unreachable,
             _ if self.is_draining => RelayState::Draining,
-            Reach::Unknown => RelayState::Unprobed,
-            Reach::Reached { .. } => RelayState::Serving,
+            Reachability::Unknown => RelayState::Unprobed,
+            Reachability::Reached { .. } => RelayState::Serving,
         }
     }
 
     /// Whether the relay answered its last probe, even if it is draining.
     pub(super) fn is_reached(&self) -> bool {
-        matches!(self.reach, Reach::Reached { .. })
+        matches!(self.reach, Reachability::Reached { .. })
     }
 
     /// Whether the relay has not failed recently. One successful probe does not restore trust,
@@ -116,8 +116,8 @@ impl Health {
     /// Returns since when and why the relay is unreachable.
     pub(super) fn failure(&self) -> Option<(Moment, &'static str)> {
         match self.reach {
-            Reach::Failed { since, cause } => Some((since, cause)),
-            Reach::Unknown | Reach::Reached { .. } => None,
+            Reachability::Failed { since, cause } => Some((since, cause)),
+            Reachability::Unknown | Reachability::Reached { .. } => None,
         }
     }
 
@@ -140,12 +140,12 @@ impl Health {
     /// and has no relay in service.
     pub(super) fn is_probe_due(&self, is_needed: bool, now: Moment) -> bool {
         let interval = match self.reach {
-            Reach::Failed { .. } if is_needed => self.backoff(ACTIVE_INTERVAL),
-            Reach::Failed { .. } => self.backoff(MAX_BACKOFF),
-            Reach::Unknown if self.is_watched(now) => Duration::ZERO,
-            Reach::Unknown => self.first_probe_delay,
-            Reach::Reached { .. } if is_needed || self.is_watched(now) => ACTIVE_INTERVAL,
-            Reach::Reached { .. } => IDLE_INTERVAL,
+            Reachability::Failed { .. } if is_needed => self.backoff(ACTIVE_INTERVAL),
+            Reachability::Failed { .. } => self.backoff(MAX_BACKOFF),
+            Reachability::Unknown if self.is_watched(now) => Duration::ZERO,
+            Reachability::Unknown => self.first_probe_delay,
+            Reachability::Reached { .. } if is_needed || self.is_watched(now) => ACTIVE_INTERVAL,
+            Reachability::Reached { .. } => IDLE_INTERVAL,
         };
         self.has_rested(interval, now)
     }
@@ -154,9 +154,9 @@ impl Health {
     /// `longest`.
     pub(super) fn is_reserve_probe_due(&self, longest: Duration, now: Moment) -> bool {
         let interval = match self.reach {
-            Reach::Unknown => self.first_probe_delay,
-            Reach::Failed { .. } => self.backoff(longest),
-            Reach::Reached { .. } => longest,
+            Reachability::Unknown => self.first_probe_delay,
+            Reachability::Failed { .. } => self.backoff(longest),
+            Reachability::Reached { .. } => longest,
         };
         self.has_rested(interval, now)
     }
@@ -206,7 +206,7 @@ impl Health {
         // failure, probes must therefore also be on time.
         let was_repeated =
             self.round_trip().is_some_and(|least| round_trip > least + MIN_RETRANSMISSION);
-        if let Reach::Reached { since } = &mut self.reach
+        if let Reachability::Reached { since } = &mut self.reach
             && was_repeated
             && self.failures > 0
             && self.checked.since(*since) < STABLE_AFTER
@@ -227,7 +227,7 @@ impl Health {
         self.probation = self.probation.saturating_sub(1);
         self.checked = now;
         if !self.is_reached() {
-            self.reach = Reach::Reached { since: now };
+            self.reach = Reachability::Reached { since: now };
         }
     }
 
@@ -237,7 +237,8 @@ impl Health {
     }
 
     fn fail(&mut self, cause: &'static str, now: Moment) {
-        if matches!(self.reach, Reach::Reached { since } if now.since(since) >= STABLE_AFTER) {
+        if matches!(self.reach, Reachability::Reached { since } if now.since(since) >= STABLE_AFTER)
+        {
             self.failures = 0;
             self.relapses = 0;
         }
@@ -246,7 +247,7 @@ impl Health {
         self.failures = self.failures.saturating_add(1);
         self.checked = now;
         let since = self.failure().map_or(now, |(since, _)| since);
-        self.reach = Reach::Failed { since, cause };
+        self.reach = Reachability::Failed { since, cause };
     }
 
     fn distrust(&mut self) {

@@ -12,7 +12,7 @@ use tradewind_model::moment::Moment;
 use tradewind_model::protocol::follow::RelayNode;
 use tradewind_model::protocol::relay::{ProbeSize, RelayState};
 
-use super::health::Health;
+use super::health::RelayHealth;
 use super::{AnnouncedRelay, AnnouncedRelays, Presence};
 
 impl AnnouncedRelays {
@@ -54,7 +54,7 @@ impl AnnouncedRelays {
 /// is out of service, so that a fleet without cached rules sends no probes to its parents.
 #[derive(Clone, Debug)]
 pub struct ParentHealth {
-    health: Health,
+    health: RelayHealth,
     is_probing: bool,
     is_suspected: bool,
 }
@@ -62,7 +62,7 @@ pub struct ParentHealth {
 impl ParentHealth {
     /// Creates the state of an unprobed parent. `unit` is a random number from 0 to 1.
     pub fn new(unit: f64, now: Moment) -> ParentHealth {
-        let health = Health::new(Duration::ZERO, unit, now);
+        let health = RelayHealth::new(Duration::ZERO, unit, now);
         ParentHealth { health, is_probing: false, is_suspected: false }
     }
 

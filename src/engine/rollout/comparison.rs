@@ -5,7 +5,7 @@
 //! group: a share that has risen there too has another cause. A share is worse once the counts are
 //! strong evidence that it exceeds its tolerance (see `measures` and `evidence`).
 
-use tradewind_model::reports::outcome_counts::Observed;
+use tradewind_model::reports::outcome_counts::ObservedTraffic;
 use tradewind_model::reports::traffic::share;
 
 use super::evidence::{Part, against};
@@ -25,17 +25,17 @@ pub enum Verdict {
 }
 
 /// The figures of one rule's nodes, split by the version that they use.
-pub(crate) struct Comparison<'a> {
+pub(crate) struct VersionComparison<'a> {
     new: Vec<&'a NodeFigures>,
     old: Vec<&'a NodeFigures>,
     /// The old version's figures for the whole fleet. They are the baseline for nodes with too few
     /// requests of their own.
-    fleet: Observed,
+    fleet: ObservedTraffic,
 }
 
 /// The requests of some nodes, and what their baselines predict.
 #[derive(Default)]
-struct Counts {
+struct MeasureCounts {
     own: Part,
     /// The number of bad requests that the old version would have had.
     expected: f64,
@@ -46,16 +46,16 @@ struct Counts {
     slack: f64,
 }
 
-impl<'a> Comparison<'a> {
-    pub(crate) fn of(nodes: &'a [NodeFigures]) -> Comparison<'a> {
+impl<'a> VersionComparison<'a> {
+    pub(crate) fn of(nodes: &'a [NodeFigures]) -> VersionComparison<'a> {
         let (new, old): (Vec<_>, Vec<_>) = nodes.iter().partition(|node| node.uses_new);
         let mut fleet = sum(nodes.iter().map(|node| &node.before));
-        if fleet.figures.requests.answered < PREFERRED {
+        if fleet.figures.requests.answered < RELIABLE_BASELINE_REQUESTS {
             for node in &old {
                 fleet.add(&node.now);
             }
         }
-        Comparison { new, old, fleet }
+        VersionComparison { new, old, fleet }
     }
 
     /// Assesses the new version by the outcomes of its requests. The more `rules` are assessed
@@ -105,17 +105,17 @@ impl<'a> Comparison<'a> {
     /// targets.
     pub(crate) fn slower(&self) -> Option<String> {
         let has_baseline =
-            |node: &&NodeFigures| node.before.figures.latencies.count() >= LEAST_TIMED;
+            |node: &&NodeFigures| node.before.figures.latencies.count() >= MIN_TIMED_REQUESTS;
         let [new, old] = [&self.new, &self.old]
             .map(|all| all.iter().copied().filter(has_baseline).collect::<Vec<_>>());
 
         let (measure, quantile) = LATENCIES.iter().find(|(measure, _)| {
             let [new, old] = [&new, &old].map(|nodes| {
-                Counts::of(measure, nodes.iter().map(|node| (&node.now, &node.before)))
+                MeasureCounts::of(measure, nodes.iter().map(|node| (&node.now, &node.before)))
             });
             // A minimum is needed because a version's first requests meet cold connections and
             // caches.
-            new.own.1 >= LEAST_TIMED && new.evidence(measure, &old) >= CLEAR
+            new.own.1 >= MIN_TIMED_REQUESTS && new.evidence(measure, &old) >= CLEAR_EVIDENCE
         })?;
 
         let now = sum(new.iter().map(|node| &node.now)).figures.latencies;
@@ -149,7 +149,9 @@ impl<'a> Comparison<'a> {
         at: &str,
         chances: usize,
     ) -> Verdict {
-        let (own, found, usual) = if (measure.count)(&self.fleet, &self.fleet).1 >= LEAST_HELD {
+        let (own, found, usual) = if (measure.count)(&self.fleet, &self.fleet).1
+            >= MIN_BASELINE_REQUESTS
+        {
             let counts = self.counts(measure, new);
             let found = counts.evidence(measure, &self.counts(measure, &self.old));
             let (part, whole) = counts.usual();
@@ -164,24 +166,25 @@ impl<'a> Comparison<'a> {
             (own, found, "there is nothing to compare it with".to_owned())
         };
 
-        if found < SUSPICIOUS {
+        if found < SUSPICIOUS_EVIDENCE {
             return Verdict::Fine;
         }
 
         let part = percent(share(own.0, own.1));
         let what = measure.what;
         let text = format!("{part} of {} {what} at {at}; {usual}", own.1);
-        let is_enough = found >= CLEAR + (chances as f64).ln() && own.0 >= LEAST_PART;
+        let is_enough =
+            found >= CLEAR_EVIDENCE + (chances as f64).ln() && own.0 >= MIN_BAD_RESPONSES;
         if is_enough { Verdict::Worse(text) } else { Verdict::Unclear(text) }
     }
 
     /// Sums a measure over `nodes`. A node with a small baseline is compared with the fleet's
     /// baseline instead, unless its few requests already differ from the fleet's.
-    fn counts(&self, measure: &Measure, nodes: &[&NodeFigures]) -> Counts {
-        let usual = |before: &Observed| (measure.count)(before, before);
+    fn counts(&self, measure: &Measure, nodes: &[&NodeFigures]) -> MeasureCounts {
+        let usual = |before: &ObservedTraffic| (measure.count)(before, before);
         let of_fleet = usual(&self.fleet);
 
-        let mut borrowing = Observed::default();
+        let mut borrowing = ObservedTraffic::default();
         let mut pairs = Vec::new();
         for node in nodes {
             let (part, whole) = usual(&node.before);
@@ -191,29 +194,36 @@ impl<'a> Comparison<'a> {
                 continue;
             }
 
-            if whole < LEAST_HELD || whole < PREFERRED && difference <= measure.more {
+            if whole < MIN_BASELINE_REQUESTS
+                || whole < RELIABLE_BASELINE_REQUESTS && difference <= measure.more
+            {
                 borrowing.add(&node.now);
             } else {
                 pairs.push((&node.now, &node.before));
             }
         }
 
-        let counts = Counts::of(measure, pairs.into_iter().chain([(&borrowing, &self.fleet)]));
+        let counts =
+            MeasureCounts::of(measure, pairs.into_iter().chain([(&borrowing, &self.fleet)]));
         let borrowed = share(usual(&borrowing).1, counts.own.1);
-        Counts {
-            slack: if of_fleet.1 < PREFERRED { 0.0 } else { borrowed * measure.more },
+        MeasureCounts {
+            slack: if of_fleet.1 < RELIABLE_BASELINE_REQUESTS {
+                0.0
+            } else {
+                borrowed * measure.more
+            },
             ..counts
         }
     }
 }
 
-impl Counts {
+impl MeasureCounts {
     /// Sums a measure over pairs of current figures and their baseline.
     fn of<'o>(
         measure: &Measure,
-        pairs: impl Iterator<Item = (&'o Observed, &'o Observed)>,
-    ) -> Counts {
-        let mut counts = Counts::default();
+        pairs: impl Iterator<Item = (&'o ObservedTraffic, &'o ObservedTraffic)>,
+    ) -> MeasureCounts {
+        let mut counts = MeasureCounts::default();
         for (now, before) in pairs {
             let [(part, whole), held] = [now, before].map(|of| (measure.count)(of, before));
             counts.own = (counts.own.0 + part.min(whole), counts.own.1 + whole);
@@ -236,7 +246,7 @@ impl Counts {
 
     /// Returns the strength of the evidence against the new version, allowing for a rise in the
     /// `control` group.
-    fn evidence(&self, measure: &Measure, control: &Counts) -> f64 {
+    fn evidence(&self, measure: &Measure, control: &MeasureCounts) -> f64 {
         let evidence =
             |held| against(self.own, held, |share| measure.tolerated(share) + self.slack);
         let found = evidence(self.usual());
@@ -250,14 +260,14 @@ impl Counts {
         match evidence((part.round() as u64, control.own.1)) {
             0.0 => 0.0,
             // The control group has too few requests for a decision yet.
-            ..SUSPICIOUS => found.min(SUSPICIOUS),
+            ..SUSPICIOUS_EVIDENCE => found.min(SUSPICIOUS_EVIDENCE),
             _ => found,
         }
     }
 }
 
-fn sum<'o>(all: impl Iterator<Item = &'o Observed>) -> Observed {
-    let mut sum = Observed::default();
+fn sum<'o>(all: impl Iterator<Item = &'o ObservedTraffic>) -> ObservedTraffic {
+    let mut sum = ObservedTraffic::default();
     for observed in all {
         sum.add(observed);
     }
@@ -279,16 +289,16 @@ fn nodes(count: usize) -> String {
 /// The evidence at which a version is worse: ln 250. The counts must be 250 times less likely for a
 /// version within its tolerance. `src/engine/tests/rollout.rs` shows how often this reverts a good
 /// version.
-const CLEAR: f64 = 5.52;
+const CLEAR_EVIDENCE: f64 = 5.52;
 /// The evidence at which it is worth waiting for more requests: ln 10.
-const SUSPICIOUS: f64 = 2.3;
+const SUSPICIOUS_EVIDENCE: f64 = 2.3;
 /// The minimum number of bad responses for a version to be worse. Fewer may have a single,
 /// unrelated cause.
-const LEAST_PART: u64 = 5;
+const MIN_BAD_RESPONSES: u64 = 5;
 /// The minimum number of the old version's responses for a usable baseline.
-const LEAST_HELD: u64 = 5;
+const MIN_BASELINE_REQUESTS: u64 = 5;
 /// The minimum number of requests for comparing latencies.
-const LEAST_TIMED: u64 = 50;
+const MIN_TIMED_REQUESTS: u64 = 50;
 /// The number of requests at which a node's own baseline is preferred to the figures of other
 /// nodes.
-const PREFERRED: u64 = 200;
+const RELIABLE_BASELINE_REQUESTS: u64 = 200;

@@ -9,7 +9,7 @@ use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::reports::outcome_counts::Symptom;
 use tradewind_model::rule::rollout::{Rollout, Unclear};
 
-use super::comparison::{Comparison, Verdict};
+use super::comparison::{Verdict, VersionComparison};
 use super::figures::{FEW, Group, Groups, NodeFigures};
 use super::stages::{Member, Step, included, next, replacement, with_node};
 
@@ -48,7 +48,7 @@ pub enum Decision {
 /// version changes the rule's protection, a person should decide, because a revert could remove
 /// intended protection.
 pub fn lockout(nodes: &[NodeFigures]) -> Option<String> {
-    Comparison::of(nodes).locks_out()
+    VersionComparison::of(nodes).locks_out()
 }
 
 /// Decides on one rollout. `nodes` has the figures of each node, for each rule of the situation.
@@ -104,10 +104,10 @@ fn judge_all(
 ) -> Verdict {
     let is_late = *elapsed >= rollout.stage_time;
     let verdicts = rules.iter().zip(nodes).map(|((rule, groups), nodes)| {
-        let comparison = Comparison::of(nodes);
+        let comparison = VersionComparison::of(nodes);
         // Without a control group, an old baseline cannot show whether everything has become
         // slower.
-        let is_timed = groups.old.nodes > 0 || *age < REMEMBERED;
+        let is_timed = groups.old.nodes > 0 || *age < LATENCY_BASELINE_LIFETIME;
         let found = match comparison.endings(groups, rules.len(), is_late) {
             worse @ Verdict::Worse(_) => worse,
             other if is_timed => comparison.slower().map_or(other, Verdict::Worse),
@@ -149,14 +149,15 @@ fn misses_requests(
 
         // The rate must also have fallen at these nodes, because traffic may have risen only at the
         // others.
-        let at_former_rate = before * situation.elapsed.div_duration_f64(BASELINE);
-        let has_fallen = at_former_rate >= FEW as f64 && came < at_former_rate * CAME;
-        let misses = has_fallen && expected >= EXPECTED && came < expected * CAME;
+        let at_former_rate = before * situation.elapsed.div_duration_f64(BASELINE_PERIOD);
+        let has_fallen = at_former_rate >= FEW as f64 && came < at_former_rate * MIN_ARRIVED_SHARE;
+        let misses =
+            has_fallen && expected >= MIN_EXPECTED_REQUESTS && came < expected * MIN_ARRIVED_SHARE;
 
         // Requests that the node answers with a 404 are counted exactly, so a few are enough.
         let unmatched: f64 =
             nodes.iter().filter(|it| it.uses_new).map(|it| it.unmatched as f64).sum();
-        let is_unmatched = unmatched >= FEW as f64 && came < unmatched * CAME;
+        let is_unmatched = unmatched >= FEW as f64 && came < unmatched * MIN_ARRIVED_SHARE;
 
         let expected = if misses { expected } else { unmatched };
         (misses || is_unmatched).then(|| {
@@ -230,7 +231,7 @@ fn hangs(
     let per_response = |of: &Group| of.waiting as f64 / of.now.requests.answered.max(1) as f64;
     let own = per_response(new);
     let control = per_response(old);
-    if new.waiting < WAITING || own < control + PILE {
+    if new.waiting < MIN_WAITING_REQUESTS || own < control + WAITING_RATIO_MARGIN {
         return None;
     }
 
@@ -240,12 +241,12 @@ fn hangs(
     );
 
     let had_long_polls =
-        |node: &NodeFigures| node.before.outcomes[Symptom::AbandonedLate] >= WAITING;
+        |node: &NodeFigures| node.before.outcomes[Symptom::AbandonedLate] >= MIN_WAITING_REQUESTS;
     let has_long_polls = nodes.iter().any(had_long_polls);
-    if own > 1.0 && (control <= 1.0 || old.waiting < WAITING) && !has_long_polls {
+    if own > 1.0 && (control <= 1.0 || old.waiting < MIN_WAITING_REQUESTS) && !has_long_polls {
         return Some(Decision::Revert(text));
     }
-    (elapsed < PATIENCE).then_some(Decision::Wait(text))
+    (elapsed < HANG_TIMEOUT).then_some(Decision::Wait(text))
 }
 
 /// The number of requests with the new version that ends a stage. It is enough to detect a failure
@@ -256,18 +257,18 @@ pub const LEAST_TIME: Duration = Duration::from_secs(5);
 /// How long a stage waits for its nodes to reconnect before another node replaces them.
 pub const ABSENCE: Duration = Duration::from_secs(10);
 /// How long the latencies from before a rollout remain a valid baseline.
-const REMEMBERED: Duration = Duration::from_secs(600);
+const LATENCY_BASELINE_LIFETIME: Duration = Duration::from_secs(600);
 /// The period that the figures from before a rollout are assumed to cover. Nodes report one to two
 /// minutes, or less if the node or the rule is new.
-const BASELINE: Duration = Duration::from_secs(60);
+const BASELINE_PERIOD: Duration = Duration::from_secs(60);
 /// The minimum number of expected requests for their absence to be significant.
-const EXPECTED: f64 = 200.0;
+const MIN_EXPECTED_REQUESTS: f64 = 200.0;
 /// The share of the expected requests that must arrive.
-const CAME: f64 = 0.1;
+const MIN_ARRIVED_SHARE: f64 = 0.1;
 /// The minimum number of unanswered requests that can indicate a hang.
-const WAITING: u64 = 10;
+const MIN_WAITING_REQUESTS: u64 = 10;
 /// The rise in unanswered requests per response, compared with the old version, at which a stage
 /// waits.
-const PILE: f64 = 0.05;
+const WAITING_RATIO_MARGIN: f64 = 0.05;
 /// How long a stage waits for unanswered requests, a little longer than the default timeout.
-const PATIENCE: Duration = Duration::from_secs(90);
+const HANG_TIMEOUT: Duration = Duration::from_secs(90);

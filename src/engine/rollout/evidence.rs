@@ -24,7 +24,7 @@ pub fn against(new: Part, old: Part, tolerated: impl Fn(f64) -> f64) -> f64 {
     // shares.
     let mut low = held;
     let mut high = own.max(held);
-    for _ in 0..STEPS {
+    for _ in 0..SEARCH_STEPS {
         let third = (high - low) / 3.0;
         if within(low + third) < within(high - third) {
             low += third;
@@ -41,16 +41,16 @@ pub fn against(new: Part, old: Part, tolerated: impl Fn(f64) -> f64) -> f64 {
 #[allow(clippy::cast_precision_loss, reason = "counts far below 2^53")]
 fn log_likelihood((part, whole): Part, share: f64) -> f64 {
     let of = |count: u64, share: f64| {
-        if count == 0 { 0.0 } else { count as f64 * share.clamp(LEAST, 1.0).ln() }
+        if count == 0 { 0.0 } else { count as f64 * share.clamp(MIN_SHARE, 1.0).ln() }
     };
     of(part, share) + of(whole.saturating_sub(part), 1.0 - share)
 }
 
 /// The number of search steps, each of which keeps two thirds of the range. With millions of
 /// requests, a share of a millionth matters.
-const STEPS: usize = 56;
+const SEARCH_STEPS: usize = 56;
 /// The lower bound for a share, which keeps its logarithm finite.
-const LEAST: f64 = 1e-9;
+const MIN_SHARE: f64 = 1e-9;
 
 #[cfg(test)]
 mod tests {

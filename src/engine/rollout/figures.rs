@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::limits;
 use tradewind_model::moment::Moment;
-use tradewind_model::reports::outcome_counts::{Observed, OutcomeSummary, Outcomes};
+use tradewind_model::reports::outcome_counts::{ObservedTraffic, OutcomeSummary, Outcomes};
 use tradewind_model::reports::traffic::{Figures, RolloutFigures, TrafficSummary};
 
 use super::super::times::TIMES;
@@ -17,22 +17,22 @@ use super::super::times::TIMES;
 /// The latest reports of all nodes that support rollouts.
 #[derive(Clone, Debug, Default)]
 pub struct RolloutTraffic {
-    nodes: BTreeMap<NodeId, Reported>,
+    nodes: BTreeMap<NodeId, NodeRollouts>,
 }
 
 #[derive(Clone, Debug)]
-struct Reported {
+struct NodeRollouts {
     at: Moment,
     // This counts the requests of all rules in the node's last summary.
     requests: u64,
     /// The node's requests per second for all rules, smoothed over the last few summaries.
     rate: f64,
-    rules: BTreeMap<RuleId, Stage>,
+    rules: BTreeMap<RuleId, StageReport>,
 }
 
 /// What one node has reported of one rule.
 #[derive(Clone, Debug)]
-struct Stage {
+struct StageReport {
     at: Moment,
     version: Version,
     /// The `rate` of the node when the rollout began.
@@ -49,9 +49,9 @@ pub struct NodeFigures {
     pub(crate) node: Option<NodeId>,
     pub(crate) uses_new: bool,
     /// The requests since the stage began.
-    pub(crate) now: Observed,
+    pub(crate) now: ObservedTraffic,
     /// The requests before the rollout.
-    pub(crate) before: Observed,
+    pub(crate) before: ObservedTraffic,
     pub(crate) waiting: u32,
     /// Whether the node as a whole has lost most of its clients in this stage, as in a drain.
     pub(crate) is_deserted: bool,
@@ -137,7 +137,7 @@ impl RolloutTraffic {
 
         let requests = outcomes.map_or(summary.total.answered, |it| it.total.requests);
         let rate = requests as f64 / summary.window.as_secs_f64().max(1.0);
-        let first = || Reported { at: now, rate, requests: 0, rules: BTreeMap::new() };
+        let first = || NodeRollouts { at: now, rate, requests: 0, rules: BTreeMap::new() };
         let reported = self.nodes.entry(node.clone()).or_insert_with(first);
         reported.at = now;
         reported.requests = summary.total.answered;
@@ -194,7 +194,7 @@ impl RolloutTraffic {
 
         for (node, reported) in &self.nodes {
             let stage = reported.rules.get(rule).filter(|stage| stage.version == version);
-            let Some(Stage { figures, as_control, .. }) = stage else { continue };
+            let Some(StageReport { figures, as_control, .. }) = stage else { continue };
             let Some(region) = region(node, figures.uses_new) else { continue };
 
             let group = if figures.uses_new { &mut groups.new } else { &mut groups.old };
@@ -232,7 +232,7 @@ impl RolloutTraffic {
     }
 }
 
-impl Reported {
+impl NodeRollouts {
     fn add(
         &mut self,
         node: &NodeId,
@@ -240,8 +240,8 @@ impl Reported {
         unmatched: u64,
         [now, before]: [Outcomes; 2],
     ) {
-        let now = Observed { figures: new.now, outcomes: now };
-        let before = Observed { figures: new.before, outcomes: before };
+        let now = ObservedTraffic { figures: new.now, outcomes: now };
+        let before = ObservedTraffic { figures: new.before, outcomes: before };
 
         let earlier = self.rules.get(&new.rule).filter(|stage| stage.figures.before == before);
         let of_rule = new.before.requests.answered as f64 / MAX_BASELINE_SECONDS;
@@ -249,7 +249,7 @@ impl Reported {
 
         let same_stage = earlier.filter(|it| it.version == new.version);
         let was_deserted = same_stage.is_some_and(|it| it.figures.is_deserted);
-        let is_deserted = was_deserted || self.rate < rate_before * DESERTED;
+        let is_deserted = was_deserted || self.rate < rate_before * DESERTED_SHARE;
 
         let figures = NodeFigures {
             node: Some(node.clone()),
@@ -270,7 +270,7 @@ impl Reported {
 
         self.rules.insert(
             new.rule.clone(),
-            Stage { at: self.at, version: new.version, rate_before, figures, as_control },
+            StageReport { at: self.at, version: new.version, rate_before, figures, as_control },
         );
     }
 }
@@ -290,7 +290,7 @@ fn worst(new: &[Reporting<'_>]) -> Option<Box<Single>> {
         region.add(&figures.now.figures, &figures.before.figures);
     }
 
-    let others = if of(found) < ODD || region.nodes < 2 {
+    let others = if of(found) < OUTLIER_RISE || region.nodes < 2 {
         Others::Agree
     } else if region.now.requests.answered < FEW {
         Others::Silent
@@ -333,11 +333,11 @@ const RULES: usize = 2 * limits::ROLLOUT_RULES;
 /// The minimum number of requests for assessing a version.
 pub const FEW: u64 = 10;
 /// The rise in a node's share of bad responses at which the node may be an outlier.
-const ODD: f64 = 0.2;
+const OUTLIER_RISE: f64 = 0.2;
 /// The longest period that a baseline covers. Nodes report one to two minutes, or less if the node
 /// or the rule is new.
 const MAX_BASELINE_SECONDS: f64 = 120.0;
 /// The weight of the newest summary in a node's smoothed request rate.
 const RATE_GAIN: f64 = 0.25;
 /// The share of its earlier request rate below which a node is deserted, as after a drain.
-const DESERTED: f64 = 0.4;
+const DESERTED_SHARE: f64 = 0.4;

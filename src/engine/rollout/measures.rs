@@ -1,7 +1,7 @@
 //! The shares of requests that a new version must not raise, and their tolerances.
 //! docs/guides/rollouts.md has the same table.
 
-use tradewind_model::reports::outcome_counts::{Observed, Symptom};
+use tradewind_model::reports::outcome_counts::{ObservedTraffic, Symptom};
 
 use super::evidence::Part;
 
@@ -9,7 +9,7 @@ use super::evidence::Part;
 pub(super) struct Measure {
     /// Counts the bad and the total requests in the first argument. The second argument is the
     /// baseline.
-    pub(super) count: fn(&Observed, &Observed) -> Part,
+    pub(super) count: fn(&ObservedTraffic, &ObservedTraffic) -> Part,
     /// The measure's wording in messages.
     pub(super) what: &'static str,
     /// The tolerated absolute rise of the share.
@@ -30,7 +30,7 @@ const fn measure(
     what: &'static str,
     (more, relative): (f64, f64),
     alone: Option<f64>,
-    count: fn(&Observed, &Observed) -> Part,
+    count: fn(&ObservedTraffic, &ObservedTraffic) -> Part,
 ) -> Measure {
     Measure { count, what, more, relative, alone }
 }
@@ -71,23 +71,23 @@ pub(super) const LATENCIES: [(Measure, f64); 2] = [
 pub(super) const REFUSALS: Measure =
     measure("requests were refused", (0.1, 0.0), None, |of, _| with(of, Symptom::Refused));
 
-fn responses(of: &Observed, part: u64) -> Part {
+fn responses(of: &ObservedTraffic, part: u64) -> Part {
     (part, of.figures.responses.count())
 }
 
-fn with(of: &Observed, symptom: Symptom) -> Part {
+fn with(of: &ObservedTraffic, symptom: Symptom) -> Part {
     (of.outcomes[symptom], of.outcomes.requests)
 }
 
 /// Counts the requests that took much longer than the baseline's `quantile`. The limit is rounded
 /// up to a bucket boundary, so that both histograms are cut at the same place.
-fn slow(of: &Observed, usual: &Observed, quantile: f64) -> Part {
+fn slow(of: &ObservedTraffic, usual: &ObservedTraffic, quantile: f64) -> Part {
     let expected = usual.figures.latencies.quantile(quantile).unwrap_or(f64::INFINITY);
-    let limit = (expected * SLOWER).max(expected + SLOWER_MS);
+    let limit = (expected * SLOW_FACTOR).max(expected + SLOWER_MS);
     (of.figures.latencies.above(limit), of.figures.latencies.count())
 }
 
 /// The factor by which a request must exceed the usual latency to be slow.
-const SLOWER: f64 = 2.0;
+const SLOW_FACTOR: f64 = 2.0;
 /// The minimum number of milliseconds by which a slow request exceeds the usual latency.
 const SLOWER_MS: f64 = 2.0;

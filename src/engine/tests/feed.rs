@@ -24,7 +24,9 @@ fn returns(nodes: usize, outage: Duration) -> Vec<Duration> {
         loop {
             assert!(feed.closed(ticket, now, &mut rng));
             now = feed.deadline(None, Duration::ZERO).unwrap();
-            let Some(Step::Open(url)) = feed.step(now, &mut rng) else { panic!("it is time") };
+            let Some(FeedAction::Open(url)) = feed.step(now, &mut rng) else {
+                panic!("it is time")
+            };
             if now >= back {
                 return now.since(back);
             }

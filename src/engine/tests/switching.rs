@@ -117,17 +117,19 @@ impl Node<'_> {
     /// As the engine does after each input.
     fn settle(&mut self) {
         let now = self.now;
-        if let Some(ticket) = self.feed.given_up(now) {
+        if let Some(ticket) = self.feed.timed_out(now) {
             self.close(ticket);
         }
-        if let Some(state) = self.feed.judge(now, None, Duration::ZERO) {
+        if let Some(state) = self.feed.update_state(now, None, Duration::ZERO) {
             self.states.push((now, state));
         }
         for _ in 0..2 {
             match self.feed.step(now, &mut self.rng) {
                 None => return,
-                Some(Step::Ask(urls)) => urls.iter().for_each(|url| self.measure(number(url))),
-                Some(Step::Open(url)) => self.open(&url),
+                Some(FeedAction::Ask(urls)) => {
+                    urls.iter().for_each(|url| self.measure(number(url)))
+                }
+                Some(FeedAction::Open(url)) => self.open(&url),
             }
         }
     }
@@ -176,7 +178,7 @@ impl Node<'_> {
                 }
             }
             Event::Beacon(ticket) if self.feed.open_ticket() == Some(ticket) => {
-                self.feed.beacon(self.now);
+                self.feed.record_beacon(self.now);
                 self.next_beacon(ticket);
             }
             Event::Beacon(_) => {}

@@ -37,7 +37,12 @@ fn kept<'a>(traffic: &'a FleetTraffic, rule: &str) -> &'a Vec<Interval> {
     &traffic.rules.timeline(&id(rule)).unwrap().closed
 }
 
-fn rates(traffic: &FleetTraffic, subject: &Subject, end: u32, length: u32) -> Vec<Option<f32>> {
+fn rates(
+    traffic: &FleetTraffic,
+    subject: &TimelineSubject,
+    end: u32,
+    length: u32,
+) -> Vec<Option<f32>> {
     let series = traffic.series(subject, end, length, 6);
     series.iter().map(|it| Some(it.as_ref()?.total_rate())).collect()
 }
@@ -48,13 +53,16 @@ fn a_rule_without_requests_is_at_zero_and_a_silent_node_has_a_gap() {
     for step in [11, 12, 15] {
         add(&mut traffic, &summary([(id("shop"), 0)]), None, step);
     }
-    let (shop, ten) = (Subject::Rule(id("shop")), Some(10.0));
+    let (shop, ten) = (TimelineSubject::Rule(id("shop")), Some(10.0));
     assert_eq!(rates(&traffic, &shop, 16, 1), [None, ten, ten, Some(0.0), Some(0.0), ten]);
     assert_eq!(rates(&traffic, &shop, 16, 2)[3..], [ten, Some(5.0), Some(5.0)]);
-    assert_eq!(rates(&traffic, &Subject::Node(node()), 16, 1), [None, ten, ten, None, ten, ten]);
+    assert_eq!(
+        rates(&traffic, &TimelineSubject::Node(node()), 16, 1),
+        [None, ten, ten, None, ten, ten]
+    );
 
     traffic.forget(&node());
-    assert_eq!(rates(&traffic, &Subject::Node(node()), 16, 1), [None; 6]);
+    assert_eq!(rates(&traffic, &TimelineSubject::Node(node()), 16, 1), [None; 6]);
 }
 
 #[test]
@@ -64,7 +72,7 @@ fn a_node_that_reports_rarely_has_its_true_rate_without_gaps() {
         let rare = TrafficSummary { window: 4 * STEP, ..summary([(id("shop"), 0)]) };
         add(&mut traffic, &rare, None, step);
     }
-    assert_eq!(rates(&traffic, &Subject::Node(node()), 19, 1), [Some(2.5); 6]);
+    assert_eq!(rates(&traffic, &TimelineSubject::Node(node()), 19, 1), [Some(2.5); 6]);
 }
 
 #[test]
@@ -82,7 +90,7 @@ fn each_request_has_one_outcome() {
     let report = OutcomeSummary { total: outcomes, rules: vec![rule], ..Default::default() };
     let mut traffic = FleetTraffic::default();
     add(&mut traffic, &summary([(id("shop"), 0)]), Some(&report), 0);
-    for subject in [Subject::Rule(id("shop")), Subject::Node(node())] {
+    for subject in [TimelineSubject::Rule(id("shop")), TimelineSubject::Node(node())] {
         let step = traffic.series(&subject, 1, 1, 1)[0].unwrap();
         assert_eq!(ChartOutcome::ALL.map(|it| step.rate(it)), [10.0, 2.0, 3.0, 4.0, 1.0]);
     }
@@ -96,7 +104,7 @@ fn a_day_keeps_its_requests_and_the_steps_in_which_an_incident_began_and_ended()
         let failed = if incident.contains(&step) { 100 } else { u64::from(step % 3) };
         add(&mut traffic, &summary([(id("shop"), failed)]), None, step);
     }
-    let shop = Subject::Rule(id("shop"));
+    let shop = TimelineSubject::Rule(id("shop"));
     assert_eq!(kept(&traffic, "shop").len(), MAX_PER_TIMELINE);
     assert!(kept(&traffic, "shop")[0].from > 500, "it keeps more than a day");
     let day = traffic.series(&shop, end, RETENTION, 1)[0].unwrap();
@@ -117,7 +125,8 @@ fn ten_thousand_rules_stay_within_the_memory_and_each_keeps_its_onset() {
     let allocated: usize = ids.iter().map(|id| kept(&traffic, id.as_str()).capacity()).sum();
     assert!(allocated <= MAX_INTERVALS + ids.len(), "{allocated}");
     assert_eq!(size_of::<Interval>(), 40);
-    let around = traffic.series(&Subject::Rule(id("rule-9999")), 8, 1, 2).into_iter().flatten();
+    let around =
+        traffic.series(&TimelineSubject::Rule(id("rule-9999")), 8, 1, 2).into_iter().flatten();
     assert_eq!(
         around.map(|it| it.rate(ChartOutcome::Failed).round()).collect::<Vec<_>>(),
         [0., 3.]

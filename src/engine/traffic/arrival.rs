@@ -9,24 +9,24 @@ use tradewind_model::reports::cache_traffic::{RuleCacheTraffic, RuleCookies};
 use tradewind_model::reports::outcome_counts::{
     OtherAttempts, OutcomeSummary, Outcomes, RuleOutcomes, Symptom, TargetError,
 };
-use tradewind_model::reports::places::{Place, ReplicaSet};
+use tradewind_model::reports::places::{ReplicaSet, SymptomPlace};
 use tradewind_model::reports::refusal::{RuleRefusals, SiteRequests};
 use tradewind_model::reports::traffic::{RuleTraffic, TargetCondition, TrafficSummary};
 
 /// The maximum number of distinct regions. Further regions share the last index.
 const MAX_REGIONS: usize = 4_096;
 
-/// Identifies a region of nodes by its index in `Regions`.
+/// Identifies a region of nodes by its index in `RegionNames`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Region(u16);
+pub(crate) struct RegionIndex(u16);
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Regions(Vec<String>);
+pub(crate) struct RegionNames(Vec<String>);
 
 #[derive(Clone, Copy)]
-pub(crate) struct Arrival<'a> {
+pub(crate) struct ReceivedSummary<'a> {
     pub(crate) node: &'a NodeId,
-    pub(crate) region: Region,
+    pub(crate) region: RegionIndex,
     pub(crate) region_name: &'a str,
     pub(crate) summary: &'a TrafficSummary,
     /// The outcomes of the requests. Releases up to 0.2.0 do not report them.
@@ -45,7 +45,7 @@ pub(crate) struct RuleReport<'a> {
     pub(crate) site: Option<&'a SiteRequests>,
     pub(crate) cache: Option<&'a RuleCacheTraffic>,
     pub(crate) cookies: Option<&'a RuleCookies>,
-    pub(crate) places: Option<&'a [Place]>,
+    pub(crate) places: Option<&'a [SymptomPlace]>,
 }
 
 /// The parts of a summary that concern one target, independent of rules.
@@ -61,23 +61,23 @@ pub(super) struct TargetReport<'a> {
     pub(super) is_planned_downtime: bool,
 }
 
-impl Regions {
-    pub(super) fn number(&mut self, name: &str) -> Region {
+impl RegionNames {
+    pub(super) fn number(&mut self, name: &str) -> RegionIndex {
         let index = self.0.iter().position(|known| known == name).unwrap_or_else(|| {
             if self.0.len() < MAX_REGIONS {
                 self.0.push(name.to_owned());
             }
             self.0.len() - 1
         });
-        Region(index as u16)
+        RegionIndex(index as u16)
     }
 
-    pub(crate) fn name(&self, region: Region) -> &str {
+    pub(crate) fn name(&self, region: RegionIndex) -> &str {
         &self.0[usize::from(region.0)]
     }
 }
 
-impl<'a> Arrival<'a> {
+impl<'a> ReceivedSummary<'a> {
     /// The traffic of all listed rules. A rule with many targets in trouble has several entries.
     pub(super) fn rules(&self) -> impl Iterator<Item = &'a RuleTraffic> + use<'a> {
         self.summary.rules.iter().chain(self.outcomes.into_iter().flat_map(|it| &it.more_rules))

@@ -8,7 +8,7 @@ use tradewind_model::reports::cache_traffic::{CacheRequests, RuleCacheTraffic};
 use tradewind_model::reports::traffic::share;
 
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, Next};
+use crate::fleet::problem::{Finding, NextStep};
 use crate::fleet::problem_kind::ProblemKind;
 
 /// The maximum number of reasons for not storing a response that are kept per rule.
@@ -53,8 +53,10 @@ fn stale_finding(id: &RuleId, rule: &RuleCacheSums) -> Finding {
          cache; they will fail when staleIfError has passed",
         percent.max(1.0)
     );
-    let next =
-        Next::advise("check the targets of the rule, or", format!("tradewind rule history {id}"));
+    let next = NextStep::advise(
+        "check the targets of the rule, or",
+        format!("tradewind rule history {id}"),
+    );
 
     Finding::new(Severity::Warning, ProblemKind::CacheServesStale, text, next).with_rule(id.clone())
 }

@@ -14,27 +14,27 @@ const GRACE_SECONDS: u64 = 20;
 const RELEASED_ANNOUNCEMENT: &str = "status 503";
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Downtime {
+pub(super) struct ReportedDowntime {
     since: u64,
     last: u64,
     /// Whether the target is back in service. A later failure then needs a new announcement.
     has_returned: bool,
 }
 
-impl Downtime {
+impl ReportedDowntime {
     /// The downtime of a target after a node's report about it.
     pub(super) fn after(
-        known: Option<Downtime>,
+        known: Option<ReportedDowntime>,
         report: &TargetReport<'_>,
         outcomes: &OutcomeSummary,
         second: u64,
-    ) -> Option<Downtime> {
+    ) -> Option<ReportedDowntime> {
         let known = known.filter(|it| it.is_current(second));
         let is_announced = report.is_planned_downtime
             || !outcomes.lists_all_checks && report.failing_check == Some(RELEASED_ANNOUNCEMENT);
         if is_announced {
             let since = known.filter(|it| !it.has_returned).map_or(second, |it| it.since);
-            return Some(Downtime { since, last: second, has_returned: false });
+            return Some(ReportedDowntime { since, last: second, has_returned: false });
         }
 
         let mut downtime = known?;
@@ -67,7 +67,8 @@ mod tests {
             for second in 0..700 {
                 let why = if second == 0 { first } else { "connection refused" };
                 let report = TargetReport { failing_check: Some(why), ..Default::default() };
-                downtime = Downtime::after(downtime, &report, &OutcomeSummary::default(), second);
+                downtime =
+                    ReportedDowntime::after(downtime, &report, &OutcomeSummary::default(), second);
                 assert_eq!(
                     downtime.is_some_and(|it| it.is_planned(second)),
                     second < planned_seconds

@@ -14,7 +14,7 @@ use super::cache_figures::CacheSums;
 use super::cookie_figures::CookieSums;
 use super::fleet_traffic::{FleetTraffic, STEPS_PER_HOUR};
 use super::rule_target::TargetPlace;
-use super::timelines::{Interval, Subject};
+use super::timelines::{Interval, TimelineSubject};
 use super::totals::{FleetStep, RegionSecond, Step, StepDetails};
 use super::window::{recent_seconds, step};
 use crate::detector::second;
@@ -23,7 +23,7 @@ use crate::refusals::figures::{RefusalStep, RefusalSums, RefusedShare};
 
 /// Requests whose clients left before the response head.
 #[derive(Clone, Debug, Default)]
-pub struct Unanswered {
+pub struct UnansweredRequests {
     /// The unanswered requests by the region of the node.
     pub regions: BTreeMap<String, u64>,
     /// The unanswered requests by rule.
@@ -92,8 +92,8 @@ impl FleetTraffic {
 
     /// The recent requests without a response.
     #[cfg_attr(not(doc), doc(hidden))]
-    pub fn recent_unanswered(&self, now: Moment) -> Unanswered {
-        let mut sums = Unanswered::default();
+    pub fn recent_unanswered(&self, now: Moment) -> UnansweredRequests {
+        let mut sums = UnansweredRequests::default();
         for (region, more) in self.region_seconds(now) {
             add_to(&mut sums.regions, &region, more.unanswered);
         }
@@ -192,14 +192,14 @@ impl FleetTraffic {
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn series(
         &self,
-        subject: &Subject,
+        subject: &TimelineSubject,
         end: u32,
         length: u32,
         count: u32,
     ) -> Vec<Option<Interval>> {
         let timeline = match subject {
-            Subject::Rule(id) => self.rules.timeline(id),
-            Subject::Node(id) => self.nodes.timeline(id),
+            TimelineSubject::Rule(id) => self.rules.timeline(id),
+            TimelineSubject::Node(id) => self.nodes.timeline(id),
         };
         let open_step = self.steps.newest().map(|step| step as u32).filter(|step| *step < end);
 
@@ -208,9 +208,9 @@ impl FleetTraffic {
             let from = to.saturating_sub(length).max(self.first_step?);
             let known = timeline.and_then(|it| it.between(from, to, open_step));
             match subject {
-                Subject::Node(_) => known,
+                TimelineSubject::Node(_) => known,
                 // Summaries leave out the rules without requests.
-                Subject::Rule(_) => (from < to).then(|| Interval::padded(known, from, to)),
+                TimelineSubject::Rule(_) => (from < to).then(|| Interval::padded(known, from, to)),
             }
         };
         (0..count).rev().map(sample).collect()

@@ -11,24 +11,24 @@ use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::limits;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome_counts::{OutcomeSummary, TargetError};
-use tradewind_model::reports::places::Place;
+use tradewind_model::reports::places::SymptomPlace;
 use tradewind_model::reports::refusal::RefusalReason;
 use tradewind_model::reports::traffic::TrafficSummary;
 use tradewind_model::reports::tunnels::Tunnels;
 use tradewind_model::rule::ports::NamedPort;
 use tradewind_model::rule::target::TargetAddress;
 
-use super::arrival::{Arrival, Regions};
+use super::arrival::{ReceivedSummary, RegionNames};
 use super::medians::Median;
 use super::node_row::{NodeRow, NodeTraffic};
 use super::replicas::ReplicaRows;
 use super::rule_row::RuleRow;
 use super::rule_target::{Refused, RuleTarget, TargetPlace};
 use super::rule_watch::RuleWatch;
-use super::table::Table;
+use super::table::TrafficTable;
 use super::target_row::TargetRow;
 use super::totals::{FleetSecond, FleetStep};
-use super::window::{Recent, WINDOW, Window, step};
+use super::window::{Recent, SlidingWindow, WINDOW, step};
 use crate::detector::{Detector, Norm, moment, second};
 use crate::refusals::history::RuleHistory;
 use crate::rollout::figures::RolloutTraffic;
@@ -42,13 +42,13 @@ const MAX_TARGETS: usize = 100_000;
 /// The traffic of all nodes that send summaries.
 #[derive(Clone, Debug, Default)]
 pub struct FleetTraffic {
-    pub(crate) rules: Table<RuleId, RuleRow>,
-    pub(crate) nodes: Table<NodeId, NodeRow>,
+    pub(crate) rules: TrafficTable<RuleId, RuleRow>,
+    pub(crate) nodes: TrafficTable<NodeId, NodeRow>,
     /// The targets by their URLs.
     pub(crate) targets: BTreeMap<Arc<str>, Arc<TargetRow>>,
-    pub(crate) regions: Regions,
+    pub(crate) regions: RegionNames,
     pub(crate) seconds: Recent<FleetSecond>,
-    pub(super) steps: Window<FleetStep, STEPS_PER_HOUR>,
+    pub(super) steps: SlidingWindow<FleetStep, STEPS_PER_HOUR>,
     pub(super) first_step: Option<u32>,
     /// A copy of the medians that `compat` keeps, because the released getter `medians` returns
     /// references. Always empty in the product.
@@ -76,8 +76,15 @@ impl FleetTraffic {
         self.first_step.get_or_insert(step(now) as u32);
 
         let region = self.regions.number(region_name);
-        let arrival =
-            Arrival { node, region, region_name, summary, outcomes, now, second: second(now) };
+        let arrival = ReceivedSummary {
+            node,
+            region,
+            region_name,
+            summary,
+            outcomes,
+            now,
+            second: second(now),
+        };
         self.seconds.at(arrival.second).add(&arrival);
         self.steps.at(step(now)).add(summary);
         self.rollouts.add_summary(node, summary, outcomes, now);
@@ -230,7 +237,7 @@ impl FleetTraffic {
 
     /// The attributes that a rule's bad requests have in common, as reported by nodes.
     #[cfg_attr(not(doc), doc(hidden))]
-    pub fn places(&self, rule: &RuleId, now: Moment) -> impl Iterator<Item = &Place> {
+    pub fn places(&self, rule: &RuleId, now: Moment) -> impl Iterator<Item = &SymptomPlace> {
         self.watch(rule).into_iter().flat_map(move |it| it.locator.places(second(now)))
     }
 

@@ -6,10 +6,10 @@ use tradewind_model::reports::traffic::Attempts;
 
 /// A map from keys to traffic, stored as a sorted vector.
 #[derive(Clone, Debug)]
-pub(super) struct Flows<K>(Vec<(K, Flow)>);
+pub(super) struct Flows<K>(Vec<(K, FlowCounts)>);
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Flow {
+pub(super) struct FlowCounts {
     pub(super) attempts: Attempts,
     /// The buckets of `Latencies` that are not empty, with their counts.
     buckets: SmallVec<[(u8, u32); 2]>,
@@ -25,7 +25,7 @@ impl<K: Copy + Ord> Flows<K> {
     pub(super) fn add(&mut self, key: K, attempts: Attempts, latencies: &Latencies) {
         let index = self.0.binary_search_by_key(&key, |(key, _)| *key).unwrap_or_else(|index| {
             self.0.reserve_exact(1);
-            self.0.insert(index, (key, Flow::default()));
+            self.0.insert(index, (key, FlowCounts::default()));
             index
         });
 
@@ -40,12 +40,12 @@ impl<K: Copy + Ord> Flows<K> {
         }
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &(K, Flow)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &(K, FlowCounts)> {
         self.0.iter()
     }
 }
 
-impl Flow {
+impl FlowCounts {
     pub(super) fn add_latencies_to(&self, sum: &mut Latencies) {
         for (bucket, count) in &self.buckets {
             sum.add(usize::from(*bucket), u64::from(*count));

@@ -2,19 +2,19 @@
 
 use tradewind_model::moment::Moment;
 
-use super::arrival::Region;
+use super::arrival::RegionIndex;
 use crate::refusals::changes::BLAME_PERIOD;
 use crate::times::TIMES;
 
 /// The smoothing factor, per ten seconds, with which the usual latency follows a lower median.
-const FALLS: f64 = 0.3;
-const RISES: f64 = 0.01;
+const FALL_GAIN: f64 = 0.3;
+const RISE_GAIN: f64 = 0.01;
 /// A latency is slow above this multiple of the usual latency, plus a margin.
-const SLOW: f64 = 2.5;
-const SLOW_MS: f64 = 20.0;
+const SLOW_FACTOR: f64 = 2.5;
+const TARGET_MARGIN_MS: f64 = 20.0;
 /// The latency margin for a rule. It is larger than for a target, because a rule may fail over to
 /// another continent.
-const NOTICED_MS: f64 = 300.0;
+const RULE_MARGIN_MS: f64 = 300.0;
 
 /// The median latency of a target from one region, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -30,7 +30,7 @@ pub struct Median {
 
 /// The median from each region, sorted by region index.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Medians(Vec<(Region, Median)>);
+pub(crate) struct Medians(Vec<(RegionIndex, Median)>);
 
 impl Median {
     /// Returns `known` updated with the new median `last_ms`. The usual latency falls quickly and
@@ -40,7 +40,7 @@ impl Median {
         let Some(&Median { usual_ms, timely, .. }) = known else { return first };
 
         if !is_slow(last_ms, usual_ms) {
-            let gain = if last_ms < usual_ms { FALLS } else { RISES };
+            let gain = if last_ms < usual_ms { FALL_GAIN } else { RISE_GAIN };
             Median { usual_ms: usual_ms + (last_ms - usual_ms) * gain, ..first }
         } else if now.since(timely) < BLAME_PERIOD {
             Median { usual_ms, timely, ..first }
@@ -51,13 +51,13 @@ impl Median {
 
     /// The latency above which visitors notice that a response is slow.
     pub(crate) fn noticed_from_ms(&self) -> f64 {
-        self.usual_ms * SLOW + NOTICED_MS
+        self.usual_ms * SLOW_FACTOR + RULE_MARGIN_MS
     }
 }
 
 impl Medians {
     /// Learns from the median latency of the last seconds.
-    pub(super) fn follow(&mut self, region: Region, last_ms: f64, now: Moment) {
+    pub(super) fn follow(&mut self, region: RegionIndex, last_ms: f64, now: Moment) {
         match self.position(region) {
             Ok(index) => self.0[index].1 = Median::after(Some(&self.0[index].1), last_ms, now),
             Err(index) => {
@@ -67,11 +67,11 @@ impl Medians {
         }
     }
 
-    pub(super) fn get(&self, region: Region) -> Option<&Median> {
+    pub(super) fn get(&self, region: RegionIndex) -> Option<&Median> {
         Some(&self.0[self.position(region).ok()?].1)
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &(Region, Median)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &(RegionIndex, Median)> {
         self.0.iter()
     }
 
@@ -79,7 +79,7 @@ impl Medians {
         self.0.retain(|(_, median)| now.since(median.at) < TIMES.traffic_retention);
     }
 
-    fn position(&self, region: Region) -> Result<usize, usize> {
+    fn position(&self, region: RegionIndex) -> Result<usize, usize> {
         self.0.binary_search_by_key(&region, |(region, _)| *region)
     }
 }
@@ -102,5 +102,5 @@ pub(super) fn of_most_rules(mut medians: Vec<&Median>) -> Option<(f64, f64)> {
 
 /// Whether a latency is much higher than the usual one.
 pub(super) fn is_slow(last_ms: f64, usual_ms: f64) -> bool {
-    last_ms > usual_ms * SLOW + SLOW_MS
+    last_ms > usual_ms * SLOW_FACTOR + TARGET_MARGIN_MS
 }

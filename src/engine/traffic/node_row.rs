@@ -11,7 +11,7 @@ use tradewind_model::reports::expiry::{Expiry, FileCertificates};
 use tradewind_model::reports::relay_problem::RelayProblem;
 use tradewind_model::reports::traffic::{RefusedClient, Requests, TargetCondition};
 
-use super::arrival::Arrival;
+use super::arrival::ReceivedSummary;
 use super::node_watch::NodeWatch;
 use super::rule_target::TargetPlace;
 use super::window::WINDOW;
@@ -59,11 +59,11 @@ pub struct NodeTraffic {
 }
 
 impl NodeRow {
-    pub(super) fn new(arrival: &Arrival<'_>) -> NodeRow {
+    pub(super) fn new(arrival: &ReceivedSummary<'_>) -> NodeRow {
         NodeRow { last: NodeTraffic::of(arrival, None), watch: NodeWatch::new() }
     }
 
-    pub(super) fn add(&mut self, arrival: &Arrival<'_>) {
+    pub(super) fn add(&mut self, arrival: &ReceivedSummary<'_>) {
         self.last = NodeTraffic::of(arrival, Some(&self.last));
         self.watch.add(arrival);
     }
@@ -79,8 +79,8 @@ impl NodeRow {
 }
 
 impl NodeTraffic {
-    fn of(arrival: &Arrival<'_>, before: Option<&NodeTraffic>) -> NodeTraffic {
-        let Arrival { region_name: region, summary, now, .. } = *arrival;
+    fn of(arrival: &ReceivedSummary<'_>, before: Option<&NodeTraffic>) -> NodeTraffic {
+        let ReceivedSummary { region_name: region, summary, now, .. } = *arrival;
         let mut troubled = BTreeMap::new();
         for rule in arrival.rules() {
             let targets = rule.targets.iter();

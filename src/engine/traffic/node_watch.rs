@@ -7,7 +7,7 @@ use tradewind_model::reports::refusal::RefusalCause;
 use tradewind_model::reports::tunnels::Tunnels;
 use tradewind_model::rule::ports::NamedPort;
 
-use super::arrival::Arrival;
+use super::arrival::ReceivedSummary;
 use super::window::{STEP, WINDOW};
 use crate::detector::{Detector, Norm};
 
@@ -66,8 +66,8 @@ impl NodeWatch {
         }
     }
 
-    pub(super) fn add(&mut self, arrival: &Arrival<'_>) {
-        let Arrival { summary, outcomes, second, .. } = *arrival;
+    pub(super) fn add(&mut self, arrival: &ReceivedSummary<'_>) {
+        let ReceivedSummary { summary, outcomes, second, .. } = *arrival;
         let total = arrival.total();
 
         let refusals = || summary.refusals.iter();

@@ -17,7 +17,7 @@ use tradewind_model::words;
 
 use super::disputes::Disputes;
 use super::fleet_traffic::FleetTraffic;
-use super::flows::{Flow, Flows};
+use super::flows::{FlowCounts, Flows};
 use super::medians::{is_slow, of_most_rules};
 use super::rule_row::RuleSums;
 use super::rule_target::{RuleTarget, TargetPlace};
@@ -225,7 +225,7 @@ impl Overview {
         }
     }
 
-    fn add_flow(&mut self, region: &str, address: &TargetAddress, flow: &Flow) {
+    fn add_flow(&mut self, region: &str, address: &TargetAddress, flow: &FlowCounts) {
         if let Some(target) = self.targets.get_mut(address) {
             target.attempts.add(flow.attempts);
         }
@@ -251,7 +251,7 @@ impl Overview {
         for target in
             rules.keys().filter_map(|id| traffic.rules.get(id)).flat_map(|row| &row.targets)
         {
-            if let Some(address) = find(rules, &target.key) {
+            if let Some(address) = resolve_target(rules, &target.key) {
                 by_address.entry(address).or_default().push(target);
             }
         }
@@ -290,7 +290,7 @@ impl Overview {
             }
 
             let target_key = &evidence.key;
-            let Some(address) = find(rules, target_key) else { continue };
+            let Some(address) = resolve_target(rules, target_key) else { continue };
             let how = Failure::of(refused.attempts, refused.state);
             let is_sure = refused.state > TargetCondition::Failing
                 || refused.attempts.unsuccessful() >= FAILED_ATTEMPTS;
@@ -342,7 +342,7 @@ pub(crate) fn avoiding_nodes<'r, 't>(
     let mut by: BTreeMap<&TargetAddress, (BTreeSet<&NodeId>, Moment)> = BTreeMap::new();
     for (node, heard) in traffic.nodes(now) {
         for (target_key, (_, since)) in &heard.troubled {
-            let Some(address) = find(rules, target_key) else { continue };
+            let Some(address) = resolve_target(rules, target_key) else { continue };
             let (nodes, first) = by.entry(address).or_insert((BTreeSet::new(), *since));
             nodes.insert(node);
             *first = (*first).min(*since);
@@ -360,7 +360,7 @@ pub fn troubled_rules<'a>(
     let unused = traffic.nodes(now).flat_map(|(_, node)| node.troubled.keys());
     let mut all: BTreeMap<_, BTreeSet<RuleId>> = BTreeMap::new();
     for target_key in unused.chain(traffic.refused(now).map(|(target_key, _)| target_key)) {
-        if let Some(address) = find(rules, target_key) {
+        if let Some(address) = resolve_target(rules, target_key) {
             all.entry(address).or_default().insert(target_key.rule.clone());
         }
     }
@@ -376,7 +376,7 @@ pub(crate) fn recoveries<'a>(
     let mut all = BTreeMap::new();
     for target in traffic.rule_targets().filter(|it| it.last_answer > it.last_failure) {
         if let Some((failure, answer)) = target.last_failure.zip(target.last_answer)
-            && let Some(address) = find(rules, &target.key)
+            && let Some(address) = resolve_target(rules, &target.key)
         {
             let latest = all.entry(address).or_insert((failure, answer));
             *latest = (failure.max(latest.0), answer.max(latest.1));
@@ -386,7 +386,7 @@ pub(crate) fn recoveries<'a>(
 }
 
 /// Resolves a target index from a node's summary to the target's address.
-fn find<'a>(rules: &'a Rules, target_key: &TargetPlace) -> Option<&'a TargetAddress> {
+fn resolve_target<'a>(rules: &'a Rules, target_key: &TargetPlace) -> Option<&'a TargetAddress> {
     let (version, rule) = rules.get(&target_key.rule)?;
     // The same index may refer to a different target in another version.
     if target_key.version != Some(*version) {

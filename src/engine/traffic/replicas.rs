@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use tradewind_model::ids::NodeId;
 use tradewind_model::reports::places::{ReplicaFault, ReplicaSet};
 
-use super::arrival::{Arrival, Region};
+use super::arrival::{ReceivedSummary, RegionIndex};
 use crate::detector::MIN_SILENCE;
 
 /// How long the addresses of a target are kept. Healthy targets take turns in the summaries, so a
@@ -19,7 +19,7 @@ pub type ReplicaRows<'a> = BTreeMap<IpAddr, Vec<(&'a NodeId, ReplicaFault)>>;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Replicas {
     /// The target's addresses by region, because each region may have its own DNS.
-    addresses: BTreeMap<Region, Expiring<IpAddr>>,
+    addresses: BTreeMap<RegionIndex, Expiring<IpAddr>>,
     unused: BTreeMap<NodeId, Expiring<(IpAddr, ReplicaFault)>>,
 }
 
@@ -27,8 +27,8 @@ pub(super) struct Replicas {
 type Expiring<T> = (Vec<T>, u64);
 
 impl Replicas {
-    pub(super) fn add(&mut self, set: &ReplicaSet, arrival: &Arrival<'_>) {
-        let Arrival { node, region, summary, second, .. } = *arrival;
+    pub(super) fn add(&mut self, set: &ReplicaSet, arrival: &ReceivedSummary<'_>) {
+        let ReceivedSummary { node, region, summary, second, .. } = *arrival;
         let addresses = set.replicas.iter().map(|(address, _)| *address).collect();
         self.addresses.insert(region, (addresses, second + RETENTION_SECONDS));
 

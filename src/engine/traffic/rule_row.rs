@@ -10,13 +10,13 @@ use tradewind_model::reports::outcome_counts::{Outcomes, RuleOutcomes, Symptom};
 use tradewind_model::reports::refusal::SiteRequests;
 use tradewind_model::reports::traffic::{Requests, RuleTraffic, TargetCondition, TargetTraffic};
 
-use super::arrival::{Arrival, Region, RuleReport};
+use super::arrival::{ReceivedSummary, RegionIndex, RuleReport};
 use super::cache_figures::RuleCacheSums;
 use super::cookie_figures::CookieSums;
-use super::flows::{Flow, Flows};
+use super::flows::{FlowCounts, Flows};
 use super::rule_target::{RuleTarget, TargetPlace};
 use super::rule_watch::RuleWatch;
-use super::window::{Recent, Window, recent_seconds, step};
+use super::window::{Recent, SlidingWindow, recent_seconds, step};
 use crate::detector::{Detector, Norm, second};
 use crate::refusals::changes::BLAME_PERIOD;
 use crate::refusals::figures::RefusedShare;
@@ -38,9 +38,9 @@ pub(crate) struct RuleRow {
     pub(super) cache: Recent<RuleCacheSums>,
     /// The cookie figures of the last minute, which is long enough to try a page in a browser and
     /// then run `check`.
-    pub(super) cookies: Window<CookieSums, 5>,
+    pub(super) cookies: SlidingWindow<CookieSums, 5>,
     /// The hedging results for each second of the last minute.
-    pub(super) hedges: Window<HedgeCounts, 59>,
+    pub(super) hedges: SlidingWindow<HedgeCounts, 59>,
     pub(super) heard: u64,
 }
 
@@ -61,7 +61,7 @@ pub(crate) struct RuleSecond {
 /// Identifies the traffic from the nodes of one region to one target of a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct FlowKey {
-    pub(super) region: Region,
+    pub(super) region: RegionIndex,
     pub(super) version: Option<Version>,
     pub(super) place: u32,
 }
@@ -78,7 +78,7 @@ pub struct RuleSums {
 }
 
 impl RuleRow {
-    pub(super) fn add(&mut self, report: &RuleReport<'_>, arrival: &Arrival<'_>) {
+    pub(super) fn add(&mut self, report: &RuleReport<'_>, arrival: &ReceivedSummary<'_>) {
         let second = arrival.second;
         self.heard = second;
 
@@ -92,7 +92,7 @@ impl RuleRow {
         if let Some(places) = report.places
             && let Some(watch) = &mut self.watch
         {
-            watch.locator.hear(arrival.node, places, second);
+            watch.locator.record_places(arrival.node, places, second);
         }
 
         // The requests of nodes that report no refusals must not count as served.
@@ -154,7 +154,7 @@ impl RuleRow {
     }
 
     /// The attempts of the last seconds. A key appears once for each second.
-    pub(super) fn flows(&self, now: Moment) -> impl Iterator<Item = &(FlowKey, Flow)> {
+    pub(super) fn flows(&self, now: Moment) -> impl Iterator<Item = &(FlowKey, FlowCounts)> {
         let flows = self.seconds.within(recent_seconds(now)).flat_map(|it| it.flows.iter());
         flows.filter(|(_, flow)| flow.attempts.total() > 0)
     }
@@ -168,7 +168,7 @@ impl RuleRow {
         sums
     }
 
-    fn add_outcomes(&mut self, new: &RuleOutcomes, arrival: &Arrival<'_>) {
+    fn add_outcomes(&mut self, new: &RuleOutcomes, arrival: &ReceivedSummary<'_>) {
         let ended = Outcomes { requests: new.ended, ..new.outcomes };
         let unknown = arrival.outcomes.map_or(&[][..], |it| it.unknown_symptoms);
         let watch = self.watch_mut(arrival.second);
@@ -192,7 +192,7 @@ impl RuleRow {
             .push((arrival.node.clone(), std::array::from_fn(|_| counts.next().unwrap_or(0))));
     }
 
-    fn add_traffic(&mut self, new: &RuleTraffic, arrival: &Arrival<'_>) {
+    fn add_traffic(&mut self, new: &RuleTraffic, arrival: &ReceivedSummary<'_>) {
         let second = self.seconds.at(arrival.second);
         second.requests.get_or_insert_default().add(new.requests);
         if new.failed_with > 0 {
@@ -215,7 +215,7 @@ impl RuleRow {
 
         let Some(watch) = &mut self.watch else { return };
         for target in &new.targets {
-            watch.time(&target.latencies, arrival);
+            watch.count_latencies(&target.latencies, arrival);
         }
         if new.requests.failed > 0 {
             watch.failed_with = new.failed_with;
@@ -226,7 +226,7 @@ impl RuleRow {
         &mut self,
         rule: &RuleTraffic,
         outcomes: Option<&RuleOutcomes>,
-        arrival: &Arrival<'_>,
+        arrival: &ReceivedSummary<'_>,
     ) {
         for new in &rule.targets {
             let Some(target) = self.target_mut(rule, new, arrival.now) else { continue };
@@ -243,7 +243,7 @@ impl RuleRow {
         }
     }
 
-    fn add_refusals(&mut self, report: &RuleReport<'_>, arrival: &Arrival<'_>) {
+    fn add_refusals(&mut self, report: &RuleReport<'_>, arrival: &ReceivedSummary<'_>) {
         match report.refusals {
             Some(rule) => self.refusals.add(rule, arrival.summary.window, arrival.second),
             None => self.refusals.add_admitted(report.answered(), arrival.second),
@@ -316,7 +316,7 @@ impl RuleRow {
     }
 }
 
-fn median_ms(flows: &[(FlowKey, Flow)]) -> Option<f64> {
+fn median_ms(flows: &[(FlowKey, FlowCounts)]) -> Option<f64> {
     let mut latencies = Latencies::default();
     for (_, flow) in flows {
         flow.add_latencies_to(&mut latencies);

@@ -14,7 +14,7 @@ use crate::detector::{Detector, second};
 use crate::times::TIMES;
 
 /// A target that answered a node within this time is in use.
-const ANSWERED: Duration = Duration::from_millis(1_250);
+const MAX_ANSWER_AGE: Duration = Duration::from_millis(1_250);
 /// Once this many nodes fail to reach a target, their reports are no longer doubted.
 const MAX_WITNESSES: usize = 16;
 /// The rejections of a target without responses are forgotten after this time.
@@ -52,13 +52,13 @@ pub(crate) struct RuleTarget {
     /// When a request or a health check last failed. Reports of an ejection are ignored, because an
     /// ejection outlasts its cause.
     pub(super) last_failure: Option<Moment>,
-    failures: Option<Box<Failures>>,
+    failures: Option<Box<TargetFailures>>,
     heard: Moment,
 }
 
 /// The failures of a target since its last answer.
 #[derive(Clone, Debug)]
-struct Failures {
+struct TargetFailures {
     refused: Refused,
     heard: Moment,
     /// The number of seconds with a failed attempt.
@@ -103,7 +103,7 @@ impl RuleTarget {
 
         let failures = self.failures.get_or_insert_with(|| {
             let refused = Refused { since: now, attempts: Attempts::default(), state };
-            Box::new(Failures {
+            Box::new(TargetFailures {
                 refused,
                 heard: now,
                 active_seconds: 0,
@@ -135,13 +135,13 @@ impl RuleTarget {
     pub(crate) fn refused(&self, now: Moment) -> Option<Refused> {
         let failures = self.failures.as_ref()?;
         // Other nodes may still reach the target. They report their attempts once a second.
-        let is_answered = self.last_answer.is_some_and(|at| now.since(at) < ANSWERED);
+        let is_answered = self.last_answer.is_some_and(|at| now.since(at) < MAX_ANSWER_AGE);
         (!is_answered && now.since(failures.heard) < WINDOW).then_some(failures.refused)
     }
 
     /// The attempts that have failed since the last answer.
     pub(crate) fn harm(&self) -> Harm {
-        let Some(Failures { refused, active_seconds, .. }) = self.failures.as_deref() else {
+        let Some(TargetFailures { refused, active_seconds, .. }) = self.failures.as_deref() else {
             return Harm::default();
         };
 

@@ -8,7 +8,7 @@ use tradewind_model::ids::NodeId;
 use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::outcome_counts::{Outcomes, Symptom};
 
-use super::arrival::Arrival;
+use super::arrival::ReceivedSummary;
 use super::medians::Medians;
 use crate::detector::{Detector, Incident, Norm, RECENT_BAD};
 use crate::places::locator::Locator;
@@ -18,9 +18,9 @@ use crate::places::locator::Locator;
 const USUALLY_SLOW_SHARE: f64 = 0.5;
 /// The share of bad requests at which a rule is reported even without a better baseline.
 const PREVAILING_SHARE: f64 = 0.5;
-const SOON: Norm = Norm::Baseline { share: 0.2, delay: 15 };
+const ABANDONED_NORM: Norm = Norm::Baseline { share: 0.2, delay: 15 };
 /// The norm for symptoms that long polls and streams also cause.
-const LATE: Norm = Norm::Baseline { share: 0.02, delay: 150 };
+const LONG_POLL_NORM: Norm = Norm::Baseline { share: 0.02, delay: 150 };
 
 /// The symptoms that have a detector, each with its norm. Refusals are tracked by reason in the
 /// `refusals` module instead.
@@ -29,9 +29,9 @@ const WATCHED: [(Symptom, Norm); 9] = [
     (Symptom::Failed, Norm::Rare),
     (Symptom::Rejected, Norm::Usual),
     (Symptom::Cancelled, Norm::Usual),
-    (Symptom::Abandoned, SOON),
-    (Symptom::AbandonedLate, LATE),
-    (Symptom::Unfinished, LATE),
+    (Symptom::Abandoned, ABANDONED_NORM),
+    (Symptom::AbandonedLate, LONG_POLL_NORM),
+    (Symptom::Unfinished, LONG_POLL_NORM),
     (Symptom::Redirected, Norm::Usual),
     (Symptom::Empty, Norm::Usual),
 ];
@@ -119,8 +119,8 @@ impl RuleWatch {
 
     /// Counts the targets' responses as timely or slow, compared with the usual latency from the
     /// node's region.
-    pub(super) fn time(&mut self, latencies: &Latencies, arrival: &Arrival<'_>) {
-        let Arrival { node, region, region_name, second, .. } = *arrival;
+    pub(super) fn count_latencies(&mut self, latencies: &Latencies, arrival: &ReceivedSummary<'_>) {
+        let ReceivedSummary { node, region, region_name, second, .. } = *arrival;
         let all = latencies.count();
         let slow = self.medians.get(region).map_or(0, |it| latencies.above(it.noticed_from_ms()));
         self.detectors[0].count(second, all, slow);

@@ -11,25 +11,25 @@ use super::timelines::Timeline;
 const MAX_TIMELINES: usize = 20_000;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Table<K, R> {
-    slots: BTreeMap<K, Slot<R>>,
+pub(crate) struct TrafficTable<K, R> {
+    slots: BTreeMap<K, TrafficSlot<R>>,
     rows: usize,
 }
 
 /// The row and the timeline of one key. The timeline lasts for a day, and so outlives the row.
 #[derive(Clone, Debug)]
-struct Slot<R> {
+struct TrafficSlot<R> {
     row: Option<Arc<R>>,
     timeline: Arc<Timeline>,
 }
 
-impl<K, R> Default for Table<K, R> {
-    fn default() -> Table<K, R> {
-        Table { slots: BTreeMap::new(), rows: 0 }
+impl<K, R> Default for TrafficTable<K, R> {
+    fn default() -> TrafficTable<K, R> {
+        TrafficTable { slots: BTreeMap::new(), rows: 0 }
     }
 }
 
-impl<K: Clone + Ord, R: Clone> Table<K, R> {
+impl<K: Clone + Ord, R: Clone> TrafficTable<K, R> {
     pub(crate) fn get(&self, key: &K) -> Option<&R> {
         self.slots.get(key)?.row.as_deref()
     }
@@ -64,7 +64,7 @@ impl<K: Clone + Ord, R: Clone> Table<K, R> {
         let slot = if self.rows < max_rows {
             self.slots
                 .entry(key.clone())
-                .or_insert_with(|| Slot { row: None, timeline: Arc::default() })
+                .or_insert_with(|| TrafficSlot { row: None, timeline: Arc::default() })
         } else {
             self.slots.get_mut(key).filter(|slot| slot.row.is_some())?
         };

@@ -2,8 +2,8 @@
 
 use tradewind_model::reports::outcome_counts::TargetError;
 
-use super::arrival::{Arrival, Region, TargetReport};
-use super::downtime::Downtime;
+use super::arrival::{ReceivedSummary, RegionIndex, TargetReport};
+use super::downtime::ReportedDowntime;
 use super::flows::Flows;
 use super::replicas::Replicas;
 use super::window::Recent;
@@ -14,18 +14,18 @@ const RETENTION_SECONDS: u64 = 90;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TargetRow {
     /// The attempts that nodes have reported without a rule.
-    pub(super) other_attempts: Recent<Flows<Region>>,
+    pub(super) other_attempts: Recent<Flows<RegionIndex>>,
     pub(super) replicas: Replicas,
     /// Why the target fails, and the second in which that was last reported.
     error: Option<(TargetError, u64)>,
     /// The last second in which a node's requests piled up at the target without failing.
     stalled: Option<u64>,
-    downtime: Option<Downtime>,
+    downtime: Option<ReportedDowntime>,
     heard: u64,
 }
 
 impl TargetRow {
-    pub(super) fn add(&mut self, report: &TargetReport<'_>, arrival: &Arrival<'_>) {
+    pub(super) fn add(&mut self, report: &TargetReport<'_>, arrival: &ReceivedSummary<'_>) {
         let second = arrival.second;
         self.heard = second;
 
@@ -41,7 +41,7 @@ impl TargetRow {
             self.replicas.add(set, arrival);
         }
         if let Some(outcomes) = arrival.outcomes {
-            self.downtime = Downtime::after(self.downtime, report, outcomes, second);
+            self.downtime = ReportedDowntime::after(self.downtime, report, outcomes, second);
         }
     }
 

@@ -13,7 +13,7 @@ use tradewind_model::reports::outcome_counts::{Outcomes, Symptom};
 use tradewind_model::reports::traffic::{RuleTraffic, TargetCondition};
 use tradewind_model::words;
 
-use super::arrival::{Arrival, RuleReport};
+use super::arrival::{ReceivedSummary, RuleReport};
 use super::window::STEP;
 
 const RETENTION: u32 = 24 * 360;
@@ -26,11 +26,11 @@ const MAX_PER_TIMELINE: usize = 400;
 /// than 20,000 timelines.
 const MIN_PER_TIMELINE: usize = 7;
 /// The factor by which merging two intervals costs more if their outcomes differ completely.
-const CONTRAST: f32 = 1_000.0;
+const CONTRAST_WEIGHT: f32 = 1_000.0;
 
 /// The rule or node to which a timeline belongs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Subject {
+pub enum TimelineSubject {
     /// The requests of a rule, at all nodes.
     Rule(RuleId),
     /// All requests of a node.
@@ -71,12 +71,12 @@ pub struct Interval {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Timeline {
     closed: Vec<Interval>,
-    open: Option<Counts>,
+    open: Option<OpenStep>,
 }
 
 /// What was reported in the current step.
 #[derive(Clone, Debug, Default)]
-struct Counts {
+struct OpenStep {
     requests: [u64; ChartOutcome::ALL.len()],
     /// The latency histogram, which is only allocated once a target has responded.
     latencies: Option<Box<Latencies>>,
@@ -88,7 +88,7 @@ struct Counts {
 
 impl Timeline {
     /// Counts the requests of a node.
-    pub(super) fn add_node(&mut self, arrival: &Arrival<'_>) {
+    pub(super) fn add_node(&mut self, arrival: &ReceivedSummary<'_>) {
         let counts = self.open.get_or_insert_default();
         counts.add_outcomes(&arrival.total());
         counts.add_latencies(&arrival.summary.latencies);
@@ -101,7 +101,7 @@ impl Timeline {
     }
 
     /// Counts the requests of a rule at one node.
-    pub(super) fn add_rule(&mut self, report: &RuleReport<'_>, arrival: &Arrival<'_>) {
+    pub(super) fn add_rule(&mut self, report: &RuleReport<'_>, arrival: &ReceivedSummary<'_>) {
         for rule in &report.traffic {
             let counts = self.open.get_or_insert_default();
             for target in &rule.targets {
@@ -157,7 +157,7 @@ fn merge_cheapest(timeline: &mut Vec<Interval>, step: u32) {
     let costs = timeline.windows(2).map(|pair| {
         let length = pair[1].to - pair[0].from;
         let age = step + 2 - pair[1].to;
-        length as f32 / age as f32 * (1.0 + CONTRAST * pair[0].difference(&pair[1]))
+        length as f32 / age as f32 * (1.0 + CONTRAST_WEIGHT * pair[0].difference(&pair[1]))
     });
 
     if let Some((at, _)) = costs.enumerate().min_by(|one, other| one.1.total_cmp(&other.1)) {
@@ -166,7 +166,7 @@ fn merge_cheapest(timeline: &mut Vec<Interval>, step: u32) {
     }
 }
 
-impl Counts {
+impl OpenStep {
     fn add_outcomes(&mut self, outcomes: &Outcomes) {
         let [rejected, refused, failed] =
             [Symptom::Rejected, Symptom::Refused, Symptom::Failed].map(|it| outcomes[it]);

@@ -7,7 +7,7 @@ use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::refusal::RefusalReason;
 use tradewind_model::reports::traffic::{Figures, Requests, TrafficSummary};
 
-use super::arrival::{Arrival, Region};
+use super::arrival::{ReceivedSummary, RegionIndex};
 use crate::refusals::figures::{RefusalStep, RefusedShare};
 
 /// The maximum number of refusal reasons that are kept per second.
@@ -15,7 +15,7 @@ const MAX_REASONS: usize = 20_000;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FleetSecond {
-    pub(super) regions: BTreeMap<Region, RegionSecond>,
+    pub(super) regions: BTreeMap<RegionIndex, RegionSecond>,
     pub(super) reasons: BTreeMap<RefusalReason, u64>,
     pub(super) has_more_sites: bool,
     pub(super) has_waiting_rules: bool,
@@ -51,7 +51,7 @@ pub struct StepDetails {
 }
 
 impl FleetSecond {
-    pub(super) fn add(&mut self, arrival: &Arrival<'_>) {
+    pub(super) fn add(&mut self, arrival: &ReceivedSummary<'_>) {
         let summary = arrival.summary;
         let region = self.regions.entry(arrival.region).or_default();
         region.requests.add(summary.total);

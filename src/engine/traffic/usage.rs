@@ -120,7 +120,7 @@ impl UsageGossip {
 
         // The node's own report has to fit into the same message.
         let buckets = self.waiting_buckets + report.usage.len();
-        if self.waiting.len() < REPORTS && buckets + REPORT_BUCKETS <= REPORTS_BUCKETS {
+        if self.waiting.len() < MAX_QUEUED_REPORTS && buckets + REPORT_BUCKETS <= REPORTS_BUCKETS {
             self.waiting_buckets = buckets;
             self.waiting.push(report.clone());
         } else {
@@ -133,7 +133,7 @@ impl UsageGossip {
     pub fn say(&mut self, report: UsageReport) {
         self.seen.is_new(&report);
         self.own.push_back(report.clone());
-        if self.own.len() > OWN {
+        if self.own.len() > MAX_OWN_REPORTS {
             self.own.pop_front();
         }
         self.waiting.push(report);
@@ -160,9 +160,9 @@ impl UsageGossip {
 /// full reports of 128 nodes.
 const COLLECTED_BUCKETS: usize = 128 * REPORT_BUCKETS;
 /// The maximum number of queued reports, which fits half a second of reports from 100 neighbours.
-const REPORTS: usize = 512;
+const MAX_QUEUED_REPORTS: usize = 512;
 /// How many of its own reports a node keeps for neighbours that ask. They cover one second.
-const OWN: usize = 10;
+const MAX_OWN_REPORTS: usize = 10;
 
 #[cfg(test)]
 mod tests {

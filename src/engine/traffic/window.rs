@@ -15,12 +15,12 @@ pub const STEP: Duration = Duration::from_secs(10);
 
 /// The figures of the present second or step, and of `KEPT` earlier ones. An empty slot takes no memory.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Window<T, const KEPT: u64>(VecDeque<(u64, T)>);
+pub(crate) struct SlidingWindow<T, const KEPT: u64>(VecDeque<(u64, T)>);
 
 /// A window of seconds that covers `WINDOW`.
-pub(crate) type Recent<T> = Window<T, { WINDOW.as_secs() }>;
+pub(crate) type Recent<T> = SlidingWindow<T, { WINDOW.as_secs() }>;
 
-impl<T: Default, const KEPT: u64> Window<T, KEPT> {
+impl<T: Default, const KEPT: u64> SlidingWindow<T, KEPT> {
     /// Returns the figures of `slot` for updating. A late report is added to the newest slot
     /// instead.
     pub(crate) fn at(&mut self, slot: u64) -> &mut T {
@@ -89,7 +89,7 @@ mod tests {
 
     #[test]
     fn late_figures_join_the_newest_slot_and_old_ones_expire() {
-        let mut window = Window::<u32, 3>::default();
+        let mut window = SlidingWindow::<u32, 3>::default();
         for slot in [1, 2, 2, 5, 4] {
             *window.at(slot) += 1;
         }

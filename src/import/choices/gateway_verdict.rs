@@ -2,18 +2,18 @@
 //!
 //! Invariant: a Gateway with an obstacle publishes no new route.
 
-use crate::condition::Condition;
+use crate::condition::RouteCondition;
 
 /// Where a Gateway is served, and whether it accepts new routes.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Verdict {
-    pub place: Place,
-    pub obstacle: Option<Obstacle>,
+pub struct GatewayVerdict {
+    pub place: GatewayPlace,
+    pub obstacle: Option<GatewayObstacle>,
 }
 
 /// The addresses at which the routes of a Gateway are served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum GatewayPlace {
     /// The addresses that `--gateway` and `--map-listener` choose, if any.
     ByFlags,
     /// The address of the Gateway's own Service.
@@ -25,38 +25,42 @@ pub enum Place {
 
 /// Why a Gateway accepts no new routes.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Obstacle {
+pub enum GatewayObstacle {
     /// Another release of the chart owns the Gateway's class. Published routes are withdrawn too.
     OtherRelease,
     /// The Gateway has this class, which `--gateway-class` does not list.
     UnlistedClass(String),
     /// The Gateway's settings cannot be applied. Holds its `Accepted` condition.
-    Refused(Condition),
+    Refused(RouteCondition),
     /// The Gateway lacks an address that it requests. Holds its `Programmed` condition.
-    MissingAddress(Condition),
+    MissingAddress(RouteCondition),
     /// The Gateway's Service still lacks new annotations or source ranges, which may be meant to
     /// make it private.
     OutdatedService,
 }
 
-impl Verdict {
+impl GatewayVerdict {
     /// The default verdict, which leaves the decision to the flags. All Gateways in manifests have
     /// it.
-    pub const BY_FLAGS: &Verdict = &Verdict { place: Place::ByFlags, obstacle: None };
+    pub const BY_FLAGS: &GatewayVerdict =
+        &GatewayVerdict { place: GatewayPlace::ByFlags, obstacle: None };
 
     pub fn has_own_address(&self) -> bool {
-        self.place != Place::ByFlags
+        self.place != GatewayPlace::ByFlags
     }
 
     /// Whether another `sync` may be responsible for the Gateway, and for the statuses that name it.
     pub fn is_of_other_class(&self) -> bool {
-        matches!(self.obstacle, Some(Obstacle::OtherRelease | Obstacle::UnlistedClass(_)))
+        matches!(
+            self.obstacle,
+            Some(GatewayObstacle::OtherRelease | GatewayObstacle::UnlistedClass(_))
+        )
     }
 
     /// Returns the `Accepted` condition if the Gateway's settings cannot be applied.
-    pub fn refusal(&self) -> Option<&Condition> {
+    pub fn refusal(&self) -> Option<&RouteCondition> {
         match &self.obstacle {
-            Some(Obstacle::Refused(condition)) => Some(condition),
+            Some(GatewayObstacle::Refused(condition)) => Some(condition),
             _ => None,
         }
     }
@@ -68,39 +72,42 @@ impl Verdict {
 
     /// Whether the Gateway's rules depend on which rules are already published.
     pub fn relies_on_published(&self) -> bool {
-        self.place == Place::OwnAndShared || self.obstacle.is_some()
+        self.place == GatewayPlace::OwnAndShared || self.obstacle.is_some()
     }
 }
 
-impl Obstacle {
+impl GatewayObstacle {
     /// Describes the obstacle as a failed status condition.
-    pub fn condition(&self) -> Condition {
+    pub fn condition(&self) -> RouteCondition {
         match self {
-            Obstacle::OtherRelease => {
-                Condition::fails("UnlistedClass", "another release of the chart owns its class")
-            }
-            Obstacle::UnlistedClass(class) => {
+            GatewayObstacle::OtherRelease => RouteCondition::fails(
+                "UnlistedClass",
+                "another release of the chart owns its class",
+            ),
+            GatewayObstacle::UnlistedClass(class) => {
                 let message = format!("sync does not serve the GatewayClass {class}");
-                Condition::fails("UnlistedClass", message)
+                RouteCondition::fails("UnlistedClass", message)
             }
-            Obstacle::Refused(condition) | Obstacle::MissingAddress(condition) => condition.clone(),
-            Obstacle::OutdatedService => {
-                Condition::fails("Pending", "its Service does not have its new settings yet")
+            GatewayObstacle::Refused(condition) | GatewayObstacle::MissingAddress(condition) => {
+                condition.clone()
+            }
+            GatewayObstacle::OutdatedService => {
+                RouteCondition::fails("Pending", "its Service does not have its new settings yet")
             }
         }
     }
 
     pub fn next_step(&self) -> &'static str {
         match self {
-            Obstacle::OtherRelease | Obstacle::UnlistedClass(_) => {
+            GatewayObstacle::OtherRelease | GatewayObstacle::UnlistedClass(_) => {
                 "if this fleet should serve the class, add it to --gateway-class \
                  (sync.extraGatewayClasses in the chart); otherwise see \
                  docs/guides/gateway-api.md#classes"
             }
-            Obstacle::MissingAddress(_) => {
+            GatewayObstacle::MissingAddress(_) => {
                 "correct or remove its spec.addresses; see docs/guides/gateway-api.md#addresses"
             }
-            Obstacle::Refused(_) | Obstacle::OutdatedService => {
+            GatewayObstacle::Refused(_) | GatewayObstacle::OutdatedService => {
                 "see docs/guides/gateway-api.md#addresses"
             }
         }

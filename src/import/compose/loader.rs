@@ -10,7 +10,7 @@ use tradewind_rules::wire::text::parse_text;
 
 use super::merge::{merge, with_tags_in_keys};
 use super::variables::{interpolate_all, read_env};
-use crate::host::{Host, Variables};
+use crate::host::{ConfigHost, Variables};
 use crate::unset;
 
 /// The longest chain of `include` or `extends`. A longer chain is treated as a cycle.
@@ -29,13 +29,13 @@ pub(crate) struct File {
 
 /// Reads the files that a project refers to.
 pub(super) struct Loader<'a> {
-    pub(super) host: &'a dyn Host,
+    pub(super) host: &'a dyn ConfigHost,
     includes: Cell<usize>,
 }
 
 /// The context in which the files of one project, or of one `include` entry, are resolved.
 #[derive(Clone, Copy)]
-pub(super) struct Scope<'a> {
+pub(super) struct LoadContext<'a> {
     /// The base directory for relative paths.
     pub(super) directory: &'a Path,
     pub(super) variables: Variables<'a>,
@@ -43,12 +43,12 @@ pub(super) struct Scope<'a> {
 }
 
 impl<'a> Loader<'a> {
-    pub(super) fn new(host: &'a dyn Host) -> Loader<'a> {
+    pub(super) fn new(host: &'a dyn ConfigHost) -> Loader<'a> {
         Loader { host, includes: Cell::new(0) }
     }
 
     /// Merges files into one document, in which nothing refers to another Compose file.
-    pub(super) fn load(&self, files: Vec<File>, scope: Scope<'_>) -> Result<Value, Problems> {
+    pub(super) fn load(&self, files: Vec<File>, scope: LoadContext<'_>) -> Result<Value, Problems> {
         let mut project = json!({ "services": {} });
         for mut file in files {
             prepare(&mut file, scope);
@@ -75,7 +75,12 @@ impl<'a> Loader<'a> {
         Ok(project)
     }
 
-    fn include(&self, entry: &Value, from: &Path, scope: Scope<'_>) -> Result<Value, Problems> {
+    fn include(
+        &self,
+        entry: &Value,
+        from: &Path,
+        scope: LoadContext<'_>,
+    ) -> Result<Value, Problems> {
         self.includes.set(self.includes.get() + 1);
         if scope.depth > MAX_DEPTH || self.includes.get() > MAX_INCLUDES {
             return Err(problem(from, "include: the files include each other"));
@@ -104,13 +109,13 @@ impl<'a> Loader<'a> {
         let files = named.iter().map(|path| self.file(path)).collect::<Result<_, _>>()?;
         self.load(
             files,
-            Scope { directory: &directory, variables: &variables, depth: scope.depth + 1 },
+            LoadContext { directory: &directory, variables: &variables, depth: scope.depth + 1 },
         )
     }
 
     /// Returns a service merged with the service that it extends. `file` must have passed through
     /// `prepare`.
-    fn service(&self, file: &File, name: &str, scope: Scope<'_>) -> Result<Value, Problems> {
+    fn service(&self, file: &File, name: &str, scope: LoadContext<'_>) -> Result<Value, Problems> {
         let service = file.document["services"].get(name);
         let service = service
             .ok_or_else(|| problem(&file.path, &format!("extends: there is no service {name}")))?;
@@ -123,13 +128,13 @@ impl<'a> Loader<'a> {
             return Err(problem(&file.path, "extends: the services extend each other"));
         }
 
-        let scope = Scope { depth: scope.depth + 1, ..scope };
+        let scope = LoadContext { depth: scope.depth + 1, ..scope };
         let base = match extends["file"].as_str() {
             None => self.service(file, base_name, scope)?,
             Some(path) => {
                 let mut other = self.file(&scope.directory.join(path))?;
                 let directory = directory_of(&other.path);
-                let scope = Scope { directory: &directory, ..scope };
+                let scope = LoadContext { directory: &directory, ..scope };
                 prepare(&mut other, scope);
                 self.service(&other, base_name, scope)?
             }
@@ -176,7 +181,7 @@ impl<'a> Loader<'a> {
 }
 
 /// Interpolates a file, and resolves its relative paths before it is merged with other files.
-fn prepare(file: &mut File, scope: Scope<'_>) {
+fn prepare(file: &mut File, scope: LoadContext<'_>) {
     interpolate_all(&mut file.document, scope.variables);
 
     let resolve = |path: &mut Value| {

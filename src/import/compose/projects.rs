@@ -7,8 +7,8 @@ use serde_json::Value;
 use tradewind_rules::schema::problems::Problems;
 
 pub(crate) use super::loader::File;
-use super::loader::{Loader, Scope, directory_of};
-use crate::host::{Host, is_blank};
+use super::loader::{LoadContext, Loader, directory_of};
+use crate::host::{ConfigHost, is_blank};
 use crate::missing::Note;
 use crate::translation::Translation;
 use crate::unset;
@@ -37,7 +37,7 @@ pub(crate) struct Project {
 /// Groups the files that the user has named into projects, and resolves each project.
 pub(crate) fn resolve(
     mut files: Vec<File>,
-    host: &dyn Host,
+    host: &dyn ConfigHost,
     all: &mut Translation,
 ) -> Result<Vec<Project>, Problems> {
     // Default files must come first, but a directory lists `compose.prod.yaml` before the
@@ -79,10 +79,10 @@ pub(crate) fn resolve(
     }
 
     let loader = Loader::new(host);
-    groups.into_iter().map(|files| project(files, &loader, all)).collect()
+    groups.into_iter().map(|files| resolve_project(files, &loader, all)).collect()
 }
 
-fn project(
+fn resolve_project(
     mut files: Vec<File>,
     loader: &Loader<'_>,
     all: &mut Translation,
@@ -116,7 +116,7 @@ fn project(
         "COMPOSE_PROJECT_NAME" => Some(name.clone()),
         key => variables(key),
     };
-    let scope = Scope { directory: &directory, variables: &with_name, depth: 0 };
+    let scope = LoadContext { directory: &directory, variables: &with_name, depth: 0 };
     let document = loader.load(files, scope)?;
     Ok(Project { name, document, variables: own })
 }

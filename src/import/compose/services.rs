@@ -11,7 +11,7 @@ use super::projects::Project;
 use super::variables::read_env;
 use crate::docker::containers::{Container, PROJECT_LABEL, SERVICE_LABEL, labels_of};
 use crate::docker::instance::{Instance, is_traefik, words};
-use crate::host::Host;
+use crate::host::ConfigHost;
 use crate::missing::Note;
 use crate::syntax::fields::text_of;
 use crate::unset;
@@ -22,7 +22,7 @@ const MAX_NETWORK_HOPS: usize = 8;
 /// Returns the containers of all projects, and the Traefik instances among them.
 pub(crate) fn read(
     projects: &[Project],
-    host: &dyn Host,
+    host: &dyn ConfigHost,
 ) -> Result<(Vec<Container>, Vec<Instance>), Problems> {
     let mut uses: BTreeMap<&str, usize> = BTreeMap::new();
     for (name, _) in projects.iter().flat_map(services) {
@@ -132,7 +132,12 @@ fn container_port(port: &Value) -> Option<u16> {
 }
 
 /// How Traefik is started, if the service runs it.
-fn instance(project: &Project, service: &Value, source: &str, host: &dyn Host) -> Option<Instance> {
+fn instance(
+    project: &Project,
+    service: &Value,
+    source: &str,
+    host: &dyn ConfigHost,
+) -> Option<Instance> {
     let command = |key: &str| match &service[key] {
         Value::String(line) => words(line),
         other => list(other).iter().filter_map(text_of).collect(),

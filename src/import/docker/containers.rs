@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::provider::DockerProvider;
 use crate::missing::Note;
-use crate::syntax::fields::{Fields, boolean, text_of};
+use crate::syntax::fields::{UnreadFields, boolean, text_of};
 use crate::traefik::{Configuration, tcp};
 use crate::translation::Translation;
 use crate::{syntax::labels, template, unset};
@@ -89,7 +89,7 @@ pub(super) fn add(
 
     let usable = usable_labels(container, providers, &mut notes, all);
     let tree = labels::tree(usable.iter().map(|(name, value)| (name.as_str(), *value)));
-    let mut root = Fields::of(tree);
+    let mut root = UnreadFields::of(tree);
     let mut http = root.section("http").unwrap_or_default();
     let tcp = root.section("tcp");
     let others = root.rest();
@@ -98,12 +98,12 @@ pub(super) fn add(
     if routers.is_empty() && others.is_empty() && tcp.is_none() {
         routers.insert(container.service_name(), json!({}));
     }
-    let (http, mut by_router) = complete(http, routers, (container, provider), &notes);
+    let (http, mut by_router) = complete_section(http, routers, (container, provider), &notes);
     let mut whole = json!({ "http": http });
 
     if let Some(mut tcp) = tcp {
         let routers = tcp.entries("routers");
-        let (tcp, tcp_notes) = complete(tcp, routers, (container, provider), &notes);
+        let (tcp, tcp_notes) = complete_section(tcp, routers, (container, provider), &notes);
         whole["tcp"] = tcp;
         for (name, notes) in tcp_notes {
             by_router.insert(format!("{}{name}", tcp::PREFIX), notes);
@@ -113,14 +113,14 @@ pub(super) fn add(
     for (key, value) in others {
         whole[key] = value;
     }
-    configuration.add_from("docker", &mut Fields::of(whole), &container.source, all);
+    configuration.add_from("docker", &mut UnreadFields::of(whole), &container.source, all);
     by_router
 }
 
 /// Fills in the defaults that labels may omit from an `http` or `tcp` section. Returns the section,
 /// and the notes for each of its routers.
-fn complete(
-    mut section: Fields,
+fn complete_section(
+    mut section: UnreadFields,
     mut routers: BTreeMap<String, Value>,
     (container, provider): (&Container, &DockerProvider),
     notes: &[Note],
@@ -140,7 +140,7 @@ fn complete(
         let mut notes = notes.to_vec();
         complete_router(router, container, provider, &mut notes);
 
-        let named = Fields::of(router.clone()).text("service");
+        let named = UnreadFields::of(router.clone()).text("service");
         match (&named, services.keys().next()) {
             (None, Some(only)) if services.len() == 1 => router["service"] = json!(only),
             (None, _) => {
@@ -275,7 +275,7 @@ fn complete_router(
         *router = json!({});
     }
 
-    let rule = Fields::of(router.clone()).text("rule").filter(|rule| !rule.is_empty());
+    let rule = UnreadFields::of(router.clone()).text("rule").filter(|rule| !rule.is_empty());
     let rule = rule.map_or_else(|| default_rule(container, provider), Ok).unwrap_or_else(|why| {
         let instead = "give the container the label …routers.NAME.rule";
         notes.push(Note::closing(format!("defaultRule: {why}"), instead));
@@ -326,7 +326,7 @@ fn add_address(
 ) -> Option<Note> {
     let entries = service.as_object_mut()?;
     let key = entries.keys().find(|key| key.eq_ignore_ascii_case("loadBalancer")).cloned()?;
-    let mut balancer = Fields::of(entries.remove(&key).unwrap_or_default());
+    let mut balancer = UnreadFields::of(entries.remove(&key).unwrap_or_default());
     let mut server = balancer.section("server").unwrap_or_default();
 
     let (url, note) = match server.text("url") {
@@ -352,7 +352,7 @@ fn add_address(
 
 fn url_of(
     name: &str,
-    server: &mut Fields,
+    server: &mut UnreadFields,
     container: &Container,
     provider: &DockerProvider,
 ) -> (Option<String>, Option<Note>) {

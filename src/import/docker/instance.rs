@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::host::Host;
+use crate::host::ConfigHost;
 
 /// Where Traefik looks for its static file, without the extension.
 const STATIC_FILES: [&str; 3] = ["/etc/traefik/traefik", "/root/.config/traefik", "/traefik"];
@@ -89,7 +89,7 @@ impl Instance {
 
     /// Finds the static file that this Traefik may read. Returns the path on the host if it is
     /// known, and otherwise the path in the container.
-    pub(super) fn static_file(&self, host: &dyn Host) -> Option<PathBuf> {
+    pub(super) fn static_file(&self, host: &dyn ConfigHost) -> Option<PathBuf> {
         let mut flags = self.flags().into_iter();
         if let Some((_, path)) = flags.find(|(name, _)| name.eq_ignore_ascii_case("configFile")) {
             return Some(self.on_host(Path::new(&path)).unwrap_or_else(|| PathBuf::from(&path)));

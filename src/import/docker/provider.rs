@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use crate::missing::Note;
-use crate::syntax::fields::{Fields, boolean, text_of};
+use crate::syntax::fields::{UnreadFields, boolean, text_of};
 use crate::traefik::constraints::Constraints;
 use crate::unset;
 
@@ -58,13 +58,13 @@ impl Providers {
                 continue;
             }
 
-            let mut settings = Fields::of(settings);
+            let mut settings = UnreadFields::of(settings);
             match name.to_ascii_lowercase().as_str() {
                 "docker" | "swarm" => providers.docker.push(DockerProvider::read(&name, settings)),
                 "file" => {
                     let filename = settings.text("filename");
                     providers.dynamic_path = settings.text("directory").or(filename);
-                    providers.notes.extend(unknown(&name, settings));
+                    providers.notes.extend(unknown_setting_notes(&name, settings));
                 }
                 "providersthrottleduration" => {}
                 "precedence" => {
@@ -88,7 +88,7 @@ impl Providers {
 }
 
 impl DockerProvider {
-    fn read(name: &str, mut settings: Fields) -> DockerProvider {
+    fn read(name: &str, mut settings: UnreadFields) -> DockerProvider {
         let mut provider = DockerProvider::default();
 
         let mut text = |key: &str| {
@@ -132,7 +132,7 @@ impl DockerProvider {
             provider.notes.push(Note::advice(what, instead));
         }
 
-        provider.notes.extend(unknown(name, settings));
+        provider.notes.extend(unknown_setting_notes(name, settings));
         provider
     }
 
@@ -153,7 +153,7 @@ impl DockerProvider {
     }
 }
 
-fn unknown(provider: &str, mut settings: Fields) -> Vec<Note> {
+fn unknown_setting_notes(provider: &str, mut settings: UnreadFields) -> Vec<Note> {
     settings.ignore(&HARMLESS_SETTINGS);
     // An unknown key is reported even if it is false, because it may be a misspelt
     // `exposedByDefault`.

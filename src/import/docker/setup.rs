@@ -12,9 +12,9 @@ use serde_json::Value;
 use super::containers::{self, Container};
 use super::instance::Instance;
 use super::provider::{DockerProvider, Providers};
-use crate::host::{Host, is_blank};
+use crate::host::{ConfigHost, is_blank};
 use crate::missing::Note;
-use crate::syntax::fields::Fields;
+use crate::syntax::fields::UnreadFields;
 use crate::traefik::Configuration;
 use crate::translation::Translation;
 use crate::{syntax::labels, traefik, unset};
@@ -40,7 +40,7 @@ const HOW_TO_ADD_FILES: &str = "name it in the same import, or give it to sync d
 
 /// All inputs that configure Traefik.
 #[derive(Debug, Default)]
-pub(crate) struct Setup {
+pub(crate) struct TraefikSetup {
     pub(crate) configuration: Configuration,
     /// The names and settings of static files.
     pub(crate) static_files: Vec<(String, Value)>,
@@ -57,10 +57,10 @@ pub(crate) struct Setup {
     unread_files: Vec<Note>,
 }
 
-impl Setup {
+impl TraefikSetup {
     /// Adds the drafts of all routers to `all`. Returns a note for each file that Traefik reads but
     /// that is missing from the inputs.
-    pub(crate) fn translate(mut self, host: &dyn Host, all: &mut Translation) -> Vec<Note> {
+    pub(crate) fn translate(mut self, host: &dyn ConfigHost, all: &mut Translation) -> Vec<Note> {
         if let (Some(object), []) = (self.installations.first(), &self.static_files[..]) {
             let what = format!("{object}: its settings are not read, and may protect the route");
             let instead =
@@ -138,7 +138,7 @@ impl Setup {
     }
 
     /// Adds the flags or the variables of a Traefik that has no static file.
-    fn add_instance(&mut self, instance: &Instance, host: &dyn Host, all: &mut Translation) {
+    fn add_instance(&mut self, instance: &Instance, host: &dyn ConfigHost, all: &mut Translation) {
         let mut source = "the flags of Traefik";
         let mut settings = instance.flags();
         if settings.is_empty() {
@@ -185,10 +185,10 @@ impl Setup {
         mut settings: Value,
         source: &str,
         instance: &Instance,
-        host: &dyn Host,
+        host: &dyn ConfigHost,
         all: &mut Translation,
     ) {
-        let section = Fields::of(settings.clone()).take("providers");
+        let section = UnreadFields::of(settings.clone()).take("providers");
         if let Value::Object(entries) = &mut settings {
             entries.retain(|key, _| !key.eq_ignore_ascii_case("providers"));
         }
@@ -209,7 +209,7 @@ impl Setup {
     }
 
     /// Checks that the files of the file provider are among the inputs, possibly as copies.
-    fn require_dynamic_files(&mut self, source: &str, path: &Path, host: &dyn Host) {
+    fn require_dynamic_files(&mut self, source: &str, path: &Path, host: &dyn ConfigHost) {
         let is_empty = |file: &Path| matches!(host.read(file), Ok(Some(text)) if is_blank(&text));
         let Some(files) = host.list(path) else {
             if self.dynamic_files.is_empty() && !is_empty(path) {

@@ -5,7 +5,7 @@
 use super::api::object::{Key, Policy};
 use super::cluster::Cluster;
 use super::secrets;
-use crate::condition::Condition;
+use crate::condition::RouteCondition;
 
 /// The name and the issuers that the certificates of a Service's pods must have.
 pub(super) struct BackendTls<'a> {
@@ -33,7 +33,10 @@ impl<'a> BackendTls<'a> {
 }
 
 /// Returns the CA certificates of a policy. The error is the policy's `ResolvedRefs` condition.
-pub(super) fn authorities(policy: &Policy, cluster: &Cluster) -> Result<Vec<String>, Condition> {
+pub(super) fn authorities(
+    policy: &Policy,
+    cluster: &Cluster,
+) -> Result<Vec<String>, RouteCondition> {
     let read = |key: Key| secrets::referenced_ca(cluster, &key, policy, "InvalidKind");
     ca_references(policy).map(read).collect()
 }

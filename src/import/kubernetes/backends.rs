@@ -9,39 +9,39 @@ use tradewind_rules::schema::quantity::show_share;
 use super::api::object::{Object, ReferenceGrant, Route, Service};
 use super::api::references::ObjectReference;
 use super::api::route::{BackendReference, RouteFilter};
-use super::api::service::{Port, ServicePort};
+use super::api::service::{PortReference, ServicePort};
 use super::backend_tls::BackendTls;
 use super::cluster::{Cluster, GATEWAY_GROUP};
 use super::listeners::Surroundings;
 use super::route_rules::rule_names;
 use super::{endpoints, route_filters};
-use crate::condition::Condition;
+use crate::condition::RouteCondition;
 use crate::draft::Draft;
 use crate::missing::Note;
 use crate::pools::segment;
-use crate::weights::{Origin, Set};
+use crate::weights::{EndpointSource, TargetSet};
 
 /// The targets that the backend references of a route resolve to.
 #[derive(Debug, Default)]
 pub(super) struct Backends {
-    sets: Vec<Set>,
+    sets: Vec<TargetSet>,
     /// The CA certificates from the BackendTLSPolicies of the Services.
     authorities: BTreeSet<String>,
     /// The permitted references to Services in other namespaces, in the format of
     /// `StoredInput::granted`.
     pub(super) granted: Vec<String>,
     /// The error of the first reference that cannot be resolved.
-    pub(super) failure: Option<Condition>,
+    pub(super) failure: Option<RouteCondition>,
     /// The total weight of the unresolved references, if their share of the requests has to fail.
     failing_weight: u64,
     notes: Vec<Note>,
 }
 
 /// A reference to a port of a Service.
-pub(super) struct Reference<'a> {
+pub(super) struct ServiceReference<'a> {
     pub(super) namespace: &'a str,
     pub(super) name: &'a str,
-    pub(super) port: &'a Port,
+    pub(super) port: &'a PortReference,
     pub(super) weight: u64,
     /// The scheme: `http`, `https`, `h2c` or `tcp`. The port's `appProtocol` can override every
     /// scheme but `tcp`.
@@ -50,9 +50,14 @@ pub(super) struct Reference<'a> {
     pub(super) server_name: Option<&'a str>,
 }
 
-impl<'a> Reference<'a> {
-    pub(super) fn new(namespace: &'a str, name: &'a str, port: &'a Port, scheme: &'a str) -> Self {
-        Reference { namespace, name, port, weight: 1, scheme, server_name: None }
+impl<'a> ServiceReference<'a> {
+    pub(super) fn new(
+        namespace: &'a str,
+        name: &'a str,
+        port: &'a PortReference,
+        scheme: &'a str,
+    ) -> Self {
+        ServiceReference { namespace, name, port, weight: 1, scheme, server_name: None }
     }
 }
 
@@ -83,8 +88,8 @@ impl Backends {
                 if namespace != route.namespace() {
                     backends.granted.push(grant(route, namespace, name));
                 }
-                let plain = Reference::new(namespace, name, &reference.port, scheme);
-                backends.add_with_policy(&Reference { weight, ..plain }, surroundings);
+                let plain = ServiceReference::new(namespace, name, &reference.port, scheme);
+                backends.add_with_policy(&ServiceReference { weight, ..plain }, surroundings);
             }
 
             let is_unresolved = backends.sets.len() == sets_before;
@@ -109,7 +114,7 @@ impl Backends {
         }
 
         let has_headers =
-            |other: &&Set| other.request_headers.is_some() || set.request_headers.is_some();
+            |other: &&TargetSet| other.request_headers.is_some() || set.request_headers.is_some();
         // A rule lists each address only once, so one Service cannot get two different sets of
         // headers.
         if earlier.iter().filter(has_headers).any(|other| other.service == set.service) {
@@ -119,7 +124,7 @@ impl Backends {
         }
     }
 
-    fn add_with_policy(&mut self, plain: &Reference<'_>, surroundings: &Surroundings<'_>) {
+    fn add_with_policy(&mut self, plain: &ServiceReference<'_>, surroundings: &Surroundings<'_>) {
         let Surroundings { cluster, policies, .. } = surroundings;
         let policy = policies.backend_tls(plain.namespace, plain.name, plain.port);
 
@@ -132,7 +137,7 @@ impl Backends {
             Some(Ok(BackendTls { hostname, authorities })) => {
                 self.authorities.extend(authorities);
                 self.add(
-                    &Reference { scheme: "https", server_name: Some(hostname), ..*plain },
+                    &ServiceReference { scheme: "https", server_name: Some(hostname), ..*plain },
                     cluster,
                 );
             }
@@ -141,12 +146,12 @@ impl Backends {
     }
 
     fn fail(&mut self, reason: &'static str, message: String) {
-        self.failure.get_or_insert(Condition::fails(reason, message));
+        self.failure.get_or_insert(RouteCondition::fails(reason, message));
     }
 
     /// Adds the targets of a Service, or records why the reference cannot be resolved.
-    pub(super) fn add(&mut self, reference: &Reference<'_>, cluster: &Cluster) {
-        let Reference { namespace, name, port, weight, scheme, server_name } = *reference;
+    pub(super) fn add(&mut self, reference: &ServiceReference<'_>, cluster: &Cluster) {
+        let ServiceReference { namespace, name, port, weight, scheme, server_name } = *reference;
         let service = cluster.find::<Service>(namespace, name).map(|it| &*it.spec);
         if service.is_none() && cluster.is_live() {
             return self.fail("BackendNotFound", format!("there is no Service {namespace}/{name}"));
@@ -188,7 +193,7 @@ impl Backends {
         let has_pods = service.is_some_and(|one| one.selector.is_some());
         let own_name =
             (scheme == "https" && has_pods && cluster.is_live()).then(|| dns_name(reference));
-        let origin = Origin {
+        let origin = EndpointSource {
             service: (namespace.to_owned(), name.to_owned()),
             port_name: own.map(|own| own.name.clone()).unwrap_or_default(),
             scheme: scheme.to_owned(),
@@ -197,7 +202,7 @@ impl Backends {
 
         let group = format!("{name}-{number}");
         let group = group[group.len().saturating_sub(60)..].trim_start_matches('-').to_owned();
-        let mut set = Set { name: group, service: identity, weight, ..Set::default() };
+        let mut set = TargetSet { name: group, service: identity, weight, ..TargetSet::default() };
         match named_address(reference, own, number, cluster) {
             Some(address) => set.targets.push(origin.target(&address)),
             None => set.origin = Some(origin),
@@ -216,8 +221,9 @@ impl Backends {
         self.failure = self.failure.take().or(other.failure);
 
         let others = other.sets.into_iter();
-        self.sets
-            .extend(others.map(|set| Set { weight: set.weight.saturating_mul(weight), ..set }));
+        self.sets.extend(
+            others.map(|set| TargetSet { weight: set.weight.saturating_mul(weight), ..set }),
+        );
     }
 
     /// Writes the targets into a draft. Without any backend, an HTTP rule responds with 500.
@@ -238,7 +244,7 @@ impl Backends {
                 .set("targetTls", json!({ "ca": Vec::from_iter(self.authorities).join("\n") }));
         }
 
-        let sets: Vec<Set> = self.sets.into_iter().filter(|set| set.weight > 0).collect();
+        let sets: Vec<TargetSet> = self.sets.into_iter().filter(|set| set.weight > 0).collect();
         for note in self.notes {
             draft.note(note);
         }
@@ -250,7 +256,7 @@ impl Backends {
         }
 
         // A rule for connections cannot respond. Without endpoints, it closes them.
-        if sets.is_empty() && !draft.passes() {
+        if sets.is_empty() && !draft.forwards_connections() {
             draft.set("respond", json!({ "status": 500 }));
         } else {
             draft.set_services(sets);
@@ -260,14 +266,14 @@ impl Backends {
 
 /// Returns a set for each TCP port of each Service, for use by the routes of other clusters and by
 /// handwritten rules.
-pub(super) fn all_services(cluster: &Cluster) -> Vec<Set> {
+pub(super) fn all_services(cluster: &Cluster) -> Vec<TargetSet> {
     let mut backends = Backends::default();
     for service in cluster.all::<Service>() {
         let namespace = service.namespace();
         let name = service.name();
         for number in service.spec.ports.iter().filter(|it| it.is_tcp()).filter_map(|it| it.port) {
-            let port = &Port::Number(number);
-            backends.add(&Reference::new(namespace, name, port, "http"), cluster);
+            let port = &PortReference::Number(number);
+            backends.add(&ServiceReference::new(namespace, name, port, "http"), cluster);
             if cluster.unreadable.is_empty() {
                 continue;
             }
@@ -277,8 +283,8 @@ pub(super) fn all_services(cluster: &Cluster) -> Vec<Set> {
             for suffix in cluster.published.suffixes(&format!("pool.{namespace}.{name}.{number}")) {
                 let mut parts = suffix.splitn(2, '.');
                 let reference =
-                    Reference::new(namespace, name, port, parts.next().unwrap_or(suffix));
-                backends.add(&Reference { server_name: parts.next(), ..reference }, cluster);
+                    ServiceReference::new(namespace, name, port, parts.next().unwrap_or(suffix));
+                backends.add(&ServiceReference { server_name: parts.next(), ..reference }, cluster);
             }
         }
     }
@@ -286,19 +292,19 @@ pub(super) fn all_services(cluster: &Cluster) -> Vec<Set> {
     backends.sets
 }
 
-fn dns_name(reference: &Reference<'_>) -> String {
+fn dns_name(reference: &ServiceReference<'_>) -> String {
     format!("{}.{}.svc.cluster.local", reference.name, reference.namespace)
 }
 
 /// Returns the DNS name and port of a Service, or `None` if its endpoints are used instead. `own`
 /// is the Service's declaration of the port `number`, if it has one.
 fn named_address(
-    reference: &Reference<'_>,
+    reference: &ServiceReference<'_>,
     own: Option<&ServicePort>,
     number: u64,
     cluster: &Cluster,
 ) -> Option<String> {
-    let Reference { namespace, name, .. } = *reference;
+    let ServiceReference { namespace, name, .. } = *reference;
     let spec = cluster.find::<Service>(namespace, name).map(|it| &*it.spec);
     let target_port = own.and_then(|own| own.target_port.number()).unwrap_or(number);
 

@@ -9,9 +9,9 @@ use tradewind_model::lock::Locked;
 
 use super::api::gateway::FromNamespaces;
 use super::api::object::{
-    AnyObject, EndpointSlice, Gateway, GatewayClass, Key, Kind, Page, Policy, Route,
+    AnyObject, EndpointSlice, Gateway, GatewayClass, Key, Kind, ObjectList, Policy, Route,
 };
-use super::published::Published;
+use super::published::PublishedRules;
 use crate::missing::{Missing, Note};
 use crate::translation::Translation;
 
@@ -39,7 +39,7 @@ pub struct Cluster {
     /// Whether a needed ConfigMap is listed, but its content could not be read.
     pub has_unread_config_map: bool,
     /// The rules that the fleet had when `sync` last read them.
-    pub published: Published,
+    pub published: PublishedRules,
     /// Whether routes of an API server may lead to ExternalName Services.
     pub allows_external_names: bool,
 }
@@ -94,7 +94,7 @@ impl Cluster {
 
     /// Adds a document: an object, or a list of them.
     pub(crate) fn add(&mut self, body: Value, file: &str, all: &mut Translation) {
-        if let Ok(Page { kind, items: Some(items), .. }) = Page::deserialize(&body)
+        if let Ok(ObjectList { kind, items: Some(items), .. }) = ObjectList::deserialize(&body)
             && kind.ends_with("List")
         {
             for item in items {

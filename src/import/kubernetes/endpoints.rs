@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use tradewind_model::rule::Action;
 
 use super::cluster::Cluster;
-use crate::placement::Placement;
+use crate::placement::TargetPlacement;
 use crate::pools::pool_rule;
 use crate::translation::{Import, Imported};
-use crate::weights::Set;
+use crate::weights::TargetSet;
 
 /// Fills a set with the current endpoints of its Service.
-pub(super) fn fill(set: &mut Set, cluster: &Cluster) {
+pub(super) fn fill(set: &mut TargetSet, cluster: &Cluster) {
     let Some(origin) = &set.origin else { return };
 
     let mut ready = BTreeSet::new();
@@ -52,7 +52,7 @@ pub fn refresh_endpoints(
     import: &mut Import,
     services: &BTreeSet<(String, String)>,
     cluster: &Cluster,
-    placement: &Placement,
+    placement: &TargetPlacement,
 ) -> Option<Vec<usize>> {
     let mut changed = Vec::new();
     for (index, old) in import.rules.iter_mut().enumerate() {

@@ -11,7 +11,7 @@ use super::api::route::ParentReference;
 use super::cluster::{Cluster, GATEWAY_GROUP};
 use super::listener_sets::{Listeners, gateway_of};
 use super::route_rules::rule_names;
-use crate::choices::gateway_verdict::Place;
+use crate::choices::gateway_verdict::GatewayPlace;
 use crate::choices::{Choices, Entrance, MissingChoice, NodePort};
 use crate::missing::Note;
 use crate::translation::Translation;
@@ -88,9 +88,9 @@ impl Gateways {
         for gateway in cluster.gateways() {
             let name = gateway.full_name();
             let is_shared = match self.choices.verdict(&name).place {
-                Place::ByFlags => self.serves(&name) || mapped.contains(&name),
-                Place::Own => false,
-                Place::OwnAndShared => true,
+                GatewayPlace::ByFlags => self.serves(&name) || mapped.contains(&name),
+                GatewayPlace::Own => false,
+                GatewayPlace::OwnAndShared => true,
             };
             if is_shared {
                 uids.insert(name, gateway.uid().to_owned());
@@ -101,7 +101,7 @@ impl Gateways {
 
     /// Whether this fleet serves the Gateway with this `NAMESPACE/NAME`.
     pub fn serves(&self, gateway: &str) -> bool {
-        if self.is_open() {
+        if self.is_undecided() {
             return !self.needs_choice();
         }
         self.choices.gateways.iter().any(|chosen| is_named(gateway, chosen))
@@ -132,11 +132,11 @@ impl Gateways {
     }
 
     pub(super) fn needs_choice(&self) -> bool {
-        self.is_open() && self.names.len() > 1
+        self.is_undecided() && self.names.len() > 1
     }
 
     /// Whether neither the user nor `sync` has chosen Gateways yet.
-    fn is_open(&self) -> bool {
+    fn is_undecided(&self) -> bool {
         self.choices.gateways.is_empty() && !self.choices.are_final
     }
 

@@ -3,7 +3,7 @@
 use serde_json::{Map, Value, json};
 
 use super::api::checked::Checked;
-use super::api::route::{HttpMatch, MatchType, TextMatch};
+use super::api::route::{HttpMatch, MatchType, NamedValueMatch};
 use crate::missing::Note;
 use crate::syntax::expression::{literal, literal_start};
 
@@ -59,7 +59,7 @@ pub(super) fn read_match(written: &Value) -> Match {
 /// Adds conditions on headers or query parameters. Only the first condition for each name applies.
 /// Returns the number of conditions, including those that cannot be translated.
 pub(super) fn add_text_conditions(
-    conditions: &[TextMatch],
+    conditions: &[NamedValueMatch],
     (exact, other): (&str, &str),
     found: &mut Match,
 ) -> usize {

@@ -8,10 +8,10 @@ use super::backends::is_granted;
 use super::cluster::Cluster;
 use super::gateways::ParentGateway;
 use super::hosts::ServedHost;
-use super::policies::{Policies, Target};
+use super::policies::{Policies, PolicyTarget};
 use super::secrets;
 use crate::client_check::ClientCheck;
-use crate::condition::Condition;
+use crate::condition::RouteCondition;
 use crate::missing::{Missing, Note};
 
 /// Kinds of `parametersRef` that describe how the proxy is deployed, and not who has access.
@@ -62,18 +62,23 @@ pub(super) fn policy_notes(
     policies: &Policies<'_>,
 ) -> Vec<Note> {
     let namespace = gateway.object.map_or(gateway.namespace, |it| it.namespace());
-    let target = Target { kind: "Gateway", namespace, name: gateway.name, section: listener };
+    let target = PolicyTarget { kind: "Gateway", namespace, name: gateway.name, section: listener };
     let mut notes = policies.notes(target);
-    notes.extend(policies.notes(Target { kind: "Namespace", name: namespace, ..target }));
+    notes.extend(policies.notes(PolicyTarget { kind: "Namespace", name: namespace, ..target }));
 
     if let Some(set) = gateway.set {
         let namespace = set.namespace();
         let name = set.name();
-        notes.extend(policies.notes(Target { kind: "ListenerSet", namespace, name, ..target }));
+        notes.extend(policies.notes(PolicyTarget {
+            kind: "ListenerSet",
+            namespace,
+            name,
+            ..target
+        }));
         notes.extend(set.spec.notes(&format!("{}, spec", set.source())));
     }
     if let Some(name) = gateway.object.map(|one| &one.spec.gateway_class_name) {
-        notes.extend(policies.notes(Target { kind: "GatewayClass", name, ..target }));
+        notes.extend(policies.notes(PolicyTarget { kind: "GatewayClass", name, ..target }));
     }
     notes
 }
@@ -115,12 +120,12 @@ pub fn client_authorities(
     gateway: &Gateway,
     listener: &Listener,
     cluster: &Cluster,
-) -> Result<Vec<String>, Condition> {
+) -> Result<Vec<String>, RouteCondition> {
     let read = |key: Key| {
         let (kind, namespace, name) = &key;
         if !is_granted(kind, namespace, name, gateway, cluster) {
             let message = format!("no ReferenceGrant allows the {kind} {namespace}/{name}");
-            return Err(Condition::fails("RefNotPermitted", message));
+            return Err(RouteCondition::fails("RefNotPermitted", message));
         }
         secrets::referenced_ca(cluster, &key, gateway, "InvalidCACertificateKind")
     };

@@ -16,15 +16,15 @@ use super::policies::Policies;
 use super::route_rules::rule_names;
 use super::selectors::admits;
 use crate::choices::NodePort;
-use crate::choices::gateway_verdict::{Obstacle, Place};
-use crate::condition::Condition;
+use crate::choices::gateway_verdict::{GatewayObstacle, GatewayPlace};
+use crate::condition::RouteCondition;
 use crate::missing::Note;
 
 const UNMAPPED: &str = "its listener is served only if --map-listener gives it a named port";
 
 /// A Gateway that a route refers to, and whether it accepts the route.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Parent {
+pub struct RouteParent {
     pub reference: ParentReference,
     /// The Gateway as `NAMESPACE/NAME`.
     pub gateway: String,
@@ -33,7 +33,7 @@ pub struct Parent {
     pub listeners: Vec<(Key, String)>,
     /// The node ports at which the attached listeners are served.
     pub ports: BTreeSet<NodePort>,
-    pub accepted: Condition,
+    pub accepted: RouteCondition,
 }
 
 /// Everything outside a route that decides where and how it is served.
@@ -48,7 +48,7 @@ pub(super) struct Surroundings<'a> {
 #[derive(Debug, Default)]
 pub(super) struct Attachment {
     /// The Gateways of the route that this fleet serves.
-    pub(super) parents: Vec<Parent>,
+    pub(super) parents: Vec<RouteParent>,
     /// The Gateways that another fleet may serve, each with the route's reference to it.
     pub(super) unserved: Vec<(String, ParentReference)>,
     pub(super) hosts: Vec<ServedHost>,
@@ -146,19 +146,19 @@ impl Attachment {
             return;
         }
 
-        let mut parent = Parent {
+        let mut parent = RouteParent {
             reference: reference.clone(),
             gateway: name,
             listeners: Vec::new(),
             ports: BTreeSet::new(),
-            accepted: Condition::holds("Accepted"),
+            accepted: RouteCondition::holds("Accepted"),
         };
 
         if let Some(owner) = gateway.set.map(|it| &**it).or(gateway.object.map(|it| &**it)) {
             self.add_listeners(gateway, owner, &mut parent, route, surroundings);
         } else if is_mapped {
             parent.accepted =
-                Condition::fails("NoMatchingParent", "its Gateway is not in the input");
+                RouteCondition::fails("NoMatchingParent", "its Gateway is not in the input");
         } else {
             let section = reference.section_name.as_deref();
             let notes = listener_settings::policy_notes(gateway, section, policies);
@@ -178,16 +178,19 @@ impl Attachment {
         &mut self,
         gateway: &ParentGateway<'_>,
         owner: &Object,
-        parent: &mut Parent,
+        parent: &mut RouteParent,
         route: &Route,
         surroundings: &Surroundings<'_>,
     ) {
         let mut referenced = surroundings.listeners.of_owner(owner).to_vec();
         referenced.retain(|it| it.conflict.is_none() && is_referenced(it.spec, &parent.reference));
         let mut refusal = if referenced.is_empty() {
-            Condition::fails("NoMatchingParent", "no accepted listener has this name or port")
+            RouteCondition::fails("NoMatchingParent", "no accepted listener has this name or port")
         } else {
-            Condition::fails("NotAllowedByListeners", "no such listener takes this kind of route")
+            RouteCondition::fails(
+                "NotAllowedByListeners",
+                "no such listener takes this kind of route",
+            )
         };
         referenced.retain(|it| it.spec.route_kinds().contains(&&*route.key.0));
 
@@ -218,7 +221,7 @@ impl Attachment {
         &mut self,
         at: &AtListener<'_>,
         ports: &mut BTreeSet<NodePort>,
-    ) -> Result<(), Condition> {
+    ) -> Result<(), RouteCondition> {
         let AtListener { route, listener, surroundings, .. } = *at;
         let Surroundings { cluster, gateways, listeners, .. } = surroundings;
         let port = at.port()?;
@@ -229,7 +232,7 @@ impl Attachment {
             Some(true) => {}
             Some(false) => {
                 let message = "allowedRoutes leaves this route out";
-                return Err(Condition::fails("NotAllowedByListeners", message));
+                return Err(RouteCondition::fails("NotAllowedByListeners", message));
             }
             // A closed rule would let a namespace that is not selected block the hosts of others.
             None if cluster.is_live() => doubt = Some(unknown_labels(route, cluster)),
@@ -239,7 +242,7 @@ impl Attachment {
         let mut hosts = common_hosts(route, listener.spec.host().as_deref());
         if hosts.is_empty() {
             let message = "no host of the route is one of the listener's";
-            return Err(Condition::fails("NoMatchingListenerHostname", message));
+            return Err(RouteCondition::fails("NoMatchingListenerHostname", message));
         }
 
         let is_taken = |host: &mut Option<String>| {
@@ -248,7 +251,7 @@ impl Attachment {
         self.isolated.extend(hosts.extract_if(.., is_taken).flatten());
 
         let verdict = gateways.choices.verdict(&listener.gateway.full_name());
-        if verdict.place == Place::OwnAndShared && listener.spec.is_supported() {
+        if verdict.place == GatewayPlace::OwnAndShared && listener.spec.is_supported() {
             self.hosts.extend(at.kept(hosts.clone(), &settings));
         }
         let Some(port) = port else { return Ok(()) };
@@ -280,21 +283,21 @@ impl Attachment {
         Ok(())
     }
 
-    fn refuse_new_route(&mut self, gateway: &Object, obstacle: &Obstacle) -> Condition {
+    fn refuse_new_route(&mut self, gateway: &Object, obstacle: &GatewayObstacle) -> RouteCondition {
         let condition = obstacle.condition();
         let message = format!("{} takes no new routes: {}", gateway.source(), condition.message);
-        if *obstacle == Obstacle::OutdatedService {
+        if *obstacle == GatewayObstacle::OutdatedService {
             // The Service is usually updated within moments, so no warning is recorded.
-            return Condition { message, ..condition };
+            return RouteCondition { message, ..condition };
         }
         self.refuse(Note::new(message, obstacle.next_step()))
     }
 
     /// Records why a listener does not serve the route, and returns the route's condition `Accepted`.
-    fn refuse(&mut self, note: Note) -> Condition {
+    fn refuse(&mut self, note: Note) -> RouteCondition {
         let message = format!("{}; {}", note.what, note.instead);
         self.notes.push(note);
-        Condition::fails("NotAllowedByListeners", message)
+        RouteCondition::fails("NotAllowedByListeners", message)
     }
 
     /// Handles a parent that is not a Gateway. This applies only to manifests.
@@ -321,12 +324,12 @@ impl Attachment {
 impl AtListener<'_> {
     /// Returns the node port that serves the listener, or `None` while the listener waits for a
     /// port to be assigned.
-    fn port(&self) -> Result<Option<NodePort>, Condition> {
+    fn port(&self) -> Result<Option<NodePort>, RouteCondition> {
         let GatewayListener { gateway, spec, .. } = self.listener;
         let gateways = &self.surroundings.gateways;
         let name = gateway.full_name();
         if gateways.choices.route_kinds(gateway, spec).is_empty() {
-            return Err(Condition::fails("NoMatchingParent", UNMAPPED));
+            return Err(RouteCondition::fails("NoMatchingParent", UNMAPPED));
         }
 
         match gateways.choices.mapping(gateway, spec) {
@@ -335,7 +338,7 @@ impl AtListener<'_> {
             None if gateways.serves(&name) || gateways.needs_choice() => Ok(Some(None)),
             None => {
                 let message = format!("its listener needs --gateway {name} or --map-listener");
-                Err(Condition::fails("NoMatchingParent", message))
+                Err(RouteCondition::fails("NoMatchingParent", message))
             }
         }
     }

@@ -42,15 +42,15 @@ pub use self::endpoints::refresh_endpoints;
 pub use self::gateways::{Gateways, is_named};
 pub use self::listener_sets::{GatewayListener, Listeners, gateway_of};
 pub use self::listener_settings::{client_authorities, may_decide_access};
-pub use self::listeners::Parent;
+pub use self::listeners::RouteParent;
 pub use self::nginx::{hsts_of_rule, is_of_controller};
 pub use self::policy_states::{PolicyState, policy_states};
-pub use self::published::{Published, host_path};
+pub use self::published::{PublishedRules, host_path};
 pub use self::routes::RouteState;
-pub use self::served::{SecretName, Served, TlsReference};
+pub use self::served::{SecretName, ServedObjects, TlsReference};
 pub(crate) use self::traefik_objects::add_traefik_objects;
 use super::translation::Translation;
-pub use crate::condition::Condition;
+pub use crate::condition::RouteCondition;
 
 /// Adds the rules of all routes and ingresses.
 pub fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteState> {

@@ -35,7 +35,7 @@ const HTTPS_ONLY: &str = "ssl-redirect force-ssl-redirect redirect-to-https forc
     http-to-https router.tls";
 
 /// What an annotation does to a route.
-pub(crate) enum Effect {
+pub(crate) enum AnnotationEffect {
     Nothing,
     RequiresHttps,
     /// The annotation is not translated. If it protects the route, the note closes the route.
@@ -43,7 +43,7 @@ pub(crate) enum Effect {
 }
 
 /// Classifies an annotation of an Ingress.
-pub(crate) fn effect(key: &str, value: &Value) -> Effect {
+pub(crate) fn effect(key: &str, value: &Value) -> AnnotationEffect {
     let lower = key.to_ascii_lowercase();
     let (prefix, name) = lower.split_once('/').unwrap_or(("", lower.as_str()));
     let text = text_of(value).unwrap_or_else(|| value.to_string()).to_ascii_lowercase();
@@ -52,33 +52,35 @@ pub(crate) fn effect(key: &str, value: &Value) -> Effect {
     let is_controller = contains_any(prefix, CONTROLLERS)
         || prefix == "kubernetes.io" && name.starts_with("ingress.");
     if !is_controller || is_listed(WITHOUT_EFFECT) || value.is_null() || text.is_empty() {
-        return Effect::Nothing;
+        return AnnotationEffect::Nothing;
     }
 
     let values: Vec<&str> = text.split(',').map(str::trim).collect();
     let protects = match name {
-        "ingress.allow-http" if text == "false" => return Effect::RequiresHttps,
-        "ingress.allow-http" => return Effect::Nothing,
-        "router.entrypoints" if values.contains(&"web") => return Effect::Nothing,
-        "router.entrypoints" if values.contains(&"websecure") => return Effect::RequiresHttps,
+        "ingress.allow-http" if text == "false" => return AnnotationEffect::RequiresHttps,
+        "ingress.allow-http" => return AnnotationEffect::Nothing,
+        "router.entrypoints" if values.contains(&"web") => return AnnotationEffect::Nothing,
+        "router.entrypoints" if values.contains(&"websecure") => {
+            return AnnotationEffect::RequiresHttps;
+        }
         "router.entrypoints" => true,
-        "protocols" if !values.contains(&"http") => return Effect::RequiresHttps,
-        "listen-ports" if !text.contains("\"http\"") => return Effect::RequiresHttps,
-        "scheme" if text == "internet-facing" => return Effect::Nothing,
+        "protocols" if !values.contains(&"http") => return AnnotationEffect::RequiresHttps,
+        "listen-ports" if !text.contains("\"http\"") => return AnnotationEffect::RequiresHttps,
+        "scheme" if text == "internet-facing" => return AnnotationEffect::Nothing,
         "scheme" => true,
         // Pomerium refuses every request that no annotation allows.
         _ if prefix.ends_with("pomerium.io") => true,
         _ if text == "false" && contains_any(name, "public external") => true,
-        _ if text == "false" => return Effect::Nothing,
-        _ if is_listed(HTTPS_ONLY) => return Effect::RequiresHttps,
-        "auth-type" if text == "none" => return Effect::Nothing,
-        "inbound-cidrs" if values.contains(&"0.0.0.0/0") => return Effect::Nothing,
-        "actions.ssl-redirect" => return Effect::RequiresHttps,
+        _ if text == "false" => return AnnotationEffect::Nothing,
+        _ if is_listed(HTTPS_ONLY) => return AnnotationEffect::RequiresHttps,
+        "auth-type" if text == "none" => return AnnotationEffect::Nothing,
+        "inbound-cidrs" if values.contains(&"0.0.0.0/0") => return AnnotationEffect::Nothing,
+        "actions.ssl-redirect" => return AnnotationEffect::RequiresHttps,
         _ => contains_any(name, PROTECTING) && !contains_any(name, NOT_PROTECTING),
     };
 
     let instead = "write what it does as filters: docs/guides/migrating.md#terms-of-other-proxies";
-    Effect::Untranslated(if protects {
+    AnnotationEffect::Untranslated(if protects {
         let what = format!("{key}: this annotation is not translated, and protects the route");
         Note::closing(what, format!("{instead}; or remove the annotation"))
     } else {
@@ -98,7 +100,9 @@ fn service_protection_note(key: &str, value: &Value) -> Option<Note> {
     }
 
     match effect(key, value) {
-        Effect::Untranslated(note) if note.closes && !key.starts_with("nginx.ingress.") => {
+        AnnotationEffect::Untranslated(note)
+            if note.closes && !key.starts_with("nginx.ingress.") =>
+        {
             Some(note)
         }
         _ => None,

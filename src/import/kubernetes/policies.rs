@@ -9,7 +9,7 @@ use super::api::checked::Checked;
 use super::api::object::{Object, Policy, Service};
 use super::api::policy::TargetSelector;
 use super::api::references::ObjectReference;
-use super::api::service::Port;
+use super::api::service::PortReference;
 use super::cluster::Cluster;
 use super::selectors::selects;
 use crate::missing::Note;
@@ -60,7 +60,7 @@ pub(super) struct Policies<'a> {
 
 /// An object that policies may be attached to. It does not have to be in the input.
 #[derive(Clone, Copy)]
-pub(super) struct Target<'a> {
+pub(super) struct PolicyTarget<'a> {
     pub(super) kind: &'a str,
     pub(super) namespace: &'a str,
     pub(super) name: &'a str,
@@ -89,7 +89,7 @@ impl<'a> Policies<'a> {
         &self,
         namespace: &str,
         name: &str,
-        port: &Port,
+        port: &PortReference,
     ) -> Option<&'a Policy> {
         let service = self.cluster.find::<Service>(namespace, name);
         let is_meant = |section: &String| {
@@ -110,7 +110,7 @@ impl<'a> Policies<'a> {
     }
 
     /// A note for each policy that may apply to a target.
-    pub(super) fn notes(&self, target: Target<'_>) -> Vec<Note> {
+    pub(super) fn notes(&self, target: PolicyTarget<'_>) -> Vec<Note> {
         let object = self.cluster.get(target.kind, target.namespace, target.name);
         let is_unscoped = matches!(target.kind, "GatewayClass" | "Namespace");
         // A manifest without a namespace can be applied to any namespace.

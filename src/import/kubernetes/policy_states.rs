@@ -7,14 +7,14 @@ use super::api::references::ObjectReference;
 use super::backend_tls::{BackendTls, authorities};
 use super::cluster::Cluster;
 use super::routes::RouteState;
-use crate::condition::Condition;
+use crate::condition::RouteCondition;
 
 pub struct PolicyState<'a> {
     pub policy: &'a Policy,
     /// The Gateways whose routes lead to a Service of this policy, as `NAMESPACE/NAME`.
     pub gateways: BTreeSet<&'a str>,
-    pub accepted: Condition,
-    pub references: Condition,
+    pub accepted: RouteCondition,
+    pub references: RouteCondition,
 }
 
 pub fn policy_states<'a>(cluster: &'a Cluster, routes: &'a [RouteState]) -> Vec<PolicyState<'a>> {
@@ -38,19 +38,20 @@ pub fn policy_states<'a>(cluster: &'a Cluster, routes: &'a [RouteState]) -> Vec<
             let first = *oldest.entry((service, &target.section_name)).or_insert(policy);
             if first.key != policy.key {
                 let message = format!("the older {} applies to {}", first.source(), target.name());
-                refusal = Some(Condition::fails("Conflicted", message));
+                refusal = Some(RouteCondition::fails("Conflicted", message));
             }
             refusal = refusal.or_else(|| missing_port(policy, target, cluster));
         }
 
         let unresolved = authorities(policy, cluster).err();
         let reason = if unresolved.is_some() { "NoValidCACertificate" } else { "Invalid" };
-        let flaw = BackendTls::read(policy, cluster).err().map(|why| Condition::fails(reason, why));
+        let flaw =
+            BackendTls::read(policy, cluster).err().map(|why| RouteCondition::fails(reason, why));
         states.push(PolicyState {
             policy,
             gateways,
-            accepted: refusal.or(flaw).unwrap_or(Condition::holds("Accepted")),
-            references: unresolved.unwrap_or(Condition::holds("ResolvedRefs")),
+            accepted: refusal.or(flaw).unwrap_or(RouteCondition::holds("Accepted")),
+            references: unresolved.unwrap_or(RouteCondition::holds("ResolvedRefs")),
         });
     }
 
@@ -59,11 +60,15 @@ pub fn policy_states<'a>(cluster: &'a Cluster, routes: &'a [RouteState]) -> Vec<
 
 /// Returns a failed condition if `sectionName` names no port of the Service. Such a typo leaves the
 /// Service without TLS.
-fn missing_port(policy: &Policy, target: &ObjectReference, cluster: &Cluster) -> Option<Condition> {
+fn missing_port(
+    policy: &Policy,
+    target: &ObjectReference,
+    cluster: &Cluster,
+) -> Option<RouteCondition> {
     let service = cluster.find::<Service>(policy.namespace(), target.name())?;
     let name = target.section_name.as_ref()?;
     service.spec.ports.iter().all(|port| port.name != *name).then(|| {
-        Condition::fails("TargetNotFound", format!("{} has no port {name}", service.source()))
+        RouteCondition::fails("TargetNotFound", format!("{} has no port {name}", service.source()))
     })
 }
 

@@ -14,7 +14,7 @@ use crate::order::Order;
 const PROXY: &str = "gateway";
 
 /// A rule of a route, with the tie-breakers that apply after hosts and paths.
-pub(super) struct Candidate {
+pub(super) struct RankedRule {
     pub(super) draft: Draft,
     /// For each alternative, its numbers of conditions on the method, on headers and on the query.
     pub(super) conditions: Vec<[usize; 3]>,
@@ -23,11 +23,11 @@ pub(super) struct Candidate {
 }
 
 /// A combination of port, host, path and scheme. Rules that share a slot compete for requests.
-type Slot<'a> = (&'a NodePort, &'a str, (PathKind, &'a str), &'a str);
+type Slot<'a> = (&'a NodePort, &'a str, (PathRank, &'a str), &'a str);
 
 /// The kinds of paths, from the lowest precedence to the highest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum PathKind {
+enum PathRank {
     Any,
     Expression,
     Prefix,
@@ -35,7 +35,7 @@ enum PathKind {
 }
 
 /// Returns the drafts of all rules. Rules that compete for requests get an explicit order.
-pub(super) fn ordered(candidates: Vec<Candidate>) -> Vec<Draft> {
+pub(super) fn ordered(candidates: Vec<RankedRule>) -> Vec<Draft> {
     let mut is_contested = vec![false; candidates.len()];
     let mut owners: BTreeMap<Slot<'_>, usize> = BTreeMap::new();
     for (index, candidate) in candidates.iter().enumerate() {
@@ -79,8 +79,8 @@ fn slots(draft: &Draft) -> Vec<Slot<'_>> {
 
 /// Splits a rule into one draft for each priority that its hosts and matches have. The draft with
 /// the highest priority keeps the rule's name.
-fn split(candidate: &Candidate) -> Vec<Draft> {
-    let Candidate { draft, conditions, position } = candidate;
+fn split(candidate: &RankedRule) -> Vec<Draft> {
+    let RankedRule { draft, conditions, position } = candidate;
 
     let mut by_host: BTreeMap<usize, Vec<String>> = BTreeMap::new();
     for host in hosts(draft) {
@@ -122,15 +122,15 @@ fn hosts(draft: &Draft) -> impl Iterator<Item = &str> {
 }
 
 /// The path of an alternative. Any two expressions may overlap, so their texts are not compared.
-fn path(alternative: &Map<String, Value>) -> (PathKind, &str) {
-    let Some(path) = alternative.get("path") else { return (PathKind::Any, "") };
+fn path(alternative: &Map<String, Value>) -> (PathRank, &str) {
+    let Some(path) = alternative.get("path") else { return (PathRank::Any, "") };
     if let Some(exact) = path["exact"].as_str() {
-        return (PathKind::Exact, exact);
+        return (PathRank::Exact, exact);
     }
     match path["prefix"].as_str().map(|prefix| prefix.trim_end_matches('/')) {
-        None => (PathKind::Expression, ""),
-        Some("") => (PathKind::Any, ""),
-        Some(prefix) => (PathKind::Prefix, prefix),
+        None => (PathRank::Expression, ""),
+        Some("") => (PathRank::Any, ""),
+        Some(prefix) => (PathRank::Prefix, prefix),
     }
 }
 

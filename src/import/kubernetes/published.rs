@@ -17,7 +17,7 @@ type HostsById = BTreeMap<String, Vec<String>>;
 
 /// A summary of the fleet's rules whose ids begin with `prefix`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Published {
+pub struct PublishedRules {
     pub prefix: String,
     /// The open rules at the ordinary ports.
     pub rules: HostsById,
@@ -39,7 +39,7 @@ pub fn host_path(host: &str, path: Option<&Value>) -> (String, String) {
     (host.to_owned(), text.trim_end_matches('/').to_owned())
 }
 
-impl Published {
+impl PublishedRules {
     /// Whether a published route has this host and one of the draft's paths.
     pub(super) fn has_host_path(&self, host: &str, draft: &Draft) -> bool {
         draft

@@ -6,7 +6,7 @@
 use super::api::object::Object;
 use crate::draft::Draft;
 use crate::missing::Note;
-use crate::placement::Regions;
+use crate::placement::AllowedRegions;
 
 const ANNOTATION: &str = "tradewind.dev/regions";
 
@@ -14,8 +14,8 @@ pub(super) fn read(object: &Object, draft: &mut Draft) {
     let is_meant = |key: &str| key.to_ascii_lowercase().starts_with("tradewind.dev/region");
     for (key, value) in object.annotations().filter(|(key, _)| is_meant(key)) {
         match (key.as_str(), value.as_str().map(str::trim)) {
-            (ANNOTATION, Some("own")) => draft.regions = Regions::Own,
-            (ANNOTATION, Some("own-first")) => draft.regions = Regions::OwnFirst,
+            (ANNOTATION, Some("own")) => draft.regions = AllowedRegions::Own,
+            (ANNOTATION, Some("own-first")) => draft.regions = AllowedRegions::OwnFirst,
             _ => draft.note(Note::closing(
                 format!("{key}: the annotation or its value {value} is not known"),
                 format!("write {ANNOTATION} with the value own-first or own"),

@@ -4,8 +4,8 @@ use serde_json::{Map, Value, json};
 use tradewind_rules::schema::quantity::parse_duration;
 
 use super::api::route::{
-    Cors, Header, HeaderModifier, PathModifier, Redirect, Rewrite, RouteFilter, RouteRule, Session,
-    SessionCarrier,
+    Cors, Header, HeaderModifier, PathModifier, Redirect, Rewrite, RouteFilter, RouteRule,
+    SessionCarrier, SessionPersistence,
 };
 use crate::draft::Draft;
 use crate::filters::HeaderEdit;
@@ -186,7 +186,7 @@ pub(super) fn policies(rule: &RouteRule, draft: &mut Draft) {
     }
 }
 
-fn session_persistence(session: &Session, draft: &mut Draft) {
+fn session_persistence(session: &SessionPersistence, draft: &mut Draft) {
     let text = |text: &String| (!text.is_empty()).then(|| text.clone());
     let name = |it: &SessionCarrier| text(&it.name).or_else(|| text(&session.session_name));
 

@@ -14,15 +14,15 @@ use super::gateways::Gateways;
 use super::hosts::{self, HostGroup, ServedHost, TlsHosts, intersection};
 use super::http_route::Match;
 use super::listener_sets::{GatewayListener, Listeners};
-use super::listeners::{Attachment, Parent, Surroundings, hostnames};
+use super::listeners::{Attachment, RouteParent, Surroundings, hostnames};
 use super::own_filters::OwnFilters;
-use super::policies::{Policies, Target};
-use super::precedence::{self, Candidate};
+use super::policies::{Policies, PolicyTarget};
+use super::precedence::{self, RankedRule};
 use super::route_rules::{rule_name, rules};
 use super::{grpc_route, http_route, regions, route_filters, route_mirrors};
 use crate::choices::NodePort;
-use crate::choices::gateway_verdict::Place;
-use crate::condition::Condition;
+use crate::choices::gateway_verdict::GatewayPlace;
+use crate::condition::RouteCondition;
 use crate::draft::Draft;
 use crate::missing::Note;
 use crate::order::Order;
@@ -33,18 +33,18 @@ use crate::{host_patterns, mirrors};
 #[derive(Clone, Debug, PartialEq)]
 pub struct RouteState {
     pub route: Key,
-    pub parents: Vec<Parent>,
+    pub parents: Vec<RouteParent>,
     /// The Gateways of this controller that another fleet may serve, each with the route's reference.
     pub unserved: Vec<(String, ParentReference)>,
     /// The `ResolvedRefs` condition: whether all references of the route could be resolved.
-    pub references: Condition,
+    pub references: RouteCondition,
     /// The source label of each rule of the route. An `Import` lists the rule's notes under this
     /// label.
     pub sources: Vec<String>,
 }
 
 /// The hosts of a route that share a node port and a TLS mode.
-struct Variant {
+struct RouteVariant {
     port: NodePort,
     carried: Option<Carried>,
     groups: Vec<HostGroup>,
@@ -87,7 +87,7 @@ pub(super) fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteSt
             route: route.key.clone(),
             parents: attachment.parents,
             unserved: attachment.unserved,
-            references: Condition::holds("ResolvedRefs"),
+            references: RouteCondition::holds("ResolvedRefs"),
             sources: Vec::new(),
         };
         for (index, rule) in rules(route).iter().enumerate() {
@@ -106,7 +106,9 @@ pub(super) fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteSt
     surroundings.gateways.report(&left_out, all);
     surroundings.gateways.report_unknown_listeners(cluster, all);
 
-    for Candidate { mut draft, position, .. } in candidates.extract_if(.., |it| it.draft.passes()) {
+    for RankedRule { mut draft, position, .. } in
+        candidates.extract_if(.., |it| it.draft.forwards_connections())
+    {
         // If several TLS or TCP routes have the same host, the oldest route wins.
         let priority = position.iter().map(|it| -i64::try_from(*it).unwrap_or(i64::MAX)).collect();
         draft.order.get_or_insert(Order { priority, ..precedence::last() });
@@ -123,7 +125,7 @@ fn variants(
     route: &Route,
     hosts: &[ServedHost],
     tls_hosts: &BTreeMap<NodePort, TlsHosts>,
-) -> Vec<Variant> {
+) -> Vec<RouteVariant> {
     let mut divided: BTreeMap<(NodePort, bool), Vec<&ServedHost>> = BTreeMap::new();
     for host in hosts {
         let terminates = host.is_tls && route.key.0 == "TLSRoute";
@@ -145,7 +147,7 @@ fn variants(
             _ => None,
         };
         let groups = hosts::group(&hosts, tls_hosts.get(&port).unwrap_or(&TlsHosts::default()));
-        variants.push(Variant { port, carried, groups });
+        variants.push(RouteVariant { port, carried, groups });
     }
     variants
 }
@@ -161,7 +163,7 @@ fn tls_hosts(
         let name = gateway.full_name();
         let mapping = gateways.choices.mapping(gateway, spec);
         let is_ordinary = mapping.is_none() && gateways.serves(&name)
-            || gateways.choices.verdict(&name).place == Place::OwnAndShared;
+            || gateways.choices.verdict(&name).place == GatewayPlace::OwnAndShared;
         for port in mapping.into_iter().chain(is_ordinary.then_some(&None)) {
             by_port.entry(port.clone()).or_default().0.insert(spec.host());
         }
@@ -189,11 +191,11 @@ fn read_rule(
     rule: &Checked<RouteRule>,
     position: [usize; 2],
     route: &Route,
-    variant: &Variant,
+    variant: &RouteVariant,
     surroundings: &Surroundings<'_>,
     state: &mut RouteState,
     all: &mut Translation,
-) -> Candidate {
+) -> RankedRule {
     let is_grpc = route.key.0 == "GRPCRoute";
     let number = position[1] + 1;
     let mut draft = Draft {
@@ -208,8 +210,11 @@ fn read_rule(
         draft.carry(carried);
     }
 
-    let read_match =
-        if is_grpc || draft.passes() { grpc_route::read_match } else { http_route::read_match };
+    let read_match = if is_grpc || draft.forwards_connections() {
+        grpc_route::read_match
+    } else {
+        http_route::read_match
+    };
     let mut matches: Vec<Match> = rule.matches.iter().map(read_match).collect();
     if matches.is_empty() {
         matches.push(read_match(&Value::Null));
@@ -244,7 +249,7 @@ fn read_rule(
         add_backends(rule, route, surroundings, &mut draft, state, all);
     }
 
-    Candidate { draft, conditions, position }
+    RankedRule { draft, conditions, position }
 }
 
 /// Adds the targets and the mirrors of a rule.
@@ -291,10 +296,10 @@ fn policy_notes(rule: &RouteRule, route: &Route, policies: &Policies<'_>) -> Vec
     let namespace = route.namespace();
     let section = Some(rule.name.as_deref().unwrap_or_default());
     let mut targets = vec![
-        Target { kind: &route.key.0, namespace, name: route.name(), section },
-        Target { kind: "Namespace", namespace, name: namespace, section: None },
+        PolicyTarget { kind: &route.key.0, namespace, name: route.name(), section },
+        PolicyTarget { kind: "Namespace", namespace, name: namespace, section: None },
     ];
-    targets.extend(rule.backend_refs.iter().map(|backend| Target {
+    targets.extend(rule.backend_refs.iter().map(|backend| PolicyTarget {
         kind: backend.kind.as_deref().unwrap_or("Service"),
         namespace: backend.namespace.as_deref().unwrap_or(namespace),
         name: &backend.name,
@@ -305,7 +310,7 @@ fn policy_notes(rule: &RouteRule, route: &Route, policies: &Policies<'_>) -> Vec
 }
 
 /// A copy of a rule for each group of hosts.
-fn for_each_group(candidate: &Candidate, groups: &[HostGroup]) -> Vec<Candidate> {
+fn for_each_group(candidate: &RankedRule, groups: &[HostGroup]) -> Vec<RankedRule> {
     let mut copies = Vec::new();
     for group in groups {
         let mut draft = candidate.draft.clone();
@@ -329,7 +334,7 @@ fn for_each_group(candidate: &Candidate, groups: &[HostGroup]) -> Vec<Candidate>
             draft.name.push_str(".tls");
         }
         let conditions = candidate.conditions.clone();
-        copies.push(Candidate { draft, conditions, position: candidate.position });
+        copies.push(RankedRule { draft, conditions, position: candidate.position });
     }
     copies
 }
@@ -344,7 +349,7 @@ fn exclusions(group: &HostGroup, draft: &Draft) -> Vec<Value> {
     };
     let is_upgrade = draft.data.get("redirect").is_some_and(only_upgrades);
 
-    if draft.passes() || is_upgrade && https.is_superset(http) {
+    if draft.forwards_connections() || is_upgrade && https.is_superset(http) {
         return host_patterns::conditions(http, None);
     }
     let parts = [(http & https, None), (http - https, Some("http")), (https - http, Some("https"))];

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::api::object::{ConfigMap, Key, Object, Secret};
 use super::cluster::Cluster;
-use crate::condition::Condition;
+use crate::condition::RouteCondition;
 
 /// The CAs in a ConfigMap or Secret, in PEM form.
 pub(super) fn ca(cluster: &Cluster, (kind, namespace, name): &Key) -> Option<String> {
@@ -26,11 +26,11 @@ pub(super) fn referenced_ca(
     key: &Key,
     by: &Object,
     wrong_kind: &'static str,
-) -> Result<String, Condition> {
+) -> Result<String, RouteCondition> {
     let (kind, _, name) = key;
     ca(cluster, key).filter(|text| text.contains("-----BEGIN CERTIFICATE-----")).ok_or_else(|| {
         let may_hold_one = matches!(kind.as_str(), "ConfigMap" | "Secret");
-        Condition::fails(
+        RouteCondition::fails(
             if may_hold_one { "InvalidCACertificateRef" } else { wrong_kind },
             format!("{} needs ca.crt of the {kind} {name}, which was not found", by.source()),
         )

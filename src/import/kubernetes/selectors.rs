@@ -4,7 +4,7 @@ use serde_json::{Map, Value, json};
 
 use super::api::checked::Checked;
 use super::api::gateway::{FromNamespaces, RouteNamespaces};
-use super::api::references::{Requirement, Selector};
+use super::api::references::{LabelSelector, LabelSelectorRequirement};
 use super::cluster::Cluster;
 use crate::syntax::fields::text_of;
 
@@ -12,7 +12,10 @@ use crate::syntax::fields::text_of;
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 
 /// Whether a selector selects an object with these labels. None if the selector is malformed.
-pub(super) fn selects(selector: &Checked<Selector>, labels: &Map<String, Value>) -> Option<bool> {
+pub(super) fn selects(
+    selector: &Checked<LabelSelector>,
+    labels: &Map<String, Value>,
+) -> Option<bool> {
     let mut is_selected = true;
     for (key, value) in &selector.match_labels {
         is_selected &= labels.get(key).and_then(text_of) == Some(text_of(value)?);
@@ -41,7 +44,11 @@ pub(super) fn admits(
 }
 
 /// Whether a selector selects a namespace. None if that depends on labels that are not known.
-fn selects_namespace(selector: &Checked<Selector>, name: &str, cluster: &Cluster) -> Option<bool> {
+fn selects_namespace(
+    selector: &Checked<LabelSelector>,
+    name: &str,
+    cluster: &Cluster,
+) -> Option<bool> {
     let namespace = cluster.unscoped("Namespace", name);
     let expression_keys = selector.match_expressions.iter().flat_map(|one| &one.key);
     let mut keys = selector.match_labels.keys().chain(expression_keys);
@@ -55,7 +62,7 @@ fn selects_namespace(selector: &Checked<Selector>, name: &str, cluster: &Cluster
     Some(selects(selector, &labels).unwrap_or(false))
 }
 
-fn holds(expression: &Requirement, labels: &Map<String, Value>) -> Option<bool> {
+fn holds(expression: &LabelSelectorRequirement, labels: &Map<String, Value>) -> Option<bool> {
     let label = labels.get(expression.key.as_ref()?).and_then(text_of);
     let is_listed =
         |values: &Vec<Value>| label.is_some() && values.iter().any(|it| text_of(it) == label);

@@ -15,22 +15,22 @@ use super::backends::is_granted;
 use super::cluster::Cluster;
 use super::gateways::Gateways;
 use super::hosts::intersection;
-use super::ingress::classes::{Admission, Classes};
+use super::ingress::classes::{ClassAdmission, IngressClasses};
 use super::ingress::spec::entries;
 use super::listener_sets::{GatewayListener, Listeners};
 use crate::choices::Choices;
-use crate::condition::Condition;
+use crate::condition::RouteCondition;
 
 /// The namespace and name of a Secret.
 pub type SecretName = (String, String);
 
 /// The Ingresses, Gateways and listeners that this fleet serves.
-pub struct Served<'a> {
+pub struct ServedObjects<'a> {
     cluster: &'a Cluster,
     pub ingresses: Vec<&'a Ingress>,
     /// The Gateways that are reached at the ordinary ports.
     pub gateways: Vec<&'a Gateway>,
-    /// The Gateways that have their own address, or that an `Obstacle` keeps from taking new routes
+    /// The Gateways that have their own address, or that an `GatewayObstacle` keeps from taking new routes
     /// at the shared address.
     pub with_other_address: BTreeSet<&'a Key>,
     /// The served listeners, at both ordinary and named ports.
@@ -49,22 +49,22 @@ pub struct TlsReference {
     pub ignored: Vec<String>,
     /// Whether the reference comes from `--default-certificate`.
     pub is_default: bool,
-    hosts: Hosts,
+    hosts: CertificateHosts,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Hosts {
+enum CertificateHosts {
     OfIngress(BTreeSet<String>),
     /// The host name of a listener, or `None` for all hosts. Its wildcard matches any number of
     /// labels.
     OfListener(Option<String>),
 }
 
-impl<'a> Served<'a> {
-    pub fn of(cluster: &'a Cluster, choices: &Choices) -> Served<'a> {
-        let classes = Classes::read(cluster, choices);
+impl<'a> ServedObjects<'a> {
+    pub fn of(cluster: &'a Cluster, choices: &Choices) -> ServedObjects<'a> {
+        let classes = IngressClasses::read(cluster, choices);
         let mut ingresses: Vec<&Ingress> = cluster.all().collect();
-        ingresses.retain(|ingress| matches!(classes.admit(*ingress), Admission::Served));
+        ingresses.retain(|ingress| matches!(classes.admit(*ingress), ClassAdmission::Served));
 
         let chosen = Gateways::of(cluster, choices);
         let has_other_address = |gateway: &&Gateway| {
@@ -75,7 +75,7 @@ impl<'a> Served<'a> {
         let with_other_address =
             cluster.gateways().filter(has_other_address).map(|it| &it.key).collect();
 
-        let mut served = Served {
+        let mut served = ServedObjects {
             cluster,
             ingresses,
             with_other_address,
@@ -103,7 +103,7 @@ impl<'a> Served<'a> {
 
     /// The ingress classes that have a published Ingress.
     pub fn published_classes(cluster: &Cluster) -> BTreeSet<String> {
-        let classes = Classes::read(cluster, &Choices::default());
+        let classes = IngressClasses::read(cluster, &Choices::default());
         let is_published =
             |ingress: &&Ingress| entries(ingress).iter().any(|it| cluster.published.has(&it.name));
         cluster.all().filter(is_published).map(|it| classes.of(it).to_owned()).collect()
@@ -113,7 +113,7 @@ impl<'a> Served<'a> {
     pub fn tls_references(&self) -> Vec<TlsReference> {
         let mut references: Vec<(&Object, TlsReference)> = Vec::new();
         for listener in &self.listeners {
-            let secrets = Served::secrets_of_listener(self.cluster, *listener);
+            let secrets = ServedObjects::secrets_of_listener(self.cluster, *listener);
             references.extend(secrets.into_iter().flatten().map(|it| (listener.owner, it)));
         }
 
@@ -132,7 +132,7 @@ impl<'a> Served<'a> {
     pub fn secrets_of_listener(
         cluster: &Cluster,
         GatewayListener { owner, spec: listener, .. }: GatewayListener<'_>,
-    ) -> Vec<Result<TlsReference, Condition>> {
+    ) -> Vec<Result<TlsReference, RouteCondition>> {
         if !listener.terminates_tls() {
             return Vec::new();
         }
@@ -152,22 +152,22 @@ impl TlsReference {
             object: "--default-certificate".to_owned(),
             ignored: Vec::new(),
             is_default: true,
-            hosts: Hosts::OfListener(None),
+            hosts: CertificateHosts::OfListener(None),
         }
     }
 
     /// The hosts and wildcards for which the object expects a certificate.
     pub fn hosts(&self) -> Vec<&str> {
         match &self.hosts {
-            Hosts::OfIngress(hosts) => hosts.iter().map(String::as_str).collect(),
-            Hosts::OfListener(hostname) => hostname.as_deref().into_iter().collect(),
+            CertificateHosts::OfIngress(hosts) => hosts.iter().map(String::as_str).collect(),
+            CertificateHosts::OfListener(hostname) => hostname.as_deref().into_iter().collect(),
         }
     }
 
     /// The names for which a certificate without DNS names is served.
     pub fn names_without_proof(&self) -> Vec<String> {
         match self.hosts {
-            Hosts::OfListener(None) => vec![LAST_DEFAULT_NAME.to_owned()],
+            CertificateHosts::OfListener(None) => vec![LAST_DEFAULT_NAME.to_owned()],
             _ => self.hosts().into_iter().map(str::to_owned).collect(),
         }
     }
@@ -177,15 +177,15 @@ impl TlsReference {
         let mut names = Vec::new();
         for name in certified {
             match &self.hosts {
-                Hosts::OfIngress(hosts) => {
+                CertificateHosts::OfIngress(hosts) => {
                     names.extend(hosts.iter().filter(|host| covers(name, host)).cloned());
                     // An Ingress for `*.example.com` may bring a certificate for `a.example.com`.
                     if hosts.iter().any(|host| host != name && covers(host, name)) {
                         names.push(name.clone());
                     }
                 }
-                Hosts::OfListener(None) => names.push(name.clone()),
-                Hosts::OfListener(Some(hostname)) => {
+                CertificateHosts::OfListener(None) => names.push(name.clone()),
+                CertificateHosts::OfListener(Some(hostname)) => {
                     names.extend(intersection(hostname, name).filter(|host| covers(name, host)));
                 }
             }
@@ -200,18 +200,18 @@ fn of_listener(
     listener: &Listener,
     owner: &Object,
     cluster: &Cluster,
-) -> Result<TlsReference, Condition> {
+) -> Result<TlsReference, RouteCondition> {
     let namespace = reference.namespace.as_deref().unwrap_or(owner.namespace());
     let kind = reference.kind.as_deref().unwrap_or("Secret");
     let name = reference.name();
 
     if kind != "Secret" || !reference.group.is_empty() {
         let message = format!("{kind} {name} is not a Secret of the core group");
-        return Err(Condition::fails("InvalidCertificateRef", message));
+        return Err(RouteCondition::fails("InvalidCertificateRef", message));
     }
     if !is_granted("Secret", namespace, name, owner, cluster) {
         let message = format!("no ReferenceGrant allows the Secret {namespace}/{name}");
-        return Err(Condition::fails("RefNotPermitted", message));
+        return Err(RouteCondition::fails("RefNotPermitted", message));
     }
 
     Ok(TlsReference {
@@ -220,7 +220,7 @@ fn of_listener(
         object: owner.source(),
         ignored: Vec::new(),
         is_default: false,
-        hosts: Hosts::OfListener(listener.host()),
+        hosts: CertificateHosts::OfListener(listener.host()),
     })
 }
 
@@ -248,7 +248,7 @@ fn of_ingress(ingress: &Ingress, entry: &IngressTls) -> TlsReference {
     let namespace = ingress.namespace().to_owned();
     let secret = (namespace.clone(), entry.secret_name.clone());
     let object = format!("Ingress {}", ingress.full_name());
-    let hosts = Hosts::OfIngress(hosts);
+    let hosts = CertificateHosts::OfIngress(hosts);
     TlsReference { secret, namespace, object, ignored, is_default: false, hosts }
 }
 

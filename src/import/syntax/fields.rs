@@ -9,14 +9,14 @@ use serde_json::{Map, Value};
 
 /// The entries of a mapping that have not been read yet.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Fields(Map<String, Value>);
+pub(crate) struct UnreadFields(Map<String, Value>);
 
-impl Fields {
+impl UnreadFields {
     /// Wraps a mapping. Any other value is treated as an empty mapping, as in the label `tls=true`.
-    pub(crate) fn of(value: Value) -> Fields {
+    pub(crate) fn of(value: Value) -> UnreadFields {
         match value {
-            Value::Object(entries) => Fields(entries),
-            _ => Fields::default(),
+            Value::Object(entries) => UnreadFields(entries),
+            _ => UnreadFields::default(),
         }
     }
 
@@ -36,10 +36,10 @@ impl Fields {
     }
 
     /// Takes a nested mapping. `true` yields an empty mapping, and `false` yields `None`.
-    pub(crate) fn section(&mut self, name: &str) -> Option<Fields> {
+    pub(crate) fn section(&mut self, name: &str) -> Option<UnreadFields> {
         let value = self.take(name)?;
         let is_off = text_of(&value).is_some_and(|text| text.eq_ignore_ascii_case("false"));
-        (!is_off).then(|| Fields::of(value))
+        (!is_off).then(|| UnreadFields::of(value))
     }
 
     /// Takes a nested mapping, and returns its entries.
@@ -107,7 +107,7 @@ mod tests {
             json!({ "PRIORITY": "7", "tls": "true", "off": "false" }),
         ];
         for form in forms {
-            let mut fields = Fields::of(form);
+            let mut fields = UnreadFields::of(form);
             assert_eq!(fields.text("priority").as_deref(), Some("7"));
             assert!(fields.section("tls").is_some());
             assert!(fields.rest().is_empty());

@@ -17,7 +17,7 @@ pub(crate) fn tree<'a>(entries: impl IntoIterator<Item = (&'a str, &'a str)>) ->
         let mut path = String::new();
         let name = name.replace('[', ".").replace(']', "");
         let mut slot = &mut root;
-        for part in name.split('.').filter(|part| !part.is_empty()).take(DEPTH) {
+        for part in name.split('.').filter(|part| !part.is_empty()).take(MAX_SEGMENTS) {
             // A mapping replaces a scalar, such as `tls=true` when `tls.certResolver=x` follows.
             if !slot.is_object() {
                 *slot = json!({});
@@ -38,7 +38,7 @@ pub(crate) fn tree<'a>(entries: impl IntoIterator<Item = (&'a str, &'a str)>) ->
 }
 
 /// The maximum number of segments that are read from a name. The longest setting has nine.
-const DEPTH: usize = 16;
+const MAX_SEGMENTS: usize = 16;
 
 #[cfg(test)]
 mod tests {

@@ -7,7 +7,7 @@ use tradewind_rules::schema::problems::Problems;
 use tradewind_rules::wire::document::rule_data_to_json;
 
 use crate::documents::Documents;
-use crate::host::{Host, MemoryHost};
+use crate::host::{ConfigHost, MemoryHost};
 use crate::translation::Import;
 
 const APP: &str = "traefik.http.routers.app.rule=Host(`app.example`)";

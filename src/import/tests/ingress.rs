@@ -332,7 +332,7 @@ fn ssl_passthrough_can_be_ignored_and_is_a_fault_for_pods_without_tls() {
             ingress("web", "/", &[("ssl-passthrough", "true"), ("backend-protocol", protocol)]);
         let mut all = Translation::new(Choices { ignores_ssl_passthrough, ..Choices::default() });
         translate(&cluster(None, &[web]), &mut all);
-        assert_eq!(all.drafts.iter().any(Draft::passes), !ignores_ssl_passthrough);
+        assert_eq!(all.drafts.iter().any(Draft::forwards_connections), !ignores_ssl_passthrough);
         let serves_https = !named(&all.drafts, "web").alternatives[0].contains_key("scheme");
         assert_eq!(serves_https, ignores_ssl_passthrough);
         let mut notes = all.drafts.iter().flat_map(|draft| &draft.notes);

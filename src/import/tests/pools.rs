@@ -11,7 +11,7 @@ use crate::choices::Choices;
 use crate::docker::containers::Container;
 use crate::documents::Documents;
 use crate::kubernetes::{Cluster, translate};
-use crate::placement::Placement;
+use crate::placement::TargetPlacement;
 use crate::pools::segment;
 use crate::translation::{Import, Translation};
 
@@ -20,7 +20,7 @@ const REGIONS: &str = "tradewind.dev/regions";
 const ROUTE: &str = "default.shop.ingress.01";
 
 pub(super) fn placed(pools: Option<&str>, region: Option<&str>) -> Choices {
-    let placement = Placement {
+    let placement = TargetPlacement {
         pools: pools.map(str::to_owned),
         region: region.map(str::to_owned),
         is_relayed: region.is_some(),

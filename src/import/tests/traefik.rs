@@ -9,7 +9,7 @@ use tradewind_routing::matching::table::{Route, Table};
 use tradewind_rules::wire::document::rule_data_to_json;
 
 use crate::choices::Choices;
-use crate::syntax::fields::Fields;
+use crate::syntax::fields::UnreadFields;
 use crate::traefik::{Configuration, translate};
 use crate::translation::{Import, Translation};
 
@@ -48,7 +48,7 @@ impl Traefik {
     }
 
     fn add(mut self, provider: &str, root: Value) -> Traefik {
-        self.configuration.add_from(provider, &mut Fields::of(root), provider, &mut self.all);
+        self.configuration.add_from(provider, &mut UnreadFields::of(root), provider, &mut self.all);
         self
     }
 

@@ -6,20 +6,21 @@ use tradewind_rules::filters::kinds::passwords;
 use tradewind_rules::schema::quantity::parse_duration;
 
 use super::durations::duration;
-use super::rules::Route;
+use super::rules::RouteBuilder;
 use super::services::split_url;
-use super::settings::Settings;
+use super::settings::TraefikSettings;
 use crate::left_out;
 use crate::missing::{Missing, Note};
 use crate::syntax::fields::text_of;
 
 /// Translates `rateLimit`, which allows each client `average` requests per `period`.
-pub(super) fn rate_limit(mut settings: Settings, location: &str, route: &mut Route) {
+pub(super) fn rate_limit(mut settings: TraefikSettings, location: &str, route: &mut RouteBuilder) {
     let average = settings.number("average").unwrap_or(0);
     let period = settings.read("period", |value| parse_duration(&duration(&text_of(value)?)).ok());
     let period = period.map_or(1.0, |period| period.as_secs_f64());
     let burst = settings.number("burst").unwrap_or(1).clamp(1, MAX_COUNT);
-    let key = settings.section("sourceCriterion").and_then(|key| client(key, location, route));
+    let key =
+        settings.section("sourceCriterion").and_then(|key| rate_limit_key(key, location, route));
     let is_shared = settings.section("redis").is_some();
 
     // An average or period of zero disables the limit.
@@ -48,7 +49,11 @@ fn rate(average: u64, period: f64) -> String {
 }
 
 /// Translates `sourceCriterion` into the key of a rate limit. `None` means the client's address.
-fn client(mut criterion: Settings, location: &str, route: &mut Route) -> Option<Value> {
+fn rate_limit_key(
+    mut criterion: TraefikSettings,
+    location: &str,
+    route: &mut RouteBuilder,
+) -> Option<Value> {
     let header = criterion.text("requestHeaderName").map(|name| json!({ "header": name }));
     let host = criterion.flag("requestHost").then(|| json!({ "template": "{host}" }));
     if let Some(note) = ip_strategy(&mut criterion, location, route) {
@@ -60,9 +65,9 @@ fn client(mut criterion: Settings, location: &str, route: &mut Route) -> Option<
 
 /// Takes `ipStrategy`. Returns a note if it reads the client's address from `X-Forwarded-For`.
 pub(super) fn ip_strategy(
-    settings: &mut Settings,
+    settings: &mut TraefikSettings,
     location: &str,
-    route: &mut Route,
+    route: &mut RouteBuilder,
 ) -> Option<Note> {
     let mut strategy = settings.section("ipStrategy")?;
     let location = format!("{location}, ipStrategy");
@@ -76,7 +81,7 @@ pub(super) fn ip_strategy(
 }
 
 /// Translates `basicAuth`. Traefik forwards `Authorization` unless `removeHeader` is set.
-pub(super) fn basic_auth(mut settings: Settings, location: &str, route: &mut Route) {
+pub(super) fn basic_auth(mut settings: TraefikSettings, location: &str, route: &mut RouteBuilder) {
     if settings.text("usersFile").is_some() {
         let what = format!("{location}, usersFile: its lines are not here");
         let instead = "filters: [{ basicAuth: { usersFile: … } }], with the file in the directory `logins` of each node";
@@ -108,7 +113,11 @@ pub(super) fn basic_auth(mut settings: Settings, location: &str, route: &mut Rou
 }
 
 /// Translates `forwardAuth`. The URL of the auth service is later replaced by a rule of its own.
-pub(super) fn forward_auth(mut settings: Settings, location: &str, route: &mut Route) {
+pub(super) fn forward_auth(
+    mut settings: TraefikSettings,
+    location: &str,
+    route: &mut RouteBuilder,
+) {
     let address = settings.text("address").unwrap_or_default();
     let (url, path) = split_url(&address);
     if url.is_empty() {
@@ -168,7 +177,7 @@ pub(super) fn forward_auth(mut settings: Settings, location: &str, route: &mut R
 }
 
 /// Translates the middleware `compress`.
-pub(super) fn compression(mut settings: Settings, location: &str, route: &mut Route) {
+pub(super) fn compression(mut settings: TraefikSettings, location: &str, route: &mut RouteBuilder) {
     let mut compression = json!({});
     let types = settings.texts("includedContentTypes");
     if !types.is_empty() {

@@ -10,12 +10,12 @@ pub(super) type Alternative = Map<String, Value>;
 
 /// The `match` of one rule: alternatives that apply to the same hosts.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Conditions {
+pub(super) struct RouterConditions {
     pub(super) hosts: Vec<String>,
     pub(super) alternatives: Vec<Alternative>,
 }
 
-impl Conditions {
+impl RouterConditions {
     pub(super) fn is_unconditional(&self) -> bool {
         self.hosts.is_empty() && self.alternatives.iter().any(Map::is_empty)
     }
@@ -26,7 +26,7 @@ impl Conditions {
 ///
 /// Conditions that cannot be translated are left out, and the second list gives the reasons. The
 /// result then matches more requests than the router, and never fewer.
-pub(super) fn conditions(rule: &str) -> (Vec<Conditions>, Vec<String>) {
+pub(super) fn conditions(rule: &str) -> (Vec<RouterConditions>, Vec<String>) {
     let mut problems = Vec::new();
     if rule.trim().is_empty() {
         return (Vec::new(), problems);
@@ -40,7 +40,7 @@ pub(super) fn conditions(rule: &str) -> (Vec<Conditions>, Vec<String>) {
     // Hosts are first collected for each distinct alternative.
     let mut by_alternative: Vec<(Alternative, Vec<String>)> = Vec::new();
     for conjunction in conjunctions {
-        for Building { host, alternative } in combinations(&conjunction, &mut problems) {
+        for AlternativeBuilder { host, alternative } in combinations(&conjunction, &mut problems) {
             let known = by_alternative
                 .iter_mut()
                 .find(|(known, hosts)| *known == alternative && hosts.is_empty() == host.is_none());
@@ -52,13 +52,13 @@ pub(super) fn conditions(rule: &str) -> (Vec<Conditions>, Vec<String>) {
     }
 
     // Alternatives with the same hosts then form one rule.
-    let mut rules: Vec<Conditions> = Vec::new();
+    let mut rules: Vec<RouterConditions> = Vec::new();
     for (alternative, mut hosts) in by_alternative {
         hosts.sort();
         hosts.dedup();
         match rules.iter_mut().find(|rule| rule.hosts == hosts) {
             Some(rule) => rule.alternatives.push(alternative),
-            None => rules.push(Conditions { hosts, alternatives: vec![alternative] }),
+            None => rules.push(RouterConditions { hosts, alternatives: vec![alternative] }),
         }
     }
 
@@ -67,8 +67,8 @@ pub(super) fn conditions(rule: &str) -> (Vec<Conditions>, Vec<String>) {
 
 /// Expands a conjunction into alternatives, because a matcher with several values matches any of
 /// them.
-fn combinations(conjunction: &[Matcher], problems: &mut Vec<String>) -> Vec<Building> {
-    let mut found = vec![Building::default()];
+fn combinations(conjunction: &[Matcher], problems: &mut Vec<String>) -> Vec<AlternativeBuilder> {
+    let mut found = vec![AlternativeBuilder::default()];
     for matcher in conjunction {
         let mut next = Vec::new();
         for before in found {
@@ -112,12 +112,12 @@ fn values(matcher: &Matcher) -> Vec<Vec<String>> {
 }
 
 #[derive(Clone, Default)]
-struct Building {
+struct AlternativeBuilder {
     host: Option<String>,
     alternative: Alternative,
 }
 
-impl Building {
+impl AlternativeBuilder {
     /// Adds a condition. Returns `Ok(false)` if it contradicts an earlier condition.
     fn require(&mut self, name: &str, arguments: &[String]) -> Result<bool, String> {
         let first = arguments.first().map(String::as_str).unwrap_or_default();
@@ -130,7 +130,7 @@ impl Building {
                 self.host = self.host.take().or_else(|| wildcard(&expression));
                 // An expression that matches every host needs no condition.
                 if !matches!(&*expression, ".*" | ".+" | ".*.+.*") {
-                    self.only("hostRegex", json!(expression))?;
+                    self.set_once("hostRegex", json!(expression))?;
                 }
             }
             "path" | "pathprefix" | "pathregexp" => return self.path(name, first),
@@ -145,9 +145,9 @@ impl Building {
                 self.alternative.insert("methods".to_owned(), Value::Array(methods));
                 return Ok(holds);
             }
-            "clientip" => self.only("clientAddress", json!(arguments))?,
+            "clientip" => self.set_once("clientAddress", json!(arguments))?,
             _ => {
-                for (key, entry) in texts(name, arguments)? {
+                for (key, entry) in text_conditions(name, arguments)? {
                     let list = self.alternative.entry(key).or_insert_with(|| json!([]));
                     if let Some(list) = list.as_array_mut() {
                         list.push(entry);
@@ -167,7 +167,7 @@ impl Building {
         }
 
         if let Some(suffix) = host.strip_prefix('*') {
-            self.only("hostRegex", json!(format!("[^.]+{}", literal(suffix))))?;
+            self.set_once("hostRegex", json!(format!("[^.]+{}", literal(suffix))))?;
             self.host.get_or_insert(host);
             return Ok(true);
         }
@@ -184,7 +184,7 @@ impl Building {
         let positive =
             Matcher { name: name.to_owned(), arguments: arguments.to_vec(), is_negated: false };
         for values in values(&positive) {
-            let mut excluded = Building::default();
+            let mut excluded = AlternativeBuilder::default();
             excluded.require(name, &values)?;
             if let Some(host) = excluded.host
                 && !excluded.alternative.contains_key("hostRegex")
@@ -202,7 +202,7 @@ impl Building {
 
     /// Sets a condition that an alternative can have only once. Fails if it already has a different
     /// value.
-    fn only(&mut self, key: &str, value: Value) -> Result<(), String> {
+    fn set_once(&mut self, key: &str, value: Value) -> Result<(), String> {
         match self.alternative.insert(key.to_owned(), value.clone()) {
             Some(other) if other != value => {
                 Err(format!("a request would have to match two conditions of the kind {key}"))
@@ -348,7 +348,7 @@ fn wildcard(expression: &str) -> Option<String> {
 
 /// Translates a header or query matcher into entries of `headerText` or `queryText`, each paired
 /// with that key.
-fn texts(name: &str, arguments: &[String]) -> Result<Vec<(String, Value)>, String> {
+fn text_conditions(name: &str, arguments: &[String]) -> Result<Vec<(String, Value)>, String> {
     let (key, is_expression) = match &*name.to_ascii_lowercase() {
         "header" | "headers" => ("headerText", false),
         "headerregexp" | "headersregexp" => ("headerText", true),

@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 
-use super::settings::Settings;
+use super::settings::TraefikSettings;
 use super::static_settings::StaticSettings;
 use super::tcp;
 use crate::missing::{Missing, Note};
-use crate::syntax::fields::Fields;
+use crate::syntax::fields::UnreadFields;
 use crate::translation::Translation;
 
 pub(super) const FILE_PROVIDER: &str = "file";
@@ -20,11 +20,11 @@ pub(super) const DEFAULT_OPTIONS: &str = "default";
 /// Traefik's static and dynamic configuration, merged from all sources.
 #[derive(Debug, Default)]
 pub(crate) struct Configuration {
-    pub(super) routers: Parts,
-    pub(super) services: Parts,
-    pub(super) middlewares: Parts,
-    pub(super) transports: Parts,
-    pub(super) tls_options: Parts,
+    pub(super) routers: Definitions,
+    pub(super) services: Definitions,
+    pub(super) middlewares: Definitions,
+    pub(super) transports: Definitions,
+    pub(super) tls_options: Definitions,
     /// The contents of the CA files that `tls_options` refer to, keyed by path.
     pub(super) ca_files: BTreeMap<String, String>,
     pub(super) static_settings: StaticSettings,
@@ -36,12 +36,12 @@ pub(crate) struct Configuration {
 
 /// The definitions of one kind, by name and provider. A name with several definitions is in conflict.
 #[derive(Debug, Default)]
-pub(super) struct Parts(pub(super) BTreeMap<(String, String), Vec<Part>>);
+pub(super) struct Definitions(pub(super) BTreeMap<(String, String), Vec<Definition>>);
 
 /// The definition of a router, service, middleware or similar, and the file or container it comes
 /// from.
 #[derive(Clone, Debug)]
-pub(super) struct Part {
+pub(super) struct Definition {
     pub(super) settings: Value,
     pub(super) source: String,
     /// The provider in which references without `@provider` are resolved.
@@ -52,7 +52,7 @@ pub(super) struct Part {
 
 impl Configuration {
     /// Adds the dynamic configuration of a file.
-    pub(crate) fn add(&mut self, root: &mut Fields, source: &str, all: &mut Translation) {
+    pub(crate) fn add(&mut self, root: &mut UnreadFields, source: &str, all: &mut Translation) {
         self.add_from(FILE_PROVIDER, root, source, all);
     }
 
@@ -60,12 +60,12 @@ impl Configuration {
     pub(crate) fn add_from(
         &mut self,
         provider: &str,
-        root: &mut Fields,
+        root: &mut UnreadFields,
         source: &str,
         all: &mut Translation,
     ) {
-        let mut section = |name: &str| Settings::of(root.take(name).unwrap_or_default());
-        let part = |settings: Value| Part {
+        let mut section = |name: &str| TraefikSettings::of(root.take(name).unwrap_or_default());
+        let part = |settings: Value| Definition {
             settings,
             source: source.to_owned(),
             provider: canonical(provider).to_owned(),
@@ -122,10 +122,15 @@ impl Configuration {
     }
 }
 
-impl Parts {
+impl Definitions {
     /// Resolves a reference such as `auth` or `auth@file`, where `provider` is the default. The
     /// error is a note that closes the router.
-    pub(super) fn find(&self, kind: &str, reference: &str, provider: &str) -> Result<&Part, Note> {
+    pub(super) fn find(
+        &self,
+        kind: &str,
+        reference: &str,
+        provider: &str,
+    ) -> Result<&Definition, Note> {
         let (name, provider) = reference.split_once('@').unwrap_or((reference, provider));
         let key = (name.to_owned(), canonical(provider).to_owned());
         match self.0.get(&key).map(Vec::as_slice) {
@@ -150,18 +155,18 @@ impl Parts {
         self.0.contains_key(&(name.to_owned(), provider.to_owned()))
     }
 
-    fn insert(&mut self, name: String, part: Part) {
+    fn insert(&mut self, name: String, part: Definition) {
         let known = self.0.entry((name, part.provider.clone())).or_default();
         // Replicas repeat their labels. Comparing with the first and the last definition is enough,
         // because further duplicates only add to an existing conflict.
-        let is_same = |one: &Part| lower_keys(&one.settings) == lower_keys(&part.settings);
+        let is_same = |one: &Definition| lower_keys(&one.settings) == lower_keys(&part.settings);
         if !known.first().is_some_and(is_same) && !known.last().is_some_and(is_same) {
             known.push(part);
         }
     }
 
     /// Inserts a service. Services of containers are merged if they differ only in their servers.
-    fn insert_service(&mut self, name: String, part: Part) {
+    fn insert_service(&mut self, name: String, part: Definition) {
         let key = (name, part.provider.clone());
         if part.provider != FILE_PROVIDER
             && let Some(known) = self.0.get_mut(&key).and_then(|known| known.first_mut())
@@ -177,7 +182,7 @@ impl Parts {
 }
 
 /// The closing note for a name with two different definitions.
-pub(super) fn conflict(name: &str, one: &Part, other: &Part) -> Note {
+pub(super) fn conflict(name: &str, one: &Definition, other: &Definition) -> Note {
     let what = format!("{name}: {} and {} define it differently", one.source, other.source);
     Note::closing(what, "make the definitions equal, or give one of them another name")
 }

@@ -8,17 +8,17 @@ use super::rule_syntax::{Matcher, conjunctions};
 
 /// A parsed `constraints` expression, as an OR of ANDs.
 #[derive(Debug)]
-pub(crate) struct Constraints(Vec<Vec<Condition>>);
+pub(crate) struct Constraints(Vec<Vec<LabelCondition>>);
 
 #[derive(Debug)]
-struct Condition {
+struct LabelCondition {
     label: String,
-    expected: Expected,
+    expected: ExpectedLabel,
     is_negated: bool,
 }
 
 #[derive(Debug)]
-enum Expected {
+enum ExpectedLabel {
     Value(String),
     Regex(Regex),
 }
@@ -32,11 +32,11 @@ impl Constraints {
 
     /// Whether Traefik uses a container with these labels. A missing label has the empty value.
     pub(crate) fn select(&self, labels: &BTreeMap<String, String>) -> bool {
-        let holds = |condition: &Condition| {
+        let holds = |condition: &LabelCondition| {
             let value = labels.get(&condition.label).map_or("", String::as_str);
             let matches = match &condition.expected {
-                Expected::Value(expected) => value == expected,
-                Expected::Regex(regex) => regex.is_match(value),
+                ExpectedLabel::Value(expected) => value == expected,
+                ExpectedLabel::Regex(regex) => regex.is_match(value),
             };
             matches != condition.is_negated
         };
@@ -48,14 +48,14 @@ impl Constraints {
     }
 }
 
-fn condition(matcher: &Matcher) -> Result<Condition, String> {
+fn condition(matcher: &Matcher) -> Result<LabelCondition, String> {
     let (label, expected) = match (matcher.name.as_str(), &matcher.arguments[..]) {
-        ("Label", [label, value]) => (label, Expected::Value(value.clone())),
+        ("Label", [label, value]) => (label, ExpectedLabel::Value(value.clone())),
         ("LabelRegex", [label, regex]) => {
             let regex = Regex::new(regex).map_err(|error| format!("{regex}: {error}"))?;
-            (label, Expected::Regex(regex))
+            (label, ExpectedLabel::Regex(regex))
         }
         (name, _) => return Err(format!("{name} is not Label or LabelRegex with two arguments")),
     };
-    Ok(Condition { label: label.clone(), expected, is_negated: matcher.is_negated })
+    Ok(LabelCondition { label: label.clone(), expected, is_negated: matcher.is_negated })
 }

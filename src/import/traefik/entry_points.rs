@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::json;
 
 use super::static_settings::{EntryPoint, Redirection, StaticSettings};
-use super::tls::Tls;
+use super::tls::TlsSection;
 use crate::choices::{Entrance, MissingChoice, NodePort};
 use crate::client_check::ClientCheck;
 use crate::draft::Draft;
@@ -17,15 +17,15 @@ use crate::missing::Note;
 use crate::translation::Translation;
 
 /// The entry points for HTTP and HTTPS that are served without `--entry-point`.
-const PUBLIC: [&str; 2] = ["web", "websecure"];
+const PUBLIC_NAMES: [&str; 2] = ["web", "websecure"];
 /// Entry points that are served without `--entry-point` only if Traefik has no others. For example,
 /// `https` is private if there is also an `https-external`.
-const USUAL: [&str; 2] = ["http", "https"];
+const USUAL_NAMES: [&str; 2] = ["http", "https"];
 /// The entry point of Traefik's own API and metrics.
-const INTERNAL: &str = "traefik";
+const INTERNAL_NAME: &str = "traefik";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Scheme {
+pub(super) enum ListenerScheme {
     Http,
     Https,
 }
@@ -46,9 +46,9 @@ pub(super) struct EntryPoints {
 }
 
 /// Whether and how the fleet serves a router.
-pub(super) enum Placement {
+pub(super) enum RouterPlacement {
     /// The router is served at these listeners, at most one for each scheme.
-    Served(Vec<Listener>),
+    Served(Vec<RouterListener>),
     /// The router is not known to be public. Its rule refuses the requests that no other router
     /// takes.
     Closed(Note),
@@ -58,35 +58,36 @@ pub(super) enum Placement {
 
 /// The settings that a router inherits from its entry points of one scheme.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Listener {
+pub(super) struct RouterListener {
     /// The scheme of the requests, or `None` for both schemes.
-    pub(super) scheme: Option<Scheme>,
+    pub(super) scheme: Option<ListenerScheme>,
     /// Whether an HTTP router may also receive HTTPS requests, because its entry point is unknown
     /// or a proxy in front terminates TLS.
     pub(super) may_get_https: bool,
     pub(super) middlewares: Vec<String>,
-    pub(super) tls: Vec<Tls>,
+    pub(super) tls: Vec<TlsSection>,
     /// What the TLS options require of clients.
     pub(super) client_checks: BTreeSet<ClientCheck>,
     pub(super) notes: Vec<Note>,
 }
 
-impl Scheme {
+impl ListenerScheme {
     pub(super) fn name(self) -> &'static str {
         match self {
-            Scheme::Http => "http",
-            Scheme::Https => "https",
+            ListenerScheme::Http => "http",
+            ListenerScheme::Https => "https",
         }
     }
 
-    fn of(tls: Option<&Tls>) -> Scheme {
-        if tls.is_some() { Scheme::Https } else { Scheme::Http }
+    fn of(tls: Option<&TlsSection>) -> ListenerScheme {
+        if tls.is_some() { ListenerScheme::Https } else { ListenerScheme::Http }
     }
 
-    fn of_name(name: &str) -> Option<Scheme> {
-        let index =
-            [PUBLIC, USUAL].iter().find_map(|pair| pair.iter().position(|one| *one == name));
-        index.map(|index| [Scheme::Http, Scheme::Https][index])
+    fn of_name(name: &str) -> Option<ListenerScheme> {
+        let index = [PUBLIC_NAMES, USUAL_NAMES]
+            .iter()
+            .find_map(|pair| pair.iter().position(|one| *one == name));
+        index.map(|index| [ListenerScheme::Http, ListenerScheme::Https][index])
     }
 }
 
@@ -100,7 +101,7 @@ impl EntryPoints {
     ) -> EntryPoints {
         let mut all = settings.entry_points.clone();
         all.retain(|_, entry_point| !entry_point.is_udp);
-        let own: Vec<String> = all.keys().filter(|name| *name != INTERNAL).cloned().collect();
+        let own: Vec<String> = all.keys().filter(|name| *name != INTERNAL_NAME).cloned().collect();
         let are_defined = !own.is_empty();
 
         if !are_defined && !named.is_empty() {
@@ -109,7 +110,8 @@ impl EntryPoints {
             let instead = "give Traefik's static configuration too, if its entry points have any";
             translation.note("Traefik's static configuration", Note::advice(what, instead));
             for name in named {
-                let tls = (Scheme::of_name(name) == Some(Scheme::Https)).then(Tls::default);
+                let tls = (ListenerScheme::of_name(name) == Some(ListenerScheme::Https))
+                    .then(TlsSection::default);
                 all.entry(name.to_owned()).or_insert(EntryPoint { tls, ..EntryPoint::default() });
             }
         }
@@ -122,8 +124,8 @@ impl EntryPoints {
         }
 
         if served.is_empty() {
-            served.extend(PUBLIC.map(str::to_owned));
-            if own.len() == 1 || own == USUAL {
+            served.extend(PUBLIC_NAMES.map(str::to_owned));
+            if own.len() == 1 || own == USUAL_NAMES {
                 served.extend(own.clone());
             }
         }
@@ -175,7 +177,7 @@ impl EntryPoints {
 
     fn or_defaults<'a>(&'a self, names: &'a [String]) -> Vec<&'a str> {
         match names {
-            [] if !self.are_defined => PUBLIC.to_vec(),
+            [] if !self.are_defined => PUBLIC_NAMES.to_vec(),
             [] => self.defaults.iter().map(String::as_str).collect(),
             _ => names.iter().map(String::as_str).collect(),
         }
@@ -185,32 +187,32 @@ impl EntryPoints {
     pub(super) fn assign(
         &self,
         names: &[String],
-        tls: Option<&Tls>,
+        tls: Option<&TlsSection>,
         translation: &mut Translation,
-    ) -> Placement {
+    ) -> RouterPlacement {
         if names.is_empty() && !self.are_defined {
-            return Placement::Served(vec![Listener {
-                scheme: Some(Scheme::of(tls)),
+            return RouterPlacement::Served(vec![RouterListener {
+                scheme: Some(ListenerScheme::of(tls)),
                 may_get_https: tls.is_none(),
                 tls: tls.into_iter().cloned().collect(),
-                ..Listener::default()
+                ..RouterListener::default()
             }]);
         }
 
         let names = if names.is_empty() { &self.defaults[..] } else { names };
-        let mut listeners: Vec<Listener> = Vec::new();
+        let mut listeners: Vec<RouterListener> = Vec::new();
         let mut obstacle = None;
 
         for (name, entry_point) in self.served().filter(|(name, _)| names.contains(name)) {
             let tls = tls.or(entry_point.tls.as_ref());
-            let scheme = Scheme::of(tls);
+            let scheme = ListenerScheme::of(tls);
             if self.scheme(name).is_some_and(|own| own != scheme) {
-                obstacle.get_or_insert(Placement::Closed(wrong_scheme(name, scheme)));
+                obstacle.get_or_insert(RouterPlacement::Closed(wrong_scheme(name, scheme)));
             } else if self.redirects_all(entry_point) == Some(scheme) {
                 let what = format!("the entry point {name} redirects all requests of this router");
-                obstacle = Some(Placement::LeftOut(Note::advice(what, "it needs no rule")));
+                obstacle = Some(RouterPlacement::LeftOut(Note::advice(what, "it needs no rule")));
             } else {
-                let listener = Listener {
+                let listener = RouterListener {
                     scheme: Some(scheme),
                     may_get_https: tls.is_none() && self.may_get_https(entry_point),
                     middlewares: entry_point.middlewares.clone(),
@@ -226,39 +228,42 @@ impl EntryPoints {
         }
 
         if !listeners.is_empty() {
-            return Placement::Served(listeners);
+            return RouterPlacement::Served(listeners);
         }
         obstacle.unwrap_or_else(|| self.assign_unserved(names, translation))
     }
 
-    fn assign_unserved(&self, names: &[String], translation: &mut Translation) -> Placement {
+    fn assign_unserved(&self, names: &[String], translation: &mut Translation) -> RouterPlacement {
         let location = format!("entryPoints {}", names.join(", "));
-        let is_internal = names.iter().all(|name| name == INTERNAL);
+        let is_internal = names.iter().all(|name| name == INTERNAL_NAME);
         if !is_internal && !names.iter().any(|name| self.all.contains_key(name)) {
             let what =
                 format!("{location}: Traefik's static configuration has no such entry point");
             let instead = "correct the name, or import the file that defines it";
-            return Placement::Closed(Note::closing(what, instead));
+            return RouterPlacement::Closed(Note::closing(what, instead));
         }
 
         if is_internal || !translation.choices.entry_points.is_empty() {
             let what =
                 format!("{location}: the router is left out, because the fleet serves others");
-            return Placement::LeftOut(Note::advice(what, "to serve it, add --entry-point NAME"));
+            return RouterPlacement::LeftOut(Note::advice(
+                what,
+                "to serve it, add --entry-point NAME",
+            ));
         }
 
         let choice =
             MissingChoice { kind: Entrance::EntryPoint, names: self.all.keys().cloned().collect() };
         let note = Note::closing(format!("{location}: {choice}"), choice.next_step());
         translation.missing_choices.insert(choice);
-        Placement::Closed(note)
+        RouterPlacement::Closed(note)
     }
 
     /// Adds the redirections of the served entry points.
     pub(super) fn add_redirections(&self, translation: &mut Translation) {
         for (name, entry_point) in self.served() {
             let Some(redirection) = self.redirection(entry_point) else { continue };
-            let from = Scheme::of(entry_point.tls.as_ref());
+            let from = ListenerScheme::of(entry_point.tls.as_ref());
             if self.scheme(name).is_some_and(|own| own != from) {
                 continue;
             }
@@ -281,7 +286,7 @@ impl EntryPoints {
 
             // A redirect within one scheme needs an explicit port, or it keeps the port of the
             // request.
-            let usual = if from == Scheme::Https { 443 } else { 80 };
+            let usual = if from == ListenerScheme::Https { 443 } else { 80 };
             let port = port.filter(|port| *port != 443);
             let port = port.or((redirection.scheme == from.name()).then_some(usual));
             // A redirect from a named port to HTTPS also needs an explicit port.
@@ -323,7 +328,7 @@ impl EntryPoints {
     }
 
     /// Whether the requests of a router that names these entry points are logged by default.
-    pub(super) fn log(&self, names: &[String]) -> bool {
+    pub(super) fn logs_by_default(&self, names: &[String]) -> bool {
         let names = if names.is_empty() { &self.defaults } else { names };
         let served = Vec::from_iter(names.iter().filter(|name| self.served.contains(*name)));
         let logs = |name| self.all.get(name).is_none_or(|it| !it.disables_access_log);
@@ -335,7 +340,7 @@ impl EntryPoints {
     }
 
     /// The scheme that clients use at an entry point, if the configuration shows it.
-    fn scheme(&self, name: &str) -> Option<Scheme> {
+    fn scheme(&self, name: &str) -> Option<ListenerScheme> {
         let entry_point = self.all.get(name)?;
         let redirects_to = |from: &EntryPoint, to: &str| {
             self.redirection(from).is_some_and(|one| one.scheme == "https" && one.to == to)
@@ -343,24 +348,24 @@ impl EntryPoints {
         let others = || self.all.iter().filter(|(other, _)| *other != name);
 
         if entry_point.tls.is_some() || entry_point.port == Some(443) {
-            return Some(Scheme::Https);
+            return Some(ListenerScheme::Https);
         }
         if entry_point.port == Some(80) || others().any(|(to, _)| redirects_to(entry_point, to)) {
-            return Some(Scheme::Http);
+            return Some(ListenerScheme::Http);
         }
         if others().any(|(_, from)| redirects_to(from, name)) {
-            return Some(Scheme::Https);
+            return Some(ListenerScheme::Https);
         }
 
         // The only port of a Traefik may get both schemes, whatever its name.
-        if self.are_defined && self.all.len() == 1 { None } else { Scheme::of_name(name) }
+        if self.are_defined && self.all.len() == 1 { None } else { ListenerScheme::of_name(name) }
     }
 
     /// Whether a load balancer may terminate TLS in front of an HTTP entry point. Traefik chooses
     /// routers by the connection, whereas a rule's `scheme` follows the balancer's
     /// `X-Forwarded-Proto`.
     fn may_get_https(&self, entry_point: &EntryPoint) -> bool {
-        let is_https = |other: &String| self.scheme(other) == Some(Scheme::Https);
+        let is_https = |other: &String| self.scheme(other) == Some(ListenerScheme::Https);
         !self.are_defined || entry_point.trusts_proxies || !self.all.keys().any(is_https)
     }
 
@@ -373,15 +378,15 @@ impl EntryPoints {
     }
 
     /// The scheme whose requests an entry point redirects before any router gets them.
-    fn redirects_all(&self, entry_point: &EntryPoint) -> Option<Scheme> {
+    fn redirects_all(&self, entry_point: &EntryPoint) -> Option<ListenerScheme> {
         let is_first = self.redirection(entry_point)?.priority.is_none();
-        is_first.then(|| Scheme::of(entry_point.tls.as_ref()))
+        is_first.then(|| ListenerScheme::of(entry_point.tls.as_ref()))
     }
 }
 
-impl Listener {
+impl RouterListener {
     /// Adds a further entry point of the same scheme. The protection of both applies.
-    fn join(&mut self, other: Listener, name: &str) {
+    fn join(&mut self, other: RouterListener, name: &str) {
         if self.middlewares != other.middlewares {
             let what = format!(
                 "entry point {name}: its middlewares differ from those of another one, and the rule \
@@ -402,10 +407,14 @@ impl Listener {
     }
 }
 
-fn wrong_scheme(entry_point: &str, router: Scheme) -> Note {
+fn wrong_scheme(entry_point: &str, router: ListenerScheme) -> Note {
     let (what, instead) = match router {
-        Scheme::Http => ("is for HTTPS, but the router has no tls", "set tls in the router"),
-        Scheme::Https => ("is for HTTP, but the router has tls", "remove tls from the router"),
+        ListenerScheme::Http => {
+            ("is for HTTPS, but the router has no tls", "set tls in the router")
+        }
+        ListenerScheme::Https => {
+            ("is for HTTP, but the router has tls", "remove tls from the router")
+        }
     };
     Note::closing(
         format!("entry point {entry_point}: it {what}"),

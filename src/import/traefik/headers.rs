@@ -2,13 +2,13 @@
 
 use serde_json::{Value, json};
 
-use super::rules::Route;
-use super::settings::Settings;
+use super::rules::RouteBuilder;
+use super::settings::TraefikSettings;
 use crate::filters::HeaderEdit;
 use crate::missing::Note;
 use crate::syntax::expression::literal;
 
-pub(super) fn apply(mut headers: Settings, location: &str, route: &mut Route) {
+pub(super) fn apply(mut headers: TraefikSettings, location: &str, route: &mut RouteBuilder) {
     for (key, target) in
         [("customRequestHeaders", "requestHeaders"), ("customResponseHeaders", "responseHeaders")]
     {
@@ -48,7 +48,7 @@ pub(super) fn apply(mut headers: Settings, location: &str, route: &mut Route) {
     route.close_for_unknown(headers, location);
 }
 
-fn cors(headers: &mut Settings, location: &str, route: &mut Route) {
+fn cors(headers: &mut TraefikSettings, location: &str, route: &mut RouteBuilder) {
     let origins = headers.texts("accessControlAllowOriginList");
     let expressions = headers.texts("accessControlAllowOriginListRegex");
 
@@ -86,7 +86,7 @@ fn cors(headers: &mut Settings, location: &str, route: &mut Route) {
     route.draft.filters.add("cors", cors);
 }
 
-fn security(headers: &mut Settings, route: &mut Route) {
+fn security(headers: &mut TraefikSettings, route: &mut RouteBuilder) {
     let mut set = |name: &str, value: &str| {
         route.draft.filters.header("responseHeaders", HeaderEdit::Set, name, value);
     };

@@ -8,11 +8,11 @@ use tradewind_model::rule::passthrough::Carried;
 use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::durations::duration;
-use super::rules::Route;
-use super::settings::Settings;
+use super::rules::RouteBuilder;
+use super::settings::TraefikSettings;
 use crate::left_out;
 use crate::missing::Note;
-use crate::weights::Set;
+use crate::weights::TargetSet;
 
 /// The check of one service of a route.
 #[derive(Debug)]
@@ -23,7 +23,12 @@ pub(super) struct ServiceCheck {
 }
 
 /// Adds the check of one service of a route, or records that the service has none.
-pub(super) fn add(check: Option<Settings>, service: &str, is_fallback: bool, route: &mut Route) {
+pub(super) fn add(
+    check: Option<TraefikSettings>,
+    service: &str,
+    is_fallback: bool,
+    route: &mut RouteBuilder,
+) {
     let Some(mut check) = check else {
         let is_inherited =
             |it: &ServiceCheck| !it.active.is_null() && are_alike(&it.active, &Value::Null);
@@ -45,7 +50,7 @@ pub(super) fn add(check: Option<Settings>, service: &str, is_fallback: bool, rou
 }
 
 /// Gives the rule one check for all services, or else one for the main services and one for the fallbacks.
-pub(super) fn apply(service: &str, sets: &[Set], route: &mut Route) {
+pub(super) fn apply(service: &str, sets: &[TargetSet], route: &mut RouteBuilder) {
     if route.checks.iter().all(|it| it.active.is_null()) {
         return;
     }
@@ -70,7 +75,7 @@ pub(super) fn apply(service: &str, sets: &[Set], route: &mut Route) {
 /// check.
 fn common_check<'s>(
     checks: &[&Value],
-    sets: impl Iterator<Item = &'s Set>,
+    sets: impl Iterator<Item = &'s TargetSet>,
 ) -> Result<Value, &'static str> {
     let Some(&last) = checks.iter().rfind(|it| !it.is_null()) else {
         return Ok(json!({ "tcp": true }));
@@ -101,10 +106,10 @@ fn note(service: &str, why: &str) -> Note {
 }
 
 /// Builds `health.active` from all known settings. The error explains why the check is left out.
-fn translate(check: &mut Settings, carried: Option<Carried>) -> Result<Value, String> {
+fn translate(check: &mut TraefikSettings, carried: Option<Carried>) -> Result<Value, String> {
     let mut active = match carried {
-        Some(carried) => dialogue(check, carried),
-        None => request(check),
+        Some(carried) => tcp_check(check, carried),
+        None => http_check(check),
     };
 
     for key in ["interval", "timeout"] {
@@ -128,7 +133,7 @@ fn translate(check: &mut Settings, carried: Option<Carried>) -> Result<Value, St
 }
 
 /// Translates the settings that are specific to TCP checks.
-fn dialogue(check: &mut Settings, carried: Carried) -> Value {
+fn tcp_check(check: &mut TraefikSettings, carried: Carried) -> Value {
     let mut active = json!({ "tcp": true });
     for key in ["send", "expect"] {
         if let Some(text) = check.text(key) {
@@ -144,7 +149,7 @@ fn dialogue(check: &mut Settings, carried: Carried) -> Value {
 }
 
 /// Translates the settings that are specific to HTTP and gRPC checks.
-fn request(check: &mut Settings) -> Value {
+fn http_check(check: &mut TraefikSettings) -> Value {
     let path = check.text("path").unwrap_or_else(|| "/".to_owned());
     let follows_redirects = check.optional_flag("followRedirects") != Some(false);
     let mut active = match (check.text("mode").as_deref(), number(check, "status")) {
@@ -175,7 +180,7 @@ fn request(check: &mut Settings) -> Value {
 
 /// Takes a number, and treats 0 as unset. A non-numeric text is kept, so that the check fails
 /// validation.
-fn number(check: &mut Settings, key: &str) -> Option<Value> {
+fn number(check: &mut TraefikSettings, key: &str) -> Option<Value> {
     let text = check.text(key).filter(|text| text != "0")?;
     Some(text.parse::<u64>().map_or(json!(text), Value::from))
 }

@@ -9,7 +9,7 @@ use serde_json::{Map, json};
 
 use super::configuration::Configuration;
 use super::rules::order;
-use super::tls::{Tls, read_options};
+use super::tls::{TlsSection, read_options};
 use crate::draft::Draft;
 use crate::host_patterns::{covering, is_exact};
 
@@ -21,7 +21,7 @@ impl HttpsHosts {
     pub(super) fn add<'a>(
         &mut self,
         hosts: impl Iterator<Item = &'a str>,
-        tls: &Tls,
+        tls: &TlsSection,
         provider: &str,
     ) {
         let options = tls.options.as_ref().map(|name| {

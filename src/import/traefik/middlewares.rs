@@ -6,8 +6,8 @@ use super::configuration::Configuration;
 use super::durations::duration;
 use super::paths::PathEdit;
 use super::redirects::UrlRedirect;
-use super::rules::Route;
-use super::settings::Settings;
+use super::rules::RouteBuilder;
+use super::settings::TraefikSettings;
 use super::{clients, headers};
 use crate::missing::{Missing, Note};
 
@@ -16,7 +16,7 @@ pub(super) fn apply(
     name: &str,
     provider: &str,
     configuration: &Configuration,
-    route: &mut Route,
+    route: &mut RouteBuilder,
     depth: usize,
 ) {
     if route.always_redirects() || !route.may_follow(depth) {
@@ -28,14 +28,14 @@ pub(super) fn apply(
         Err(note) => return route.draft.note(note),
     };
 
-    let kinds = Settings::of(part.settings.clone()).switched_on();
+    let kinds = TraefikSettings::of(part.settings.clone()).switched_on();
     let Ok([(kind, settings)]) = <[_; 1]>::try_from(kinds) else {
         let what =
             format!("middleware {name}: Traefik accepts only a middleware of exactly one kind");
         return route.draft.note(Note::closing(what, "define one middleware for each kind"));
     };
 
-    let mut settings = Settings::of(settings);
+    let mut settings = TraefikSettings::of(settings);
     let location = format!("middleware {name}, {kind}");
     if kind.eq_ignore_ascii_case("chain") {
         for next in settings.texts("middlewares") {
@@ -46,7 +46,7 @@ pub(super) fn apply(
 
     match missing(&kind) {
         Some(missing) => route.draft.note(missing.note(&location)),
-        None => one(&kind.to_ascii_lowercase(), settings, &location, route),
+        None => apply_kind(&kind.to_ascii_lowercase(), settings, &location, route),
     }
 }
 
@@ -63,7 +63,7 @@ fn missing(kind: &str) -> Option<Missing> {
 }
 
 /// Applies a single middleware. `kind` must be in lower case.
-fn one(kind: &str, mut settings: Settings, location: &str, route: &mut Route) {
+fn apply_kind(kind: &str, mut settings: TraefikSettings, location: &str, route: &mut RouteBuilder) {
     match kind {
         "addprefix" | "stripprefix" | "replacepath" | "replacepathregex" => {
             match path_edit(kind, &mut settings) {
@@ -130,7 +130,7 @@ fn incomplete(location: &str) -> Note {
     Note::closing(format!("{location}: a required setting is missing"), "add it, and import again")
 }
 
-fn path_edit(kind: &str, settings: &mut Settings) -> Option<PathEdit> {
+fn path_edit(kind: &str, settings: &mut TraefikSettings) -> Option<PathEdit> {
     match kind {
         "addprefix" => settings.text("prefix").map(PathEdit::Add),
         "replacepath" => settings.text("path").map(PathEdit::Replace),
@@ -145,7 +145,7 @@ fn path_edit(kind: &str, settings: &mut Settings) -> Option<PathEdit> {
     }
 }
 
-fn redirect_scheme(settings: &mut Settings, location: &str, route: &mut Route) {
+fn redirect_scheme(settings: &mut TraefikSettings, location: &str, route: &mut RouteBuilder) {
     let status = if settings.flag("permanent") { 308 } else { 307 };
     let port = settings.number("port").filter(|port| *port != 443 && *port != 80);
     let Some(scheme) = settings.text("scheme").map(|scheme| scheme.to_ascii_lowercase()) else {
@@ -164,7 +164,7 @@ fn redirect_scheme(settings: &mut Settings, location: &str, route: &mut Route) {
     }
 }
 
-fn allow(settings: &mut Settings, location: &str, route: &mut Route) {
+fn allow(settings: &mut TraefikSettings, location: &str, route: &mut RouteBuilder) {
     let networks = settings.texts("sourceRange");
     let mut access = json!({ "allow": [{ "clientAddress": networks }] });
     if let Some(status) = settings.number("rejectStatusCode") {
@@ -185,7 +185,7 @@ fn allow(settings: &mut Settings, location: &str, route: &mut Route) {
     }
 }
 
-fn in_flight(settings: &mut Settings, location: &str, route: &mut Route) {
+fn in_flight(settings: &mut TraefikSettings, location: &str, route: &mut RouteBuilder) {
     let mut by_client = false;
     if let Some(mut criterion) = settings.section("sourceCriterion") {
         by_client = criterion.is_set("requestHeaderName");
@@ -202,7 +202,7 @@ fn in_flight(settings: &mut Settings, location: &str, route: &mut Route) {
     }
 }
 
-fn buffering(settings: &mut Settings, location: &str, route: &mut Route) {
+fn buffering(settings: &mut TraefikSettings, location: &str, route: &mut RouteBuilder) {
     let size = |bytes: u64| json!(format!("{bytes}B"));
     if let Some(bytes) = settings.number("maxRequestBodyBytes").filter(|bytes| *bytes > 0) {
         route.draft.set_in("limits", "maxRequestBody", size(bytes));

@@ -25,7 +25,7 @@ pub(crate) enum PathEdit {
 
 /// The path that is sent to the target.
 #[derive(Clone, Debug, PartialEq)]
-enum Path {
+enum RewrittenPath {
     AsReceived,
     /// The replacement for the matched prefix.
     Prefix(String),
@@ -41,9 +41,9 @@ pub(crate) fn variants(
     alternatives: &[Alternative],
     edits: &[PathEdit],
 ) -> Result<Vec<Variant>, String> {
-    let mut found: Vec<(Path, Vec<Alternative>)> = Vec::new();
+    let mut found: Vec<(RewrittenPath, Vec<Alternative>)> = Vec::new();
     for alternative in alternatives {
-        let mut parts = vec![(alternative.clone(), Path::AsReceived)];
+        let mut parts = vec![(alternative.clone(), RewrittenPath::AsReceived)];
         for edit in edits {
             let edited = parts.into_iter().map(|(alternative, path)| edit.apply(alternative, path));
             parts = edited.collect::<Result<Vec<_>, _>>()?.concat();
@@ -60,30 +60,34 @@ pub(crate) fn variants(
     Ok(found.into_iter().map(|(path, alternatives)| (alternatives, path.settings())).collect())
 }
 
-type Edited = Vec<(Alternative, Path)>;
+type Edited = Vec<(Alternative, RewrittenPath)>;
 
 impl PathEdit {
-    fn apply(&self, alternative: Alternative, path: Path) -> Result<Edited, String> {
+    fn apply(&self, alternative: Alternative, path: RewrittenPath) -> Result<Edited, String> {
         match (self, path) {
-            (PathEdit::Replace(new), _) => Ok(vec![(alternative, Path::Whole(new.clone()))]),
+            (PathEdit::Replace(new), _) => {
+                Ok(vec![(alternative, RewrittenPath::Whole(new.clone()))])
+            }
             (PathEdit::Add(prefix), path) => {
                 let prefix = prefix.trim_end_matches('/');
                 let path = match path {
-                    Path::AsReceived => {
+                    RewrittenPath::AsReceived => {
                         let prefix = prefix.replace('{', "{{").replace('}', "}}");
-                        Path::Template(format!("{prefix}{{path}}"))
+                        RewrittenPath::Template(format!("{prefix}{{path}}"))
                     }
-                    Path::Prefix(new) => Path::Prefix(format!("{prefix}{new}")),
-                    Path::Whole(new) => Path::Whole(format!("{prefix}{new}")),
-                    Path::Template(new) => Path::Template(format!("{prefix}{new}")),
+                    RewrittenPath::Prefix(new) => RewrittenPath::Prefix(format!("{prefix}{new}")),
+                    RewrittenPath::Whole(new) => RewrittenPath::Whole(format!("{prefix}{new}")),
+                    RewrittenPath::Template(new) => {
+                        RewrittenPath::Template(format!("{prefix}{new}"))
+                    }
                 };
                 Ok(vec![(alternative, path)])
             }
-            (PathEdit::Move { prefixes, to }, Path::AsReceived) => {
-                moved(alternative, prefixes, to.trim_end_matches('/'))
+            (PathEdit::Move { prefixes, to }, RewrittenPath::AsReceived) => {
+                apply_move(alternative, prefixes, to.trim_end_matches('/'))
             }
-            (PathEdit::Expression { expression, replacement }, Path::AsReceived) => {
-                replaced(alternative, expression, replacement)
+            (PathEdit::Expression { expression, replacement }, RewrittenPath::AsReceived) => {
+                apply_expression(alternative, expression, replacement)
             }
             _ => Err("it changes a path that another middleware has changed before".to_owned()),
         }
@@ -112,19 +116,19 @@ impl PathEdit {
     }
 }
 
-impl Path {
+impl RewrittenPath {
     fn settings(self) -> Option<Value> {
         match self {
-            Path::AsReceived => None,
-            Path::Prefix(new) if new.is_empty() => Some(json!({ "prefix": "/" })),
-            Path::Prefix(new) => Some(json!({ "prefix": new })),
-            Path::Whole(new) => Some(json!({ "path": new })),
-            Path::Template(new) => Some(json!({ "pathTemplate": new })),
+            RewrittenPath::AsReceived => None,
+            RewrittenPath::Prefix(new) if new.is_empty() => Some(json!({ "prefix": "/" })),
+            RewrittenPath::Prefix(new) => Some(json!({ "prefix": new })),
+            RewrittenPath::Whole(new) => Some(json!({ "path": new })),
+            RewrittenPath::Template(new) => Some(json!({ "pathTemplate": new })),
         }
     }
 }
 
-fn moved(alternative: Alternative, prefixes: &[String], to: &str) -> Result<Edited, String> {
+fn apply_move(alternative: Alternative, prefixes: &[String], to: &str) -> Result<Edited, String> {
     // Traefik stops at the first prefix that fits, and removing `/` changes nothing.
     let prefixes = prefixes.iter().take_while(|prefix| *prefix != "/");
     let prefixes: Vec<String> = prefixes.map(|prefix| encoded(prefix)).collect();
@@ -155,7 +159,7 @@ fn moved(alternative: Alternative, prefixes: &[String], to: &str) -> Result<Edit
 
     // Any condition on the path takes precedence over the root, which therefore needs no exceptions.
     let rest = if taken == "/" { alternative.clone() } else { except_earlier(&taken, &earlier) };
-    found.push((rest, Path::AsReceived));
+    found.push((rest, RewrittenPath::AsReceived));
     Ok(found)
 }
 
@@ -176,13 +180,13 @@ fn moved_start(alternative: Alternative, start: &str, new: &str) -> Edited {
 
     let prefix = start.trim_end_matches('/');
     let segments = with(json!({ "prefix": prefix }));
-    let new_prefix = Path::Prefix(new.trim_end_matches('/').to_owned());
+    let new_prefix = RewrittenPath::Prefix(new.trim_end_matches('/').to_owned());
     if prefix != start {
         return vec![(without(segments, json!({ "path": { "exact": prefix } })), new_prefix)];
     }
 
     let within = with(json!({ "regex": format!("{}(?<rest>[^/].*)", literal(start)) }));
-    vec![(within, Path::Template(format!("{new}{{rest}}"))), (segments, new_prefix)]
+    vec![(within, RewrittenPath::Template(format!("{new}{{rest}}"))), (segments, new_prefix)]
 }
 
 /// Replaces a prefix for an alternative whose path condition is an exact path or an expression.
@@ -190,23 +194,23 @@ fn moved_in_pattern(
     mut alternative: Alternative,
     prefixes: &[String],
     to: &str,
-) -> Result<(Alternative, Path), String> {
+) -> Result<(Alternative, RewrittenPath), String> {
     let condition = alternative.get("path").cloned().unwrap_or_default();
     if let Some(exact) = condition["exact"].as_str() {
         let prefix = prefixes.iter().find(|prefix| exact.starts_with(*prefix));
-        let path = prefix.map(|prefix| Path::Whole(replace_start(exact, prefix, to)));
-        return Ok((alternative, path.unwrap_or(Path::AsReceived)));
+        let path = prefix.map(|prefix| RewrittenPath::Whole(replace_start(exact, prefix, to)));
+        return Ok((alternative, path.unwrap_or(RewrittenPath::AsReceived)));
     }
 
     let (start, rest) = literal_start(condition["regex"].as_str().unwrap_or_default());
     let overlaps = |prefix: &&String| start.starts_with(*prefix) || prefix.starts_with(&start);
     let Some(prefix) = prefixes.iter().find(overlaps) else {
-        return Ok((alternative, Path::AsReceived));
+        return Ok((alternative, RewrittenPath::AsReceived));
     };
 
     if start == *prefix && rest == "(/.*)?" {
         alternative.insert("path".to_owned(), json!({ "prefix": prefix }));
-        return Ok((alternative, Path::Prefix(to.to_owned())));
+        return Ok((alternative, RewrittenPath::Prefix(to.to_owned())));
     }
 
     let segments = format!("{}/", prefix.trim_end_matches('/'));
@@ -215,10 +219,10 @@ fn moved_in_pattern(
     };
     let regex = format!("{}(?<below>{}{rest})", literal(&segments), literal(below));
     alternative.insert("path".to_owned(), json!({ "regex": regex }));
-    Ok((alternative, Path::Template(format!("{to}/{{below}}"))))
+    Ok((alternative, RewrittenPath::Template(format!("{to}/{{below}}"))))
 }
 
-fn replaced(
+fn apply_expression(
     alternative: Alternative,
     expression: &str,
     replacement: &str,
@@ -259,7 +263,7 @@ fn replaced(
     if !start.starts_with(&taken) && taken != "/" {
         let is_disjoint = expression.starts_with('^') && !taken.starts_with(&start);
         return if is_disjoint {
-            Ok(vec![(alternative, Path::AsReceived)])
+            Ok(vec![(alternative, RewrittenPath::AsReceived)])
         } else {
             Err(unclear())
         };
@@ -269,7 +273,7 @@ fn replaced(
     let mut changed = alternative.clone();
     changed.insert("path".to_owned(), condition.clone());
     let others = without(alternative, json!({ "path": condition }));
-    Ok(vec![(changed, Path::Template(path)), (others, Path::AsReceived)])
+    Ok(vec![(changed, RewrittenPath::Template(path)), (others, RewrittenPath::AsReceived)])
 }
 
 /// Adds `condition` to the `not` of an alternative.

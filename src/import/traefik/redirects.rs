@@ -3,9 +3,9 @@
 
 use serde_json::{Value, json};
 
-use super::conditions::{Alternative, Conditions, path_start, text_prefix};
+use super::conditions::{Alternative, RouterConditions, path_start, text_prefix};
 use super::paths::without;
-use super::settings::Settings;
+use super::settings::TraefikSettings;
 use crate::syntax::expression::{literal, literal_start, template, whole, with_named_groups};
 
 /// A redirect, and the conditions on the URL under which it applies.
@@ -39,7 +39,7 @@ const SCHEMES: [(&str, Option<&str>, usize); 8] = [
 ];
 
 impl UrlRedirect {
-    pub(super) fn read(settings: &mut Settings) -> Result<UrlRedirect, String> {
+    pub(super) fn read(settings: &mut TraefikSettings) -> Result<UrlRedirect, String> {
         let regex = settings.text("regex").unwrap_or_default().replace(r"\/", "/");
         let replacement = settings.text("replacement").unwrap_or_default();
         let status = if settings.flag("permanent") { 308 } else { 307 };
@@ -152,8 +152,8 @@ impl UrlRedirect {
     /// router's main rule. Returns `None` if the redirect matches no request of the router.
     pub(super) fn rule(
         &self,
-        router: &Conditions,
-    ) -> Result<Option<(Conditions, Alternative)>, String> {
+        router: &RouterConditions,
+    ) -> Result<Option<(RouterConditions, Alternative)>, String> {
         let condition = self.condition();
         let mut hosts = router.hosts.clone();
         if let HostPart::Name(name) = &self.host {
@@ -190,7 +190,8 @@ impl UrlRedirect {
             alternatives.push(joined);
         }
 
-        Ok((!alternatives.is_empty()).then_some((Conditions { hosts, alternatives }, condition)))
+        Ok((!alternatives.is_empty())
+            .then_some((RouterConditions { hosts, alternatives }, condition)))
     }
 
     pub(super) fn settings(&self) -> &Value {
@@ -203,7 +204,11 @@ fn includes(pattern: &str, host: &str) -> bool {
 }
 
 /// Excludes the requests of a redirect from a rule.
-pub(super) fn exclude(rule: &mut Conditions, redirect: &Conditions, condition: &Alternative) {
+pub(super) fn exclude(
+    rule: &mut RouterConditions,
+    redirect: &RouterConditions,
+    condition: &Alternative,
+) {
     // If all requests for a host are redirected, removing that host is enough.
     if let ([host], 1) = (&redirect.hosts[..], condition.len())
         && condition.contains_key("hostRegex")
@@ -265,8 +270,8 @@ mod tests {
 
     fn shown(regex: &str, replacement: &str) -> Value {
         let settings = json!({ "regex": regex, "replacement": replacement, "permanent": true });
-        let router = Conditions { hosts: Vec::new(), alternatives: vec![Alternative::new()] };
-        let read = UrlRedirect::read(&mut Settings::of(settings));
+        let router = RouterConditions { hosts: Vec::new(), alternatives: vec![Alternative::new()] };
+        let read = UrlRedirect::read(&mut TraefikSettings::of(settings));
         match read.and_then(|one| Ok((one.rule(&router)?.unwrap().0, one.settings))) {
             Ok((rule, redirect)) => json!([rule.hosts, rule.alternatives, redirect]),
             Err(why) => json!(why),

@@ -6,17 +6,17 @@
 use serde_json::{Map, Value, json};
 use tradewind_model::rule::passthrough::Carried;
 
-use super::conditions::{Conditions, conditions};
-use super::configuration::{Configuration, FILE_PROVIDER, Part, conflict};
-use super::entry_points::{EntryPoints, Listener, Placement, Scheme};
+use super::conditions::{RouterConditions, conditions};
+use super::configuration::{Configuration, Definition, FILE_PROVIDER, conflict};
+use super::entry_points::{EntryPoints, ListenerScheme, RouterListener, RouterPlacement};
 use super::https_hosts::HttpsHosts;
-use super::rules::{self, Route};
-use super::settings::Settings;
-use super::tls::{Tls, read_options};
+use super::rules::{self, RouteBuilder};
+use super::settings::TraefikSettings;
+use super::tls::{TlsSection, read_options};
 use super::{middlewares, services, tcp};
 use crate::draft::Draft;
 use crate::missing::{Missing, Note};
-use crate::passthrough::HostClaim;
+use crate::passthrough::TlsHostClaim;
 use crate::translation::Translation;
 
 /// Traefik's placeholder service for routers whose middlewares send the response.
@@ -27,13 +27,13 @@ struct Router {
     name: String,
     source: String,
     provider: String,
-    groups: Vec<Conditions>,
+    groups: Vec<RouterConditions>,
     /// The router's priority, or `None` if it takes only the requests that no other router takes.
     priority: Option<i64>,
     entry_points: Vec<String>,
     middlewares: Vec<String>,
     service: Option<String>,
-    tls: Option<Tls>,
+    tls: Option<TlsSection>,
     /// The kind of connections that a TCP router forwards, or `None` for an HTTP router.
     carried: Option<Carried>,
     /// Whether requests are logged, or `None` to use the setting of the entry points.
@@ -61,7 +61,7 @@ pub(crate) fn translate(configuration: &Configuration, all: &mut Translation) {
         }
     }
 
-    used_by_nobody(configuration, all);
+    note_missing_routers(configuration, all);
 }
 
 /// Adds the rules for the entry points at one port of the nodes.
@@ -77,26 +77,30 @@ fn add_port(
         if router.is_tcp() {
             if entry_points.mapped_ports(&router.entry_points).contains(&&entry_points.port) {
                 let tls = Vec::from_iter(router.tls.clone());
-                placed.push((router, vec![Listener { tls, ..Listener::default() }]));
+                placed.push((router, vec![RouterListener { tls, ..RouterListener::default() }]));
             }
             continue;
         }
 
         let listeners = match entry_points.assign(&router.entry_points, router.tls.as_ref(), all) {
             // The HTTP settings of an entry point do not apply to forwarded connections.
-            Placement::Served(_) if router.passes() => vec![Listener::default()],
-            Placement::Served(listeners) => listeners,
-            Placement::Closed(note) | Placement::LeftOut(note) if router.passes() => {
+            RouterPlacement::Served(_) if router.forwards_connections() => {
+                vec![RouterListener::default()]
+            }
+            RouterPlacement::Served(listeners) => listeners,
+            RouterPlacement::Closed(note) | RouterPlacement::LeftOut(note)
+                if router.forwards_connections() =>
+            {
                 all.note(&router.source, Note { closes: false, ..note });
                 continue;
             }
-            Placement::Closed(note) => {
+            RouterPlacement::Closed(note) => {
                 router.priority = None;
                 router.notes.push(note);
-                let scheme = router.tls.as_ref().map(|_| Scheme::Https);
-                vec![Listener { scheme, ..Listener::default() }]
+                let scheme = router.tls.as_ref().map(|_| ListenerScheme::Https);
+                vec![RouterListener { scheme, ..RouterListener::default() }]
             }
-            Placement::LeftOut(note) => {
+            RouterPlacement::LeftOut(note) => {
                 all.note(&router.source, note);
                 continue;
             }
@@ -111,16 +115,19 @@ fn add_port(
     // Drafts are built in a second pass, because they depend on the HTTPS hosts of all routers.
     for (router, listeners) in placed {
         // Traefik prefers an HTTPS router to a TCP router, regardless of which is older.
-        let has_tls = listeners.iter().any(|it| it.scheme == Some(Scheme::Https));
-        let listeners = router.complete(listeners, &https_hosts, configuration);
+        let has_tls = listeners.iter().any(|it| it.scheme == Some(ListenerScheme::Https));
+        let listeners = router.complete_listeners(listeners, &https_hosts, configuration);
 
         for listener in &listeners {
             let mut route = router.route(listener, configuration);
-            if !router.access_logs.unwrap_or_else(|| entry_points.log(&router.entry_points)) {
+            if !router
+                .access_logs
+                .unwrap_or_else(|| entry_points.logs_by_default(&router.entry_points))
+            {
                 route.draft.disable_access_log();
             }
-            route.draft.claim = has_tls.then(HostClaim::default);
-            if listeners.len() > 1 && listener.scheme == Some(Scheme::Http) {
+            route.draft.claim = has_tls.then(TlsHostClaim::default);
+            if listeners.len() > 1 && listener.scheme == Some(ListenerScheme::Http) {
                 route.draft.name.push_str("-http");
             }
 
@@ -195,8 +202,8 @@ fn read_all(configuration: &Configuration, all: &mut Translation) -> Vec<Router>
 }
 
 impl Router {
-    fn read(name: &str, part: &Part) -> Router {
-        let mut settings = Settings::of(part.settings.clone());
+    fn read(name: &str, part: &Definition) -> Router {
+        let mut settings = TraefikSettings::of(part.settings.clone());
         let rule = settings.text("rule").unwrap_or_default();
         let (groups, problems) = conditions(&rule);
         let instead = "write this condition by hand: docs/reference/rules.md#match";
@@ -209,7 +216,7 @@ impl Router {
 
         // A closed router that has lost all its conditions must come last, or it would close every
         // site.
-        if !problems.is_empty() && groups.iter().any(Conditions::is_unconditional) {
+        if !problems.is_empty() && groups.iter().any(RouterConditions::is_unconditional) {
             priority = None;
         }
 
@@ -230,7 +237,7 @@ impl Router {
             middlewares: settings.texts("middlewares"),
             service: settings.text("service"),
             access_logs: settings.access_logs(),
-            tls: settings.section("tls").map(|tls| Tls::read(tls, "tls", &mut notes)),
+            tls: settings.section("tls").map(|tls| TlsSection::read(tls, "tls", &mut notes)),
             carried: None,
             notes,
         };
@@ -265,7 +272,7 @@ impl Router {
         router
     }
 
-    fn passes(&self) -> bool {
+    fn forwards_connections(&self) -> bool {
         self.carried.is_some()
     }
 
@@ -282,27 +289,31 @@ impl Router {
 
     /// Adds the TLS options to the listeners, and merges the HTTP and HTTPS listeners if they
     /// behave alike.
-    fn complete(
+    fn complete_listeners(
         &self,
-        mut listeners: Vec<Listener>,
+        mut listeners: Vec<RouterListener>,
         https_hosts: &HttpsHosts,
         configuration: &Configuration,
-    ) -> Vec<Listener> {
+    ) -> Vec<RouterListener> {
         let has_service = self.service.as_deref() != Some(NO_SERVICE);
         if let [listener] = &listeners[..]
             && listener.may_get_https
             && has_service
             && !self.hosts().any(|host| https_hosts.overlaps(host))
         {
-            let tls = vec![Tls::default()];
-            listeners.push(Listener { scheme: Some(Scheme::Https), tls, ..listener.clone() });
+            let tls = vec![TlsSection::default()];
+            listeners.push(RouterListener {
+                scheme: Some(ListenerScheme::Https),
+                tls,
+                ..listener.clone()
+            });
         }
 
         for listener in &mut listeners {
             self.add_tls_options(listener, https_hosts, configuration);
         }
 
-        let closes = |listener: &Listener| listener.notes.iter().any(|note| note.closes);
+        let closes = |listener: &RouterListener| listener.notes.iter().any(|note| note.closes);
         if let [one, other] = &listeners[..]
             && one.middlewares == other.middlewares
             && closes(one) == closes(other)
@@ -310,18 +321,18 @@ impl Router {
             && has_service
         {
             let notes = [one.notes.clone(), other.notes.clone()].concat();
-            return vec![Listener { scheme: None, notes, ..one.clone() }];
+            return vec![RouterListener { scheme: None, notes, ..one.clone() }];
         }
         listeners
     }
 
     fn add_tls_options(
         &self,
-        listener: &mut Listener,
+        listener: &mut RouterListener,
         https_hosts: &HttpsHosts,
         configuration: &Configuration,
     ) {
-        let Listener { tls, client_checks, notes, .. } = listener;
+        let RouterListener { tls, client_checks, notes, .. } = listener;
         let falls_back = self.hosts().any(|host| https_hosts.falls_back_to_default(host));
 
         for tls in tls {
@@ -352,8 +363,8 @@ impl Router {
         }
     }
 
-    fn route(&self, listener: &Listener, configuration: &Configuration) -> Route {
-        let mut route = Route::new(&self.name, &self.source, listener.scheme);
+    fn route(&self, listener: &RouterListener, configuration: &Configuration) -> RouteBuilder {
+        let mut route = RouteBuilder::new(&self.name, &self.source, listener.scheme);
         if let Some(carried) = self.carried {
             route.draft.carry(carried);
         }
@@ -387,14 +398,14 @@ impl Router {
     }
 }
 
-fn used_by_nobody(configuration: &Configuration, all: &mut Translation) {
+fn note_missing_routers(configuration: &Configuration, all: &mut Translation) {
     if !configuration.routers.0.is_empty() {
         return;
     }
 
     let parts = configuration.services.0.iter().chain(&configuration.middlewares.0);
     let of_http = parts.filter(|((name, _), _)| !name.starts_with(tcp::PREFIX));
-    for Part { source, .. } in of_http.flat_map(|(_, parts)| parts) {
+    for Definition { source, .. } in of_http.flat_map(|(_, parts)| parts) {
         let what = "there are services or middlewares, and no router that uses them";
         all.note(source, Note::new(what, "import the file with the routers, too"));
     }

@@ -17,10 +17,10 @@ pub(super) struct Matcher {
 
 /// Parses an expression into disjunctive normal form: an OR of ANDs of matchers.
 pub(super) fn conjunctions(text: &str) -> Result<Vec<Vec<Matcher>>, String> {
-    let mut reader = Reader { text, rest: text.char_indices().peekable(), depth: 0 };
+    let mut reader = RuleParser { text, rest: text.char_indices().peekable(), depth: 0 };
     let expression = reader.any()?;
     match reader.next() {
-        None => spread(&expression, false),
+        None => normal_form(&expression, false),
         Some((at, _)) => Err(format!("`{}` is not expected there", &text[at..])),
     }
 }
@@ -31,7 +31,7 @@ pub(super) fn hosts_and_paths(text: &str) -> Vec<Matcher> {
     let named = |start: &'static str| {
         text.match_indices(start).filter_map(|(at, _)| {
             let text = &text[at..];
-            Reader { text, rest: text.char_indices().peekable(), depth: 0 }.matcher().ok()
+            RuleParser { text, rest: text.char_indices().peekable(), depth: 0 }.matcher().ok()
         })
     };
 
@@ -54,20 +54,20 @@ enum Expression {
     Any(Vec<Expression>),
 }
 
-struct Reader<'a> {
+struct RuleParser<'a> {
     text: &'a str,
     rest: Peekable<CharIndices<'a>>,
     depth: usize,
 }
 
-impl Reader<'_> {
+impl RuleParser<'_> {
     fn next(&mut self) -> Option<(usize, char)> {
         while self.rest.next_if(|(_, c)| c.is_whitespace()).is_some() {}
         self.rest.peek().copied()
     }
 
     /// Consumes the token `mark` if it comes next, and returns whether it did.
-    fn takes(&mut self, mark: &str) -> bool {
+    fn consume(&mut self, mark: &str) -> bool {
         let is_next = self.next().is_some_and(|(at, _)| self.text[at..].starts_with(mark));
         if is_next {
             self.rest.nth(mark.chars().count() - 1);
@@ -77,7 +77,7 @@ impl Reader<'_> {
 
     fn any(&mut self) -> Result<Expression, String> {
         let mut parts = vec![self.all()?];
-        while self.takes("||") {
+        while self.consume("||") {
             parts.push(self.all()?);
         }
         Ok(Expression::Any(parts))
@@ -85,7 +85,7 @@ impl Reader<'_> {
 
     fn all(&mut self) -> Result<Expression, String> {
         let mut parts = vec![self.one()?];
-        while self.takes("&&") {
+        while self.consume("&&") {
             parts.push(self.one()?);
         }
         Ok(Expression::All(parts))
@@ -93,15 +93,19 @@ impl Reader<'_> {
 
     fn one(&mut self) -> Result<Expression, String> {
         self.depth += 1;
-        if self.depth > DEPTH {
-            return Err(format!("it is nested more than {DEPTH} levels deep"));
+        if self.depth > MAX_DEPTH {
+            return Err(format!("it is nested more than {MAX_DEPTH} levels deep"));
         }
 
-        let read = if self.takes("!") {
+        let read = if self.consume("!") {
             self.one().map(|inner| Expression::Not(Box::new(inner)))
-        } else if self.takes("(") {
+        } else if self.consume("(") {
             let inner = self.any()?;
-            if self.takes(")") { Ok(inner) } else { Err("a parenthesis is not closed".to_owned()) }
+            if self.consume(")") {
+                Ok(inner)
+            } else {
+                Err("a parenthesis is not closed".to_owned())
+            }
         } else {
             self.matcher().map(Expression::One)
         };
@@ -116,14 +120,14 @@ impl Reader<'_> {
         while let Some((_, c)) = self.rest.next_if(|(_, c)| c.is_ascii_alphanumeric()) {
             name.push(c);
         }
-        if name.is_empty() || !self.takes("(") {
+        if name.is_empty() || !self.consume("(") {
             return Err("a matcher such as Host(`shop.example`) is expected".to_owned());
         }
 
         let mut arguments = Vec::new();
-        while !self.takes(")") {
+        while !self.consume(")") {
             arguments.push(self.quoted()?);
-            self.takes(",");
+            self.consume(",");
         }
 
         Ok(Matcher { name, arguments, is_negated: false })
@@ -152,31 +156,31 @@ impl Reader<'_> {
 }
 
 /// Converts an expression to disjunctive normal form. `!(a && b)` becomes `!a || !b`.
-fn spread(expression: &Expression, negated: bool) -> Result<Vec<Vec<Matcher>>, String> {
+fn normal_form(expression: &Expression, negated: bool) -> Result<Vec<Vec<Matcher>>, String> {
     let (parts, is_all) = match expression {
         Expression::One(matcher) => {
             let is_negated = matcher.is_negated != negated;
             return Ok(vec![vec![Matcher { is_negated, ..matcher.clone() }]]);
         }
-        Expression::Not(inner) => return spread(inner, !negated),
+        Expression::Not(inner) => return normal_form(inner, !negated),
         Expression::All(parts) => (parts, !negated),
         Expression::Any(parts) => (parts, negated),
     };
 
     let mut found: Vec<Vec<Matcher>> = if is_all { vec![Vec::new()] } else { Vec::new() };
     for part in parts {
-        let part = spread(part, negated)?;
+        let part = normal_form(part, negated)?;
         if is_all {
             let joined = found
                 .iter()
                 .flat_map(|one| part.iter().map(|other| [one.as_slice(), other].concat()));
-            found = joined.take(CONJUNCTIONS + 1).collect();
+            found = joined.take(MAX_CONJUNCTIONS + 1).collect();
         } else {
             found.extend(part);
         }
 
-        if found.len() > CONJUNCTIONS {
-            return Err(format!("it stands for more than {CONJUNCTIONS} alternatives"));
+        if found.len() > MAX_CONJUNCTIONS {
+            return Err(format!("it stands for more than {MAX_CONJUNCTIONS} alternatives"));
         }
     }
 
@@ -184,9 +188,9 @@ fn spread(expression: &Expression, negated: bool) -> Result<Vec<Vec<Matcher>>, S
 }
 
 /// The maximum nesting of parentheses and negations.
-const DEPTH: usize = 64;
+const MAX_DEPTH: usize = 64;
 /// The maximum number of conjunctions of a router, because a rule has at most 1,024 alternatives.
-const CONJUNCTIONS: usize = 1_024;
+const MAX_CONJUNCTIONS: usize = 1_024;
 
 #[cfg(test)]
 mod tests {

@@ -2,12 +2,12 @@
 
 use serde_json::{Map, json};
 
-use super::conditions::Conditions;
-use super::entry_points::Scheme;
+use super::conditions::RouterConditions;
+use super::entry_points::ListenerScheme;
 use super::health_checks::ServiceCheck;
 use super::paths::{PathEdit, variants};
 use super::redirects::{UrlRedirect, exclude};
-use super::settings::Settings;
+use super::settings::TraefikSettings;
 use crate::draft::Draft;
 use crate::left_out;
 use crate::missing::Note;
@@ -21,9 +21,9 @@ const MAX_REFERENCES: usize = 1_000;
 
 /// Accumulates the effects of a router's middlewares and services, for one scheme or for both.
 #[derive(Debug, Default)]
-pub(super) struct Route {
+pub(super) struct RouteBuilder {
     pub(super) draft: Draft,
-    pub(super) scheme: Option<Scheme>,
+    pub(super) scheme: Option<ListenerScheme>,
     pub(super) edits: Vec<PathEdit>,
     pub(super) redirects: Vec<UrlRedirect>,
     /// The `Host` that targets receive.
@@ -34,10 +34,10 @@ pub(super) struct Route {
     references: usize,
 }
 
-impl Route {
-    pub(super) fn new(name: &str, source: &str, scheme: Option<Scheme>) -> Route {
+impl RouteBuilder {
+    pub(super) fn new(name: &str, source: &str, scheme: Option<ListenerScheme>) -> RouteBuilder {
         let draft = Draft { name: name.to_owned(), source: source.to_owned(), ..Draft::default() };
-        Route { draft, scheme, ..Route::default() }
+        RouteBuilder { draft, scheme, ..RouteBuilder::default() }
     }
 
     pub(super) fn add_notes(&mut self, notes: impl IntoIterator<Item = Note>) {
@@ -47,14 +47,14 @@ impl Route {
     }
 
     /// Closes the route if `settings` has unread or unreadable keys.
-    pub(super) fn close_for_unknown(&mut self, settings: Settings, location: &str) {
+    pub(super) fn close_for_unknown(&mut self, settings: TraefikSettings, location: &str) {
         self.add_notes(settings.unknown(location));
     }
 
     /// Adds a note for each of `keys` that is set. Use it only for settings that protect nothing.
     pub(super) fn note_untranslated(
         &mut self,
-        settings: &mut Settings,
+        settings: &mut TraefikSettings,
         keys: &[&str],
         location: &str,
     ) {
@@ -92,8 +92,8 @@ pub(super) fn order(priority: Vec<i64>) -> Order {
 
 /// Builds the drafts of a route. Without a priority, they come after all other routers.
 pub(super) fn drafts(
-    mut route: Route,
-    mut groups: Vec<Conditions>,
+    mut route: RouteBuilder,
+    mut groups: Vec<RouterConditions>,
     priority: Option<i64>,
 ) -> Vec<Draft> {
     if let Some(scheme) = route.scheme {
@@ -142,7 +142,7 @@ pub(super) fn drafts(
 }
 
 /// Builds a draft for each `redirectRegex`, and excludes the redirected requests from `group`.
-fn split_redirects(route: &mut Route, group: &mut Conditions) -> Vec<Draft> {
+fn split_redirects(route: &mut RouteBuilder, group: &mut RouterConditions) -> Vec<Draft> {
     let mut drafts = Vec::new();
     for redirect in route.redirects.clone() {
         match redirect.rule(group) {
@@ -174,7 +174,7 @@ fn split_redirects(route: &mut Route, group: &mut Conditions) -> Vec<Draft> {
     drafts
 }
 
-fn split_by_path(route: &mut Route, group: &Conditions) -> Vec<Draft> {
+fn split_by_path(route: &mut RouteBuilder, group: &RouterConditions) -> Vec<Draft> {
     let edits = if route.draft.has_targets() { &route.edits[..] } else { &[] };
     let variants = variants(&group.alternatives, edits).unwrap_or_else(|why| {
         // The route is closed, because the rewrite may be all that keeps clients from the target's

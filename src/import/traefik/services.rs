@@ -8,16 +8,16 @@ use tradewind_model::limits::MAX_PRIORITY;
 use tradewind_model::rule::passthrough::Carried;
 use tradewind_rules::schema::quantity::show_size;
 
-use super::configuration::{Configuration, FILE_PROVIDER, Part};
+use super::configuration::{Configuration, Definition, FILE_PROVIDER};
 use super::durations::duration;
-use super::rules::Route;
-use super::settings::Settings;
+use super::rules::RouteBuilder;
+use super::settings::TraefikSettings;
 use super::{health_checks, middlewares};
 use crate::mirrors;
 use crate::missing::Note;
 use crate::pools::segment;
 use crate::sticky::{Cookie, cookie_name};
-use crate::weights::Set;
+use crate::weights::TargetSet;
 
 /// The TLS settings of a `serversTransport` that are not translated.
 const TRANSPORT_TLS: [&str; 7] = [
@@ -36,7 +36,7 @@ const POSTGRES_NAMES: [&str; 5] = ["postg", "pg", "psql", "db", "database"];
 
 /// A reference to a service from a router or from another service.
 #[derive(Clone, Copy)]
-struct Reference<'a> {
+struct TraefikServiceReference<'a> {
     name: &'a str,
     /// The provider of the referring router or service.
     provider: &'a str,
@@ -49,9 +49,14 @@ struct Reference<'a> {
 }
 
 /// Gives a route the targets of a service.
-pub(super) fn answer(name: &str, provider: &str, configuration: &Configuration, route: &mut Route) {
+pub(super) fn answer(
+    name: &str,
+    provider: &str,
+    configuration: &Configuration,
+    route: &mut RouteBuilder,
+) {
     let mut sets = Vec::new();
-    let reference = Reference { name, provider, weight: 1, priority: 0, depth: 0 };
+    let reference = TraefikServiceReference { name, provider, weight: 1, priority: 0, depth: 0 };
     collect(reference, configuration, route, &mut sets);
     health_checks::apply(name, &sets, route);
     if route.always_redirects() {
@@ -81,7 +86,7 @@ pub(super) fn answer(name: &str, provider: &str, configuration: &Configuration, 
 
 /// Applies `passHostHeader: false`. A rule can only apply it to all of its targets, so a mix of
 /// services gets a note.
-fn apply_own_hosts(sets: &[Set], route: &mut Route) {
+fn apply_own_hosts(sets: &[TargetSet], route: &mut RouteBuilder) {
     let Some(name) = route.with_own_host.first() else { return };
 
     if route.with_own_host.len() == sets.len() {
@@ -97,7 +102,7 @@ fn apply_own_hosts(sets: &[Set], route: &mut Route) {
 
 /// Whether the name or a port of a service suggests a PostgreSQL database. Traefik accepts
 /// PostgreSQL's STARTTLS at every TLS router, whereas rules enable it only for such services.
-fn may_be_postgres(service: &Set) -> bool {
+fn may_be_postgres(service: &TargetSet) -> bool {
     let has_usual_port = |url: &str| POSTGRES_PORTS.iter().any(|port| url.ends_with(port));
     POSTGRES_NAMES.iter().any(|part| service.name.contains(part))
         || service.targets.iter().filter_map(|it| it["url"].as_str()).any(has_usual_port)
@@ -105,12 +110,12 @@ fn may_be_postgres(service: &Set) -> bool {
 
 /// Adds the targets of a service to `sets`, following references to other services.
 fn collect(
-    reference: Reference<'_>,
+    reference: TraefikServiceReference<'_>,
     configuration: &Configuration,
-    route: &mut Route,
-    sets: &mut Vec<Set>,
+    route: &mut RouteBuilder,
+    sets: &mut Vec<TargetSet>,
 ) {
-    let Reference { name, provider, weight, priority, depth } = reference;
+    let TraefikServiceReference { name, provider, weight, priority, depth } = reference;
     if !route.may_follow(depth) {
         return;
     }
@@ -119,7 +124,7 @@ fn collect(
         Err(note) => return route.draft.note(note),
     };
 
-    let mut service = Settings::of(part.settings.clone());
+    let mut service = TraefikSettings::of(part.settings.clone());
     let location = format!("service {name}");
     for middleware in service.texts("middlewares") {
         if depth == 0 {
@@ -144,13 +149,20 @@ fn collect(
         sticky(&mut balancer, &identity, route);
         let targets = servers(balancer, reference, part, configuration, route);
         let name = group(short_name);
-        sets.push(Set { name, service: identity, weight, priority, targets, ..Set::default() });
+        sets.push(TargetSet {
+            name,
+            service: identity,
+            weight,
+            priority,
+            targets,
+            ..TargetSet::default()
+        });
     } else if let Some((kind, mut settings)) =
         COMPOSITE_KINDS.into_iter().find_map(|kind| Some((kind, service.section(kind)?)))
     {
         sticky(&mut settings, &identity, route);
         if kind == "mirroring" {
-            let own = Reference { provider: &part.provider, ..reference };
+            let own = TraefikServiceReference { provider: &part.provider, ..reference };
             add_mirrors(&mut settings, own, configuration, route);
         }
 
@@ -166,7 +178,8 @@ fn collect(
 
             let weight = weight.saturating_mul(*share);
             let provider = part.provider.as_str();
-            let child = Reference { name, provider, weight, priority, depth: depth + 1 };
+            let child =
+                TraefikServiceReference { name, provider, weight, priority, depth: depth + 1 };
             collect(child, configuration, route, sets);
         }
 
@@ -182,10 +195,10 @@ fn collect(
 }
 
 fn add_mirrors(
-    settings: &mut Settings,
-    own: Reference<'_>,
+    settings: &mut TraefikSettings,
+    own: TraefikServiceReference<'_>,
     configuration: &Configuration,
-    route: &mut Route,
+    route: &mut RouteBuilder,
 ) {
     let size = settings.parsed::<i64>("maxBodySize").filter(|size| *size > 0);
     let mut filter = match (settings.optional_flag("mirrorBody"), size) {
@@ -194,7 +207,7 @@ fn add_mirrors(
         (_, None) => json!({}),
     };
 
-    for mut mirror in settings.list("mirrors").into_iter().map(Settings::of) {
+    for mut mirror in settings.list("mirrors").into_iter().map(TraefikSettings::of) {
         // Without a percentage, Traefik copies nothing.
         let Some(percent @ 1..) = mirror.number("percent") else { continue };
         if own.depth > 0 {
@@ -202,10 +215,15 @@ fn add_mirrors(
             return route.draft.note(mirrors::left_out(&why));
         }
 
-        let mut copy = Route::default();
+        let mut copy = RouteBuilder::default();
         let mut sets = Vec::new();
         let name = &mirror.text("name").unwrap_or_default();
-        collect(Reference { name, depth: 1, ..own }, configuration, &mut copy, &mut sets);
+        collect(
+            TraefikServiceReference { name, depth: 1, ..own },
+            configuration,
+            &mut copy,
+            &mut sets,
+        );
         apply_own_hosts(&sets, &mut copy);
         copy.draft.set_services(sets);
 
@@ -225,9 +243,9 @@ fn identity(name: &str, provider: &str) -> String {
 /// Returns the names and weights of the children of a composite service.
 fn children(
     kind: &str,
-    mut settings: Settings,
+    mut settings: TraefikSettings,
     location: &str,
-    route: &mut Route,
+    route: &mut RouteBuilder,
 ) -> Vec<(String, u64)> {
     let mut children = Vec::new();
     match kind {
@@ -239,13 +257,13 @@ fn children(
         }
         "mirroring" => children.push((settings.text("service").unwrap_or_default(), 1)),
         _ => {
-            for mut child in settings.list("services").into_iter().map(Settings::of) {
+            for mut child in settings.list("services").into_iter().map(TraefikSettings::of) {
                 let name = child.text("name").unwrap_or_default();
                 children.push((name, child.number("weight").unwrap_or(1)));
                 route.close_for_unknown(child, location);
             }
             if kind == "highestRandomWeight" {
-                client_address(route);
+                hash_by_client_address(route);
             }
         }
     }
@@ -257,13 +275,13 @@ fn children(
 
 /// Returns the servers of a load balancer as targets, and applies its other settings to the route.
 fn servers(
-    mut balancer: Settings,
-    reference: Reference<'_>,
-    part: &Part,
+    mut balancer: TraefikSettings,
+    reference: TraefikServiceReference<'_>,
+    part: &Definition,
     configuration: &Configuration,
-    route: &mut Route,
+    route: &mut RouteBuilder,
 ) -> Vec<Value> {
-    let Reference { name, depth, .. } = reference;
+    let TraefikServiceReference { name, depth, .. } = reference;
     let mut found = Vec::new();
     let mut hosts = Vec::new();
 
@@ -275,7 +293,7 @@ fn servers(
         servers.dedup();
     }
 
-    for mut server in servers.into_iter().map(Settings::of) {
+    for mut server in servers.into_iter().map(TraefikSettings::of) {
         let Some(url) = server.text("url") else {
             route.close_for_unknown(server, &format!("service {name}, server"));
             continue;
@@ -321,7 +339,7 @@ fn servers(
 
     match balancer.text("strategy").map(|strategy| strategy.to_ascii_lowercase()).as_deref() {
         Some("p2c") => route.draft.set_in("balance", "policy", json!("least_requests")),
-        Some("hrw") => client_address(route),
+        Some("hrw") => hash_by_client_address(route),
         None | Some("wrr" | "leasttime") => {}
         Some(other) => {
             route.draft.note(Note::unknown(&format!("service {name}, strategy {other}")))
@@ -342,7 +360,7 @@ pub(super) fn split_url(url: &str) -> (&str, &str) {
 
 /// Translates the sticky cookie of a service. For nested services, the outermost cookie is used,
 /// because a single cookie identifies the target.
-fn sticky(settings: &mut Settings, service: &str, route: &mut Route) {
+fn sticky(settings: &mut TraefikSettings, service: &str, route: &mut RouteBuilder) {
     let cookie = settings.section("sticky").and_then(|mut sticky| sticky.section("cookie"));
     let Some(mut cookie) = cookie else { return };
     if route.draft.is_sticky() {
@@ -359,7 +377,7 @@ fn sticky(settings: &mut Settings, service: &str, route: &mut Route) {
     cookie.apply("sticky", &mut route.draft);
 }
 
-fn client_address(route: &mut Route) {
+fn hash_by_client_address(route: &mut RouteBuilder) {
     if !route.draft.is_sticky() {
         route.draft.set("balance", json!({ "policy": "hash", "hash": { "clientIp": true } }));
     }
@@ -382,8 +400,8 @@ fn find_transport<'a>(
 }
 
 /// Translates `proxyProtocol` of a TCP service or of its transport.
-fn proxy_protocol(settings: &mut Settings, location: &str, route: &mut Route) {
-    if route.draft.passes()
+fn proxy_protocol(settings: &mut TraefikSettings, location: &str, route: &mut RouteBuilder) {
+    if route.draft.forwards_connections()
         && let Some(mut header) = settings.section("proxyProtocol")
     {
         route.draft.set_for_connections("proxyProtocol", json!(true));
@@ -395,8 +413,8 @@ fn proxy_protocol(settings: &mut Settings, location: &str, route: &mut Route) {
 }
 
 /// Applies a `serversTransport` to the targets of a service.
-fn transport(settings: &Value, location: &str, targets: &mut [Value], route: &mut Route) {
-    let mut transport = Settings::of(settings.clone());
+fn transport(settings: &Value, location: &str, targets: &mut [Value], route: &mut RouteBuilder) {
+    let mut transport = TraefikSettings::of(settings.clone());
     proxy_protocol(&mut transport, location, route);
 
     let server_name = transport.text("serverName");

@@ -1,7 +1,7 @@
 //! Reads a mapping of Traefik's settings, and tracks the keys that were not understood.
 //!
 //! Files, labels and flags write the same settings in different forms: names in any case,
-//! comma-separated lists, and quoted numbers. Invariant: [`Settings::unknown`] reports every key
+//! comma-separated lists, and quoted numbers. Invariant: [`TraefikSettings::unknown`] reports every key
 //! that was not read, or whose value has the wrong type.
 
 use std::str::FromStr;
@@ -13,16 +13,16 @@ use crate::syntax::fields::{boolean, text_of};
 
 /// A mapping of Traefik's settings. Reading a key removes it, so that unknown keys remain.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Settings {
+pub(super) struct TraefikSettings {
     entries: Map<String, Value>,
     /// Keys whose values could not be read.
     unreadable: Vec<String>,
 }
 
-impl Settings {
+impl TraefikSettings {
     /// Wraps a mapping. `true` is treated as an empty mapping, as in the label `tls=true`.
-    pub(super) fn of(value: Value) -> Settings {
-        let mut settings = Settings::default();
+    pub(super) fn of(value: Value) -> TraefikSettings {
+        let mut settings = TraefikSettings::default();
         match value {
             Value::Object(entries) => settings.entries = entries,
             value if !has_effect(&value) || flag_of(&value) == Some(true) => {}
@@ -100,8 +100,8 @@ impl Settings {
     }
 
     /// Takes a mapping, unless it is switched off. The caller reports its unknown keys.
-    pub(super) fn section(&mut self, name: &str) -> Option<Settings> {
-        self.take(name).filter(|value| flag_of(value) != Some(false)).map(Settings::of)
+    pub(super) fn section(&mut self, name: &str) -> Option<TraefikSettings> {
+        self.take(name).filter(|value| flag_of(value) != Some(false)).map(TraefikSettings::of)
     }
 
     /// Takes a mapping whose keys are names that the user has chosen.

@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::settings::Settings;
-use super::tls::Tls;
+use super::settings::TraefikSettings;
+use super::tls::TlsSection;
 use crate::missing::Note;
 use crate::translation::Translation;
 
 /// Sections that affect neither routing nor protection. Plugins close the routers that use them.
-const HARMLESS: [&str; 14] = [
+const HARMLESS_SECTIONS: [&str; 14] = [
     "providers",
     "api",
     "log",
@@ -57,7 +57,7 @@ pub(super) struct EntryPoint {
     /// Whether the entry point trusts the `X-Forwarded-Proto` of a proxy in front.
     pub(super) trusts_proxies: bool,
     /// The default TLS settings of the entry point's routers.
-    pub(super) tls: Option<Tls>,
+    pub(super) tls: Option<TlsSection>,
     pub(super) middlewares: Vec<String>,
     pub(super) redirection: Option<Redirection>,
     /// Notes that apply to every router at this entry point.
@@ -82,13 +82,13 @@ impl StaticSettings {
             entries.retain(|key, _| !key.starts_with("x-") && !key.starts_with('.'));
         }
 
-        let mut settings = Settings::of(settings);
+        let mut settings = TraefikSettings::of(settings);
         for (name, value) in settings.entries("entryPoints") {
             let name = name.to_ascii_lowercase();
             let location = format!("entry point {name}");
             let entry_point = self.entry_points.entry(name).or_default();
             entry_point.source = format!("{location} of {source}");
-            entry_point.read(Settings::of(value), &location, all);
+            entry_point.read(TraefikSettings::of(value), &location, all);
         }
 
         if settings.is_set("certificatesResolvers") {
@@ -103,7 +103,7 @@ impl StaticSettings {
 
         self.transport = settings.take("serversTransport").or(self.transport.take());
         self.file = settings.text("configFile").or(self.file.take());
-        settings.ignore(&HARMLESS);
+        settings.ignore(&HARMLESS_SECTIONS);
         self.unknown.extend(settings.unknown(source));
     }
 
@@ -123,7 +123,7 @@ impl StaticSettings {
 impl EntryPoint {
     /// Merges settings into the entry point. If several sources define it, the protection from each
     /// of them applies.
-    fn read(&mut self, mut settings: Settings, location: &str, all: &mut Translation) {
+    fn read(&mut self, mut settings: TraefikSettings, location: &str, all: &mut Translation) {
         if let Some(address) = settings.text("address") {
             let (address, protocol) = address.split_once('/').unwrap_or((&address, "tcp"));
             self.port = address.rsplit(':').next().and_then(|port| port.parse().ok());
@@ -153,7 +153,7 @@ impl EntryPoint {
         self.notes.extend(settings.unknown(location));
     }
 
-    fn read_http(&mut self, mut http: Settings, location: &str) {
+    fn read_http(&mut self, mut http: TraefikSettings, location: &str) {
         for middleware in http.texts("middlewares") {
             if !self.middlewares.contains(&middleware) {
                 self.middlewares.push(middleware);
@@ -161,7 +161,7 @@ impl EntryPoint {
         }
 
         if let Some(settings) = http.section("tls") {
-            let mut tls = Tls::read(settings, &format!("{location}.tls"), &mut self.notes);
+            let mut tls = TlsSection::read(settings, &format!("{location}.tls"), &mut self.notes);
             let earlier = self.tls.take().and_then(|earlier| earlier.options);
             if earlier.is_some() && tls.options.is_some() && earlier != tls.options {
                 let what =

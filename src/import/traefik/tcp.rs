@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 use tradewind_model::rule::passthrough::Carried;
 
 use super::rule_syntax::{Matcher, conjunctions};
-use super::settings::Settings;
+use super::settings::TraefikSettings;
 use crate::missing::Missing;
 use crate::translation::Translation;
 
@@ -16,7 +16,11 @@ pub(super) const PASSES_BY_NAME: &str = "passesByName";
 
 /// Rewrites a `tcp` section as an `http` section. Routers that cannot be translated are left out
 /// with a note.
-pub(super) fn as_http(mut tcp: Settings, source: &str, all: &mut Translation) -> Settings {
+pub(super) fn as_http(
+    mut tcp: TraefikSettings,
+    source: &str,
+    all: &mut Translation,
+) -> TraefikSettings {
     let mut rewritten = |key: &str, rewrite: &mut dyn FnMut(&str, Value) -> Option<Value>| {
         let one =
             |(name, it): (String, Value)| Some((format!("{PREFIX}{name}"), rewrite(&name, it)?));
@@ -34,7 +38,7 @@ pub(super) fn as_http(mut tcp: Settings, source: &str, all: &mut Translation) ->
     let services = rewritten("services", &mut |_, settings| Some(service(settings)));
     let transports = rewritten("serversTransports", &mut |_, settings| Some(transport(settings)));
 
-    Settings::of(json!({
+    TraefikSettings::of(json!({
         "routers": routers,
         "middlewares": middlewares,
         "services": services,
@@ -44,7 +48,7 @@ pub(super) fn as_http(mut tcp: Settings, source: &str, all: &mut Translation) ->
 
 /// Determines the kind of connections that a TCP router forwards. Returns `None` if rules cannot
 /// express its matchers.
-fn carried(rule: &str, tls: Option<&mut Settings>) -> Option<Carried> {
+fn carried(rule: &str, tls: Option<&mut TraefikSettings>) -> Option<Carried> {
     let is_server_name = |it: &Matcher| it.name == "HostSNI" && !it.is_negated;
     let is_name = |it: &Matcher| is_server_name(it) && !it.arguments.iter().any(|host| host == "*");
     let is_known = |it: &Matcher| {
@@ -66,7 +70,7 @@ fn carried(rule: &str, tls: Option<&mut Settings>) -> Option<Carried> {
 /// Rewrites a TCP router, or returns `None` if it cannot be translated. Except for passthrough by
 /// server name, a TCP router needs a mapped entry point.
 fn router(settings: Value, has_mapping: bool) -> Option<Value> {
-    let mut settings = Settings::of(settings);
+    let mut settings = TraefikSettings::of(settings);
     let rule = settings.text("rule")?;
     let mut tls = settings.section("tls");
     let carried = carried(&rule, tls.as_mut()).filter(|it| has_mapping || !it.is_tcp())?;
@@ -93,7 +97,7 @@ fn router(settings: Value, has_mapping: bool) -> Option<Value> {
 /// Rewrites a TCP transport. `dialKeepAlive` and `terminationDelay` are dropped, because nodes
 /// always use TCP keepalive and forward half-closes.
 fn transport(settings: Value) -> Value {
-    let mut settings = Settings::of(settings);
+    let mut settings = TraefikSettings::of(settings);
     settings.ignore(&["dialKeepAlive", "terminationDelay"]);
     let timeout = settings.take("dialTimeout");
     let header = settings.take("proxyProtocol");

@@ -1,7 +1,7 @@
 //! The TLS settings of routers and entry points, and the TLS options that they name.
 
 use super::configuration::{Configuration, DEFAULT_OPTIONS};
-use super::settings::Settings;
+use super::settings::TraefikSettings;
 use crate::client_check::ClientCheck;
 use crate::missing::{Missing, Note};
 
@@ -19,15 +19,19 @@ const HARMLESS_OPTIONS: [&str; 8] = [
 
 /// The `tls` section of a router or an entry point.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Tls {
+pub(super) struct TlsSection {
     /// The name of the TLS options, or `None` for the default options.
     pub(super) options: Option<String>,
     pub(super) has_resolver: bool,
 }
 
-impl Tls {
-    pub(super) fn read(mut settings: Settings, location: &str, notes: &mut Vec<Note>) -> Tls {
-        let tls = Tls {
+impl TlsSection {
+    pub(super) fn read(
+        mut settings: TraefikSettings,
+        location: &str,
+        notes: &mut Vec<Note>,
+    ) -> TlsSection {
+        let tls = TlsSection {
             options: settings.text("options").filter(|name| name != DEFAULT_OPTIONS),
             has_resolver: settings.text("certResolver").is_some(),
         };
@@ -61,7 +65,7 @@ pub(super) fn read_options(
         }
     };
 
-    let mut settings = Settings::of(part.settings.clone());
+    let mut settings = TraefikSettings::of(part.settings.clone());
     let location = format!("tls.options {}", name.unwrap_or(DEFAULT_OPTIONS));
     let check = settings.section("clientAuth").and_then(|client_auth| {
         client_check(client_auth, &format!("{location}, clientAuth"), configuration, notes)
@@ -76,7 +80,7 @@ pub(super) fn read_options(
 }
 
 fn client_check(
-    mut settings: Settings,
+    mut settings: TraefikSettings,
     location: &str,
     configuration: &Configuration,
     notes: &mut Vec<Note>,
@@ -118,7 +122,7 @@ impl Configuration {
     pub(crate) fn read_ca_files(&mut self, read: impl Fn(&str) -> Option<String>) {
         let options = self.tls_options.0.values().flatten();
         let sections =
-            options.filter_map(|it| Settings::of(it.settings.clone()).section("clientAuth"));
+            options.filter_map(|it| TraefikSettings::of(it.settings.clone()).section("clientAuth"));
         let files = sections.flat_map(|mut client_auth| client_auth.texts("caFiles"));
         self.ca_files = files.filter_map(|file| Some((file.clone(), read(&file)?))).collect();
     }

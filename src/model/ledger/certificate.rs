@@ -236,7 +236,7 @@ impl FleetCertificate {
     /// time for several attempts.
     pub fn renewal(&self) -> WallTime {
         let life = self.ends.0.saturating_sub(self.begins.0);
-        let used = if life < millis(SHORT) { life / 2 } else { life / 3 * 2 };
+        let used = if life < millis(SHORT_LIFETIME) { life / 2 } else { life / 3 * 2 };
         WallTime(self.begins.0 + used)
     }
 
@@ -293,7 +293,7 @@ fn id(kind: &str, name: &str) -> RuleId {
 
 /// Certificates with a shorter lifetime are renewed halfway through. A third of their lifetime
 /// would be too little time to notice a failing renewal.
-const SHORT: Duration = Duration::from_secs(10 * 86_400);
+const SHORT_LIFETIME: Duration = Duration::from_secs(10 * 86_400);
 
 #[cfg(test)]
 mod tests {

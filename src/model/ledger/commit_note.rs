@@ -30,8 +30,8 @@ impl CommitNote {
     /// message.
     pub fn new(author: &str, message: &str) -> CommitNote {
         CommitNote {
-            author: cut(author, limits::COMMIT_AUTHOR_BYTES),
-            message: cut(message, limits::COMMIT_MESSAGE_BYTES),
+            author: truncate(author, limits::COMMIT_AUTHOR_BYTES),
+            message: truncate(message, limits::COMMIT_MESSAGE_BYTES),
             is_forced: false,
             origin: None,
         }
@@ -73,7 +73,7 @@ impl CommitNote {
     }
 }
 
-fn cut(text: &str, most: usize) -> String {
+fn truncate(text: &str, most: usize) -> String {
     let text = text.trim();
     if text.len() <= most {
         return text.to_owned();

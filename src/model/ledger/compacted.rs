@@ -30,7 +30,7 @@ use crate::record_kind::RecordKind;
 /// All rules at one revision, with the signed head that authenticates them.
 #[derive(Clone, Debug)]
 pub struct Ledger {
-    content: Content,
+    content: LedgerContent,
     // Invariant: `signed.head` describes `content`; branches are in order and lead to its epoch.
     signed: SignedHead,
     branches: Vec<Branch>,
@@ -50,7 +50,7 @@ pub struct Change {
 
 /// Rules and their indexes, without a signature.
 #[derive(Clone, Debug)]
-struct Content {
+struct LedgerContent {
     rules: OrdMap<RuleId, Arc<Record>>,
     // Invariant: exactly one entry per rule.
     by_revision: OrdSet<(Revision, RuleId)>,
@@ -66,7 +66,7 @@ struct Content {
 impl Ledger {
     /// Creates the empty ledger of a new fleet, at revision 0 of the first epoch.
     pub fn genesis(cluster: ClusterId, sign: impl FnOnce(Head) -> SignedHead) -> Ledger {
-        let content = Content::empty();
+        let content = LedgerContent::empty();
         let head = Head {
             cluster,
             epoch: FIRST_EPOCH,
@@ -101,7 +101,7 @@ impl Ledger {
         }
 
         check_records(&delta.records, Revision(0), head.revision)?;
-        let mut content = Content::empty();
+        let mut content = LedgerContent::empty();
         content.top = head.top;
         for record in &delta.records {
             if record.body.is_retired() && record.revision <= head.floor {
@@ -232,7 +232,7 @@ impl Ledger {
         }
 
         for record in next.content.rules.values() {
-            self.content.admits(record, mine.revision)?;
+            self.content.check_record(record, mine.revision)?;
         }
 
         // A rule may be missing only if it was retired and forgotten, which raises `top`.
@@ -267,7 +267,7 @@ impl Ledger {
         // The delta must continue this ledger's history without a gap.
         let shares_history = past_branches.iter().all(|branch| self.branches.contains(branch));
         let leads_to_epoch = match new_branches.first() {
-            Some(branch) => self.stands_before(branch),
+            Some(branch) => self.leads_to_branch(branch),
             None => to.epoch == mine.epoch,
         };
         let has_basis = from <= mine.position() && from.revision <= mine.revision;
@@ -283,7 +283,7 @@ impl Ledger {
 
         let mut content = self.content.clone();
         for record in &delta.records {
-            content.take(record, mine.revision)?;
+            content.apply_record(record, mine.revision)?;
         }
         content.drop_retired(to.floor);
 
@@ -295,11 +295,11 @@ impl Ledger {
         content.top = to.top;
 
         let branches = self.branches.iter().copied().chain(new_branches).collect();
-        Ok(Ledger { content, signed: delta.to, branches: newest(branches) })
+        Ok(Ledger { content, signed: delta.to, branches: trim_branches(branches) })
     }
 
     /// Whether this ledger is at or before the branch point, so that the new epoch continues it.
-    fn stands_before(&self, branch: &Branch) -> bool {
+    fn leads_to_branch(&self, branch: &Branch) -> bool {
         let mine = &self.signed.head;
         let differs = mine.revision == branch.revision && mine.fingerprint != branch.fingerprint;
         branch.parent == mine.epoch && mine.revision <= branch.revision && !differs
@@ -376,7 +376,7 @@ impl Ledger {
                 changed,
                 body: change.body.clone(),
             };
-            content.take(&Arc::new(record), mine.revision)?;
+            content.apply_record(&Arc::new(record), mine.revision)?;
         }
         if content.rules.len() > limits::RULES {
             return Err(Refusal::Malformed);
@@ -422,7 +422,7 @@ impl Ledger {
         let mut content = self.content.clone();
         content.top = mine.top.max(other.top);
         let head = Head { epoch, revision, top: content.top, ..mine };
-        Ledger { content, signed: sign(head), branches: newest(branches) }
+        Ledger { content, signed: sign(head), branches: trim_branches(branches) }
     }
 
     /// Returns this ledger with a new signature on its head. The orchestrator leaves a group of
@@ -535,9 +535,9 @@ impl Ledger {
     }
 }
 
-impl Content {
-    fn empty() -> Content {
-        Content {
+impl LedgerContent {
+    fn empty() -> LedgerContent {
+        LedgerContent {
             rules: OrdMap::new(),
             by_revision: OrdSet::new(),
             retired: OrdSet::new(),
@@ -561,8 +561,8 @@ impl Content {
 
     /// Checks a record, and inserts it if it is newer than `known`, the revision from which this
     /// content was copied.
-    fn take(&mut self, record: &Arc<Record>, known: Revision) -> Result<(), Refusal> {
-        self.admits(record, known)?;
+    fn apply_record(&mut self, record: &Arc<Record>, known: Revision) -> Result<(), Refusal> {
+        self.check_record(record, known)?;
         if record.revision > known {
             self.insert(record.clone());
         }
@@ -571,7 +571,7 @@ impl Content {
 
     /// Checks a record of a later ledger against this content, which is at revision `known`. A
     /// record up to that revision must be identical here. A newer record must raise the version.
-    fn admits(&self, record: &Arc<Record>, known: Revision) -> Result<(), Refusal> {
+    fn check_record(&self, record: &Arc<Record>, known: Revision) -> Result<(), Refusal> {
         let held = self.rules.get(&record.id);
         let fits = if record.revision <= known {
             held == Some(record)
@@ -674,7 +674,7 @@ fn check_branches(branches: &[Branch], head: &Head, trust: &Trust) -> Result<(),
 }
 
 /// Drops the oldest branch points beyond `limits::BRANCHES`.
-fn newest(mut branches: Vec<Branch>) -> Vec<Branch> {
+fn trim_branches(mut branches: Vec<Branch>) -> Vec<Branch> {
     let beyond = branches.len().saturating_sub(limits::BRANCHES);
     branches.drain(..beyond);
     branches

@@ -11,7 +11,7 @@ pub struct OverrideBuckets(pub Vec<u64>);
 impl OverrideBuckets {
     /// The number of buckets that suits sets of this size.
     pub fn count_for(overrides: u64) -> usize {
-        (overrides / PER_BUCKET).clamp(1, limits::OVERRIDE_BUCKETS as u64) as usize
+        (overrides / OVERRIDES_PER_BUCKET).clamp(1, limits::OVERRIDE_BUCKETS as u64) as usize
     }
 
     /// Divides `set` into `count` buckets and hashes each.
@@ -53,7 +53,7 @@ fn content_hash(one: &Override) -> u64 {
 
 /// The intended number of overrides in a bucket. The marks of one bucket then take about as many
 /// bytes as the bucket hashes for 500 overrides.
-const PER_BUCKET: u64 = 8;
+const OVERRIDES_PER_BUCKET: u64 = 8;
 
 #[cfg(test)]
 mod tests {

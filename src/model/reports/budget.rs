@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// The number of summaries per second that a whole fleet may send, as long as each node can still
 /// report within `MAX_INTERVAL`.
-const FLEET_SUMMARIES: usize = 500;
+const FLEET_SUMMARIES_PER_SECOND: usize = 500;
 /// The longest time between two summaries of a node. Rates are computed over ten seconds, which
 /// must include a summary from every node.
 const MAX_INTERVAL: Duration = Duration::from_secs(8);
@@ -31,7 +31,7 @@ impl SummaryBudget {
     /// All nodes together list at most about 50,000 rules a second. The budget changes in steps,
     /// because each change is sent to all nodes.
     pub fn among(nodes: usize) -> SummaryBudget {
-        let seconds = nodes.div_ceil(FLEET_SUMMARIES).max(1) as u64;
+        let seconds = nodes.div_ceil(FLEET_SUMMARIES_PER_SECOND).max(1) as u64;
         let rules = match nodes {
             0..=200 => MAX_RULES,
             201..=400 => MAX_RULES / 2,
@@ -60,7 +60,10 @@ mod tests {
         for nodes in 0..=4_000 {
             let budget = SummaryBudget::among(nodes);
             let summaries = nodes / budget.interval.as_secs() as usize;
-            assert!(summaries <= FLEET_SUMMARIES && summaries * budget.rules <= 51_200, "{nodes}");
+            assert!(
+                summaries <= FLEET_SUMMARIES_PER_SECOND && summaries * budget.rules <= 51_200,
+                "{nodes}"
+            );
         }
         assert_eq!(SummaryBudget::among(1_000).interval, Duration::from_secs(2));
         assert_eq!(SummaryBudget::among(16_000).interval, MAX_INTERVAL);

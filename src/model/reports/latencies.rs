@@ -13,7 +13,7 @@ pub struct Latencies(pub [u64; BUCKETS]);
 /// The number of buckets: one below 256 µs, 36 up to 67 s, and one for everything above.
 pub const BUCKETS: usize = 38;
 /// The base-2 logarithm of the first bucket's upper bound in microseconds.
-const FIRST: u32 = 8;
+const FIRST_BOUND_LOG2: u32 = 8;
 
 impl Default for Latencies {
     fn default() -> Latencies {
@@ -25,18 +25,20 @@ impl Latencies {
     /// The bucket of a latency.
     pub fn bucket(latency: Duration) -> usize {
         let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
-        let Some(power) = micros.checked_ilog2().filter(|power| *power >= FIRST) else { return 0 };
+        let Some(power) = micros.checked_ilog2().filter(|power| *power >= FIRST_BOUND_LOG2) else {
+            return 0;
+        };
 
         let upper_half = (micros >> (power - 1)) & 1;
         // The cast is lossless, because `power` is below 64.
-        let bucket = 1 + 2 * (power - FIRST) as usize + usize::from(upper_half == 1);
+        let bucket = 1 + 2 * (power - FIRST_BOUND_LOG2) as usize + usize::from(upper_half == 1);
         bucket.min(BUCKETS - 1)
     }
 
     /// The upper bound of a bucket, or `None` for the last bucket.
     pub fn upper_bound(bucket: usize) -> Option<Duration> {
         (bucket + 1 < BUCKETS).then(|| {
-            let whole = 1u64 << (FIRST as usize + bucket / 2);
+            let whole = 1u64 << (FIRST_BOUND_LOG2 as usize + bucket / 2);
             Duration::from_micros(if bucket.is_multiple_of(2) { whole } else { whole + whole / 2 })
         })
     }

@@ -10,14 +10,14 @@ pub enum RequestOutcome {
     /// A status 4xx, or a gRPC status that the caller may have caused.
     Refused,
     /// The target has failed.
-    Failed(Fault),
+    Failed(AttemptFault),
     /// The client left before the response head, or the node itself ended the attempt.
     Abandoned,
 }
 
 /// How a target has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub enum AttemptFault {
     /// No connection could be established. This affects all rules that use the target.
     Unreachable,
     /// The connection ended without a valid response head.

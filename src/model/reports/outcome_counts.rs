@@ -14,7 +14,7 @@ use crate::ids::RuleId;
 use crate::reports::cache_traffic::RuleCookies;
 use crate::reports::connections::Connections;
 use crate::reports::hedges::HedgeCounts;
-use crate::reports::places::{ReplicaSet, RulePlaces};
+use crate::reports::places::{ReplicaSet, RuleSymptomPlaces};
 use crate::reports::traffic::{Figures, Requests, TrafficSummary};
 use crate::reports::tunnels::Tunnels;
 use crate::words;
@@ -122,7 +122,7 @@ pub struct OutcomeSummary {
     pub lists_all_checks: bool,
     /// The common traits of each rule's bad requests. They are sent when they change, and repeated
     /// periodically.
-    pub places: Vec<RulePlaces>,
+    pub places: Vec<RuleSymptomPlaces>,
     /// The replicas of targets. Sets that have changed or have unused replicas are always listed,
     /// and the others in turns.
     pub replicas: Vec<ReplicaSet>,
@@ -183,7 +183,7 @@ pub struct TrafficReport {
 
 /// Everything by which a rollout judges the requests of a rule.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Observed {
+pub struct ObservedTraffic {
     /// What the targets responded.
     pub figures: Figures,
     /// What the clients experienced.
@@ -293,17 +293,17 @@ impl RuleOutcomes {
     }
 }
 
-impl Observed {
+impl ObservedTraffic {
     /// Adds the counts of `more`.
-    pub fn add(&mut self, more: &Observed) {
+    pub fn add(&mut self, more: &ObservedTraffic) {
         self.figures.add(&more.figures);
         self.outcomes.add(&more.outcomes);
     }
 
     /// The increase since an earlier reading of the same counters.
-    pub fn since(&self, earlier: &Observed) -> Observed {
+    pub fn since(&self, earlier: &ObservedTraffic) -> ObservedTraffic {
         let figures = self.figures.since(&earlier.figures);
-        Observed { figures, outcomes: self.outcomes.since(&earlier.outcomes) }
+        ObservedTraffic { figures, outcomes: self.outcomes.since(&earlier.outcomes) }
     }
 }
 

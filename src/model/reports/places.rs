@@ -85,17 +85,17 @@ pub struct RequestSample {
 
 /// What the bad requests of a rule have in common at one node. It replaces the node's previous list.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RulePlaces {
+pub struct RuleSymptomPlaces {
     /// The id of the rule.
     pub rule: RuleId,
     /// The common traits. For each symptom that the node has examined, they include at least the
     /// most frequent status.
-    pub places: Vec<Place>,
+    pub places: Vec<SymptomPlace>,
 }
 
 /// A trait, such as a path or a target, that most requests with a symptom have in common.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct SymptomPlace {
     /// The symptom of the requests.
     pub symptom: Symptom,
     /// The property that the requests share.

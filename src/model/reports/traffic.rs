@@ -248,7 +248,7 @@ impl Figures {
         let of = &self.responses;
         let others = [of.broken(), of.refused(), of.redirected(), of.empty()].iter().sum::<u64>();
         let wrong = (self.requests.failed + others).min(self.requests.answered);
-        wrong as f64 / (self.requests.answered + SOME) as f64
+        wrong as f64 / (self.requests.answered + PRIOR_GOOD_REQUESTS) as f64
     }
 
     /// Adds the counts of `more`.
@@ -261,7 +261,7 @@ impl Figures {
 
 /// Imaginary good requests that `wrong_share` adds, so that a small sample cannot yield a high
 /// share.
-const SOME: u64 = 10;
+const PRIOR_GOOD_REQUESTS: u64 = 10;
 
 /// Returns `part / whole`, or 0 if `whole` is 0.
 #[allow(clippy::cast_precision_loss, reason = "counts far below 2^53")]

@@ -32,7 +32,7 @@ pub struct RuleExtensions {
     pub check: CheckOptions,
     /// The targets that have `via: fallback`.
     pub fallbacks: BTreeSet<TargetAddress>,
-    /// The port names in `match.ports`. `Ports::of` interprets them.
+    /// The port names in `match.ports`. `RulePorts::of` interprets them.
     pub ports: Vec<String>,
     /// Whether the hash policy diverts requests from overloaded targets (`balance.boundedLoad`).
     pub has_bounded_load: bool,

@@ -8,13 +8,13 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use crate::ids::RuleId;
-use crate::rule::ports::Ports;
+use crate::rule::ports::RulePorts;
 use crate::rule::{HostPattern, NodeSelector};
 use crate::words;
 
 /// A prefix that tags extra data in the encoded fields of `Outline` and `Protection`, which are
 /// released and cannot gain fields. No protobuf message begins with a zero byte.
-const MARK: [u8; 1] = [0];
+const EXTENSION_TAG: [u8; 1] = [0];
 
 /// The parts of a rule or site that the control plane needs to reason about protection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -93,21 +93,26 @@ impl Outline {
     /// Adds the port names of `match.ports` to the outline.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn with_ports(mut self, names: &[String]) -> Outline {
-        self.alternatives.extend(names.iter().map(|name| [&MARK, name.as_bytes()].concat().into()));
+        self.alternatives
+            .extend(names.iter().map(|name| [&EXTENSION_TAG, name.as_bytes()].concat().into()));
         self
     }
 
     /// The encoded match conditions: `alternatives` without the entries for ports.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn conditions(&self) -> &[Bytes] {
-        &self.alternatives[..self.alternatives.partition_point(|it| !it.starts_with(&MARK))]
+        &self.alternatives
+            [..self.alternatives.partition_point(|it| !it.starts_with(&EXTENSION_TAG))]
     }
 
     /// The ports at which the rule's protection applies.
     #[cfg_attr(not(doc), doc(hidden))]
-    pub fn ports(&self) -> Ports {
-        let names = self.alternatives.iter().filter_map(|it| it.strip_prefix(&MARK));
-        Ports::new(names.map(|name| String::from_utf8_lossy(name).into()).collect(), self.is_site)
+    pub fn ports(&self) -> RulePorts {
+        let names = self.alternatives.iter().filter_map(|it| it.strip_prefix(&EXTENSION_TAG));
+        RulePorts::new(
+            names.map(|name| String::from_utf8_lossy(name).into()).collect(),
+            self.is_site,
+        )
     }
 
     /// Whether the rule has a filter that refuses requests.
@@ -145,13 +150,13 @@ impl Protection {
     /// blocklist does.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn open_to_strangers(self) -> Protection {
-        Protection { settings: [&MARK[..], &self.settings].concat().into(), ..self }
+        Protection { settings: [&EXTENSION_TAG[..], &self.settings].concat().into(), ..self }
     }
 
     /// Whether the filter admits unknown clients (see `open_to_strangers`).
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn admits_strangers(&self) -> bool {
-        self.settings.starts_with(&MARK)
+        self.settings.starts_with(&EXTENSION_TAG)
     }
 }
 

@@ -24,7 +24,7 @@ const NAME_BYTES: usize = 63;
 
 /// The ports at which a rule or site applies.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Ports {
+pub enum RulePorts {
     /// Only the ordinary ports. This is the default for a rule without `match.ports`.
     Ordinary,
     /// The ports in `match.ports`. Invariant: never empty.
@@ -57,53 +57,56 @@ words! {
     }
 }
 
-impl Ports {
+impl RulePorts {
     /// Interprets the names in `match.ports`, applying the default if there are none.
-    pub fn new(names: Vec<String>, is_site_or_maintenance: bool) -> Ports {
+    pub fn new(names: Vec<String>, is_site_or_maintenance: bool) -> RulePorts {
         if !names.is_empty() {
-            Ports::Named(names)
+            RulePorts::Named(names)
         } else if is_site_or_maintenance {
-            Ports::Every
+            RulePorts::Every
         } else {
-            Ports::Ordinary
+            RulePorts::Ordinary
         }
     }
 
     /// The ports at which `rule` applies.
-    pub fn of(rule: &Rule) -> Ports {
+    pub fn of(rule: &Rule) -> RulePorts {
         let names = RuleExtensions::of(rule).ports.clone();
-        Ports::new(names, matches!(rule.action, Action::Site | Action::Maintenance(_)))
+        RulePorts::new(names, matches!(rule.action, Action::Site | Action::Maintenance(_)))
     }
 
-    /// The names of the ports. Yields nothing for `Ports::Every`.
+    /// The names of the ports. Yields nothing for `RulePorts::Every`.
     pub fn names(&self) -> impl Iterator<Item = &str> {
-        let named = if let Ports::Named(names) = self { &names[..] } else { &[] };
-        named.iter().map(String::as_str).chain((*self == Ports::Ordinary).then_some(DEFAULT_PORT))
+        let named = if let RulePorts::Named(names) = self { &names[..] } else { &[] };
+        named
+            .iter()
+            .map(String::as_str)
+            .chain((*self == RulePorts::Ordinary).then_some(DEFAULT_PORT))
     }
 
     /// Whether the set includes `port`. `None` means the ordinary ports.
     pub fn has(&self, port: Option<&str>) -> bool {
-        *self == Ports::Every || self.names().any(|name| name == port.unwrap_or(DEFAULT_PORT))
+        *self == RulePorts::Every || self.names().any(|name| name == port.unwrap_or(DEFAULT_PORT))
     }
 
     /// Whether the set includes every port of `other`.
-    pub fn includes(&self, other: &Ports) -> bool {
+    pub fn includes(&self, other: &RulePorts) -> bool {
         match other {
-            Ports::Every => *self == Ports::Every,
+            RulePorts::Every => *self == RulePorts::Every,
             _ => other.names().all(|name| self.has(Some(name))),
         }
     }
 
     /// Whether the two sets have a port in common.
-    pub fn overlaps(&self, other: &Ports) -> bool {
-        *other == Ports::Every || other.names().any(|name| self.has(Some(name)))
+    pub fn overlaps(&self, other: &RulePorts) -> bool {
+        *other == RulePorts::Every || other.names().any(|name| self.has(Some(name)))
     }
 }
 
 /// Whether a node can receive traffic for a rule: it has one of the rule's ports, or may relay to
 /// the rule's targets.
 pub fn gets_traffic(rule: &Rule, region: &str, own_ports: &[NamedPort]) -> bool {
-    let ports = Ports::of(rule);
+    let ports = RulePorts::of(rule);
     let extensions = RuleExtensions::of(rule);
 
     ports.has(None)

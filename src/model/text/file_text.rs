@@ -18,11 +18,12 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, String> {
         })?,
     };
 
-    if !text.contains(MARK) {
+    if !text.contains(BYTE_ORDER_MARK) {
         return Ok(text);
     }
 
-    let text = text.trim_start_matches(MARK).replace(&format!("\n{MARK}"), "\n");
+    let text =
+        text.trim_start_matches(BYTE_ORDER_MARK).replace(&format!("\n{BYTE_ORDER_MARK}"), "\n");
     Ok(text)
 }
 
@@ -58,7 +59,7 @@ pub fn is_temporary(name: &str) -> bool {
         || (name.starts_with('.') && [".swp", ".swo", ".swx"].iter().any(|end| name.ends_with(end)))
 }
 
-const MARK: char = '\u{feff}';
+const BYTE_ORDER_MARK: char = '\u{feff}';
 
 #[cfg(test)]
 mod tests {
@@ -67,7 +68,7 @@ mod tests {
     #[test]
     fn a_file_is_read_as_editors_write_it() {
         let text = "id: caf\u{e9} \u{1f980}\n";
-        let marked = format!("{MARK}{text}");
+        let marked = format!("{BYTE_ORDER_MARK}{text}");
         let words = |text: &str| text.encode_utf16().collect::<Vec<u16>>();
         let little = |text| words(text).into_iter().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
         let big = |text| words(text).into_iter().flat_map(u16::to_be_bytes).collect::<Vec<u8>>();
@@ -90,8 +91,10 @@ mod tests {
 
     #[test]
     fn files_that_were_joined_keep_no_marks() {
-        let joined = format!("{MARK}id: a\n---\n{MARK}id: b\nbody: \"{MARK}\"\n");
-        let expected = format!("id: a\n---\nid: b\nbody: \"{MARK}\"\n");
+        let joined = format!(
+            "{BYTE_ORDER_MARK}id: a\n---\n{BYTE_ORDER_MARK}id: b\nbody: \"{BYTE_ORDER_MARK}\"\n"
+        );
+        let expected = format!("id: a\n---\nid: b\nbody: \"{BYTE_ORDER_MARK}\"\n");
         assert_eq!(decode(joined.into_bytes()).unwrap(), expected);
     }
 

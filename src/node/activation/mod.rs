@@ -29,9 +29,9 @@ use tradewind_platform::telemetry::histogram::{FROM_50_MICROSECONDS, Histogram};
 use tradewind_proxy::routes::table::RoutesState;
 use tradewind_rules::wire::document::has_expressions;
 
-pub(crate) use self::staged::Staged;
+pub(crate) use self::staged::StagedRuleState;
 pub(crate) use self::worker::{Activated, LocalNode};
-use self::worker::{RuleStates, Worker};
+use self::worker::{ActivationWorker, RuleStates};
 use super::disk::Disk;
 
 /// Activates rules, on the caller's thread or on its own. Only the driver submits changes; any task
@@ -39,7 +39,7 @@ use super::disk::Disk;
 #[derive(Clone)]
 pub(crate) struct Activator {
     jobs: mpsc::Sender<Job>,
-    worker: Arc<Mutex<Worker>>,
+    worker: Arc<Mutex<ActivationWorker>>,
     /// The number of changes that were submitted to the thread and whose results the driver has not
     /// processed yet. While it is above zero, all changes go to the thread, so that they stay in
     /// order.
@@ -81,7 +81,7 @@ impl Activator {
         let (jobs, waiting) = mpsc::channel();
         let states = Arc::new(Mutex::new(RuleStates::default()));
         let duration = Arc::new(Histogram::new(&FROM_50_MICROSECONDS));
-        let worker = Arc::new(Mutex::new(Worker {
+        let worker = Arc::new(Mutex::new(ActivationWorker {
             active_at,
             duration: duration.clone(),
             node,
@@ -169,7 +169,7 @@ impl Activator {
     }
 
     /// Returns the rules that are in a rollout.
-    pub(crate) fn staged(&self) -> Vec<(RuleId, Staged)> {
+    pub(crate) fn staged(&self) -> Vec<(RuleId, StagedRuleState)> {
         let states = self.states.locked();
         states.staged.iter().map(|(id, staged)| (id.clone(), staged.clone())).collect()
     }
@@ -190,24 +190,25 @@ impl Activated {
 /// Whether a change is fast enough to activate on the driver's task.
 fn is_small(set: &RuleSet, changed: &Changed) -> bool {
     let Changed::Rules(ids) = changed else { return false };
-    if ids.len() > SMALL_RULES {
+    if ids.len() > MAX_INLINE_RULES {
         return false;
     }
 
     let data: Vec<Bytes> = ids.iter().filter_map(|id| Some(set.serving(id)?.data)).collect();
-    data.iter().map(Bytes::len).sum::<usize>() <= SMALL_BYTES && !data.iter().any(has_expressions)
+    data.iter().map(Bytes::len).sum::<usize>() <= MAX_INLINE_BYTES
+        && !data.iter().any(has_expressions)
 }
 
 /// All jobs in the queue, merged into one.
-struct Batch {
+struct JobBatch {
     rules: Option<(Box<RuleSet>, Changed)>,
     submissions: usize,
     done: Vec<tokio::sync::oneshot::Sender<()>>,
 }
 
-fn next_batch(waiting: &mpsc::Receiver<Job>) -> Option<Batch> {
+fn next_batch(waiting: &mpsc::Receiver<Job>) -> Option<JobBatch> {
     let first = waiting.recv().ok()?;
-    let mut batch = Batch { rules: None, submissions: 0, done: Vec::new() };
+    let mut batch = JobBatch { rules: None, submissions: 0, done: Vec::new() };
 
     for job in std::iter::once(first).chain(waiting.try_iter()) {
         match job {
@@ -232,6 +233,6 @@ fn next_batch(waiting: &mpsc::Receiver<Job>) -> Option<Batch> {
 }
 
 /// The most rules in a change that the driver activates itself.
-const SMALL_RULES: usize = 8;
+const MAX_INLINE_RULES: usize = 8;
 /// The most bytes of rule data in a change that the driver activates itself.
-const SMALL_BYTES: usize = 16 << 10;
+const MAX_INLINE_BYTES: usize = 16 << 10;

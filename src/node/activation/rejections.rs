@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use tradewind_engine::protection::host_index::HostIndex;
-use tradewind_engine::protection::warnings::{Compared, lost_protection};
+use tradewind_engine::protection::warnings::{FilterComparison, lost_protection};
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::ledger::rule_set::{RuleSet, Serving};
 use tradewind_model::lock::Locked;
@@ -20,36 +20,36 @@ use tradewind_proxy::routes::protection::RejectedVersion;
 use tradewind_rules::wire::pools::is_pool;
 use tradewind_rules::wire::protection::StoredRules;
 
-use super::worker::{Worker, refused_hosts};
+use super::worker::{ActivationWorker, refused_hosts};
 
 /// The previous state of each rule that an activation changes.
-pub(super) struct Before(BTreeMap<RuleId, Earlier>);
+pub(super) struct PreviousStates(BTreeMap<RuleId, PreviousState>);
 
-struct Earlier {
+struct PreviousState {
     active: Option<Bytes>,
     rejected: Option<Version>,
 }
 
-impl Before {
+impl PreviousStates {
     pub(super) fn ids(&self) -> impl Iterator<Item = &RuleId> {
         self.0.keys()
     }
 }
 
-impl Worker {
+impl ActivationWorker {
     /// Captures the state of the rules that are about to be activated.
-    pub(super) fn before(&self, ids: &BTreeSet<RuleId>) -> Before {
+    pub(super) fn capture_states(&self, ids: &BTreeSet<RuleId>) -> PreviousStates {
         let states = self.states.locked();
-        let earlier = |id: &RuleId| Earlier {
+        let earlier = |id: &RuleId| PreviousState {
             active: self.active.get(id).map(|serving| serving.data.clone()),
             rejected: states.rejected.get(id).map(|rejected| rejected.version),
         };
-        Before(ids.iter().map(|id| (id.clone(), earlier(id))).collect())
+        PreviousStates(ids.iter().map(|id| (id.clone(), earlier(id))).collect())
     }
 
     /// Marks the requests that are refused because of rejected rules, and publishes the route
     /// table.
-    pub(super) fn publish(&mut self, set: &RuleSet, before: &Before) {
+    pub(super) fn publish(&mut self, set: &RuleSet, before: &PreviousStates) {
         let rejected = self.rejected_versions(set);
         self.exposed.retain(|id| rejected.contains_key(id));
         let exposed = self.newly_exposed(&rejected, before);
@@ -101,7 +101,11 @@ impl Worker {
     ///
     /// For a version that this same activation rejected, changed filter settings are a loss too,
     /// because the new settings may have been meant for that version.
-    fn newly_exposed(&self, rejected: &BTreeMap<RuleId, Serving>, before: &Before) -> Vec<RuleId> {
+    fn newly_exposed(
+        &self,
+        rejected: &BTreeMap<RuleId, Serving>,
+        before: &PreviousStates,
+    ) -> Vec<RuleId> {
         if rejected.is_empty() {
             return Vec::new();
         }
@@ -110,13 +114,14 @@ impl Worker {
             return Vec::new();
         }
 
-        let [removed, changed] = [Compared::Kinds, Compared::Settings].map(|compared| {
-            let mut hosts = HostIndex::default();
-            for loss in lost_protection(&changes, std::iter::empty(), compared) {
-                hosts.insert(loss.host, loss.rule);
-            }
-            hosts
-        });
+        let [removed, changed] =
+            [FilterComparison::Kinds, FilterComparison::Settings].map(|compared| {
+                let mut hosts = HostIndex::default();
+                for loss in lost_protection(&changes, std::iter::empty(), compared) {
+                    hosts.insert(loss.host, loss.rule);
+                }
+                hosts
+            });
 
         let is_exposed = |serving: &&Serving| {
             let earlier = before.0.get(&serving.id);
@@ -134,8 +139,8 @@ impl Worker {
     }
 
     /// Returns the old and the new outline of each rule whose active version has changed.
-    fn changes_of_protection(&self, before: &Before) -> Vec<RuleChange> {
-        let change = |(id, earlier): (&RuleId, &Earlier)| {
+    fn changes_of_protection(&self, before: &PreviousStates) -> Vec<RuleChange> {
+        let change = |(id, earlier): (&RuleId, &PreviousState)| {
             let versions = [earlier.active.as_ref(), self.active.get(id).map(|now| &now.data)];
             if versions[0] == versions[1] {
                 return None;

@@ -19,9 +19,9 @@ use tradewind_model::rule::{Action, Rule, Target};
 use tradewind_rules::wire::document::decode_rule_data;
 use tradewind_rules::wire::rollout_proto;
 
-use super::worker::{LocalNode, Worker, refused_hosts};
+use super::worker::{ActivationWorker, LocalNode, refused_hosts};
 
-impl Worker {
+impl ActivationWorker {
     /// Updates what this node serves as a relay, after these rules were activated.
     pub(super) fn update_relayed<'a>(&self, set: &RuleSet, ids: impl Iterator<Item = &'a RuleId>) {
         if self.routes.locked().relay_routes().is_none() {

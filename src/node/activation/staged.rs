@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tradewind_model::ids::Version;
-use tradewind_model::reports::outcome_counts::Observed;
+use tradewind_model::reports::outcome_counts::ObservedTraffic;
 use tradewind_model::rule::Rule;
 use tradewind_rules::wire::readable_part::ReadablePart;
 use tradewind_rules::wire::rollout_proto;
@@ -36,15 +36,15 @@ pub(super) struct Side {
 
 /// A rule in a rollout, with its counters from when the current stage began at this node.
 #[derive(Clone, Debug)]
-pub(crate) struct Staged {
+pub(crate) struct StagedRuleState {
     pub(crate) version: Version,
     pub(crate) uses_new: bool,
     pub(crate) is_single: bool,
     pub(super) failed: bool,
     /// The counters of the old version when the rollout began.
-    pub(crate) before: Observed,
+    pub(crate) before: ObservedTraffic,
     /// The counters when the current stage began.
-    pub(crate) from: Observed,
+    pub(crate) from: ObservedTraffic,
 }
 
 impl LocalNode {

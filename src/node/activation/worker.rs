@@ -19,7 +19,7 @@ use tradewind_model::ledger::rule_set::{RuleSet, Serving};
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 use tradewind_model::protocol::follow::RejectedRule;
-use tradewind_model::reports::outcome_counts::Observed;
+use tradewind_model::reports::outcome_counts::ObservedTraffic;
 
 use tradewind_model::rule::ports::{NamedPort, gets_traffic};
 use tradewind_model::rule::{Action, Rule, TargetAddress};
@@ -31,11 +31,11 @@ use tradewind_routing::balance::distance_hints::expect_distances;
 use tradewind_rules::wire::document::decode_rule_data;
 use tradewind_rules::wire::rollout_proto::old_version;
 
-use super::staged::{Chosen, Side, Staged};
+use super::staged::{Chosen, Side, StagedRuleState};
 use crate::disk::Disk;
 
 /// Applies rule changes to the route table, on the driver's task or on the activation thread.
-pub(super) struct Worker {
+pub(super) struct ActivationWorker {
     pub(super) active_at: watch::Sender<Option<Position>>,
     pub(super) duration: Arc<Histogram<11>>,
     pub(super) node: LocalNode,
@@ -78,13 +78,13 @@ pub(super) struct RuleStates {
     pub(super) elsewhere: BTreeSet<RuleId>,
     pub(super) rejected: BTreeMap<RuleId, RejectedRule>,
     /// Rules in a rollout.
-    pub(super) staged: BTreeMap<RuleId, Staged>,
+    pub(super) staged: BTreeMap<RuleId, StagedRuleState>,
 }
 
 /// The rules that become active unless the route table refuses them.
 type Accepted = BTreeMap<RuleId, (Serving, Option<Side>)>;
 
-impl Worker {
+impl ActivationWorker {
     /// Activates the changed rules of `set`, and publishes the position of its ledger.
     pub(super) fn activate(
         &mut self,
@@ -116,8 +116,8 @@ impl Worker {
         let ledger = set.former.as_ref().or(set.ledger.as_ref());
         self.routes.locked().set_cluster(ledger.map(|ledger| ledger.head().cluster));
 
-        ids.extend(self.refused.drain(..self.refused.len().min(RETRIED)));
-        let before = self.before(&ids);
+        ids.extend(self.refused.drain(..self.refused.len().min(MAX_RETRIED_RULES)));
+        let before = self.capture_states(&ids);
 
         let mut changes = Vec::new();
         let mut accepted = BTreeMap::new();
@@ -163,11 +163,12 @@ impl Worker {
 
         let (refused, mut figures) = {
             let mut routes = self.routes.locked();
-            let before: Vec<Observed> = in_stages.iter().map(|id| routes.figures(id)).collect();
+            let before: Vec<ObservedTraffic> =
+                in_stages.iter().map(|id| routes.figures(id)).collect();
             let refused = routes.apply(changes);
             // No request uses the new routes yet, so these counters mark the start of the stage.
             let from = in_stages.iter().map(|id| routes.figures(id));
-            let figures: BTreeMap<&RuleId, (Observed, Observed)> =
+            let figures: BTreeMap<&RuleId, (ObservedTraffic, ObservedTraffic)> =
                 in_stages.iter().zip(before.into_iter().zip(from)).collect();
             (refused, figures)
         };
@@ -201,7 +202,11 @@ impl Worker {
 
     /// Records a rule's counters at the start of a rollout stage. The counters from before the
     /// rollout are kept across stages.
-    fn set_staged(&self, serving: &Serving, stage: Option<(Side, (Observed, Observed))>) {
+    fn set_staged(
+        &self,
+        serving: &Serving,
+        stage: Option<(Side, (ObservedTraffic, ObservedTraffic))>,
+    ) {
         let mut states = self.states.locked();
         let known = states.staged.remove(&serving.id);
         let (Some((side, (before, from))), Some(version)) = (stage, serving.version) else {
@@ -211,7 +216,7 @@ impl Worker {
         let Side { uses_new, is_single, failed } = side;
         let before = known.map_or(before, |known| known.before);
         let failed = failed.is_some();
-        let staged = Staged { version, uses_new, is_single, failed, before, from };
+        let staged = StagedRuleState { version, uses_new, is_single, failed, before, from };
         states.staged.insert(serving.id.clone(), staged);
     }
 
@@ -411,4 +416,4 @@ fn change(serving: &Serving, rule: Arc<Rule>) -> RouteChange {
 }
 
 /// How many of the rules that the route table refused are retried with each change.
-const RETRIED: usize = 8;
+const MAX_RETRIED_RULES: usize = 8;

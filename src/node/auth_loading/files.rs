@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use tokio::task::spawn_blocking;
 use tradewind_model::login::{AuthFault, User};
-use tradewind_platform::tls::file_watch::Metadata;
+use tradewind_platform::tls::file_watch::FileMetadata;
 use tradewind_proxy::jwt::key_set::KeySet;
 use tradewind_proxy::phases::auth::users_file;
 use tradewind_proxy::routes::source::Publisher;
 
-use super::outcome::Outcome;
+use super::outcome::LoadOutcome;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A changed file is used once it has stayed the same for this time. `htpasswd` and editors empty or
@@ -29,13 +29,13 @@ const MAX_FILE_BYTES: u64 = 64 << 20;
 const MAX_NAMED_LINES: usize = 10;
 
 /// The metadata of a file; `None` if there is no file.
-type Stamp = Option<Metadata>;
+type Stamp = Option<FileMetadata>;
 
 /// Publishes the content of the file whenever it changes, until no rule uses it.
 pub(super) async fn follow<T: Send + Sync + 'static>(
     path: PathBuf,
     mut publisher: Publisher<T>,
-    parse: fn(&[u8]) -> Outcome<T>,
+    parse: fn(&[u8]) -> LoadOutcome<T>,
 ) {
     let name = path.display().to_string();
 
@@ -62,7 +62,7 @@ pub(super) async fn follow<T: Send + Sync + 'static>(
 }
 
 /// Parses a password file. Bad lines are skipped and reported as a fault.
-pub(super) fn users(content: &[u8]) -> Outcome<Vec<User>> {
+pub(super) fn users(content: &[u8]) -> LoadOutcome<Vec<User>> {
     let (users, mut bad_lines) = users_file::read(content);
 
     let more = bad_lines.len().saturating_sub(MAX_NAMED_LINES);
@@ -72,22 +72,22 @@ pub(super) fn users(content: &[u8]) -> Outcome<Vec<User>> {
     }
 
     let fault = (!bad_lines.is_empty()).then(|| (AuthFault::BadLines, bad_lines.join("; ")));
-    Outcome { fault, ..Outcome::loaded(users) }
+    LoadOutcome { fault, ..LoadOutcome::loaded(users) }
 }
 
 /// Parses a key file.
-pub(super) fn keys(content: &[u8]) -> Outcome<KeySet> {
+pub(super) fn keys(content: &[u8]) -> LoadOutcome<KeySet> {
     match KeySet::read(content) {
-        Ok(keys) => Outcome::loaded(keys),
-        Err(why) => Outcome::failed(AuthFault::UnusableFile, why),
+        Ok(keys) => LoadOutcome::loaded(keys),
+        Err(why) => LoadOutcome::failed(AuthFault::UnusableFile, why),
     }
 }
 
 /// Loads the file when nobody is writing it, and returns the stamp that it had before the load.
 async fn load_settled<T: Send + Sync + 'static>(
     path: &Path,
-    parse: fn(&[u8]) -> Outcome<T>,
-) -> (Stamp, Outcome<T>) {
+    parse: fn(&[u8]) -> LoadOutcome<T>,
+) -> (Stamp, LoadOutcome<T>) {
     let mut attempts = 1;
     loop {
         let before = stamp(path).await;
@@ -102,11 +102,11 @@ async fn load_settled<T: Send + Sync + 'static>(
 
 async fn load<T: Send + Sync + 'static>(
     path: PathBuf,
-    parse: fn(&[u8]) -> Outcome<T>,
-) -> Outcome<T> {
+    parse: fn(&[u8]) -> LoadOutcome<T>,
+) -> LoadOutcome<T> {
     let loaded = spawn_blocking(move || read(&path).map(|content| parse(&content))).await;
     let loaded = loaded.unwrap_or_else(|error| Err(io::Error::other(error)));
-    loaded.unwrap_or_else(|why| Outcome::failed(AuthFault::UnusableFile, why))
+    loaded.unwrap_or_else(|why| LoadOutcome::failed(AuthFault::UnusableFile, why))
 }
 
 fn read(path: &Path) -> io::Result<Vec<u8>> {
@@ -128,5 +128,5 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
 /// mounted secret.
 async fn stamp(path: &Path) -> Stamp {
     let path = path.to_owned();
-    spawn_blocking(move || Metadata::read(&path)).await.ok()?
+    spawn_blocking(move || FileMetadata::read(&path)).await.ok()?
 }

@@ -11,8 +11,8 @@ use tradewind_model::login::AuthFault;
 use tradewind_proxy::jwt::key_set::{KeySet, KeySetError};
 use tradewind_proxy::routes::source::Publisher;
 
-use super::key_client::{FetchError, Fetched};
-use super::outcome::Outcome;
+use super::key_client::{FetchError, KeySetResponse};
+use super::outcome::LoadOutcome;
 use super::stored_keys::StoredCopy;
 
 /// How long the first fetch may take before the stored keys are used. They are not used at once,
@@ -32,7 +32,7 @@ const MAX_RETRY: Duration = Duration::from_secs(10);
 const MAX_RETRY_WITH_KEYS: Duration = Duration::from_secs(60);
 
 /// Publishes the keys that `fetch` returns, until no rule uses them.
-pub(super) async fn follow<F: Future<Output = Result<Fetched, FetchError>>>(
+pub(super) async fn follow<F: Future<Output = Result<KeySetResponse, FetchError>>>(
     url: String,
     fetch: impl Fn() -> F,
     stored: StoredCopy,
@@ -46,8 +46,8 @@ pub(super) async fn follow<F: Future<Output = Result<Fetched, FetchError>>>(
         let pause = match read(response) {
             Ok((fetched, read)) => {
                 let outcome = match read {
-                    Some(keys) => Outcome::loaded(keys),
-                    None => Outcome::failed(AuthFault::NoKeys, KeySetError::NoUsableKey),
+                    Some(keys) => LoadOutcome::loaded(keys),
+                    None => LoadOutcome::failed(AuthFault::NoKeys, KeySetError::NoUsableKey),
                 };
                 keys = outcome.content.clone();
 
@@ -65,7 +65,7 @@ pub(super) async fn follow<F: Future<Output = Result<Fetched, FetchError>>>(
                     Some(_) => (AuthFault::StaleKeys, MAX_RETRY_WITH_KEYS),
                     None => (AuthFault::NoKeys, MAX_RETRY),
                 };
-                Outcome { content: keys.clone(), fault: Some((fault, why)) }
+                LoadOutcome { content: keys.clone(), fault: Some((fault, why)) }
                     .publish(&url, &publisher);
 
                 let pause = retry;
@@ -100,7 +100,9 @@ async fn first_response<R>(
 }
 
 /// Parses a response as a key set. The keys are `None` if the set is valid but has no usable key.
-fn read(response: Result<Fetched, FetchError>) -> Result<(Fetched, Option<KeySet>), String> {
+fn read(
+    response: Result<KeySetResponse, FetchError>,
+) -> Result<(KeySetResponse, Option<KeySet>), String> {
     let fetched = response.map_err(|why| why.to_string())?;
     match KeySet::read(&fetched.body) {
         Ok(keys) => Ok((fetched, Some(keys))),

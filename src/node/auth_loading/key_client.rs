@@ -9,8 +9,8 @@ use http::header::{ACCEPT, AGE, CACHE_CONTROL, LOCATION, USER_AGENT};
 use http::uri::Authority;
 use http::{HeaderMap, Request, StatusCode, Uri};
 use tokio::sync::Semaphore;
-use tradewind_platform::http_client::client::{HttpClient, HttpError, Options};
-use tradewind_platform::http_client::dialer::{Destination, Dialer};
+use tradewind_platform::http_client::client::{HttpClient, HttpClientOptions, HttpError};
+use tradewind_platform::http_client::dialer::{DialDestination, HttpDialer};
 use tradewind_proxy::upstream::resolve::AddressPolicy;
 use tradewind_proxy::upstream::tls::TargetTls;
 
@@ -39,7 +39,7 @@ pub(super) struct KeyClient {
 }
 
 /// A successful response from an issuer.
-pub(super) struct Fetched {
+pub(super) struct KeySetResponse {
     pub(super) body: Bytes,
     /// How long the response is fresh, if `Cache-Control` specifies it.
     pub(super) lifetime: Option<Duration>,
@@ -83,13 +83,15 @@ impl KeyClients {
 }
 
 impl KeyClient {
-    pub(super) async fn fetch(self: Arc<Self>) -> Result<Fetched, FetchError> {
+    pub(super) async fn fetch(self: Arc<Self>) -> Result<KeySetResponse, FetchError> {
         let _turn = self.fetches.acquire().await;
 
         // The files of --target-ca may have changed since the last fetch.
-        let dialer = Dialer::with_tls(self.tls.issuer_config());
-        let dialer = Dialer { destination: Destination::Filtered(self.policy.clone()), ..dialer };
-        let options = Options { follows_redirects: true, ..Options::new(FETCH_TIMEOUT) };
+        let dialer = HttpDialer::with_tls(self.tls.issuer_config());
+        let dialer =
+            HttpDialer { destination: DialDestination::Filtered(self.policy.clone()), ..dialer };
+        let options =
+            HttpClientOptions { follows_redirects: true, ..HttpClientOptions::new(FETCH_TIMEOUT) };
 
         let request = Request::get(&self.url)
             .header(ACCEPT, "application/json, application/jwk-set+json")
@@ -98,7 +100,7 @@ impl KeyClient {
         let response = HttpClient::new(dialer, options).fetch(request, MAX_KEY_SET_BYTES).await?;
         let (head, body) = response.into_parts();
         if head.status.is_success() {
-            return Ok(Fetched { body, lifetime: lifetime(&head.headers) });
+            return Ok(KeySetResponse { body, lifetime: lifetime(&head.headers) });
         }
 
         let location = head.headers.get(LOCATION).and_then(|location| location.to_str().ok());

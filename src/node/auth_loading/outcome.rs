@@ -6,18 +6,18 @@ use tradewind_model::login::AuthFault;
 use tradewind_proxy::routes::source::{Fault, Publisher};
 
 /// The result of a load: the users or keys for requests to use, and any fault.
-pub(super) struct Outcome<T> {
+pub(super) struct LoadOutcome<T> {
     pub(super) content: Option<Arc<T>>,
     pub(super) fault: Option<Fault>,
 }
 
-impl<T> Outcome<T> {
-    pub(super) fn loaded(content: T) -> Outcome<T> {
-        Outcome { content: Some(Arc::new(content)), fault: None }
+impl<T> LoadOutcome<T> {
+    pub(super) fn loaded(content: T) -> LoadOutcome<T> {
+        LoadOutcome { content: Some(Arc::new(content)), fault: None }
     }
 
-    pub(super) fn failed(fault: AuthFault, cause: impl ToString) -> Outcome<T> {
-        Outcome { content: None, fault: Some((fault, cause.to_string())) }
+    pub(super) fn failed(fault: AuthFault, cause: impl ToString) -> LoadOutcome<T> {
+        LoadOutcome { content: None, fault: Some((fault, cause.to_string())) }
     }
 
     /// Publishes the result, and logs a change of the fault. `source` is the path or URL for the

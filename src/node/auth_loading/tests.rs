@@ -9,9 +9,9 @@ use http::StatusCode;
 use tokio::time::{Instant, sleep};
 use tradewind_model::login::AuthFault;
 use tradewind_proxy::jwt::key_set::KeySet;
-use tradewind_proxy::routes::source::Source;
+use tradewind_proxy::routes::source::AuthSource;
 
-use super::key_client::{FetchError, Fetched};
+use super::key_client::{FetchError, KeySetResponse};
 use super::stored_keys::StoredKeys;
 use super::{files, issuer};
 
@@ -42,8 +42,8 @@ impl Issuer {
     }
 
     /// Follows the issuer as a node with this data directory does after its start.
-    fn follow(&self, directory: &Path) -> Source<KeySet> {
-        let (source, publisher) = Source::new();
+    fn follow(&self, directory: &Path) -> AuthSource<KeySet> {
+        let (source, publisher) = AuthSource::new();
         let stored = StoredKeys::in_directory(directory.join("keys")).of_url(URL);
         let issuer = self.clone();
         let fetch = move || issuer.clone().fetch();
@@ -51,11 +51,11 @@ impl Issuer {
         source
     }
 
-    async fn fetch(self) -> Result<Fetched, FetchError> {
+    async fn fetch(self) -> Result<KeySetResponse, FetchError> {
         self.fetches.fetch_add(1, Ordering::Relaxed);
         let response = self.response.lock().unwrap().clone();
         match response {
-            Response::Body(body, lifetime) => Ok(Fetched { body: body.into(), lifetime }),
+            Response::Body(body, lifetime) => Ok(KeySetResponse { body: body.into(), lifetime }),
             Response::Error => Err(FetchError::Status(StatusCode::BAD_GATEWAY)),
             Response::Silence => std::future::pending().await,
         }
@@ -71,11 +71,11 @@ fn keys(id: &str) -> Response {
     Response::Body(key_set(id), None)
 }
 
-async fn has_key(source: &Source<KeySet>, id: &str) -> bool {
+async fn has_key(source: &AuthSource<KeySet>, id: &str) -> bool {
     source.content().await.is_some_and(|keys| keys.has_key(id))
 }
 
-fn fault<T>(source: &Source<T>) -> Option<AuthFault> {
+fn fault<T>(source: &AuthSource<T>) -> Option<AuthFault> {
     source.fault().map(|(fault, _)| fault)
 }
 
@@ -159,7 +159,7 @@ async fn a_file_that_is_rewritten_in_place_is_not_used_while_it_is_empty() {
     let path = directory.path().join("staff");
     let line = |name: &str| format!("{name}:$apr1$b8x0aGYf$cF76lu4eTlli2lgyZBsEi.\n");
     std::fs::write(&path, line("anna")).unwrap();
-    let (source, publisher) = Source::new();
+    let (source, publisher) = AuthSource::new();
     tokio::spawn(files::follow(path.clone(), publisher, files::users));
     let users = async || source.content().await.unwrap().len();
     assert_eq!(users().await, 1);
@@ -184,7 +184,7 @@ async fn a_key_file_is_read_again_on_request_and_must_be_a_file() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("keys.json");
     std::fs::create_dir(&path).unwrap();
-    let (source, publisher) = Source::new();
+    let (source, publisher) = AuthSource::new();
     tokio::spawn(files::follow(path.clone(), publisher, files::keys));
     assert!(source.content().await.is_none());
     let not_a_file = (AuthFault::UnusableFile, "it is not a regular file".to_owned());

@@ -6,19 +6,19 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tradewind_platform::tls::on_demand::Demand;
 
-use crate::subscriber::writes::Orchestrators;
+use crate::subscriber::writes::OrchestratorClients;
 
 /// Requests a certificate for each name from `names`, until the node shuts down.
 pub(crate) async fn run(
     demand: Arc<Demand>,
     mut names: mpsc::Receiver<String>,
-    orchestrators: Orchestrators,
+    orchestrators: OrchestratorClients,
     mut ended: watch::Receiver<bool>,
 ) {
     let mut asking = JoinSet::new();
     loop {
         let name = tokio::select! {
-            name = names.recv(), if asking.len() < AT_ONCE => name,
+            name = names.recv(), if asking.len() < MAX_CONCURRENT_REQUESTS => name,
             Some(_) = asking.join_next() => continue,
             _ = ended.wait_for(|ended| *ended) => return,
         };
@@ -35,4 +35,4 @@ pub(crate) async fn run(
 }
 
 /// The limit on concurrent certificate requests.
-const AT_ONCE: usize = 8;
+const MAX_CONCURRENT_REQUESTS: usize = 8;

@@ -30,16 +30,16 @@ use tradewind_proxy::phases::acme::Challenges;
 
 use crate::blocking::run_blocking;
 use crate::peers::client::PeerClient;
-use crate::subscriber::writes::Orchestrators;
-use crate::view::View;
+use crate::subscriber::writes::OrchestratorClients;
+use crate::view::NodeView;
 
 /// The keys that decrypt the private keys of the fleet's certificates. The peer port shares them.
 #[derive(Clone)]
 pub(crate) struct SealingKeys(Arc<Mutex<KeyRing>>);
 
 /// Keeps the certificates of the traffic ports in step with the ledger.
-pub(crate) struct FleetCertificates {
-    view: Arc<ArcSwap<View>>,
+pub(crate) struct FleetCertificateLoader {
+    view: Arc<ArcSwap<NodeView>>,
     keys: SealingKeys,
     challenges: Arc<ArcSwap<Challenges>>,
     certificates: Option<Arc<Certificates>>,
@@ -59,7 +59,7 @@ pub(crate) struct FleetCertificates {
 
 /// The clients through which missing sealing keys are fetched.
 pub(crate) struct KeySources {
-    pub(crate) orchestrators: Orchestrators,
+    pub(crate) orchestrators: OrchestratorClients,
     pub(crate) peers: PeerClient,
 }
 
@@ -93,16 +93,16 @@ impl SealingKeys {
     }
 }
 
-impl FleetCertificates {
+impl FleetCertificateLoader {
     /// Loads the stored certificates, which are ready for use when this returns. `certificates` is
     /// the store of the HTTPS ports, or `None` if the node has no such port.
     pub(crate) fn new(
-        view: Arc<ArcSwap<View>>,
+        view: Arc<ArcSwap<NodeView>>,
         keys: SealingKeys,
         challenges: Arc<ArcSwap<Challenges>>,
         (certificates, demand): (Option<Arc<Certificates>>, Arc<Demand>),
-    ) -> FleetCertificates {
-        let mut all = FleetCertificates {
+    ) -> FleetCertificateLoader {
+        let mut all = FleetCertificateLoader {
             view,
             keys,
             challenges,
@@ -174,7 +174,7 @@ impl FleetCertificates {
         let view = self.view.load_full();
         let Some(ledger) = &view.status.rule_set.ledger else { return };
 
-        self.follow(ledger);
+        self.read_records(ledger);
         self.challenges.store(Arc::new(self.answers()));
         self.demand.set(self.records.values().any(|(_, record)| {
             matches!(record, CertificateRecord::Account(account) if account.on_demand)
@@ -186,7 +186,7 @@ impl FleetCertificates {
     }
 
     /// Reads the records that have changed.
-    fn follow(&mut self, ledger: &Ledger) {
+    fn read_records(&mut self, ledger: &Ledger) {
         let all = ledger.certificates();
         self.seen = Some(all.map(|record| (record.id.clone(), record.version)).collect());
 
@@ -320,9 +320,9 @@ fn open(
 
 impl KeySources {
     /// Fetches sealing keys from an orchestrator, and then from neighbours while any are missing.
-    async fn ask(&self, view: &View, missing: &BTreeSet<SealingKeyId>) -> Vec<SealingKey> {
+    async fn ask(&self, view: &NodeView, missing: &BTreeSet<SealingKeyId>) -> Vec<SealingKey> {
         let mut found = self.orchestrators.sealing_keys().await.unwrap_or_default();
-        let mut neighbours = view.neighbours.iter().take(NEIGHBOURS);
+        let mut neighbours = view.neighbours.iter().take(MAX_NEIGHBOURS_ASKED);
         while !missing.iter().all(|id| found.iter().any(|key| key.id() == *id)) {
             let Some(neighbour) = neighbours.next() else { break };
             found.extend(self.peers.sealing_keys(neighbour.card.address).await.unwrap_or_default());
@@ -334,4 +334,4 @@ impl KeySources {
 /// The pause between two attempts to get keys.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// The most neighbours that one attempt asks for keys.
-const NEIGHBOURS: usize = 4;
+const MAX_NEIGHBOURS_ASKED: usize = 4;

@@ -44,7 +44,7 @@ type Open = dyn Fn(&Path) -> Result<Database, DatabaseError> + Send;
 
 /// The decoded content of the database.
 #[derive(Default)]
-pub(super) struct Loaded {
+pub(super) struct DatabaseContent {
     pub(super) state: StoredState,
     pub(super) fallback: Fallbacks,
 }
@@ -84,7 +84,7 @@ impl Files {
 
     /// Opens the database, or creates it if it is missing. A damaged file is renamed and replaced
     /// by an empty database.
-    pub(super) fn open_or_replace(&self) -> Result<(Database, Loaded), OpenError> {
+    pub(super) fn open_or_replace(&self) -> Result<(Database, DatabaseContent), OpenError> {
         let why = match self.open_and_load() {
             Err(OpenError::Damaged(why)) => why,
             other => return other,
@@ -100,7 +100,7 @@ impl Files {
         self.open_and_load()
     }
 
-    fn open_and_load(&self) -> Result<(Database, Loaded), OpenError> {
+    fn open_and_load(&self) -> Result<(Database, DatabaseContent), OpenError> {
         format::check_file(&self.path, FORMAT).map_err(OpenError::Newer)?;
         let database = (self.open)(&self.path)?;
         let loaded = load(&database)?;
@@ -109,7 +109,7 @@ impl Files {
     }
 
     /// Loads the state from a copy of the file in memory, which needs no write access to the disk.
-    pub(super) fn read_only(&self) -> Result<Loaded, OpenError> {
+    pub(super) fn read_only(&self) -> Result<DatabaseContent, OpenError> {
         let bytes = fs::read(&self.path)?;
         let copy = InMemoryBackend::new();
         copy.set_len(bytes.len() as u64).map_err(|e| OpenError::Unavailable(e.to_string()))?;
@@ -127,7 +127,7 @@ pub(super) fn builder() -> Builder {
     builder
 }
 
-fn load(database: &Database) -> Result<Loaded, OpenError> {
+fn load(database: &Database) -> Result<DatabaseContent, OpenError> {
     let read = database.begin_read().map_err(redb::Error::from)?;
     format::check(&read, FORMAT).map_err(OpenError::Newer)?;
 
@@ -151,7 +151,7 @@ fn load(database: &Database) -> Result<Loaded, OpenError> {
 
     let state =
         encoding::assemble(&meta, &tables).map_err(|why| OpenError::Damaged(why.to_string()))?;
-    Ok(Loaded { state, fallback: encoding::fallbacks(table(FALLBACK)?) })
+    Ok(DatabaseContent { state, fallback: encoding::fallbacks(table(FALLBACK)?) })
 }
 
 /// An unused name in the same directory for a damaged file.

@@ -37,11 +37,11 @@ use tradewind_platform::storage::format::NewerFormat;
 use tradewind_platform::storage::{deferred, private_file};
 
 use self::data_directory::DataDirectory;
-use self::file::{Files, Loaded, OpenError};
-use self::writer::Writer;
+use self::file::{DatabaseContent, Files, OpenError};
+use self::writer::DiskWriter;
 
 /// The loaded state, and the handle of the thread that stores it.
-pub(crate) struct Opened {
+pub(crate) struct OpenedDisk {
     pub(crate) state: StoredState,
     pub(crate) key: PrivateKey,
     pub(crate) fallback: Fallbacks,
@@ -54,7 +54,7 @@ pub(crate) type Fallbacks = BTreeMap<RuleId, (Version, Bytes)>;
 /// The handle of the thread that stores the state.
 #[derive(Clone)]
 pub(crate) struct Disk {
-    pending: Arc<Mutex<Pending>>,
+    pending: Arc<Mutex<PendingWrites>>,
     /// Wakes the thread. The channel has a capacity of one, because a second wake-up adds nothing.
     wake: mpsc::SyncSender<()>,
     trouble: Trouble,
@@ -91,7 +91,7 @@ pub enum DiskError {
 /// Requests that the thread has not processed. The size is bounded: a newer state replaces an older
 /// one, and the engine limits the writes that wait in `extra` and `tickets`.
 #[derive(Default)]
-struct Pending {
+struct PendingWrites {
     state: Option<Box<StoredState>>,
     extra: Vec<Override>,
     tickets: Vec<Ticket>,
@@ -152,7 +152,7 @@ impl Disk {
         self.trouble.load_full().or_else(|| deferred::failure(&self.directory).map(Arc::new))
     }
 
-    fn add(&self, request: impl FnOnce(&mut Pending)) {
+    fn add(&self, request: impl FnOnce(&mut PendingWrites)) {
         request(&mut self.pending.locked());
         // If the channel is full, a wake-up is pending. If it is closed, the node is shutting down.
         let _ = self.wake.try_send(());
@@ -164,7 +164,7 @@ impl Disk {
 pub(crate) fn open(
     directory: &Path,
     stored: impl Fn(Ticket, bool) + Send + 'static,
-) -> Result<Opened, DiskError> {
+) -> Result<OpenedDisk, DiskError> {
     open_with(directory, Files::on_disk(directory.join(DATABASE)), stored)
 }
 
@@ -192,7 +192,7 @@ fn open_with(
     directory: &Path,
     files: Files,
     stored: impl Fn(Ticket, bool) + Send + 'static,
-) -> Result<Opened, DiskError> {
+) -> Result<OpenedDisk, DiskError> {
     let unusable = |attempted: &'static str| {
         let path = directory.to_owned();
         move |error: std::io::Error| DiskError::Unusable {
@@ -214,10 +214,10 @@ fn open_with(
 
     let trouble = Trouble::default();
     let (wake, wakes) = mpsc::sync_channel(1);
-    let pending = Arc::new(Mutex::new(Pending::default()));
+    let pending = Arc::new(Mutex::new(PendingWrites::default()));
     let data_directory =
         DataDirectory::new(directory, key.clone()).map_err(unusable("read the state of"))?;
-    let mut writer = Writer::new(files, data_directory, store, &loaded, trouble.clone());
+    let mut writer = DiskWriter::new(files, data_directory, store, &loaded, trouble.clone());
     if let Some(why) = failure {
         writer.failed(why);
     }
@@ -229,12 +229,14 @@ fn open_with(
         .map_err(unusable("start a thread for"))?;
 
     let disk = Disk { pending, wake, trouble, directory: directory.into() };
-    Ok(Opened { state: loaded.state, key, fallback: loaded.fallback, disk })
+    Ok(OpenedDisk { state: loaded.state, key, fallback: loaded.fallback, disk })
 }
 
 /// Opens the database and loads its state. If the file is readable but not writable, returns the
 /// state and the error, without a database.
-fn load(files: &Files) -> Result<(Option<redb::Database>, Loaded, Option<String>), DiskError> {
+fn load(
+    files: &Files,
+) -> Result<(Option<redb::Database>, DatabaseContent, Option<String>), DiskError> {
     let why = match files.open_or_replace() {
         Ok((store, loaded)) => return Ok((Some(store), loaded, None)),
         Err(OpenError::InUse) => return Err(DiskError::InUse(files.path.clone())),

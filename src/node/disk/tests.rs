@@ -61,7 +61,7 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn of(open: impl FnOnce(mpsc::Sender<(Ticket, bool)>) -> Opened) -> (Fixture, StoredState) {
+    fn of(open: impl FnOnce(mpsc::Sender<(Ticket, bool)>) -> OpenedDisk) -> (Fixture, StoredState) {
         let (report, reports) = mpsc::channel();
         let opened = open(report);
         (Fixture { disk: opened.disk, reports, tickets: 0 }, opened.state)

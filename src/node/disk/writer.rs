@@ -25,12 +25,12 @@ use tradewind_platform::storage::format::{FORMAT_NAME, META};
 
 use super::data_directory::DataDirectory;
 use super::file::{
-    AUTHORED, FALLBACK, FORMAT, Files, Loaded, OVERRIDES, OpenError, RECORDS, SET_ASIDE,
+    AUTHORED, DatabaseContent, FALLBACK, FORMAT, Files, OVERRIDES, OpenError, RECORDS, SET_ASIDE,
 };
-use super::{Fallbacks, Lending, Pending, Trouble, encoding};
+use super::{Fallbacks, Lending, PendingWrites, Trouble, encoding};
 
 /// The state of the storing thread.
-pub(super) struct Writer {
+pub(super) struct DiskWriter {
     files: Files,
     data_directory: DataDirectory,
     /// The open database. It is `None` during a hand-over, and after a failure until it is
@@ -49,16 +49,16 @@ pub(super) struct Writer {
     lent: bool,
 }
 
-impl Writer {
+impl DiskWriter {
     pub(super) fn new(
         files: Files,
         mut data_directory: DataDirectory,
         store: Option<Database>,
-        loaded: &Loaded,
+        loaded: &DatabaseContent,
         trouble: Trouble,
-    ) -> Writer {
+    ) -> DiskWriter {
         data_directory.opened(&files.path);
-        Writer {
+        DiskWriter {
             files,
             data_directory,
             store,
@@ -76,7 +76,7 @@ impl Writer {
     /// Processes requests until `Disk::end` is called or every `Disk` handle is dropped.
     pub(super) fn run(
         mut self,
-        requests: &Mutex<Pending>,
+        requests: &Mutex<PendingWrites>,
         wakes: &Receiver<()>,
         stored: &impl Fn(Ticket, bool),
     ) {

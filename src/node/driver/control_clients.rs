@@ -21,17 +21,17 @@ use crate::options::NodeOptions;
 use crate::options::PeerAuth;
 use crate::peers::client::PeerClient;
 use crate::reports::metrics::NodeMetrics;
-use crate::subscriber::writes::Orchestrators;
-use crate::traffic::relays::{Certificates, FleetRelays};
-use crate::traffic::shared_limits::SharedLimits;
-use crate::view::View;
+use crate::subscriber::writes::OrchestratorClients;
+use crate::traffic::relays::{KnownRelays, RelayCredentials};
+use crate::traffic::shared_limits::NodeSharedLimits;
+use crate::view::NodeView;
 
 pub(crate) struct ControlClients {
     pub(crate) peers: PeerClient,
-    pub(crate) orchestrators: Orchestrators,
+    pub(crate) orchestrators: OrchestratorClients,
     pub(crate) announced: AnnouncedAddress,
-    pub(crate) shared_limits: SharedLimits,
-    pub(crate) relays: FleetRelays,
+    pub(crate) shared_limits: NodeSharedLimits,
+    pub(crate) relays: KnownRelays,
     /// The address of this node's relay port, or `none`. Sent in `Hello`.
     pub(crate) relay_address: String,
     /// Whether this node has a response cache. Sent in `Hello`.
@@ -52,7 +52,7 @@ impl ControlClients {
         (own, clock): (OwnAddress, Clock),
         metrics: &NodeMetrics,
         proxy: &mut ProxyConfig,
-        view: &Arc<ArcSwap<View>>,
+        view: &Arc<ArcSwap<NodeView>>,
     ) -> ControlClients {
         let connector = Connector::new(options.simulated_delay.clone());
         let tls = options.joined.as_ref().map(|joined| joined.tls.clone());
@@ -66,11 +66,11 @@ impl ControlClients {
         let urls = options.orchestrator_urls();
 
         let mut relays =
-            FleetRelays::open(&options.data, &options.id, &options.region, &options.relays, clock);
+            KnownRelays::open(&options.data, &options.id, &options.region, &options.relays, clock);
         let of_cluster = options.joined.as_ref().map(|joined| {
             let tls = joined.tls.clone();
             let token = options.port_token(view, clock);
-            Arc::new(Certificates { tls, token }) as Arc<_>
+            Arc::new(RelayCredentials { tls, token }) as Arc<_>
         });
         relays.identity = of_cluster.or(options.simulated_identity.clone());
 
@@ -91,9 +91,9 @@ impl ControlClients {
                 own,
                 metrics.peer_bytes.clone(),
             ),
-            orchestrators: Orchestrators::new(urls, metadata, connector),
+            orchestrators: OrchestratorClients::new(urls, metadata, connector),
             announced: AnnouncedAddress::new(own),
-            shared_limits: SharedLimits::new(
+            shared_limits: NodeSharedLimits::new(
                 options.id.clone(),
                 &options.data,
                 clock,

@@ -17,29 +17,29 @@ use tradewind_model::protocol::exchange::FromNode;
 
 use super::control_clients::ControlClients;
 use super::follow_report::FollowReport;
-use crate::message::{End, Message};
+use crate::message::{DriverMessage, EndCause};
 use crate::subscriber;
 use crate::subscriber::failure::FollowFailure;
 use crate::view::Revocation;
 
 /// A server that has not answered for this long is probably not an orchestrator.
-const LONG: std::time::Duration = std::time::Duration::from_secs(5);
+const WRONG_SERVER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// The current stream, and the failures since the node last followed an orchestrator.
 #[derive(Default)]
 pub(crate) struct Follow {
-    stream: Option<Stream>,
+    stream: Option<RunningStream>,
     report: FollowReport,
     /// The last orchestrator that the node followed.
     last: Option<Arc<str>>,
-    /// Set if an orchestrator has refused this node as revoked. See `View::revocation`.
+    /// Set if an orchestrator has refused this node as revoked. See `NodeView::revocation`.
     pub(super) revocation: Option<Revocation>,
 }
 
-struct Stream {
+struct RunningStream {
     ticket: Ticket,
     url: Arc<str>,
-    phase: Phase,
+    phase: StreamPhase,
     outgoing: mpsc::Sender<FromNode>,
     task: JoinHandle<()>,
     /// Whether the orchestrator's release understands `Goodbye`.
@@ -50,7 +50,7 @@ struct Stream {
 /// The progress of a stream, which determines the reason that is reported when the engine closes
 /// it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Phase {
+enum StreamPhase {
     /// The orchestrator has not answered.
     Opening,
     /// The orchestrator has answered, and the engine is checking its cluster and key.
@@ -67,7 +67,7 @@ impl Follow {
         (ticket, name): (Ticket, Arc<str>),
         hello: FromNode,
         clients: &ControlClients,
-        messages: &mpsc::Sender<Message>,
+        messages: &mpsc::Sender<DriverMessage>,
         now: Moment,
     ) {
         let (url, token, connector) = clients.orchestrators.at(&name);
@@ -83,13 +83,13 @@ impl Follow {
 
         let task = background::spawn(async move {
             let forward = async {
-                while let Some(subscriber::Received { input, keeps_drain, budget }) =
+                while let Some(subscriber::ReceivedMessage { input, keeps_drain, budget }) =
                     inputs.recv().await
                 {
                     let all = [
-                        Some(Message::input(input)),
-                        keeps_drain.then_some(Message::KeepDrain),
-                        budget.map(Message::SummaryBudget),
+                        Some(DriverMessage::input(input)),
+                        keeps_drain.then_some(DriverMessage::KeepDrain),
+                        budget.map(DriverMessage::SummaryBudget),
                     ];
                     for message in all.into_iter().flatten() {
                         if messages.send(message).await.is_err() {
@@ -101,13 +101,13 @@ impl Follow {
 
             let (failure, ()) = tokio::join!(stream, forward);
             // The driver may have ended already.
-            let _ = messages.send(Message::StreamEnded { ticket, failure }).await;
+            let _ = messages.send(DriverMessage::StreamEnded { ticket, failure }).await;
         });
 
-        let stream = Stream {
+        let stream = RunningStream {
             ticket,
             url: name,
-            phase: Phase::Opening,
+            phase: StreamPhase::Opening,
             outgoing,
             task,
             takes_goodbye: false,
@@ -121,7 +121,7 @@ impl Follow {
     /// Records the orchestrator's `Welcome`, which the engine has not checked yet.
     pub(crate) fn answered(&mut self, ticket: Ticket, takes_goodbye: bool) {
         if let Some(stream) = self.stream_of(ticket) {
-            stream.phase = Phase::Answered;
+            stream.phase = StreamPhase::Answered;
             stream.takes_goodbye = takes_goodbye;
         }
     }
@@ -130,7 +130,7 @@ impl Follow {
     /// the engine has closed the stream instead.
     pub(crate) fn checked(&mut self, ticket: Ticket) {
         let Some(stream) = self.stream_of(ticket) else { return };
-        stream.phase = Phase::Following;
+        stream.phase = StreamPhase::Following;
         let url = stream.url.clone();
 
         let had_warned = self.report.following();
@@ -145,13 +145,13 @@ impl Follow {
     }
 
     pub(crate) fn followed(&self) -> Option<Arc<str>> {
-        let stream = self.stream.as_ref().filter(|stream| stream.phase == Phase::Following);
+        let stream = self.stream.as_ref().filter(|stream| stream.phase == StreamPhase::Following);
         stream.map(|stream| stream.url.clone())
     }
 
     /// Records that an orchestrator is unreachable, unless a stream has already been answered.
     pub(crate) fn unreachable(&mut self, url: &Arc<str>, failure: FollowFailure, now: Moment) {
-        if self.stream.as_ref().is_none_or(|stream| stream.phase == Phase::Opening) {
+        if self.stream.as_ref().is_none_or(|stream| stream.phase == StreamPhase::Opening) {
             self.failed(url, failure, now);
         }
     }
@@ -165,7 +165,7 @@ impl Follow {
 
     /// Aborts a working stream so that a new one is opened, without recording a failure. Returns
     /// the stream's ticket.
-    pub(crate) fn let_go(&mut self) -> Option<Ticket> {
+    pub(crate) fn abandon(&mut self) -> Option<Ticket> {
         let stream = self.stream.take()?;
         stream.task.abort();
         Some(stream.ticket)
@@ -177,18 +177,20 @@ impl Follow {
         stream.task.abort();
 
         let failure = match stream.phase {
-            Phase::Opening if now.since(stream.since) < LONG => FollowFailure::transient(
-                "the server accepts connections and did not answer within a second",
-            ),
-            Phase::Opening => FollowFailure::lasting(
+            StreamPhase::Opening if now.since(stream.since) < WRONG_SERVER_TIMEOUT => {
+                FollowFailure::transient(
+                    "the server accepts connections and did not answer within a second",
+                )
+            }
+            StreamPhase::Opening => FollowFailure::lasting(
                 "the server accepts connections and does not answer: check that --orchestrator has \
                  the orchestrator's gRPC port",
             ),
-            Phase::Answered => FollowFailure::lasting(format!(
+            StreamPhase::Answered => FollowFailure::lasting(format!(
                 "{alarm}. Correct --orchestrator or --trust, or give the node an empty --data \
                  directory to join that cluster"
             )),
-            Phase::Following => FollowFailure::transient(
+            StreamPhase::Following => FollowFailure::transient(
                 "the node closed the stream, because the orchestrator was silent or sent an update \
                  that failed verification",
             ),
@@ -207,11 +209,11 @@ impl Follow {
     }
 
     /// Closes the stream at shutdown. Sends a `Goodbye` first, unless another process takes over.
-    pub(crate) async fn stop(&mut self, end: End) {
+    pub(crate) async fn stop(&mut self, end: EndCause) {
         let Some(stream) = self.stream.take() else { return };
-        let Stream { phase, outgoing, mut task, takes_goodbye, .. } = stream;
+        let RunningStream { phase, outgoing, mut task, takes_goodbye, .. } = stream;
 
-        if end == End::ForGood && phase == Phase::Following && takes_goodbye {
+        if end == EndCause::ForGood && phase == StreamPhase::Following && takes_goodbye {
             let closed = async {
                 if outgoing.send(FromNode::Goodbye).await.is_ok() {
                     drop(outgoing);
@@ -231,7 +233,7 @@ impl Follow {
         self.report.text()
     }
 
-    fn stream_of(&mut self, ticket: Ticket) -> Option<&mut Stream> {
+    fn stream_of(&mut self, ticket: Ticket) -> Option<&mut RunningStream> {
         self.stream.as_mut().filter(|stream| stream.ticket == ticket)
     }
 

@@ -20,14 +20,14 @@ use tradewind_engine::purges::port::{PurgeEffect, PurgeInput, PurgeRefused};
 use tradewind_model::protocol::exchange::FromNode;
 use tradewind_model::protocol::purge::{AppliedPurges, Purge, PurgePositions};
 use tradewind_model::protocol::purge_batch::{MAX_PAGE_BATCHES, PurgeBatch, PurgeUpdate};
-use tradewind_platform::storage::journal::Journal;
+use tradewind_platform::storage::journal::JournalFile;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_proxy::applied_purges::PurgeProgress;
 use tradewind_proxy::cache::store::CacheStore;
 
 use super::control_clients::ControlClients;
 use super::follow::Follow;
-use crate::message::{Message, PurgeReply};
+use crate::message::{DriverMessage, PurgeReply};
 
 /// The file of the batches that this node has issued, in its data directory.
 const FILE_NAME: &str = "purges.log";
@@ -40,15 +40,15 @@ const CLOCK_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) struct PurgeEffects {
     cache: Arc<CacheStore>,
     progress: PurgeProgress,
-    messages: mpsc::Sender<Message>,
+    messages: mpsc::Sender<DriverMessage>,
     clock: Clock,
-    unstored: mpsc::Sender<Unstored>,
+    unstored: mpsc::Sender<UnstoredBatch>,
     waiting: BTreeMap<u64, PurgeReply>,
     requests: u64,
 }
 
 /// A batch that has yet to be stored, and the requests to answer afterwards.
-struct Unstored {
+struct UnstoredBatch {
     batch: Arc<PurgeBatch>,
     /// A snapshot of all logs, which is stored instead if the journal has to be rewritten.
     logs: PurgeLogs,
@@ -62,11 +62,11 @@ impl PurgeEffects {
         data: &Path,
         cache: Arc<CacheStore>,
         progress: PurgeProgress,
-        messages: mpsc::Sender<Message>,
+        messages: mpsc::Sender<DriverMessage>,
         clock: Clock,
     ) -> PurgeEffects {
         let (unstored, batches) = mpsc::channel(MAX_UNSTORED_BATCHES);
-        background::spawn(keep_file(data.join(FILE_NAME), batches, messages.clone(), clock));
+        background::spawn(run_journal(data.join(FILE_NAME), batches, messages.clone(), clock));
         let waiting = BTreeMap::new();
         PurgeEffects { cache, progress, messages, clock, unstored, waiting, requests: 0 }
     }
@@ -108,7 +108,7 @@ impl PurgeEffects {
                         peers.purges(from, &since).await.ok().map(|update| update.batches);
                     let input = Input::Purges(PurgeInput::Pulled { from, batches });
                     // The driver may have ended already.
-                    let _ = messages.send(Message::input(input)).await;
+                    let _ = messages.send(DriverMessage::input(input)).await;
                 });
             }
             PurgeEffect::HandIn(batches) => {
@@ -117,7 +117,8 @@ impl PurgeEffects {
 
             PurgeEffect::Issued { batch, requests } => {
                 let replies = requests.iter().filter_map(|request| self.waiting.remove(request));
-                let unstored = Unstored { batch, logs: logs.clone(), replies: replies.collect() };
+                let unstored =
+                    UnstoredBatch { batch, logs: logs.clone(), replies: replies.collect() };
                 if let Err(error) = self.unstored.try_send(unstored) {
                     // The disk hangs. The requests are answered anyway, because the batch is
                     // already applied and spreading.
@@ -162,7 +163,7 @@ impl PurgeEffects {
     }
 }
 
-impl Unstored {
+impl UnstoredBatch {
     fn answer(self) {
         let receipt = Receipt::from(&*self.batch);
         for reply in self.replies {
@@ -174,22 +175,22 @@ impl Unstored {
 
 /// Passes the stored batches to the engine, because other nodes may still lack them. Then stores
 /// new batches, and regularly sends the engine the wall-clock time.
-async fn keep_file(
+async fn run_journal(
     path: PathBuf,
-    mut batches: mpsc::Receiver<Unstored>,
-    messages: mpsc::Sender<Message>,
+    mut batches: mpsc::Receiver<UnstoredBatch>,
+    messages: mpsc::Sender<DriverMessage>,
     clock: Clock,
 ) {
     let opening = tokio::task::spawn_blocking(move || {
         let mut stored = Vec::new();
         let take = |record: &[u8]| stored.extend(decode_batch(record).ok());
-        let journal = Journal::open(path, 2 * RETAINED_BYTES as u64, take);
+        let journal = JournalFile::open(path, 2 * RETAINED_BYTES as u64, take);
         (journal, stored)
     });
     let Ok((mut journal, stored)) = opening.await else { return };
 
     // Sending fails only after the driver has ended, which also ends `batches`.
-    let send = |input| messages.send(Message::input(Input::Purges(input)));
+    let send = |input| messages.send(DriverMessage::input(Input::Purges(input)));
     for page in stored.chunks(MAX_PAGE_BATCHES) {
         let _ = send(PurgeInput::Restored(page.to_vec())).await;
     }
@@ -213,7 +214,7 @@ async fn keep_file(
     }
 }
 
-fn store(mut journal: Journal, unstored: Unstored) -> Journal {
+fn store(mut journal: JournalFile, unstored: UnstoredBatch) -> JournalFile {
     let start = PurgePositions::default();
     let all = unstored.logs.after(&start).map(|batch| encode_batch(batch));
     if let Err(error) = journal.append([encode_batch(&unstored.batch)], all) {

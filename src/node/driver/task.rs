@@ -1,7 +1,7 @@
 //! The task that owns the node's engine.
 //!
 //! The driver waits for a message in its bounded mailbox, or for the engine's deadline. It passes
-//! the input to the engine, publishes a snapshot (`View`) for readers, and then carries out the
+//! the input to the engine, publishes a snapshot (`NodeView`) for readers, and then carries out the
 //! effects. Effects that do IO run in other tasks, and their results return through the mailbox.
 //! Only small rule changes are activated inline. Proxied requests never reach this task.
 
@@ -31,22 +31,22 @@ use crate::blocking::run_blocking;
 use crate::disk::Disk;
 use crate::disk::kept_drain::KeptDrain;
 use crate::disk::last_outage::LastOutage;
-use crate::message::{DigestReplySender, End, Message};
+use crate::message::{DigestReplySender, DriverMessage, EndCause};
 use crate::net::address_policy::PeerPolicy;
 use crate::reports::metrics::NodeMetrics;
-use crate::reports::problems::Problems;
-use crate::view::View;
+use crate::reports::problems::NodeProblems;
+use crate::view::NodeView;
 
 /// How long the shutdown waits for the last write to the disk.
-const DISK_DEADLINE: Duration = Duration::from_secs(3);
+const FINAL_STORE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The engine, and everything that is needed to carry out its effects.
-pub(crate) struct Driver {
+pub(crate) struct NodeDriver {
     pub(crate) engine: Engine,
     pub(crate) clock: Clock,
-    pub(crate) mailbox: mpsc::Receiver<Message>,
-    pub(crate) messages: mpsc::Sender<Message>,
-    pub(crate) view: Arc<ArcSwap<View>>,
+    pub(crate) mailbox: mpsc::Receiver<DriverMessage>,
+    pub(crate) messages: mpsc::Sender<DriverMessage>,
+    pub(crate) view: Arc<ArcSwap<NodeView>>,
     pub(crate) activator: Activator,
     pub(crate) disk: Disk,
     pub(crate) last_outage: LastOutage,
@@ -57,10 +57,10 @@ pub(crate) struct Driver {
     pub(crate) events: broadcast::Sender<Arc<str>>,
     /// Formats an event for the readers of `events`.
     pub(crate) event_json: fn(&Event) -> String,
-    pub(crate) waiting: Waiting,
+    pub(crate) waiting: PendingRequests,
     pub(crate) follow: Follow,
     pub(crate) purges: PurgeEffects,
-    pub(crate) problems: Problems,
+    pub(crate) problems: NodeProblems,
     /// The budget for traffic summaries that the orchestrator has set. Zero until it sets one.
     pub(crate) summary_budget: SummaryBudget,
     /// The diagnostic details to include in the next report.
@@ -69,14 +69,14 @@ pub(crate) struct Driver {
 
 /// The requests that are waiting for the engine's answer.
 #[derive(Default)]
-pub(crate) struct Waiting {
+pub(crate) struct PendingRequests {
     tickets: u64,
     digests: BTreeMap<Ticket, DigestReplySender>,
     writes: BTreeMap<Ticket, oneshot::Sender<Result<Vec<Written>, WriteRefused>>>,
 }
 
-impl Driver {
-    /// Runs until `Message::End`, or until every sender is dropped.
+impl NodeDriver {
+    /// Runs until `DriverMessage::End`, or until every sender is dropped.
     pub(crate) async fn run(mut self) {
         self.publish();
         self.run_effects();
@@ -91,12 +91,12 @@ impl Driver {
             };
             let message = tokio::select! {
                 message = self.mailbox.recv() => message,
-                () = sleep => Some(Message::input(Input::Tick)),
+                () = sleep => Some(DriverMessage::input(Input::Tick)),
             };
 
             match message {
                 None => return self.end(None).await,
-                Some(Message::End(end, done)) => return self.end(Some((end, done))).await,
+                Some(DriverMessage::End(end, done)) => return self.end(Some((end, done))).await,
                 Some(message) if message.is_long_work() => run_blocking(|| self.process(message)),
                 Some(message) => self.process(message),
             }
@@ -104,13 +104,13 @@ impl Driver {
     }
 
     /// Closes the stream, and waits until the pending state is stored.
-    async fn end(mut self, done: Option<(End, oneshot::Sender<()>)>) {
-        let (end, done) = done.map_or((End::Replaced, None), |(end, done)| (end, Some(done)));
+    async fn end(mut self, done: Option<(EndCause, oneshot::Sender<()>)>) {
+        let (end, done) = done.map_or((EndCause::Replaced, None), |(end, done)| (end, Some(done)));
 
         self.purges.end();
         self.follow.stop(end).await;
         // A hanging disk must not block the shutdown. Acknowledged writes are already stored.
-        let _ = tokio::time::timeout(DISK_DEADLINE, self.disk.end()).await;
+        let _ = tokio::time::timeout(FINAL_STORE_TIMEOUT, self.disk.end()).await;
 
         if let Some(done) = done {
             // The receiver may have given up waiting.
@@ -120,50 +120,50 @@ impl Driver {
 
     /// Converts a message into an input for the engine, or handles it directly if it only concerns
     /// the driver.
-    fn process(&mut self, message: Message) {
+    fn process(&mut self, message: DriverMessage) {
         let input = match message {
-            Message::Input(input) => *input,
-            Message::Activated(activated) => {
+            DriverMessage::Input(input) => *input,
+            DriverMessage::Activated(activated) => {
                 self.activator.acknowledge(&activated);
                 activated.input()
             }
 
-            Message::RulesFileFailed(why) => return self.rules_file_failed(why),
-            Message::Alarm(alarm) => {
+            DriverMessage::RulesFileFailed(why) => return self.rules_file_failed(why),
+            DriverMessage::Alarm(alarm) => {
                 self.problems.of_process = alarm;
                 return;
             }
-            Message::Provisional(why) => {
+            DriverMessage::Provisional(why) => {
                 self.problems.provisional = Some(why);
                 return self.publish();
             }
 
-            Message::StreamEnded { ticket, failure } => {
+            DriverMessage::StreamEnded { ticket, failure } => {
                 self.follow.ended(ticket, failure, self.clock.now());
                 Input::StreamClosed { ticket }
             }
-            Message::Reconnect => match self.follow.let_go() {
+            DriverMessage::Reconnect => match self.follow.abandon() {
                 Some(ticket) => Input::StreamClosed { ticket },
                 None => return,
             },
-            Message::Measured { url, outcome } => {
+            DriverMessage::Measured { url, outcome } => {
                 let now = self.clock.now();
                 let note = |failure| self.follow.unreachable(&url, failure, now);
                 let time = outcome.map_err(note).ok();
                 Input::OrchestratorMeasured { url, time }
             }
 
-            Message::KeepDrain if self.view.load().status.draining => {
+            DriverMessage::KeepDrain if self.view.load().status.draining => {
                 self.kept_drain.set(true);
                 // Repeating the drain makes the engine send a report.
                 Input::Drain(true)
             }
 
-            Message::DigestAnswered { to, reply, details, rtt } => {
+            DriverMessage::DigestAnswered { to, reply, details, rtt } => {
                 self.engine.hear_details(to, reply.head.as_ref(), details, self.clock.now());
                 Input::DigestAnswered { to, reply: *reply, rtt }
             }
-            Message::Digest { digest, details, reply } => {
+            DriverMessage::Digest { digest, details, reply } => {
                 let from = digest.from.address;
                 self.engine.hear_details(from, digest.head.as_ref(), details, self.clock.now());
                 let ticket = self.waiting.ticket();
@@ -171,30 +171,30 @@ impl Driver {
                 Input::DigestReceived { ticket, digest: *digest }
             }
 
-            Message::Write { writes, writer, reply } => {
+            DriverMessage::Write { writes, writer, reply } => {
                 let ticket = self.waiting.ticket();
                 self.waiting.writes.insert(ticket, reply);
                 let writer = writer.map(|writer| *writer);
                 Input::WriteByHand { ticket, writes, writer, wall: self.clock.wall() }
             }
-            Message::Overlays { overlays, reply } => {
+            DriverMessage::Overlays { overlays, reply } => {
                 let ticket = self.waiting.ticket();
                 self.waiting.writes.insert(ticket, reply);
                 Input::SetOverlays { ticket, overlays }
             }
-            Message::Purge { purges, is_awaited, reply } => {
+            DriverMessage::Purge { purges, is_awaited, reply } => {
                 self.purges.issue(purges, is_awaited, reply)
             }
 
-            Message::Traffic(report) => return self.send_traffic(*report),
-            Message::Links(links) => {
+            DriverMessage::Traffic(report) => return self.send_traffic(*report),
+            DriverMessage::Links(links) => {
                 self.links = Some(links);
                 return;
             }
-            Message::Usage(reports) => return self.follow.send(FromNode::Usage(reports)),
-            Message::Settled(done) => return self.activator.notify_settled(done),
-            Message::SummaryBudget(budget) => return self.set_summary_budget(budget),
-            Message::KeepDrain | Message::End(..) => return,
+            DriverMessage::Usage(reports) => return self.follow.send(FromNode::Usage(reports)),
+            DriverMessage::Settled(done) => return self.activator.notify_settled(done),
+            DriverMessage::SummaryBudget(budget) => return self.set_summary_budget(budget),
+            DriverMessage::KeepDrain | DriverMessage::End(..) => return,
         };
 
         self.process_input(input);
@@ -250,7 +250,7 @@ impl Driver {
 
     /// Publishes a new snapshot of the engine's and the driver's state.
     fn publish(&mut self) {
-        let mut view = View::of(&self.engine, self.clock.now());
+        let mut view = NodeView::of(&self.engine, self.clock.now());
 
         view.not_following = if view.is_provisional {
             self.problems.provisional.clone()
@@ -263,7 +263,7 @@ impl Driver {
         view.orchestrator = self.follow.followed();
 
         let known = view.status.orchestrators.iter().map(|(url, _)| url);
-        self.clients.orchestrators.know(known);
+        self.clients.orchestrators.set_known(known);
         view.rules_missing.clone_from(&self.problems.rules_missing);
         view.summary_budget = self.summary_budget;
 
@@ -324,7 +324,7 @@ impl Driver {
                     let logs = self.engine.purge_logs();
                     self.purges.run(effect, logs, &self.clients, &mut self.follow);
                 }
-                Effect::Tell(event) => self.report(&event),
+                Effect::Tell(event) => self.publish_event(&event),
             }
         }
     }
@@ -362,7 +362,7 @@ impl Driver {
             tokio::spawn(async move {
                 let outcome = clients.measure(&url).await;
                 // The driver may have ended already.
-                let _ = messages.send(Message::Measured { url, outcome }).await;
+                let _ = messages.send(DriverMessage::Measured { url, outcome }).await;
             });
         }
     }
@@ -375,11 +375,11 @@ impl Driver {
         tokio::spawn(async move {
             let message = match peers.digest(to, digest, &details).await {
                 Ok((reply, details, rtt)) => {
-                    Message::DigestAnswered { to, reply: Box::new(reply), details, rtt }
+                    DriverMessage::DigestAnswered { to, reply: Box::new(reply), details, rtt }
                 }
                 Err(error) => {
                     tracing::debug!(peer = %to, %error, "could not send a digest");
-                    Message::input(Input::DigestFailed { to })
+                    DriverMessage::input(Input::DigestFailed { to })
                 }
             };
             let _ = messages.send(message).await;
@@ -397,7 +397,7 @@ impl Driver {
                     Input::PullFailed { ticket }
                 }
             };
-            let _ = messages.send(Message::input(input)).await;
+            let _ = messages.send(DriverMessage::input(input)).await;
         });
     }
 
@@ -416,11 +416,11 @@ impl Driver {
                     Input::NeighboursFailed { from }
                 }
             };
-            let _ = messages.send(Message::input(input)).await;
+            let _ = messages.send(DriverMessage::input(input)).await;
         });
     }
 
-    fn report(&mut self, event: &Event) {
+    fn publish_event(&mut self, event: &Event) {
         self.metrics.count(event);
 
         match event {
@@ -457,7 +457,7 @@ impl Driver {
     }
 }
 
-impl Waiting {
+impl PendingRequests {
     fn ticket(&mut self) -> Ticket {
         // The engine numbers its tickets from 1, so tickets in the upper half of the range never
         // collide with them.

@@ -14,12 +14,12 @@ use tradewind_platform::identity::authority::SKEW;
 use tradewind_platform::identity::name::Identity;
 use tradewind_platform::telemetry::clock::Clock;
 
-use super::candidate::{Candidate, EXPIRED};
+use super::candidate::{EXPIRED, JoinCandidate};
 use super::error::JoinError;
 use super::orchestrators;
 use crate::disk;
-use crate::join_token::{SignedToken, TokenSource};
-use crate::joined::{Joined, ReadError};
+use crate::join_token::{JoinTokenSource, SignedToken};
+use crate::joined::{Joined, MembershipReadError};
 use crate::subscriber::joining::CallError;
 
 /// How long a member waits to learn whether its certificate is still accepted.
@@ -34,7 +34,7 @@ const PROVISIONAL: &str = "this node is provisional, and needs its token to get 
 #[derive(Default)]
 pub struct JoinFlags {
     pub data: PathBuf,
-    pub token: Option<TokenSource>,
+    pub token: Option<JoinTokenSource>,
     /// The URLs of `--orchestrator`.
     pub orchestrators: Vec<String>,
     /// The value of `--id`, or an empty string.
@@ -44,19 +44,19 @@ pub struct JoinFlags {
 }
 
 /// How a node starts.
-pub enum Admission {
+pub enum NodeAdmission {
     /// The node starts with this membership, which may be provisional.
     Member(Box<Joined>),
     /// The node must join before it starts.
-    Candidate(Box<Candidate>),
+    Candidate(Box<JoinCandidate>),
 }
 
 /// Decides how the node starts. Returns `None` if it has neither a membership nor a token.
-pub async fn decide(flags: &JoinFlags) -> Result<Option<Admission>, JoinError> {
-    let token = flags.token.as_ref().map(TokenSource::read);
+pub async fn decide(flags: &JoinFlags) -> Result<Option<NodeAdmission>, JoinError> {
+    let token = flags.token.as_ref().map(JoinTokenSource::read);
     let member = match Joined::read(&flags.data) {
         Ok(member) => member,
-        Err(ReadError::Damaged(path)) if matches!(token, Some(Ok(_))) => {
+        Err(MembershipReadError::Damaged(path)) if matches!(token, Some(Ok(_))) => {
             tracing::warn!(path = %path.display(), "the membership is damaged; joining anew");
             None
         }
@@ -76,25 +76,25 @@ pub async fn decide(flags: &JoinFlags) -> Result<Option<Admission>, JoinError> {
     Ok(Some(admission))
 }
 
-impl Admission {
+impl NodeAdmission {
     /// Returns the membership. A candidate's membership has no certificate until it has joined.
     pub fn joined(&self) -> &Joined {
         match self {
-            Admission::Member(joined) => joined,
-            Admission::Candidate(candidate) => &candidate.joined,
+            NodeAdmission::Member(joined) => joined,
+            NodeAdmission::Candidate(candidate) => &candidate.joined,
         }
     }
 }
 
-impl From<Joined> for Admission {
-    fn from(member: Joined) -> Admission {
-        Admission::Member(Box::new(member))
+impl From<Joined> for NodeAdmission {
+    fn from(member: Joined) -> NodeAdmission {
+        NodeAdmission::Member(Box::new(member))
     }
 }
 
-impl From<Candidate> for Admission {
-    fn from(candidate: Candidate) -> Admission {
-        Admission::Candidate(Box::new(candidate))
+impl From<JoinCandidate> for NodeAdmission {
+    fn from(candidate: JoinCandidate) -> NodeAdmission {
+        NodeAdmission::Candidate(Box::new(candidate))
     }
 }
 
@@ -103,7 +103,7 @@ impl JoinFlags {
         &self,
         member: Joined,
         token: Result<SignedToken, String>,
-    ) -> Result<Admission, JoinError> {
+    ) -> Result<NodeAdmission, JoinError> {
         let member = self.complete(member, token.as_ref().ok());
         let required = |reason: &str| match &token {
             Ok(token) if token.has_expired() => {
@@ -187,9 +187,9 @@ impl JoinFlags {
         }
     }
 
-    fn candidate(&self, token: SignedToken) -> Result<Candidate, JoinError> {
+    fn candidate(&self, token: SignedToken) -> Result<JoinCandidate, JoinError> {
         let joined = Joined::candidate(&self.data, &token).map_err(JoinError::Failed)?;
-        Ok(Candidate::new(self.complete(joined, Some(&token)), token, self.data.clone()))
+        Ok(JoinCandidate::new(self.complete(joined, Some(&token)), token, self.data.clone()))
     }
 
     /// Adds the token to a membership, and the orchestrators from the flags and the token.

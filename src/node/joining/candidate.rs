@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::current_token::CurrentToken;
 use super::error::JoinError;
-use super::progress::Progress;
+use super::progress::JoinProgress;
 use super::{orchestrators, seeds};
 use crate::disk;
 use crate::join_token::SignedToken;
@@ -26,7 +26,7 @@ const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) const EXPIRED: &str = "the token has expired by the clock of this machine";
 
 /// A node that wants to join.
-pub struct Candidate {
+pub struct JoinCandidate {
     /// The membership, which is provisional and unstored until the node has joined.
     pub joined: Joined,
     token: CurrentToken,
@@ -35,14 +35,14 @@ pub struct Candidate {
     is_copy: bool,
 }
 
-impl Candidate {
-    pub(super) fn new(joined: Joined, token: SignedToken, data: PathBuf) -> Candidate {
-        Candidate { token: CurrentToken::new(&joined, token), joined, data, is_copy: false }
+impl JoinCandidate {
+    pub(super) fn new(joined: Joined, token: SignedToken, data: PathBuf) -> JoinCandidate {
+        JoinCandidate { token: CurrentToken::new(&joined, token), joined, data, is_copy: false }
     }
 
     /// Marks the data directory as copied from another machine, so that joining resets it.
-    pub(super) fn on_copied_disk(self) -> Candidate {
-        Candidate { is_copy: true, ..self }
+    pub(super) fn on_copied_disk(self) -> JoinCandidate {
+        JoinCandidate { is_copy: true, ..self }
     }
 
     /// Tries to join at each orchestrator once.
@@ -55,7 +55,7 @@ impl Candidate {
     pub(super) async fn join(
         &self,
         seeds: &[String],
-        progress: &Progress,
+        progress: &JoinProgress,
     ) -> Result<(), JoinError> {
         tokio::select! {
             answer = orchestrators::join(&self.joined, &self.token, Some(progress)) => {
@@ -85,7 +85,7 @@ impl Candidate {
 
     /// Resolves when a seed has accepted or refused the token. Never resolves for a node without a
     /// group or without seeds.
-    async fn ask_seeds(&self, urls: &[String], progress: &Progress) -> Result<(), JoinError> {
+    async fn ask_seeds(&self, urls: &[String], progress: &JoinProgress) -> Result<(), JoinError> {
         if urls.is_empty() || self.joined.group().is_none() {
             return std::future::pending().await;
         }

@@ -6,12 +6,12 @@ use std::sync::Mutex;
 use tradewind_model::lock::Locked;
 use tradewind_platform::identity::name::Identity;
 
-use crate::join_token::{SignedToken, TokenSource};
+use crate::join_token::{JoinTokenSource, SignedToken};
 use crate::joined::Joined;
 
 /// The latest token that is meant for a node.
 pub(super) struct CurrentToken {
-    source: Option<TokenSource>,
+    source: Option<JoinTokenSource>,
     node: Identity,
     last: Mutex<SignedToken>,
 }

@@ -12,10 +12,10 @@ use rcgen::{KeyPair, PublicKeyData};
 use tokio::task::JoinSet;
 use tradewind_model::ledger::key::PublicKey;
 use tradewind_platform::identity::name::Role;
-use tradewind_platform::identity::tls::Peer;
+use tradewind_platform::identity::tls::CertifiedPeer;
 
 use super::current_token::CurrentToken;
-use super::progress::Progress;
+use super::progress::JoinProgress;
 use crate::joined::{Chain, Joined};
 use crate::net::connect::Connector;
 use crate::subscriber::joining::{CallError, IdentityClient};
@@ -27,7 +27,7 @@ const RETRY_PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration:
 /// The URL of an orchestrator, and the connector for it.
 pub(super) type Target = (String, Connector);
 
-enum Request<'a> {
+enum CertificateCall<'a> {
     Join(&'a CurrentToken),
     Renew { token: &'a str },
 }
@@ -49,10 +49,16 @@ pub(super) fn configured(joined: &Joined) -> Vec<Target> {
 pub(super) async fn join(
     joined: &Joined,
     token: &CurrentToken,
-    progress: Option<&Progress>,
+    progress: Option<&JoinProgress>,
 ) -> Result<Chain, CallError> {
-    ask(joined, &configured(joined), Request::Join(token), joined.key_pair().der_bytes(), progress)
-        .await
+    ask(
+        joined,
+        &configured(joined),
+        CertificateCall::Join(token),
+        joined.key_pair().der_bytes(),
+        progress,
+    )
+    .await
 }
 
 /// Renews the certificate for a new key, and stores both. Tries each of `targets` once.
@@ -64,7 +70,8 @@ pub(super) async fn renew(
 ) -> Result<(), CallError> {
     let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
         .map_err(|error| CallError::Unavailable(error.to_string()))?;
-    let chain = ask(joined, targets, Request::Renew { token }, pair.der_bytes(), None).await?;
+    let chain =
+        ask(joined, targets, CertificateCall::Renew { token }, pair.der_bytes(), None).await?;
 
     joined.certify(&pair, chain, cluster_key).map_err(CallError::Unavailable)?;
     tracing::info!("renewed the certificate of this node");
@@ -74,9 +81,9 @@ pub(super) async fn renew(
 async fn ask(
     joined: &Joined,
     targets: &[Target],
-    request: Request<'_>,
+    request: CertificateCall<'_>,
     public_key: &[u8],
-    progress: Option<&Progress>,
+    progress: Option<&JoinProgress>,
 ) -> Result<Chain, CallError> {
     let connect = |index: usize, pause: Duration| {
         let (url, connector) = targets[index].clone();
@@ -113,14 +120,14 @@ async fn ask(
     Err(CallError::Unavailable(summary(targets, &failures)))
 }
 
-impl Request<'_> {
+impl CertificateCall<'_> {
     async fn send(&self, client: IdentityClient, public_key: &[u8]) -> Result<Chain, CallError> {
         match self {
-            Request::Join(token) => {
+            CertificateCall::Join(token) => {
                 let token = token.read();
                 client.join(&token.text, token.group().is_some(), public_key).await
             }
-            Request::Renew { token } => client.renew(token, public_key).await,
+            CertificateCall::Renew { token } => client.renew(token, public_key).await,
         }
     }
 }
@@ -133,7 +140,7 @@ fn summary(targets: &[Target], failures: &[Option<CallError>]) -> String {
     targets.iter().zip(failures).map(line).collect::<Vec<_>>().join("; ")
 }
 
-fn is_orchestrator(server: &Peer) -> Result<(), &'static str> {
+fn is_orchestrator(server: &CertifiedPeer) -> Result<(), &'static str> {
     if server.identity.role == Role::Orchestrator {
         return Ok(());
     }

@@ -10,16 +10,16 @@ const MAX_LOGGED_REASONS: usize = 32;
 
 /// The results of the latest attempts to join. Clones share them.
 #[derive(Clone, Default)]
-pub(super) struct Progress(Arc<Mutex<Attempts>>);
+pub(super) struct JoinProgress(Arc<Mutex<JoinAttempts>>);
 
 #[derive(Default)]
-struct Attempts {
+struct JoinAttempts {
     at_orchestrators: String,
     at_seeds: String,
     logged_reasons: BTreeSet<String>,
 }
 
-impl Progress {
+impl JoinProgress {
     /// Notes why no orchestrator has certified the node.
     pub(super) fn at_orchestrators(&self, text: String) {
         self.lock().at_orchestrators = text;
@@ -56,7 +56,7 @@ impl Progress {
         text
     }
 
-    fn lock(&self) -> MutexGuard<'_, Attempts> {
+    fn lock(&self) -> MutexGuard<'_, JoinAttempts> {
         self.0.locked()
     }
 }
@@ -67,7 +67,7 @@ mod tests {
 
     #[test]
     fn each_reason_is_new_once_up_to_a_bound() {
-        let progress = Progress::default();
+        let progress = JoinProgress::default();
         let new = ["a", "a", "b", "a"].map(|why| progress.is_new_reason(why));
         assert_eq!(new, [true, false, true, false]);
         assert!((2..MAX_LOGGED_REASONS).all(|number| progress.is_new_reason(&number.to_string())));

@@ -17,15 +17,15 @@ use tradewind_platform::identity::grant::BadToken;
 use tradewind_platform::telemetry::service;
 
 use super::current_token::CurrentToken;
-use super::progress::Progress;
+use super::progress::JoinProgress;
 use super::{orchestrators, seeds};
 use crate::blocking::run_blocking;
 use crate::certificates::fleet::SealingKeys;
 use crate::joined::Joined;
-use crate::message::Message;
+use crate::message::DriverMessage;
 use crate::peers::seed_client::{SeedClient, SeedError, SeedStatus};
 use crate::subscriber::joining::CallError;
-use crate::view::View;
+use crate::view::NodeView;
 
 /// How often the seed is polled for changes. Neighbours gossip at the same rate during an outage.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -39,16 +39,16 @@ pub(crate) struct Provisional {
     pub(crate) joined: Joined,
     /// The URLs of `--seed`.
     pub(crate) seeds: Vec<String>,
-    pub(crate) view: Arc<ArcSwap<View>>,
-    pub(crate) driver: mpsc::Sender<Message>,
+    pub(crate) view: Arc<ArcSwap<NodeView>>,
+    pub(crate) driver: mpsc::Sender<DriverMessage>,
     pub(crate) sealing_keys: SealingKeys,
 }
 
-struct Task {
+struct ProvisionalTask {
     node: Provisional,
     token: CurrentToken,
     client: SeedClient,
-    progress: Progress,
+    progress: JoinProgress,
 }
 
 impl Provisional {
@@ -62,10 +62,10 @@ impl Provisional {
         );
         service::notify("STATUS=provisional: no orchestrator has certified this node yet");
 
-        let task = Task {
+        let task = ProvisionalTask {
             token: CurrentToken::new(&self.joined, token),
             client: SeedClient::new(self.joined.tls.clone()),
-            progress: Progress::default(),
+            progress: JoinProgress::default(),
             node: self,
         };
         let outcome = tokio::select! {
@@ -77,7 +77,7 @@ impl Provisional {
 
         match outcome {
             Ok(()) => {
-                task.send(Message::input(Input::Certified)).await;
+                task.send(DriverMessage::input(Input::Certified)).await;
                 service::notify("STATUS=");
                 tracing::info!("an orchestrator has certified this node; it is a full member now");
             }
@@ -86,7 +86,7 @@ impl Provisional {
     }
 }
 
-impl Task {
+impl ProvisionalTask {
     /// Resolves when the node has a certificate, or with the reason why it will never get one.
     async fn join(&self) -> Result<(), String> {
         let joined = &self.node.joined;
@@ -201,10 +201,10 @@ impl Task {
     ) -> Result<(), SeedError> {
         let ledger = self.client.ledger(from, token, since).await?;
         let pulled = Pulled { overrides: self.client.overrides(from, token).await?, ..ledger };
-        self.send(Message::input(Input::Seeded { from, pulled })).await;
+        self.send(DriverMessage::input(Input::Seeded { from, pulled })).await;
 
         let (done, settled) = oneshot::channel();
-        self.send(Message::Settled(done)).await;
+        self.send(DriverMessage::Settled(done)).await;
         // Waiting fails only while the node shuts down.
         let _ = settled.await;
         Ok(())
@@ -216,7 +216,7 @@ impl Task {
         loop {
             let text = format!("provisional: {}", self.progress.text());
             if text != reported {
-                self.send(Message::Provisional(text.as_str().into())).await;
+                self.send(DriverMessage::Provisional(text.as_str().into())).await;
                 reported = text;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -227,7 +227,7 @@ impl Task {
         self.node.view.load().status.accepted
     }
 
-    async fn send(&self, message: Message) {
+    async fn send(&self, message: DriverMessage) {
         // The driver may have ended.
         let _ = self.node.driver.send(message).await;
     }

@@ -19,11 +19,11 @@ use tradewind_model::protocol::group::GroupMembership;
 use tradewind_platform::telemetry::clock::Clock;
 
 use super::orchestrators;
-use crate::join_token::{SignedToken, TokenSource};
+use crate::join_token::{JoinTokenSource, SignedToken};
 use crate::joined::Joined;
-use crate::message::Message;
-use crate::subscriber::writes::Orchestrators;
-use crate::view::View;
+use crate::message::DriverMessage;
+use crate::subscriber::writes::OrchestratorClients;
+use crate::view::NodeView;
 
 /// How often the cluster keys and the token file are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -41,13 +41,13 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 /// The task that renews the node's certificate.
 pub(crate) struct Renewal {
     pub(crate) joined: Joined,
-    pub(crate) orchestrators: Orchestrators,
-    pub(crate) view: Arc<ArcSwap<View>>,
-    pub(crate) driver: mpsc::Sender<Message>,
+    pub(crate) orchestrators: OrchestratorClients,
+    pub(crate) view: Arc<ArcSwap<NodeView>>,
+    pub(crate) driver: mpsc::Sender<DriverMessage>,
 }
 
 /// The state that the renewal task keeps between checks.
-struct Schedule {
+struct RenewalSchedule {
     next: Instant,
     /// The newest cluster key.
     key: PublicKey,
@@ -63,7 +63,7 @@ struct Schedule {
 impl Renewal {
     /// Runs until the node ends.
     pub(crate) async fn run(self, mut ended: watch::Receiver<bool>) {
-        let mut schedule = Schedule {
+        let mut schedule = RenewalSchedule {
             next: Instant::now(),
             key: self.joined.key,
             token: None,
@@ -93,11 +93,11 @@ impl Renewal {
     }
 
     /// Checks for a new cluster key, token or address, and for a revocation.
-    fn observe(&self, schedule: &mut Schedule) {
+    fn observe(&self, schedule: &mut RenewalSchedule) {
         let joined = &self.joined;
         let view = self.view.load();
 
-        let keys = joined.counting_keys(&view);
+        let keys = joined.valid_cluster_keys(&view);
         let newest = keys.last().copied().unwrap_or(schedule.key);
         joined.trust(keys);
         if newest != schedule.key {
@@ -132,7 +132,7 @@ impl Renewal {
         }
     }
 
-    async fn renew_if_due(&self, schedule: &mut Schedule) {
+    async fn renew_if_due(&self, schedule: &mut RenewalSchedule) {
         schedule.next = Instant::now() + EXPIRY_CHECK_INTERVAL;
         // A provisional node has no certificate to renew.
         let Some(validity) = self.joined.tls.validity() else { return };
@@ -163,7 +163,7 @@ impl Renewal {
                 schedule.warned = None;
                 if is_outdated {
                     // The driver may have ended.
-                    drop(self.driver.send(Message::Reconnect).await);
+                    drop(self.driver.send(DriverMessage::Reconnect).await);
                 }
             }
             Err(why) => {
@@ -181,7 +181,7 @@ impl Renewal {
     /// Returns the token that a group member needs for a renewal, or `None` for any other node.
     fn group_token(&self) -> Result<Option<SignedToken>, String> {
         let Some(group) = self.joined.group() else { return Ok(None) };
-        let token = self.joined.token.as_ref().map(TokenSource::read);
+        let token = self.joined.token.as_ref().map(JoinTokenSource::read);
         let why = match token {
             Some(Ok(token)) if token.is_for(&self.joined.identity) => return Ok(Some(token)),
             Some(Ok(_)) => "the token is for another fleet, group or region".to_owned(),
@@ -214,7 +214,7 @@ impl Renewal {
     }
 }
 
-impl Schedule {
+impl RenewalSchedule {
     fn warn(&mut self, why: String) {
         let is_repeated =
             |(text, at): &(String, Instant)| *text == why && at.elapsed() < WARNING_INTERVAL;

@@ -24,7 +24,7 @@ const NAMED_FAILURES: usize = 4;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The result of one DNS lookup or request during a search.
-enum Step {
+enum SearchStep {
     Resolved(Vec<PeerAddr>),
     Accepted(PeerAddr),
     /// The lookup of this URL, or the request to this address, failed.
@@ -38,35 +38,35 @@ pub(super) async fn find(
     token: &str,
     position: Option<Position>,
 ) -> Result<PeerAddr, SeedError> {
-    let mut steps: JoinSet<Step> = urls.iter().cloned().map(resolve).collect();
+    let mut steps: JoinSet<SearchStep> = urls.iter().cloned().map(resolve).collect();
     let mut failures = Vec::new();
     let mut is_refused = false;
 
     while let Some(Ok(step)) = steps.join_next().await {
         match step {
-            Step::Accepted(seed) => return Ok(seed),
-            Step::Resolved(addresses) => {
+            SearchStep::Accepted(seed) => return Ok(seed),
+            SearchStep::Resolved(addresses) => {
                 for (turn, seed) in (0..).zip(addresses) {
                     let client = client.clone();
                     let token = token.to_owned();
                     steps.spawn(async move {
                         tokio::time::sleep(ATTEMPT_DELAY * turn).await;
                         match client.status(seed, &token, position).await {
-                            Ok(_) => Step::Accepted(seed),
-                            Err(error) => Step::Failed(seed.to_string(), error),
+                            Ok(_) => SearchStep::Accepted(seed),
+                            Err(error) => SearchStep::Failed(seed.to_string(), error),
                         }
                     });
                 }
             }
-            Step::Failed(seed, SeedError::Revoked(why)) => {
+            SearchStep::Failed(seed, SeedError::Revoked(why)) => {
                 return Err(SeedError::Revoked(format!("seed {seed}: {why}")));
             }
             // Another seed may have a better clock, or see this node at another address.
-            Step::Failed(seed, SeedError::Refused(why)) => {
+            SearchStep::Failed(seed, SeedError::Refused(why)) => {
                 is_refused = true;
                 failures.insert(0, format!("seed {seed}: {why}"));
             }
-            Step::Failed(seed, why) => failures.push(format!("seed {seed}: {why}")),
+            SearchStep::Failed(seed, why) => failures.push(format!("seed {seed}: {why}")),
         }
     }
 
@@ -81,9 +81,9 @@ pub(super) async fn find(
     Err(if is_refused { SeedError::Refused(text) } else { SeedError::Unavailable(text) })
 }
 
-async fn resolve(url: String) -> Step {
+async fn resolve(url: String) -> SearchStep {
     if let Some(literal) = PeerAddr::parse(&url) {
-        return Step::Resolved(vec![literal]);
+        return SearchStep::Resolved(vec![literal]);
     }
 
     let lookup = names::look_up(names::authority(&url).unwrap_or_default().to_owned());
@@ -92,11 +92,13 @@ async fn resolve(url: String) -> Step {
             found.sort();
             found.dedup();
             found.shuffle(&mut rand::rng());
-            return Step::Resolved(found.into_iter().take(MAX_ADDRESSES).map(PeerAddr).collect());
+            return SearchStep::Resolved(
+                found.into_iter().take(MAX_ADDRESSES).map(PeerAddr).collect(),
+            );
         }
         Ok(Ok(_)) => "the name has no address".to_owned(),
         Ok(Err(error)) => error.to_string(),
         Err(_) => "the resolver did not answer in time".to_owned(),
     };
-    Step::Failed(url, SeedError::Unavailable(why))
+    SearchStep::Failed(url, SeedError::Unavailable(why))
 }

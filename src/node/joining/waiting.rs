@@ -13,17 +13,17 @@ use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tradewind_control::port::access::Access;
+use tradewind_control::port::access::PortAccess;
 use tradewind_control::port::connections::PortBounds;
-use tradewind_control::port::token::Token;
+use tradewind_control::port::token::PortAuthenticator;
 use tradewind_control::port::{background, connections, problem};
-use tradewind_platform::identity::stream::PortTls;
-use tradewind_platform::net::sockets::Inherited;
+use tradewind_platform::identity::stream::ControlPortTls;
+use tradewind_platform::net::sockets::InheritedSockets;
 use tradewind_platform::telemetry::service;
 
-use super::candidate::Candidate;
+use super::candidate::JoinCandidate;
 use super::error::JoinError;
-use super::progress::Progress;
+use super::progress::JoinProgress;
 use crate::disk;
 use crate::options::NodeOptions;
 
@@ -44,12 +44,12 @@ const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The peer port is taken from `sockets` or opened. It is then left in `sockets` for the node, so
 /// that no connection is refused before the node starts.
 pub async fn join(
-    candidate: &Candidate,
+    candidate: &JoinCandidate,
     options: &NodeOptions,
-    sockets: &mut Inherited,
+    sockets: &mut InheritedSockets,
 ) -> Result<(), JoinError> {
     candidate.joined.set_peer_port(options.own_address(options.peer_listen, false));
-    let progress = Progress::default();
+    let progress = JoinProgress::default();
 
     if disk::is_in_use(&options.data) {
         // The running process answers health checks. Seeds are not asked, because a provisional
@@ -67,14 +67,14 @@ pub async fn join(
     // If the port cannot be opened, the error is reported later, when the node starts.
     if let Ok(listener) = open_peer_port(options, sockets) {
         let names = vec![options.id.to_string()];
-        let access = Access::new(Token::new(None), options.peer_listen.ip(), names);
+        let access = PortAccess::new(PortAuthenticator::new(None), options.peer_listen.ip(), names);
         let router =
             Router::new().fallback(answer).with_state(Arc::new((access, progress.clone())));
         background::spawn(connections::serve(
             listener,
             router,
             PortBounds::default(),
-            PortTls::default(),
+            ControlPortTls::default(),
             ended,
         ));
     }
@@ -92,7 +92,7 @@ pub async fn join(
 
 fn open_peer_port(
     options: &NodeOptions,
-    sockets: &mut Inherited,
+    sockets: &mut InheritedSockets,
 ) -> std::io::Result<tokio::net::TcpListener> {
     let address = options.peer_listen;
     if address.port() == 0 {
@@ -106,13 +106,16 @@ fn open_peer_port(
     };
 
     let second = socket.try_clone();
-    sockets.extend(Inherited::new(vec![socket]));
+    sockets.extend(InheritedSockets::new(vec![socket]));
     let second = second?;
     second.set_nonblocking(true)?;
     tokio::net::TcpListener::from_std(second)
 }
 
-async fn answer(State(state): State<Arc<(Access, Progress)>>, request: Request) -> Response {
+async fn answer(
+    State(state): State<Arc<(PortAccess, JoinProgress)>>,
+    request: Request,
+) -> Response {
     let (access, progress) = &*state;
     if let Err(refusal) = access.check_host(&request) {
         return problem::answer(&refusal);
@@ -129,7 +132,7 @@ async fn answer(State(state): State<Arc<(Access, Progress)>>, request: Request) 
     }
 }
 
-async fn report(progress: &Progress) -> std::convert::Infallible {
+async fn report(progress: &JoinProgress) -> std::convert::Infallible {
     let mut warned: Option<Instant> = None;
     loop {
         tokio::time::sleep(REPORT_INTERVAL).await;

@@ -41,7 +41,7 @@ use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
 };
 use tradewind_model::rule::RULE_FORMAT;
-use tradewind_platform::net::sockets::{BRIDGE_STATE, Datagrams, Inherited};
+use tradewind_platform::net::sockets::{BRIDGE_STATE, Datagrams, InheritedSockets};
 use tradewind_platform::os;
 
 /// The old process, which still serves.
@@ -85,7 +85,7 @@ pub fn take(
     path: &Path,
     mut http3: bool,
     prepare: impl FnOnce() -> Result<(), String>,
-) -> Result<Option<(OldProcess, Inherited)>, TakeError> {
+) -> Result<Option<(OldProcess, InheritedSockets)>, TakeError> {
     let mut attempts = 1;
     let mut prepare = Some(prepare);
 
@@ -105,7 +105,9 @@ pub fn take(
             Ok(received) => return Ok(Some(received)),
             Err(TakeError::Io(error)) if is_absent(&error) => return Ok(None),
             // The old process may just have ended. Giving up now would leave no process running.
-            Err(TakeError::Io(error)) if is_closed(&error) && attempts < ATTEMPTS => attempts += 1,
+            Err(TakeError::Io(error)) if is_closed(&error) && attempts < MAX_CONNECT_ATTEMPTS => {
+                attempts += 1
+            }
             Err(error) => return Err(error),
         }
     }
@@ -120,7 +122,7 @@ fn request(
     mut stream: UnixStream,
     path: &Path,
     greeting: &[u8],
-) -> io::Result<(OldProcess, Inherited)> {
+) -> io::Result<(OldProcess, InheritedSockets)> {
     let (mut side_channel, other_end) = UnixStream::pair()?;
     side_channel.write_all(&RULE_FORMAT.to_be_bytes())?;
     send(&stream, &[other_end], greeting[0])?;
@@ -143,7 +145,7 @@ fn request(
         }
     }
 
-    let mut inherited = Inherited::new(listeners);
+    let mut inherited = InheritedSockets::new(listeners);
     inherited.datagrams = datagrams;
     let has_left = AtomicBool::new(false);
     Ok((OldProcess { stream, path: path.to_owned(), has_left }, inherited))
@@ -151,14 +153,14 @@ fn request(
 
 /// The reason that the old process has given before it closed the connection, if any.
 fn refusal(side_channel: &UnixStream) -> Option<io::Error> {
-    side_channel.set_read_timeout(Some(PROBE)).ok()?;
+    side_channel.set_read_timeout(Some(CLOSE_TIMEOUT)).ok()?;
     io::read_to_string(side_channel).ok().filter(|why| !why.is_empty()).map(io::Error::other)
 }
 
 impl OldProcess {
     /// Reports that this process has no rules. Returns true if the old process has none either, and
     /// therefore stops.
-    pub(crate) fn leaves_to_an_empty_one(&self) -> bool {
+    pub(crate) fn confirm_without_rules(&self) -> bool {
         let mut stream = &self.stream;
         let left = stream.write_all(EMPTY).and_then(|()| expect(&mut stream, STOPPING));
         self.has_left.store(left.is_ok(), Relaxed);
@@ -189,13 +191,14 @@ impl OldProcess {
 /// Whether a live process listens at `path`. A killed process closes its sockets one after the
 /// other, so connecting is not enough: the connection must also stay open.
 fn is_running(path: &Path) -> bool {
-    for _ in 0..ATTEMPTS {
+    for _ in 0..MAX_CONNECT_ATTEMPTS {
         let mut stream = match UnixStream::connect(path) {
             Ok(stream) => stream,
             Err(error) => return !is_absent(&error),
         };
 
-        let kept = stream.set_read_timeout(Some(PROBE)).and_then(|()| stream.read(&mut [0]));
+        let kept =
+            stream.set_read_timeout(Some(CLOSE_TIMEOUT)).and_then(|()| stream.read(&mut [0]));
         if kept.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
             return true;
         }
@@ -321,8 +324,8 @@ fn trusted(stream: tokio::net::UnixStream) -> io::Result<UnixStream> {
 
     let stream = stream.into_std()?;
     stream.set_nonblocking(false)?;
-    stream.set_read_timeout(Some(STEP))?;
-    stream.set_write_timeout(Some(STEP))?;
+    stream.set_read_timeout(Some(STEP_TIMEOUT))?;
+    stream.set_write_timeout(Some(STEP_TIMEOUT))?;
     Ok(stream)
 }
 
@@ -334,11 +337,11 @@ pub(crate) fn send_sockets(
     http3: Option<&Datagrams>,
     has_rules: bool,
 ) -> io::Result<()> {
-    for chunk in sockets.chunks(PER_MESSAGE) {
+    for chunk in sockets.chunks(SOCKETS_PER_MESSAGE) {
         send(&stream, chunk, MORE)?;
     }
     if let Some(Datagrams { sockets, bridge: Some((bridge, state)) }) = http3 {
-        for chunk in sockets.chunks(PER_MESSAGE) {
+        for chunk in sockets.chunks(SOCKETS_PER_MESSAGE) {
             send(&stream, chunk, DATAGRAMS)?;
         }
         send(&stream, std::slice::from_ref(bridge), BRIDGE)?;
@@ -358,7 +361,7 @@ pub(crate) fn send_sockets(
 }
 
 fn send<T: AsFd>(stream: &UnixStream, sockets: &[T], marker: u8) -> io::Result<()> {
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(PER_MESSAGE))];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(SOCKETS_PER_MESSAGE))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     let handles: Vec<BorrowedFd<'_>> = sockets.iter().map(AsFd::as_fd).collect();
     if !handles.is_empty() {
@@ -371,7 +374,7 @@ fn send<T: AsFd>(stream: &UnixStream, sockets: &[T], marker: u8) -> io::Result<(
 
 fn receive(stream: &UnixStream) -> io::Result<(u8, Vec<OwnedFd>)> {
     let mut received_handles = Vec::new();
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(PER_MESSAGE))];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(SOCKETS_PER_MESSAGE))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let mut marker = [0];
     let flags = os::CLOSE_RECEIVED_ON_EXEC;
@@ -413,14 +416,14 @@ const BRIDGE: u8 = b'r';
 /// Marks the last message.
 const LAST: u8 = b'.';
 /// Sockets per message; the kernel allows 253.
-const PER_MESSAGE: usize = 64;
+const SOCKETS_PER_MESSAGE: usize = 64;
 /// The timeout of each protocol step in which the other process has no real work to do.
-const STEP: Duration = Duration::from_secs(10);
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a killed process may take to close its connections.
-const PROBE: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often to connect. If the old process is exiting, the first connection may succeed and then
 /// close. Only a later attempt shows that the process is gone.
-const ATTEMPTS: usize = 3;
+const MAX_CONNECT_ATTEMPTS: usize = 3;
 /// How long a new process may take to load its rules and start serving.
 const START_DEADLINE: Duration = Duration::from_secs(60);
 

@@ -5,14 +5,14 @@ use std::os::fd::AsFd;
 
 use socket2::SockRef;
 use tokio::net::TcpListener;
-use tradewind_platform::net::sockets::{Inherited, Sockets};
+use tradewind_platform::net::sockets::{InheritedSockets, Sockets};
 use tradewind_proxy::listener::quic::sockets::Http3Sockets;
 
 use crate::error::NodeError;
 use crate::options::NodeOptions;
 
 /// The listening sockets.
-pub(super) struct Ports {
+pub(super) struct ListeningSockets {
     pub(super) listener: TcpListener,
     pub(super) peer: SocketAddr,
     /// A second handle of the peer port for a hand-over.
@@ -23,12 +23,12 @@ pub(super) struct Ports {
     pub(super) inherited: bool,
 }
 
-impl Ports {
+impl ListeningSockets {
     /// Uses inherited sockets where their addresses match, and opens the others.
     pub(super) async fn open(
         options: &NodeOptions,
-        mut passed: Inherited,
-    ) -> Result<Ports, NodeError> {
+        mut passed: InheritedSockets,
+    ) -> Result<ListeningSockets, NodeError> {
         let address = options.peer_listen;
         let fail = |reason| NodeError::Listen { address, reason };
 
@@ -60,7 +60,7 @@ impl Ports {
         for address in passed.left() {
             tracing::warn!(%address, "closed an inherited socket: no flag has its address");
         }
-        Ok(Ports { listener, peer, peer_socket, sockets, http3, inherited })
+        Ok(ListeningSockets { listener, peer, peer_socket, sockets, http3, inherited })
     }
 }
 

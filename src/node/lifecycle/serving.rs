@@ -23,14 +23,14 @@ use tradewind_proxy::upstream::resolve::AddressPolicy;
 
 use crate::activation::{Activator, LocalNode};
 use crate::error::NodeError;
-use crate::message::Message;
+use crate::message::DriverMessage;
 use crate::options::NodeOptions;
 use crate::traffic::cache_upkeep;
 use crate::traffic::limits::limit_dns_threads;
 use crate::{disk, fleet_addresses};
 
 /// The state that traffic threads and rule activation share.
-pub(super) struct Serving {
+pub(super) struct DataPlane {
     pub(super) routes: Arc<Mutex<RoutesState>>,
     pub(super) published: Arc<ArcSwap<Routes>>,
     pub(super) auth_sources: Arc<AuthSources>,
@@ -42,14 +42,14 @@ pub(super) struct Serving {
     shedding: Arc<Shedding>,
 }
 
-impl Serving {
+impl DataPlane {
     pub(super) fn start(
         options: &NodeOptions,
         peer: SocketAddr,
         disk: &disk::Disk,
         fallback: disk::Fallbacks,
-        messages: &mpsc::Sender<Message>,
-    ) -> Result<Serving, NodeError> {
+        messages: &mpsc::Sender<DriverMessage>,
+    ) -> Result<DataPlane, NodeError> {
         let requests = Arc::new(RequestMetrics::new(options.traffic.metrics));
         let mut state = RoutesState::new(requests.clone());
         state.limit_expressions(options.traffic.ceilings.expressions());
@@ -77,7 +77,7 @@ impl Serving {
         let driver = messages.clone();
         let activated = move |activated| {
             // The driver may have ended already.
-            let _ = driver.blocking_send(Message::Activated(activated));
+            let _ = driver.blocking_send(DriverMessage::Activated(activated));
         };
         let activator =
             Activator::start(node, disk.clone(), routes.clone(), fallback, active_at, activated)
@@ -85,7 +85,7 @@ impl Serving {
 
         let shedding = options.traffic.ceilings.shedding();
         limit_dns_threads();
-        Ok(Serving {
+        Ok(DataPlane {
             routes,
             published,
             auth_sources,

@@ -19,7 +19,7 @@ use super::downgrade;
 use super::hand_over::{self, NewProcess};
 use crate::Node;
 use crate::disk::Disk;
-use crate::message::{End, Message};
+use crate::message::{DriverMessage, EndCause};
 use crate::peer_server::PeerState;
 use crate::traffic::levels_file::LevelsFile;
 
@@ -66,7 +66,7 @@ impl Node {
             ended.send_replace(true);
             let (done, _) = oneshot::channel();
             // The driver may have ended already.
-            let _ = messages.send(Message::End(End::Replaced, done)).await;
+            let _ = messages.send(DriverMessage::End(EndCause::Replaced, done)).await;
             stopping.cancel();
             std::future::pending::<()>().await;
         };
@@ -74,7 +74,7 @@ impl Node {
         let drained = async {
             stopping.cancelled().await;
             server.ended.store(true, Relaxed);
-            let _ = messages.send(Message::input(Input::Drain(true))).await;
+            let _ = messages.send(DriverMessage::input(Input::Drain(true))).await;
 
             let mut over = ended.subscribe();
             tokio::select! {
@@ -102,7 +102,7 @@ impl Node {
 
         levels.close().await;
         let (done, waiting) = oneshot::channel();
-        if messages.send(Message::End(End::ForGood, done)).await.is_ok() {
+        if messages.send(DriverMessage::End(EndCause::ForGood, done)).await.is_ok() {
             // The driver answers after the disk is closed.
             let _ = waiting.await;
         }

@@ -20,7 +20,7 @@ use tradewind_engine::port::Input;
 use tradewind_model::ids::PeerAddr;
 use tradewind_model::ledger::key::PrivateKey;
 use tradewind_model::reports::budget::SummaryBudget;
-use tradewind_platform::net::sockets::{Inherited, Sockets};
+use tradewind_platform::net::sockets::{InheritedSockets, Sockets};
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_proxy::client_purges::PurgeQueue;
 use tradewind_proxy::listener::threads::{ProxyConfig, ProxyHandle};
@@ -28,9 +28,9 @@ use tradewind_proxy::routes::prober::first_results;
 use tradewind_proxy::routes::sites::Routes;
 
 use super::hand_over::OldProcess;
-use super::ports::{Ports, takes_only_v6};
-use super::serving::Serving;
-use super::tasks::{read_for_traffic, start_tasks};
+use super::ports::{ListeningSockets, takes_only_v6};
+use super::serving::DataPlane;
+use super::tasks::{start_tasks, start_traffic_tasks};
 use crate::blocking::run_blocking;
 use crate::certificates::fleet::SealingKeys;
 use crate::disk::kept_drain::KeptDrain;
@@ -39,24 +39,24 @@ use crate::driver::control_clients::ControlClients;
 use crate::driver::follow::Follow;
 use crate::driver::purges::PurgeEffects;
 use crate::driver::task;
-use crate::driver::task::Driver;
+use crate::driver::task::NodeDriver;
 use crate::error::NodeError;
 use crate::joined::Joined;
-use crate::message::Message;
+use crate::message::DriverMessage;
 use crate::net::address_policy::PeerPolicy;
 use crate::options::NodeOptions;
 use crate::peers::names;
 use crate::reports::dashboard::FleetPage;
 use crate::reports::metrics::NodeMetrics;
-use crate::reports::problems::Problems;
+use crate::reports::problems::NodeProblems;
 use crate::reports::process::OwnProcess;
-use crate::view::View;
+use crate::view::NodeView;
 use crate::{Node, disk, peer_server};
 
 impl Node {
     /// Starts a node on the caller's runtime. Traffic runs on threads of its own.
     pub async fn start(options: NodeOptions) -> Result<Node, NodeError> {
-        Node::start_with(options, Inherited::default(), None, async {}).await
+        Node::start_with(options, InheritedSockets::default(), None, async {}).await
     }
 
     /// Starts a node with inherited listening sockets, and closes those that it does not need.
@@ -66,26 +66,26 @@ impl Node {
     /// completes.
     pub async fn start_with(
         options: NodeOptions,
-        inherited: Inherited,
+        inherited: InheritedSockets,
         old: Option<&OldProcess>,
         prepared: impl Future<Output = ()>,
     ) -> Result<Node, NodeError> {
         options.check()?;
-        let ports = Ports::open(&options, inherited).await?;
-        let channel = mpsc::channel(MAILBOX);
+        let ports = ListeningSockets::open(&options, inherited).await?;
+        let channel = mpsc::channel(MAILBOX_CAPACITY);
         let opened = open_disk(options.data.clone(), channel.0.clone()).await?;
         Node::assemble(options, ports, opened, channel, old, prepared).await
     }
 
     async fn assemble(
         options: NodeOptions,
-        ports: Ports,
-        opened: disk::Opened,
-        (messages, mailbox): (mpsc::Sender<Message>, mpsc::Receiver<Message>),
+        ports: ListeningSockets,
+        opened: disk::OpenedDisk,
+        (messages, mailbox): (mpsc::Sender<DriverMessage>, mpsc::Receiver<DriverMessage>),
         old: Option<&OldProcess>,
         prepared: impl Future<Output = ()>,
     ) -> Result<Node, NodeError> {
-        let Ports { listener, peer, peer_socket, sockets, http3, inherited } = ports;
+        let ListeningSockets { listener, peer, peer_socket, sockets, http3, inherited } = ports;
         let clock = Clock::new();
         let disk = opened.disk;
         let (ended, over) = watch::channel(false);
@@ -97,7 +97,7 @@ impl Node {
         }
 
         // Build the route table, the engine and the clients.
-        let serving = Serving::start(&options, peer, &disk, opened.fallback, &messages)?;
+        let serving = DataPlane::start(&options, peer, &disk, opened.fallback, &messages)?;
         let policy = Arc::new(PeerPolicy::new(own, [&seeds[..], &fixed].concat()));
         let metrics = Arc::<NodeMetrics>::default();
 
@@ -105,7 +105,7 @@ impl Node {
         let (mut proxy, _served) = serving.proxy(&options, (sockets, http3), clock)?;
         let process = own_process(&options, &config, &serving, clock);
         let engine = new_engine(&options, config, opened.state, clock);
-        let view = Arc::new(ArcSwap::from_pointee(View::of(&engine, clock.now())));
+        let view = Arc::new(ArcSwap::from_pointee(NodeView::of(&engine, clock.now())));
         let clients = ControlClients::new(&options, (own, clock), &metrics, &mut proxy, &view);
 
         // Gather the state that the peer port and the background tasks share.
@@ -130,7 +130,7 @@ impl Node {
             access_log: options.access_log.clone(),
             policy,
             access: options.access(&view, clock),
-            events: broadcast::Sender::new(EVENTS),
+            events: broadcast::Sender::new(EVENT_CAPACITY),
             orchestrators: clients.orchestrators.clone(),
             peers: clients.peers.clone(),
             purge_progress: proxy.relaying.purges.clone(),
@@ -140,7 +140,7 @@ impl Node {
             page,
             unresolved: names::Unresolved::default(),
             ended: Arc::new(AtomicBool::new(false)),
-            bodies: peer_server::Bodies::default(),
+            bodies: peer_server::RequestResources::default(),
             tls: options.joined.as_ref().map(|joined| joined.tls.clone()),
             joined: options.joined.clone(),
             seed_refusal_logged: Default::default(),
@@ -150,7 +150,7 @@ impl Node {
         });
 
         // Start the control tasks.
-        read_for_traffic(&options, &server, &proxy, &clients, &_served, &over)?;
+        start_traffic_tasks(&options, &server, &proxy, &clients, &_served, &over)?;
         crate::readiness::start(&server, &over, old.is_some());
         let certificates = options.control_certificates.clone();
         let peers = peer_server::serve(listener, server.clone(), certificates, over.clone());
@@ -170,7 +170,7 @@ impl Node {
 fn own_process(
     options: &NodeOptions,
     config: &EngineConfig,
-    serving: &Serving,
+    serving: &DataPlane,
     clock: Clock,
 ) -> OwnProcess {
     let traffic = &options.traffic;
@@ -195,17 +195,17 @@ fn new_driver(
     options: &NodeOptions,
     server: &peer_server::PeerState,
     mut engine: Engine,
-    mailbox: mpsc::Receiver<Message>,
+    mailbox: mpsc::Receiver<DriverMessage>,
     clients: ControlClients,
-) -> Driver {
+) -> NodeDriver {
     let kept_drain = KeptDrain::read(&options.data);
     if kept_drain.is_set() {
         engine.handle(server.clock.now(), Input::Drain(true));
         // The peer port may answer a probe before the driver runs.
-        server.view.store(Arc::new(View::of(&engine, server.clock.now())));
+        server.view.store(Arc::new(NodeView::of(&engine, server.clock.now())));
     }
 
-    Driver {
+    NodeDriver {
         kept_drain,
         last_outage: LastOutage::read(&options.data),
         engine,
@@ -220,7 +220,7 @@ fn new_driver(
         metrics: server.metrics.clone(),
         events: server.events.clone(),
         event_json: peer_server::event_json,
-        waiting: task::Waiting::default(),
+        waiting: task::PendingRequests::default(),
         follow: Follow::default(),
         purges: PurgeEffects::start(
             &options.data,
@@ -229,7 +229,7 @@ fn new_driver(
             server.notes.clone(),
             server.clock,
         ),
-        problems: Problems::new(options.rules.is_some()),
+        problems: NodeProblems::new(options.rules.is_some()),
         summary_budget: SummaryBudget::of_interval(Duration::ZERO),
         links: None,
     }
@@ -256,7 +256,7 @@ async fn open(
     rules_active.await;
     if let Some((old, rules)) = old
         && !has_rules(rules).await
-        && !run_blocking(|| old.leaves_to_an_empty_one())
+        && !run_blocking(|| old.confirm_without_rules())
     {
         return Err(NodeError::NoRules);
     }
@@ -272,7 +272,7 @@ async fn open(
 async fn rules_active(
     prepared: impl Future<Output = ()>,
     file_read: oneshot::Receiver<()>,
-    messages: &mpsc::Sender<Message>,
+    messages: &mpsc::Sender<DriverMessage>,
     server: &peer_server::PeerState,
 ) {
     prepared.await;
@@ -280,12 +280,15 @@ async fn rules_active(
     let _ = file_read.await;
 
     let (done, settled) = oneshot::channel();
-    if messages.send(Message::Settled(done)).await.is_ok() {
+    if messages.send(DriverMessage::Settled(done)).await.is_ok() {
         // Waiting fails only while the node shuts down.
         let _ = settled.await;
     }
 
-    tokio::join!(first_results(&server.routes, FIRST_CHECKS), server.auth_sources.first_loads());
+    tokio::join!(
+        first_results(&server.routes, FIRST_CHECKS_TIMEOUT),
+        server.auth_sources.first_loads()
+    );
 }
 
 /// Whether the route table has any rules. If it is empty, first waits a limited time for rules from
@@ -293,10 +296,10 @@ async fn rules_active(
 async fn has_rules(rules: &ArcSwap<Routes>) -> bool {
     let arrive = async {
         while rules.load().is_empty() {
-            tokio::time::sleep(ARRIVAL / 100).await;
+            tokio::time::sleep(FIRST_RULES_TIMEOUT / 100).await;
         }
     };
-    tokio::time::timeout(ARRIVAL, arrive).await.is_ok()
+    tokio::time::timeout(FIRST_RULES_TIMEOUT, arrive).await.is_ok()
 }
 
 fn new_engine(
@@ -344,12 +347,12 @@ fn engine_config(
 
 async fn open_disk(
     data: PathBuf,
-    messages: mpsc::Sender<Message>,
-) -> Result<disk::Opened, NodeError> {
+    messages: mpsc::Sender<DriverMessage>,
+) -> Result<disk::OpenedDisk, NodeError> {
     let opening = tokio::task::spawn_blocking(move || {
         disk::open(&data, move |ticket, done| {
             // The driver may have ended already.
-            let _ = messages.blocking_send(Message::input(Input::Stored { ticket, done }));
+            let _ = messages.blocking_send(DriverMessage::input(Input::Stored { ticket, done }));
         })
     });
     let opened = opening.await.map_err(|_| NodeError::Ended)?;
@@ -357,10 +360,10 @@ async fn open_disk(
 }
 
 /// Longest wait for the first results of health checks.
-const FIRST_CHECKS: Duration = Duration::from_secs(3);
+const FIRST_CHECKS_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a new process without stored rules waits for rules during a hand-over.
-const ARRIVAL: Duration = Duration::from_secs(5);
+const FIRST_RULES_TIMEOUT: Duration = Duration::from_secs(5);
 /// Capacity of the driver's mailbox.
-const MAILBOX: usize = 4_096;
+const MAILBOX_CAPACITY: usize = 4_096;
 /// How many events a slow reader of the event stream may lag behind.
-const EVENTS: usize = 1_024;
+const EVENT_CAPACITY: usize = 1_024;

@@ -15,13 +15,13 @@ use tradewind_proxy::upstream::resolve::AddressPolicy;
 
 use crate::auth_loading::loader::AuthLoader;
 use crate::certificates::demanded_names;
-use crate::certificates::fleet::{FleetCertificates, KeySources};
+use crate::certificates::fleet::{FleetCertificateLoader, KeySources};
 use crate::driver::control_clients::ControlClients;
 use crate::error::NodeError;
 use crate::fleet_addresses::FleetAddresses;
 use crate::joining::provisional::Provisional;
 use crate::joining::renewal::Renewal;
-use crate::message::Message;
+use crate::message::DriverMessage;
 use crate::options::NodeOptions;
 use crate::peers::client::PeerClient;
 use crate::peers::{bucket_levels, names, parent_list, priors, relay_hints};
@@ -38,7 +38,7 @@ use crate::{peer_server, rules_file};
 /// authentication data and relays.
 ///
 /// Health checks end only when `served` is dropped, so they continue while the node drains.
-pub(super) fn read_for_traffic(
+pub(super) fn start_traffic_tasks(
     options: &NodeOptions,
     server: &peer_server::PeerState,
     proxy: &ProxyConfig,
@@ -135,7 +135,7 @@ fn follow_certificates(
     let keys = server.sealing_keys.clone();
     let challenges = proxy.challenges.clone();
     let served = (certificates, demand.clone());
-    let certificates = FleetCertificates::new(view, keys, challenges, served);
+    let certificates = FleetCertificateLoader::new(view, keys, challenges, served);
 
     let orchestrators = clients.orchestrators.clone();
     let sources = options
@@ -258,7 +258,7 @@ fn keep_membership(
 /// Periodically sends the number of answered requests to the engine, for its reports.
 async fn count_requests(
     requests: Arc<RequestMetrics>,
-    messages: mpsc::Sender<Message>,
+    messages: mpsc::Sender<DriverMessage>,
     mut ended: watch::Receiver<bool>,
 ) {
     loop {
@@ -266,7 +266,7 @@ async fn count_requests(
             () = ticks::sleep(COUNT_INTERVAL) => {}
             _ = ended.wait_for(|ended| *ended) => return,
         }
-        if messages.send(Message::input(Input::Served(requests.answered()))).await.is_err() {
+        if messages.send(DriverMessage::input(Input::Served(requests.answered()))).await.is_err() {
             return;
         }
     }

@@ -13,15 +13,15 @@ use http::Uri;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tower::Service;
-use tradewind_control::port::token::Token;
+use tradewind_control::port::token::PortAuthenticator;
 use tradewind_model::network::without_brackets;
-use tradewind_platform::http_client::stream::Stream;
+use tradewind_platform::http_client::stream::IoStream;
 use tradewind_platform::identity::stream;
-use tradewind_platform::identity::tls::{ControlTls, Peer};
+use tradewind_platform::identity::tls::{CertifiedPeer, ControlTls};
 use tradewind_proxy::upstream::distance::Delayed;
 
 use super::any_address;
-use super::observed::{Observed, Seen};
+use super::observed::{ConnectionFacts, ObservedConnection};
 use super::revocable::Revocable;
 
 /// Returns the simulated one-way delay to a `host:port`, for demonstrations.
@@ -29,7 +29,7 @@ pub(crate) type ControlDistance = Arc<dyn Fn(&str) -> Duration + Send + Sync>;
 
 /// A further check of a server that has a valid cluster certificate. Returns the reason if it is
 /// the wrong server.
-pub(crate) type ServerCheck = fn(&Peer) -> Result<(), &'static str>;
+pub(crate) type ServerCheck = fn(&CertifiedPeer) -> Result<(), &'static str>;
 
 /// Opens control connections.
 #[derive(Clone)]
@@ -41,14 +41,14 @@ pub struct Connector {
     /// `Some` if the server's URL was learned rather than configured. The value is whether the URL
     /// may resolve to loopback.
     named: Option<bool>,
-    seen: Option<Seen>,
+    seen: Option<ConnectionFacts>,
     check: ServerCheck,
     /// The source of certificate revocations, if connections are checked against them.
-    revocations: Option<Token>,
+    revocations: Option<PortAuthenticator>,
 }
 
 /// A control connection.
-type Line = Box<dyn Stream>;
+type Line = Box<dyn IoStream>;
 
 impl Connector {
     pub fn new(distance: Option<ControlDistance>) -> Connector {
@@ -83,19 +83,19 @@ impl Connector {
     }
 
     /// Makes a TLS connection fail once the certificate of its server is revoked.
-    pub(crate) fn until_revoked(self, token: Token) -> Connector {
+    pub(crate) fn until_revoked(self, token: PortAuthenticator) -> Connector {
         Connector { revocations: Some(token), ..self }
     }
 
     /// Records observations about the connection in `seen`.
-    pub(crate) fn showing(self, seen: Seen) -> Connector {
+    pub(crate) fn showing(self, seen: ConnectionFacts) -> Connector {
         Connector { seen: Some(seen), ..self }
     }
 
     async fn open(self, uri: Uri) -> io::Result<TokioIo<Line>> {
         let line = self.open_line(&uri).await?;
         Ok(TokioIo::new(match self.seen {
-            Some(seen) => Box::new(Observed { line, seen }),
+            Some(seen) => Box::new(ObservedConnection { line, seen }),
             None => line,
         }))
     }

@@ -14,7 +14,7 @@ use tradewind_platform::delegate_writes;
 
 /// What has been observed on a connection.
 #[derive(Clone, Default)]
-pub(crate) struct Seen {
+pub(crate) struct ConnectionFacts {
     /// Bytes received.
     pub(crate) received: Arc<AtomicU64>,
     /// The local IP address of the connection.
@@ -25,12 +25,12 @@ pub(crate) struct Seen {
 }
 
 /// A connection that fills in `seen`.
-pub(super) struct Observed<T> {
+pub(super) struct ObservedConnection<T> {
     pub(super) line: T,
-    pub(super) seen: Seen,
+    pub(super) seen: ConnectionFacts,
 }
 
-impl<T: AsyncRead + Unpin> AsyncRead for Observed<T> {
+impl<T: AsyncRead + Unpin> AsyncRead for ObservedConnection<T> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -48,7 +48,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for Observed<T> {
     }
 }
 
-delegate_writes!([T: AsyncWrite + Unpin] Observed<T>, line);
+delegate_writes!([T: AsyncWrite + Unpin] ObservedConnection<T>, line);
 
 #[cfg(test)]
 mod tests {
@@ -62,7 +62,7 @@ mod tests {
         for alert in [AlertDescription::UnknownCA, AlertDescription::InternalError] {
             let error = io::Error::other(rustls::Error::AlertReceived(alert));
             let line = StreamReader::new(tokio_stream::iter([Err::<&[u8], _>(error)]));
-            let mut connection = Observed { line, seen: Seen::default() };
+            let mut connection = ObservedConnection { line, seen: ConnectionFacts::default() };
             assert!(connection.read_u8().await.is_err());
             let expected = alert == AlertDescription::UnknownCA;
             assert_eq!(connection.seen.unknown_ca.load(Relaxed), expected, "{alert:?}");

@@ -9,17 +9,17 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tradewind_control::port::token::Token;
+use tradewind_control::port::token::PortAuthenticator;
 use tradewind_platform::identity::grant::REVOKED_CERTIFICATE;
-use tradewind_platform::identity::tls::Peer;
+use tradewind_platform::identity::tls::CertifiedPeer;
 
 /// A stream whose writes fail once the server's certificate is revoked, which stops further
 /// requests.
 pub(super) struct Revocable<S> {
     pub(super) stream: S,
-    pub(super) server: Peer,
+    pub(super) server: CertifiedPeer,
     /// Looks up revocations in this node's ledger.
-    pub(super) token: Token,
+    pub(super) token: PortAuthenticator,
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Revocable<S> {

@@ -31,20 +31,20 @@ use tradewind_rules::wire::document::rule_data_to_json;
 use tradewind_rules::wire::rollout_proto::{rollout_json, rollout_of};
 use tradewind_rules::wire::secrets::{has_secrets, hide_json};
 
-use super::super::view::View;
-use super::preconditions::{is_known, rule_tag};
+use super::super::view::NodeView;
+use super::preconditions::{is_not_modified, rule_tag};
 use super::state::PeerState;
 use crate::peers::client::PROTOBUF;
 
 /// `GET /v1/configuration`: returns all rules, the rules in `?rule=`, or the changes `?since=` a
 /// position.
-pub(super) async fn many(
+pub(super) async fn list_rules(
     State(server): State<ErasedArc<PeerState>>,
     Extension(caller): Extension<Caller>,
     RawQuery(query): RawQuery,
     headers: HeaderMap,
 ) -> Response {
-    let selection = match Selection::parse(query.as_deref().unwrap_or_default()) {
+    let selection = match ConfigurationQuery::parse(query.as_deref().unwrap_or_default()) {
         Ok(selection) => selection,
         Err(document) => return problem::answer(&document),
     };
@@ -55,7 +55,7 @@ pub(super) async fn many(
 
     // Passwords cannot be removed from signed data without breaking its signature.
     let is_signed = protobuf || selection.since.is_some();
-    if is_signed && server.make(|| hides_something(&view, &caller)).await {
+    if is_signed && server.run_expensive(|| has_hidden_secrets(&view, &caller)).await {
         let detail = "this form of the rules has passwords: it is for nodes, and for those who may \
                       write these rules";
         return problem::response(StatusCode::FORBIDDEN, "forbidden", detail);
@@ -64,19 +64,21 @@ pub(super) async fn many(
     match (selection.since, protobuf) {
         (Some(since), true) => frames(since_frames(&view, since)),
         (None, true) => frames(override_frames(&view, &selection.rules)),
-        (Some(since), false) => server.make(|| since_json(&view, since)).await,
+        (Some(since), false) => server.run_expensive(|| since_json(&view, since)).await,
         (None, false) => {
             let now = server.clock.now();
             let here = (&server.node, server.region.as_str());
             server
-                .make(|| whole_json(&view, &selection.rules, &headers, (here, now), &caller))
+                .run_expensive(|| {
+                    whole_json(&view, &selection.rules, &headers, (here, now), &caller)
+                })
                 .await
         }
     }
 }
 
 /// `GET /v1/configuration/{rule}`: returns one rule, with its overlay if it has one.
-pub(super) async fn one(
+pub(super) async fn show_rule(
     State(server): State<ErasedArc<PeerState>>,
     Extension(caller): Extension<Caller>,
     Path(rule): Path<String>,
@@ -93,7 +95,7 @@ pub(super) async fn one(
         return match overlay_json(set, &id, now) {
             Some(overlay) => {
                 let entry = json!({ "overlay": overlay });
-                problem::json(StatusCode::OK, &visible(entry, set, &id, &caller))
+                problem::json(StatusCode::OK, &redacted(entry, set, &id, &caller))
             }
             None => problem::answer(&no_such_rule(&rule)),
         };
@@ -106,16 +108,16 @@ pub(super) async fn one(
 
     let overlay = overlay_json(set, &id, now).map(|overlay| overlay.to_string());
     let tag = rule_tag(&effective, overlay.as_deref());
-    if is_known(&headers, &tag) {
+    if is_not_modified(&headers, &tag) {
         return not_modified(&tag);
     }
 
     let entry = entry_json(set, &effective, (&server.node, &server.region), now);
-    with_tag(problem::json(StatusCode::OK, &visible(entry, set, &id, &caller)), &tag)
+    with_tag(problem::json(StatusCode::OK, &redacted(entry, set, &id, &caller)), &tag)
 }
 
 /// Hides the passwords in a rule's JSON entry, unless the caller may see them.
-fn visible(mut entry: Value, set: &RuleSet, id: &RuleId, caller: &Caller) -> Value {
+fn redacted(mut entry: Value, set: &RuleSet, id: &RuleId, caller: &Caller) -> Value {
     let stored = set.effective(id).and_then(|effective| effective.body.data().cloned());
     let overlay = set.overlays.get(id).map(|overlay| &overlay.data);
     if !stored.iter().chain(overlay).all(|data| caller.sees(id.as_str(), data)) {
@@ -125,7 +127,7 @@ fn visible(mut entry: Value, set: &RuleSet, id: &RuleId, caller: &Caller) -> Val
 }
 
 /// Whether the signed form of the rules has passwords that a caller may not see.
-fn hides_something(view: &View, caller: &Caller) -> bool {
+fn has_hidden_secrets(view: &NodeView, caller: &Caller) -> bool {
     let set = &view.status.rule_set;
     let records = set.ledger.iter().flat_map(|ledger| ledger.records());
     let records = records.map(|record| (&record.id, &record.body));
@@ -137,15 +139,15 @@ fn hides_something(view: &View, caller: &Caller) -> bool {
 }
 
 /// The query parameters of `GET /v1/configuration`.
-struct Selection {
+struct ConfigurationQuery {
     rules: Vec<RuleId>,
     /// The position in `?since=`, if given. `Some(None)` requests the whole ledger.
     since: Option<Option<Position>>,
 }
 
-impl Selection {
-    fn parse(query: &str) -> Result<Selection, Box<ProblemDocument>> {
-        let mut selection = Selection { rules: Vec::new(), since: None };
+impl ConfigurationQuery {
+    fn parse(query: &str) -> Result<ConfigurationQuery, Box<ProblemDocument>> {
+        let mut selection = ConfigurationQuery { rules: Vec::new(), since: None };
         let bad = |name: &str, detail: &str| {
             let what = "the query cannot be read";
             let document = problem::of(StatusCode::BAD_REQUEST, "bad_query", what);
@@ -186,7 +188,7 @@ pub(super) fn parse_position(text: &str) -> Option<Position> {
 }
 
 /// Builds the response to a ledger pull: the key links, the newest beacon, and the changes.
-pub(super) fn since_frames(view: &View, since: Option<Position>) -> Vec<PullFrame> {
+pub(super) fn since_frames(view: &NodeView, since: Option<Position>) -> Vec<PullFrame> {
     let mut frames: Vec<PullFrame> = view.links.iter().copied().map(PullFrame::Link).collect();
     frames.extend(view.beacon.map(PullFrame::Beacon));
     frames.push(match changes(view, since) {
@@ -204,7 +206,7 @@ pub(super) fn since_frames(view: &View, since: Option<Position>) -> Vec<PullFram
     frames
 }
 
-fn changes(view: &View, since: Option<Position>) -> Option<Delta> {
+fn changes(view: &NodeView, since: Option<Position>) -> Option<Delta> {
     let ledger = view.status.rule_set.ledger.as_ref()?;
     match ledger.changes_since(since) {
         Changes::Current => None,
@@ -212,7 +214,7 @@ fn changes(view: &View, since: Option<Position>) -> Option<Delta> {
     }
 }
 
-fn override_frames(view: &View, ids: &[RuleId]) -> Vec<PullFrame> {
+fn override_frames(view: &NodeView, ids: &[RuleId]) -> Vec<PullFrame> {
     let mut frames: Vec<PullFrame> = view.links.iter().copied().map(PullFrame::Link).collect();
     let held = ids.iter().filter_map(|id| view.status.rule_set.overrides.of(id));
     frames.extend(held.map(|held| PullFrame::Override((**held).clone())));
@@ -234,7 +236,7 @@ pub(super) fn frames(frames: Vec<PullFrame>) -> Response {
 
 /// Responds with the ledger's changes as JSON. For each rule, `raw` has the signed bytes, and
 /// `data` has their readable form.
-fn since_json(view: &View, since: Option<Position>) -> Response {
+fn since_json(view: &NodeView, since: Option<Position>) -> Response {
     let Some(delta) = changes(view, since) else {
         return problem::json(StatusCode::OK, &json!({ "current": true }));
     };
@@ -277,7 +279,7 @@ fn since_json(view: &View, since: Option<Position>) -> Response {
 
 /// Responds with the rules in `only` as JSON, or with all rules if `only` is empty.
 fn whole_json(
-    view: &View,
+    view: &NodeView,
     only: &[RuleId],
     headers: &HeaderMap,
     (here, now): (Here<'_>, Moment),
@@ -285,7 +287,7 @@ fn whole_json(
 ) -> Response {
     let set = &view.status.rule_set;
     let tag = whole_tag(set, now);
-    if is_known(headers, &tag) {
+    if is_not_modified(headers, &tag) {
         return not_modified(&tag);
     }
 
@@ -295,12 +297,12 @@ fn whole_json(
         match set.effective(&id).filter(|effective| !effective.body.is_retired()) {
             Some(effective) => {
                 let entry = entry_json(set, &effective, here, now);
-                rules.insert(id.to_string(), visible(entry, set, &id, caller));
+                rules.insert(id.to_string(), redacted(entry, set, &id, caller));
             }
             None => {
                 if let Some(overlay) = overlay_json(set, &id, now) {
                     let entry = json!({ "overlay": overlay });
-                    rules.insert(id.to_string(), visible(entry, set, &id, caller));
+                    rules.insert(id.to_string(), redacted(entry, set, &id, caller));
                 }
             }
         }
@@ -337,11 +339,11 @@ type Here<'a> = (&'a NodeId, &'a str);
 fn overlay_json(set: &RuleSet, id: &RuleId, now: Moment) -> Option<Value> {
     let overlay = set.overlays.get(id)?;
     let data = rule_data_to_json(&overlay.data).unwrap_or(Value::Null);
-    Some(json!({ "ttl": show_duration(left(overlay, now)), "data": data }))
+    Some(json!({ "ttl": show_duration(remaining_ttl(overlay, now)), "data": data }))
 }
 
 /// Returns the remaining lifetime of an overlay, in whole seconds and at least one.
-fn left(overlay: &Overlay, now: Moment) -> Duration {
+fn remaining_ttl(overlay: &Overlay, now: Moment) -> Duration {
     Duration::from_secs(overlay.until.since(now).as_secs().max(1))
 }
 
@@ -356,7 +358,7 @@ fn whole_tag(set: &RuleSet, now: Moment) -> String {
         hasher.update(line.as_bytes());
     }
     for (id, overlay) in &set.overlays {
-        hasher.update(format!("{id} {}\n", left(overlay, now).as_secs()).as_bytes());
+        hasher.update(format!("{id} {}\n", remaining_ttl(overlay, now).as_secs()).as_bytes());
     }
 
     format!("\"{}\"", &hasher.finalize().to_hex()[..24])

@@ -11,16 +11,16 @@ use tradewind_control::port::problem;
 use tradewind_model::ids::RuleId;
 use tradewind_model::reports::latency::AddressLatency;
 use tradewind_model::reports::relay_problem::{RelayProblem, RelayStatus};
-use tradewind_model::rule::ports::Ports;
+use tradewind_model::rule::ports::RulePorts;
 use tradewind_proxy::phases::explain;
-use tradewind_proxy::phases::explain::NodeState;
+use tradewind_proxy::phases::explain::ExplainingNode;
 use tradewind_proxy::phases::explain::described_request::described_request;
 use tradewind_proxy::phases::explain::json::explanation_document;
 use tradewind_proxy::phases::explain::places::{self, round};
 use tradewind_proxy::phases::explain::request::port_of;
 use tradewind_proxy::phases::explain::targets::ExplainedTarget;
 use tradewind_routing::balance::explain::Explained;
-use tradewind_rules::wire::combined_settings::Level;
+use tradewind_rules::wire::combined_settings::SettingsLevel;
 use tradewind_rules::wire::explanation::{
     AddressEntry, ExplanationDocument, RelayEntry, RelayProblemEntry, TargetEntry,
 };
@@ -39,9 +39,9 @@ pub(super) async fn explain(
         Err(detail) => return problem::bad_query(&detail),
     };
 
-    let explained = server.make(|| {
+    let explained = server.run_expensive(|| {
         let note = missing_port(&server, &request)?;
-        let mut document = answer(&server, &request);
+        let mut document = explain_request(&server, &request);
         document.notes.extend(note);
         Ok::<_, String>(json!(document))
     });
@@ -63,7 +63,7 @@ fn missing_port(server: &PeerState, request: &Request<()>) -> Result<Option<Stri
         .published
         .load()
         .routes()
-        .any(|route| Ports::of(&route.rule).names().any(|name| name == port));
+        .any(|route| RulePorts::of(&route.rule).names().any(|name| name == port));
     if is_used_by_a_rule {
         return Ok(Some(format!(
             "this node has no port {port}; this is what it would do with one"
@@ -74,11 +74,11 @@ fn missing_port(server: &PeerState, request: &Request<()>) -> Result<Option<Stri
     ))
 }
 
-fn answer(server: &PeerState, request: &Request<()>) -> ExplanationDocument {
+fn explain_request(server: &PeerState, request: &Request<()>) -> ExplanationDocument {
     let tls = server.traffic.tls(&server.traffic.listeners());
     let is_named = port_of(request.extensions()).is_some();
     let parents = server.relays.parents.table.load_full();
-    let node = NodeState {
+    let node = ExplainingNode {
         limiter: &server.shared_limits.limiter,
         cache: &server.cache_store,
         parents: &parents,
@@ -105,7 +105,9 @@ fn answer(server: &PeerState, request: &Request<()>) -> ExplanationDocument {
     let level = |id: &RuleId| {
         let data = view.status.rule_set.effective(id)?.body.data()?.clone();
         let rollout = rollout_of(&data).filter(|it| it.includes(&server.node, &server.region));
-        rollout.and_then(|it| Level::of(id, &it.next)).or_else(|| Level::of(id, &data))
+        rollout
+            .and_then(|it| SettingsLevel::of(id, &it.next))
+            .or_else(|| SettingsLevel::of(id, &data))
     };
     let mut body = explanation_document(&found, level);
     body.node = Some(server.node.as_str().to_owned());

@@ -22,7 +22,7 @@ use tradewind_model::lock::Locked;
 use tradewind_model::protocol::digest::{Digest, DigestDetails, DigestReply};
 use tradewind_proxy::phases::explain::places;
 
-use super::super::message::Message;
+use super::super::message::DriverMessage;
 use super::state::PeerState;
 use crate::peers::client::PROTOBUF;
 
@@ -55,7 +55,7 @@ pub(super) async fn update(
     }
 
     let (reply, waiting) = oneshot::channel();
-    let message = Message::Digest { digest: Box::new(digest.clone()), details, reply };
+    let message = DriverMessage::Digest { digest: Box::new(digest.clone()), details, reply };
     let sent = tokio::time::timeout(TIMES.answer_digest, server.notes.send(message)).await;
     let answered = match sent {
         Ok(Ok(())) => tokio::time::timeout(TIMES.answer_digest, waiting).await,
@@ -97,7 +97,7 @@ fn busy() -> Response {
 pub(super) async fn usage(State(server): State<ErasedArc<PeerState>>, body: Bytes) -> Response {
     match usage_proto::decode(&body) {
         Ok(reports) => {
-            let own = usage_proto::encode(&server.shared_limits.heard(reports));
+            let own = usage_proto::encode(&server.shared_limits.receive_reports(reports));
             ([(CONTENT_TYPE, PROTOBUF)], own).into_response()
         }
         Err(error) => {
@@ -115,7 +115,7 @@ pub(super) async fn levels(State(server): State<ErasedArc<PeerState>>) -> Respon
         levels.retain(|level| level.is_shared);
         usage_proto::encode_levels(&levels, server.clock.wall())
     };
-    ([(CONTENT_TYPE, PROTOBUF)], server.make(encode).await).into_response()
+    ([(CONTENT_TYPE, PROTOBUF)], server.run_expensive(encode).await).into_response()
 }
 
 /// `GET /v1/neighbours`: lists this node's neighbours. `?short=true` omits the fields that other
@@ -171,7 +171,7 @@ pub(super) async fn latency_info(
             has_places.then(|| places::of_all_rules(&server.published.load(), server.clock.now()));
         json::latency_info_to_json(&rows, &addresses, &handicaps, places)
     };
-    json_bytes(server.make(json).await)
+    json_bytes(server.run_expensive(json).await)
 }
 
 fn is_set(query: &[(String, String)], flag: &str) -> bool {

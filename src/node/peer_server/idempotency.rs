@@ -16,13 +16,13 @@ use tradewind_model::limits;
 use tradewind_model::lock::Locked;
 
 /// An idempotency key, with the hash and the state of its write.
-pub(crate) struct Remembered {
+pub(crate) struct RememberedWrite {
     key: WriteId,
     write: blake3::Hash,
-    state: State,
+    state: WriteState,
 }
 
-enum State {
+enum WriteState {
     /// A request is performing the write.
     UnderWay,
     /// The write may or may not have been applied.
@@ -32,9 +32,9 @@ enum State {
 }
 
 /// The result of looking up an idempotency key.
-pub(super) enum Lookup<'a> {
+pub(super) enum IdempotencyLookup<'a> {
     /// The caller should perform the write, because the key is new or its last outcome is unknown.
-    New(Attempt<'a>),
+    New(WriteAttempt<'a>),
     /// The write was already applied, and this was the response.
     Done(StatusCode, Value),
     /// Another request with this key is performing the same write.
@@ -44,8 +44,8 @@ pub(super) enum Lookup<'a> {
 }
 
 /// A write in progress. Dropping it without a result records the outcome as unknown.
-pub(super) struct Attempt<'a> {
-    answers: &'a Mutex<VecDeque<Remembered>>,
+pub(super) struct WriteAttempt<'a> {
+    answers: &'a Mutex<VecDeque<RememberedWrite>>,
     key: WriteId,
     /// Whether an earlier attempt may have applied the write.
     repeats: bool,
@@ -69,46 +69,56 @@ pub(super) fn hash(writes: &[OverrideWrite], overlay: Option<Duration>) -> blake
     hasher.finalize()
 }
 
-/// Looks up an idempotency key. If the result is `Lookup::New`, the write is marked as in progress.
+/// Looks up an idempotency key. If the result is `IdempotencyLookup::New`, the write is marked as in progress.
 pub(super) fn look_up<'a>(
-    answers: &'a Mutex<VecDeque<Remembered>>,
+    answers: &'a Mutex<VecDeque<RememberedWrite>>,
     key: &WriteId,
     write: blake3::Hash,
-) -> Lookup<'a> {
+) -> IdempotencyLookup<'a> {
     let mut known = answers.locked();
     if let Some(before) = known.iter_mut().find(|before| before.key == *key) {
         return match &before.state {
-            _ if before.write != write => Lookup::OtherWrite,
-            State::UnderWay => Lookup::UnderWay,
-            State::Done(status, body) => Lookup::Done(*status, body.clone()),
-            State::Unknown => {
-                before.state = State::UnderWay;
-                Lookup::New(Attempt { answers, key: key.clone(), repeats: true, is_over: false })
+            _ if before.write != write => IdempotencyLookup::OtherWrite,
+            WriteState::UnderWay => IdempotencyLookup::UnderWay,
+            WriteState::Done(status, body) => IdempotencyLookup::Done(*status, body.clone()),
+            WriteState::Unknown => {
+                before.state = WriteState::UnderWay;
+                IdempotencyLookup::New(WriteAttempt {
+                    answers,
+                    key: key.clone(),
+                    repeats: true,
+                    is_over: false,
+                })
             }
         };
     }
 
-    if known.len() >= ANSWERS {
+    if known.len() >= MAX_REMEMBERED_WRITES {
         known.pop_front();
     }
-    known.push_back(Remembered { key: key.clone(), write, state: State::UnderWay });
-    Lookup::New(Attempt { answers, key: key.clone(), repeats: false, is_over: false })
+    known.push_back(RememberedWrite { key: key.clone(), write, state: WriteState::UnderWay });
+    IdempotencyLookup::New(WriteAttempt {
+        answers,
+        key: key.clone(),
+        repeats: false,
+        is_over: false,
+    })
 }
 
-impl Attempt<'_> {
+impl WriteAttempt<'_> {
     /// Records that the write was applied, and keeps its response for retries.
-    pub(super) fn made(mut self, status: StatusCode, body: &Value) {
-        self.end(Some(State::Done(status, body.clone())));
+    pub(super) fn applied(mut self, status: StatusCode, body: &Value) {
+        self.end(Some(WriteState::Done(status, body.clone())));
     }
 
     /// Records that the write was refused. The key is then free for a corrected write, unless an
     /// earlier attempt has an unknown outcome.
     pub(super) fn refused(mut self) {
-        self.end(self.repeats.then_some(State::Unknown));
+        self.end(self.repeats.then_some(WriteState::Unknown));
     }
 
     /// Sets the state of the key, or forgets the key if `state` is `None`.
-    fn end(&mut self, state: Option<State>) {
+    fn end(&mut self, state: Option<WriteState>) {
         self.is_over = true;
 
         let mut known = self.answers.locked();
@@ -121,16 +131,16 @@ impl Attempt<'_> {
     }
 }
 
-impl Drop for Attempt<'_> {
+impl Drop for WriteAttempt<'_> {
     fn drop(&mut self) {
         if !self.is_over {
-            self.end(Some(State::Unknown));
+            self.end(Some(WriteState::Unknown));
         }
     }
 }
 
 /// How many idempotency keys are remembered. The oldest key is evicted first.
-const ANSWERS: usize = limits::WRITE_IDS / 10;
+const MAX_REMEMBERED_WRITES: usize = limits::WRITE_IDS / 10;
 
 #[cfg(test)]
 mod tests {
@@ -144,21 +154,29 @@ mod tests {
         let key = WriteId::parse("k").unwrap();
         let [one, other] = [b"one", b"two"].map(|text| blake3::hash(text));
         let new = |write| match look_up(&answers, &key, write) {
-            Lookup::New(attempt) => attempt,
+            IdempotencyLookup::New(attempt) => attempt,
             _ => panic!("it is not new"),
         };
         let first = new(one);
-        assert!(matches!(look_up(&answers, &key, one), Lookup::UnderWay));
-        assert!(matches!(look_up(&answers, &key, other), Lookup::OtherWrite));
+        assert!(matches!(look_up(&answers, &key, one), IdempotencyLookup::UnderWay));
+        assert!(matches!(look_up(&answers, &key, other), IdempotencyLookup::OtherWrite));
         first.refused();
         drop(new(other));
-        assert!(matches!(look_up(&answers, &key, one), Lookup::OtherWrite), "outcome unknown");
+        assert!(
+            matches!(look_up(&answers, &key, one), IdempotencyLookup::OtherWrite),
+            "outcome unknown"
+        );
         new(other).refused();
-        assert!(matches!(look_up(&answers, &key, one), Lookup::OtherWrite), "still unknown");
+        assert!(
+            matches!(look_up(&answers, &key, one), IdempotencyLookup::OtherWrite),
+            "still unknown"
+        );
         let corrected = new(other);
-        corrected.made(StatusCode::OK, &json!(1));
-        let Lookup::Done(status, body) = look_up(&answers, &key, other) else { panic!() };
+        corrected.applied(StatusCode::OK, &json!(1));
+        let IdempotencyLookup::Done(status, body) = look_up(&answers, &key, other) else {
+            panic!()
+        };
         assert_eq!((status, body), (StatusCode::OK, json!(1)));
-        assert!(matches!(look_up(&answers, &key, one), Lookup::OtherWrite));
+        assert!(matches!(look_up(&answers, &key, one), IdempotencyLookup::OtherWrite));
     }
 }

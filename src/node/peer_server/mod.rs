@@ -43,22 +43,22 @@ use http::header::{CONTENT_ENCODING, CONTENT_LENGTH, HeaderValue};
 use http::{Method, StatusCode, Uri};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
-use tradewind_control::port::access::{Access, head_of, refused};
-use tradewind_control::port::bodies::{BodyError, HeldBody};
-use tradewind_control::port::caller::{Caller, Port};
+use tradewind_control::port::access::{PortAccess, head_of, refused};
+use tradewind_control::port::bodies::{BodyReadError, HeldBody};
+use tradewind_control::port::caller::{Caller, ControlPort};
 use tradewind_control::port::connections::PortBounds;
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::signature::ContentDigest;
 use tradewind_control::port::{connections, openapi, page, problem};
 use tradewind_control::wire::problem_document::ProblemDocument;
-use tradewind_platform::identity::stream::PortTls;
+use tradewind_platform::identity::stream::ControlPortTls;
 use tradewind_platform::tls::store::Certificates;
 
 pub(crate) use self::purges::issue_client_purges;
-pub(crate) use self::state::{Bodies, PeerState};
 use self::state::{CONFIGURATION_BYTES, DIGEST_BYTES};
+pub(crate) use self::state::{PeerState, RequestResources};
 pub(crate) use self::status::{event_json, not_ready_cause};
-use super::peers::bytes::Direction;
+use super::peers::bytes::TransferDirection;
 use super::peers::client::{NODE_HEADER, REGION_HEADER};
 
 fn router(server: ErasedArc<PeerState>) -> Router {
@@ -69,10 +69,10 @@ fn router(server: ErasedArc<PeerState>) -> Router {
     );
 
     Router::new()
-        .route("/v1/configuration", get(configuration::many).post(write::many))
+        .route("/v1/configuration", get(configuration::list_rules).post(write::write_rules))
         .route(
             "/v1/configuration/{rule}",
-            get(configuration::one).post(write::one).delete(write::delete),
+            get(configuration::show_rule).post(write::write_rule).delete(write::delete),
         )
         .route("/v1/configuration-update", post(gossip::update))
         .route("/v1/usage", get(gossip::levels).post(gossip::usage))
@@ -100,7 +100,7 @@ fn router(server: ErasedArc<PeerState>) -> Router {
         .route("/healthz", get(status::readyz).options(status::readyz))
         .route("/metrics", get(status::metrics))
         .route("/version", get(status::version))
-        .route("/openapi.json", get(async || openapi::response(Port::Peer)))
+        .route("/openapi.json", get(async || openapi::response(ControlPort::Peer)))
         .fallback(not_found)
         .method_not_allowed_fallback(problem::method_not_allowed)
         // `read_body` applies the limits.
@@ -112,7 +112,7 @@ fn router(server: ErasedArc<PeerState>) -> Router {
 
 async fn not_found(uri: Uri) -> Response {
     let detail = format!("there is no endpoint {}", uri.path());
-    problem::no_endpoint(Port::Peer, "no_such_path", &detail)
+    problem::no_endpoint(ControlPort::Peer, "no_such_path", &detail)
 }
 
 /// Serves the peer port until `ended` becomes true. `files` holds the operator's certificates for
@@ -124,7 +124,7 @@ pub(crate) async fn serve(
     ended: watch::Receiver<bool>,
 ) {
     let cluster = server.joined.as_ref().map(|joined| joined.port_tls.clone());
-    let tls = PortTls { cluster, files };
+    let tls = ControlPortTls { cluster, files };
     connections::serve(listener, router(server), PortBounds::default(), tls, ended).await;
 }
 
@@ -139,11 +139,11 @@ async fn guard(
     let is_digest = matches!(request.uri().path(), "/v1/configuration-update" | "/v1/usage");
     let accept_signature = server.access.accept_signature(&request);
 
-    let mut response = match check(&server, is_digest, &request) {
+    let mut response = match check_request(&server, is_digest, &request) {
         Ok((caller, signed)) => {
             let head = request.method().is_safe().then(|| head_of(&request));
             request.extensions_mut().insert(caller);
-            let response = answer(&server, is_digest, signed, request, next).await;
+            let response = run_handler(&server, is_digest, signed, request, next).await;
 
             // A streaming response must end when the reader's credential is no longer valid.
             match head {
@@ -167,7 +167,7 @@ async fn guard(
 
 /// Authenticates a request and validates its head. Returns the caller and, for a signed request,
 /// the content digest that the body must match.
-fn check(
+fn check_request(
     server: &PeerState,
     is_digest: bool,
     request: &Request,
@@ -186,7 +186,7 @@ fn check(
         server.access.check_signature_or_token(request, is_digest)?
     };
 
-    Access::check_post(request)?;
+    PortAccess::check_post(request)?;
     if headers.get(CONTENT_ENCODING).is_some_and(|coding| coding != "identity") {
         let status = StatusCode::UNSUPPORTED_MEDIA_TYPE;
         let detail = "the body must not be compressed";
@@ -195,15 +195,15 @@ fn check(
 
     let declared =
         headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
-    if declared.is_some_and(|declared: usize| declared > most(is_digest)) {
-        return Err(Box::new(too_large(most(is_digest))));
+    if declared.is_some_and(|declared: usize| declared > max_body_bytes(is_digest)) {
+        return Err(Box::new(too_large(max_body_bytes(is_digest))));
     }
 
     Ok(proved)
 }
 
 /// Returns the size limit of a request body.
-fn most(is_digest: bool) -> usize {
+fn max_body_bytes(is_digest: bool) -> usize {
     if is_digest { DIGEST_BYTES } else { CONFIGURATION_BYTES }
 }
 
@@ -213,7 +213,7 @@ fn too_large(most: usize) -> ProblemDocument {
 }
 
 /// Reads the body and calls the handler, within the limits on memory and time.
-async fn answer(
+async fn run_handler(
     server: &PeerState,
     is_digest: bool,
     signed: Option<ContentDigest>,
@@ -222,7 +222,7 @@ async fn answer(
 ) -> Response {
     let bytes = &server.metrics.peer_bytes;
     let path = request.uri().path().to_owned();
-    let request = request.map(|body| bytes.watch(&path, Direction::In, body));
+    let request = request.map(|body| bytes.watch(&path, TransferDirection::In, body));
 
     let answering = async {
         match read_body(server, is_digest, signed, request).await {
@@ -230,11 +230,11 @@ async fn answer(
             Err(problem) => problem::answer(&problem),
         }
     };
-    let deadline = if is_digest { DIGEST_DEADLINE } else { ANSWER_DEADLINE };
+    let deadline = if is_digest { DIGEST_TIMEOUT } else { HANDLER_TIMEOUT };
     let answered = tokio::time::timeout(deadline, answering).await;
 
     match answered {
-        Ok(response) => response.map(|body| bytes.watch(&path, Direction::Out, body)),
+        Ok(response) => response.map(|body| bytes.watch(&path, TransferDirection::Out, body)),
         Err(_) => {
             let detail = "the request was not received and processed in time";
             problem::response(StatusCode::REQUEST_TIMEOUT, "too_slow", detail)
@@ -254,14 +254,14 @@ async fn read_body(
         return Ok((request, None));
     }
 
-    let Bodies { digests, configurations, .. } = &server.bodies;
+    let RequestResources { digests, configurations, .. } = &server.bodies;
     let memory = if is_digest { digests } else { configurations };
     let (head, body) = request.into_parts();
-    let (body, held) = memory.read(body, most(is_digest)).await.map_err(|error| {
+    let (body, held) = memory.read(body, max_body_bytes(is_digest)).await.map_err(|error| {
         let (status, code) = match error {
-            BodyError::TooLarge(most) => return Box::new(too_large(most)),
-            BodyError::Incomplete => (StatusCode::BAD_REQUEST, "incomplete"),
-            BodyError::Full | BodyError::Busy => (StatusCode::SERVICE_UNAVAILABLE, "busy"),
+            BodyReadError::TooLarge(most) => return Box::new(too_large(most)),
+            BodyReadError::Incomplete => (StatusCode::BAD_REQUEST, "incomplete"),
+            BodyReadError::Full | BodyReadError::Busy => (StatusCode::SERVICE_UNAVAILABLE, "busy"),
         };
         Box::new(problem::of(status, code, &error.to_string()))
     })?;
@@ -274,6 +274,6 @@ async fn read_body(
 }
 
 /// The longest time from a request's head to the head of its response, including reading the body.
-const ANSWER_DEADLINE: Duration = Duration::from_secs(60);
+const HANDLER_TIMEOUT: Duration = Duration::from_secs(60);
 /// The longest time from the head of a digest or usage request to the head of its response.
-const DIGEST_DEADLINE: Duration = Duration::from_secs(5);
+const DIGEST_TIMEOUT: Duration = Duration::from_secs(5);

@@ -29,18 +29,20 @@ pub(super) fn rule_tag(effective: &Effective, overlay: Option<&str>) -> String {
 }
 
 /// Whether `If-None-Match` matches `tag`, which means that the client's copy is current.
-pub(super) fn is_known(headers: &HeaderMap, tag: &str) -> bool {
+pub(super) fn is_not_modified(headers: &HeaderMap, tag: &str) -> bool {
     match read_list(headers, &IF_NONE_MATCH) {
-        Ok(Some(Tags::Any)) => true,
+        Ok(Some(EntityTags::Any)) => true,
         // `If-None-Match` uses the weak comparison, which ignores `W/`.
-        Ok(Some(Tags::List(tags))) => tags.iter().any(|one| one.trim_start_matches("W/") == tag),
+        Ok(Some(EntityTags::List(tags))) => {
+            tags.iter().any(|one| one.trim_start_matches("W/") == tag)
+        }
         Ok(None) | Err(_) => false,
     }
 }
 
 /// The condition under which a rule may be written.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Condition {
+pub(super) enum WriteCondition {
     /// The write is unconditional.
     Nothing,
     /// The rule must not exist (`If-None-Match: *`).
@@ -55,9 +57,9 @@ pub(super) enum Condition {
 /// The name of an invalid conditional header, and the reason.
 pub(super) type BadCondition = (&'static str, String);
 
-impl Condition {
+impl WriteCondition {
     /// Parses the conditional headers of a write.
-    pub(super) fn read(headers: &HeaderMap) -> Result<Condition, BadCondition> {
+    pub(super) fn read(headers: &HeaderMap) -> Result<WriteCondition, BadCondition> {
         if headers.contains_key(IF_UNMODIFIED_SINCE) {
             let detail = "not supported; use If-Match with the ETag of the rule";
             return Err(("If-Unmodified-Since", detail.to_owned()));
@@ -66,19 +68,19 @@ impl Condition {
         let given = read_list(headers, &IF_MATCH).map_err(|detail| ("If-Match", detail))?;
         let refused = read_list(headers, &IF_NONE_MATCH);
         match (given, refused.map_err(|detail| ("If-None-Match", detail))?) {
-            (None, None) => Ok(Condition::Nothing),
-            (None, Some(Tags::Any)) => Ok(Condition::Absent),
-            (None, Some(Tags::List(_))) => {
+            (None, None) => Ok(WriteCondition::Nothing),
+            (None, Some(EntityTags::Any)) => Ok(WriteCondition::Absent),
+            (None, Some(EntityTags::List(_))) => {
                 Err(("If-None-Match", String::from("only * is supported for writes")))
             }
             (Some(_), Some(_)) => {
                 let detail = "If-Match and If-None-Match can't be combined";
                 Err(("If-None-Match", detail.to_owned()))
             }
-            (Some(Tags::Any), None) => Ok(Condition::Present),
-            (Some(Tags::List(tags)), None) => {
+            (Some(EntityTags::Any), None) => Ok(WriteCondition::Present),
+            (Some(EntityTags::List(tags)), None) => {
                 let versions = tags.iter().map(|tag| read_version(tag));
-                versions.collect::<Result<_, _>>().map(Condition::OneOf)
+                versions.collect::<Result<_, _>>().map(WriteCondition::OneOf)
             }
         }
     }
@@ -95,15 +97,17 @@ impl Condition {
         };
 
         match (self, current.map(version)) {
-            (Condition::Nothing, _) => Some(Expected::Anything),
-            (Condition::Absent, _) => (!in_file).then_some(Expected::Absent),
-            (Condition::Present, None) => None,
-            (Condition::OneOf(versions), Some(current)) if in_file => {
+            (WriteCondition::Nothing, _) => Some(Expected::Anything),
+            (WriteCondition::Absent, _) => (!in_file).then_some(Expected::Absent),
+            (WriteCondition::Present, None) => None,
+            (WriteCondition::OneOf(versions), Some(current)) if in_file => {
                 versions.contains(&current).then_some(Expected::Absent)
             }
-            (Condition::Present, Some(_)) if in_file => Some(Expected::Absent),
-            (Condition::Present, Some((version, node))) => Some(Expected::Version(version, node)),
-            (Condition::OneOf(versions), current) => {
+            (WriteCondition::Present, Some(_)) if in_file => Some(Expected::Absent),
+            (WriteCondition::Present, Some((version, node))) => {
+                Some(Expected::Version(version, node))
+            }
+            (WriteCondition::OneOf(versions), current) => {
                 // If no version matches, this node may be behind, so the highest one is passed on.
                 let named = versions.iter().find(|named| current.as_ref() == Some(named));
                 let (version, node) = named.or(versions.iter().max())?.clone();
@@ -114,7 +118,7 @@ impl Condition {
 }
 
 /// The value of If-Match or If-None-Match.
-enum Tags<'h> {
+enum EntityTags<'h> {
     /// The wildcard `*`.
     Any,
     /// One or more entity tags, including their quotes and any `W/` prefix.
@@ -122,7 +126,10 @@ enum Tags<'h> {
 }
 
 /// Parses all lines of a header as one list of entity tags. Returns `None` if the header is absent.
-fn read_list<'h>(headers: &'h HeaderMap, name: &HeaderName) -> Result<Option<Tags<'h>>, String> {
+fn read_list<'h>(
+    headers: &'h HeaderMap,
+    name: &HeaderName,
+) -> Result<Option<EntityTags<'h>>, String> {
     let mut tags = Vec::new();
     let mut any = false;
     for line in headers.get_all(name) {
@@ -136,8 +143,8 @@ fn read_list<'h>(headers: &'h HeaderMap, name: &HeaderName) -> Result<Option<Tag
     }
 
     match (any, tags.is_empty()) {
-        (true, true) => Ok(Some(Tags::Any)),
-        (false, false) => Ok(Some(Tags::List(tags))),
+        (true, true) => Ok(Some(EntityTags::Any)),
+        (false, false) => Ok(Some(EntityTags::List(tags))),
         (false, true) if !headers.contains_key(name) => Ok(None),
         _ => Err(NOT_A_TAG.to_owned()),
     }
@@ -190,13 +197,13 @@ mod tests {
 
     type Fields<'a> = &'a [(&'a str, &'a [u8])];
 
-    fn read(fields: Fields<'_>) -> Result<Condition, BadCondition> {
+    fn read(fields: Fields<'_>) -> Result<WriteCondition, BadCondition> {
         let mut headers = HeaderMap::new();
         for (name, value) in fields {
             let name: HeaderName = name.parse().unwrap();
             headers.append(name, http::HeaderValue::from_bytes(value).unwrap());
         }
-        Condition::read(&headers)
+        WriteCondition::read(&headers)
     }
 
     fn rule(version: u64, origin: Origin) -> Effective {
@@ -213,20 +220,23 @@ mod tests {
     #[test]
     fn conditions_are_understood_or_refused() {
         let version = |number| (Version::new(number).unwrap(), None);
-        let good: [(Fields<'_>, Condition); 8] = [
-            (&[], Condition::Nothing),
-            (&[("if-match", b"*")], Condition::Present),
-            (&[("if-none-match", b" * ")], Condition::Absent),
-            (&[("if-match", b"\"v7\"")], Condition::OneOf(vec![version(7)])),
-            (&[("if-match", b"\"v7\" , \"v8\",")], Condition::OneOf(vec![version(7), version(8)])),
+        let good: [(Fields<'_>, WriteCondition); 8] = [
+            (&[], WriteCondition::Nothing),
+            (&[("if-match", b"*")], WriteCondition::Present),
+            (&[("if-none-match", b" * ")], WriteCondition::Absent),
+            (&[("if-match", b"\"v7\"")], WriteCondition::OneOf(vec![version(7)])),
+            (
+                &[("if-match", b"\"v7\" , \"v8\",")],
+                WriteCondition::OneOf(vec![version(7), version(8)]),
+            ),
             (
                 &[("if-match", b"\"v7\""), ("if-match", b"\"v8\"")],
-                Condition::OneOf(vec![version(7), version(8)]),
+                WriteCondition::OneOf(vec![version(7), version(8)]),
             ),
-            (&[("if-match", b"\"v7~ff~0123\"")], Condition::OneOf(vec![version(7)])),
+            (&[("if-match", b"\"v7~ff~0123\"")], WriteCondition::OneOf(vec![version(7)])),
             (
                 &[("if-match", b"\"v8.fra2\"")],
-                Condition::OneOf(vec![(Version::new(8).unwrap(), NodeId::parse("fra2"))]),
+                WriteCondition::OneOf(vec![(Version::new(8).unwrap(), NodeId::parse("fra2"))]),
             ),
         ];
         for (fields, condition) in good {
@@ -257,14 +267,14 @@ mod tests {
         let held = rule(7, Origin::Ledger);
         assert_eq!(either.expected(Some(&held)), Some(version(7)));
         assert_eq!(either.expected(Some(&rule(6, Origin::Ledger))), Some(version(8)));
-        assert_eq!(Condition::Present.expected(Some(&held)), Some(version(7)));
-        assert_eq!(Condition::Present.expected(None), None);
+        assert_eq!(WriteCondition::Present.expected(Some(&held)), Some(version(7)));
+        assert_eq!(WriteCondition::Present.expected(None), None);
         let gone = Effective { body: Body::Retired, ..held };
-        assert_eq!(Condition::Present.expected(Some(&gone)), None);
-        assert_eq!(Condition::Absent.expected(Some(&gone)), Some(Expected::Absent));
+        assert_eq!(WriteCondition::Present.expected(Some(&gone)), None);
+        assert_eq!(WriteCondition::Absent.expected(Some(&gone)), Some(Expected::Absent));
 
         let in_file = rule(7, Origin::File);
-        assert_eq!(Condition::Absent.expected(Some(&in_file)), None);
+        assert_eq!(WriteCondition::Absent.expected(Some(&in_file)), None);
         assert_eq!(either.expected(Some(&in_file)), Some(Expected::Absent));
         assert_eq!(either.expected(Some(&rule(1, Origin::File))), None);
     }
@@ -278,6 +288,6 @@ mod tests {
         let with = |overlay| rule_tag(&rule(7, Origin::Ledger), Some(overlay));
         assert!(with("a") != with("b") && with("a").starts_with("\"v7~"));
         let headers = HeaderMap::from_iter([(IF_NONE_MATCH, "\"v6\", W/\"v7\"".parse().unwrap())]);
-        assert!(is_known(&headers, "\"v7\"") && !is_known(&headers, "\"v8\""));
+        assert!(is_not_modified(&headers, "\"v7\"") && !is_not_modified(&headers, "\"v8\""));
     }
 }

@@ -31,10 +31,10 @@ use tradewind_model::protocol::purge::Purge;
 use tradewind_model::protocol::purge_batch::MAX_PURGES;
 use tradewind_model::protocol::purge_batch::PurgeUpdate;
 use tradewind_proxy::client_purges::ClientPurge;
-use tradewind_proxy::transport::failure::Failure;
+use tradewind_proxy::transport::failure::RequestFailure;
 
 use super::state::PeerState;
-use crate::message::Message;
+use crate::message::DriverMessage;
 use crate::peers::client::PROTOBUF;
 use crate::peers::purge_progress::Search;
 
@@ -76,19 +76,19 @@ pub(crate) async fn issue_client_purges(
     }
 }
 
-async fn issue_for_client(server: &PeerState, purges: &[Purge]) -> Result<(), Failure> {
+async fn issue_for_client(server: &PeerState, purges: &[Purge]) -> Result<(), RequestFailure> {
     for some in purges.chunks(MAX_PURGES) {
         let request = PurgeRequest { purges: some.to_vec(), wait: None };
         // Other nodes would refuse a whole batch for one purge that they cannot read.
         if PurgeRequest::from_message(request.forwarded()).is_err() {
-            return Err(Failure::BadRequest(
+            return Err(RequestFailure::BadRequest(
                 "the URL or a tag is too long or not valid for a purge",
             ));
         }
 
         if let Err(error) = issue(server, request).await {
             tracing::warn!(%error, "cannot issue the purge of a PURGE request");
-            return Err(Failure::PurgeUnavailable);
+            return Err(RequestFailure::PurgeUnavailable);
         }
     }
     Ok(())
@@ -123,7 +123,7 @@ async fn issue_here(server: &PeerState, request: PurgeRequest) -> Result<Purged,
     let (reply, issued) = oneshot::channel();
     let PurgeRequest { purges, wait } = request;
     let warnings = limit_warnings(&purges);
-    let message = Message::Purge { purges, is_awaited: wait.is_some(), reply };
+    let message = DriverMessage::Purge { purges, is_awaited: wait.is_some(), reply };
     server.notes.send(message).await.map_err(|_| PurgeRefused::TooMany)?;
     let receipt = issued.await.map_err(|_| PurgeRefused::TooMany)??;
 

@@ -8,19 +8,19 @@ use tradewind_engine::port::WriteRefused;
 use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::limits;
 use tradewind_model::readiness::{DRAIN_PREFIX, is_drain_rule_id};
-use tradewind_rules::wire::by_id::ReadError;
+use tradewind_rules::wire::by_id::JsonRulesError;
 
-use super::super::subscriber::writes::{Refusal, RefusalKind};
+use super::super::subscriber::writes::{ForwardedRefusal, RefusalKind};
 
 /// Describes why a request body could not be parsed as rules.
-pub(super) fn unreadable(error: &ReadError) -> Box<ProblemDocument> {
+pub(super) fn unreadable(error: &JsonRulesError) -> Box<ProblemDocument> {
     let bad = StatusCode::BAD_REQUEST;
     Box::new(match error {
-        ReadError::Syntax(error) => not_json(&error.to_string()),
-        ReadError::NotAnObject => {
+        JsonRulesError::Syntax(error) => not_json(&error.to_string()),
+        JsonRulesError::NotAnObject => {
             problem::of(bad, "not_an_object", "the body must be an object of rules by id")
         }
-        ReadError::Rules(problems) => {
+        JsonRulesError::Rules(problems) => {
             let status = StatusCode::UNPROCESSABLE_ENTITY;
             problem::of(status, "invalid_rule", "nothing was changed").findings(problems)
         }
@@ -91,7 +91,7 @@ pub(super) fn not_allowed_here(node: &NodeId, id: &RuleId) -> Response {
 }
 
 /// Builds the response to a write that an orchestrator refused.
-pub(super) fn refused_by_orchestrator(refusal: &Refusal) -> Response {
+pub(super) fn refused_by_orchestrator(refusal: &ForwardedRefusal) -> Response {
     let (status, code) = match refusal.kind {
         RefusalKind::Invalid => (StatusCode::UNPROCESSABLE_ENTITY, "invalid_rule"),
         RefusalKind::Precondition => (StatusCode::PRECONDITION_FAILED, "precondition_failed"),

@@ -13,7 +13,7 @@ use axum::extract::{RawQuery, Request, State};
 use axum::response::Response;
 use http::StatusCode;
 use http::header::AUTHORIZATION;
-use tradewind_control::port::connections::Addresses;
+use tradewind_control::port::connections::ConnectionDetails;
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::problem;
 use tradewind_control::wire::problem_document::ProblemDocument;
@@ -41,7 +41,7 @@ pub(super) fn check(server: &PeerState, request: &Request) -> Result<(), Box<Pro
     let refuse = |status, code, detail: &str| Box::new(problem::of(status, code, detail));
     let unknown = |detail| refuse(StatusCode::UNAUTHORIZED, TOKEN_UNKNOWN, detail);
 
-    let ends = request.extensions().get::<Addresses>().filter(|ends| ends.is_tls);
+    let ends = request.extensions().get::<ConnectionDetails>().filter(|ends| ends.is_tls);
     let (Some(joined), Some(ends)) = (&server.joined, ends) else {
         return Err(unknown("this endpoint requires TLS, and the token of a group"));
     };
@@ -53,7 +53,7 @@ pub(super) fn check(server: &PeerState, request: &Request) -> Result<(), Box<Pro
     let view = server.view.load();
     let ledger = view.status.rule_set.ledger.as_ref();
     let written = |id: &RuleId| Some(ledger?.record(id)?.created);
-    let cluster = (joined.identity.cluster, &joined.counting_keys(&view)[..]);
+    let cluster = (joined.identity.cluster, &joined.valid_cluster_keys(&view)[..]);
     if let Err(refusal) = token.check(cluster, written, ends.remote.ip(), server.clock.wall()) {
         log_refusal(server, ends.remote.ip(), &refusal);
         let detail = refusal.to_string();
@@ -130,7 +130,7 @@ pub(super) async fn overrides(
 /// else records who received the keys.
 pub(super) async fn sealing_keys(
     State(server): State<ErasedArc<PeerState>>,
-    Extension(ends): Extension<Addresses>,
+    Extension(ends): Extension<ConnectionDetails>,
 ) -> Response {
     let to = ends.remote.ip().to_canonical();
     tracing::info!(%to, "sent the keys of the fleet's certificates to a provisional node");

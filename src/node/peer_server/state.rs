@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use tokio::sync::{Semaphore, broadcast, mpsc, watch};
-use tradewind_control::port::access::Access;
+use tradewind_control::port::access::PortAccess;
 use tradewind_control::port::bodies::BodyMemory;
 use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::head::Position;
@@ -24,9 +24,9 @@ use tradewind_proxy::routes::table::RoutesState;
 use super::super::activation::Activator;
 use super::super::blocking::run_blocking;
 use super::super::disk::Disk;
-use super::super::message::Message;
-use super::super::subscriber::writes::Orchestrators;
-use super::super::view::View;
+use super::super::message::DriverMessage;
+use super::super::subscriber::writes::OrchestratorClients;
+use super::super::view::NodeView;
 use super::idempotency;
 use crate::certificates::fleet::SealingKeys;
 use crate::joined::Joined;
@@ -37,8 +37,8 @@ use crate::reports::dashboard::FleetPage;
 use crate::reports::metrics::NodeMetrics;
 use crate::reports::relay_problems::RelayAccess;
 use crate::traffic::options::TrafficOptions;
-use crate::traffic::relays::FleetRelays;
-use crate::traffic::shared_limits::SharedLimits;
+use crate::traffic::relays::KnownRelays;
+use crate::traffic::shared_limits::NodeSharedLimits;
 
 /// Handles to the parts of a node, shared by the peer port's handlers and the background tasks.
 pub(crate) struct PeerState {
@@ -46,9 +46,9 @@ pub(crate) struct PeerState {
     pub(crate) node: NodeId,
     pub(crate) region: String,
     /// The latest snapshot of the engine's state, which the driver publishes.
-    pub(crate) view: Arc<ArcSwap<View>>,
+    pub(crate) view: Arc<ArcSwap<NodeView>>,
     /// The driver's mailbox.
-    pub(crate) notes: mpsc::Sender<Message>,
+    pub(crate) notes: mpsc::Sender<DriverMessage>,
     /// The mutable routing state, from which route tables are built.
     pub(crate) routes: Arc<Mutex<RoutesState>>,
     /// The route table that requests currently use.
@@ -63,10 +63,10 @@ pub(crate) struct PeerState {
     pub(crate) traffic: TrafficOptions,
     pub(crate) access_log: Option<Arc<AccessLog>>,
     pub(crate) policy: Arc<PeerPolicy>,
-    pub(crate) access: Access,
+    pub(crate) access: PortAccess,
     /// The engine's events as JSON, for `GET /v1/events`.
     pub(crate) events: broadcast::Sender<Arc<str>>,
-    pub(crate) orchestrators: Orchestrators,
+    pub(crate) orchestrators: OrchestratorClients,
     pub(crate) peers: PeerClient,
     pub(crate) purge_progress: PurgeProgress,
     pub(crate) cache_store: Arc<CacheStore>,
@@ -76,7 +76,7 @@ pub(crate) struct PeerState {
     pub(crate) unresolved: Unresolved,
     /// Whether the node has begun to shut down.
     pub(crate) ended: Arc<AtomicBool>,
-    pub(crate) bodies: Bodies,
+    pub(crate) bodies: RequestResources,
     pub(crate) page: Arc<FleetPage>,
     /// The node's certificate and trusted keys, if the cluster has a CA.
     pub(crate) tls: Option<Arc<ControlTls>>,
@@ -84,23 +84,23 @@ pub(crate) struct PeerState {
     /// When a refused token at the seed endpoints was last logged.
     pub(crate) seed_refusal_logged: Mutex<Option<Instant>>,
     pub(crate) sealing_keys: SealingKeys,
-    pub(crate) shared_limits: SharedLimits,
-    pub(crate) relays: FleetRelays,
+    pub(crate) shared_limits: NodeSharedLimits,
+    pub(crate) relays: KnownRelays,
 }
 
 /// Bounds the memory and processor time that requests to the peer port may use.
-pub(crate) struct Bodies {
+pub(crate) struct RequestResources {
     pub(super) digests: BodyMemory,
     pub(super) configurations: BodyMemory,
     /// Limits how many expensive responses, such as lists of all rules, are built at once.
     large: Semaphore,
     /// The recent writes that had an `Idempotency-Key`.
-    pub(super) answers: Mutex<VecDeque<idempotency::Remembered>>,
+    pub(super) answers: Mutex<VecDeque<idempotency::RememberedWrite>>,
 }
 
-impl Default for Bodies {
+impl Default for RequestResources {
     fn default() -> Self {
-        Bodies {
+        RequestResources {
             // This exceeds the connection limit per source, so one source cannot use it all.
             digests: BodyMemory::new(384, DIGEST_BYTES),
             configurations: BodyMemory::new(4, CONFIGURATION_BYTES),
@@ -119,7 +119,7 @@ impl PeerState {
 
     /// Builds an expensive response without stalling the control tasks. Only one is built at a
     /// time.
-    pub(super) async fn make<T>(&self, response: impl FnOnce() -> T) -> T {
+    pub(super) async fn run_expensive<T>(&self, response: impl FnOnce() -> T) -> T {
         // The semaphore is never closed.
         let _turn = self.bodies.large.acquire().await;
         run_blocking(response)

@@ -26,8 +26,8 @@ use tradewind_model::release::VERSION;
 use tradewind_platform::telemetry::metric_text::{own_expiry, samples, value};
 use tradewind_proto::convert::Field;
 
-use super::super::message::Message;
-use super::super::view::{Revocation, View};
+use super::super::message::DriverMessage;
+use super::super::view::{NodeView, Revocation};
 use super::event_stream::event_stream;
 use super::state::PeerState;
 use crate::peers::client::{PROTOBUF, SUMMARY_HEADER};
@@ -159,15 +159,15 @@ pub(super) async fn set_draining(
     }
 
     // Sending fails only while the node shuts down.
-    let _ = server.notes.send(Message::input(Input::Drain(draining))).await;
+    let _ = server.notes.send(DriverMessage::input(Input::Drain(draining))).await;
 
     let mut body = json!({ "draining": draining });
     if draining && keep {
         let (done, settled) = tokio::sync::oneshot::channel();
-        let _ = server.notes.send(Message::KeepDrain).await;
+        let _ = server.notes.send(DriverMessage::KeepDrain).await;
         // The drain must be stored first, because the caller may restart the node right after the
         // response.
-        let _ = server.notes.send(Message::Settled(done)).await;
+        let _ = server.notes.send(DriverMessage::Settled(done)).await;
         body["kept"] = settled.await.is_ok().into();
     }
 
@@ -204,9 +204,12 @@ pub(super) async fn readyz(
 }
 
 /// The conditions of `/readyz`: the name of each, whether it holds, and its description.
-fn readiness_checks<'v>(server: &PeerState, view: &'v View) -> [(&'static str, bool, &'v str); 4] {
+fn readiness_checks<'v>(
+    server: &PeerState,
+    view: &'v NodeView,
+) -> [(&'static str, bool, &'v str); 4] {
     let status = &view.status;
-    let stalled = server.clock.now().since(view.at) > STALLED;
+    let stalled = server.clock.now().since(view.at) > STALL_TIMEOUT;
     let waits = !status.rule_set.has_ledger() && !server.orchestrators.is_empty();
     let missing = view.rules_missing.as_deref();
     let loaded = !waits && (status.active.is_some() || status.rule_set.ledger.is_none());
@@ -227,7 +230,7 @@ fn readiness_checks<'v>(server: &PeerState, view: &'v View) -> [(&'static str, b
     ]
 }
 
-fn is_drained_by_revocation(server: &PeerState, view: &View) -> bool {
+fn is_drained_by_revocation(server: &PeerState, view: &NodeView) -> bool {
     let stored = server.joined.as_ref().and_then(|joined| joined.revocation());
     view.revocation.max(stored) == Some(Revocation::Drained)
 }
@@ -245,7 +248,7 @@ pub(crate) fn not_ready_cause(server: &PeerState) -> Option<NotReadyCause> {
 }
 
 /// Appends a line for each problem that does not affect readiness.
-fn write_warnings(server: &PeerState, view: &View, text: &mut String) {
+fn write_warnings(server: &PeerState, view: &NodeView, text: &mut String) {
     let status = &view.status;
     let mut warn = |line: String| text.push_str(&format!("[!] {line}\n"));
 
@@ -287,14 +290,18 @@ pub(super) async fn metrics(
     State(server): State<ErasedArc<PeerState>>,
     headers: HeaderMap,
 ) -> Response {
-    exposition::response(&headers, exposition::Usual::Text, server.make(|| scrape(&server)).await)
+    exposition::response(
+        &headers,
+        exposition::DefaultFormat::Text,
+        server.run_expensive(|| scrape(&server)).await,
+    )
 }
 
 fn scrape(server: &PeerState) -> String {
     let now = server.clock.now();
     let (rows, budgets, verdicts, ejected) = {
         let routes = server.routes.locked();
-        let budgets = routes.retry_budgets(RULES_SHOWN, now);
+        let budgets = routes.retry_budgets(MAX_RETRY_BUDGET_SERIES, now);
         (routes.latency_rows(now), budgets, routes.verdicts(), routes.ejected(now))
     };
 
@@ -372,7 +379,7 @@ const REJECTED_SHOWN: usize = 10;
 /// The most certificate warnings that `/readyz` lists.
 const CERTIFICATES_SHOWN: usize = 10;
 /// The most rules that get their own series in the retry budget metric.
-const RULES_SHOWN: usize = 100;
+const MAX_RETRY_BUDGET_SERIES: usize = 100;
 /// The age of the view at which the engine is considered stalled. A new view is published after
 /// each input, and a healthy engine has an input every few seconds at least.
-const STALLED: std::time::Duration = std::time::Duration::from_secs(10);
+const STALL_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);

@@ -38,7 +38,7 @@ pub(super) async fn requests(
 }
 
 fn read_filter(query: &str) -> Result<TapFilter, String> {
-    let mut filter = TapFilter { per_second: RATE, ..TapFilter::default() };
+    let mut filter = TapFilter { per_second: DEFAULT_RATE, ..TapFilter::default() };
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let value = percent_decode_str(value).decode_utf8_lossy().into_owned();
@@ -59,6 +59,6 @@ fn read_filter(query: &str) -> Result<TapFilter, String> {
 }
 
 /// The lines per second if the query has no `rate`.
-const RATE: u32 = 20;
+const DEFAULT_RATE: u32 = 20;
 /// The most lines a second that a client can ask for.
 const MAX_RATE: u32 = 1_000;

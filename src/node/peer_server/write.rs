@@ -40,27 +40,27 @@ use tradewind_model::limits;
 use tradewind_platform::identity::grant::Grant;
 use tradewind_rules::schema::quantity::parse_duration;
 use tradewind_rules::schema::read_state::ReadState;
-use tradewind_rules::wire::by_id::{ReadError, read_rule, read_rules};
+use tradewind_rules::wire::by_id::{JsonRulesError, read_rule, read_rules};
 use tradewind_rules::wire::document::ParsedRule;
 use tradewind_rules::wire::port_claims::PortConflict;
 use tradewind_rules::wire::rollout_proto::{rollout_of, versions};
 
 use super::super::activation::RuleState;
 use super::super::blocking::run_blocking;
-use super::super::message::Message;
+use super::super::message::DriverMessage;
 use super::super::subscriber::writes::{Forwarded, RefusalKind};
-use super::idempotency::{self, Lookup};
-use super::preconditions::Condition;
+use super::idempotency::{self, IdempotencyLookup};
+use super::preconditions::WriteCondition;
 use super::protection::{check_ready_rules, port_conflict, prepare_overrides};
 use super::refusals::{not_allowed_here, not_json, refuse, refused_by_orchestrator, unreadable};
 use super::state::PeerState;
 
 /// The options of a write, from the request's query and headers.
-pub(super) struct Options {
+pub(super) struct WriteOptions {
     pub dry_run: bool,
     /// The time to live, if the write sets overlays (`?scope=node`).
     overlay: Option<Duration>,
-    condition: Condition,
+    condition: WriteCondition,
     /// The client's `Idempotency-Key`, or a random id if it sent none.
     id: WriteId,
     /// Whether the client sent an `Idempotency-Key`.
@@ -73,7 +73,7 @@ pub(super) struct Options {
 }
 
 /// A write that did not succeed, with the response for the client.
-enum NotMade {
+enum WriteFailure {
     /// Nothing was changed.
     Refused(Response),
     /// The orchestrator did not respond, so the write may still have been applied.
@@ -84,9 +84,9 @@ enum NotMade {
 type Made = (StatusCode, Value);
 
 /// `POST /v1/configuration`: writes several rules atomically.
-pub(super) async fn many(
+pub(super) async fn write_rules(
     State(server): State<ErasedArc<PeerState>>,
-    options: Options,
+    options: WriteOptions,
     body: Bytes,
 ) -> Response {
     match read(&body, |text| read_rules(text, &mut read_state(&server), override_write)) {
@@ -96,10 +96,10 @@ pub(super) async fn many(
 }
 
 /// `POST /v1/configuration/{rule}`: writes one rule.
-pub(super) async fn one(
+pub(super) async fn write_rule(
     State(server): State<ErasedArc<PeerState>>,
     Path(rule): Path<String>,
-    options: Options,
+    options: WriteOptions,
     body: Bytes,
 ) -> Response {
     let read_one = |text: &str| {
@@ -116,7 +116,7 @@ pub(super) async fn one(
 pub(super) async fn delete(
     State(server): State<ErasedArc<PeerState>>,
     Path(rule): Path<String>,
-    options: Options,
+    options: WriteOptions,
 ) -> Response {
     let Some(id) = RuleId::parse(&rule) else {
         let detail = format!("no rule with the id {rule:?} is in force here");
@@ -133,22 +133,22 @@ pub(super) async fn delete(
     respond(&server, vec![write], options).await
 }
 
-impl<S: Sync> FromRequestParts<S> for Options {
+impl<S: Sync> FromRequestParts<S> for WriteOptions {
     type Rejection = Response;
 
-    async fn from_request_parts(head: &mut Parts, _: &S) -> Result<Options, Response> {
+    async fn from_request_parts(head: &mut Parts, _: &S) -> Result<WriteOptions, Response> {
         let caller = head.extensions.get::<Caller>().cloned().unwrap_or(Caller::Nobody);
-        let options = Options::read(head.uri.query(), &head.headers, caller);
+        let options = WriteOptions::read(head.uri.query(), &head.headers, caller);
         options.map_err(|document| problem::answer(&document))
     }
 }
 
-impl Options {
+impl WriteOptions {
     fn read(
         query: Option<&str>,
         headers: &HeaderMap,
         caller: Caller,
-    ) -> Result<Options, Box<ProblemDocument>> {
+    ) -> Result<WriteOptions, Box<ProblemDocument>> {
         let bad = |name: &str, detail: &str| {
             let what = format!("{name}: {detail}; nothing was changed");
             let document = problem::of(StatusCode::BAD_REQUEST, "bad_request", &what);
@@ -180,8 +180,9 @@ impl Options {
             (false, None) => None,
         };
 
-        let condition = Condition::read(headers).map_err(|(name, detail)| bad(name, &detail))?;
-        if overlay.is_some() && condition != Condition::Nothing {
+        let condition =
+            WriteCondition::read(headers).map_err(|(name, detail)| bad(name, &detail))?;
+        if overlay.is_some() && condition != WriteCondition::Nothing {
             return Err(bad("?scope", "scope=node can't be combined with conditions"));
         }
 
@@ -198,7 +199,7 @@ impl Options {
         let has_key = !keys.is_empty();
         let note = caller.sign_at_node(note_from_headers(headers));
         let authorization = headers.get(AUTHORIZATION).cloned();
-        Ok(Options { dry_run, overlay, condition, id, has_key, note, caller, authorization })
+        Ok(WriteOptions { dry_run, overlay, condition, id, has_key, note, caller, authorization })
     }
 
     /// Returns the key that signs overrides in the caller's name, if the caller's token contains
@@ -221,7 +222,7 @@ fn read_state(server: &PeerState) -> ReadState {
 /// Parses a request body as rules. Uses `run_blocking` if parsing may be slow.
 fn read(
     body: &[u8],
-    reading: impl FnOnce(&str) -> Result<Vec<OverrideWrite>, ReadError>,
+    reading: impl FnOnce(&str) -> Result<Vec<OverrideWrite>, JsonRulesError>,
 ) -> Result<Vec<OverrideWrite>, Box<ProblemDocument>> {
     let text = std::str::from_utf8(body).map_err(|error| Box::new(not_json(&error.to_string())))?;
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
@@ -269,7 +270,7 @@ fn override_write(parsed: ParsedRule) -> OverrideWrite {
 async fn respond(
     server: &ErasedArc<PeerState>,
     writes: Vec<OverrideWrite>,
-    options: Options,
+    options: WriteOptions,
 ) -> Response {
     if let Some(response) = permission_refusal(server, &writes, &options) {
         return response;
@@ -285,13 +286,13 @@ async fn respond(
     if options.has_key {
         let hash = idempotency::hash(&writes, options.overlay);
         match idempotency::look_up(&server.bodies.answers, &options.id, hash) {
-            Lookup::New(new) => attempt = Some(new),
-            Lookup::Done(status, body) => return problem::json(status, &body),
-            Lookup::UnderWay => {
+            IdempotencyLookup::New(new) => attempt = Some(new),
+            IdempotencyLookup::Done(status, body) => return problem::json(status, &body),
+            IdempotencyLookup::UnderWay => {
                 let detail = "a write with this Idempotency-Key is being made; repeat it later";
                 return problem::response(StatusCode::CONFLICT, "write_under_way", detail);
             }
-            Lookup::OtherWrite => {
+            IdempotencyLookup::OtherWrite => {
                 let detail = "this Idempotency-Key was used for another write; nothing was \
                               changed: use a new key";
                 let status = StatusCode::UNPROCESSABLE_ENTITY;
@@ -313,16 +314,16 @@ async fn respond(
     match (made, attempt) {
         (Ok((status, body)), attempt) => {
             if let Some(attempt) = attempt {
-                attempt.made(status, &body);
+                attempt.applied(status, &body);
             }
             problem::json(status, &body)
         }
-        (Err(NotMade::Refused(response)), Some(attempt)) => {
+        (Err(WriteFailure::Refused(response)), Some(attempt)) => {
             attempt.refused();
             response
         }
         // Dropping the attempt records its outcome as unknown.
-        (Err(NotMade::Refused(response) | NotMade::Unknown(response)), _) => response,
+        (Err(WriteFailure::Refused(response) | WriteFailure::Unknown(response)), _) => response,
     }
 }
 
@@ -330,7 +331,7 @@ async fn respond(
 fn permission_refusal(
     server: &PeerState,
     writes: &[OverrideWrite],
-    options: &Options,
+    options: &WriteOptions,
 ) -> Option<Response> {
     if server.view.load().is_provisional {
         let detail = "this node is provisional, and takes no writes until an orchestrator has \
@@ -381,8 +382,8 @@ fn note_ended_rollouts(mut body: Value, in_rollouts: &[RuleId]) -> Value {
 async fn write(
     server: &ErasedArc<PeerState>,
     mut writes: Vec<OverrideWrite>,
-    options: &Options,
-) -> Result<Made, NotMade> {
+    options: &WriteOptions,
+) -> Result<Made, WriteFailure> {
     let set = server.view.load().status.rule_set.clone();
     for write in &mut writes {
         let current = set.effective(&write.id);
@@ -405,13 +406,13 @@ async fn write(
         Forwarded::Done(result) => {
             let rules: Vec<(RuleId, Version)> =
                 result.rules.into_iter().map(|(id, version, _)| (id, version)).collect();
-            let (status, body) = in_force(server, &rules, Some(result.position)).await;
+            let (status, body) = await_activation(server, &rules, Some(result.position)).await;
             Ok((status, with_warnings(body, result.warnings)))
         }
         Forwarded::Refused(refused) => Err(match too_low {
             // The write was not a retry, so its version really is too low.
             Some(too_low) if refused.kind == RefusalKind::Precondition => refusal(&too_low),
-            _ => NotMade::Refused(refused_by_orchestrator(&refused)),
+            _ => WriteFailure::Refused(refused_by_orchestrator(&refused)),
         }),
         Forwarded::Unknown => {
             let detail = "the write was sent to an orchestrator, which did not respond: it may or \
@@ -420,13 +421,13 @@ async fn write(
             let status = StatusCode::GATEWAY_TIMEOUT;
             let document = problem::of(status, "outcome_unknown", detail);
             let document = document.with("writeId", options.id.as_str());
-            Err(NotMade::Unknown(problem::answer(&document)))
+            Err(WriteFailure::Unknown(problem::answer(&document)))
         }
         Forwarded::Unreachable => {
             // The rules may have changed, because the connection attempt can take seconds.
             let set = server.view.load().status.rule_set.clone();
             if let Some(response) = override_refusal(server, &writes, &set, options) {
-                return Err(NotMade::Refused(response));
+                return Err(WriteFailure::Refused(response));
             }
 
             let warnings = prepare_overrides(&mut writes, &set).map_err(|why| refusal(&why))?;
@@ -436,7 +437,7 @@ async fn write(
                 tracing::warn!(%rule, "{warning}");
             }
 
-            let (status, body) = in_force(server, &rules, None).await;
+            let (status, body) = await_activation(server, &rules, None).await;
             Ok((status, with_warnings(body, warnings)))
         }
     }
@@ -448,7 +449,7 @@ fn override_refusal(
     server: &PeerState,
     writes: &[OverrideWrite],
     set: &RuleSet,
-    options: &Options,
+    options: &WriteOptions,
 ) -> Option<Response> {
     let status = StatusCode::UNPROCESSABLE_ENTITY;
     if !options.note.is_forced()
@@ -474,8 +475,8 @@ fn with_warnings(mut body: Value, warnings: Vec<Warning>) -> Value {
     body
 }
 
-fn refusal(refused: &WriteRefused) -> NotMade {
-    NotMade::Refused(refuse(refused))
+fn refusal(refused: &WriteRefused) -> WriteFailure {
+    WriteFailure::Refused(refuse(refused))
 }
 
 /// Finds a write whose explicit version is lower than the current one. With an `Idempotency-Key`,
@@ -520,7 +521,7 @@ async fn write_overrides(
 ) -> Result<Vec<(RuleId, Version)>, WriteRefused> {
     let (reply, waiting) = oneshot::channel();
     let writer = writer.map(Box::new);
-    if server.notes.send(Message::Write { writes, writer, reply }).await.is_err() {
+    if server.notes.send(DriverMessage::Write { writes, writer, reply }).await.is_err() {
         return Err(WriteRefused::NotStored);
     }
 
@@ -532,7 +533,7 @@ async fn write_overrides(
 ///
 /// `position` is the commit of a write through an orchestrator. The status is 202 if that commit is
 /// not active here in time.
-async fn in_force(
+async fn await_activation(
     server: &PeerState,
     rules: &[(RuleId, Version)],
     position: Option<Position>,
@@ -571,7 +572,7 @@ async fn set_overlays(
     server: &PeerState,
     writes: Vec<OverrideWrite>,
     ttl: Duration,
-) -> Result<Made, NotMade> {
+) -> Result<Made, WriteFailure> {
     let until = server.clock.now() + ttl;
     let overlay = |write: OverrideWrite| {
         let data = write.body.data().map(|data| (data.clone(), until));
@@ -582,7 +583,7 @@ async fn set_overlays(
         overlays.iter().map(|(id, overlay)| (id.clone(), overlay.is_some())).collect();
 
     let (reply, waiting) = oneshot::channel();
-    if server.notes.send(Message::Overlays { overlays, reply }).await.is_err() {
+    if server.notes.send(DriverMessage::Overlays { overlays, reply }).await.is_err() {
         return Err(refusal(&WriteRefused::NotStored));
     }
     let set = waiting.await.unwrap_or(Err(WriteRefused::NotStored));

@@ -16,7 +16,7 @@ use tradewind_platform::ticks;
 
 use super::client::PeerClient;
 use crate::blocking::run_blocking;
-use crate::traffic::shared_limits::SharedLimits;
+use crate::traffic::shared_limits::NodeSharedLimits;
 
 const NEIGHBOUR_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const STREAM_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -29,7 +29,11 @@ const NEIGHBOURS_ASKED: usize = 3;
 /// Copies the levels as soon as the node has neighbours, and again whenever it has been without an
 /// orchestrator. A copy also makes up for the seconds before the node noticed that its orchestrator
 /// had frozen.
-pub(crate) async fn run(limits: SharedLimits, peers: PeerClient, mut ended: watch::Receiver<bool>) {
+pub(crate) async fn run(
+    limits: NodeSharedLimits,
+    peers: PeerClient,
+    mut ended: watch::Receiver<bool>,
+) {
     let copying = async {
         let begun = Instant::now();
         while limits.view.load().neighbours.is_empty() {
@@ -62,7 +66,7 @@ pub(crate) async fn run(limits: SharedLimits, peers: PeerClient, mut ended: watc
 }
 
 /// Asks some neighbours for their levels, and applies each response after this delay.
-async fn copy(limits: &SharedLimits, peers: &PeerClient, delay: Duration) {
+async fn copy(limits: &NodeSharedLimits, peers: &PeerClient, delay: Duration) {
     let mut calls = JoinSet::new();
     for neighbour in limits.view.load().neighbours.sample(&mut rand::rng(), NEIGHBOURS_ASKED) {
         let address = neighbour.card.address;

@@ -28,14 +28,14 @@ pub(crate) struct PeerBytes(Arc<[[AtomicU64; 2]; KINDS.len()]>);
 
 /// The direction of a transfer, from this node's point of view.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Direction {
+pub(crate) enum TransferDirection {
     In,
     Out,
 }
 
 impl PeerBytes {
     /// Wraps a body, so that each frame is counted when it is read.
-    pub(crate) fn watch<B>(&self, path: &str, direction: Direction, body: B) -> Body
+    pub(crate) fn watch<B>(&self, path: &str, direction: TransferDirection, body: B) -> Body
     where
         B: http_body::Body<Data = Bytes, Error: Into<axum::BoxError>> + Send + 'static,
     {
@@ -47,11 +47,11 @@ impl PeerBytes {
     }
 
     /// Counts a whole body.
-    pub(crate) fn count(&self, path: &str, direction: Direction, body: &Bytes) {
+    pub(crate) fn count(&self, path: &str, direction: TransferDirection, body: &Bytes) {
         self.add(kind(path), direction, body.len());
     }
 
-    fn add(&self, kind: Option<usize>, direction: Direction, length: usize) {
+    fn add(&self, kind: Option<usize>, direction: TransferDirection, length: usize) {
         if let Some(kind) = kind {
             self.0[kind][direction as usize].fetch_add(length as u64, Relaxed);
         }

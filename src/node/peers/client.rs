@@ -15,7 +15,7 @@ use http::{Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use tradewind_control::port::own_address::OwnAddress;
-use tradewind_control::port::signature::{Credentials, Signer};
+use tradewind_control::port::signature::{PeerCredentials, Signer};
 use tradewind_control::wire::peer::json;
 use tradewind_control::wire::peer::pull::PullDecoder;
 use tradewind_control::wire::purges::batch_proto::{
@@ -36,12 +36,12 @@ use tradewind_model::reports::latency::LatencyInfoRow;
 use tradewind_model::reports::outcome_counts::TrafficReport;
 use tradewind_model::rule::TargetAddress;
 use tradewind_model::rule::rate_limit::{BucketLevel, UsageReport};
-use tradewind_platform::http_client::client::{HttpClient, HttpError, Options};
+use tradewind_platform::http_client::client::{HttpClient, HttpClientOptions, HttpError};
 use tradewind_platform::identity::sealing::SealingKey;
 use tradewind_proto::error::WireError;
 use tradewind_rules::wire::document::rule_data_from_json;
 
-use super::bytes::{Direction, PeerBytes};
+use super::bytes::{PeerBytes, TransferDirection};
 use crate::net::connect::Connector;
 
 /// Media type of pulled bodies.
@@ -67,10 +67,10 @@ const LEVELS_TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest pull: the ledger of a large fleet.
 const PULL_BYTES: usize = 1 << 30;
 /// The limit on the rules in one pull from a plain peer.
-const PLAIN_AT_ONCE: usize = 64;
+const MAX_PLAIN_RULES: usize = 64;
 /// The limit on attempts for one request. The first fetches a challenge, the second may find that
 /// the peer has forgotten it, and the third uses a new one.
-const ATTEMPTS: usize = 3;
+const MAX_ATTEMPTS: usize = 3;
 
 #[derive(Clone)]
 pub(crate) struct PeerClient {
@@ -108,7 +108,8 @@ impl PeerClient {
         bytes: PeerBytes,
     ) -> PeerClient {
         // A pull is the longest call. The others have shorter deadlines of their own.
-        let options = Options { idle_connections: 2, ..Options::new(TIMES.pull_request) };
+        let options =
+            HttpClientOptions { idle_connections: 2, ..HttpClientOptions::new(TIMES.pull_request) };
         PeerClient { client: HttpClient::new(connector, options), signer, own, bytes }
     }
 
@@ -127,7 +128,7 @@ impl PeerClient {
             let response =
                 self.call(Method::POST, to, "/v1/configuration-update", JSON, body).await?;
             let sent = sent_at(&response);
-            let bytes = gather(response, REPLY_BYTES).await?;
+            let bytes = read_body(response, REPLY_BYTES).await?;
             let (reply, details) = json::reply_from_json(&bytes, &digest)?;
             Ok((reply, details, sent.elapsed()))
         };
@@ -145,7 +146,7 @@ impl PeerClient {
                 let ids: Vec<String> = ids.iter().map(|id| format!("rule={id}")).collect();
                 format!("/v1/configuration?{}", ids.join("&"))
             }
-            PullWhat::Plain(ids) => return self.plain(from, ids).await,
+            PullWhat::Plain(ids) => return self.pull_plain(from, ids).await,
         };
 
         let call = async { read_pulled(self.get(from, &path, PROTOBUF).await?).await };
@@ -153,9 +154,9 @@ impl PeerClient {
     }
 
     /// Fetches rules one by one from a peer that implements only the minimal, unsigned protocol.
-    async fn plain(&self, from: PeerAddr, ids: &[RuleId]) -> Result<Pulled, PeerError> {
+    async fn pull_plain(&self, from: PeerAddr, ids: &[RuleId]) -> Result<Pulled, PeerError> {
         let mut pulled = Pulled::default();
-        for id in ids.iter().take(PLAIN_AT_ONCE) {
+        for id in ids.iter().take(MAX_PLAIN_RULES) {
             let rule = within(TIMES.peer_request, self.plain_rule(from, id)).await?;
             pulled.plain.extend(rule.map(|(version, body)| (id.clone(), version, body)));
         }
@@ -170,7 +171,7 @@ impl PeerClient {
         let path = format!("/v1/configuration/{id}");
         let response = self.send(Method::GET, from, &path, JSON, Bytes::new()).await?;
         let status = response.status();
-        let bytes = gather(response, tradewind_model::limits::RULE_BYTES * 2).await?;
+        let bytes = read_body(response, tradewind_model::limits::RULE_BYTES * 2).await?;
 
         let json: serde_json::Value =
             serde_json::from_slice(&bytes).map_err(|_| PeerError::Unreadable("rule"))?;
@@ -206,7 +207,7 @@ impl PeerClient {
             let region = header(REGION_HEADER).unwrap_or_default().to_string();
             let card = node.map(|node| PeerCard { address: from, node: Some(node), region });
 
-            let bytes = gather(response, REPLY_BYTES).await?;
+            let bytes = read_body(response, REPLY_BYTES).await?;
             let list = json::neighbour_list_from_json(&bytes)?;
             Ok((list.into_iter().map(|listed| listed.card).collect(), card, sent.elapsed()))
         };
@@ -217,7 +218,7 @@ impl PeerClient {
     pub(crate) async fn relays(&self, from: PeerAddr) -> Result<Vec<RelayNode>, PeerError> {
         let call = async {
             let response = self.get(from, "/v1/relays", JSON).await?;
-            Ok(json::relay_list_from_json(&gather(response, REPLY_BYTES).await?)?)
+            Ok(json::relay_list_from_json(&read_body(response, REPLY_BYTES).await?)?)
         };
         within(TIMES.peer_request, call).await
     }
@@ -231,7 +232,7 @@ impl PeerClient {
         let path = format!("/v1/purges?since={}", positions_text(since));
         let call = async {
             let response = self.get(from, &path, PROTOBUF).await?;
-            Ok(decode_update(&gather(response, MAX_UPDATE_BYTES).await?)?)
+            Ok(decode_update(&read_body(response, MAX_UPDATE_BYTES).await?)?)
         };
         within(TIMES.pull_request, call).await
     }
@@ -240,7 +241,7 @@ impl PeerClient {
     pub(crate) async fn parents(&self, from: PeerAddr) -> Result<Vec<RelayNode>, PeerError> {
         let call = async {
             let response = self.get(from, "/v1/parents", JSON).await?;
-            Ok(json::parent_list_from_json(&gather(response, REPLY_BYTES).await?)?)
+            Ok(json::parent_list_from_json(&read_body(response, REPLY_BYTES).await?)?)
         };
         within(TIMES.peer_request, call).await
     }
@@ -260,7 +261,7 @@ impl PeerClient {
 
         let call = async {
             let response = self.get(from, &path, JSON).await?;
-            let bytes = gather(response, LATENCY_BYTES).await?;
+            let bytes = read_body(response, LATENCY_BYTES).await?;
             Ok(json::latency_info_from_json(&bytes)?)
         };
         within(TIMES.peer_request, call).await
@@ -277,7 +278,7 @@ impl PeerClient {
             let number = number.and_then(|number| number.to_str().ok()?.parse().ok());
             let number = number.ok_or(PeerError::Unreadable(SUMMARY_HEADER))?;
 
-            let bytes = gather(response, REPLY_BYTES).await?;
+            let bytes = read_body(response, REPLY_BYTES).await?;
             Ok((number, traffic_proto::decode(&bytes)?))
         };
         within(TIMES.peer_request, call).await
@@ -299,7 +300,7 @@ impl PeerClient {
         let call = async {
             let body = usage_proto::encode(reports);
             let response = self.call(Method::POST, to, "/v1/usage", PROTOBUF, body).await?;
-            Ok(usage_proto::decode(&gather(response, REPLY_BYTES).await?)?)
+            Ok(usage_proto::decode(&read_body(response, REPLY_BYTES).await?)?)
         };
         within(TIMES.peer_request, call).await
     }
@@ -311,7 +312,7 @@ impl PeerClient {
     ) -> Result<Vec<BucketLevel>, PeerError> {
         let call = async {
             let response = self.get(from, "/v1/usage", PROTOBUF).await?;
-            Ok(usage_proto::decode_levels(&gather(response, LEVELS_BYTES).await?)?.0)
+            Ok(usage_proto::decode_levels(&read_body(response, LEVELS_BYTES).await?)?.0)
         };
         within(LEVELS_TIMEOUT, call).await
     }
@@ -351,14 +352,14 @@ impl PeerClient {
         accept: &'static str,
         body: Bytes,
     ) -> Result<Response<Body>, PeerError> {
-        let mut left = ATTEMPTS;
+        let mut left = MAX_ATTEMPTS;
         loop {
             left -= 1;
             let credentials = self.signer.credentials(peer);
             // A request for a challenge needs no body.
-            let sends_body = credentials != Credentials::Unknown;
+            let sends_body = credentials != PeerCredentials::Unknown;
             let content = if sends_body { body.clone() } else { Bytes::new() };
-            self.bytes.count(path, Direction::Out, &content);
+            self.bytes.count(path, TransferDirection::Out, &content);
             let mut request = request(&method, peer, path, accept, content.clone())?;
             let covered = (&method, peer, path);
             self.signer.apply(&credentials, covered, &content, request.headers_mut());
@@ -374,11 +375,12 @@ impl PeerClient {
             let is_answer = status != StatusCode::UNAUTHORIZED && (sends_body || body.is_empty());
             if again && !is_answer && left > 0 {
                 // The body is read to its end, so that the connection can be reused.
-                gather(response.map(Body::new), REPLY_BYTES).await?;
+                read_body(response.map(Body::new), REPLY_BYTES).await?;
                 continue;
             }
 
-            let mut response = response.map(|body| self.bytes.watch(path, Direction::In, body));
+            let mut response =
+                response.map(|body| self.bytes.watch(path, TransferDirection::In, body));
             response.extensions_mut().insert(sent);
             return Ok(response);
         }
@@ -442,7 +444,7 @@ pub(super) async fn read_pulled(response: Response<Body>) -> Result<Pulled, Peer
 pub(super) async fn read_sealing_keys(
     response: Response<Body>,
 ) -> Result<Vec<SealingKey>, PeerError> {
-    let bytes = gather(response, REPLY_BYTES).await?;
+    let bytes = read_body(response, REPLY_BYTES).await?;
     let keys: Vec<String> =
         serde_json::from_slice(&bytes).map_err(|_| PeerError::Unreadable("keys"))?;
     Ok(keys.iter().filter_map(|key| SealingKey::parse(key)).collect())
@@ -452,7 +454,7 @@ fn sent_at(response: &Response<Body>) -> Instant {
     response.extensions().get::<SentAt>().map_or_else(Instant::now, |sent| sent.0)
 }
 
-pub(super) async fn gather(response: Response<Body>, most: usize) -> Result<Bytes, PeerError> {
+pub(super) async fn read_body(response: Response<Body>, most: usize) -> Result<Bytes, PeerError> {
     let limited = http_body_util::Limited::new(response.into_body(), most);
     let gathered = limited.collect().await.map_err(|_| PeerError::Unreadable("body"))?;
     Ok(gathered.to_bytes())

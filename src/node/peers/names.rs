@@ -20,7 +20,7 @@ use tradewind_engine::port::Input;
 use tradewind_model::ids::PeerAddr;
 use tradewind_platform::dns;
 
-use crate::message::Message;
+use crate::message::DriverMessage;
 use crate::net::address_policy::PeerPolicy;
 
 /// The base of the backoff for failed lookups. It doubles before each retry, up to `LONGEST_WAIT`.
@@ -31,7 +31,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a name fails before it is logged.
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
-const PER_NAME: usize = 8;
+const MAX_ADDRESSES_PER_NAME: usize = 8;
 
 /// The error of each URL whose last lookup failed.
 pub(crate) type Unresolved = Arc<ArcSwap<BTreeMap<String, String>>>;
@@ -48,7 +48,7 @@ pub(crate) struct Names {
 pub(crate) struct Outputs {
     pub(crate) policy: Arc<PeerPolicy>,
     pub(crate) unresolved: Unresolved,
-    pub(crate) messages: mpsc::Sender<Message>,
+    pub(crate) messages: mpsc::Sender<DriverMessage>,
 }
 
 /// Returns the `HOST:PORT` of a peer's URL, or `None` if the URL is invalid.
@@ -151,12 +151,12 @@ impl Outputs {
         self.unresolved.store(Arc::new(problems));
     }
 
-    async fn send(&self, resolved: Input) -> Result<(), mpsc::error::SendError<Message>> {
+    async fn send(&self, resolved: Input) -> Result<(), mpsc::error::SendError<DriverMessage>> {
         if let Input::Resolved { seeds, fixed } = &resolved {
             tracing::info!(?seeds, neighbours = ?fixed, "resolved the host names of peers");
             self.policy.set_configured(seeds.iter().chain(fixed).copied().collect());
         }
-        self.messages.send(Message::input(resolved)).await
+        self.messages.send(DriverMessage::input(resolved)).await
     }
 }
 
@@ -198,7 +198,7 @@ fn addresses(found: Vec<SocketAddr>) -> Result<Vec<PeerAddr>, String> {
 
     kept.sort();
     kept.dedup();
-    kept.truncate(PER_NAME);
+    kept.truncate(MAX_ADDRESSES_PER_NAME);
     Ok(kept)
 }
 
@@ -216,7 +216,7 @@ mod tests {
         zone: Zone,
         unresolved: Unresolved,
         policy: Arc<PeerPolicy>,
-        mailbox: mpsc::Receiver<Message>,
+        mailbox: mpsc::Receiver<DriverMessage>,
         ended: watch::Sender<bool>,
     }
 
@@ -246,7 +246,7 @@ mod tests {
     impl Fixture {
         async fn seeds(&mut self) -> Vec<String> {
             match self.mailbox.recv().await {
-                Some(Message::Input(input)) => match *input {
+                Some(DriverMessage::Input(input)) => match *input {
                     Input::Resolved { seeds, .. } => {
                         seeds.iter().map(ToString::to_string).collect()
                     }

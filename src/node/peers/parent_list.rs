@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use super::client::PeerClient;
 use crate::net::address_policy::PeerPolicy;
 use crate::traffic::parents::FleetParents;
-use crate::view::View;
+use crate::view::NodeView;
 
 /// The first interval between requests, which then doubles.
 const MIN_INTERVAL: Duration = Duration::from_millis(500);
@@ -23,7 +23,7 @@ const MAX_INTERVAL: Duration = Duration::from_secs(10);
 /// Asks one neighbour at a time, at growing intervals, until the node has a list or ends.
 pub(crate) async fn run(
     parents: FleetParents,
-    view: Arc<ArcSwap<View>>,
+    view: Arc<ArcSwap<NodeView>>,
     peers: PeerClient,
     policy: Arc<PeerPolicy>,
     mut ended: watch::Receiver<bool>,

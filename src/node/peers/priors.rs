@@ -22,7 +22,7 @@ use tradewind_proxy::routes::unmeasured::Unmeasured;
 use tradewind_routing::balance::prior::{PeerReport, Prior, triangulate};
 
 use super::client::PeerClient;
-use crate::view::View;
+use crate::view::NodeView;
 
 /// Wait before the first import, in which the node finds and measures neighbours.
 const INITIAL_DELAY: Duration = Duration::from_millis(200);
@@ -36,20 +36,20 @@ const MAX_PAUSE: Duration = Duration::from_secs(30);
 const MAX_INTERVAL: Duration = Duration::from_secs(120);
 /// The limit on the targets that one request names. If more are due, all targets are requested.
 const MAX_NAMED: usize = 32;
-const NEIGHBOURS: usize = 4;
+const NEIGHBOURS_PER_IMPORT: usize = 4;
 /// Round trips that differ by no more than this are treated as the same distance.
 const MIN_DISTANCE_STEP: Duration = Duration::from_millis(3);
 
 /// Imports estimates until the node ends; `active` signals changes of the active rules.
 pub(crate) async fn run(
-    view: Arc<ArcSwap<View>>,
+    view: Arc<ArcSwap<NodeView>>,
     routes: Arc<Mutex<RoutesState>>,
     peers: PeerClient,
     clock: Clock,
     mut active: watch::Receiver<Option<Position>>,
     mut ended: watch::Receiver<bool>,
 ) {
-    let mut schedule = Schedule::default();
+    let mut schedule = PriorSchedule::default();
     loop {
         // A later change of the rules wakes the task.
         active.mark_unchanged();
@@ -93,21 +93,21 @@ pub(crate) async fn run(
 /// Schedules the requests for unmeasured targets. A rule change only causes work for the targets
 /// that it adds.
 #[derive(Default)]
-struct Schedule {
-    batches: Vec<Batch>,
+struct PriorSchedule {
+    batches: Vec<TargetBatch>,
     /// When all targets were last searched for measurements that have expired.
     searched_at: Option<Moment>,
 }
 
 /// Targets that were found at the same time.
-struct Batch {
+struct TargetBatch {
     targets: Unmeasured,
     due_at: Moment,
     /// The wait that ends at `due_at`. It doubles after each request.
     wait: Duration,
 }
 
-impl Schedule {
+impl PriorSchedule {
     fn add_from(&mut self, routes: &mut RoutesState, now: Moment) {
         let mut targets = routes.take_new_targets();
         if self.next_search() <= now {
@@ -116,7 +116,7 @@ impl Schedule {
             targets.exclude(self.batches.iter().map(|batch| &batch.targets));
         }
 
-        self.batches.push(Batch { targets, due_at: now, wait: INITIAL_DELAY / 2 });
+        self.batches.push(TargetBatch { targets, due_at: now, wait: INITIAL_DELAY / 2 });
     }
 
     /// Returns the targets that are due now, and schedules their next request.
@@ -145,7 +145,7 @@ impl Schedule {
 /// Asks the nearest neighbour at each distinct distance for the `named` targets, or for all if
 /// `named` is empty. Returns each neighbour's round trip and rows.
 async fn ask(
-    view: &View,
+    view: &NodeView,
     peers: &PeerClient,
     named: &[Arc<TargetAddress>],
 ) -> Vec<(Duration, Vec<LatencyInfoRow>)> {
@@ -159,7 +159,7 @@ async fn ask(
     let mut chosen: Vec<(Duration, PeerAddr)> = Vec::new();
     for (rtt, address) in near {
         let distinct = chosen.iter().all(|(other, _)| rtt.abs_diff(*other) > MIN_DISTANCE_STEP);
-        if chosen.len() < NEIGHBOURS && (distinct || chosen.is_empty()) {
+        if chosen.len() < NEIGHBOURS_PER_IMPORT && (distinct || chosen.is_empty()) {
             chosen.push((rtt, address));
         }
     }
@@ -223,7 +223,7 @@ mod tests {
 
     #[test]
     fn a_new_target_is_asked_for_at_once_and_does_not_make_the_others_due() {
-        let (mut schedule, mut asked) = (Schedule::default(), Vec::new());
+        let (mut schedule, mut asked) = (PriorSchedule::default(), Vec::new());
         let mut routes = RoutesState::new(Arc::default());
         let unknown = put(&mut routes, "stays", 1);
         for second in 0..600 {

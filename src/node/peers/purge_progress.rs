@@ -47,7 +47,7 @@ pub(crate) struct Search<'a> {
 }
 
 /// The result of asking one node.
-struct Visit {
+struct NodeVisit {
     card: PeerCard,
     state: State,
     neighbours: Vec<PeerCard>,
@@ -81,7 +81,7 @@ impl Search<'_> {
             }
 
             let Ok(Some(visit)) = timeout_at(deadline, visits.join_next()).await else { break };
-            if let Ok(Visit { card, state, neighbours }) = visit {
+            if let Ok(NodeVisit { card, state, neighbours }) = visit {
                 found.insert(card.address, (card, state));
                 named = neighbours;
             }
@@ -119,9 +119,9 @@ async fn visit(
     card: PeerCard,
     since: PurgePositions,
     receipt: Receipt,
-) -> Visit {
+) -> NodeVisit {
     let Ok((neighbours, own_card, _)) = peers.neighbours(card.address).await else {
-        return Visit { card, state: State::Absent, neighbours: Vec::new() };
+        return NodeVisit { card, state: State::Absent, neighbours: Vec::new() };
     };
 
     let state = loop {
@@ -138,5 +138,5 @@ async fn visit(
         }
     };
 
-    Visit { card: own_card.unwrap_or(card), state, neighbours }
+    NodeVisit { card: own_card.unwrap_or(card), state, neighbours }
 }

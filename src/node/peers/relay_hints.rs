@@ -19,10 +19,10 @@ use tradewind_platform::ticks;
 
 use super::client::PeerClient;
 use crate::net::address_policy::PeerPolicy;
-use crate::traffic::relays::FleetRelays;
-use crate::view::View;
+use crate::traffic::relays::KnownRelays;
+use crate::view::NodeView;
 
-const NEIGHBOURS: usize = 3;
+const NEIGHBOURS_PER_ROUND: usize = 3;
 /// The first interval between rounds of requests, which then doubles.
 const MIN_INTERVAL: Duration = Duration::from_millis(500);
 /// The longest interval while the node follows no orchestrator.
@@ -33,8 +33,8 @@ const MAX_INTERVAL: Duration = Duration::from_secs(60);
 /// Fetches relay hints as soon as there is a neighbour, and then at growing intervals until the
 /// node stops.
 pub(crate) async fn run(
-    relays: FleetRelays,
-    view: Arc<ArcSwap<View>>,
+    relays: KnownRelays,
+    view: Arc<ArcSwap<NodeView>>,
     peers: PeerClient,
     policy: Arc<PeerPolicy>,
     mut ended: watch::Receiver<bool>,
@@ -73,10 +73,10 @@ pub(crate) async fn run(
     }
 }
 
-fn choose_neighbours(view: &View) -> Vec<PeerAddr> {
+fn choose_neighbours(view: &NodeView) -> Vec<PeerAddr> {
     let mut addresses: Vec<_> = view.neighbours.iter().map(|peer| peer.card.address).collect();
     addresses.shuffle(&mut rand::rng());
-    addresses.truncate(NEIGHBOURS);
+    addresses.truncate(NEIGHBOURS_PER_ROUND);
     addresses
 }
 

@@ -23,12 +23,12 @@ use tradewind_model::ids::{Epoch, PeerAddr, Revision};
 use tradewind_model::ledger::head::Position;
 use tradewind_model::ledger::overrides::Override;
 use tradewind_model::limits;
-use tradewind_platform::http_client::client::{HttpClient, Options};
+use tradewind_platform::http_client::client::{HttpClient, HttpClientOptions};
 use tradewind_platform::identity::sealing::SealingKey;
 use tradewind_platform::identity::stream::is_other_cluster;
-use tradewind_platform::identity::tls::{ControlTls, Peer};
+use tradewind_platform::identity::tls::{CertifiedPeer, ControlTls};
 
-use super::client::{PeerError, gather, read_pulled, read_sealing_keys};
+use super::client::{PeerError, read_body, read_pulled, read_sealing_keys};
 use crate::net::connect::Connector;
 
 /// The error code with which a seed refuses a revoked token.
@@ -75,7 +75,8 @@ impl SeedClient {
     /// Creates a client for the seeds of the cluster that `tls` trusts.
     pub(crate) fn new(tls: Arc<ControlTls>) -> SeedClient {
         let connector = Connector::new(None).with_tls(Some(tls), false).requiring(is_unexpired);
-        let options = Options { idle_connections: 1, ..Options::new(TIMES.peer_request) };
+        let options =
+            HttpClientOptions { idle_connections: 1, ..HttpClientOptions::new(TIMES.peer_request) };
         SeedClient(HttpClient::new(connector, options))
     }
 
@@ -87,7 +88,7 @@ impl SeedClient {
         position: Option<Position>,
     ) -> Result<SeedStatus, SeedError> {
         let response = self.get(seed, "status", token).await?;
-        let body = within(TIMES.peer_request, gather(response, MAX_DOCUMENT_BYTES)).await?;
+        let body = within(TIMES.peer_request, read_body(response, MAX_DOCUMENT_BYTES)).await?;
         let status: SeedStatus =
             serde_json::from_slice(&body).map_err(|_| PeerError::Unreadable("status"))?;
 
@@ -162,7 +163,7 @@ impl SeedClient {
         }
 
         let status = response.status().as_u16();
-        let body = within(TIMES.peer_request, gather(response, MAX_DOCUMENT_BYTES)).await?;
+        let body = within(TIMES.peer_request, read_body(response, MAX_DOCUMENT_BYTES)).await?;
         Err(refusal(status, &body))
     }
 }
@@ -202,7 +203,7 @@ async fn within<T>(
     Ok(super::client::within(timeout, read).await?)
 }
 
-fn is_unexpired(server: &Peer) -> Result<(), &'static str> {
+fn is_unexpired(server: &CertifiedPeer) -> Result<(), &'static str> {
     match server.expired {
         None => Ok(()),
         Some(_) => Err("its certificate has expired"),

@@ -20,11 +20,11 @@ use tokio::sync::{mpsc, watch};
 use tonic::transport::Channel;
 use tradewind_control::wire::fleet::document::nodes::NodeEntry;
 use tradewind_control::wire::fleet::document::{FleetDocument, ForwardedDocument, Source};
-use tradewind_control::wire::fleet::facts::{Feed, FleetFacts};
-use tradewind_control::wire::fleet::outline::{self, Outline, Wanted};
+use tradewind_control::wire::fleet::facts::{FeedSource, FleetFacts};
+use tradewind_control::wire::fleet::outline::{self, FleetOutline, WantedDocument};
 use tradewind_control::wire::fleet::readiness::add_readiness;
 use tradewind_control::wire::fleet::rules::search_text;
-use tradewind_control::wire::fleet::selection::{FleetList, Selection};
+use tradewind_control::wire::fleet::selection::{FleetList, FleetSelection};
 use tradewind_control::wire::fleet::writer::fleet_document;
 use tradewind_control::wire::purges::response::{DASHBOARD_PURGES, list_json};
 use tradewind_engine::fleet::node_state::{Severity, correct};
@@ -55,7 +55,7 @@ use tradewind_platform::ticks;
 use tradewind_proxy::routes::active::RouteTargets;
 use tradewind_proxy::routes::sites::Routes;
 
-use crate::message::Message;
+use crate::message::DriverMessage;
 use crate::options::NodeOptions;
 use crate::peers::client::{PeerClient, PeerError};
 use crate::reports::links::links;
@@ -63,9 +63,9 @@ use crate::reports::process::OwnProcess;
 use crate::reports::readers::Readers;
 use crate::reports::readiness::drained_regions;
 use crate::reports::site_summary::LastSiteSummary;
-use crate::subscriber::writes::Orchestrators;
-use crate::traffic::relays::FleetRelays;
-use crate::view::View;
+use crate::subscriber::writes::OrchestratorClients;
+use crate::traffic::relays::KnownRelays;
+use crate::view::NodeView;
 
 /// The state behind the dashboard.
 pub(crate) struct FleetPage {
@@ -78,9 +78,9 @@ pub(crate) struct FleetPage {
     pub(crate) rules_file: Arc<ArcSwap<String>>,
     /// The address on which this node is a relay.
     relay_address: Option<SocketAddr>,
-    relays: FleetRelays,
+    relays: KnownRelays,
     process: OwnProcess,
-    view: Arc<ArcSwap<View>>,
+    view: Arc<ArcSwap<NodeView>>,
     routes: Arc<ArcSwap<Routes>>,
     sites: LastSiteSummary,
     clock: Clock,
@@ -94,11 +94,11 @@ struct State {
     traffic: FleetTraffic,
     /// This node's latest traffic summary, with its sequence number.
     summary: (u64, TrafficReport),
-    received: Option<Received>,
-    outline: Outline,
+    received: Option<ReceivedDocument>,
+    outline: FleetOutline,
     /// Every neighbour since the orchestrator was last reachable. Lost neighbours are kept, so that
     /// they are shown as missing.
-    neighbours: BTreeMap<NodeId, Known>,
+    neighbours: BTreeMap<NodeId, KnownNeighbour>,
     /// The URL of the orchestrator that the node followed last, for the dashboard's commands.
     orchestrator: Option<String>,
     /// The connection over which documents are requested.
@@ -106,14 +106,14 @@ struct State {
 }
 
 /// The last document of the orchestrator.
-struct Received {
+struct ReceivedDocument {
     at: Moment,
     document: ForwardedDocument,
 }
 
 /// A node that is or was a neighbour.
 #[derive(Clone)]
-struct Known {
+struct KnownNeighbour {
     address: PeerAddr,
     region: String,
     /// When the neighbour stopped responding.
@@ -123,9 +123,9 @@ struct Known {
 impl FleetPage {
     pub(crate) fn new(
         options: &NodeOptions,
-        view: Arc<ArcSwap<View>>,
+        view: Arc<ArcSwap<NodeView>>,
         routes: Arc<ArcSwap<Routes>>,
-        relays: FleetRelays,
+        relays: KnownRelays,
         process: OwnProcess,
         clock: Clock,
     ) -> Arc<FleetPage> {
@@ -176,14 +176,21 @@ impl FleetPage {
 
     /// Returns the fleet document, or the selected list, as JSON. May block the thread for several
     /// seconds.
-    pub(crate) fn text(&self, selection: &Selection, orchestrators: &Orchestrators) -> Bytes {
+    pub(crate) fn text(
+        &self,
+        selection: &FleetSelection,
+        orchestrators: &OrchestratorClients,
+    ) -> Bytes {
         if selection.is_whole() {
             return self.document();
         }
 
         if self.without_orchestrator().is_none() {
-            let text =
-                Handle::current().block_on(self.ask(orchestrators, selection, Wanted::Cached));
+            let text = Handle::current().block_on(self.ask(
+                orchestrators,
+                selection,
+                WantedDocument::Cached,
+            ));
             // An older orchestrator ignores the selection.
             if let Some(text) = text.filter(|it| serde_json::from_str::<FleetList>(it).is_ok()) {
                 return text.into();
@@ -195,10 +202,13 @@ impl FleetPage {
     }
 
     /// Fetches the whole document if `is_read`, and otherwise only the changes to the outline.
-    async fn update(&self, orchestrators: &Orchestrators, is_read: bool) {
-        let wanted =
-            if is_read { Wanted::Cached } else { Wanted::Outline(self.state().outline.hashes) };
-        let Some(text) = self.ask(orchestrators, &Selection::default(), wanted).await else {
+    async fn update(&self, orchestrators: &OrchestratorClients, is_read: bool) {
+        let wanted = if is_read {
+            WantedDocument::Cached
+        } else {
+            WantedDocument::Outline(self.state().outline.hashes)
+        };
+        let Some(text) = self.ask(orchestrators, &FleetSelection::default(), wanted).await else {
             return;
         };
 
@@ -210,14 +220,15 @@ impl FleetPage {
             state.channel = None;
         }
         state.outline.update(&text);
-        state.received = document.map(|document| Received { at: self.clock.now(), document });
+        state.received =
+            document.map(|document| ReceivedDocument { at: self.clock.now(), document });
     }
 
     async fn ask(
         &self,
-        orchestrators: &Orchestrators,
-        selection: &Selection,
-        wanted: Wanted,
+        orchestrators: &OrchestratorClients,
+        selection: &FleetSelection,
+        wanted: WantedDocument,
     ) -> Option<String> {
         let mut channel = self.state().channel.clone();
         let text = orchestrators.fleet_document(&mut channel, selection, wanted).await;
@@ -237,7 +248,7 @@ impl FleetPage {
     /// down.
     pub(crate) async fn report_links(
         self: Arc<FleetPage>,
-        driver: mpsc::Sender<Message>,
+        driver: mpsc::Sender<DriverMessage>,
         mut ended: watch::Receiver<bool>,
     ) {
         loop {
@@ -248,7 +259,7 @@ impl FleetPage {
             }
 
             let links = self.links(&self.state());
-            if driver.send(Message::Links(links)).await.is_err() {
+            if driver.send(DriverMessage::Links(links)).await.is_err() {
                 return;
             }
         }
@@ -267,7 +278,7 @@ impl FleetPage {
                 ..last.document.clone()
             },
             _ => {
-                let own = self.own_document(&state, &Selection::default(), now);
+                let own = self.own_document(&state, &FleetSelection::default(), now);
                 serde_json::from_value(json!(own)).unwrap_or_default()
             }
         };
@@ -303,7 +314,12 @@ impl FleetPage {
         }
     }
 
-    fn own_document(&self, state: &State, selection: &Selection, now: Moment) -> FleetDocument {
+    fn own_document(
+        &self,
+        state: &State,
+        selection: &FleetSelection,
+        now: Moment,
+    ) -> FleetDocument {
         let view = self.view.load();
         let routes = self.routes.load();
         let (overview, rules, rules_total) =
@@ -362,7 +378,7 @@ impl FleetPage {
     }
 
     /// Builds the rows for this node, its neighbours, and the other nodes in the last outline.
-    fn node_rows(&self, view: &View, state: &State, now: Moment) -> Vec<NodeEntry> {
+    fn node_rows(&self, view: &NodeView, state: &State, now: Moment) -> Vec<NodeEntry> {
         let heard: BTreeMap<&NodeId, Moment> =
             state.traffic.nodes(now).map(|(node, traffic)| (node, traffic.heard)).collect();
         let row = |name: &NodeId, region: &str, word: &str, detail: &str| NodeEntry {
@@ -411,13 +427,13 @@ impl FleetPage {
         std::iter::once(own).chain(neighbours).chain(others).collect()
     }
 
-    fn own_feed(&self, view: &View) -> Feed {
+    fn own_feed(&self, view: &NodeView) -> FeedSource {
         if self.without_orchestrator().is_none() {
-            Feed::Stream
+            FeedSource::Stream
         } else if view.neighbours.is_empty() {
-            Feed::None
+            FeedSource::None
         } else {
-            Feed::Neighbour
+            FeedSource::Neighbour
         }
     }
 
@@ -437,8 +453,9 @@ impl FleetPage {
             let silent = state.neighbours.get(&name).and_then(|known| known.silent);
             let address = neighbour.card.address;
             let region = neighbour.card.region.clone();
-            if state.neighbours.len() < KNOWN || state.neighbours.contains_key(&name) {
-                state.neighbours.insert(name, Known { address, region, silent });
+            if state.neighbours.len() < MAX_KNOWN_NEIGHBOURS || state.neighbours.contains_key(&name)
+            {
+                state.neighbours.insert(name, KnownNeighbour { address, region, silent });
             }
         }
     }
@@ -446,7 +463,7 @@ impl FleetPage {
     /// Keeps the dashboard's data up to date until the node shuts down.
     pub(crate) async fn run(
         self: Arc<FleetPage>,
-        orchestrators: Orchestrators,
+        orchestrators: OrchestratorClients,
         peers: PeerClient,
         mut ended: watch::Receiver<bool>,
     ) {
@@ -488,7 +505,7 @@ impl FleetPage {
     async fn ask_neighbours(&self, peers: &PeerClient, numbers: &mut BTreeMap<PeerAddr, u64>) {
         let neighbours = self.state().neighbours.clone();
         let mut asking = tokio::task::JoinSet::new();
-        for (node, Known { address, region, .. }) in neighbours.clone() {
+        for (node, KnownNeighbour { address, region, .. }) in neighbours.clone() {
             let peers = peers.clone();
             asking.spawn(async move {
                 let answer =
@@ -540,7 +557,7 @@ impl State {
 fn selected_rules(
     routes: &Routes,
     traffic: &FleetTraffic,
-    selection: &Selection,
+    selection: &FleetSelection,
     now: Moment,
 ) -> (Overview, Rules, usize) {
     let found = routes.routes().filter(|route| {
@@ -577,7 +594,7 @@ fn hosts_in_maintenance(routes: &Routes) -> BTreeSet<String> {
     hosts
 }
 
-fn own_state(view: &View) -> &'static str {
+fn own_state(view: &NodeView) -> &'static str {
     if view.status.draining {
         "draining"
     } else if view.is_provisional {
@@ -588,7 +605,7 @@ fn own_state(view: &View) -> &'static str {
 }
 
 /// Returns the problems in this node's own status.
-fn own_problems(view: &View, rules_file: &str) -> Vec<Finding> {
+fn own_problems(view: &NodeView, rules_file: &str) -> Vec<Finding> {
     let status = &view.status;
     let mut problems = Vec::new();
 
@@ -616,7 +633,7 @@ fn own_problems(view: &View, rules_file: &str) -> Vec<Finding> {
         problems.push(Finding::new(Severity::Error, ProblemKind::Alarm, text, String::new()));
     }
 
-    for one in status.rejected.iter().take(REJECTED) {
+    for one in status.rejected.iter().take(MAX_REJECTED_SHOWN) {
         let text = format!("rule {} v{} is rejected: {}", one.id, one.version.get(), one.why);
         let rule = Some(one.id.clone());
         let next = correct(one, RULE_FORMAT);
@@ -636,8 +653,8 @@ const SUMMARIES_PER_LINKS: u32 = 3;
 /// `ageMs`.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The most neighbours that are remembered and polled for their traffic.
-const KNOWN: usize = 32;
+const MAX_KNOWN_NEIGHBOURS: usize = 32;
 /// The timeout for polling a neighbour, so that a hanging one does not make the others seem silent.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The most rejected rules that are listed as problems.
-const REJECTED: usize = 20;
+const MAX_REJECTED_SHOWN: usize = 20;

@@ -9,15 +9,15 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use crate::message::Message;
+use crate::message::DriverMessage;
 use crate::peers::client::PeerClient;
-use crate::traffic::shared_limits::SharedLimits;
+use crate::traffic::shared_limits::NodeSharedLimits;
 
 /// Sends usage reports until the node shuts down.
 pub(crate) async fn run(
-    limits: SharedLimits,
+    limits: NodeSharedLimits,
     peers: PeerClient,
-    messages: mpsc::Sender<Message>,
+    messages: mpsc::Sender<DriverMessage>,
     mut ended: watch::Receiver<bool>,
 ) {
     let mut calls: JoinSet<()> = JoinSet::new();
@@ -36,13 +36,13 @@ pub(crate) async fn run(
 
         if limits.follows() {
             // The driver may have ended.
-            let _ = messages.send(Message::Usage(reports)).await;
+            let _ = messages.send(DriverMessage::Usage(reports)).await;
             continue;
         }
 
         let reports = Arc::new(reports);
         for neighbour in &limits.view.load().neighbours {
-            if calls.len() >= CALLS {
+            if calls.len() >= MAX_CONCURRENT_CALLS {
                 break;
             }
 
@@ -53,7 +53,7 @@ pub(crate) async fn run(
             calls.spawn(async move {
                 // Errors are ignored, because the neighbour may be down or run an earlier release.
                 if let Ok(theirs) = peers.usage(at, &reports).await {
-                    own.heard(theirs);
+                    own.receive_reports(theirs);
                 }
             });
         }
@@ -62,4 +62,4 @@ pub(crate) async fn run(
 
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 /// The limit on concurrent calls to neighbours, some of which may hang.
-const CALLS: usize = 64;
+const MAX_CONCURRENT_CALLS: usize = 64;

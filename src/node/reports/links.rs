@@ -14,13 +14,13 @@ use tradewind_model::reports::traffic::TrafficSummary;
 use tradewind_proxy::routes::sites::Routes;
 use tradewind_routing::balance::handicap::Handicap;
 
-use crate::view::View;
+use crate::view::NodeView;
 
 const MAX_VISITED: usize = 1_000;
 
 /// Collects the node's current links. The targets of the rules in `summary` come first.
 pub(super) fn links(
-    view: &View,
+    view: &NodeView,
     routes: &Routes,
     summary: &TrafficSummary,
     mut detours: Vec<DetourLink>,

@@ -19,7 +19,7 @@ use tradewind_platform::telemetry::metric_text::{samples, value};
 
 use crate::activation::Activator;
 use crate::peers::bytes::PeerBytes;
-use crate::view::View;
+use crate::view::NodeView;
 
 /// Counters and histograms of the control side.
 #[derive(Debug)]
@@ -86,7 +86,7 @@ impl NodeMetrics {
     /// Writes these metrics, and gauges from the view and the targets' latencies.
     pub(crate) fn write(
         &self,
-        view: &View,
+        view: &NodeView,
         activator: &Activator,
         rows: &[LatencyInfoRow],
         now: Moment,
@@ -129,7 +129,7 @@ impl NodeMetrics {
     }
 }
 
-fn write_rules(view: &View, activator: &Activator, now: Moment, out: &mut String) {
+fn write_rules(view: &NodeView, activator: &Activator, now: Moment, out: &mut String) {
     let status = &view.status;
     let state = |state: &str| format!("state=\"{state}\"");
 

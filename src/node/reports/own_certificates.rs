@@ -11,7 +11,7 @@ use tradewind_model::reports::connections::{Connections, TlsHost};
 use tradewind_model::reports::expiry::{Expiry, FileCertificate, FileCertificates, is_ending};
 use tradewind_model::rule::HostPattern;
 use tradewind_model::rule::passthrough::Carried;
-use tradewind_model::rule::ports::{DEFAULT_PORT, NamedPort, PortProtocol, Ports};
+use tradewind_model::rule::ports::{DEFAULT_PORT, NamedPort, PortProtocol, RulePorts};
 use tradewind_platform::identity::tls::ControlTls;
 use tradewind_platform::telemetry::connection_counters::Handshakes;
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
@@ -61,9 +61,9 @@ impl OwnCertificates {
             return found.clone();
         }
 
-        let found = self.look(wall);
+        let found = self.find_expiring(wall);
         self.found = Some((now, found.clone()));
-        self.files = self.look_at_files(wall);
+        self.files = self.file_certificates(wall);
         found
     }
 
@@ -93,7 +93,7 @@ impl OwnCertificates {
                 if let HostPattern::Exact(name) = pattern
                     && uncovered.len() < MAX_NAMES
                     && needs_certificate(name)
-                    && Ports::of(&route.rule)
+                    && RulePorts::of(&route.rule)
                         .names()
                         .any(|port| self.expects_tls(routes, port, name))
                     && !certificates.covers(name)
@@ -130,7 +130,7 @@ impl OwnCertificates {
         }
     }
 
-    fn look_at_files(&self, now: WallTime) -> FileCertificates {
+    fn file_certificates(&self, now: WallTime) -> FileCertificates {
         let all = self.for_clients.iter().flat_map(|all| all.names_of_files());
         let file = |(name, from, to)| FileCertificate {
             name,
@@ -145,7 +145,7 @@ impl OwnCertificates {
         FileCertificates { names, is_partial }
     }
 
-    fn look(&self, now: WallTime) -> Vec<Expiry> {
+    fn find_expiring(&self, now: WallTime) -> Vec<Expiry> {
         let for_clients = self.for_clients.iter().flat_map(|all| all.used());
         let for_clients = for_clients
             .map(|(path, from, to)| (format!("the certificate {}", path.display()), from, to));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tradewind_model::moment::Moment;
 
 /// The node's current problems, and the alarm that was logged last.
-pub(crate) struct Problems {
+pub(crate) struct NodeProblems {
     /// Why the rules file has not been loaded yet. `None` once it is loaded, or if there is no
     /// file.
     pub(crate) rules_missing: Option<Arc<str>>,
@@ -17,10 +17,10 @@ pub(crate) struct Problems {
     logged_alarm: Option<(String, Moment)>,
 }
 
-impl Problems {
-    pub(crate) fn new(has_rules_file: bool) -> Problems {
+impl NodeProblems {
+    pub(crate) fn new(has_rules_file: bool) -> NodeProblems {
         let not_loaded = || Arc::from("the rules file is not loaded yet");
-        Problems {
+        NodeProblems {
             rules_missing: has_rules_file.then(not_loaded),
             of_process: None,
             provisional: None,

@@ -9,39 +9,44 @@ use std::time::Duration;
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
-use tradewind_model::reports::outcome_counts::{Observed, Outcomes};
+use tradewind_model::reports::outcome_counts::{ObservedTraffic, Outcomes};
 use tradewind_model::reports::traffic::Figures;
 use tradewind_proxy::routes::active::RouteTraffic;
 use tradewind_proxy::routes::sites::Routes;
 
-use crate::activation::Staged;
+use crate::activation::StagedRuleState;
 use crate::blocking::run_blocking;
 
 /// The two latest snapshots of the rules' counters, taken a minute apart.
 #[derive(Default)]
 pub(crate) struct RecentFigures {
-    older: Readings,
-    newer: Readings,
+    older: CounterSnapshots,
+    newer: CounterSnapshots,
     read: Option<Moment>,
     /// For each rule in a rollout, its older snapshot from when the rollout began. `None` if it had
     /// none.
-    kept: BTreeMap<RuleId, Option<Reading>>,
+    kept: BTreeMap<RuleId, Option<CounterSnapshot>>,
 }
 
 #[derive(Default)]
-struct Readings {
-    rules: BTreeMap<RuleId, Reading>,
+struct CounterSnapshots {
+    rules: BTreeMap<RuleId, CounterSnapshot>,
     /// Whether rules were left out because too many had requests.
     is_partial: bool,
 }
 
 /// The non-zero counters of one rule, each with its index.
 #[derive(Clone, Debug, Default)]
-struct Reading(Box<[(u8, u64)]>);
+struct CounterSnapshot(Box<[(u8, u64)]>);
 
 impl RecentFigures {
     /// Keeps the baselines of the `staged` rules, and takes a new snapshot once a minute.
-    pub(crate) fn update(&mut self, routes: &Routes, staged: &[(RuleId, Staged)], now: Moment) {
+    pub(crate) fn update(
+        &mut self,
+        routes: &Routes,
+        staged: &[(RuleId, StagedRuleState)],
+        now: Moment,
+    ) {
         for (id, _) in staged {
             if !self.kept.contains_key(id) {
                 self.kept.insert(id.clone(), self.older.get(id));
@@ -50,10 +55,10 @@ impl RecentFigures {
         self.kept.retain(|id, _| staged.binary_search_by(|(staged, _)| staged.cmp(id)).is_ok());
 
         if self.read.is_none_or(|read| now.since(read) >= MINUTE) {
-            let newest = if routes.len() > MANY {
-                run_blocking(|| Readings::of(routes))
+            let newest = if routes.len() > QUICK_RULES {
+                run_blocking(|| CounterSnapshots::of(routes))
             } else {
-                Readings::of(routes)
+                CounterSnapshots::of(routes)
             };
             self.older = std::mem::replace(&mut self.newer, newest);
             self.read = Some(now);
@@ -61,67 +66,67 @@ impl RecentFigures {
     }
 
     /// Returns a rule's figures between the last two snapshots, or zeros if they are unknown.
-    pub(crate) fn last_minute(&self, rule: &RuleId) -> Observed {
+    pub(crate) fn last_minute(&self, rule: &RuleId) -> ObservedTraffic {
         match (self.older.get(rule), self.newer.get(rule)) {
             (Some(older), Some(newer)) => newer.figures().since(&older.figures()),
-            _ => Observed::default(),
+            _ => ObservedTraffic::default(),
         }
     }
 
     /// Returns a rule's figures from the last minute or two before its rollout began.
-    pub(crate) fn before(&self, rule: &RuleId, staged: &Staged) -> Observed {
+    pub(crate) fn before(&self, rule: &RuleId, staged: &StagedRuleState) -> ObservedTraffic {
         match self.kept.get(rule) {
             None => staged.before,
-            Some(None) => Observed::default(),
+            Some(None) => ObservedTraffic::default(),
             Some(Some(reading)) => staged.before.since(&reading.figures()),
         }
     }
 }
 
-impl Readings {
-    fn of(routes: &Routes) -> Readings {
-        let mut readings = Readings::default();
+impl CounterSnapshots {
+    fn of(routes: &Routes) -> CounterSnapshots {
+        let mut readings = CounterSnapshots::default();
         for route in routes.routes() {
             if route.payload.stats.counters.outcomes().requests == 0 {
                 continue;
             }
-            if readings.rules.len() == RULES {
+            if readings.rules.len() == MAX_RULES {
                 readings.is_partial = true;
                 break;
             }
-            readings.rules.insert(route.id.clone(), Reading::of(&route.observed()));
+            readings.rules.insert(route.id.clone(), CounterSnapshot::of(&route.observed()));
         }
         readings
     }
 
-    fn get(&self, id: &RuleId) -> Option<Reading> {
+    fn get(&self, id: &RuleId) -> Option<CounterSnapshot> {
         // In a complete snapshot, a missing rule has had no requests yet.
-        let none = || (!self.is_partial).then(Reading::default);
+        let none = || (!self.is_partial).then(CounterSnapshot::default);
         self.rules.get(id).cloned().or_else(none)
     }
 }
 
-impl Reading {
-    fn of(Observed { figures, outcomes }: &Observed) -> Reading {
+impl CounterSnapshot {
+    fn of(ObservedTraffic { figures, outcomes }: &ObservedTraffic) -> CounterSnapshot {
         let counted = (0..).zip(figures.counts().chain(outcomes.counts()));
-        Reading(counted.filter(|(_, count)| *count > 0).collect())
+        CounterSnapshot(counted.filter(|(_, count)| *count > 0).collect())
     }
 
-    fn figures(&self) -> Observed {
+    fn figures(&self) -> ObservedTraffic {
         let mut counts = [0; Figures::COUNTS + Outcomes::COUNTS];
         for (index, count) in &self.0 {
             counts[usize::from(*index)] = *count;
         }
         let figures = Figures::from_counts(&std::array::from_fn(|index| counts[index]));
-        Observed { figures, outcomes: Outcomes::from_counts(&counts[Figures::COUNTS..]) }
+        ObservedTraffic { figures, outcomes: Outcomes::from_counts(&counts[Figures::COUNTS..]) }
     }
 }
 
 const MINUTE: Duration = Duration::from_secs(60);
 /// The most rules in a snapshot.
-const RULES: usize = 50_000;
+const MAX_RULES: usize = 50_000;
 /// Above this number of rules, a snapshot takes milliseconds and needs `run_blocking`.
-const MANY: usize = 25_000;
+const QUICK_RULES: usize = 25_000;
 
 #[cfg(test)]
 mod tests {
@@ -138,17 +143,19 @@ mod tests {
         figures.responses.add(8, 890);
         figures.responses.add(13, 7);
         let mut figures =
-            Observed { figures, outcomes: Outcomes::from_counts(&[9, 0, 0, 0, 0, 0, 2]) };
-        assert_eq!(Reading::of(&figures).figures(), figures);
+            ObservedTraffic { figures, outcomes: Outcomes::from_counts(&[9, 0, 0, 0, 0, 0, 2]) };
+        assert_eq!(CounterSnapshot::of(&figures).figures(), figures);
         figures.outcomes = Outcomes::default();
-        assert_eq!(Reading::of(&figures).0.len(), 5);
-        assert_eq!(Reading::default().figures(), Observed::default());
+        assert_eq!(CounterSnapshot::of(&figures).0.len(), 5);
+        assert_eq!(CounterSnapshot::default().figures(), ObservedTraffic::default());
     }
 
     #[test]
     fn without_a_reading_of_all_rules_nothing_is_known_of_the_others() {
         let id = RuleId::parse("shop").unwrap();
-        assert!(Readings::default().get(&id).is_some_and(|reading| reading.0.is_empty()));
-        assert!(Readings { is_partial: true, ..Readings::default() }.get(&id).is_none());
+        assert!(CounterSnapshots::default().get(&id).is_some_and(|reading| reading.0.is_empty()));
+        assert!(
+            CounterSnapshots { is_partial: true, ..CounterSnapshots::default() }.get(&id).is_none()
+        );
     }
 }

@@ -11,11 +11,11 @@ use std::time::Duration;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::relay_problem::{RelayFault, RelayName, RelayProblem, RelayStatus};
-use tradewind_proxy::routes::active::{TargetState, Upstreams};
+use tradewind_proxy::routes::active::{KnownTarget, Upstreams};
 use tradewind_proxy::routes::sites::Routes;
 use tradewind_proxy::upstream::relays::Relay;
 
-use crate::traffic::relays::FleetRelays;
+use crate::traffic::relays::KnownRelays;
 
 /// How long it takes after an outage of the targets until every relay has been retried.
 const RETRIAL_TIME: Duration = Duration::from_secs(100);
@@ -24,7 +24,7 @@ const RETRIAL_TIME: Duration = Duration::from_secs(100);
 pub(crate) struct RelayAccess {
     /// The region of this node.
     pub(crate) region: String,
-    pub(crate) relays: FleetRelays,
+    pub(crate) relays: KnownRelays,
 }
 
 /// Tracks problems with relays across traffic summaries.
@@ -33,7 +33,7 @@ pub(crate) struct RelayProblems {
     /// The routing table in which `targets` were found.
     searched: Weak<Routes>,
     /// The targets that this node reaches over relays only, by region, each with its rule.
-    targets: BTreeMap<Arc<str>, Vec<(RuleId, Arc<TargetState>)>>,
+    targets: BTreeMap<Arc<str>, Vec<(RuleId, Arc<KnownTarget>)>>,
     /// The regions that requests could not reach at the last update.
     blocked: BTreeMap<String, RelayFault>,
     /// For each region, the last time at which none of its relays could reach its targets.
@@ -114,7 +114,7 @@ impl RelayProblems {
         for (region, targets) in &self.targets {
             let relays =
                 all.of_region(region).iter().filter(|it| !it.is_detour() && it.is_reachable());
-            let fails = |relay: &Relay, target: &TargetState| {
+            let fails = |relay: &Relay, target: &KnownTarget| {
                 target.endpoint.learned.paths.fails(relay.path, now)
             };
             let reached = targets.iter().map(|(_, target)| target).filter(|target| {
@@ -144,7 +144,7 @@ impl RelayProblems {
     }
 
     /// Whether the target's health is unknown, because requests to it already fail at the relays.
-    pub(crate) fn hides(&self, target: &TargetState) -> bool {
+    pub(crate) fn hides(&self, target: &KnownTarget) -> bool {
         let Some(region) = target.endpoint.address.via.as_deref() else { return false };
         // Relays that refuse the requests for one target may forward those for others.
         let is_blocked = self.blocked.get(region).is_some_and(|it| *it != RelayFault::Refused);

@@ -15,10 +15,10 @@ use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::ledger::record::Record;
-use tradewind_model::reports::outcome_counts::{Observed, Outcomes};
+use tradewind_model::reports::outcome_counts::{ObservedTraffic, Outcomes};
 use tradewind_model::reports::traffic::RolloutFigures;
 use tradewind_model::rule::outline::{Outline, OutlineReader};
-use tradewind_model::rule::ports::Ports;
+use tradewind_model::rule::ports::RulePorts;
 use tradewind_model::rule::{HostPattern, Rule};
 use tradewind_proxy::routes::active::{ActiveRoute, RouteTraffic};
 use tradewind_proxy::routes::sites::Routes;
@@ -26,7 +26,7 @@ use tradewind_rules::wire::protection::{StoredRules, is_site};
 use tradewind_rules::wire::rollout_proto::{StagedData, decode};
 
 use super::recent_figures::RecentFigures;
-use crate::activation::Staged;
+use crate::activation::StagedRuleState;
 
 /// The sites that are being rolled out.
 #[derive(Default)]
@@ -41,10 +41,10 @@ struct StagedSite {
     /// The old version, if there is one, and the new one.
     outlines: Vec<Outline>,
     /// The figures of the site's hosts before the rollout. `None` until they are first read.
-    before: Option<Observed>,
+    before: Option<ObservedTraffic>,
     uses_new: bool,
     /// The counters of each rule when it was first read in this stage.
-    from: BTreeMap<RuleId, Observed>,
+    from: BTreeMap<RuleId, ObservedTraffic>,
 }
 
 impl SiteFigures {
@@ -75,7 +75,7 @@ impl SiteFigures {
     pub(crate) fn read(
         &mut self,
         routes: &Routes,
-        staged: &[(RuleId, Staged)],
+        staged: &[(RuleId, StagedRuleState)],
         recent: &RecentFigures,
     ) -> Vec<StageFigures> {
         if self.sites.is_empty() {
@@ -138,7 +138,7 @@ impl StagedSite {
         let is_auth_service =
             |id: &RuleId| self.outlines.iter().any(|outline| outline.auth_rules.contains(id));
         let shares_port =
-            |rule: &Rule| self.outlines.iter().any(|it| it.ports().overlaps(&Ports::of(rule)));
+            |rule: &Rule| self.outlines.iter().any(|it| it.ports().overlaps(&RulePorts::of(rule)));
 
         let mut rules = Rules::new();
         for pattern in self.outlines.iter().flat_map(Outline::patterns) {
@@ -156,14 +156,14 @@ impl StagedSite {
 
     fn figures(&mut self, id: &RuleId, rules: &Rules<'_>, recent: &RecentFigures) -> StageFigures {
         let before = *self.before.get_or_insert_with(|| {
-            let mut sum = Observed::default();
+            let mut sum = ObservedTraffic::default();
             for rule in rules.keys() {
                 sum.add(&recent.last_minute(rule));
             }
             sum
         });
 
-        let mut now = Observed::default();
+        let mut now = ObservedTraffic::default();
         // Rules can share a target, whose requests in flight must be counted only once.
         let mut waiting = BTreeMap::new();
         for (rule, route) in rules {

@@ -6,7 +6,7 @@ use tradewind_control::wire::fleet::protection::SiteSummary;
 use tradewind_engine::protection::scope::Scope;
 use tradewind_model::lock::Locked;
 use tradewind_model::rule::Action;
-use tradewind_model::rule::ports::Ports;
+use tradewind_model::rule::ports::RulePorts;
 use tradewind_proxy::routes::sites::Routes;
 
 /// Caches the site summary of the most recently used route table.
@@ -24,7 +24,7 @@ impl LastSiteSummary {
                 .filter(|route| !matches!(route.rule.action, Action::Ready(_) | Action::Drain(_)));
             *summary = Arc::new(SiteSummary::new(
                 sites.map(|site| (site.created, &site.id, &*site.rule)),
-                rules.map(|route| (Scope::of(&route.rule), Ports::of(&route.rule))),
+                rules.map(|route| (Scope::of(&route.rule), RulePorts::of(&route.rule))),
             ));
             *summarized = Arc::downgrade(routes);
         }

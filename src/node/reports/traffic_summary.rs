@@ -43,9 +43,9 @@ use super::replica_summary::ReplicaSummarizer;
 use super::site_figures::{SiteFigures, StageFigures};
 use super::target_summary::{Hidden, TargetReader};
 use super::thread_load::ThreadLoad;
-use crate::activation::{Activator, Staged};
-use crate::message::Message;
-use crate::view::View;
+use crate::activation::{Activator, StagedRuleState};
+use crate::message::DriverMessage;
+use crate::view::NodeView;
 
 /// The parts of a node that summaries are made from.
 pub(crate) struct SummarySources {
@@ -55,7 +55,7 @@ pub(crate) struct SummarySources {
     pub(crate) auth_sources: Arc<AuthSources>,
     pub(crate) cache_store: Arc<CacheStore>,
     pub(crate) activator: Activator,
-    pub(crate) view: Arc<ArcSwap<View>>,
+    pub(crate) view: Arc<ArcSwap<NodeView>>,
     pub(crate) clock: Clock,
 }
 
@@ -79,7 +79,7 @@ pub(crate) struct Summarizer {
 
 /// The counters since the last summary: the combined latencies, and the requests of each busy rule
 /// and of each site.
-struct Counted<'r> {
+struct IntervalCounters<'r> {
     latencies: Latencies,
     busy: Vec<(Requests, &'r Arc<ActiveRoute>)>,
     sites: Vec<(RuleId, SiteRequests)>,
@@ -89,7 +89,7 @@ struct Counted<'r> {
 pub(crate) async fn run(
     mut summarizer: Summarizer,
     page: Arc<FleetPage>,
-    messages: mpsc::Sender<Message>,
+    messages: mpsc::Sender<DriverMessage>,
     mut ended: watch::Receiver<bool>,
 ) {
     // The first summary is discarded, because it only sets the baseline.
@@ -109,7 +109,7 @@ pub(crate) async fn run(
 
         let summary = Box::new(summarizer.summarize());
         page.note_own(&summary);
-        if messages.send(Message::Traffic(summary)).await.is_err() {
+        if messages.send(DriverMessage::Traffic(summary)).await.is_err() {
             return;
         }
     }
@@ -157,7 +157,8 @@ impl Summarizer {
         let routes = self.node.routes.load_full();
         let relay_problems = self.relay_problems.update(&routes, now);
         let mut outcomes = OutcomeSummary::default();
-        let Counted { latencies, busy, sites } = self.take_counters(&routes, &mut outcomes, now);
+        let IntervalCounters { latencies, busy, sites } =
+            self.take_counters(&routes, &mut outcomes, now);
         let refusals =
             self.refusals.summarize(&self.node.requests, &busy, sites, &mut self.turns, now);
 
@@ -212,10 +213,13 @@ impl Summarizer {
         routes: &'r Routes,
         outcomes: &mut OutcomeSummary,
         now: Moment,
-    ) -> Counted<'r> {
+    ) -> IntervalCounters<'r> {
         outcomes.total = self.node.requests.unrouted.take_outcomes();
-        let mut counted =
-            Counted { latencies: Latencies::default(), busy: Vec::new(), sites: Vec::new() };
+        let mut counted = IntervalCounters {
+            latencies: Latencies::default(),
+            busy: Vec::new(),
+            sites: Vec::new(),
+        };
         let hidden = std::mem::take(&mut self.hidden);
         let mut reader = TargetReader::new(&self.relay_problems, &hidden, now);
 
@@ -286,7 +290,7 @@ impl Summarizer {
             staged.iter().filter_map(|(rule, staged)| self.stage_figures(routes, rule, staged));
 
         let mut figures: Vec<StageFigures> = figures.chain(of_sites).collect();
-        self.turn = (self.turn + TURN) % figures.len().max(1);
+        self.turn = (self.turn + ROLLOUTS_PER_TURN) % figures.len().max(1);
         figures.rotate_left(self.turn);
         figures.sort_by_key(|(one, [now, _])| now.requests == 0 && one.waiting == 0);
         figures
@@ -298,7 +302,7 @@ impl Summarizer {
         &self,
         routes: &Routes,
         rule: &RuleId,
-        staged: &Staged,
+        staged: &StagedRuleState,
     ) -> Option<StageFigures> {
         let route = routes.route(rule)?;
         if self.sites.contains(rule) {
@@ -363,4 +367,4 @@ const MIN_INTERVAL: Duration = Duration::from_secs(1);
 /// How many rules may be read per second of the summary interval. Reading them takes about 5 ms.
 const RULES_PER_SECOND: u32 = 25_000;
 /// How far the rollout figures rotate with each summary, which always has room for this many.
-const TURN: usize = 3;
+const ROLLOUTS_PER_TURN: usize = 3;

@@ -18,7 +18,7 @@ use tradewind_proto::v1::{JoinRequest, RenewRequest};
 
 use super::failure::{NOT_GRPC, is_not_grpc};
 use crate::net::connect::Connector;
-use crate::net::observed::Seen;
+use crate::net::observed::ConnectionFacts;
 
 /// The timeout of a call that can be retried at another orchestrator.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -61,7 +61,7 @@ impl IdentityClient {
         let endpoint = Endpoint::from_shared(url.to_owned());
         let endpoint = endpoint.map_err(|_| CallError::Incompatible("not a URL".to_owned()))?;
 
-        let seen = Seen::default();
+        let seen = ConnectionFacts::default();
         match endpoint.connect_with_connector(connector.showing(seen.clone())).await {
             Ok(channel) => {
                 let own = peer_port.and_then(|port| port.at(*seen.local.get()?));
@@ -86,8 +86,9 @@ impl IdentityClient {
         let request = JoinRequest { token: token.to_owned(), public_key, peer_ip: self.peer_ip };
 
         let timeout = if is_of_group { CALL_TIMEOUT } else { SINGLE_USE_TIMEOUT };
-        let answer =
-            tokio::time::timeout(timeout, self.client.join(request)).await.map_err(late)?;
+        let answer = tokio::time::timeout(timeout, self.client.join(request))
+            .await
+            .map_err(timeout_error)?;
         let answer = answer.map_err(|status| join_error(&status, is_of_group))?;
         Ok(certificates(&answer.get_ref().certificates))
     }
@@ -103,7 +104,7 @@ impl IdentityClient {
         let request = RenewRequest { public_key, token: token.to_owned(), peer_ip: self.peer_ip };
 
         let answer = tokio::time::timeout(CALL_TIMEOUT, self.client.renew(request)).await;
-        let answer = answer.map_err(late)?.map_err(|status| renewal_error(&status))?;
+        let answer = answer.map_err(timeout_error)?.map_err(|status| renewal_error(&status))?;
         Ok(certificates(&answer.get_ref().certificates))
     }
 }
@@ -130,7 +131,7 @@ fn renewal_error(status: &Status) -> CallError {
     }
 }
 
-fn late(_: tokio::time::error::Elapsed) -> CallError {
+fn timeout_error(_: tokio::time::error::Elapsed) -> CallError {
     CallError::Unavailable("it did not answer the request in time".to_owned())
 }
 

@@ -16,13 +16,13 @@ use tradewind_engine::times::TIMES;
 /// Records which orchestrator the node follows, and which belong to another cluster.
 #[derive(Clone)]
 pub(crate) struct Membership {
-    standings: Arc<watch::Sender<BTreeMap<String, Standing>>>,
+    standings: Arc<watch::Sender<BTreeMap<String, OrchestratorStanding>>>,
 }
 
 /// What the latest stream has shown about an orchestrator. A stream that is still opening has shown
 /// nothing yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
+enum OrchestratorStanding {
     /// The stream is open, and the engine has accepted the orchestrator.
     Followed,
     /// The orchestrator belongs to another cluster.
@@ -37,7 +37,7 @@ pub(crate) struct OrchestratorUrl {
 
 /// Tracks whether a stream was answered and accepted. It is dropped with the stream, and then
 /// updates the orchestrator's standing.
-pub(super) struct Progress {
+pub(super) struct HandshakeProgress {
     orchestrator: OrchestratorUrl,
     answered: AtomicBool,
     accepted: AtomicBool,
@@ -55,7 +55,7 @@ impl Membership {
     /// Returns the `urls` that are not known to belong to another cluster.
     pub(super) fn candidates(&self, urls: &[Arc<str>]) -> Vec<Arc<str>> {
         let standings = self.standings.borrow();
-        let is_foreign = |url: &str| standings.get(url) == Some(&Standing::Foreign);
+        let is_foreign = |url: &str| standings.get(url) == Some(&OrchestratorStanding::Foreign);
         urls.iter().filter(|url| !is_foreign(url)).cloned().collect()
     }
 
@@ -68,16 +68,18 @@ impl Membership {
     /// Gives up after `TIMES.next_stream`, or once all `urls` have proven foreign.
     pub(super) async fn next_followed(&self, urls: &[Arc<str>]) -> Option<String> {
         let mut standings = self.standings.subscribe();
-        let is_decided = |standings: &BTreeMap<String, Standing>| {
+        let is_decided = |standings: &BTreeMap<String, OrchestratorStanding>| {
             followed_in(standings).is_some()
-                || urls.iter().all(|url| standings.get(&**url) == Some(&Standing::Foreign))
+                || urls
+                    .iter()
+                    .all(|url| standings.get(&**url) == Some(&OrchestratorStanding::Foreign))
         };
 
         let decided = tokio::time::timeout(TIMES.next_stream, standings.wait_for(is_decided)).await;
         decided.ok()?.ok().and_then(|standings| followed_in(&standings))
     }
 
-    fn set(&self, url: &str, standing: Option<Standing>) {
+    fn set(&self, url: &str, standing: Option<OrchestratorStanding>) {
         self.standings.send_modify(|standings| {
             match standing {
                 Some(standing) => standings.insert(url.to_owned(), standing),
@@ -87,9 +89,10 @@ impl Membership {
     }
 }
 
-fn followed_in(standings: &BTreeMap<String, Standing>) -> Option<String> {
+fn followed_in(standings: &BTreeMap<String, OrchestratorStanding>) -> Option<String> {
     let mut all = standings.iter();
-    all.find(|(_, standing)| **standing == Standing::Followed).map(|(url, _)| url.clone())
+    all.find(|(_, standing)| **standing == OrchestratorStanding::Followed)
+        .map(|(url, _)| url.clone())
 }
 
 impl OrchestratorUrl {
@@ -98,9 +101,13 @@ impl OrchestratorUrl {
     }
 }
 
-impl Progress {
-    pub(super) fn new(orchestrator: OrchestratorUrl) -> Progress {
-        Progress { orchestrator, answered: AtomicBool::default(), accepted: AtomicBool::default() }
+impl HandshakeProgress {
+    pub(super) fn new(orchestrator: OrchestratorUrl) -> HandshakeProgress {
+        HandshakeProgress {
+            orchestrator,
+            answered: AtomicBool::default(),
+            accepted: AtomicBool::default(),
+        }
     }
 
     /// Records that the orchestrator has named its cluster, or has refused the node as foreign.
@@ -112,20 +119,20 @@ impl Progress {
     pub(super) fn accepted(&self) {
         let was_accepted = self.accepted.swap(true, Relaxed);
         if !was_accepted {
-            self.set(Some(Standing::Followed));
+            self.set(Some(OrchestratorStanding::Followed));
         }
     }
 
-    fn set(&self, standing: Option<Standing>) {
+    fn set(&self, standing: Option<OrchestratorStanding>) {
         let OrchestratorUrl { url, membership } = &self.orchestrator;
         membership.set(url, standing);
     }
 }
 
-impl Drop for Progress {
+impl Drop for HandshakeProgress {
     fn drop(&mut self) {
         let is_foreign = *self.answered.get_mut() && !*self.accepted.get_mut();
-        self.set(is_foreign.then_some(Standing::Foreign));
+        self.set(is_foreign.then_some(OrchestratorStanding::Foreign));
     }
 }
 
@@ -141,13 +148,13 @@ mod tests {
         assert_eq!(membership.candidates(&urls), urls);
         assert_eq!(membership.next_followed(&urls).await, None, "no stream was opened");
 
-        let foreign = Progress::new(membership.at(&a));
+        let foreign = HandshakeProgress::new(membership.at(&a));
         foreign.answered();
         drop(foreign);
         assert_eq!(membership.candidates(&urls), urls[1..]);
         assert_eq!(membership.next_followed(&[a]).await, None);
 
-        let followed = Progress::new(membership.at(&b));
+        let followed = HandshakeProgress::new(membership.at(&b));
         followed.answered();
         assert_eq!(membership.followed(), None, "the engine has not accepted it");
         let waiting = membership.next_followed(&urls);

@@ -35,20 +35,20 @@ use tradewind_proto::v1::follow_service_client::FollowServiceClient;
 use tradewind_proto::v1::{FollowRequest, FollowResponse, follow_response};
 
 use self::failure::FollowFailure;
-use self::membership::{OrchestratorUrl, Progress};
+use self::membership::{HandshakeProgress, OrchestratorUrl};
 use super::net::address_policy::PeerPolicy;
 use super::net::announced_address::AnnouncedAddress;
 use super::net::connect::Connector;
-use super::net::observed::Seen;
-use super::traffic::relays::FleetRelays;
-use super::traffic::shared_limits::{SharedLimits, StreamLimits};
+use super::net::observed::ConnectionFacts;
+use super::traffic::relays::KnownRelays;
+use super::traffic::shared_limits::{NodeSharedLimits, StreamLimits};
 
 /// The size limit for a received message, which fits one frame of the ledger and its envelope.
 const MESSAGE_BYTES: usize = 4 << 20;
 
 /// A message from the orchestrator: the input for the engine, and the parts that the driver
 /// handles.
-pub(crate) struct Received {
+pub(crate) struct ReceivedMessage {
     pub(crate) input: Input,
     /// Whether the message orders a drain that survives restarts.
     pub(crate) keeps_drain: bool,
@@ -64,17 +64,17 @@ pub(crate) async fn run(
     url: OrchestratorUrl,
     token: Option<MetadataValue<Ascii>>,
     connector: Connector,
-    (announced, limits, relays): (AnnouncedAddress, SharedLimits, FleetRelays),
+    (announced, limits, relays): (AnnouncedAddress, NodeSharedLimits, KnownRelays),
     mut messages: mpsc::Receiver<FromNode>,
-    inputs: mpsc::Sender<Received>,
+    inputs: mpsc::Sender<ReceivedMessage>,
 ) -> FollowFailure {
     let ended = || FollowFailure::transient("the stream ended");
     let Some(mut hello) = messages.recv().await else { return ended() };
 
     let endpoint = url.as_str().to_owned();
-    let progress = Progress::new(url);
+    let progress = HandshakeProgress::new(url);
     let policy = announced.policy();
-    let seen = Seen::default();
+    let seen = ConnectionFacts::default();
     let connector = connector.showing(seen.clone());
     let received = seen.received.clone();
     let unknown_ca = seen.unknown_ca.clone();
@@ -82,7 +82,7 @@ pub(crate) async fn run(
     let own_progress = &progress;
     let limits = limits.for_stream();
     let receiver =
-        Receiver { ticket, inputs, progress: own_progress, policy, limits, relays, received };
+        FollowReceiver { ticket, inputs, progress: own_progress, policy, limits, relays, received };
 
     let (connected, is_connected) = oneshot::channel();
     let (requests, outgoing) = mpsc::channel(64);
@@ -116,27 +116,27 @@ pub(crate) async fn run(
     };
 
     let failure = tokio::select! {
-        failure = listen(&receiver, endpoint, token, (connector, connected), outgoing) => failure,
+        failure = connect_and_receive(&receiver, endpoint, token, (connector, connected), outgoing) => failure,
         () = sending => ended(),
     };
     if unknown_ca.load(Relaxed) { FollowFailure::revoked() } else { failure }
 }
 
 /// Turns the messages of an orchestrator into inputs.
-struct Receiver<'a> {
+struct FollowReceiver<'a> {
     ticket: Ticket,
-    inputs: mpsc::Sender<Received>,
-    progress: &'a Progress,
+    inputs: mpsc::Sender<ReceivedMessage>,
+    progress: &'a HandshakeProgress,
     policy: PeerPolicy,
     limits: StreamLimits,
-    relays: FleetRelays,
+    relays: KnownRelays,
     /// The number of bytes received on the connection so far.
     received: Arc<AtomicU64>,
 }
 
 /// Connects, calls `Follow`, and receives messages until the stream ends.
-async fn listen(
-    receiver: &Receiver<'_>,
+async fn connect_and_receive(
+    receiver: &FollowReceiver<'_>,
     url: String,
     token: Option<MetadataValue<Ascii>>,
     (connector, connected): (Connector, oneshot::Sender<()>),
@@ -180,7 +180,7 @@ async fn listen(
     }
 }
 
-impl Receiver<'_> {
+impl FollowReceiver<'_> {
     /// Forwards the orchestrator's messages to the driver, until the stream or the driver ends.
     async fn forward(&self, mut messages: Streaming<FollowResponse>) -> Result<(), Status> {
         let mut reader = OrchestratorReader::default();
@@ -211,7 +211,7 @@ impl Receiver<'_> {
             };
 
             received = self.received.load(Relaxed);
-            if self.inputs.send(Received { input, keeps_drain, budget }).await.is_err() {
+            if self.inputs.send(ReceivedMessage { input, keeps_drain, budget }).await.is_err() {
                 return Ok(());
             }
         }

@@ -22,8 +22,8 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 use tonic_types::StatusExt;
 use tradewind_control::wire::commit_note::add_note;
-use tradewind_control::wire::fleet::outline::Wanted;
-use tradewind_control::wire::fleet::selection::Selection;
+use tradewind_control::wire::fleet::outline::WantedDocument;
+use tradewind_control::wire::fleet::selection::FleetSelection;
 use tradewind_control::wire::peer::write_proto::{ForwardedResult, apply_request, read_apply};
 use tradewind_control::wire::purges::request::PurgeRequest;
 use tradewind_control::wire::purges::response::Purged;
@@ -43,13 +43,13 @@ use super::membership::{Membership, OrchestratorUrl};
 use crate::net::connect::Connector;
 
 /// The timeout for connecting, including the health check.
-const CONNECT: Duration = Duration::from_secs(2);
-const ANSWER: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout of a purge, in addition to the time that it waits for the nodes.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout for the fleet document, which is fetched again a second later, and for the
 /// certificate calls.
-const DOCUMENT: Duration = Duration::from_secs(3);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// The size limit for the fleet document.
 const DOCUMENT_BYTES: usize = 8 << 20;
 /// The size limit for a forwarded write, which is the largest configuration that the peer port
@@ -58,7 +58,7 @@ const WRITE_BYTES: usize = 64 << 20;
 
 /// A client for the orchestrators that the node knows, whether configured or announced.
 #[derive(Clone)]
-pub(crate) struct Orchestrators {
+pub(crate) struct OrchestratorClients {
     configured: Arc<Vec<String>>,
     known: Arc<ArcSwap<Vec<Arc<str>>>>,
     token: Option<MetadataValue<Ascii>>,
@@ -74,7 +74,7 @@ pub(crate) enum Forwarded {
     /// The write was committed.
     Done(ForwardedResult),
     /// An orchestrator refused the write.
-    Refused(Refusal),
+    Refused(ForwardedRefusal),
     /// The write was sent but not answered, so it may have been committed.
     Unknown,
     /// No orchestrator with a working store could be reached, so nothing was written.
@@ -103,7 +103,7 @@ impl Forwarded {
 }
 
 /// Why an orchestrator refused a write.
-pub(crate) struct Refusal {
+pub(crate) struct ForwardedRefusal {
     pub(crate) kind: RefusalKind,
     pub(crate) message: String,
     /// Pairs of an invalid field and its problem.
@@ -128,14 +128,14 @@ pub(crate) enum RefusalKind {
     Busy,
 }
 
-impl Orchestrators {
+impl OrchestratorClients {
     pub(crate) fn new(
         configured: Vec<String>,
         token: Option<MetadataValue<Ascii>>,
         connector: Connector,
-    ) -> Orchestrators {
+    ) -> OrchestratorClients {
         let known = configured.iter().map(|url| Arc::from(url.as_str())).collect();
-        Orchestrators {
+        OrchestratorClients {
             configured: Arc::new(configured),
             known: Arc::new(ArcSwap::from_pointee(known)),
             token,
@@ -168,7 +168,7 @@ impl Orchestrators {
     }
 
     /// Replaces the known orchestrators with the engine's list.
-    pub(crate) fn know<'a>(&self, urls: impl Iterator<Item = &'a Arc<str>> + Clone) {
+    pub(crate) fn set_known<'a>(&self, urls: impl Iterator<Item = &'a Arc<str>> + Clone) {
         if !self.known.load().iter().eq(urls.clone()) {
             self.known.store(Arc::new(urls.cloned().collect()));
         }
@@ -233,14 +233,14 @@ impl Orchestrators {
         let mut request = self.request(message);
         add_note(request.metadata_mut(), note);
 
-        let answered = tokio::time::timeout(ANSWER, client.apply_rules(request)).await;
+        let answered = tokio::time::timeout(WRITE_TIMEOUT, client.apply_rules(request)).await;
         match answered {
             Err(_) => Forwarded::Unknown,
             Ok(Ok(answer)) => match read_apply(answer.get_ref()) {
                 Ok(result) => Forwarded::Done(result),
                 Err(_) => Forwarded::Unknown,
             },
-            Ok(Err(status)) => refused(&status),
+            Ok(Err(status)) => outcome_of_error(&status),
         }
     }
 
@@ -282,8 +282,8 @@ impl Orchestrators {
     pub(crate) async fn fleet_document(
         &self,
         channel: &mut Option<Channel>,
-        selection: &Selection,
-        wanted: Wanted,
+        selection: &FleetSelection,
+        wanted: WantedDocument,
     ) -> Option<String> {
         if channel.is_none() {
             *channel = self.connect_followed().await.map(|(_, channel)| channel);
@@ -294,7 +294,7 @@ impl Orchestrators {
         let mut request = self.request(GetFleetRequest::from(selection.clone()));
         wanted.write(request.metadata_mut());
 
-        match tokio::time::timeout(DOCUMENT, client.get_fleet(request)).await {
+        match tokio::time::timeout(QUERY_TIMEOUT, client.get_fleet(request)).await {
             Ok(Ok(answer)) => Some(answer.into_inner().document),
             _ => {
                 *channel = None;
@@ -309,7 +309,7 @@ impl Orchestrators {
         let (_, channel) = self.connect_followed().await?;
         let mut client = CertificateServiceClient::new(channel);
         let asked = client.get_sealing_keys(self.request(GetSealingKeysRequest {}));
-        let answer = tokio::time::timeout(DOCUMENT, asked).await.ok()?.ok()?;
+        let answer = tokio::time::timeout(QUERY_TIMEOUT, asked).await.ok()?.ok()?;
         Some(answer.get_ref().keys.iter().filter_map(|key| SealingKey::read(key)).collect())
     }
 
@@ -319,7 +319,7 @@ impl Orchestrators {
         let (_, channel) = self.connect_followed().await?;
         let mut client = CertificateServiceClient::new(channel);
         let request = self.request(RequestCertificateRequest { name: name.to_owned() });
-        let answer = tokio::time::timeout(DOCUMENT, client.request_certificate(request)).await;
+        let answer = tokio::time::timeout(QUERY_TIMEOUT, client.request_certificate(request)).await;
         Some(answer.ok()?.ok()?.get_ref().agreed)
     }
 
@@ -353,7 +353,7 @@ impl Orchestrators {
     async fn connect(&self, url: &str) -> Option<Channel> {
         let endpoint = Endpoint::from_shared(url.to_owned()).ok()?;
         let connecting = connect(&endpoint, self.connector_for(url));
-        tokio::time::timeout(CONNECT, connecting).await.ok().flatten()
+        tokio::time::timeout(CONNECT_TIMEOUT, connecting).await.ok().flatten()
     }
 
     fn request<T>(&self, message: T) -> tonic::Request<T> {
@@ -381,7 +381,7 @@ fn is_on_loopback(url: &str) -> bool {
     literal.map_or(host.eq_ignore_ascii_case("localhost"), |ip| ip.to_canonical().is_loopback())
 }
 
-fn refused(status: &tonic::Status) -> Forwarded {
+fn outcome_of_error(status: &tonic::Status) -> Forwarded {
     let details = status.get_error_details();
     // An orchestrator without its store has written nothing, and is as useless as an unreachable
     // one.
@@ -416,5 +416,10 @@ fn refused(status: &tonic::Status) -> Forwarded {
         .and_then(|info| info.metadata.get("current_version"))
         .and_then(|version| version.parse().ok());
 
-    Forwarded::Refused(Refusal { kind, message: status.message().to_string(), fields, current })
+    Forwarded::Refused(ForwardedRefusal {
+        kind,
+        message: status.message().to_string(),
+        fields,
+        current,
+    })
 }

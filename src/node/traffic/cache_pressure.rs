@@ -8,9 +8,9 @@ use std::time::Duration;
 use tradewind_model::moment::Moment;
 
 /// The memory usage above which the cache shrinks, in percent of the limit.
-const SHRINK: u64 = 80;
+const SHRINK_PERCENT: u64 = 80;
 /// The memory usage that the cache aims for when it shrinks or grows, in percent of the limit.
-const GOAL: u64 = 75;
+const GOAL_PERCENT: u64 = 75;
 /// How long a reading may still include memory that the cache has freed. jemalloc returns memory to
 /// the system within ten seconds.
 const RELEASE_DELAY: Duration = Duration::from_secs(12);
@@ -33,11 +33,11 @@ impl CachePressure {
     /// Returns how many bytes the cache may use. The process has `used` bytes out of `limit`, and
     /// `cached` of them belong to the cache.
     pub(super) fn update(&mut self, used: u64, cached: u64, limit: u64, now: Moment) -> u64 {
-        let goal = limit / 100 * GOAL;
+        let goal = limit / 100 * GOAL_PERCENT;
         if used < goal {
             self.allowed = self.allowed.max(cached.saturating_add(goal - used));
             self.shrunk = None;
-        } else if used > limit / 100 * SHRINK {
+        } else if used > limit / 100 * SHRINK_PERCENT {
             let recent = self.shrunk.filter(|(at, _)| now.since(*at) < RELEASE_DELAY);
             let tolerated = recent.map_or(goal, |(_, reading)| reading);
             if used > tolerated {

@@ -62,7 +62,8 @@ impl NodeLimits {
         // HTTP/2 clients may use several target connections each, up to this number of descriptors.
         let descriptors = RawFd::try_from(limit - reserved / 2).unwrap_or(RawFd::MAX);
 
-        let share = self.memory_limit().unwrap_or(u64::MAX) / WINDOWED / threads as u64;
+        let share =
+            self.memory_limit().unwrap_or(u64::MAX) / WINDOW_MEMORY_DIVISOR / threads as u64;
         let windows = u32::try_from(share).unwrap_or(u32::MAX);
         let pipes = MAX_PIPES.min(limit / DESCRIPTORS_PER_PIPE).div_ceil(threads);
         let idle_connections = self.max_idle(threads, limit);
@@ -95,9 +96,10 @@ impl NodeLimits {
     /// Load shedding, shared by all traffic threads.
     pub(crate) fn shedding(&self) -> Arc<Shedding> {
         let buffers = self.memory_limit().map_or_else(Buffers::default, |memory| {
-            Buffers::of(usize::try_from(memory / BUFFERED).unwrap_or(usize::MAX))
+            Buffers::of(usize::try_from(memory / BUFFER_MEMORY_DIVISOR).unwrap_or(usize::MAX))
         });
-        let mut shedding = Shedding::beyond(self.requests.unwrap_or(shedding::REQUESTS), buffers);
+        let mut shedding =
+            Shedding::beyond(self.requests.unwrap_or(shedding::DEFAULT_MAX_REQUESTS), buffers);
         if let Some(limit) = self.memory_limit() {
             shedding.stalls = Arc::new(Stalls::within(limit, resident));
         }
@@ -113,7 +115,9 @@ impl NodeLimits {
     /// The memory of the response cache, in bytes. It has a limit even if the process has none.
     pub(crate) fn cache_memory(&self) -> u64 {
         let memory = || self.memory.filter(|limit| *limit != u64::MAX).or_else(available);
-        self.cache.unwrap_or_else(|| memory().map_or(FALLBACK_CACHE_BYTES, |it| it / CACHED))
+        self.cache.unwrap_or_else(|| {
+            memory().map_or(FALLBACK_CACHE_BYTES, |it| it / CACHE_MEMORY_DIVISOR)
+        })
     }
 
     /// The memory limit for compiled path expressions, in bytes. It ensures that a node can start
@@ -189,7 +193,7 @@ async fn watch(
 fn descriptors() -> (usize, usize) {
     let limit = rlimit::Resource::NOFILE.get().map_or(1_024, |(soft, _)| soft);
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-    (limit, RESERVED.min(limit / 4))
+    (limit, RESERVED_DESCRIPTORS.min(limit / 4))
 }
 
 /// Resident memory of this process in bytes (proc(5)).
@@ -262,7 +266,7 @@ fn kib(text: &str, name: &str) -> Option<u64> {
 }
 
 /// Descriptors reserved for the control side: peers, streams, files.
-const RESERVED: usize = 512;
+const RESERVED_DESCRIPTORS: usize = 512;
 /// The default for idle target connections per thread, on a node with very many threads. Threads
 /// share no connections, so each needs its own for every busy target.
 const IDLE_CONNECTIONS_PER_THREAD: usize = 256;
@@ -272,11 +276,11 @@ const MAX_PIPES: usize = 128;
 /// How many file descriptors the process must be allowed for each pipe that it opens.
 const DESCRIPTORS_PER_PIPE: usize = 128;
 /// Buffered bodies may use the memory limit divided by this number.
-const BUFFERED: u64 = 8;
+const BUFFER_MEMORY_DIVISOR: u64 = 8;
 /// HTTP/2 flow control windows may grow by the memory limit divided by this number.
-const WINDOWED: u64 = 8;
+const WINDOW_MEMORY_DIVISOR: u64 = 8;
 /// By default, the cache may use the memory limit divided by this number.
-const CACHED: u64 = 8;
+const CACHE_MEMORY_DIVISOR: u64 = 8;
 /// The default size of the cache if the system does not report how much memory it has.
 const FALLBACK_CACHE_BYTES: u64 = 256 << 20;
 /// While more than this many bytes are free, memory is polled half as often.

@@ -31,21 +31,22 @@ impl MemoryPressure {
         *self = match *self {
             MemoryPressure::Accepting { floor } => {
                 let floor = floor.min(used);
-                let threshold = (floor + share(MARGIN)).clamp(share(REFUSE), share(HARD));
+                let threshold = (floor + share(MARGIN_PERCENT))
+                    .clamp(share(REFUSE_PERCENT), share(HARD_LIMIT_PERCENT));
                 if used > threshold {
                     MemoryPressure::Refusing { low: used, fell: now }
                 } else {
                     MemoryPressure::Accepting { floor }
                 }
             }
-            MemoryPressure::Refusing { .. } if used <= share(ACCEPT) => {
+            MemoryPressure::Refusing { .. } if used <= share(ACCEPT_PERCENT) => {
                 MemoryPressure::Accepting { floor: used }
             }
-            MemoryPressure::Refusing { low, .. } if used + share(STEP) <= low => {
+            MemoryPressure::Refusing { low, .. } if used + share(MIN_DROP_PERCENT) <= low => {
                 MemoryPressure::Refusing { low: used, fell: now }
             }
             MemoryPressure::Refusing { fell, .. }
-                if used <= share(HARD) && now.since(fell) >= REFUSAL_TIMEOUT =>
+                if used <= share(HARD_LIMIT_PERCENT) && now.since(fell) >= REFUSAL_TIMEOUT =>
             {
                 MemoryPressure::Accepting { floor: used }
             }
@@ -56,16 +57,16 @@ impl MemoryPressure {
 }
 
 /// Percent of the limit above which requests are refused.
-const REFUSE: u64 = 90;
+const REFUSE_PERCENT: u64 = 90;
 /// Percent of the limit at which requests are accepted again.
-const ACCEPT: u64 = 85;
+const ACCEPT_PERCENT: u64 = 85;
 /// Percent of the limit above which requests are refused even if that frees nothing: the rest is
 /// for requests in progress and for operators.
-const HARD: u64 = 97;
+const HARD_LIMIT_PERCENT: u64 = 97;
 /// Percent by which usage must grow above its floor before requests are refused again.
-const MARGIN: u64 = 3;
+const MARGIN_PERCENT: u64 = 3;
 /// The smallest drop in usage that is not noise, in percent of the limit.
-const STEP: u64 = 1;
+const MIN_DROP_PERCENT: u64 = 1;
 /// Refusal ends when usage has not fallen for this long. The allocator returns freed memory within
 /// ten seconds (`dirty_decay_ms` of jemalloc).
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(12);

@@ -10,14 +10,14 @@ use tradewind_control::port::background;
 use tradewind_control::port::tls_files::{reload_on_change, watch_certificates};
 use tradewind_model::network::Network;
 use tradewind_model::rule::ports::{NamedPort, PORTS_PER_NODE};
-use tradewind_platform::net::sockets::Inherited;
+use tradewind_platform::net::sockets::InheritedSockets;
 use tradewind_platform::telemetry::request_metrics::MetricOptions;
 use tradewind_platform::telemetry::tracer::TraceOptions;
 use tradewind_platform::tls::client::KeyExchange;
 use tradewind_platform::tls::client_files::ClientFiles;
 use tradewind_platform::tls::store::Certificates;
 use tradewind_proxy::listener::quic::sockets::Http3Sockets;
-use tradewind_proxy::listener::threads::{ListenError, Tls};
+use tradewind_proxy::listener::threads::{ListenError, TlsListeners};
 use tradewind_proxy::upstream::tls::TargetTls;
 
 use super::limits::NodeLimits;
@@ -149,7 +149,7 @@ impl TrafficOptions {
         &self,
         addresses: &[SocketAddr],
         threads: usize,
-        passed: &mut Inherited,
+        passed: &mut InheritedSockets,
     ) -> Result<Option<Http3Sockets>, ListenError> {
         let addresses = self.of_clients(addresses);
         let plain = addresses.len().saturating_sub(self.listen_tls.len());
@@ -161,7 +161,7 @@ impl TrafficOptions {
 
     /// Returns the TLS settings for the traffic threads. `addresses` lists all listeners: plain
     /// HTTP, then TLS, then relay-only.
-    pub(crate) fn tls(&self, addresses: &[SocketAddr]) -> Option<Tls> {
+    pub(crate) fn tls(&self, addresses: &[SocketAddr]) -> Option<TlsListeners> {
         let certificates = self.certificates.clone()?;
         let addresses = self.of_clients(addresses);
         let plain = addresses.len().saturating_sub(self.listen_tls.len());
@@ -172,7 +172,7 @@ impl TrafficOptions {
             HttpsRedirect::On => addresses.first().map(SocketAddr::port),
             HttpsRedirect::To(port) => Some(port.get()),
         };
-        Some(Tls { addresses, certificates, redirect_port })
+        Some(TlsListeners { addresses, certificates, redirect_port })
     }
 
     /// The listeners besides plain HTTP, in the order of the sockets.

@@ -18,7 +18,7 @@ use tradewind_model::protocol::follow::RelayNode;
 use tradewind_model::protocol::relay::{ProbeAnswer, ProbeSize, RelayState};
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_proxy::cache::store::CacheStore;
-use tradewind_proxy::transport::failure::Failure;
+use tradewind_proxy::transport::failure::RequestFailure;
 use tradewind_proxy::upstream::parents::{Parent, Parents};
 use tradewind_proxy::upstream::relays::Relaying;
 
@@ -31,7 +31,7 @@ pub(crate) struct ParentTable {
     relaying: Relaying,
     store: Arc<CacheStore>,
     clock: Clock,
-    listed: Vec<Listed>,
+    listed: Vec<ListedParent>,
     /// Parents that are not listed any more, the latest last. The cache may still have their responses.
     former: VecDeque<Arc<Parent>>,
     changes: watch::Receiver<Option<Vec<RelayNode>>>,
@@ -45,7 +45,7 @@ pub(crate) struct ParentTable {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ParentId(u64);
 
-struct Listed {
+struct ListedParent {
     id: ParentId,
     entry: RelayNode,
     parent: Arc<Parent>,
@@ -124,7 +124,7 @@ impl ParentTable {
         }
     }
 
-    fn new_listed(&mut self, entry: RelayNode) -> Listed {
+    fn new_listed(&mut self, entry: RelayNode) -> ListedParent {
         // If this node is the parent, it uses its local address, since it may be unable to reach
         // its advertised one.
         let address = match self.relaying.listen.first() {
@@ -137,7 +137,7 @@ impl ParentTable {
         let health = ParentHealth::new(rand::random(), self.clock.now());
         let id = self.next_id;
         self.next_id.0 += 1;
-        Listed { id, entry, parent: Arc::new(parent), health, probe_begun: Moment::START }
+        ListedParent { id, entry, parent: Arc::new(parent), health, probe_begun: Moment::START }
     }
 
     /// Drops the cached responses of each parent at whose address a revoked node has answered. A
@@ -170,7 +170,7 @@ impl ParentTable {
     pub(super) fn begin_probes(&mut self, room: usize) -> Vec<(ParentId, Arc<Parent>, ProbeSize)> {
         let now = self.clock.now();
         let mut due = Vec::new();
-        for Listed { id, parent, health, probe_begun, .. } in &mut self.listed {
+        for ListedParent { id, parent, health, probe_begun, .. } in &mut self.listed {
             if parent.relay.take_requested() {
                 health.requested(now);
             }
@@ -190,10 +190,10 @@ impl ParentTable {
         due
     }
 
-    pub(super) fn probed(&mut self, id: ParentId, result: Result<ProbeAnswer, Failure>) {
+    pub(super) fn probed(&mut self, id: ParentId, result: Result<ProbeAnswer, RequestFailure>) {
         let now = self.clock.now();
         let Some(listed) = self.listed.iter_mut().find(|listed| listed.id == id) else { return };
-        let Listed { parent, health, probe_begun, .. } = listed;
+        let ListedParent { parent, health, probe_begun, .. } = listed;
 
         let is_draining = match result {
             Ok(answer) => {
@@ -201,10 +201,10 @@ impl ParentTable {
                 Ok(answer.is_draining == Some(true))
             }
             // A busy parent answers probes late. Avoiding it would send its load on to the targets.
-            Err(Failure::ResponseTimeout) if parent.has_answered_since(*probe_begun) => {
+            Err(RequestFailure::ResponseTimeout) if parent.has_answered_since(*probe_begun) => {
                 Ok(parent.relay.is_draining())
             }
-            Err(Failure::ResponseTimeout) => Err("no answer to a probe"),
+            Err(RequestFailure::ResponseTimeout) => Err("no answer to a probe"),
             Err(failure) => Err(failure.cause()),
         };
         health.probed(is_draining, now);

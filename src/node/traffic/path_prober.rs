@@ -18,13 +18,13 @@ use tradewind_engine::relays::is_revoked;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::relay::{ProbeAnswer, ProbeSize};
 use tradewind_platform::ticks;
-use tradewind_proxy::transport::failure::Failure;
+use tradewind_proxy::transport::failure::RequestFailure;
 use tradewind_proxy::upstream::relay_probe::{ProbeConnection, ProbeResult, probe, probe_detour};
 use tradewind_proxy::upstream::relays::{Relay, Relaying};
 
 use super::parent_table::{ParentId, ParentTable};
-use super::relays::FleetRelays;
-use crate::view::View;
+use super::relays::KnownRelays;
+use crate::view::NodeView;
 
 /// How often the task looks for revocations, and for probes that are due.
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
@@ -40,11 +40,11 @@ const PARENT_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Probes the relays and cache parents through which this node sends requests.
 pub(crate) struct PathProber {
-    relays: FleetRelays,
+    relays: KnownRelays,
     /// The cache parents, or `None` at a node without a cache.
     parents: Option<ParentTable>,
     relaying: Relaying,
-    view: Arc<ArcSwap<View>>,
+    view: Arc<ArcSwap<NodeView>>,
     probes: JoinSet<(ProbedPath, ProbeResult)>,
     /// The connections that stay open between probes, for paths that are probed often.
     kept: BTreeMap<ProbedPath, ProbeConnection>,
@@ -59,10 +59,10 @@ enum ProbedPath {
 
 impl PathProber {
     pub(crate) fn new(
-        relays: FleetRelays,
+        relays: KnownRelays,
         parents: Option<ParentTable>,
         relaying: Relaying,
-        view: Arc<ArcSwap<View>>,
+        view: Arc<ArcSwap<NodeView>>,
     ) -> PathProber {
         PathProber {
             relays,
@@ -117,7 +117,7 @@ impl PathProber {
         }
     }
 
-    fn probe_relays(&mut self, view: &View) {
+    fn probe_relays(&mut self, view: &NodeView) {
         let due = self.relays.update_with_detours(|directory, detours, now| {
             if let Some(ledger) = &view.status.rule_set.ledger {
                 directory.apply_revocations(|node| is_revoked(ledger, node), now);
@@ -165,7 +165,9 @@ impl PathProber {
                 }
                 ProbedPath::Parent(_, at) => {
                     let probing = probe(&relaying, &at.region, at.address, size, kept);
-                    timeout(PARENT_TIMEOUT, probing).await.unwrap_or(Err(Failure::ResponseTimeout))
+                    timeout(PARENT_TIMEOUT, probing)
+                        .await
+                        .unwrap_or(Err(RequestFailure::ResponseTimeout))
                 }
             };
             (path, result)
@@ -187,7 +189,7 @@ impl PathProber {
                 }
                 directory.probed(
                     &id,
-                    result.map(|(answer, ..)| answer).map_err(Failure::cause),
+                    result.map(|(answer, ..)| answer).map_err(RequestFailure::cause),
                     now,
                 );
                 // The traffic threads learn of a failure and of its detour at the same time.
@@ -199,7 +201,7 @@ impl PathProber {
                 let answer = result.map(|(ProbeAnswer { node, .. }, round_trip, was_closed)| {
                     DetourAnswer { node, round_trip, was_closed }
                 });
-                detours.probed(&id, answer.map_err(Failure::cause), now);
+                detours.probed(&id, answer.map_err(RequestFailure::cause), now);
             }),
             ProbedPath::Parent(id, _) => {
                 if let Some(parents) = &mut self.parents {

@@ -14,7 +14,7 @@ use arc_swap::ArcSwap;
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
 use tokio::sync::watch;
-use tradewind_control::port::token::Token;
+use tradewind_control::port::token::PortAuthenticator;
 use tradewind_engine::relays::detours::{Detours, KnownDetour};
 use tradewind_engine::relays::directory::{KnownRelay, RelayDirectory, RelayId};
 use tradewind_model::ids::NodeId;
@@ -27,7 +27,7 @@ use tradewind_platform::identity::tls::ControlTls;
 use tradewind_platform::storage::deferred;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_proxy::transport::node_identity::{NodeIdentity, NodePeer};
-use tradewind_proxy::upstream::relays::{Middle, Relaying, Relays};
+use tradewind_proxy::upstream::relays::{RelayTable, Relaying, TransitRelay};
 
 use super::parents::FleetParents;
 
@@ -39,12 +39,12 @@ type StoredRelay = (String, String, SocketAddr);
 
 /// The relays that this node knows.
 #[derive(Clone)]
-pub(crate) struct FleetRelays {
+pub(crate) struct KnownRelays {
     /// The cache parents, which are the relays that serve cache misses. They have a separate list.
     pub(crate) parents: FleetParents,
     /// The node's identity for relay connections, or `None` if it cannot have a certificate.
     pub(crate) identity: Option<Arc<dyn NodeIdentity>>,
-    table: Arc<ArcSwap<Relays>>,
+    table: Arc<ArcSwap<RelayTable>>,
     state: Arc<Mutex<State>>,
     /// The relays that `keep_stored` should write to the file.
     stored: watch::Sender<Vec<RelayNode>>,
@@ -61,12 +61,12 @@ struct State {
 
 /// Authenticates relay connections with the cluster's certificates, by the same rules as the peer
 /// port.
-pub(crate) struct Certificates {
+pub(crate) struct RelayCredentials {
     pub(crate) tls: Arc<ControlTls>,
-    pub(crate) token: Token,
+    pub(crate) token: PortAuthenticator,
 }
 
-impl FleetRelays {
+impl KnownRelays {
     /// Starts with the stored relays and the `named` ones that the operator has configured.
     pub(crate) fn open(
         data: &Path,
@@ -74,7 +74,7 @@ impl FleetRelays {
         region: &str,
         named: &[NamedRelay],
         clock: Clock,
-    ) -> FleetRelays {
+    ) -> KnownRelays {
         let path = data.join(FILE);
         let mut directory = RelayDirectory::new(node.clone(), region.to_owned(), rand::random());
         directory.restore(read_file(&path), clock.now());
@@ -82,7 +82,7 @@ impl FleetRelays {
             directory.add_named(region.clone(), *address, clock.now());
         }
 
-        let relays = FleetRelays {
+        let relays = KnownRelays {
             parents: FleetParents::open(data),
             identity: None,
             table: Arc::default(),
@@ -106,7 +106,7 @@ impl FleetRelays {
     }
 
     /// The relays of all regions at this moment.
-    pub(crate) fn current(&self) -> Arc<Relays> {
+    pub(crate) fn current(&self) -> Arc<RelayTable> {
         self.table.load_full()
     }
 
@@ -188,7 +188,7 @@ impl FleetRelays {
         let named =
             known.iter().map(|one| (one.id.region.clone(), one.name.clone(), one.id.address));
         let before = self.table.load();
-        let mut table = Relays::new(named, &before);
+        let mut table = RelayTable::new(named, &before);
 
         for one in known {
             let mut of_region = table.of_region(&one.id.region).iter();
@@ -199,8 +199,12 @@ impl FleetRelays {
 
         for KnownDetour { id, through_name, node, state, is_taken, generation } in detours {
             let RelayId { region, address } = id.through.clone();
-            let transit =
-                Middle { node: through_name.clone(), region, address, generation: *generation };
+            let transit = TransitRelay {
+                node: through_name.clone(),
+                region,
+                address,
+                generation: *generation,
+            };
             let detour = table.add_detour(&id.region, node.as_str(), transit, &before);
             detour.replace_state(*state);
             detour.set_taken(*is_taken);
@@ -223,7 +227,7 @@ impl FleetRelays {
     }
 }
 
-impl NodeIdentity for Certificates {
+impl NodeIdentity for RelayCredentials {
     fn client(&self) -> Arc<ClientConfig> {
         self.tls.client()
     }
@@ -319,7 +323,7 @@ mod tests {
         const RELEASED: &str = r#"[["iad","iad1","[::1]:7600"],["sin","sin1","127.0.0.1:7600"]]"#;
         let data = tempfile::tempdir().unwrap();
         let (path, node) = (data.path().join(FILE), NodeId::parse("fra1").unwrap());
-        let open = || FleetRelays::open(data.path(), &node, "fra", &[], Clock::new());
+        let open = || KnownRelays::open(data.path(), &node, "fra", &[], Clock::new());
         std::fs::write(&path, RELEASED).unwrap();
         let relays = open();
         assert_eq!((relays.count("iad"), relays.count("sin")), (1, 1));

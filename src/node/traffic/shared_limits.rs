@@ -18,28 +18,28 @@ use tradewind_platform::telemetry::metric_text;
 use tradewind_proxy::phases::rate_limit::limiter::RateLimiter;
 
 use super::levels_file::LevelsFile;
-use crate::view::View;
+use crate::view::NodeView;
 
 /// This node's state of the fleet-wide rate limits.
 #[derive(Clone)]
-pub(crate) struct SharedLimits {
+pub(crate) struct NodeSharedLimits {
     node: NodeId,
     started: WallTime,
     pub(crate) clock: Clock,
     pub(crate) limiter: Arc<RateLimiter>,
     pub(crate) file: Arc<LevelsFile>,
-    pub(crate) view: Arc<ArcSwap<View>>,
+    pub(crate) view: Arc<ArcSwap<NodeView>>,
     gossip: Arc<Mutex<UsageGossip>>,
     delays: Arc<Mutex<NodeDelays>>,
 }
 
 /// Applies the usage reports that arrive on one stream from an orchestrator.
 pub(crate) struct StreamLimits {
-    limits: SharedLimits,
+    limits: NodeSharedLimits,
     delay: Mutex<SenderDelay>,
 }
 
-impl SharedLimits {
+impl NodeSharedLimits {
     /// Creates the state, and restores the buckets that an earlier process saved in the `data`
     /// directory.
     pub(crate) fn new(
@@ -47,9 +47,9 @@ impl SharedLimits {
         data: &Path,
         clock: Clock,
         limiter: Arc<RateLimiter>,
-        view: Arc<ArcSwap<View>>,
-    ) -> SharedLimits {
-        SharedLimits {
+        view: Arc<ArcSwap<NodeView>>,
+    ) -> NodeSharedLimits {
+        NodeSharedLimits {
             node,
             started: clock.wall(),
             clock,
@@ -80,7 +80,7 @@ impl SharedLimits {
     /// If this node follows an orchestrator, the reports are forwarded, and applied only when they
     /// come back from it. The neighbour then receives this node's own recent reports. Without an
     /// orchestrator, the reports are applied at once, and nothing is returned.
-    pub(crate) fn heard(&self, mut reports: Vec<UsageReport>) -> Vec<UsageReport> {
+    pub(crate) fn receive_reports(&self, mut reports: Vec<UsageReport>) -> Vec<UsageReport> {
         let now = self.clock.now();
         reports.retain(|report| self.gossip.locked().heard(report));
         if !reports.is_empty() {

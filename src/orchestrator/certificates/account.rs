@@ -19,8 +19,8 @@ use tradewind_model::moment::WallTime;
 use tradewind_platform::identity::sealing::SealingKey;
 
 use super::authority_client::AuthorityClient;
-use super::credentials::{AccountKey, Credentials};
-use super::failed::{Failed, is_of_type, is_refusal};
+use super::credentials::{AccountKey, AcmeCredentials};
+use super::failed::{AcmeFailure, is_of_type, is_refusal};
 use super::key_change::{KeyChange, change_key};
 use super::nonce::with_fresh_nonce;
 use super::replacement::{has_new_cluster_key, replace_after_rotation};
@@ -28,13 +28,13 @@ use super::writing::{put, write};
 use crate::acme_settings::AcmeSettings;
 use crate::acme_status::AcmeStatus;
 use crate::identity::ClusterIdentity;
-use crate::records::Records;
+use crate::records::LedgerRecords;
 
 /// Opens, creates and updates the fleet's ACME account.
-pub(super) struct Authority {
+pub(super) struct AccountManager {
     pub(super) settings: AcmeSettings,
     client: AuthorityClient,
-    records: ErasedArc<Records>,
+    records: ErasedArc<LedgerRecords>,
     cluster: ErasedArc<ClusterIdentity>,
     status: Arc<AcmeStatus>,
     /// The account in use. The lock is held while an account is created, so that this orchestrator
@@ -50,18 +50,18 @@ struct OpenAccount {
     /// The credentials in the ledger from which the account was opened.
     sealed: Sealed,
     /// Why the account's key could not be replaced after a rotation of the cluster key.
-    key_change_failure: Option<Failed>,
+    key_change_failure: Option<AcmeFailure>,
 }
 
-impl Authority {
+impl AccountManager {
     pub(super) fn new(
         settings: AcmeSettings,
-        records: ErasedArc<Records>,
+        records: ErasedArc<LedgerRecords>,
         cluster: ErasedArc<ClusterIdentity>,
         status: Arc<AcmeStatus>,
-    ) -> Result<Authority, String> {
+    ) -> Result<AccountManager, String> {
         let client = AuthorityClient::new(settings.authorities.as_deref())?;
-        Ok(Authority {
+        Ok(AccountManager {
             settings,
             client,
             records,
@@ -73,14 +73,14 @@ impl Authority {
     }
 
     /// Returns the account, and creates it if there is none.
-    pub(super) async fn account(&self) -> Result<Account, Failed> {
+    pub(super) async fn account(&self) -> Result<Account, AcmeFailure> {
         Ok(self.open(&mut *self.open.lock().await).await?.account)
     }
 
     /// Whether the account is at another CA, or a rotation of the cluster key is not completed.
     pub(super) fn is_outdated(&self, account: &AcmeAccount) -> bool {
-        let is_current = |credentials: Credentials| credentials.next_keys.is_empty();
-        let credentials = Credentials::open(&account.credentials, &self.cluster.keys);
+        let is_current = |credentials: AcmeCredentials| credentials.next_keys.is_empty();
+        let credentials = AcmeCredentials::open(&account.credentials, &self.cluster.keys);
         account.directory != self.settings.directory
             || has_new_cluster_key(account, &self.cluster)
             || self.is_of_former_key(account)
@@ -88,7 +88,7 @@ impl Authority {
     }
 
     /// Brings an outdated account up to date.
-    pub(super) async fn update(&self) -> Result<(), Failed> {
+    pub(super) async fn update(&self) -> Result<(), AcmeFailure> {
         let mut open = self.open.lock().await;
         open.take_if(|open| open.key_change_failure.is_some());
         self.open(&mut open).await?.key_change_failure.map_or(Ok(()), Err)
@@ -96,11 +96,11 @@ impl Authority {
 
     /// Converts an error of the CA into a failure. If the CA does not know the account, marks the
     /// account as lost.
-    pub(super) fn failed(&self, error: &Error, account: &Account) -> Failed {
+    pub(super) fn failed(&self, error: &Error, account: &Account) -> AcmeFailure {
         if matches!(error, Error::Api(problem) if is_of_type(problem, "accountDoesNotExist")) {
             let thumbprint = Some(account.key_thumbprint().to_owned());
             *self.lost.locked() = thumbprint;
-            return Failed::early(
+            return AcmeFailure::early(
                 "the certificate authority has forgotten the account: it is made again",
             );
         }
@@ -108,11 +108,13 @@ impl Authority {
     }
 
     /// Creates or updates the account in the ledger, step by step, until it can be used.
-    async fn open(&self, open: &mut Option<OpenAccount>) -> Result<OpenAccount, Failed> {
+    async fn open(&self, open: &mut Option<OpenAccount>) -> Result<OpenAccount, AcmeFailure> {
         loop {
             // An orchestrator with a former cluster key must not replace an account that it cannot open.
             if let Some(fence) = &self.records.view().fence {
-                return Err(Failed::early(format!("the orchestrator takes no writes: {fence}")));
+                return Err(AcmeFailure::early(format!(
+                    "the orchestrator takes no writes: {fence}"
+                )));
             }
 
             let Some(held) = self.records.certificates().account.map(|held| held.value) else {
@@ -120,12 +122,15 @@ impl Authority {
                 continue;
             };
             if self.status.is_superseded(&self.settings, &held) {
-                return Err(Failed::early(format!("the fleet has moved to {}", held.directory)));
+                return Err(AcmeFailure::early(format!(
+                    "the fleet has moved to {}",
+                    held.directory
+                )));
             }
 
             if has_new_cluster_key(&held, &self.cluster) {
                 let replaced = replace_after_rotation(&self.records, &self.cluster).await;
-                replaced.map_err(|error| Failed::early(error.to_string()))?;
+                replaced.map_err(|error| AcmeFailure::early(error.to_string()))?;
                 continue;
             }
 
@@ -141,13 +146,14 @@ impl Authority {
     }
 
     /// Opens the account. If its record must change first, makes one change and returns `None`.
-    async fn next_step(&self, held: &AcmeAccount) -> Result<Option<OpenAccount>, Failed> {
-        let credentials = Credentials::open(&held.credentials, &self.cluster.keys)?;
+    async fn next_step(&self, held: &AcmeAccount) -> Result<Option<OpenAccount>, AcmeFailure> {
+        let credentials = AcmeCredentials::open(&held.credentials, &self.cluster.keys)?;
         match credentials {
             None => self.create(Some(held)).await?,
             Some(_) if held.directory != self.settings.directory => self.create(Some(held)).await?,
             Some(mut credentials) if self.is_of_former_key(held) => {
-                let key = AccountKey::generate().map_err(|error| Failed::late(error.to_string()));
+                let key =
+                    AccountKey::generate().map_err(|error| AcmeFailure::late(error.to_string()));
                 credentials.next_keys.push(key?);
                 self.store(Some(held), &credentials, &held.thumbprint).await?;
             }
@@ -170,8 +176,8 @@ impl Authority {
     async fn replace_key(
         &self,
         held: &AcmeAccount,
-        credentials: &Credentials,
-    ) -> Result<Option<OpenAccount>, Failed> {
+        credentials: &AcmeCredentials,
+    ) -> Result<Option<OpenAccount>, AcmeFailure> {
         let changed = change_key(&self.client, credentials).await;
         let error = match changed.map_err(|error| self.at_authority(&error))? {
             KeyChange::Unchanged(error) => error,
@@ -197,14 +203,14 @@ impl Authority {
         Ok(Some(OpenAccount { account, sealed, key_change_failure: Some(failure) }))
     }
 
-    async fn restore(&self, credentials: &Credentials) -> Result<Account, Failed> {
+    async fn restore(&self, credentials: &AcmeCredentials) -> Result<Account, AcmeFailure> {
         let builder = Account::builder_with_http(Box::new(self.client.clone()));
         let restored = async { builder.from_credentials(credentials.to_library()?).await };
         restored.await.map_err(|error| self.at_authority(&error))
     }
 
     /// Creates an account that replaces `former`, unless another orchestrator replaces it first.
-    async fn create(&self, former: Option<&AcmeAccount>) -> Result<(), Failed> {
+    async fn create(&self, former: Option<&AcmeAccount>) -> Result<(), AcmeFailure> {
         let AcmeSettings { directory, contacts, external_account, .. } = &self.settings;
         let contacts: Vec<String> =
             contacts.iter().map(|contact| format!("mailto:{contact}")).collect();
@@ -228,8 +234,8 @@ impl Authority {
             failed
         })?;
 
-        let credentials = Credentials::from_library(&credentials);
-        let credentials = credentials.map_err(|error| Failed::late(error.to_string()))?;
+        let credentials = AcmeCredentials::from_library(&credentials);
+        let credentials = credentials.map_err(|error| AcmeFailure::late(error.to_string()))?;
         if self.store(former, &credentials, account.key_thumbprint()).await? {
             tracing::info!(%directory, "opened an account at the certificate authority");
         }
@@ -244,9 +250,9 @@ impl Authority {
     async fn store(
         &self,
         former: Option<&AcmeAccount>,
-        credentials: &Credentials,
+        credentials: &AcmeCredentials,
         thumbprint: &str,
-    ) -> Result<bool, Failed> {
+    ) -> Result<bool, AcmeFailure> {
         let directory = &self.settings.directory;
         let sealed = credentials.seal(&self.cluster.keys)?;
 
@@ -276,7 +282,7 @@ impl Authority {
 
             let note = CommitNote::new("", "the account at the certificate authority");
             let written = write(&self.records, intents, note).await;
-            if written.map_err(|error| Failed::early(error.to_string()))? {
+            if written.map_err(|error| AcmeFailure::early(error.to_string()))? {
                 // This call records that our CA is in use, so a later change of the directory is
                 // attributed to another orchestrator.
                 self.status.is_superseded(&self.settings, &account);
@@ -294,8 +300,8 @@ impl Authority {
         lost.as_ref() == Some(&account.thumbprint)
     }
 
-    fn at_authority(&self, error: &Error) -> Failed {
-        Failed::at_authority(error, self.client.wait())
+    fn at_authority(&self, error: &Error) -> AcmeFailure {
+        AcmeFailure::at_authority(error, self.client.last_retry_after())
     }
 }
 

@@ -15,9 +15,9 @@ use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::moment::{WallTime, millis};
 use tradewind_platform::identity::sealing::SealingKey;
 
-use super::failed::{Failed, Retry};
+use super::failed::{AcmeFailure, AcmeRetry};
 use super::issued::Issued;
-use super::keeper::Keeper;
+use super::keeper::CertificateKeeper;
 use super::names::{self, NameError, forget_unneeded};
 use super::order::{self, Solver};
 use super::permission::agrees;
@@ -29,7 +29,7 @@ use crate::indexes::certificate_records::HeldName;
 
 /// Orders the certificate of a name, unless another orchestrator does. Returns how long all names
 /// should wait if the CA has reported a rate limit of the whole account.
-pub(super) async fn attempt(keeper: &Keeper, name: &str) -> Option<Duration> {
+pub(super) async fn attempt(keeper: &CertificateKeeper, name: &str) -> Option<Duration> {
     if is_unwanted(keeper, name).await {
         forget_unneeded(&keeper.records, name).await;
         return None;
@@ -47,12 +47,12 @@ pub(super) async fn attempt(keeper: &Keeper, name: &str) -> Option<Duration> {
     // The attempt must end before its claim expires and another orchestrator takes over.
     let most = keeper.authority.settings.pace.order * 9 / 10;
     let obtained = tokio::time::timeout(most, obtain(keeper, name, &held)).await;
-    let obtained =
-        obtained.unwrap_or_else(|_| Err(Failed::late(format!("there was none after {most:?}"))));
+    let obtained = obtained
+        .unwrap_or_else(|_| Err(AcmeFailure::late(format!("there was none after {most:?}"))));
 
     match obtained {
         Ok(issued) => {
-            succeed(keeper, name, &issued).await;
+            store_certificate(keeper, name, &issued).await;
             None
         }
         Err(failed) => {
@@ -64,7 +64,7 @@ pub(super) async fn attempt(keeper: &Keeper, name: &str) -> Option<Duration> {
 }
 
 /// Whether the application of `--acme-ask` refuses the renewal of an on-demand certificate.
-async fn is_unwanted(keeper: &Keeper, name: &str) -> bool {
+async fn is_unwanted(keeper: &CertificateKeeper, name: &str) -> bool {
     let held = keeper.records.certificates().names.remove(name);
     let is_renewal = held.is_some_and(|held| {
         held.state.value.origin == NameOrigin::Demand && held.certificate.is_some()
@@ -82,7 +82,7 @@ async fn is_unwanted(keeper: &Keeper, name: &str) -> bool {
 
 /// Records in the ledger that this orchestrator is ordering for the name. Returns `None` if the
 /// name is no longer due, or another orchestrator has claimed it first.
-async fn claim(keeper: &Keeper, name: &str) -> Result<Option<HeldName>, DriverError> {
+async fn claim(keeper: &CertificateKeeper, name: &str) -> Result<Option<HeldName>, DriverError> {
     let Some(held) = keeper.records.certificates().names.remove(name) else { return Ok(None) };
     let now = keeper.records.clock.wall();
     if keeper.due(&held) > now {
@@ -102,7 +102,11 @@ async fn claim(keeper: &Keeper, name: &str) -> Result<Option<HeldName>, DriverEr
     Ok(keeper.records.certificates().names.remove(name))
 }
 
-async fn obtain(keeper: &Keeper, name: &str, held: &HeldName) -> Result<Issued, Failed> {
+async fn obtain(
+    keeper: &CertificateKeeper,
+    name: &str,
+    held: &HeldName,
+) -> Result<Issued, AcmeFailure> {
     let authority = &keeper.authority;
     let settings = &authority.settings;
     let solver = solver(&held.state.value, settings)?;
@@ -111,7 +115,7 @@ async fn obtain(keeper: &Keeper, name: &str, held: &HeldName) -> Result<Issued, 
 
     if matches!(solver, Solver::Nodes) {
         // Nodes have to know the name and the account's current key before the CA asks them.
-        keeper.reached_nodes().await;
+        keeper.wait_for_nodes().await;
         if settings.rehearses && held.certificate.is_none() {
             rehearse(name, account.key_thumbprint(), settings.http_port).await?;
         }
@@ -136,7 +140,7 @@ async fn obtain(keeper: &Keeper, name: &str, held: &HeldName) -> Result<Issued, 
 
 /// Chooses how the challenge of a name is answered. Fails before any request to the CA if the name
 /// needs a DNS hook and there is none.
-fn solver<'a>(state: &ManagedName, settings: &'a AcmeSettings) -> Result<Solver<'a>, Failed> {
+fn solver<'a>(state: &ManagedName, settings: &'a AcmeSettings) -> Result<Solver<'a>, AcmeFailure> {
     match (state.challenge, &settings.dns_hook) {
         (Challenge::Http, _) => Ok(Solver::Nodes),
         (Challenge::Dns, Some(hook)) => Ok(Solver::DnsHook(hook)),
@@ -148,7 +152,7 @@ fn solver<'a>(state: &ManagedName, settings: &'a AcmeSettings) -> Result<Solver<
             if !state.is_wildcard() {
                 why = format!("{why}, or run: tradewind certificate add {name} --http");
             }
-            Err(Failed::early(why))
+            Err(AcmeFailure::early(why))
         }
     }
 }
@@ -162,7 +166,7 @@ fn leaf_from<'a>(held: &'a HeldName, directory: &str) -> Option<&'a Bytes> {
 }
 
 /// Stores the order's URL, so that another orchestrator can resume the order if this one is killed.
-async fn note_order(keeper: &Keeper, name: &str, url: &str) {
+async fn note_order(keeper: &CertificateKeeper, name: &str, url: &str) {
     change(keeper, name, &format!("orders a certificate for {name}"), |state| {
         let order = state.order.clone().map(|order| OrderUnderWay { url: url.to_owned(), ..order });
         ManagedName { order, ..state.clone() }
@@ -170,7 +174,12 @@ async fn note_order(keeper: &Keeper, name: &str, url: &str) {
     .await;
 }
 
-async fn note_failure(keeper: &Keeper, name: &str, attempted: Challenge, failed: &Failed) {
+async fn note_failure(
+    keeper: &CertificateKeeper,
+    name: &str,
+    attempted: Challenge,
+    failed: &AcmeFailure,
+) {
     let now = keeper.records.clock.wall();
     let pace = keeper.authority.settings.pace;
     let held = keeper.records.certificates().names.remove(name);
@@ -184,7 +193,7 @@ async fn note_failure(keeper: &Keeper, name: &str, attempted: Challenge, failed:
 
         let failures = state.failures.saturating_add(1);
         let left = ends.map(|ends| Duration::from_millis(ends.0.saturating_sub(now.0)));
-        let retry = WallTime(now.0 + millis(pause(failed.retry, failures, left, pace)));
+        let retry = WallTime(now.0 + millis(backoff(failed.retry, failures, left, pace)));
         ManagedName { order: None, failures, failure: failed.why.clone(), retry, ..state.clone() }
     })
     .await;
@@ -192,7 +201,7 @@ async fn note_failure(keeper: &Keeper, name: &str, attempted: Challenge, failed:
 
 /// Changes the state of a name, unless somebody has removed it.
 async fn change(
-    keeper: &Keeper,
+    keeper: &CertificateKeeper,
     name: &str,
     why: &str,
     changed: impl Fn(&ManagedName) -> ManagedName,
@@ -207,8 +216,8 @@ async fn change(
 }
 
 /// Stores a new certificate in the ledger, from which nodes receive it.
-async fn succeed(keeper: &Keeper, name: &str, issued: &Issued) {
-    for _ in 0..ATTEMPTS {
+async fn store_certificate(keeper: &CertificateKeeper, name: &str, issued: &Issued) {
+    for _ in 0..MAX_WRITE_ATTEMPTS {
         let mut held = keeper.records.certificates();
         // Somebody may have removed the name meanwhile.
         let Some(former) = held.names.remove(name) else { return };
@@ -239,7 +248,7 @@ async fn succeed(keeper: &Keeper, name: &str, issued: &Issued) {
             failures: 0,
             failure: String::new(),
             retry: WallTime(0),
-            renew: spread(name, &certificate),
+            renew: jittered_renewal(name, &certificate),
             revoke: false,
             ..former.state.value.clone()
         };
@@ -273,7 +282,7 @@ async fn succeed(keeper: &Keeper, name: &str, issued: &Issued) {
 
 /// Returns when a certificate is renewed, with a jitter that depends on its name. CAs limit the
 /// orders within a few hours, so names that were added together must not be renewed together.
-fn spread(name: &str, certificate: &FleetCertificate) -> WallTime {
+fn jittered_renewal(name: &str, certificate: &FleetCertificate) -> WallTime {
     let share = u64::from(blake3::hash(name.as_bytes()).as_bytes()[0]);
     let life = certificate.ends.0.saturating_sub(certificate.begins.0);
     WallTime(certificate.renewal().0.saturating_sub(life / 30 * share / 256))
@@ -281,15 +290,15 @@ fn spread(name: &str, certificate: &FleetCertificate) -> WallTime {
 
 /// Returns the delay after this many failures. The delay is shorter if the current certificate has
 /// little time `left`.
-fn pause(retry: Retry, failures: u32, left: Option<Duration>, pace: AcmePace) -> Duration {
+fn backoff(retry: AcmeRetry, failures: u32, left: Option<Duration>, pace: AcmePace) -> Duration {
     let before = failures.saturating_sub(1);
     match retry {
-        Retry::Soon => {
+        AcmeRetry::Soon => {
             (pace.look * 2_u32.saturating_pow(before.min(8))).min(MAX_REHEARSAL_INTERVAL)
         }
         // A short `Retry-After` must not make thousands of names ask every minute.
-        Retry::After(wait) => wait.max(pause(Retry::Later, failures, left, pace)),
-        Retry::Later => {
+        AcmeRetry::After(wait) => wait.max(backoff(AcmeRetry::Later, failures, left, pace)),
+        AcmeRetry::Later => {
             let most = left.map_or(DAY, |left| (left / 8).clamp(pace.retry, DAY));
             (pace.retry * 5_u32.saturating_pow(before.min(8))).min(most)
         }
@@ -297,7 +306,7 @@ fn pause(retry: Retry, failures: u32, left: Option<Duration>, pace: AcmePace) ->
 }
 
 /// How often a write is tried when it conflicts with concurrent writes.
-const ATTEMPTS: usize = 10;
+const MAX_WRITE_ATTEMPTS: usize = 10;
 /// The longest time between two checks of a name that does not lead to the fleet.
 const MAX_REHEARSAL_INTERVAL: Duration = Duration::from_secs(600);
 const DAY: Duration = Duration::from_secs(86_400);
@@ -308,18 +317,18 @@ mod tests {
 
     #[test]
     fn pauses_grow_and_respect_the_limits_of_authorities() {
-        let after = |retry, failures, left| pause(retry, failures, left, AcmePace::default());
+        let after = |retry, failures, left| backoff(retry, failures, left, AcmePace::default());
         let minutes = |count: u64| Duration::from_secs(60 * count);
-        let first: Vec<Duration> = (1..=5).map(|n| after(Retry::Later, n, None)).collect();
+        let first: Vec<Duration> = (1..=5).map(|n| after(AcmeRetry::Later, n, None)).collect();
         // Let's Encrypt allows five attempts an hour that fail.
         assert_eq!(first, [1, 5, 25, 125, 625].map(minutes));
-        assert_eq!(after(Retry::Later, 6, None), DAY);
-        assert_eq!(after(Retry::Later, u32::MAX, None), DAY);
-        assert_eq!(after(Retry::Later, 9, Some(minutes(80))), minutes(10), "it expires soon");
-        assert_eq!(after(Retry::Later, 9, Some(Duration::ZERO)), minutes(1));
-        assert_eq!(after(Retry::Soon, 1, None), Duration::from_secs(30));
-        assert_eq!(after(Retry::Soon, 99, None), minutes(10));
-        assert_eq!(after(Retry::After(minutes(90)), 1, None), minutes(90));
-        assert_eq!(after(Retry::After(minutes(1)), 3, None), minutes(25));
+        assert_eq!(after(AcmeRetry::Later, 6, None), DAY);
+        assert_eq!(after(AcmeRetry::Later, u32::MAX, None), DAY);
+        assert_eq!(after(AcmeRetry::Later, 9, Some(minutes(80))), minutes(10), "it expires soon");
+        assert_eq!(after(AcmeRetry::Later, 9, Some(Duration::ZERO)), minutes(1));
+        assert_eq!(after(AcmeRetry::Soon, 1, None), Duration::from_secs(30));
+        assert_eq!(after(AcmeRetry::Soon, 99, None), minutes(10));
+        assert_eq!(after(AcmeRetry::After(minutes(90)), 1, None), minutes(90));
+        assert_eq!(after(AcmeRetry::After(minutes(1)), 3, None), minutes(25));
     }
 }

@@ -12,8 +12,8 @@ use http::{Request, Response};
 use http_body_util::{BodyExt, Full};
 use instant_acme::{BodyWrapper, BytesResponse, Error};
 use tradewind_model::lock::Locked;
-use tradewind_platform::http_client::client::{HttpClient, Options};
-use tradewind_platform::http_client::dialer::Dialer;
+use tradewind_platform::http_client::client::{HttpClient, HttpClientOptions};
+use tradewind_platform::http_client::dialer::HttpDialer;
 
 #[derive(Clone)]
 pub(super) struct AuthorityClient {
@@ -25,13 +25,13 @@ pub(super) struct AuthorityClient {
 impl AuthorityClient {
     /// Creates a client that trusts the CAs in this PEM file, or else the public CAs.
     pub(super) fn new(authorities: Option<&Path>) -> Result<AuthorityClient, String> {
-        let dialer = Dialer::external(authorities).map_err(|error| error.to_string())?;
-        let http = HttpClient::new(dialer, Options::new(TIMEOUT));
+        let dialer = HttpDialer::external(authorities).map_err(|error| error.to_string())?;
+        let http = HttpClient::new(dialer, HttpClientOptions::new(TIMEOUT));
         Ok(AuthorityClient { http, wait: Arc::default() })
     }
 
     /// Returns the `Retry-After` of the CA's last response, if that response was an error.
-    pub(super) fn wait(&self) -> Option<Duration> {
+    pub(super) fn last_retry_after(&self) -> Option<Duration> {
         *self.wait.locked()
     }
 
@@ -40,11 +40,11 @@ impl AuthorityClient {
         let host = request.uri().host().unwrap_or_default().to_owned();
         let response = self.http.fetch(request, MAX_RESPONSE_BYTES).await;
         let response = response.map_err(|why| Error::Other(format!("{host}: {why}").into()))?;
-        self.note(&response);
+        self.record_retry_after(&response);
         Ok(response)
     }
 
-    fn note(&self, response: &Response<Bytes>) {
+    fn record_retry_after(&self, response: &Response<Bytes>) {
         let is_refusal = response.status().is_client_error() || response.status().is_server_error();
         let retry_after = if is_refusal { response.headers().get(RETRY_AFTER) } else { None };
         let wait = retry_after.and_then(|value| read_wait(value.to_str().ok()?, SystemTime::now()));

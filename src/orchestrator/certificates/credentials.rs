@@ -9,15 +9,15 @@ use serde::{Deserialize, Serialize};
 use tradewind_model::ledger::certificate::Sealed;
 use tradewind_platform::identity::sealing::SealingKey;
 
-use super::failed::Failed;
+use super::failed::AcmeFailure;
 use crate::store::key_file::ClusterKeys;
 
 /// The label to which sealed credentials are bound. Opening them requires the same label.
-const ABOUT: &str = "acme account";
+const SEALING_LABEL: &str = "acme account";
 
 /// The credentials of an ACME account.
 #[derive(Clone, Deserialize, Serialize)]
-pub(super) struct Credentials {
+pub(super) struct AcmeCredentials {
     /// The URL of the account.
     pub(super) id: String,
     #[serde(rename = "key_pkcs8")]
@@ -33,29 +33,34 @@ pub(super) struct Credentials {
 #[derive(Clone, Deserialize, Serialize)]
 pub(super) struct AccountKey(String);
 
-impl Credentials {
+impl AcmeCredentials {
     /// Decrypts credentials that were sealed with the cluster key or with a former one. None if the
     /// key file does not have that key, as after a rotation by an earlier release.
-    pub(super) fn open(sealed: &Sealed, keys: &ClusterKeys) -> Result<Option<Credentials>, Failed> {
+    pub(super) fn open(
+        sealed: &Sealed,
+        keys: &ClusterKeys,
+    ) -> Result<Option<AcmeCredentials>, AcmeFailure> {
         let current = SealingKey::for_account(&keys.key);
         let mut known = keys.former_account_keys.values().chain([&current]);
         let key = known.find(|key| key.id() == sealed.key);
-        let Some(secret) = key.and_then(|key| key.open(sealed, ABOUT).ok()) else {
+        let Some(secret) = key.and_then(|key| key.open(sealed, SEALING_LABEL).ok()) else {
             return Ok(None);
         };
 
-        serde_json::from_slice(&secret)
-            .map_err(|error| Failed::late(format!("the stored account cannot be read: {error}")))
+        serde_json::from_slice(&secret).map_err(|error| {
+            AcmeFailure::late(format!("the stored account cannot be read: {error}"))
+        })
     }
 
     /// Encrypts the credentials with the current cluster key.
-    pub(super) fn seal(&self, keys: &ClusterKeys) -> Result<Sealed, Failed> {
-        let secret = serde_json::to_vec(self).map_err(|error| Failed::late(error.to_string()))?;
-        let sealed = SealingKey::for_account(&keys.key).seal(&secret, ABOUT);
-        sealed.map_err(|error| Failed::late(error.to_string()))
+    pub(super) fn seal(&self, keys: &ClusterKeys) -> Result<Sealed, AcmeFailure> {
+        let secret =
+            serde_json::to_vec(self).map_err(|error| AcmeFailure::late(error.to_string()))?;
+        let sealed = SealingKey::for_account(&keys.key).seal(&secret, SEALING_LABEL);
+        sealed.map_err(|error| AcmeFailure::late(error.to_string()))
     }
 
-    pub(super) fn from_library(credentials: &AccountCredentials) -> Result<Credentials, Error> {
+    pub(super) fn from_library(credentials: &AccountCredentials) -> Result<AcmeCredentials, Error> {
         Ok(serde_json::from_value(serde_json::to_value(credentials)?)?)
     }
 
@@ -64,9 +69,9 @@ impl Credentials {
     }
 
     /// The credentials once the CA has accepted the next key at this index.
-    pub(super) fn with_next_key(&self, index: usize) -> Credentials {
+    pub(super) fn with_next_key(&self, index: usize) -> AcmeCredentials {
         let key = self.next_keys[index].clone();
-        Credentials { key, next_keys: self.next_keys[index + 1..].to_vec(), ..self.clone() }
+        AcmeCredentials { key, next_keys: self.next_keys[index + 1..].to_vec(), ..self.clone() }
     }
 }
 

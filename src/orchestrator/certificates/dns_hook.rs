@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::process::Command;
 
-use super::failed::Failed;
+use super::failed::AcmeFailure;
 
 /// The temporary TXT record of a DNS-01 challenge.
 pub(super) struct TxtRecord {
@@ -20,14 +20,18 @@ pub(super) struct TxtRecord {
 
 impl TxtRecord {
     /// Adds the record for a challenge of a name.
-    pub(super) async fn add(hook: &Path, host: &str, value: String) -> Result<TxtRecord, Failed> {
+    pub(super) async fn add(
+        hook: &Path,
+        host: &str,
+        value: String,
+    ) -> Result<TxtRecord, AcmeFailure> {
         let name = format!("_acme-challenge.{}", host.trim_start_matches("*."));
         let record = TxtRecord { hook: hook.to_owned(), name, value };
         match record.run("present").await {
             Ok(()) => Ok(record),
             Err(why) => {
                 record.remove().await;
-                Err(Failed::early(why))
+                Err(AcmeFailure::early(why))
             }
         }
     }

@@ -8,15 +8,15 @@ use tradewind_model::ledger::certificate::CA_UNAVAILABLE;
 
 /// Why an attempt failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Failed {
+pub(super) struct AcmeFailure {
     /// The cause and its evidence, as a message for operators.
     pub(super) why: String,
-    pub(super) retry: Retry,
+    pub(super) retry: AcmeRetry,
 }
 
 /// When the next attempt is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Retry {
+pub(super) enum AcmeRetry {
     /// After a short delay, because no request reached the CA.
     Soon,
     /// After a growing delay, because CAs limit failed attempts.
@@ -25,38 +25,44 @@ pub(super) enum Retry {
     After(Duration),
 }
 
-impl Failed {
+impl AcmeFailure {
     /// Creates a failure that happened before any request to the CA, and is retried soon.
-    pub(super) fn early(why: impl Into<String>) -> Failed {
-        Failed { why: why.into(), retry: Retry::Soon }
+    pub(super) fn early(why: impl Into<String>) -> AcmeFailure {
+        AcmeFailure { why: why.into(), retry: AcmeRetry::Soon }
     }
 
     /// Creates a failure that may count against the CA's limits, and is retried with a growing
     /// delay.
-    pub(super) fn late(why: impl Into<String>) -> Failed {
-        Failed { why: why.into(), retry: Retry::Later }
+    pub(super) fn late(why: impl Into<String>) -> AcmeFailure {
+        AcmeFailure { why: why.into(), retry: AcmeRetry::Later }
     }
 
     /// Converts the error of a call to the CA. `wait` is the `Retry-After` of the CA's last
     /// response.
-    pub(super) fn at_authority(error: &Error, wait: Option<Duration>) -> Failed {
+    pub(super) fn at_authority(error: &Error, wait: Option<Duration>) -> AcmeFailure {
         let Error::Api(problem) = error else {
             let text = match error {
                 Error::Timeout(_) => "it did not decide in time".to_owned(),
                 other => other.to_string(),
             };
-            return Failed::late(format!("{CA_UNAVAILABLE}: {text}"));
+            return AcmeFailure::late(format!("{CA_UNAVAILABLE}: {text}"));
         };
         if is_of_type(problem, "serverInternal") && !is_refusal(error) {
-            return Failed::late(format!("{CA_UNAVAILABLE}: it says: {}", words(problem)));
+            return AcmeFailure::late(format!(
+                "{CA_UNAVAILABLE}: it says: {}",
+                problem_message(problem)
+            ));
         }
 
         let retry = if is_of_type(problem, "rateLimited") {
-            Retry::After(wait.unwrap_or(DEFAULT_RATE_LIMIT_DELAY))
+            AcmeRetry::After(wait.unwrap_or(DEFAULT_RATE_LIMIT_DELAY))
         } else {
-            Retry::Later
+            AcmeRetry::Later
         };
-        Failed { why: format!("the certificate authority says: {}", words(problem)), retry }
+        AcmeFailure {
+            why: format!("the certificate authority says: {}", problem_message(problem)),
+            retry,
+        }
     }
 
     /// Returns how long to wait if the order for this name has hit a rate limit of the whole
@@ -65,7 +71,7 @@ impl Failed {
     /// ACME has one error type for all rate limits, so the message decides. Any other limit applies
     /// to the name alone.
     pub(super) fn account_limit(&self, name: &str) -> Option<Duration> {
-        let Retry::After(wait) = self.retry else { return None };
+        let AcmeRetry::After(wait) = self.retry else { return None };
         let is_of_account = ACCOUNT_LIMITS.iter().any(|text| self.why.contains(text));
         (is_of_account && !self.why.contains(name)).then_some(wait)
     }
@@ -93,7 +99,7 @@ pub(super) fn is_of_type(problem: &Problem, kind: &str) -> bool {
 }
 
 /// Joins the details of a problem and of its subproblems into one message.
-pub(super) fn words(problem: &Problem) -> String {
+pub(super) fn problem_message(problem: &Problem) -> String {
     let parts = problem.subproblems.iter().filter_map(|part| part.detail.clone());
     let all: Vec<String> = problem.detail.iter().cloned().chain(parts).collect();
     match all.len() {
@@ -125,7 +131,7 @@ mod tests {
         ] {
             let kind = "urn:ietf:params:acme:error:rateLimited";
             let limit = problem(&format!(r#"{{"type":"{kind}","detail":"{detail}"}}"#));
-            let wait = Failed::at_authority(&limit, None).account_limit("shop.example.com");
+            let wait = AcmeFailure::at_authority(&limit, None).account_limit("shop.example.com");
             assert_eq!(wait.is_some(), applies, "{detail}");
         }
     }
@@ -152,16 +158,16 @@ mod tests {
     fn limits_of_the_authority_are_respected() {
         let limit =
             r#"{"type":"urn:ietf:params:acme:error:rateLimited","detail":"too many certificates"}"#;
-        let said = Failed::at_authority(&problem(limit), Some(Duration::from_secs(90)));
+        let said = AcmeFailure::at_authority(&problem(limit), Some(Duration::from_secs(90)));
         assert_eq!(said.why, "the certificate authority says: too many certificates");
-        assert_eq!(said.retry, Retry::After(Duration::from_secs(90)));
+        assert_eq!(said.retry, AcmeRetry::After(Duration::from_secs(90)));
         assert_eq!(
-            Failed::at_authority(&problem(limit), None).retry,
-            Retry::After(DEFAULT_RATE_LIMIT_DELAY)
+            AcmeFailure::at_authority(&problem(limit), None).retry,
+            AcmeRetry::After(DEFAULT_RATE_LIMIT_DELAY)
         );
         let other = r#"{"type":"urn:ietf:params:acme:error:caa","detail":"a","subproblems":[
             {"type":"x","detail":"b"}]}"#;
-        let said = Failed::at_authority(&problem(other), Some(Duration::from_secs(90)));
-        assert_eq!((said.why.ends_with("says: a; b"), said.retry), (true, Retry::Later));
+        let said = AcmeFailure::at_authority(&problem(other), Some(Duration::from_secs(90)));
+        assert_eq!((said.why.ends_with("says: a; b"), said.retry), (true, AcmeRetry::Later));
     }
 }

@@ -14,10 +14,10 @@ use tradewind_model::ledger::certificate::{AcmeAccount, CertificateRecord};
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::moment::{WallTime, millis};
 
-use super::account::Authority;
+use super::account::AccountManager;
 use super::attempt::attempt;
 use super::authority_client::AuthorityClient;
-use super::failed::{Failed, Retry};
+use super::failed::{AcmeFailure, AcmeRetry};
 use super::renewal_info::follow_windows;
 use super::revocation::revoke_replaced;
 use super::rule_hosts::follow_rules;
@@ -27,8 +27,8 @@ use crate::acme_status::AcmeStatus;
 use crate::fleet::state::FleetState;
 use crate::identity::ClusterIdentity;
 use crate::indexes::certificate_records::HeldName;
-use crate::records::Records;
-use crate::shared::Shared;
+use crate::records::LedgerRecords;
+use crate::shared::OrchestratorContext;
 
 /// How many orders may run at one time.
 const MAX_ATTEMPTS: usize = 4;
@@ -44,11 +44,11 @@ const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(3_600);
 
 /// The state of an orchestrator that orders certificates.
-pub(crate) struct Keeper {
-    pub(super) records: ErasedArc<Records>,
+pub(crate) struct CertificateKeeper {
+    pub(super) records: ErasedArc<LedgerRecords>,
     pub(super) fleet: ErasedArc<FleetState>,
     pub(super) cluster: ErasedArc<ClusterIdentity>,
-    pub(super) authority: Authority,
+    pub(super) authority: AccountManager,
     /// The name of this orchestrator in the orders that the ledger records.
     pub(super) own: String,
     pub(super) status: Arc<AcmeStatus>,
@@ -63,10 +63,10 @@ pub(crate) fn check(settings: &AcmeSettings) -> Result<(), String> {
 }
 
 /// Runs the certificate tasks until the orchestrator stops. Returns at once without ACME settings.
-pub(crate) async fn run(shared: ErasedArc<Shared>) {
+pub(crate) async fn run(shared: ErasedArc<OrchestratorContext>) {
     let Some(settings) = shared.acme.clone() else { return };
-    let Shared { records, cluster, acme_status: status, .. } = &*shared;
-    let authority = Authority::new(settings, records.clone(), cluster.clone(), status.clone());
+    let OrchestratorContext { records, cluster, acme_status: status, .. } = &*shared;
+    let authority = AccountManager::new(settings, records.clone(), cluster.clone(), status.clone());
     let authority = match authority {
         Ok(authority) => authority,
         // The settings were checked before the start; the file has changed since.
@@ -74,7 +74,7 @@ pub(crate) async fn run(shared: ErasedArc<Shared>) {
     };
 
     let own = shared.cluster.advertised.clone().unwrap_or_default();
-    let keeper = Arc::new(Keeper {
+    let keeper = Arc::new(CertificateKeeper {
         records: shared.records.clone(),
         fleet: shared.fleet.clone(),
         cluster: shared.cluster.clone(),
@@ -96,9 +96,9 @@ pub(crate) async fn run(shared: ErasedArc<Shared>) {
     }
 }
 
-impl Keeper {
+impl CertificateKeeper {
     /// Begins attempts when they are due.
-    async fn order_all(self: Arc<Keeper>) {
+    async fn order_all(self: Arc<CertificateKeeper>) {
         let mut changed = self.records.published.subscribe();
         let mut attempts: JoinSet<Option<Duration>> = JoinSet::new();
         let mut running: BTreeMap<Id, String> = BTreeMap::new();
@@ -175,7 +175,7 @@ impl Keeper {
     /// Waits until the connected nodes have activated the newest records, for at most
     /// `PROPAGATION_TIMEOUT`. Shortly after a start, also waits for known nodes that have not
     /// reconnected yet.
-    pub(super) async fn reached_nodes(&self) {
+    pub(super) async fn wait_for_nodes(&self) {
         let position = self.records.view().ledger.position();
         let is_expected = |follower: &&Follower| {
             let may_return = follower.last_seen.is_none() && !follower.shut_down;
@@ -245,12 +245,13 @@ impl Keeper {
     /// Returns the ACME account, or logs why there is none. This is for callers that have no
     /// managed name on which to record the failure.
     pub(super) async fn account_or_log(&self) -> Option<Account> {
-        let log = |failed: &Failed| tracing::warn!(why = failed.why, "there is no ACME account");
+        let log =
+            |failed: &AcmeFailure| tracing::warn!(why = failed.why, "there is no ACME account");
         self.authority.account().await.inspect_err(log).ok()
     }
 
     /// Records in the account whether nodes should ask for certificates on demand.
-    async fn offer_on_demand(self: Arc<Keeper>) {
+    async fn offer_on_demand(self: Arc<CertificateKeeper>) {
         let wanted = self.authority.settings.ask.is_some();
         loop {
             if wanted {
@@ -278,11 +279,11 @@ impl Keeper {
 
 /// Returns the delay before an account update or a revocation is retried. It starts at 5 s and
 /// doubles with each failure.
-pub(super) fn retry_delay(failed: &Failed, failures: u32, pace: AcmePace) -> Duration {
+pub(super) fn retry_delay(failed: &AcmeFailure, failures: u32, pace: AcmePace) -> Duration {
     let doubled = pace.retry / 12 * 2_u32.pow(failures.saturating_sub(1).min(16));
     match failed.retry {
-        Retry::After(wait) => wait.max(pace.retry),
-        Retry::Soon | Retry::Later => doubled.min(MAX_RETRY_DELAY),
+        AcmeRetry::After(wait) => wait.max(pace.retry),
+        AcmeRetry::Soon | AcmeRetry::Later => doubled.min(MAX_RETRY_DELAY),
     }
 }
 

@@ -16,7 +16,7 @@ use rustls::pki_types::PrivatePkcs8KeyDer;
 use serde_json::{Value, json};
 
 use super::authority_client::AuthorityClient;
-use super::credentials::{AccountKey, Credentials};
+use super::credentials::{AccountKey, AcmeCredentials};
 use super::failed::is_refusal;
 use super::nonce::with_fresh_nonce;
 
@@ -26,7 +26,7 @@ const COORDINATE_BYTES: usize = 32;
 /// Which key the CA has after an attempt to change it.
 pub(super) enum KeyChange {
     /// The CA has one of the next keys, which is the current key of these credentials.
-    Changed(Credentials),
+    Changed(AcmeCredentials),
     /// The CA still has the old key, because of this error.
     Unchanged(Error),
 }
@@ -34,7 +34,7 @@ pub(super) enum KeyChange {
 /// Changes the key to the newest of the next keys. After an error it is unknown which key the CA has.
 pub(super) async fn change_key(
     client: &AuthorityClient,
-    credentials: &Credentials,
+    credentials: &AcmeCredentials,
 ) -> Result<KeyChange, Error> {
     let next_keys = &credentials.next_keys;
     let newest = next_keys.last().ok_or(Error::Str("the next key of the account"))?;
@@ -72,7 +72,7 @@ async fn find_account(
 
 async fn request_change(
     client: &AuthorityClient,
-    credentials: &Credentials,
+    credentials: &AcmeCredentials,
     new: &AccountKey,
 ) -> Result<(), Error> {
     let directory = send(client, Method::GET, &credentials.directory, Bytes::new()).await?;

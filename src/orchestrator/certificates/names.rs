@@ -13,7 +13,7 @@ use tradewind_rules::schema::text::host_pattern;
 use super::writing::{put, remove, write};
 use crate::command::DriverError;
 use crate::indexes::certificate_records::HeldName;
-use crate::records::Records;
+use crate::records::LedgerRecords;
 
 /// Why a name cannot be changed.
 #[derive(Debug, thiserror::Error)]
@@ -58,7 +58,7 @@ pub fn certifiable_name(text: &str) -> Result<String, String> {
 /// Adds managed names, and returns the new ones. Failed orders of existing names are retried at
 /// once.
 pub(crate) async fn add(
-    records: &Records,
+    records: &LedgerRecords,
     names: &[String],
     origin: NameOrigin,
     author: &str,
@@ -68,13 +68,13 @@ pub(crate) async fn add(
 
 /// Adds managed names like `add`. A `challenge` applies to all these names from now on.
 pub(crate) async fn add_with_challenge(
-    records: &Records,
+    records: &LedgerRecords,
     names: &[String],
     origin: NameOrigin,
     challenge: Option<Challenge>,
     author: &str,
 ) -> Result<Vec<String>, NameError> {
-    for _ in 0..ATTEMPTS {
+    for _ in 0..MAX_WRITE_ATTEMPTS {
         let held = records.certificates().names;
         let new: Vec<String> =
             names.iter().filter(|name| !held.contains_key(*name)).cloned().collect();
@@ -135,7 +135,11 @@ fn added_again(
 }
 
 /// Orders the next certificate of a name now.
-pub(crate) async fn renew(records: &Records, name: &str, author: &str) -> Result<(), NameError> {
+pub(crate) async fn renew(
+    records: &LedgerRecords,
+    name: &str,
+    author: &str,
+) -> Result<(), NameError> {
     let note = CommitNote::new(author, &format!("renews the certificate for {name}"));
     change(records, name, note, |held| {
         let state = ManagedName {
@@ -150,7 +154,11 @@ pub(crate) async fn renew(records: &Records, name: &str, author: &str) -> Result
 }
 
 /// Removes a name and its certificate, which is then neither served nor renewed.
-pub(crate) async fn forget(records: &Records, name: &str, author: &str) -> Result<(), NameError> {
+pub(crate) async fn forget(
+    records: &LedgerRecords,
+    name: &str,
+    author: &str,
+) -> Result<(), NameError> {
     let note = CommitNote::new(author, &format!("no certificates for {name} any more"));
     change(records, name, note, |held| {
         let certificate = held.certificate.as_ref();
@@ -162,12 +170,12 @@ pub(crate) async fn forget(records: &Records, name: &str, author: &str) -> Resul
 
 /// Replaces the records of a name, and retries after conflicts with concurrent writes.
 pub(super) async fn change(
-    records: &Records,
+    records: &LedgerRecords,
     name: &str,
     note: CommitNote,
     intents: impl Fn(&HeldName) -> Vec<tradewind_engine::commits::write::Intent>,
 ) -> Result<(), NameError> {
-    for _ in 0..ATTEMPTS {
+    for _ in 0..MAX_WRITE_ATTEMPTS {
         let held = records.certificates().names.remove(name);
         let held = held.ok_or_else(|| NameError::Unknown(name.to_owned()))?;
         if write(records, intents(&held), note.clone()).await.map_err(NameError::Driver)? {
@@ -179,14 +187,14 @@ pub(super) async fn change(
 
 /// Forgets a name that is no longer needed. After a failure, the next check of the name tries
 /// again.
-pub(super) async fn forget_unneeded(records: &Records, name: &str) {
+pub(super) async fn forget_unneeded(records: &LedgerRecords, name: &str) {
     if let Err(error) = forget(records, name, "").await {
         tracing::debug!(name, %error, "a name that is no longer needed cannot be removed yet");
     }
 }
 
 /// How often a write is tried when it conflicts with concurrent writes.
-const ATTEMPTS: usize = 10;
+const MAX_WRITE_ATTEMPTS: usize = 10;
 
 #[cfg(test)]
 mod tests {

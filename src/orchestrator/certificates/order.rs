@@ -10,7 +10,7 @@ use instant_acme::{
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 
 use super::dns_hook::TxtRecord;
-use super::failed::{Failed, words};
+use super::failed::{AcmeFailure, problem_message};
 use super::issued::{Issued, identifier};
 use super::nonce::with_fresh_nonce;
 
@@ -61,8 +61,8 @@ pub(super) async fn prove(
     order: &mut Order,
     name: &str,
     solver: Solver<'_>,
-    fail: &impl Fn(&Error) -> Failed,
-) -> Result<(), Failed> {
+    fail: &impl Fn(&Error) -> AcmeFailure,
+) -> Result<(), AcmeFailure> {
     let mut records = Vec::new();
     let status = match answer_challenges(order, name, solver, &mut records, fail).await {
         Ok(()) => Ok(with_fresh_nonce!(order.poll_ready(&POLL_POLICY).await)),
@@ -84,7 +84,7 @@ pub(super) async fn prove(
         (None, Some(error)) => fail(&error),
         (why, _) => {
             let why = why.unwrap_or_else(|| "the order is refused".to_owned());
-            Failed::late(format!("the certificate authority says: {why}"))
+            AcmeFailure::late(format!("the certificate authority says: {why}"))
         }
     })
 }
@@ -96,8 +96,8 @@ async fn answer_challenges(
     name: &str,
     solver: Solver<'_>,
     records: &mut Vec<TxtRecord>,
-    fail: &impl Fn(&Error) -> Failed,
-) -> Result<(), Failed> {
+    fail: &impl Fn(&Error) -> AcmeFailure,
+) -> Result<(), AcmeFailure> {
     let kind = match solver {
         Solver::Nodes => ChallengeType::Http01,
         Solver::DnsHook(_) => ChallengeType::Dns01,
@@ -112,7 +112,7 @@ async fn answer_challenges(
         }
 
         let Some(mut challenge) = authorization.challenge(kind.clone()) else {
-            return Err(Failed::late(format!(
+            return Err(AcmeFailure::late(format!(
                 "the certificate authority offers no {kind:?} challenge"
             )));
         };
@@ -144,7 +144,7 @@ async fn refusal(order: &mut Order) -> Option<String> {
         with_fresh_nonce!(authorization.refresh().await.map(drop)).ok()?;
         let mut errors = authorization.challenges.iter().filter_map(|it| it.error.as_ref());
         if let Some(problem) = errors.next() {
-            return Some(words(problem));
+            return Some(problem_message(problem));
         }
     }
     None
@@ -154,20 +154,22 @@ async fn refusal(order: &mut Order) -> Option<String> {
 pub(super) async fn finish(
     order: &mut Order,
     name: &str,
-    fail: &impl Fn(&Error) -> Failed,
-) -> Result<Issued, Failed> {
+    fail: &impl Fn(&Error) -> AcmeFailure,
+) -> Result<Issued, AcmeFailure> {
     let made = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).and_then(|key| {
         let mut parameters = CertificateParams::new(vec![name.to_owned()])?;
         parameters.distinguished_name = DistinguishedName::new();
         Ok((parameters.serialize_request(&key)?, key))
     });
-    let (request, key) = made.map_err(|error| Failed::late(error.to_string()))?;
+    let (request, key) = made.map_err(|error| AcmeFailure::late(error.to_string()))?;
 
     with_fresh_nonce!(order.finalize_csr(request.der()).await).map_err(|error| fail(&error))?;
     let text = with_fresh_nonce!(fetch_certificate(order).await).map_err(|error| fail(&error))?;
 
     let issued = Issued::read(&text, key.serialize_der());
-    issued.map_err(|why| Failed::late(format!("the certificate authority cannot be used: {why}")))
+    issued.map_err(|why| {
+        AcmeFailure::late(format!("the certificate authority cannot be used: {why}"))
+    })
 }
 
 /// Downloads the certificate of a finalized order, after waiting for it if that is still necessary.

@@ -8,12 +8,12 @@ use bytes::Bytes;
 use http::{Request, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use tower::BoxError;
-use tradewind_platform::http_client::client::{HttpClient, Options};
-use tradewind_platform::http_client::dialer::Dialer;
+use tradewind_platform::http_client::client::{HttpClient, HttpClientOptions};
+use tradewind_platform::http_client::dialer::HttpDialer;
 
 /// Requests `URL?domain=NAME`, and returns whether the application agrees. Returns `None` if it
 /// does not answer.
-pub(crate) async fn agrees(dialer: &Dialer, url: &str, name: &str) -> Option<bool> {
+pub(crate) async fn agrees(dialer: &HttpDialer, url: &str, name: &str) -> Option<bool> {
     match ask(dialer, url, name).await {
         Ok(status) => Some(status.is_success()),
         Err(error) => {
@@ -23,11 +23,11 @@ pub(crate) async fn agrees(dialer: &Dialer, url: &str, name: &str) -> Option<boo
     }
 }
 
-async fn ask(dialer: &Dialer, url: &str, name: &str) -> Result<StatusCode, BoxError> {
+async fn ask(dialer: &HttpDialer, url: &str, name: &str) -> Result<StatusCode, BoxError> {
     let between = if url.contains('?') { '&' } else { '?' };
     let name = utf8_percent_encode(name, NON_ALPHANUMERIC);
     let request = Request::get(format!("{url}{between}domain={name}")).body(Bytes::new())?;
-    let client = HttpClient::new(dialer.clone(), Options::new(TIMEOUT));
+    let client = HttpClient::new(dialer.clone(), HttpClientOptions::new(TIMEOUT));
     Ok(client.fetch(request, MAX_RESPONSE_BYTES).await?.status())
 }
 

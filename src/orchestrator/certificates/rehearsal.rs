@@ -17,14 +17,14 @@ use http::{Request, Response, StatusCode, Uri};
 use tokio::task::JoinSet;
 use tower::BoxError;
 use tradewind_model::protocol::acme::{PATH, REHEARSAL};
-use tradewind_platform::http_client::client::{HttpClient, Options};
-use tradewind_platform::http_client::dialer::{Destination, Dialer};
-use tradewind_platform::tls::client::{self, Trust};
+use tradewind_platform::http_client::client::{HttpClient, HttpClientOptions};
+use tradewind_platform::http_client::dialer::{DialDestination, HttpDialer};
+use tradewind_platform::tls::client::{self, ServerTrust};
 
-use super::failed::Failed;
+use super::failed::AcmeFailure;
 
 /// The result of the rehearsal at one address of a name.
-enum Finding {
+enum RehearsalResult {
     Node,
     /// Nothing answers, as when a node is down.
     Silent(String),
@@ -33,19 +33,19 @@ enum Finding {
 }
 
 /// Checks whether a name leads to the fleet.
-pub(super) async fn rehearse(name: &str, thumbprint: &str, port: u16) -> Result<(), Failed> {
+pub(super) async fn rehearse(name: &str, thumbprint: &str, port: u16) -> Result<(), AcmeFailure> {
     let found = tokio::net::lookup_host((name, port)).await;
     let addresses: BTreeSet<IpAddr> = match found {
         Ok(found) => found.map(|address| address.ip()).collect(),
         Err(error) => {
             let why =
                 format!("{name} cannot be looked up ({error}): does it have an A or AAAA record?");
-            return Err(Failed::early(why));
+            return Err(AcmeFailure::early(why));
         }
     };
     if addresses.is_empty() {
         let why = format!("{name} has no address: add A or AAAA records with those of the nodes");
-        return Err(Failed::early(why));
+        return Err(AcmeFailure::early(why));
     }
 
     rehearse_at(name, thumbprint, port, addresses, has_route).await
@@ -58,9 +58,9 @@ async fn rehearse_at(
     port: u16,
     addresses: impl IntoIterator<Item = IpAddr>,
     has_ipv6_route: impl Fn(SocketAddr) -> bool,
-) -> Result<(), Failed> {
+) -> Result<(), AcmeFailure> {
     let mut checks = JoinSet::new();
-    for address in addresses.into_iter().take(ADDRESSES) {
+    for address in addresses.into_iter().take(MAX_ADDRESSES) {
         let at = SocketAddr::new(address, port);
         if at.is_ipv6() && !has_ipv6_route(at) {
             tracing::info!(name, %address, "an address is not checked: there is no IPv6 route");
@@ -79,9 +79,9 @@ async fn rehearse_at(
     for (address, finding) in findings {
         let describe = |what: &str| format!("{name} leads to {address}, {what}");
         match finding {
-            Finding::Node => has_node = true,
-            Finding::Silent(what) => silent = silent.or(Some(describe(&what))),
-            Finding::Foreign(what) => return Err(Failed::early(describe(&what))),
+            RehearsalResult::Node => has_node = true,
+            RehearsalResult::Silent(what) => silent = silent.or(Some(describe(&what))),
+            RehearsalResult::Foreign(what) => return Err(AcmeFailure::early(describe(&what))),
         }
     }
 
@@ -91,7 +91,7 @@ async fn rehearse_at(
             tracing::warn!(name, why, "an order goes on although an address does not answer");
             Ok(())
         }
-        Some(why) => Err(Failed::early(format!(
+        Some(why) => Err(AcmeFailure::early(format!(
             "{why}; if only the orchestrator cannot reach it, start that with --acme-unchecked"
         ))),
     }
@@ -102,17 +102,21 @@ fn has_route(address: SocketAddr) -> bool {
     UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).and_then(|socket| socket.connect(address)).is_ok()
 }
 
-async fn examine(at: SocketAddr, name: &str, thumbprint: &str) -> Finding {
+async fn examine(at: SocketAddr, name: &str, thumbprint: &str) -> RehearsalResult {
     let token = format!("{REHEARSAL}{:032x}", rand::random::<u128>());
-    match ask(at, name, &token).await {
+    match request_challenge(at, name, &token).await {
         Err(error) => {
-            Finding::Silent(format!("where port {} does not answer ({error})", at.port()))
+            RehearsalResult::Silent(format!("where port {} does not answer ({error})", at.port()))
         }
-        Ok((_, text)) if text == format!("{token}.{thumbprint}").as_bytes() => Finding::Node,
+        Ok((_, text)) if text == format!("{token}.{thumbprint}").as_bytes() => {
+            RehearsalResult::Node
+        }
         Ok((StatusCode::OK, text)) if text.starts_with(token.as_bytes()) => {
-            Finding::Foreign("which is a node of another fleet, or one that lags behind".into())
+            RehearsalResult::Foreign(
+                "which is a node of another fleet, or one that lags behind".into(),
+            )
         }
-        Ok((status, _)) => Finding::Foreign(format!(
+        Ok((status, _)) => RehearsalResult::Foreign(format!(
             "which is not a node of this fleet (it answered {})",
             status.as_u16()
         )),
@@ -121,7 +125,11 @@ async fn examine(at: SocketAddr, name: &str, thumbprint: &str) -> Finding {
 
 /// Requests a challenge. Follows one redirect, such as a CDN's, but only to HTTPS at the same host
 /// and address.
-async fn ask(at: SocketAddr, name: &str, token: &str) -> Result<(StatusCode, Bytes), BoxError> {
+async fn request_challenge(
+    at: SocketAddr,
+    name: &str,
+    token: &str,
+) -> Result<(StatusCode, Bytes), BoxError> {
     let mut answer = get(at, format!("http://{name}{PATH}{token}").parse()?).await?;
     if let Some(url) = https_redirect(&answer, name) {
         let at = SocketAddr::new(at.ip(), url.port_u16().unwrap_or(HTTPS_PORT));
@@ -147,19 +155,21 @@ fn https_redirect(response: &Response<Bytes>, name: &str) -> Option<Uri> {
 /// has no valid one yet.
 async fn get(at: SocketAddr, url: Uri) -> Result<Response<Bytes>, BoxError> {
     let request = Request::get(url).header(USER_AGENT, "tradewind").body(Bytes::new())?;
-    let dialer = Dialer::with_tls(Arc::new(client::config(Trust::Any, None)?));
-    let dialer = Dialer { destination: Destination::Address(at), ..dialer };
-    Ok(HttpClient::new(dialer, Options::new(ANSWER)).fetch(request, ANSWER_BYTES).await?)
+    let dialer = HttpDialer::with_tls(Arc::new(client::config(ServerTrust::Any, None)?));
+    let dialer = HttpDialer { destination: DialDestination::Address(at), ..dialer };
+    Ok(HttpClient::new(dialer, HttpClientOptions::new(REQUEST_TIMEOUT))
+        .fetch(request, MAX_RESPONSE_BYTES)
+        .await?)
 }
 
 const HTTPS_PORT: u16 = 443;
 /// How many addresses of a name are checked. CAs validate from several places, and may use any of
 /// the addresses.
-const ADDRESSES: usize = 32;
+const MAX_ADDRESSES: usize = 32;
 /// The time limit of a request, which matches the limit that CAs use.
-const ANSWER: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The size limit of a response. A foreign server may answer with a large page.
-const ANSWER_BYTES: usize = 4 << 20;
+const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
 #[cfg(test)]
 mod tests {

@@ -14,12 +14,12 @@ use super::writing::{put, write};
 use crate::command::DriverError;
 use crate::identity::ClusterIdentity;
 use crate::indexes::certificate_records::HeldName;
-use crate::records::Records;
+use crate::records::LedgerRecords;
 
 /// The time between two replacements. Let's Encrypt accepts 300 orders in three hours.
 const ORDER_INTERVAL: Duration = Duration::from_secs(40);
 /// How often a write is tried when it conflicts with concurrent writes.
-const ATTEMPTS: usize = 10;
+const MAX_WRITE_ATTEMPTS: usize = 10;
 
 /// The certificates whose private keys somebody else has.
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ pub(crate) struct Exposed {
 /// Replaces all ordered certificates and marks all uploads as exposed, because `who` has their
 /// private keys. The new orders are spaced out to stay within the rate limits of CAs.
 pub(crate) async fn replace_all(
-    records: &Records,
+    records: &LedgerRecords,
     cluster: &ClusterIdentity,
     author: &str,
     who: &str,
@@ -50,7 +50,7 @@ pub(super) fn has_new_cluster_key(account: &AcmeAccount, cluster: &ClusterIdenti
 
 /// Replaces all certificates once after a rotation of the cluster key. This needs no CA.
 pub(super) async fn replace_after_rotation(
-    records: &Records,
+    records: &LedgerRecords,
     cluster: &ClusterIdentity,
 ) -> Result<usize, NameError> {
     let note = CommitNote::new("", "replaces certificates whose keys the former cluster key opens");
@@ -59,7 +59,7 @@ pub(super) async fn replace_after_rotation(
 
 /// Reschedules replacements of exposed keys that an earlier release postponed to the CA's renewal
 /// window.
-pub(super) async fn restore_postponed(records: &Records) -> Result<(), DriverError> {
+pub(super) async fn restore_postponed(records: &LedgerRecords) -> Result<(), DriverError> {
     let now = records.clock.wall();
     let mut exposed: Vec<HeldName> = records.certificates().names.into_values().collect();
     exposed.retain(|held| held.state.value.revoke);
@@ -73,12 +73,12 @@ pub(super) async fn restore_postponed(records: &Records) -> Result<(), DriverErr
 }
 
 async fn replace_if(
-    records: &Records,
+    records: &LedgerRecords,
     cluster: &ClusterIdentity,
     note: CommitNote,
     is_needed: impl Fn(&AcmeAccount) -> bool,
 ) -> Result<usize, NameError> {
-    for _ in 0..ATTEMPTS {
+    for _ in 0..MAX_WRITE_ATTEMPTS {
         let held = records.certificates();
         let Some(account) = held.account.filter(|held| is_needed(&held.value)) else {
             return Ok(0);

@@ -10,14 +10,14 @@ use tradewind_model::ledger::certificate::CertificateRecord;
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_platform::tls::x509::X509;
 
-use super::failed::{Failed, is_of_type, is_refusal};
-use super::keeper::{Keeper, retry_delay};
+use super::failed::{AcmeFailure, is_of_type, is_refusal};
+use super::keeper::{CertificateKeeper, retry_delay};
 use super::names;
 use super::nonce::with_fresh_nonce;
 use super::writing::put;
 
 /// Revokes replaced certificates in a loop, until the orchestrator stops.
-pub(super) async fn revoke_replaced(keeper: &Keeper) {
+pub(super) async fn revoke_replaced(keeper: &CertificateKeeper) {
     let pace = keeper.authority.settings.pace;
     let mut failures = 0;
     loop {
@@ -42,7 +42,7 @@ pub(super) async fn revoke_replaced(keeper: &Keeper) {
 
 /// Revokes all certificates that await revocation. Continues after a failure, and returns the first
 /// error.
-async fn revoke_waiting(keeper: &Keeper) -> Result<(), Failed> {
+async fn revoke_waiting(keeper: &CertificateKeeper) -> Result<(), AcmeFailure> {
     let mut names = keeper.names();
     names.retain(|_, held| !held.state.value.to_revoke.is_empty());
     if names.is_empty() {
@@ -50,7 +50,7 @@ async fn revoke_waiting(keeper: &Keeper) -> Result<(), Failed> {
     }
 
     // Nodes must have the replacement first, so that clients never receive a revoked certificate.
-    keeper.reached_nodes().await;
+    keeper.wait_for_nodes().await;
     let account = keeper.authority.account().await?;
 
     let mut result = Ok(());
@@ -63,11 +63,11 @@ async fn revoke_waiting(keeper: &Keeper) -> Result<(), Failed> {
 }
 
 async fn revoke_and_forget(
-    keeper: &Keeper,
+    keeper: &CertificateKeeper,
     account: &Account,
     name: &str,
     der: &Bytes,
-) -> Result<(), Failed> {
+) -> Result<(), AcmeFailure> {
     let now = keeper.records.clock.wall().0 / 1_000;
     if X509::parse(der).is_ok_and(|certificate| certificate.validity().1 > now) {
         match revoke(account, der).await {
@@ -87,7 +87,7 @@ async fn revoke_and_forget(
         state.to_revoke.retain(|other| other != der);
         vec![put(&CertificateRecord::Name(state), held.state.version)]
     });
-    forgotten.await.map_err(|error| Failed::early(error.to_string()))
+    forgotten.await.map_err(|error| AcmeFailure::early(error.to_string()))
 }
 
 async fn revoke(account: &Account, der: &[u8]) -> Result<(), Error> {

@@ -10,11 +10,11 @@ use tokio::task::JoinSet;
 use tradewind_model::ledger::certificate::NameOrigin;
 use tradewind_model::moment::{WallTime, millis};
 use tradewind_model::rule::HostPattern;
-use tradewind_model::rule::ports::Ports;
+use tradewind_model::rule::ports::RulePorts;
 use tradewind_rules::wire::document::hosts_of;
 use tradewind_rules::wire::protection::ports_of;
 
-use super::keeper::Keeper;
+use super::keeper::CertificateKeeper;
 use super::names::{add, forget_unneeded, read_name};
 use super::rehearsal::rehearse;
 use crate::acme_status::SkippedHost;
@@ -26,12 +26,12 @@ const DAY: Duration = Duration::from_secs(86_400);
 
 /// With `--acme-rules`, keeps the managed names in step with the hosts of rules until the
 /// orchestrator stops.
-pub(super) async fn follow_rules(keeper: &Keeper) {
+pub(super) async fn follow_rules(keeper: &CertificateKeeper) {
     if !keeper.authority.settings.from_rules {
         return std::future::pending().await;
     }
 
-    let mut index: LedgerIndex<(Vec<String>, Ports)> = LedgerIndex::default();
+    let mut index: LedgerIndex<(Vec<String>, RulePorts)> = LedgerIndex::default();
     loop {
         if keeper.records.view().fence.is_none() {
             index.follow(&keeper.records.view().ledger, |record| {
@@ -41,7 +41,7 @@ pub(super) async fn follow_rules(keeper: &Keeper) {
             // Hosts with TLS passthrough need no order, because their targets have the
             // certificates.
             let passed = keeper.records.passthrough.hosts(&keeper.records.view().ledger);
-            let is_passed = |host: &String, ports: &Ports| {
+            let is_passed = |host: &String, ports: &RulePorts| {
                 passed.get(host).is_some_and(|at| {
                     ports.names().all(|name| at.iter().any(|it| it.has(Some(name))))
                 })
@@ -62,7 +62,7 @@ pub(super) async fn follow_rules(keeper: &Keeper) {
 
 /// Returns the exact hosts of an encoded rule that a CA can certify, with the rule's ports.
 /// Returns `None` if the rule has no such host.
-fn certifiable_hosts(rule: &Bytes) -> Option<(Vec<String>, Ports)> {
+fn certifiable_hosts(rule: &Bytes) -> Option<(Vec<String>, RulePorts)> {
     let exact = hosts_of(rule).into_iter().filter_map(|host| match host {
         HostPattern::Exact(host) => read_name(&host).ok(),
         HostPattern::Suffix(_) => None,
@@ -75,7 +75,7 @@ fn certifiable_hosts(rule: &Bytes) -> Option<(Vec<String>, Ports)> {
 ///
 /// Another ACME client may renew that certificate. If the fleet managed the name, nodes would
 /// intercept that client's HTTP challenges.
-fn remove_uploaded(keeper: &Keeper, hosts: &mut BTreeSet<String>) {
+fn remove_uploaded(keeper: &CertificateKeeper, hosts: &mut BTreeSet<String>) {
     let now = keeper.records.clock.wall();
     let uploads = keeper.records.uploads().all.into_iter().map(|held| held.value);
     let issued = uploads.filter(|upload| !upload.is_self_signed).map(|upload| upload.certificate);
@@ -88,10 +88,10 @@ fn remove_uploaded(keeper: &Keeper, hosts: &mut BTreeSet<String>) {
     });
 }
 
-async fn add_new(keeper: &Keeper, hosts: &BTreeSet<String>) {
+async fn add_new(keeper: &CertificateKeeper, hosts: &BTreeSet<String>) {
     let mut new = due_hosts(keeper, hosts);
     if keeper.authority.settings.rehearses && !new.is_empty() {
-        new = leading_here(keeper, new).await;
+        new = rehearse_hosts(keeper, new).await;
     }
     if new.is_empty() {
         return;
@@ -108,7 +108,7 @@ async fn add_new(keeper: &Keeper, hosts: &BTreeSet<String>) {
 }
 
 /// The hosts without a managed name, except those that were skipped a short time ago.
-fn due_hosts(keeper: &Keeper, hosts: &BTreeSet<String>) -> Vec<String> {
+fn due_hosts(keeper: &CertificateKeeper, hosts: &BTreeSet<String>) -> Vec<String> {
     let held = keeper.records.certificates().names;
     let now = keeper.records.clock.wall();
     let is_managed = |host: &str| {
@@ -125,7 +125,7 @@ fn due_hosts(keeper: &Keeper, hosts: &BTreeSet<String>) -> Vec<String> {
 }
 
 /// Returns the hosts that lead to the fleet, and skips the others.
-async fn leading_here(keeper: &Keeper, hosts: Vec<String>) -> Vec<String> {
+async fn rehearse_hosts(keeper: &CertificateKeeper, hosts: Vec<String>) -> Vec<String> {
     let account = match keeper.authority.account().await {
         Ok(account) => account,
         Err(failed) => {
@@ -136,7 +136,7 @@ async fn leading_here(keeper: &Keeper, hosts: Vec<String>) -> Vec<String> {
         }
     };
 
-    keeper.reached_nodes().await;
+    keeper.wait_for_nodes().await;
     let port = keeper.authority.settings.http_port;
     let mut checks = JoinSet::new();
     for host in hosts {
@@ -156,7 +156,7 @@ async fn leading_here(keeper: &Keeper, hosts: Vec<String>) -> Vec<String> {
 }
 
 /// Records why a host gets no certificate, and checks it again after a pause that doubles.
-fn skip(keeper: &Keeper, host: &str, why: &str) {
+fn skip(keeper: &CertificateKeeper, host: &str, why: &str) {
     let mut skipped = keeper.status.skipped_hosts();
     let before = skipped.get(host);
     if before.is_none_or(|before| before.why != why) {
@@ -171,7 +171,7 @@ fn skip(keeper: &Keeper, host: &str, why: &str) {
 }
 
 /// Forgets names that came from rules, once they are due for renewal and no rule has them any more.
-async fn forget_unused(keeper: &Keeper, hosts: &BTreeSet<String>) {
+async fn forget_unused(keeper: &CertificateKeeper, hosts: &BTreeSet<String>) {
     let now = keeper.records.clock.wall();
     for (name, held) in keeper.records.certificates().names {
         let state = &held.state.value;

@@ -23,11 +23,11 @@ use tradewind_platform::tls::upload::CertificatePair;
 use super::names::NameError;
 use super::writing::{put, remove, write};
 use crate::indexes::certificate_records::{HeldUploads, Versioned};
-use crate::records::Records;
+use crate::records::LedgerRecords;
 use crate::store::key_file::ClusterKeys;
 
 /// How often a write is tried when it conflicts with concurrent writes.
-const ATTEMPTS: usize = 10;
+const MAX_WRITE_ATTEMPTS: usize = 10;
 /// How far the clock of an issuer may be ahead of ours.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(300);
 
@@ -83,12 +83,12 @@ impl UploadKeys {
 /// Stores a certificate, replacing earlier uploads of the same source for the same names. Returns
 /// the names whose certificate has changed. If there are none, nothing is committed.
 pub(crate) async fn store(
-    records: &Records,
+    records: &LedgerRecords,
     keys: &ClusterKeys,
     new: &NewUpload,
     author: &str,
 ) -> Result<Vec<String>, NameError> {
-    for _ in 0..ATTEMPTS {
+    for _ in 0..MAX_WRITE_ATTEMPTS {
         let held = records.uploads();
         let planned = plan(&held, &UploadKeys::of(&held, keys), new, records.clock.wall())?;
         if planned.is_empty() {
@@ -116,13 +116,13 @@ pub(crate) async fn store(
 
 /// Removes the certificates of a source for these names. Names without an upload are ignored.
 pub(crate) async fn forget(
-    records: &Records,
+    records: &LedgerRecords,
     source: &str,
     names: &[String],
     author: &str,
 ) -> Result<(), NameError> {
     let message = format!("removes the certificate from {source} for {}", names.join(", "));
-    for _ in 0..ATTEMPTS {
+    for _ in 0..MAX_WRITE_ATTEMPTS {
         let mut held = records.uploads().all;
         held.retain(|it| it.value.source == source && names.contains(&it.value.certificate.name));
         let removal =
@@ -144,12 +144,12 @@ pub(crate) async fn forget(
 /// Changes the sealing key of uploads, because `who` has the current one. Returns a description of
 /// each upload that is now exposed.
 pub(crate) async fn expose_all(
-    records: &Records,
+    records: &LedgerRecords,
     author: &str,
     who: &str,
 ) -> Result<Vec<String>, NameError> {
     let message = format!("seals further uploads with a key that {who} does not have");
-    for _ in 0..ATTEMPTS {
+    for _ in 0..MAX_WRITE_ATTEMPTS {
         let HeldUploads { generation, all } = records.uploads();
         // Nodes receive no sealing key before the first upload.
         if generation.version == 0 {

@@ -9,7 +9,7 @@ use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::ledger::record::Body;
 
 use crate::command::DriverError;
-use crate::records::Records;
+use crate::records::LedgerRecords;
 
 /// Returns an intent to replace the record that has this version. Version 0 creates a new record.
 pub(crate) fn put(record: &CertificateRecord, version: u64) -> Intent {
@@ -25,7 +25,7 @@ pub(crate) fn remove(id: RuleId, version: u64) -> Intent {
 /// Commits all intents together. Returns `false` if one of the records has changed since it was
 /// read.
 pub(crate) async fn write(
-    records: &Records,
+    records: &LedgerRecords,
     intents: Vec<Intent>,
     note: CommitNote,
 ) -> Result<bool, DriverError> {

@@ -25,24 +25,24 @@ use tradewind_model::ledger::record::Body;
 use tradewind_model::limits;
 use tradewind_model::protocol::follow::Settled;
 
-use crate::command::{Command, DriverError, Outcome, Reply, Request};
-use crate::expressions::Expressions;
+use crate::command::{CommandReply, DriverCommand, DriverError, RecoveryOutcome, RecoveryRequest};
+use crate::expressions::ExpressionSizes;
 use crate::host_claim::{HostClaim, check_overrides};
 use crate::indexes::formats::check_formats;
 use crate::indexes::ports::check_names;
 use crate::indexes::protection::ProtectionChanges;
-use crate::records::Records;
+use crate::records::LedgerRecords;
 use crate::rules_by_host::RulesByHost;
-use crate::shared::Shared;
-use crate::store::Group;
+use crate::shared::OrchestratorContext;
+use crate::store::CommitGroup;
 use crate::store::node_table::NodeChange;
 use crate::store::recent_changes::RecentChange;
 
 /// The state against which commands are decided.
 #[derive(Clone)]
-pub(crate) struct State {
+pub(crate) struct DecisionState {
     pub(crate) commits: Commits,
-    pub(crate) expressions: Expressions,
+    pub(crate) expressions: ExpressionSizes,
     /// The index from hosts to rules. Invariant: between commands, it matches the ledger in
     /// `commits`.
     pub(crate) hosts: RulesByHost,
@@ -52,7 +52,7 @@ pub(crate) struct State {
 
 /// The accumulated effects of one group of commands.
 #[derive(Default)]
-pub(crate) struct Turn {
+pub(crate) struct GroupEffects {
     pub(crate) filed: Vec<Filed>,
     pub(crate) answers: Vec<(WriteId, Remembered)>,
     /// How many of the oldest remembered answers are dropped to make room for `answers`.
@@ -93,15 +93,20 @@ pub(crate) enum Newest {
     Unknown,
 }
 
-impl State {
-    pub(crate) fn new(commits: Commits) -> State {
+impl DecisionState {
+    pub(crate) fn new(commits: Commits) -> DecisionState {
         let hosts = RulesByHost::of(commits.ledger());
-        State::with_index(commits, hosts)
+        DecisionState::with_index(commits, hosts)
     }
 
     /// Creates the state with an existing host index of the rules in `commits`.
-    pub(crate) fn with_index(commits: Commits, hosts: RulesByHost) -> State {
-        State { expressions: Expressions::of(commits.ledger()), hosts, commits, offers: Vec::new() }
+    pub(crate) fn with_index(commits: Commits, hosts: RulesByHost) -> DecisionState {
+        DecisionState {
+            expressions: ExpressionSizes::of(commits.ledger()),
+            hosts,
+            commits,
+            offers: Vec::new(),
+        }
     }
 
     /// Applies a log entry of another orchestrator. Returns how many of the oldest remembered
@@ -128,24 +133,26 @@ impl State {
 
     /// Builds the indexes again, after the ledger was replaced or merged.
     fn read_all_rules(&mut self) {
-        self.expressions = Expressions::of(self.commits.ledger());
+        self.expressions = ExpressionSizes::of(self.commits.ledger());
         self.hosts = RulesByHost::of(self.commits.ledger());
     }
 
     pub(crate) fn decide(
         &mut self,
-        command: &Command,
+        command: &DriverCommand,
         newest: Newest,
-        shared: &Shared,
-        turn: &mut Turn,
-    ) -> Reply {
+        shared: &OrchestratorContext,
+        turn: &mut GroupEffects,
+    ) -> CommandReply {
         match command {
-            Command::Write(write, claim, _) => {
-                Reply::Write(self.write(write, claim.as_deref(), shared, turn))
+            DriverCommand::Write(write, claim, _) => {
+                CommandReply::Write(self.write(write, claim.as_deref(), shared, turn))
             }
-            Command::HandIn(overrides, _) => Reply::HandIn(self.hand_in(overrides, shared, turn)),
+            DriverCommand::HandIn(overrides, _) => {
+                CommandReply::HandIn(self.hand_in(overrides, shared, turn))
+            }
 
-            Command::Greeted(node, hello) => {
+            DriverCommand::Greeted(node, hello) => {
                 // A node of a group may have left and been forgotten while this command was queued.
                 let is_known = || shared.fleet.followers().get(node).is_some();
                 if let Some(hello) = hello
@@ -155,58 +162,58 @@ impl State {
                     turn.is_dirty = true;
                     turn.nodes.push(NodeChange::Hello(hello.clone()));
                 }
-                Reply::Done
+                CommandReply::Done
             }
 
-            Command::ShutDown(node) => {
+            DriverCommand::ShutDown(node) => {
                 if shared.fleet.followers().get(node).is_some() {
                     turn.is_dirty = true;
                     turn.nodes.push(NodeChange::ShutDown(node.clone()));
                 }
-                Reply::Done
+                CommandReply::Done
             }
 
-            Command::Forget(node, _) => {
+            DriverCommand::Forget(node, _) => {
                 let forgetting = shared.fleet.followers().may_forget(node);
                 if forgetting == Forgetting::Done {
                     self.commits.dismiss(node);
                     turn.is_dirty = true;
                     turn.dismissed.push(node.clone());
                 }
-                Reply::Forget(Ok(forgetting))
+                CommandReply::Forget(Ok(forgetting))
             }
 
-            Command::Discard(rule, number, _) => {
-                Reply::Discard(discard(rule, *number, &shared.records, turn))
+            DriverCommand::Discard(rule, number, _) => {
+                CommandReply::Discard(discard(rule, *number, &shared.records, turn))
             }
 
-            Command::Saw(node, signed, _) => {
-                self.saw(node, signed, newest, turn);
-                Reply::Done
+            DriverCommand::Saw(node, signed, _) => {
+                self.handle_head(node, signed, newest, turn);
+                CommandReply::Done
             }
 
-            Command::CatchUp(_) => {
+            DriverCommand::CatchUp(_) => {
                 turn.is_in_doubt |= newest == Newest::Perhaps;
-                Reply::Done
+                CommandReply::Done
             }
 
-            Command::Offer(offer, asked) => {
+            DriverCommand::Offer(offer, asked) => {
                 self.take_offer(offer, asked, shared, turn);
-                Reply::Done
+                CommandReply::Done
             }
 
-            Command::Recover(offers, request, _) => {
-                Reply::Recover(Ok(self.recover(offers, *request, shared, turn)))
+            DriverCommand::Recover(offers, request, _) => {
+                CommandReply::Recover(Ok(self.recover(offers, *request, shared, turn)))
             }
-            Command::Beat | Command::Log(_) | Command::Stop => Reply::Done,
+            DriverCommand::Beat | DriverCommand::Log(_) | DriverCommand::Stop => CommandReply::Done,
         }
     }
 
     fn hand_in(
         &mut self,
         overrides: &[Override],
-        shared: &Shared,
-        turn: &mut Turn,
+        shared: &OrchestratorContext,
+        turn: &mut GroupEffects,
     ) -> Vec<Settled> {
         // While writes are fenced nothing is settled, because the node would then drop its
         // overrides.
@@ -230,8 +237,8 @@ impl State {
         &mut self,
         write: &Write,
         claim: Option<&HostClaim>,
-        shared: &Shared,
-        turn: &mut Turn,
+        shared: &OrchestratorContext,
+        turn: &mut GroupEffects,
     ) -> Result<Answer, DriverError> {
         if let Some(why) = claim.and_then(|claim| claim.refusal(&self.hosts)) {
             turn.refused += 1;
@@ -274,8 +281,8 @@ impl State {
         &self,
         write: &Write,
         before: &Ledger,
-        shared: &Shared,
-    ) -> Result<Expressions, DriverError> {
+        shared: &OrchestratorContext,
+    ) -> Result<ExpressionSizes, DriverError> {
         if !write.note.is_forced() {
             let checked = check_formats(before, &write.intents, &shared.fleet.followers());
             checked.map_err(DriverError::UnknownField)?;
@@ -297,7 +304,13 @@ impl State {
         self.expressions.after(&write.intents).map_err(DriverError::Expressions)
     }
 
-    fn saw(&mut self, node: &NodeId, signed: &SignedHead, newest: Newest, turn: &mut Turn) {
+    fn handle_head(
+        &mut self,
+        node: &NodeId,
+        signed: &SignedHead,
+        newest: Newest,
+        turn: &mut GroupEffects,
+    ) {
         if newest != Newest::Yes && self.commits.judge(signed).is_news() {
             turn.is_in_doubt |= newest == Newest::Perhaps;
             return;
@@ -314,7 +327,13 @@ impl State {
 
     /// Merges the ledger that a node has sent. If an operator has to decide first, keeps the ledger
     /// for the recovery.
-    fn take_offer(&mut self, offer: &Offer, asked: &Head, shared: &Shared, turn: &mut Turn) {
+    fn take_offer(
+        &mut self,
+        offer: &Offer,
+        asked: &Head,
+        shared: &OrchestratorContext,
+        turn: &mut GroupEffects,
+    ) {
         let fence = self.commits.fence();
         if fence.is_some_and(|fence| !fence.awaits_merge()) {
             self.offers.push(offer.clone());
@@ -341,7 +360,7 @@ impl State {
         if offer.ledger.head() != asked {
             self.commits.forget_head(asked);
         }
-        self.note_change(&before, CommitNote::new("", MERGED), turn);
+        self.note_change(&before, CommitNote::new("", MERGE_MESSAGE), turn);
         turn.is_dirty = true;
         turn.is_merged = true;
     }
@@ -349,10 +368,10 @@ impl State {
     fn recover(
         &mut self,
         offers: &[Offer],
-        request: Request,
-        shared: &Shared,
-        turn: &mut Turn,
-    ) -> Result<Outcome, RecoverError> {
+        request: RecoveryRequest,
+        shared: &OrchestratorContext,
+        turn: &mut GroupEffects,
+    ) -> Result<RecoveryOutcome, RecoverError> {
         let offers = offers.iter().chain(&self.offers).cloned().collect();
         let before = self.commits.clone();
         let now = shared.clock.wall();
@@ -364,13 +383,13 @@ impl State {
         let rules = ledger.live_count();
         if request.dry_run {
             self.commits = before;
-            return Ok(Outcome { recovered, position, rules });
+            return Ok(RecoveryOutcome { recovered, position, rules });
         }
 
         self.offers.clear();
         self.read_all_rules();
 
-        let note = CommitNote::new("", MERGED);
+        let note = CommitNote::new("", MERGE_MESSAGE);
         let change = RecentChange::between(before.ledger(), self.commits.ledger(), note);
         turn.changes.extend(change);
         turn.file_merge(recovered.filed.clone());
@@ -378,11 +397,11 @@ impl State {
         turn.is_merged = true;
 
         tracing::info!(?position, "recovered");
-        Ok(Outcome { recovered, position, rules })
+        Ok(RecoveryOutcome { recovered, position, rules })
     }
 
     /// Counts the commits since `before`, and adds their changes to the list of recent changes.
-    fn note_change(&self, before: &Ledger, note: CommitNote, turn: &mut Turn) {
+    fn note_change(&self, before: &Ledger, note: CommitNote, turn: &mut GroupEffects) {
         let after = self.commits.ledger();
         turn.commits += after.head().revision.0 - before.head().revision.0;
 
@@ -400,7 +419,7 @@ impl State {
     }
 }
 
-impl Turn {
+impl GroupEffects {
     /// Builds the log entry that passes these effects to other orchestrators.
     pub(crate) fn log_entry(&self, before: &Commits, after: &Commits) -> LogEntry {
         LogEntry {
@@ -419,8 +438,8 @@ impl Turn {
         before: &Ledger,
         after: &Ledger,
         forgotten: usize,
-    ) -> Turn {
-        Turn {
+    ) -> GroupEffects {
+        GroupEffects {
             commits: after.head().revision.0 - before.head().revision.0,
             changes: RecentChange::filed(before, after, &entry.filed),
             filed: entry.filed,
@@ -430,13 +449,13 @@ impl Turn {
             dismissed: entry.dismissed,
             discarded: entry.discarded,
             is_dirty: true,
-            ..Turn::default()
+            ..GroupEffects::default()
         }
     }
 
     /// Returns what the store must write to get from `before` to `after`.
-    pub(crate) fn group<'a>(&'a self, before: &'a Ledger, after: &'a Commits) -> Group<'a> {
-        Group {
+    pub(crate) fn group<'a>(&'a self, before: &'a Ledger, after: &'a Commits) -> CommitGroup<'a> {
+        CommitGroup {
             filed: &self.filed,
             answers: &self.answers,
             forgotten: self.forgotten,
@@ -446,7 +465,7 @@ impl Turn {
             tick: self.tick,
             merged: self.is_merged,
             is_base: self.is_base,
-            ..Group::between(before, after)
+            ..CommitGroup::between(before, after)
         }
     }
 
@@ -477,8 +496,8 @@ impl Turn {
 fn discard(
     rule: &RuleId,
     number: Option<u64>,
-    records: &Records,
-    turn: &mut Turn,
+    records: &LedgerRecords,
+    turn: &mut GroupEffects,
 ) -> Result<u64, DriverError> {
     let named = records.store.discardable(rule, number);
     let named = named.map_err(|error| DriverError::Unavailable(error.to_string()))?;
@@ -499,4 +518,4 @@ fn adopted_note(adoption: &Adoption) -> CommitNote {
 }
 
 /// The commit message of a merge.
-const MERGED: &str = "rules of nodes, merged after a restore, a recovery or a split";
+const MERGE_MESSAGE: &str = "rules of nodes, merged after a restore, a recovery or a split";

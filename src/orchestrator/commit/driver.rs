@@ -23,29 +23,29 @@ use tradewind_model::ledger::head::Beacon;
 use tradewind_model::moment::Moment;
 use tradewind_platform::storage::deferred;
 
-use super::deciding::{Newest, State, Turn};
+use super::deciding::{DecisionState, GroupEffects, Newest};
 use super::log_writer::{Decided, Sharing};
-use crate::command::{Command, DriverError};
+use crate::command::{DriverCommand, DriverError};
 use crate::etcd::log::LogPosition;
-use crate::shared::Shared;
+use crate::shared::OrchestratorContext;
 use crate::store::error::StoreError;
-use crate::store::{Group, Held, Store};
+use crate::store::{CommitGroup, Store, StoreContents};
 
 /// The handle of the driver's thread.
-pub(crate) struct Driver {
+pub(crate) struct CommitDriver {
     thread: JoinHandle<()>,
 }
 
 /// The state of the driver's thread.
 pub(crate) struct Loop {
-    pub(crate) shared: ErasedArc<Shared>,
+    pub(crate) shared: ErasedArc<OrchestratorContext>,
     pub(crate) store: Arc<Store>,
     /// The state that has been stored and published.
-    pub(crate) state: State,
+    pub(crate) state: DecisionState,
     /// The log that is shared with other orchestrators, if there is one.
     pub(crate) sharing: Option<Sharing>,
     /// Commands that are not decided yet. Writes are refused while this queue is full.
-    pub(crate) waiting: VecDeque<Command>,
+    pub(crate) waiting: VecDeque<DriverCommand>,
     gate: Option<Gate>,
     /// Until when writes wait for nodes to send their ledgers.
     merge_until: Moment,
@@ -59,14 +59,14 @@ pub(crate) struct Loop {
     reserved: u64,
 }
 
-impl Driver {
+impl CommitDriver {
     pub(crate) fn spawn(
-        shared: ErasedArc<Shared>,
-        state: State,
+        shared: ErasedArc<OrchestratorContext>,
+        state: DecisionState,
         sharing: Option<Sharing>,
         tick: u64,
-        commands: mpsc::Receiver<Command>,
-    ) -> std::io::Result<Driver> {
+        commands: mpsc::Receiver<DriverCommand>,
+    ) -> std::io::Result<CommitDriver> {
         let revision = state.commits.ledger().head().revision.0;
         let gate = Gate::after_start(revision, &shared.fleet.followers(), shared.clock.now());
 
@@ -89,7 +89,7 @@ impl Driver {
         };
 
         let builder = std::thread::Builder::new().name("tradewind-commits".to_owned());
-        Ok(Driver { thread: builder.spawn(move || state.run(commands))? })
+        Ok(CommitDriver { thread: builder.spawn(move || state.run(commands))? })
     }
 
     pub(crate) fn join(self) {
@@ -100,23 +100,23 @@ impl Driver {
 }
 
 impl Loop {
-    fn run(mut self, mut commands: mpsc::Receiver<Command>) {
-        self.show(None);
+    fn run(mut self, mut commands: mpsc::Receiver<DriverCommand>) {
+        self.publish_and_announce(None);
         self.publish_waiting();
 
         let mut is_ending = false;
         while let Some(first) = commands.blocking_recv() {
             let was_ending = is_ending;
             let more = std::iter::from_fn(|| commands.try_recv().ok());
-            for command in std::iter::once(first).chain(more).take(GROUP) {
+            for command in std::iter::once(first).chain(more).take(MAX_GROUP_COMMANDS) {
                 // During the shutdown, only events of the shared log are handled.
-                if !is_ending || matches!(command, Command::Log(_)) {
-                    is_ending |= self.take(command);
+                if !is_ending || matches!(command, DriverCommand::Log(_)) {
+                    is_ending |= self.receive_command(command);
                 }
             }
 
             if !was_ending {
-                self.turn();
+                self.process_queue();
                 self.publish_waiting();
             }
 
@@ -131,16 +131,16 @@ impl Loop {
     }
 
     /// Queues a command, or handles it at once if it needs no decision. Returns `true` for `Stop`.
-    fn take(&mut self, command: Command) -> bool {
+    fn receive_command(&mut self, command: DriverCommand) -> bool {
         match command {
-            Command::Stop => return true,
-            Command::Beat => self.beat(),
-            Command::Log(news) => self.hear(news),
+            DriverCommand::Stop => return true,
+            DriverCommand::Beat => self.beat(),
+            DriverCommand::Log(news) => self.handle_log_event(news),
             command => {
-                if let (Command::Greeted(node, _), Some(gate)) = (&command, &mut self.gate) {
+                if let (DriverCommand::Greeted(node, _), Some(gate)) = (&command, &mut self.gate) {
                     gate.greeted(node);
                 }
-                if self.waiting.len() >= WAITING && command.writes() {
+                if self.waiting.len() >= MAX_WAITING_COMMANDS && command.writes() {
                     command.fail(&DriverError::Busy);
                 } else {
                     self.waiting.push_back(command);
@@ -155,7 +155,7 @@ impl Loop {
     }
 
     /// Decides and stores the queued commands, group by group.
-    fn turn(&mut self) {
+    fn process_queue(&mut self) {
         while !self.is_busy() && self.broken.is_none() {
             let group = self.next_group();
             if group.is_empty() {
@@ -180,7 +180,7 @@ impl Loop {
             let is_in_doubt = decided.turn.is_in_doubt
                 || entry.is_empty()
                     && newest == Newest::Perhaps
-                    && !decided.commands.iter().all(Command::is_local);
+                    && !decided.commands.iter().all(DriverCommand::is_local);
 
             if is_in_doubt {
                 sharing.read();
@@ -218,7 +218,7 @@ impl Loop {
     }
 
     /// Takes the next commands that can be decided now from the queue.
-    fn next_group(&mut self) -> Vec<Command> {
+    fn next_group(&mut self) -> Vec<DriverCommand> {
         let writes_wait = self.writes_wait();
         let trouble = self.sharing.as_ref().and_then(|sharing| sharing.trouble.clone());
         let is_gone = self.sharing.as_ref().is_some_and(|sharing| sharing.is_gone);
@@ -230,18 +230,20 @@ impl Loop {
         while let Some(command) = self.waiting.pop_front() {
             match &trouble {
                 _ if command.is_abandoned() => {}
-                _ if group.len() >= GROUP => rest.push_back(command),
-                Some(_) if is_gone && matches!(command, Command::Recover(..)) => {
+                _ if group.len() >= MAX_GROUP_COMMANDS => rest.push_back(command),
+                Some(_) if is_gone && matches!(command, DriverCommand::Recover(..)) => {
                     group.push(command)
                 }
                 Some(why) if command.has_caller() => {
                     command.fail(&DriverError::Unavailable(why.clone()));
                 }
                 _ if writes_wait && command.writes() => rest.push_back(command),
-                Some(_) if is_fenced && matches!(command, Command::Offer(..)) => {
+                Some(_) if is_fenced && matches!(command, DriverCommand::Offer(..)) => {
                     group.push(command)
                 }
-                Some(_) if matches!(command, Command::HandIn(..) | Command::Offer(..)) => {
+                Some(_)
+                    if matches!(command, DriverCommand::HandIn(..) | DriverCommand::Offer(..)) =>
+                {
                     rest.push_back(command);
                 }
                 _ => group.push(command),
@@ -271,10 +273,10 @@ impl Loop {
         self.shared.records.awaits_nodes.send_replace(writes_wait);
     }
 
-    fn decide(&self, commands: Vec<Command>, newest: Newest) -> Decided {
+    fn decide(&self, commands: Vec<DriverCommand>, newest: Newest) -> Decided {
         let mut after = self.state.clone();
         let is_dirty = after.commits.begin_epoch_of_key(&self.shared.cluster.keys.key);
-        let mut turn = Turn { is_dirty, ..Turn::default() };
+        let mut turn = GroupEffects { is_dirty, ..GroupEffects::default() };
 
         let mut decide = |command| after.decide(command, newest, &self.shared, &mut turn);
         let replies = commands.iter().map(&mut decide).collect();
@@ -295,7 +297,7 @@ impl Loop {
         let is_dirty = turn.is_dirty || position.is_some();
         let stored = if is_dirty { self.store(&after, &turn, position) } else { Ok(()) };
         if let Err(error) = stored {
-            let why = self.break_off(&error);
+            let why = self.handle_store_failure(&error);
             // A group in the shared log is durable, even if writing the local copy has failed.
             if position.is_none() {
                 for (command, reply) in commands.into_iter().zip(replies) {
@@ -310,7 +312,7 @@ impl Loop {
         }
 
         self.state = after;
-        let is_news = self.adopt(turn, position);
+        let is_news = self.apply_effects(turn, position);
 
         // Replies go first, so that writers do not wait until all followers are woken.
         for (command, reply) in commands.into_iter().zip(replies) {
@@ -322,7 +324,11 @@ impl Loop {
     }
 
     /// Applies the effects of a stored group in memory. Returns whether there is a new view.
-    pub(crate) fn adopt(&mut self, mut turn: Turn, position: Option<LogPosition>) -> bool {
+    pub(crate) fn apply_effects(
+        &mut self,
+        mut turn: GroupEffects,
+        position: Option<LogPosition>,
+    ) -> bool {
         if let (Some(sharing), Some(position)) = (&mut self.sharing, position) {
             sharing.position = position;
         }
@@ -332,7 +338,7 @@ impl Loop {
                 // The node has reconnected meanwhile, so it must be stored again.
                 let followers = self.shared.fleet.followers();
                 let hello = followers.get(node).map(|known| Box::new(known.hello.clone()));
-                self.waiting.push_back(Command::Greeted(node.clone(), hello));
+                self.waiting.push_back(DriverCommand::Greeted(node.clone(), hello));
             }
         }
 
@@ -343,8 +349,8 @@ impl Loop {
     /// Stores a group, and resets the count of failures on success.
     pub(crate) fn store(
         &mut self,
-        after: &State,
-        turn: &Turn,
+        after: &DecisionState,
+        turn: &GroupEffects,
         position: Option<LogPosition>,
     ) -> Result<(), StoreError> {
         self.write(after, turn, position)?;
@@ -357,19 +363,19 @@ impl Loop {
 
     pub(crate) fn write(
         &self,
-        after: &State,
-        turn: &Turn,
+        after: &DecisionState,
+        turn: &GroupEffects,
         position: Option<LogPosition>,
     ) -> Result<(), StoreError> {
         let before = self.state.commits.ledger();
-        let group = Group { position, ..turn.group(before, &after.commits) };
-        self.store.check_log_position(&self.shared.cluster.keys)?;
+        let group = CommitGroup { position, ..turn.group(before, &after.commits) };
+        self.store.check_file_identity(&self.shared.cluster.keys)?;
         self.store.write(&group)
     }
 
     /// Handles a failure of the store, and returns its message. Whether the last group was stored
     /// is unknown until the file is reopened.
-    pub(crate) fn break_off(&mut self, error: &StoreError) -> String {
+    pub(crate) fn handle_store_failure(&mut self, error: &StoreError) -> String {
         let why = error.to_string();
         if self.failures == 0 {
             tracing::error!(error = %why, "the store failed; writes are refused until it works again");
@@ -381,33 +387,33 @@ impl Loop {
 
         if matches!(error, StoreError::Deleted(..)) {
             self.state.commits.raise_fence(Fence::StoreFailed(why.clone()));
-            self.show(None);
+            self.publish_and_announce(None);
         } else {
             self.broken = Some(why.clone());
             self.refuse_waiting();
-            self.tell_trouble();
+            self.publish_trouble();
         }
         why
     }
 
     /// Reopens a broken store once its backoff has passed, and continues from the stored state.
-    fn mend(&mut self) {
+    fn reopen_store(&mut self) {
         let Some(broken) = &self.broken else { return };
         if self.shared.clock.now() < self.mend_at {
             return;
         }
 
         match self.store.reopen(&self.shared.cluster.keys) {
-            Ok(Held { mut commits, position, .. }) => {
+            Ok(StoreContents { mut commits, position, .. }) => {
                 self.broken = None;
                 if self.state.commits.fence() == Some(&Fence::Unread) {
                     commits.raise_fence(Fence::Unread);
                 }
-                self.state = State::new(commits);
+                self.state = DecisionState::new(commits);
                 if let (Some(sharing), Some(position)) = (&mut self.sharing, position) {
                     sharing.position = position;
                 }
-                self.show(None);
+                self.publish_and_announce(None);
             }
             Err(error) => {
                 let why = error.to_string();
@@ -421,11 +427,11 @@ impl Loop {
             }
         }
 
-        self.tell_trouble();
+        self.publish_trouble();
     }
 
     /// Publishes why writes are refused.
-    pub(crate) fn tell_trouble(&self) {
+    pub(crate) fn publish_trouble(&self) {
         // A missing log is not reported if the `LostStore` fence already reports it.
         let is_lost = self.state.commits.fence() == Some(&Fence::LostStore);
         let sharing = self.sharing.as_ref().filter(|sharing| !(sharing.is_gone && is_lost));
@@ -436,7 +442,7 @@ impl Loop {
     /// Publishes a beacon with the next tick. If the tick exceeds the reserved range, a new
     /// reservation is stored first.
     fn beat(&mut self) {
-        self.mend();
+        self.reopen_store();
         deferred::retry(self.store.directory());
         if self.state.commits.fence().is_some() {
             return;
@@ -444,28 +450,28 @@ impl Loop {
 
         self.tick = self.shared.others.next_tick(self.tick, self.shared.clock.wall());
         if self.tick > self.reserved && self.broken.is_none() {
-            self.reserved = self.tick + RESERVED;
-            let turn = Turn { tick: Some(self.reserved), ..Turn::default() };
+            self.reserved = self.tick + RESERVED_TICKS;
+            let turn = GroupEffects { tick: Some(self.reserved), ..GroupEffects::default() };
             if let Err(error) = self.write(&self.state, &turn, None) {
-                self.break_off(&error);
+                self.handle_store_failure(&error);
             }
         }
 
         let head = self.state.commits.ledger().signed().head;
         let beacon = Beacon::sign(head, self.tick, &self.shared.cluster.keys.key);
-        self.show(Some(beacon));
+        self.publish_and_announce(Some(beacon));
     }
 
     /// Publishes the current state and wakes the followers, if anything has changed.
-    pub(crate) fn show(&self, beacon: Option<Beacon>) {
-        if self.publish(&Turn::default(), beacon) {
+    pub(crate) fn publish_and_announce(&self, beacon: Option<Beacon>) {
+        if self.publish(&GroupEffects::default(), beacon) {
             self.shared.records.published.announce();
         }
     }
 
     /// Publishes a new view if anything has changed. Returns whether it did, in which case the
     /// caller must announce the view.
-    fn publish(&self, turn: &Turn, beacon: Option<Beacon>) -> bool {
+    fn publish(&self, turn: &GroupEffects, beacon: Option<Beacon>) -> bool {
         let commits = &self.state.commits;
         let ledger = commits.ledger();
         let fence = commits.fence();
@@ -500,13 +506,13 @@ impl Loop {
 }
 
 /// The maximum number of commands in one group, which bounds the latency of the first command.
-const GROUP: usize = 256;
+const MAX_GROUP_COMMANDS: usize = 256;
 /// The queue length at which further writes are refused.
-const WAITING: usize = 1_024;
+const MAX_WAITING_COMMANDS: usize = 1_024;
 /// How much the delay before reopening the store grows with each failure, up to `MAX_BACKOFF_STEPS`
 /// times.
 const REOPEN_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF_STEPS: u32 = 10;
 /// How many beacon ticks are reserved at once. A tick is a millisecond, so the reservation is
 /// written to disk once a minute.
-const RESERVED: u64 = 60_000;
+const RESERVED_TICKS: u64 = 60_000;

@@ -8,25 +8,25 @@ use std::fmt::Display;
 use tradewind_control::wire::log_proto::decode_entry;
 use tradewind_engine::commits::log_entry::LogEntry;
 
-use super::deciding::Turn;
+use super::deciding::GroupEffects;
 use super::driver::Loop;
 use super::log_reading::LogReading;
 use super::log_writer::Decided;
-use crate::command::{Command, DriverError, Reply};
+use crate::command::{CommandReply, DriverCommand, DriverError};
 use crate::etcd::base::Whole;
 use crate::etcd::log::{LogError, LogPosition, Logged, Newer, News, Proposed};
-use crate::store::Group;
+use crate::store::CommitGroup;
 use crate::store::recent_changes::RecentChanges;
 
 impl Loop {
     /// Handles the result of a read from the shared log, or of an append to it.
-    pub(crate) fn hear(&mut self, news: News) {
+    pub(crate) fn handle_log_event(&mut self, news: News) {
         self.take_news(news);
 
         if self.sharing.as_ref().is_some_and(|sharing| sharing.is_complete) {
             let has_lifted_fence = self.state.commits.has_read();
             if has_lifted_fence {
-                self.show(None);
+                self.publish_and_announce(None);
             }
         }
     }
@@ -38,9 +38,9 @@ impl Loop {
             News::Entries(entries) => self.follow(entries, false),
             News::Proposed(id, outcome) => {
                 // Nothing is pending for this id if the watch has already delivered the entry.
-                if let Some(decided) = sharing.written(id) {
+                if let Some(decided) = sharing.take_pending_write(id) {
                     self.proposed(decided, outcome);
-                } else if let Some((reading, entry)) = sharing.joined(id) {
+                } else if let Some((reading, entry)) = sharing.take_pending_join(id) {
                     self.joined(reading, entry, outcome);
                 }
             }
@@ -60,10 +60,10 @@ impl Loop {
             }
             News::Begun(outcome) => self.begun(outcome),
             News::State(state) => {
-                sharing.heard(&state);
+                sharing.handle_state(&state);
                 if sharing.is_gone {
                     self.state.commits.lose_unread();
-                    self.show(None);
+                    self.publish_and_announce(None);
                 }
 
                 // Emptying the prefix in etcd also deletes the members, so without a log the known
@@ -79,7 +79,7 @@ impl Loop {
                     });
                 }
 
-                self.tell_trouble();
+                self.publish_trouble();
             }
         }
     }
@@ -96,7 +96,7 @@ impl Loop {
     }
 
     /// Puts commands back at the front of the queue.
-    pub(crate) fn wait_again(&mut self, commands: Vec<Command>) {
+    pub(crate) fn wait_again(&mut self, commands: Vec<DriverCommand>) {
         for command in commands.into_iter().rev() {
             self.waiting.push_front(command);
         }
@@ -119,7 +119,7 @@ impl Loop {
 
     /// Handles an error of the shared log. Overrides, ledgers and hellos from nodes are queued
     /// again, and all other commands fail.
-    fn fail(&mut self, commands: Vec<Command>, error: &LogError) {
+    fn fail(&mut self, commands: Vec<DriverCommand>, error: &LogError) {
         let why = error.to_string();
         if !commands.is_empty() {
             tracing::warn!(error = %why, "a write did not reach the shared store");
@@ -130,9 +130,14 @@ impl Loop {
         } else {
             DriverError::Unavailable(why.clone())
         };
-        let (retried, failed): (Vec<Command>, Vec<Command>) =
+        let (retried, failed): (Vec<DriverCommand>, Vec<DriverCommand>) =
             commands.into_iter().partition(|command| {
-                matches!(command, Command::HandIn(..) | Command::Offer(..) | Command::Greeted(..))
+                matches!(
+                    command,
+                    DriverCommand::HandIn(..)
+                        | DriverCommand::Offer(..)
+                        | DriverCommand::Greeted(..)
+                )
             });
         for command in failed {
             command.fail(&failure);
@@ -145,7 +150,7 @@ impl Loop {
             (_, Some(sharing)) => sharing.trouble = Some(why),
             (_, None) => {}
         }
-        self.tell_trouble();
+        self.publish_trouble();
     }
 
     /// Applies entries of the shared log. `checked` means that the entries are already known to
@@ -172,7 +177,7 @@ impl Loop {
                 return;
             };
 
-            if let Some(decided) = sharing.written(logged.id) {
+            if let Some(decided) = sharing.take_pending_write(logged.id) {
                 self.finish(decided, Some(position));
                 continue;
             }
@@ -197,13 +202,13 @@ impl Loop {
         let Ok(forgotten) = after.follow(&entry) else { return false };
 
         let before = self.state.commits.ledger();
-        let turn = Turn::of_entry(entry, before, after.commits.ledger(), forgotten);
+        let turn = GroupEffects::of_entry(entry, before, after.commits.ledger(), forgotten);
         if let Err(error) = self.store(&after, &turn, Some(position)) {
-            self.break_off(&error);
+            self.handle_store_failure(&error);
         }
 
         self.state = after;
-        if self.adopt(turn, Some(position)) {
+        if self.apply_effects(turn, Some(position)) {
             self.shared.records.published.announce();
         }
         true
@@ -229,7 +234,7 @@ impl Loop {
 
         let held = match self.store.filed() {
             Ok(held) => held,
-            Err(error) => return drop(self.break_off(&error)),
+            Err(error) => return drop(self.handle_store_failure(&error)),
         };
         match (reading.entry_of(copy, &held, &self.shared.cluster), &mut self.sharing) {
             (Ok(entry), Some(sharing)) => sharing.join(reading, entry),
@@ -275,16 +280,16 @@ impl Loop {
 
         let groups = reading.groups.iter();
         let groups = groups.map(|group| group.turn.group(&group.before, &group.after));
-        let last = Group {
+        let last = CommitGroup {
             position,
             merged: true,
-            ..Group::between(state.commits.ledger(), &state.commits)
+            ..CommitGroup::between(state.commits.ledger(), &state.commits)
         };
-        let groups: Vec<Group<'_>> = groups.chain([last]).collect();
+        let groups: Vec<CommitGroup<'_>> = groups.chain([last]).collect();
 
-        let stored = self.store.check_log_position(&self.shared.cluster.keys);
+        let stored = self.store.check_file_identity(&self.shared.cluster.keys);
         if let Err(error) = stored.and_then(|()| self.store.write_all(&groups)) {
-            self.break_off(&error);
+            self.handle_store_failure(&error);
         }
 
         self.state = state;
@@ -295,15 +300,15 @@ impl Loop {
         }
 
         let dismissed = reading.groups.into_iter().flat_map(|group| group.turn.dismissed).collect();
-        let turn = Turn { is_merged: true, dismissed, ..Turn::default() };
-        if self.adopt(turn, position) {
+        let turn = GroupEffects { is_merged: true, dismissed, ..GroupEffects::default() };
+        if self.apply_effects(turn, position) {
             self.shared.records.published.announce();
         }
 
         if let (Some(sharing), Some(position)) = (&mut self.sharing, position) {
             sharing.reached(position);
         }
-        self.tell_trouble();
+        self.publish_trouble();
     }
 
     /// Completes a group while etcd has no log. A recovery begins a new log, and any other group is
@@ -315,7 +320,7 @@ impl Loop {
 
         let Decided { commands, replies, after, turn } = decided;
         if let Err(error) = self.write(&after, &turn, None) {
-            let why = DriverError::Unknown(self.break_off(&error));
+            let why = DriverError::Unknown(self.handle_store_failure(&error));
             for command in commands {
                 command.fail(&why);
             }
@@ -323,7 +328,7 @@ impl Loop {
         }
 
         self.state = after;
-        if self.adopt(turn, None) {
+        if self.apply_effects(turn, None) {
             self.shared.records.published.announce();
         }
 
@@ -335,7 +340,7 @@ impl Loop {
     /// Handles the result of beginning a new log, which completes a recovery.
     fn begun(&mut self, outcome: Result<Option<LogPosition>, LogError>) {
         let Some(sharing) = &mut self.sharing else { return };
-        let waiting: Vec<(Command, Reply)> = sharing.begun();
+        let waiting: Vec<(DriverCommand, CommandReply)> = sharing.take_pending_begin();
 
         match outcome {
             Ok(position) => {
@@ -343,8 +348,10 @@ impl Loop {
                     sharing.reached(position);
                     sharing.is_gone = false;
                     sharing.trouble = None;
-                    if let Err(error) = self.write(&self.state, &Turn::default(), Some(position)) {
-                        self.break_off(&error);
+                    if let Err(error) =
+                        self.write(&self.state, &GroupEffects::default(), Some(position))
+                    {
+                        self.handle_store_failure(&error);
                     }
                 }
 
@@ -353,7 +360,7 @@ impl Loop {
                 for (command, reply) in waiting {
                     command.answer(reply);
                 }
-                self.tell_trouble();
+                self.publish_trouble();
             }
             Err(error) => {
                 self.fail(waiting.into_iter().map(|(command, _)| command).collect(), &error);
@@ -368,7 +375,7 @@ impl Loop {
         if sharing.lose_track(&why) {
             tracing::error!(error = %why, "writes are refused");
         }
-        self.tell_trouble();
+        self.publish_trouble();
     }
 }
 

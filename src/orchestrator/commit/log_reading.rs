@@ -16,7 +16,7 @@ use tradewind_model::ledger::delta::Refusal;
 use tradewind_model::ledger::record::Record;
 use tradewind_proto::error::WireError;
 
-use super::deciding::{State, Turn};
+use super::deciding::{DecisionState, GroupEffects};
 use crate::etcd::base::Whole;
 use crate::etcd::log::{LogPosition, Logged};
 use crate::identity::ClusterIdentity;
@@ -25,7 +25,7 @@ use crate::store::history::is_same;
 /// The result of replaying the shared log from its beginning.
 pub(crate) struct LogReading {
     pub(crate) position: LogPosition,
-    pub(crate) state: State,
+    pub(crate) state: DecisionState,
     /// The replayed entries. Storing the first one replaces everything in the copy on disk.
     pub(crate) groups: Vec<Followed>,
 }
@@ -34,7 +34,7 @@ pub(crate) struct LogReading {
 pub(crate) struct Followed {
     pub(crate) before: Ledger,
     pub(crate) after: Commits,
-    pub(crate) turn: Turn,
+    pub(crate) turn: GroupEffects,
 }
 
 /// Why a log cannot be followed from its beginning.
@@ -49,7 +49,7 @@ pub(crate) enum Unfollowable {
 impl LogReading {
     pub(crate) fn of(whole: Whole, cluster: &ClusterIdentity) -> Result<LogReading, Unfollowable> {
         let ledger = Ledger::genesis(cluster.id, |head| head.sign(&cluster.keys.key));
-        let state = State::new(
+        let state = DecisionState::new(
             Commits::new(ledger, cluster.keys.key.public(), None).trusting(cluster.trust().clone()),
         );
         let mut reading = LogReading { position: whole.end, state, groups: Vec::new() };
@@ -85,7 +85,7 @@ impl LogReading {
         let before = self.state.commits.ledger().clone();
         let forgotten = self.state.follow(&entry)?;
         let after = self.state.commits.clone();
-        let turn = Turn::of_entry(entry, &before, after.ledger(), forgotten);
+        let turn = GroupEffects::of_entry(entry, &before, after.ledger(), forgotten);
         self.groups.push(Followed { before, after, turn });
         Ok(())
     }

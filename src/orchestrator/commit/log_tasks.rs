@@ -13,39 +13,43 @@ use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::own_address::OwnAddress;
 
 use super::log_writer::POLL_INTERVAL;
-use crate::command::Command;
+use crate::command::DriverCommand;
 use crate::etcd::log::{LogError, News, SharedLog};
-use crate::fleet::others::Others;
+use crate::fleet::others::OtherOrchestrators;
 use crate::identity::ClusterIdentity;
-use crate::records::Records;
-use crate::shared::Shared;
+use crate::records::LedgerRecords;
+use crate::shared::OrchestratorContext;
 
 /// Runs the tasks of the shared log until the orchestrator stops.
-pub(crate) async fn follow(shared: ErasedArc<Shared>, log: Arc<SharedLog>) {
+pub(crate) async fn follow(shared: ErasedArc<OrchestratorContext>, log: Arc<SharedLog>) {
     tokio::select! {
         () = watch(&shared.records, &log) => {}
         () = warn_of_old_revisions(&log) => {}
         () = poll(&shared.records, &log) => {}
-        () = attend(&shared.cluster, &shared.others, &log) => {}
+        () = keep_membership(&shared.cluster, &shared.others, &log) => {}
         () = shared.stopping.cancelled() => {}
     }
 }
 
 /// Regularly sends the driver the state of the log, or the error of reading it.
-async fn poll(records: &Records, log: &SharedLog) {
+async fn poll(records: &LedgerRecords, log: &SharedLog) {
     let mut ticks = interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         let state = log.state().await;
-        if records.commands.send(Command::Log(News::State(state))).await.is_err() {
+        if records.commands.send(DriverCommand::Log(News::State(state))).await.is_err() {
             return;
         }
     }
 }
 
 /// Keeps this orchestrator registered as a member of the log.
-async fn attend(cluster: &ClusterIdentity, others: &Others, log: &Arc<SharedLog>) {
+async fn keep_membership(
+    cluster: &ClusterIdentity,
+    others: &OtherOrchestrators,
+    log: &Arc<SharedLog>,
+) {
     let url = loop {
         match own_url(cluster, log).await {
             Ok(url) => break url,
@@ -99,7 +103,7 @@ async fn own_url(cluster: &ClusterIdentity, log: &SharedLog) -> std::io::Result<
     })
 }
 
-async fn watch(records: &Records, log: &SharedLog) {
+async fn watch(records: &LedgerRecords, log: &SharedLog) {
     while let Err(error) = watch_anew(records, log).await {
         tracing::debug!(%error, "a watch of the shared log ended");
         sleep(RETRY_INTERVAL).await;
@@ -110,11 +114,11 @@ async fn watch(records: &Records, log: &SharedLog) {
 ///
 /// The watch starts at the current revision, because older revisions may be compacted. The driver
 /// reads earlier entries itself.
-async fn watch_anew(records: &Records, log: &SharedLog) -> Result<(), LogError> {
+async fn watch_anew(records: &LedgerRecords, log: &SharedLog) -> Result<(), LogError> {
     let state = log.state().await?;
     let mut watch = log.watch(state.revision).await?;
     let mut news = News::State(Ok(state));
-    while records.commands.send(Command::Log(news)).await.is_ok() {
+    while records.commands.send(DriverCommand::Log(news)).await.is_ok() {
         news = News::Entries(watch.next().await?);
     }
     Ok(())
@@ -131,7 +135,7 @@ async fn warn_of_old_revisions(log: &SharedLog) {
         ticks.tick().await;
         let Ok(state) = log.state().await else { continue };
         let revisions = state.revision - old;
-        if revisions < REVISIONS {
+        if revisions < MAX_UNCOMPACTED_REVISIONS {
             continue;
         }
 
@@ -153,6 +157,6 @@ async fn warn_of_old_revisions(log: &SharedLog) {
 /// The pause before a watch that failed begins again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// The number of uncompacted revisions from which a warning is logged.
-const REVISIONS: i64 = 10_000;
+const MAX_UNCOMPACTED_REVISIONS: i64 = 10_000;
 /// The time within which etcd compacts, if it is set up as in docs/operate/high-availability.md.
 const COMPACTION_DELAY: Duration = Duration::from_secs(900);

@@ -12,19 +12,21 @@ use tradewind_control::wire::log_proto::{LogId, encode_entry, join_entries};
 use tradewind_engine::commits::log_entry::LogEntry;
 use tradewind_model::ledger::key::PublicKey;
 
-use super::deciding::{Newest, State, Turn};
+use super::deciding::{DecisionState, GroupEffects, Newest};
 use super::log_reading::LogReading;
-use crate::command::{Command, Reply};
-use crate::etcd::log::{LogError, LogPosition, Logged, News, SharedLog, State as LogState};
+use crate::command::{CommandReply, DriverCommand};
+use crate::etcd::log::{
+    LogError, LogPosition, Logged, News, SharedLog, SharedLogState as LogState,
+};
 use crate::store::Store;
 
 /// A group of commands that is decided, but not yet stored.
 pub(crate) struct Decided {
-    pub(crate) commands: Vec<Command>,
+    pub(crate) commands: Vec<DriverCommand>,
     /// One reply for each command.
-    pub(crate) replies: Vec<Reply>,
-    pub(crate) after: State,
-    pub(crate) turn: Turn,
+    pub(crate) replies: Vec<CommandReply>,
+    pub(crate) after: DecisionState,
+    pub(crate) turn: GroupEffects,
 }
 
 /// The shared log, as far as this orchestrator has followed it.
@@ -33,8 +35,8 @@ pub(crate) struct Sharing {
     key: PublicKey,
     pub(crate) position: LogPosition,
     runtime: Handle,
-    commands: mpsc::Sender<Command>,
-    attempt: Option<Attempt>,
+    commands: mpsc::Sender<DriverCommand>,
+    attempt: Option<PendingLogRequest>,
     /// Why the log accepts no entries at present.
     pub(crate) trouble: Option<String>,
     /// Whether etcd has no log.
@@ -54,14 +56,14 @@ pub(crate) struct Sharing {
 }
 
 /// The request to the shared log that is in flight.
-enum Attempt {
+enum PendingLogRequest {
     Write(LogId, Box<Decided>),
     /// Reads the newer entries, or the whole log.
     Read,
     /// Appends the changes that only the local copy has to a replayed log.
     Join(LogId, Box<(LogReading, LogEntry)>),
     /// Begins a new log. These commands wait for the result.
-    Begin(Vec<(Command, Reply)>),
+    Begin(Vec<(DriverCommand, CommandReply)>),
 }
 
 impl Sharing {
@@ -70,7 +72,7 @@ impl Sharing {
         key: PublicKey,
         position: LogPosition,
         runtime: Handle,
-        commands: mpsc::Sender<Command>,
+        commands: mpsc::Sender<DriverCommand>,
     ) -> Sharing {
         Sharing {
             log,
@@ -96,7 +98,7 @@ impl Sharing {
 
     /// Whether commands wait for the request in flight.
     pub(crate) fn is_writing(&self) -> bool {
-        matches!(self.attempt, Some(Attempt::Write(..) | Attempt::Begin(_)))
+        matches!(self.attempt, Some(PendingLogRequest::Write(..) | PendingLogRequest::Begin(_)))
     }
 
     /// Whether the local state is the newest. Returns `Yes` only once after each read that reached
@@ -111,7 +113,7 @@ impl Sharing {
 
     /// Handles a poll of the log's state. Updates whether the log accepts entries, and reads
     /// entries that the watch has missed.
-    pub(crate) fn heard(&mut self, state: &Result<LogState, LogError>) {
+    pub(crate) fn handle_state(&mut self, state: &Result<LogState, LogError>) {
         let state = match state {
             Ok(state) => state,
             Err(error) => {
@@ -149,7 +151,7 @@ impl Sharing {
     /// Records that the log cannot be applied. Returns whether the reason is new.
     pub(crate) fn lose_track(&mut self, why: &str) -> bool {
         let is_new = self.lost.as_ref().is_none_or(|(before, _)| before != why);
-        self.lost = Some((why.to_owned(), RETRY));
+        self.lost = Some((why.to_owned(), POLLS_BETWEEN_REPLAYS));
         self.trouble = Some(why.to_owned());
         is_new
     }
@@ -176,7 +178,7 @@ impl Sharing {
     pub(crate) fn write(&mut self, decided: Decided, entry: &LogEntry) {
         let id = rand::random();
         self.last_own = id;
-        self.attempt = Some(Attempt::Write(id, Box::new(decided)));
+        self.attempt = Some(PendingLogRequest::Write(id, Box::new(decided)));
         self.propose(self.position, id, entry);
     }
 
@@ -184,7 +186,7 @@ impl Sharing {
     pub(crate) fn join(&mut self, reading: LogReading, entry: LogEntry) {
         let id = rand::random();
         self.propose(reading.position, id, &entry);
-        self.attempt = Some(Attempt::Join(id, Box::new((reading, entry))));
+        self.attempt = Some(PendingLogRequest::Join(id, Box::new((reading, entry))));
     }
 
     fn propose(&self, position: LogPosition, id: LogId, entry: &LogEntry) {
@@ -195,8 +197,8 @@ impl Sharing {
     }
 
     /// Begins a new log with everything that the store has.
-    pub(crate) fn begin(&mut self, waiting: Vec<(Command, Reply)>, store: Arc<Store>) {
-        self.attempt = Some(Attempt::Begin(waiting));
+    pub(crate) fn begin(&mut self, waiting: Vec<(DriverCommand, CommandReply)>, store: Arc<Store>) {
+        self.attempt = Some(PendingLogRequest::Begin(waiting));
 
         let log = self.log.clone();
         let key = self.key;
@@ -210,7 +212,7 @@ impl Sharing {
 
     /// Reads newer entries.
     pub(crate) fn read(&mut self) {
-        self.attempt = Some(Attempt::Read);
+        self.attempt = Some(PendingLogRequest::Read);
         let log = self.log.clone();
         let position = self.position;
         self.send(async move { News::Newer(log.newer(position).await) });
@@ -218,7 +220,7 @@ impl Sharing {
 
     /// Reads the whole log, which is needed when no entry continues the local position.
     pub(crate) fn read_whole(&mut self) {
-        self.attempt = Some(Attempt::Read);
+        self.attempt = Some(PendingLogRequest::Read);
         let log = self.log.clone();
         self.send(async move { News::Whole(log.whole().await) });
     }
@@ -227,32 +229,32 @@ impl Sharing {
         let commands = self.commands.clone();
         self.runtime.spawn(async move {
             // Sending fails only if the driver has stopped, and then the result is not needed.
-            drop(commands.send(Command::Log(request.await)).await);
+            drop(commands.send(DriverCommand::Log(request.await)).await);
         });
     }
 
     /// Takes the pending group whose entry has this id.
-    pub(crate) fn written(&mut self, id: LogId) -> Option<Decided> {
-        let own = |attempt: &mut Attempt| matches!(attempt, Attempt::Write(own, _) if *own == id);
+    pub(crate) fn take_pending_write(&mut self, id: LogId) -> Option<Decided> {
+        let own = |attempt: &mut PendingLogRequest| matches!(attempt, PendingLogRequest::Write(own, _) if *own == id);
         match self.attempt.take_if(own)? {
-            Attempt::Write(_, decided) => Some(*decided),
+            PendingLogRequest::Write(_, decided) => Some(*decided),
             _ => None,
         }
     }
 
     /// Takes the replayed log and the entry of the pending `join` with this id.
-    pub(crate) fn joined(&mut self, id: LogId) -> Option<(LogReading, LogEntry)> {
-        let own = |attempt: &mut Attempt| matches!(attempt, Attempt::Join(own, _) if *own == id);
+    pub(crate) fn take_pending_join(&mut self, id: LogId) -> Option<(LogReading, LogEntry)> {
+        let own = |attempt: &mut PendingLogRequest| matches!(attempt, PendingLogRequest::Join(own, _) if *own == id);
         match self.attempt.take_if(own)? {
-            Attempt::Join(_, joining) => Some(*joining),
+            PendingLogRequest::Join(_, joining) => Some(*joining),
             _ => None,
         }
     }
 
     /// Takes the commands that wait for a new log.
-    pub(crate) fn begun(&mut self) -> Vec<(Command, Reply)> {
+    pub(crate) fn take_pending_begin(&mut self) -> Vec<(DriverCommand, CommandReply)> {
         match self.attempt.take() {
-            Some(Attempt::Begin(waiting)) => waiting,
+            Some(PendingLogRequest::Begin(waiting)) => waiting,
             _ => Vec::new(),
         }
     }
@@ -266,7 +268,7 @@ impl Sharing {
     /// entry writes it.
     pub(crate) fn count(&mut self, logged: &Logged, store: &Arc<Store>) {
         self.bytes += logged.entry.len();
-        let is_due = logged.number.is_multiple_of(ENTRIES) || self.bytes > BYTES;
+        let is_due = logged.number.is_multiple_of(REBASE_ENTRIES) || self.bytes > REBASE_BYTES;
         if !is_due || logged.id != self.last_own {
             return;
         }
@@ -301,8 +303,8 @@ async fn read_store(store: Arc<Store>) -> Result<(Option<LogPosition>, Vec<u8>),
 /// How often the state of the log is read.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of polls between two attempts to replay a log that could not be applied.
-const RETRY: u32 = 30;
+const POLLS_BETWEEN_REPLAYS: u32 = 30;
 /// The number of entries after which a new base is due.
-const ENTRIES: u64 = 4_096;
+const REBASE_ENTRIES: u64 = 4_096;
 /// The total size of entries after which a new base is due, whatever their number.
-const BYTES: usize = 64 << 20;
+const REBASE_BYTES: usize = 64 << 20;

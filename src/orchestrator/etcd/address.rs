@@ -65,7 +65,7 @@ impl EtcdOptions {
 fn with_port(member: &str) -> Option<String> {
     let is_v6 = member.starts_with('[');
     let has_port = member.rsplit_once(':').is_some_and(|(host, _)| !is_v6 || host.ends_with(']'));
-    let member = if has_port { member.to_owned() } else { format!("{member}:{PORT}") };
+    let member = if has_port { member.to_owned() } else { format!("{member}:{DEFAULT_PORT}") };
     let authority = member.parse::<http::uri::Authority>().ok()?;
     (!authority.host().is_empty() && authority.port_u16().is_some()).then_some(member)
 }
@@ -86,7 +86,7 @@ impl fmt::Debug for EtcdOptions {
 
 const EXAMPLE: &str = "etcd://a:2379,b:2379,c:2379/tradewind";
 const DEFAULT_PREFIX: &str = "tradewind";
-const PORT: u16 = 2379;
+const DEFAULT_PORT: u16 = 2379;
 
 #[cfg(test)]
 mod tests {

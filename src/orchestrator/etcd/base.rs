@@ -4,11 +4,12 @@
 //! module also splits large values into parts.
 
 use bytes::Bytes;
-use tradewind_control::wire::log_proto::{Content, EntryHash, LogBase, LogId, LogValue};
+use tradewind_control::wire::log_proto::{EntryHash, LogBase, LogContent, LogId, LogValue};
 use tradewind_proto::etcd::TxnRequest;
 
 use super::log::{
-    BASE, INLINE, LOG, LONG_TIMEOUT, LogError, Newer, SharedLog, entry_key, lost, parts_key,
+    BASE, LOG, LONG_TIMEOUT, LogError, MAX_INLINE_BYTES, Newer, SharedLog, damaged_log, entry_key,
+    parts_key,
 };
 use super::position::{LogPosition, Logged};
 
@@ -24,9 +25,9 @@ pub(crate) struct Whole {
 impl SharedLog {
     /// Reads the base and all entries after it.
     pub(crate) async fn whole(&self) -> Result<Whole, LogError> {
-        let mut failed = lost("its entries do not follow each other");
+        let mut failed = damaged_log("its entries do not follow each other");
         // The read is retried, because a concurrent rebase may delete keys that were not read yet.
-        for _ in 0..READINGS {
+        for _ in 0..MAX_READ_ATTEMPTS {
             match self.read_whole().await {
                 Ok(Some(whole)) => return Ok(whole),
                 Ok(None) => {}
@@ -138,10 +139,10 @@ impl SharedLog {
         bytes: Bytes,
     ) -> Result<LogValue, LogError> {
         let id = rand::random();
-        let content = if bytes.len() > INLINE {
+        let content = if bytes.len() > MAX_INLINE_BYTES {
             self.write_parts(kind, number, id, &bytes).await?
         } else {
-            Content::Inline(bytes)
+            LogContent::Inline(bytes)
         };
         Ok(LogValue { id, content, previous: None })
     }
@@ -152,15 +153,15 @@ impl SharedLog {
         number: u64,
         id: LogId,
         bytes: &Bytes,
-    ) -> Result<Content, LogError> {
+    ) -> Result<LogContent, LogError> {
         let mut parts = 0;
-        for start in (0..bytes.len()).step_by(INLINE) {
-            let part = bytes.slice(start..bytes.len().min(start + INLINE));
+        for start in (0..bytes.len()).step_by(MAX_INLINE_BYTES) {
+            let part = bytes.slice(start..bytes.len().min(start + MAX_INLINE_BYTES));
             let key = format!("{}{parts:08}", parts_key(kind, number, id));
             self.run(vec![self.keys.put(&key, part)], LONG_TIMEOUT).await?;
             parts += 1;
         }
-        Ok(Content::Parts(parts))
+        Ok(LogContent::Parts(parts))
     }
 
     pub(super) async fn read_value(
@@ -170,19 +171,19 @@ impl SharedLog {
         value: LogValue,
     ) -> Result<Bytes, LogError> {
         let parts = match value.content {
-            Content::Inline(bytes) => return Ok(bytes),
-            Content::Parts(parts) => parts,
+            LogContent::Inline(bytes) => return Ok(bytes),
+            LogContent::Parts(parts) => parts,
         };
 
         let mut joined = Vec::new();
         for part in 0..parts {
             let key = format!("{}{part:08}", parts_key(kind, number, value.id));
             let found = self.read(&key).await?;
-            joined.extend_from_slice(&found.ok_or_else(|| lost("a part is missing"))?.value);
+            joined.extend_from_slice(&found.ok_or_else(|| damaged_log("a part is missing"))?.value);
         }
         Ok(joined.into())
     }
 }
 
 /// How often reading the whole log is tried, if keys are removed during the read.
-const READINGS: usize = 5;
+const MAX_READ_ATTEMPTS: usize = 5;

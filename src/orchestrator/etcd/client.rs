@@ -34,7 +34,7 @@ use super::address::EtcdOptions;
 use super::authentication::{Authentication, Token};
 use crate::connecting::{Connected, dial};
 
-pub(super) struct Client {
+pub(super) struct EtcdClient {
     members: Vec<(String, Channel)>,
     /// The member that answered last.
     current: AtomicUsize,
@@ -57,7 +57,7 @@ pub(crate) enum EtcdError {
 
 /// How a request to one member has failed.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Outcome {
+enum MemberFailure {
     /// The member refused the request, but another member may accept it. Nothing was done.
     Refused,
     /// Nothing was done, and the same member may answer later.
@@ -66,8 +66,8 @@ enum Outcome {
     Lost,
 }
 
-impl Client {
-    pub(super) fn new(options: &EtcdOptions) -> Result<Client, EtcdError> {
+impl EtcdClient {
+    pub(super) fn new(options: &EtcdOptions) -> Result<EtcdClient, EtcdError> {
         let refused = |error: &dyn fmt::Display| EtcdError::Refused(error.to_string());
         let tls = options
             .has_tls
@@ -80,7 +80,7 @@ impl Client {
             .map(|member| Ok((member.clone(), lazy_channel(member, tls.clone())?)));
         let members: Result<_, tonic::transport::Error> = members.collect();
 
-        Ok(Client {
+        Ok(EtcdClient {
             members: members.map_err(|error| refused(&error))?,
             current: AtomicUsize::new(rand::random_range(0..options.members.len())),
             authentication: Authentication::new(options.user.clone()),
@@ -95,7 +95,7 @@ impl Client {
     ) -> Result<TxnResponse, EtcdError> {
         self.call(within, |channel, token| {
             let request = with_metadata(request.clone(), token);
-            async move { large(KvClient::new(channel)).txn(request).await }
+            async move { with_size_limits(KvClient::new(channel)).txn(request).await }
         })
         .await
     }
@@ -150,7 +150,8 @@ impl Client {
             );
             let request = with_metadata(requests, token);
             async move {
-                let mut client = WatchClient::new(channel).max_decoding_message_size(MESSAGE);
+                let mut client =
+                    WatchClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
                 client.watch(request).await
             }
         })
@@ -209,7 +210,7 @@ impl Client {
     {
         let until = Instant::now() + within;
         // The last failure of each member is kept for the error message.
-        let mut failures: Vec<Option<(Outcome, String)>> = vec![None; self.members.len()];
+        let mut failures: Vec<Option<(MemberFailure, String)>> = vec![None; self.members.len()];
         let mut is_lost = false;
 
         loop {
@@ -219,14 +220,14 @@ impl Client {
                 Err(failure) => failure,
             };
 
-            is_lost |= outcome == Outcome::Lost;
+            is_lost |= outcome == MemberFailure::Lost;
             failures[index] = Some((outcome, format!("{}: {why}", self.members[index].0)));
             let next = (index + 1) % self.members.len();
             // Another request may have gone on to the next member already.
             let _ = self.current.compare_exchange(index, next, Relaxed, Relaxed);
 
-            let refuses = |one: &Option<(Outcome, String)>| {
-                one.as_ref().is_some_and(|(outcome, _)| *outcome == Outcome::Refused)
+            let refuses = |one: &Option<(MemberFailure, String)>| {
+                one.as_ref().is_some_and(|(outcome, _)| *outcome == MemberFailure::Refused)
             };
             let all_refuse = failures.iter().all(refuses);
             if all_refuse || Instant::now() + RETRY_INTERVAL >= until {
@@ -251,18 +252,18 @@ impl Client {
         index: usize,
         until: Instant,
         send: &impl Fn(Channel, Token) -> F,
-    ) -> Result<T, (Outcome, String)>
+    ) -> Result<T, (MemberFailure, String)>
     where
         F: Future<Output = Result<tonic::Response<T>, Status>>,
     {
         let channel = &self.members[index].1;
         let token = timeout_at(until, self.authentication.token(channel)).await;
-        let token =
-            token.map_err(|_| (Outcome::NotDone, "authentication takes too long".to_owned()))?;
+        let token = token
+            .map_err(|_| (MemberFailure::NotDone, "authentication takes too long".to_owned()))?;
 
         // The request itself was not sent yet, so it cannot have taken effect.
         let token = token.map_err(|status| match outcome_of(&status) {
-            Outcome::Lost => (Outcome::NotDone, explained(&status)),
+            MemberFailure::Lost => (MemberFailure::NotDone, explained(&status)),
             outcome => (outcome, explained(&status)),
         })?;
 
@@ -270,10 +271,10 @@ impl Client {
         match timeout_at(deadline, send(channel.clone(), token.clone())).await {
             Ok(Ok(answer)) => Ok(answer.into_inner()),
             Ok(Err(status)) if self.authentication.invalidates_token(&status, &token) => {
-                Err((Outcome::NotDone, status.message().to_owned()))
+                Err((MemberFailure::NotDone, status.message().to_owned()))
             }
             Ok(Err(status)) => Err((outcome_of(&status), explained(&status))),
-            Err(_) => Err((Outcome::Lost, "no answer".to_owned())),
+            Err(_) => Err((MemberFailure::Lost, "no answer".to_owned())),
         }
     }
 }
@@ -284,15 +285,15 @@ fn lazy_channel(
     tls: Option<Arc<ClientFiles>>,
 ) -> Result<Channel, tonic::transport::Error> {
     let endpoint = Endpoint::from_shared(format!("http://{member}"))?
-        .http2_keep_alive_interval(KEEP_ALIVE)
+        .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(ATTEMPT_TIMEOUT)
         .keep_alive_while_idle(true);
     let connector = service_fn(move |uri| connect(tls.clone(), uri));
     Ok(endpoint.connect_with_connector_lazy(connector))
 }
 
-fn large(client: KvClient<Channel>) -> KvClient<Channel> {
-    client.max_decoding_message_size(MESSAGE).max_encoding_message_size(MESSAGE)
+fn with_size_limits(client: KvClient<Channel>) -> KvClient<Channel> {
+    client.max_decoding_message_size(MAX_MESSAGE_BYTES).max_encoding_message_size(MAX_MESSAGE_BYTES)
 }
 
 /// Adds the token to a request, and `hasleader`, which makes a member without a majority fail at
@@ -307,25 +308,29 @@ fn with_metadata<T>(message: T, token: Token) -> Request<T> {
 }
 
 /// Classifies the error of a request to one member.
-fn outcome_of(status: &Status) -> Outcome {
+fn outcome_of(status: &Status) -> MemberFailure {
     let code = status.code();
     let message = status.message();
     if std::error::Error::source(status).is_none() {
         // A status without a source comes from the member, not from the transport.
         let is_early = ["no leader", "too many requests"].iter().any(|why| message.contains(why));
         return match code {
-            _ if is_early => Outcome::NotDone,
-            Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled => Outcome::Lost,
-            Code::Unknown if message.contains("timed out") => Outcome::Lost,
-            _ => Outcome::Refused,
+            _ if is_early => MemberFailure::NotDone,
+            Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled => MemberFailure::Lost,
+            Code::Unknown if message.contains("timed out") => MemberFailure::Lost,
+            _ => MemberFailure::Refused,
         };
     }
 
     if !was_not_sent(status) {
         // The connection broke.
-        return Outcome::Lost;
+        return MemberFailure::Lost;
     }
-    if explained(status).contains(BAD_CERTIFICATE) { Outcome::Refused } else { Outcome::NotDone }
+    if explained(status).contains(BAD_CERTIFICATE) {
+        MemberFailure::Refused
+    } else {
+        MemberFailure::NotDone
+    }
 }
 
 fn explained(status: &Status) -> String {
@@ -380,9 +385,9 @@ const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// The interval of HTTP/2 pings, which detect a member that has vanished without closing the
 /// connection.
-const KEEP_ALIVE: Duration = Duration::from_secs(5);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// The size limit of a gRPC message, which must hold several entries of the log.
-const MESSAGE: usize = 64 << 20;
+const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
 #[cfg(test)]
 mod tests {
@@ -398,13 +403,16 @@ mod tests {
         for (status, expected) in [
             (
                 Status::failed_precondition("etcdserver: rpc not supported for learner"),
-                Outcome::Refused,
+                MemberFailure::Refused,
             ),
-            (connecting("invalid peer certificate: UnknownIssuer"), Outcome::Refused),
-            (connecting("connection refused"), Outcome::NotDone),
-            (Status::unavailable("etcdserver: no leader"), Outcome::NotDone),
-            (Status::unavailable("etcdserver: request timed out"), Outcome::Lost),
-            (Status::from_error(Box::new(io::Error::other("connection reset"))), Outcome::Lost),
+            (connecting("invalid peer certificate: UnknownIssuer"), MemberFailure::Refused),
+            (connecting("connection refused"), MemberFailure::NotDone),
+            (Status::unavailable("etcdserver: no leader"), MemberFailure::NotDone),
+            (Status::unavailable("etcdserver: request timed out"), MemberFailure::Lost),
+            (
+                Status::from_error(Box::new(io::Error::other("connection reset"))),
+                MemberFailure::Lost,
+            ),
         ] {
             assert!(outcome_of(&status) == expected, "{status}");
         }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tradewind_control::wire::log_proto::{
-    Content, EntryHash, LogBase, LogHead, LogId, LogMember, LogValue,
+    EntryHash, LogBase, LogContent, LogHead, LogId, LogMember, LogValue,
 };
 use tradewind_model::ledger::key::PublicKey;
 use tradewind_proto::error::WireError;
@@ -18,14 +18,14 @@ use tradewind_proto::etcd::{KeyValue, RequestOp, TxnRequest, TxnResponse};
 
 use super::address::EtcdOptions;
 use super::base::Whole;
-use super::client::{Client, EtcdError};
-use super::operations::{Found, Prefix};
+use super::client::{EtcdClient, EtcdError};
+use super::operations::{KeyPrefix, ReadResults};
 pub(crate) use super::position::{LogPosition, Logged};
 
 /// The log of one cluster.
 pub(crate) struct SharedLog {
-    pub(super) client: Client,
-    pub(super) keys: Prefix,
+    pub(super) client: EtcdClient,
+    pub(super) keys: KeyPrefix,
 }
 
 /// The result of an attempt to append an entry.
@@ -49,7 +49,7 @@ pub(crate) enum Newer {
 }
 
 /// The end and the members of the log at one moment.
-pub(crate) struct State {
+pub(crate) struct SharedLogState {
     /// The last position of the log, and the cluster key stored with it. `None` if there is no log.
     pub(crate) end: Option<(LogPosition, PublicKey)>,
     /// The running orchestrators.
@@ -71,7 +71,7 @@ pub(crate) enum News {
     /// The result of beginning a new log. `None` means that a log already existed.
     Begun(Result<Option<LogPosition>, LogError>),
     /// The result of polling the log's end and members.
-    State(Result<State, LogError>),
+    State(Result<SharedLogState, LogError>),
 }
 
 /// Why the log cannot be used.
@@ -102,16 +102,20 @@ pub(crate) enum LogError {
 
 impl SharedLog {
     pub(crate) fn new(options: &EtcdOptions) -> Result<SharedLog, LogError> {
-        Ok(SharedLog { client: Client::new(options)?, keys: Prefix(options.prefix.clone()) })
+        Ok(SharedLog { client: EtcdClient::new(options)?, keys: KeyPrefix(options.prefix.clone()) })
     }
 
     /// Reads the end of the log and its members.
-    pub(crate) async fn state(&self) -> Result<State, LogError> {
+    pub(crate) async fn state(&self) -> Result<SharedLogState, LogError> {
         let reads = vec![self.keys.get(HEAD), self.keys.get(LAST), self.members()];
-        let answer = self.run(reads, QUICKLY).await?;
+        let answer = self.run(reads, SHORT_TIMEOUT).await?;
         let revision = revision_of(&answer);
-        let mut found = Found::of(answer);
-        Ok(State { end: read_end(&mut found)?, members: read_members(&mut found), revision })
+        let mut found = ReadResults::of(answer);
+        Ok(SharedLogState {
+            end: read_end(&mut found)?,
+            members: read_members(&mut found),
+            revision,
+        })
     }
 
     /// Begins a new log, and returns its position. Returns `None` if a log already exists.
@@ -153,7 +157,7 @@ impl SharedLog {
         }
 
         // A first attempt may have succeeded although its response was lost.
-        let end = read_end(&mut Found::of(answer))?;
+        let end = read_end(&mut ReadResults::of(answer))?;
         Ok(end.map(|(end, _)| end).filter(|end| end.log == position.log))
     }
 
@@ -172,7 +176,7 @@ impl SharedLog {
         };
         let answer = self.client.transact(request, LONG_TIMEOUT).await?;
         // A first attempt may have succeeded although its response was lost.
-        Ok(answer.succeeded || Found::of(answer).next_one().is_none())
+        Ok(answer.succeeded || ReadResults::of(answer).next_one().is_none())
     }
 
     /// Adds an entry after `last`, if that is still the end.
@@ -189,11 +193,11 @@ impl SharedLog {
         let hash = Some(EntryHash::of(last.hash, &id, &entry));
         let position = LogPosition { number, hash, is_named: true, ..last };
 
-        let is_large = entry.len() > INLINE;
+        let is_large = entry.len() > MAX_INLINE_BYTES;
         let content = if is_large {
             self.write_parts("log-part", number, id, &entry).await?
         } else {
-            Content::Inline(entry)
+            LogContent::Inline(entry)
         };
         let value = LogValue { id, content, previous: last.hash };
         let mut writes = vec![self.keys.put(&entry_key(number), value.encode())];
@@ -206,7 +210,7 @@ impl SharedLog {
             compare.push(self.keys.has_value(LAST, last.last()));
         }
         let request = TxnRequest { compare, success: writes, failure: self.reads_after(last) };
-        let answer = self.client.transact(request, WRITE).await?;
+        let answer = self.client.transact(request, WRITE_TIMEOUT).await?;
         if answer.succeeded {
             return Ok(Proposed::Added(LogPosition { revision: revision_of(&answer), ..position }));
         }
@@ -222,7 +226,7 @@ impl SharedLog {
         if is_large {
             // If this fails, the next rebase removes the unused parts.
             let parts = parts_key("log-part", number, id);
-            drop(self.run(vec![self.keys.delete(&parts)], QUICKLY).await);
+            drop(self.run(vec![self.keys.delete(&parts)], SHORT_TIMEOUT).await);
         }
         Ok(Proposed::Overtaken(newer))
     }
@@ -238,7 +242,7 @@ impl SharedLog {
             },
         };
 
-        let answer = self.run(self.reads_after(last), WRITE).await?;
+        let answer = self.run(self.reads_after(last), WRITE_TIMEOUT).await?;
         self.read_newer(last, answer, false).await
     }
 
@@ -251,7 +255,7 @@ impl SharedLog {
     }
 
     pub(super) fn reads_after(&self, last: LogPosition) -> Vec<RequestOp> {
-        let entries = self.keys.range(&entry_key(last.number + 1), LOG, ENTRIES);
+        let entries = self.keys.range(&entry_key(last.number + 1), LOG, ENTRIES_PER_READ);
         vec![self.keys.get(HEAD), self.keys.get(LAST), self.members(), entries]
     }
 
@@ -265,7 +269,7 @@ impl SharedLog {
         answer: TxnResponse,
         is_whole: bool,
     ) -> Result<Newer, LogError> {
-        let mut found = Found::of(answer);
+        let mut found = ReadResults::of(answer);
         let (end, _) = read_end(&mut found)?.ok_or(LogError::Gone)?;
         let members = read_members(&mut found);
         let unnamed = is_whole || members.iter().any(|member| !member.names_previous);
@@ -294,7 +298,7 @@ impl SharedLog {
     pub(super) async fn read_entry(&self, found: KeyValue) -> Result<Logged, LogError> {
         let number = std::str::from_utf8(&found.key).ok().and_then(|key| key.rsplit('/').next());
         let number = number.and_then(|number| number.parse().ok());
-        let number = number.ok_or_else(|| lost("the number of an entry"))?;
+        let number = number.ok_or_else(|| damaged_log("the number of an entry"))?;
 
         let value = LogValue::decode(found.value)?;
         let LogValue { id, previous, .. } = value;
@@ -313,7 +317,7 @@ impl SharedLog {
     }
 
     pub(super) async fn read(&self, key: &str) -> Result<Option<KeyValue>, LogError> {
-        Ok(Found::of(self.run(vec![self.keys.get(key)], LONG_TIMEOUT).await?).next_one())
+        Ok(ReadResults::of(self.run(vec![self.keys.get(key)], LONG_TIMEOUT).await?).next_one())
     }
 
     fn members(&self) -> RequestOp {
@@ -328,7 +332,7 @@ impl SharedLog {
 }
 
 /// The end of a log, from the values of `head` and `last`.
-fn read_end(found: &mut Found) -> Result<Option<(LogPosition, PublicKey)>, LogError> {
+fn read_end(found: &mut ReadResults) -> Result<Option<(LogPosition, PublicKey)>, LogError> {
     let head = found.next_one();
     let last = found.next_one();
     let Some(found) = head else { return Ok(None) };
@@ -338,7 +342,7 @@ fn read_end(found: &mut Found) -> Result<Option<(LogPosition, PublicKey)>, LogEr
     Ok(Some((position.named_by(&last.map_or_else(Bytes::new, |last| last.value)), key)))
 }
 
-fn read_members(found: &mut Found) -> Vec<LogMember> {
+fn read_members(found: &mut ReadResults) -> Vec<LogMember> {
     let members = found.next().into_iter();
     members.filter_map(|found| LogMember::decode(&found.value).ok()).collect()
 }
@@ -355,7 +359,7 @@ pub(super) fn parts_key(kind: &str, number: u64, id: LogId) -> String {
     format!("{kind}/{number:020}/{:032x}/", u128::from_be_bytes(id))
 }
 
-pub(super) fn lost(what: &str) -> LogError {
+pub(super) fn damaged_log(what: &str) -> LogError {
     LogError::Damaged(what.to_owned())
 }
 
@@ -374,7 +378,7 @@ impl LogError {
     }
 
     /// Whether the error may be temporary.
-    pub(crate) fn is_passing(&self) -> bool {
+    pub(crate) fn is_transient(&self) -> bool {
         matches!(self, LogError::Etcd(EtcdError::Unanswered(_) | EtcdError::Unreachable(_)))
     }
 
@@ -399,12 +403,12 @@ pub(super) const BASE: &str = "base";
 pub(super) const LOG: &str = "log/";
 pub(super) const MEMBERS: &str = "orchestrators/";
 /// The size limit of one value, because etcd accepts requests of up to 1.5 MiB.
-pub(super) const INLINE: usize = 1 << 20;
-const ENTRIES: i64 = 32;
+pub(super) const MAX_INLINE_BYTES: usize = 1 << 20;
+const ENTRIES_PER_READ: i64 = 32;
 const MEMBERS_LIMIT: i64 = 64;
 /// How long a write waits for a majority: an election takes one to two seconds.
-const WRITE: Duration = Duration::from_millis(4_500);
+const WRITE_TIMEOUT: Duration = Duration::from_millis(4_500);
 /// The timeout of requests that are repeated soon anyway.
-const QUICKLY: Duration = Duration::from_millis(2_500);
+const SHORT_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// The timeout of requests on which a start or a large write depends.
 pub(super) const LONG_TIMEOUT: Duration = Duration::from_secs(10);

@@ -7,21 +7,21 @@ use tradewind_proto::etcd::event::EventType;
 
 use super::client::EtcdError;
 use super::log::{LOG, LONG_TIMEOUT, LogError, Logged, MEMBERS, SharedLog};
-use super::operations::after;
+use super::operations::prefix_end;
 
 impl SharedLog {
     /// Watches for entries that are appended after this etcd revision.
-    pub(crate) async fn watch(&self, revision: i64) -> Result<Watch<'_>, LogError> {
+    pub(crate) async fn watch(&self, revision: i64) -> Result<LogWatch<'_>, LogError> {
         let key = self.keys.key(LOG);
-        let end = after(self.keys.key(LOG));
+        let end = prefix_end(self.keys.key(LOG));
         let events = self.client.watch(key, end, revision + 1).await?;
-        Ok(Watch { log: self, events })
+        Ok(LogWatch { log: self, events })
     }
 
     /// Registers this orchestrator as a member. Returns the lease that keeps the registration
     /// alive.
     pub(crate) async fn join(&self, url: &str) -> Result<i64, LogError> {
-        let lease = self.client.grant(LEASE).await?;
+        let lease = self.client.grant(LEASE_SECONDS).await?;
         let member = LogMember { url: url.to_owned(), names_previous: true };
         let put = self.keys.put_for(&member_key(lease), member.encode(), lease);
         self.run(vec![put], LONG_TIMEOUT).await?;
@@ -51,12 +51,12 @@ impl SharedLog {
 }
 
 /// A stream of the entries that are appended to the log.
-pub(crate) struct Watch<'a> {
+pub(crate) struct LogWatch<'a> {
     log: &'a SharedLog,
     events: Streaming<WatchResponse>,
 }
 
-impl Watch<'_> {
+impl LogWatch<'_> {
     /// The next entries; an error ends the watch.
     pub(crate) async fn next(&mut self) -> Result<Vec<Logged>, LogError> {
         let unreachable = |why: &str| LogError::Etcd(EtcdError::Unreachable(why.to_owned()));
@@ -84,4 +84,4 @@ fn member_key(lease: i64) -> String {
 
 /// The lifetime of a membership lease in seconds. After it, nodes are no longer referred to an
 /// orchestrator that is gone.
-const LEASE: i64 = 5;
+const LEASE_SECONDS: i64 = 5;

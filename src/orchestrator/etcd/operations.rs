@@ -9,9 +9,9 @@ use tradewind_proto::etcd::{
 };
 
 /// The prefix of all keys of one log, which ends with a slash.
-pub(super) struct Prefix(pub(super) String);
+pub(super) struct KeyPrefix(pub(super) String);
 
-impl Prefix {
+impl KeyPrefix {
     pub(super) fn key(&self, name: &str) -> Vec<u8> {
         format!("{}{name}", self.0).into_bytes()
     }
@@ -34,7 +34,7 @@ impl Prefix {
     /// Reads up to `limit` keys, from the key `from` to the end of `folder`.
     pub(super) fn range(&self, from: &str, folder: &str, limit: i64) -> RequestOp {
         let key = self.key(from).into();
-        let range_end = after(self.key(folder)).into();
+        let range_end = prefix_end(self.key(folder)).into();
         let range = RangeRequest { key, range_end, limit, ..RangeRequest::default() };
         RequestOp { request: Some(Request::RequestRange(range)) }
     }
@@ -45,7 +45,7 @@ impl Prefix {
 
     /// Deletes all keys in a folder.
     pub(super) fn delete(&self, folder: &str) -> RequestOp {
-        delete(self.key(folder), after(self.key(folder)))
+        delete(self.key(folder), prefix_end(self.key(folder)))
     }
 
     /// Deletes the keys in a folder whose number is below `number`.
@@ -56,8 +56,8 @@ impl Prefix {
     /// Deletes all keys in a folder, except the subfolder `kept`.
     pub(super) fn delete_others(&self, folder: &str, kept: &str) -> [RequestOp; 2] {
         let begin = self.key(folder);
-        let end = after(self.key(folder));
-        [delete(begin, self.key(kept)), delete(after(self.key(kept)), end)]
+        let end = prefix_end(self.key(folder));
+        [delete(begin, self.key(kept)), delete(prefix_end(self.key(kept)), end)]
     }
 
     /// The condition that a key was last changed at this revision. Revision 0 means that the key
@@ -81,16 +81,16 @@ impl Prefix {
 }
 
 /// The results of the reads of a transaction, in order.
-pub(super) struct Found(std::vec::IntoIter<Vec<KeyValue>>);
+pub(super) struct ReadResults(std::vec::IntoIter<Vec<KeyValue>>);
 
-impl Found {
-    pub(super) fn of(answer: TxnResponse) -> Found {
+impl ReadResults {
+    pub(super) fn of(answer: TxnResponse) -> ReadResults {
         let responses = answer.responses.into_iter().filter_map(|response| response.response);
         let found = responses.filter_map(|response| match response {
             Response::ResponseRange(range) => Some(range.kvs),
             _ => None,
         });
-        Found(found.collect::<Vec<_>>().into_iter())
+        ReadResults(found.collect::<Vec<_>>().into_iter())
     }
 
     pub(super) fn next(&mut self) -> Vec<KeyValue> {
@@ -108,7 +108,7 @@ fn delete(key: Vec<u8>, range_end: Vec<u8>) -> RequestOp {
 }
 
 /// Returns the exclusive end of the range of keys with this prefix, which must end with a slash.
-pub(super) fn after(mut prefix: Vec<u8>) -> Vec<u8> {
+pub(super) fn prefix_end(mut prefix: Vec<u8>) -> Vec<u8> {
     if let Some(last) = prefix.last_mut() {
         *last += 1;
     }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::Value;
-use tradewind_control::wire::fleet::outline::{self, Outline};
-use tradewind_control::wire::fleet::selection::Selection;
+use tradewind_control::wire::fleet::outline::{self, FleetOutline};
+use tradewind_control::wire::fleet::selection::FleetSelection;
 use tradewind_engine::traffic::overview::Rules;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
@@ -29,15 +29,15 @@ const OUTLINE_LIFETIME_FACTOR: u32 = 500;
 pub(crate) struct DocumentCache {
     /// The latest document for each selection. The map stays small, because each lifetime is
     /// proportional to the build time.
-    last: Mutex<BTreeMap<Selection, Document>>,
+    last: Mutex<BTreeMap<FleetSelection, CachedDocument>>,
     /// The decoded rules that the document lists. Decoding them each second would cost more than
     /// the rest of the document.
     rules: Mutex<Rules>,
     /// The latest outline, with its expiry time.
-    outline: Mutex<Option<(Moment, Arc<Outline>)>>,
+    outline: Mutex<Option<(Moment, Arc<FleetOutline>)>>,
 }
 
-struct Document {
+struct CachedDocument {
     text: Bytes,
     /// When the document's data was read.
     made_at: Moment,
@@ -47,7 +47,7 @@ struct Document {
 
 /// The kind of client that reads a document, which decides how old the document may be.
 #[derive(Clone, Copy)]
-pub(crate) enum Reader {
+pub(crate) enum DocumentReader {
     /// Dashboards read again every second, and any number of them may be open.
     Dashboard,
     /// A command has to see what the command before it has changed.
@@ -60,8 +60,8 @@ impl DocumentCache {
     pub(crate) fn text(
         &self,
         clock: Clock,
-        reader: Reader,
-        selection: &Selection,
+        reader: DocumentReader,
+        selection: &FleetSelection,
         make: impl FnOnce(Moment) -> Value,
     ) -> Bytes {
         let asked_at = clock.now();
@@ -69,8 +69,8 @@ impl DocumentCache {
         let now = clock.now();
 
         let usable = last.get(selection).filter(|last| match reader {
-            Reader::Dashboard => now < last.expires_at,
-            Reader::Command => asked_at < last.made_at,
+            DocumentReader::Dashboard => now < last.expires_at,
+            DocumentReader::Command => asked_at < last.made_at,
         });
         if let Some(last) = usable {
             return last.text.clone();
@@ -79,7 +79,10 @@ impl DocumentCache {
         let text = Bytes::from(make(now).to_string());
         let expires_at = now + MIN_LIFETIME.max(clock.now().since(now) * LIFETIME_FACTOR);
         last.retain(|_, document| now < document.expires_at);
-        last.insert(selection.clone(), Document { text: text.clone(), made_at: now, expires_at });
+        last.insert(
+            selection.clone(),
+            CachedDocument { text: text.clone(), made_at: now, expires_at },
+        );
         text
     }
 
@@ -87,8 +90,8 @@ impl DocumentCache {
     pub(crate) fn outline(
         &self,
         clock: Clock,
-        make: impl FnOnce(Moment) -> Outline,
-    ) -> Arc<Outline> {
+        make: impl FnOnce(Moment) -> FleetOutline,
+    ) -> Arc<FleetOutline> {
         let mut last = self.outline.locked();
         let now = clock.now();
         last.take_if(|(expires_at, _)| *expires_at <= now);
@@ -132,14 +135,14 @@ mod tests {
     #[test]
     fn a_command_gets_a_new_document_and_a_dashboard_shares_the_last_one() {
         let (cache, clock) = (DocumentCache::default(), Clock::new());
-        let whole = Selection::default();
+        let whole = FleetSelection::default();
         let read = |reader, revision: u32| cache.text(clock, reader, &whole, |_| json!(revision));
-        assert_eq!(read(Reader::Dashboard, 1), "1");
+        assert_eq!(read(DocumentReader::Dashboard, 1), "1");
         // However slowly this test runs, the document does not expire.
         cache.last.lock().unwrap().get_mut(&whole).unwrap().expires_at =
             clock.now() + Duration::from_secs(3_600);
-        assert_eq!(read(Reader::Dashboard, 2), "1");
-        assert_eq!(read(Reader::Command, 2), "2");
-        assert_eq!(read(Reader::Command, 3), "3");
+        assert_eq!(read(DocumentReader::Dashboard, 2), "1");
+        assert_eq!(read(DocumentReader::Command, 2), "2");
+        assert_eq!(read(DocumentReader::Command, 3), "3");
     }
 }

@@ -14,14 +14,14 @@ use tradewind_model::lock::Locked;
 
 /// Which ledgers are being fetched from followers.
 #[derive(Default)]
-pub(crate) struct Fetches {
+pub(crate) struct LedgerFetches {
     // Maps each head to the stream that fetches its ledger, or to `None` once the ledger has
     // arrived.
     claimed: Mutex<BTreeMap<(Position, Fingerprint), Option<StreamId>>>,
     freed: watch::Sender<()>,
 }
 
-impl Fetches {
+impl LedgerFetches {
     fn claimed(&self) -> MutexGuard<'_, BTreeMap<(Position, Fingerprint), Option<StreamId>>> {
         self.claimed.locked()
     }

@@ -13,15 +13,15 @@ use tradewind_engine::problems::groups::departed;
 use tradewind_model::ids::NodeId;
 
 use super::state::FleetState;
-use crate::command::{Command, DriverError};
-use crate::records::Records;
+use crate::command::{DriverCommand, DriverError};
+use crate::records::LedgerRecords;
 
 /// How often to check for lost nodes. A node that says goodbye triggers a check at once.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Forgets departed nodes until the orchestrator ends.
 pub(crate) async fn run(
-    records: ErasedArc<Records>,
+    records: ErasedArc<LedgerRecords>,
     fleet: ErasedArc<FleetState>,
     stopping: CancellationToken,
 ) {
@@ -49,7 +49,7 @@ pub(crate) async fn run(
 
 /// Forgets the given nodes unless they are connected. Returns how many were forgotten.
 pub(crate) async fn forget_all(
-    records: &Records,
+    records: &LedgerRecords,
     nodes: Vec<NodeId>,
 ) -> Result<usize, DriverError> {
     // All commands are sent before the first reply is awaited, so that the driver stores them
@@ -57,7 +57,7 @@ pub(crate) async fn forget_all(
     let mut answers = Vec::with_capacity(nodes.len());
     for node in nodes {
         let (reply, answer) = oneshot::channel();
-        let sent = records.commands.send(Command::Forget(node, reply)).await;
+        let sent = records.commands.send(DriverCommand::Forget(node, reply)).await;
         sent.map_err(|_| DriverError::Stopped)?;
         answers.push(answer);
     }

@@ -22,7 +22,7 @@ use tradewind_platform::telemetry::clock::Clock;
 use crate::indexes::ledger_index::LedgerIndex;
 
 /// What this orchestrator knows about the sources of `sync`.
-pub(crate) struct Heartbeats {
+pub(crate) struct ReceivedHeartbeats {
     sources: Mutex<SyncSources>,
     /// The heartbeat markers in the ledger, and when each was written.
     markers: Mutex<LedgerIndex<WallTime>>,
@@ -30,9 +30,9 @@ pub(crate) struct Heartbeats {
     clock: Clock,
 }
 
-impl Heartbeats {
-    pub(crate) fn new(clock: Clock) -> Heartbeats {
-        Heartbeats {
+impl ReceivedHeartbeats {
+    pub(crate) fn new(clock: Clock) -> ReceivedHeartbeats {
+        ReceivedHeartbeats {
             sources: Mutex::new(SyncSources::new(clock.now())),
             markers: Mutex::default(),
             to_others: broadcast::Sender::new(MAX_QUEUED_HEARTBEATS),

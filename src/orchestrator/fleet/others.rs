@@ -15,7 +15,7 @@ use super::node_reports::NodeReports;
 use crate::identity::ClusterIdentity;
 
 /// What is known about the other orchestrators, and what is sent to them.
-pub(crate) struct Others {
+pub(crate) struct OtherOrchestrators {
     /// The messages of the nodes that are connected here.
     pub(crate) node_reports: NodeReports,
     /// gRPC URLs of all orchestrators, this one included.
@@ -33,7 +33,7 @@ pub(crate) struct Others {
     colleagues: Mutex<Colleagues>,
 }
 
-impl Others {
+impl OtherOrchestrators {
     /// The `authorization` header for calls within the fleet. `None` if a certificate authenticates
     /// the calls.
     pub(crate) fn bearer(&self, cluster: &ClusterIdentity) -> Option<String> {
@@ -43,8 +43,8 @@ impl Others {
         self.token.as_ref().map(|token| format!("Bearer {token}"))
     }
 
-    pub(crate) fn new(token: Option<String>) -> Others {
-        Others {
+    pub(crate) fn new(token: Option<String>) -> OtherOrchestrators {
+        OtherOrchestrators {
             node_reports: NodeReports::default(),
             members: watch::Sender::default(),
             own_url: OnceLock::new(),
@@ -63,8 +63,8 @@ impl Others {
 
     /// Records the beacon tick of another orchestrator, so that our next ticks are higher. A tick
     /// that is further ahead than clock skew explains is ignored.
-    pub(crate) fn heard_tick(&self, tick: u64, now: WallTime) {
-        if tick <= now.0 + SKEW {
+    pub(crate) fn observe_tick(&self, tick: u64, now: WallTime) {
+        if tick <= now.0 + MAX_TICK_SKEW_MS {
             self.seen.fetch_max(tick, Relaxed);
         }
     }
@@ -79,7 +79,7 @@ impl Others {
 
 /// How many milliseconds the tick of another orchestrator may be ahead. This covers clock skew and
 /// reserved ticks.
-const SKEW: u64 = 600_000;
+const MAX_TICK_SKEW_MS: u64 = 600_000;
 
 #[cfg(test)]
 mod tests {
@@ -87,12 +87,12 @@ mod tests {
 
     #[test]
     fn ticks_go_on_above_those_of_a_clock_that_is_ahead() {
-        let others = Others::new(None);
+        let others = OtherOrchestrators::new(None);
         let now = WallTime(1_000_000);
         assert_eq!(others.next_tick(0, now), 1_000_000);
-        others.heard_tick(1_005_000, now);
+        others.observe_tick(1_005_000, now);
         assert_eq!(others.next_tick(1_000_000, now), 1_005_001);
-        others.heard_tick(u64::MAX, now);
+        others.observe_tick(u64::MAX, now);
         assert_eq!(others.next_tick(1_005_001, now), 1_005_002, "nobody exhausts the ticks");
     }
 }

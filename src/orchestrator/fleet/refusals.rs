@@ -17,19 +17,19 @@ use tradewind_model::moment::Moment;
 
 /// Nodes that were refused lately.
 #[derive(Default)]
-pub(crate) struct Refusals {
-    nodes: Mutex<BTreeMap<NodeId, Refusal>>,
+pub(crate) struct RefusedNodes {
+    nodes: Mutex<BTreeMap<NodeId, NodeRefusal>>,
     /// The refused nodes that were also drained, and when each was last drained.
     drained: Mutex<BTreeMap<NodeId, Moment>>,
 }
 
-struct Refusal {
+struct NodeRefusal {
     why: Cow<'static, str>,
     at: Moment,
     logged: Moment,
 }
 
-impl Refusals {
+impl RefusedNodes {
     /// Records a refusal, and logs it unless the same refusal was logged recently.
     pub(crate) fn note(&self, node: &NodeId, why: impl Into<Cow<'static, str>>, now: Moment) {
         let why = why.into();
@@ -44,7 +44,7 @@ impl Refusals {
 
         if nodes.len() < MAX_NODES {
             let logged = logged.unwrap_or(now);
-            nodes.insert(node.clone(), Refusal { why, at: now, logged });
+            nodes.insert(node.clone(), NodeRefusal { why, at: now, logged });
         }
     }
 
@@ -73,7 +73,7 @@ impl Refusals {
     pub(crate) fn recent(&self, now: Moment) -> Vec<Finding> {
         let nodes = self.nodes.locked();
         let recent = nodes.iter().filter(|(_, refusal)| now.since(refusal.at) < RETENTION);
-        let notice = |(node, refusal): (&NodeId, &Refusal)| {
+        let notice = |(node, refusal): (&NodeId, &NodeRefusal)| {
             let text = format!("refused node {node}: {}", refusal.why);
             let about =
                 Finding::new(Severity::Notice, ProblemKind::NodeRefused, text, String::new());

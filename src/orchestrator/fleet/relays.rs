@@ -8,15 +8,15 @@ use tokio_util::sync::CancellationToken;
 use tradewind_engine::relays::AnnouncedRelays;
 
 /// Publishes the current relays of the fleet to the streams of nodes.
-pub(crate) struct FleetRelays(watch::Sender<Arc<AnnouncedRelays>>);
+pub(crate) struct RelayAnnouncements(watch::Sender<Arc<AnnouncedRelays>>);
 
-impl Default for FleetRelays {
-    fn default() -> FleetRelays {
-        FleetRelays(watch::Sender::new(Arc::default()))
+impl Default for RelayAnnouncements {
+    fn default() -> RelayAnnouncements {
+        RelayAnnouncements(watch::Sender::new(Arc::default()))
     }
 }
 
-impl FleetRelays {
+impl RelayAnnouncements {
     /// Subscribes to the relays. If there are any, the receiver sees them as its first change.
     pub(crate) fn listen(&self) -> watch::Receiver<Arc<AnnouncedRelays>> {
         let mut listening = self.0.subscribe();
@@ -29,7 +29,7 @@ impl FleetRelays {
 
 /// Polls `announced` for the current relays and publishes changes, until the orchestrator stops.
 pub(crate) async fn run(
-    known_relays: Arc<FleetRelays>,
+    known_relays: Arc<RelayAnnouncements>,
     announced: impl Fn() -> AnnouncedRelays,
     stopping: CancellationToken,
 ) {

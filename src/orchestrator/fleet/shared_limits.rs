@@ -17,7 +17,7 @@ use tradewind_model::rule::rate_limit::{OthersUsage, UsageReport};
 use tradewind_platform::telemetry::clock::Clock;
 
 /// Collects the usage reports of nodes, and broadcasts their sums.
-pub(crate) struct SharedLimits {
+pub(crate) struct UsageAggregator {
     collected: Mutex<Collected>,
     changed: Notify,
     sums: broadcast::Sender<Arc<TimedSums>>,
@@ -38,20 +38,20 @@ pub(crate) struct TimedSums {
     at: Moment,
 }
 
-impl Default for SharedLimits {
-    fn default() -> SharedLimits {
-        SharedLimits {
+impl Default for UsageAggregator {
+    fn default() -> UsageAggregator {
+        UsageAggregator {
             collected: Mutex::default(),
             changed: Notify::new(),
-            sums: broadcast::Sender::new(WAITING),
+            sums: broadcast::Sender::new(MAX_QUEUED_SUMS),
             dropped: AtomicU64::new(0),
         }
     }
 }
 
-impl SharedLimits {
+impl UsageAggregator {
     /// Adds usage reports of nodes. Duplicates are ignored.
-    pub(crate) fn heard(&self, reports: Vec<UsageReport>, now: Moment) {
+    pub(crate) fn add_reports(&self, reports: Vec<UsageReport>, now: Moment) {
         let mut collected = self.collected();
         for mut report in reports {
             if collected.seen.is_new(&report) {
@@ -80,7 +80,7 @@ impl SharedLimits {
 }
 
 /// Passes the sums on until the orchestrator ends.
-pub(crate) async fn run(limits: Arc<SharedLimits>, clock: Clock, stopping: CancellationToken) {
+pub(crate) async fn run(limits: Arc<UsageAggregator>, clock: Clock, stopping: CancellationToken) {
     loop {
         tokio::select! {
             () = limits.changed.notified() => {}
@@ -109,4 +109,4 @@ pub(crate) fn for_node(timed: &TimedSums, node: &NodeId, nodes: usize) -> Option
 /// The time over which reports are summed up.
 const SUM_INTERVAL: Duration = Duration::from_millis(100);
 /// How many sums are queued for a slow node before it misses some.
-const WAITING: usize = 32;
+const MAX_QUEUED_SUMS: usize = 32;

@@ -28,12 +28,12 @@ use tradewind_routing::pools::Pools;
 use tradewind_rules::schema::problems::closest;
 
 use super::document_cache::{DocumentCache, decode_rules};
-use super::fetches::Fetches;
-use super::heartbeats::Heartbeats;
+use super::fetches::LedgerFetches;
+use super::heartbeats::ReceivedHeartbeats;
 use super::orders::Orders;
-use super::refusals::Refusals;
-use super::relays::FleetRelays;
-use super::shared_limits::SharedLimits;
+use super::refusals::RefusedNodes;
+use super::relays::RelayAnnouncements;
+use super::shared_limits::UsageAggregator;
 use super::summary_order::SummaryOrder;
 use super::traffic_intake::TrafficIntake;
 use crate::indexes::certificate_records::OlderNodes;
@@ -45,13 +45,13 @@ pub(crate) struct FleetState {
     pub(crate) summary_budget: watch::Sender<SummaryBudget>,
     clocks: Mutex<Clocks>,
     summary_order: Mutex<SummaryOrder>,
-    pub(crate) fetches: Fetches,
-    pub(crate) heartbeats: Heartbeats,
-    pub(crate) refusals: Refusals,
+    pub(crate) fetches: LedgerFetches,
+    pub(crate) heartbeats: ReceivedHeartbeats,
+    pub(crate) refusals: RefusedNodes,
     pub(crate) older_nodes: OlderNodes,
     pub(crate) orders: Orders,
-    pub(crate) shared_limits: Arc<SharedLimits>,
-    pub(crate) relays: Arc<FleetRelays>,
+    pub(crate) shared_limits: Arc<UsageAggregator>,
+    pub(crate) relays: Arc<RelayAnnouncements>,
     pub(crate) document: DocumentCache,
     /// Notified when a node of a group disconnects, because the node may have to be forgotten.
     pub(crate) departures: Notify,
@@ -72,9 +72,9 @@ impl FleetState {
             summary_budget: watch::Sender::new(SummaryBudget::among(0)),
             clocks: Mutex::default(),
             summary_order: Mutex::default(),
-            fetches: Fetches::default(),
-            heartbeats: Heartbeats::new(clock),
-            refusals: Refusals::default(),
+            fetches: LedgerFetches::default(),
+            heartbeats: ReceivedHeartbeats::new(clock),
+            refusals: RefusedNodes::default(),
             older_nodes: OlderNodes::default(),
             orders: Orders::default(),
             shared_limits: Arc::default(),
@@ -172,7 +172,7 @@ impl FleetState {
         *kept = decode_rules(ledger, chosen, &kept);
         let rules = kept.clone();
         drop(kept);
-        join(rules, pools)
+        with_pool_targets(rules, pools)
     }
 
     /// Decodes the chosen rules, and adds the targets of their pools.
@@ -183,7 +183,7 @@ impl FleetState {
         pools: &Pools,
     ) -> Rules {
         let rules = decode_rules(ledger, chosen, &self.document.rules());
-        join(rules, pools)
+        with_pool_targets(rules, pools)
     }
 
     /// The connected nodes that support rollouts and match one of these selectors. An empty list
@@ -214,7 +214,7 @@ pub(crate) fn relay_regions(followers: &Followers) -> RelayRegions<'_> {
 }
 
 /// Adds the targets of their pools to the rules.
-fn join(mut rules: Rules, pools: &Pools) -> Rules {
+fn with_pool_targets(mut rules: Rules, pools: &Pools) -> Rules {
     for (_, rule) in rules.values_mut() {
         if let Some(joined) = pools.join(rule, "") {
             *rule = Arc::new(joined);

@@ -38,13 +38,13 @@ struct State {
 }
 
 enum Update {
-    Summary(Box<Arrival>),
+    Summary(Box<QueuedSummary>),
     Forget(NodeId),
     Change(Box<dyn FnOnce(&mut FleetTraffic) + Send>),
     Snapshot(mpsc::SyncSender<Arc<FleetTraffic>>),
 }
 
-struct Arrival {
+struct QueuedSummary {
     node: NodeId,
     region: String,
     ports: Vec<NamedPort>,
@@ -80,7 +80,7 @@ impl TrafficIntake {
         }
 
         let dropped_before = self.dropped();
-        let arrival = Arrival {
+        let arrival = QueuedSummary {
             node: node.clone(),
             region: region.to_owned(),
             ports,
@@ -172,8 +172,8 @@ impl State {
         }
     }
 
-    fn add(&self, arrival: &Arrival, traffic: &mut FleetTraffic) {
-        let Arrival { node, region, ports, report, at, .. } = arrival;
+    fn add(&self, arrival: &QueuedSummary, traffic: &mut FleetTraffic) {
+        let QueuedSummary { node, region, ports, report, at, .. } = arrival;
         let add =
             || traffic.add_summary(node, region, &report.summary, report.outcomes.as_ref(), *at);
         // The panic hook has already printed a panic, which must not end the telemetry of all

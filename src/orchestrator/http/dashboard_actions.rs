@@ -26,14 +26,16 @@ use tradewind_rules::wire::secrets::hide_json;
 
 use super::{incident, problems, tap};
 use crate::fleet_document;
-use crate::records::Records;
+use crate::records::LedgerRecords;
 use crate::service::fleet;
-use crate::service::rights::Rights;
-use crate::shared::Shared;
+use crate::service::rights::CallerRights;
+use crate::shared::OrchestratorContext;
 use crate::store::history::HistoryEntry;
 use crate::store::recent_changes::Period;
 
-pub(crate) fn router<S: Clone + Send + Sync + 'static>(shared: ErasedArc<Shared>) -> Router<S> {
+pub(crate) fn router<S: Clone + Send + Sync + 'static>(
+    shared: ErasedArc<OrchestratorContext>,
+) -> Router<S> {
     Router::new()
         .route("/v1/history", get(history))
         .route("/v1/changes", get(changes))
@@ -56,7 +58,8 @@ pub(crate) fn router<S: Clone + Send + Sync + 'static>(shared: ErasedArc<Shared>
 /// Refuses a POST with a header such as `If-Match`, which these endpoints would ignore.
 async fn refuse_conditions(request: Request, next: Next) -> Response {
     let ignored = request.headers().keys().find(|name| {
-        IGNORED.iter().any(|ignored| name.as_str() == *ignored) && request.method() == Method::POST
+        UNSUPPORTED_HEADERS.iter().any(|ignored| name.as_str() == *ignored)
+            && request.method() == Method::POST
     });
 
     match ignored {
@@ -75,7 +78,7 @@ struct HistoryQuery {
 }
 
 async fn history(
-    State(shared): State<ErasedArc<Shared>>,
+    State(shared): State<ErasedArc<OrchestratorContext>>,
     Extension(caller): Extension<Caller>,
     query: Result<Query<HistoryQuery>, QueryRejection>,
 ) -> Response {
@@ -89,7 +92,7 @@ async fn history(
     };
 
     let versions: Value =
-        entries.iter().take(VERSIONS).map(|entry| version_json(&id, entry, &caller)).collect();
+        entries.iter().take(MAX_VERSIONS).map(|entry| version_json(&id, entry, &caller)).collect();
 
     let newest = entries.iter().find_map(|entry| entry.filed.record.body.data());
     let is_own = newest.is_some_and(|data| caller.sees(id.as_str(), data));
@@ -128,7 +131,7 @@ struct ChangesQuery {
 }
 
 async fn changes(
-    State(shared): State<ErasedArc<Shared>>,
+    State(shared): State<ErasedArc<OrchestratorContext>>,
     query: Result<Query<ChangesQuery>, QueryRejection>,
 ) -> Response {
     let Ok(Query(ChangesQuery { since, before })) = query else {
@@ -147,7 +150,10 @@ async fn changes(
     problem::json(StatusCode::OK, &json!({ "changes": changes, "next": next.map(|it| it.0) }))
 }
 
-async fn versions(records: &Records, id: &RuleId) -> Result<Vec<HistoryEntry>, Box<Response>> {
+async fn versions(
+    records: &LedgerRecords,
+    id: &RuleId,
+) -> Result<Vec<HistoryEntry>, Box<Response>> {
     let store = records.store.clone();
     let wanted = id.clone();
     let read = tokio::task::spawn_blocking(move || store.history(&wanted)).await;
@@ -159,7 +165,7 @@ async fn versions(records: &Records, id: &RuleId) -> Result<Vec<HistoryEntry>, B
 }
 
 async fn set_draining(
-    State(shared): State<ErasedArc<Shared>>,
+    State(shared): State<ErasedArc<OrchestratorContext>>,
     Path(node): Path<String>,
     draining: bool,
 ) -> Response {
@@ -195,7 +201,7 @@ struct RollbackQuery {
 
 /// Writes an earlier version of a rule again.
 async fn rollback(
-    State(shared): State<ErasedArc<Shared>>,
+    State(shared): State<ErasedArc<OrchestratorContext>>,
     Path(id): Path<String>,
     Extension(caller): Extension<Caller>,
     query: Result<Query<RollbackQuery>, QueryRejection>,
@@ -229,7 +235,7 @@ async fn rollback(
     }
 
     let body = without_rollout(body);
-    let rights = Rights::new(Some(caller.clone()));
+    let rights = CallerRights::new(Some(caller.clone()));
     let claim = match rights.check_rollback(&shared.records, &id, &body).await {
         Ok(claim) => claim,
         Err(refusal) => {
@@ -243,7 +249,7 @@ async fn rollback(
 }
 
 /// Headers for conditional and idempotent writes, which only other endpoints support.
-const IGNORED: [&str; 5] =
+const UNSUPPORTED_HEADERS: [&str; 5] =
     ["if-match", "if-none-match", "if-modified-since", "if-unmodified-since", "idempotency-key"];
 /// The maximum number of rule versions in one response.
-const VERSIONS: usize = 20;
+const MAX_VERSIONS: usize = 20;

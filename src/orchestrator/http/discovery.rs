@@ -10,12 +10,12 @@ use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_engine::fleet::followers::Follower;
 use tradewind_engine::fleet::node_state::node_state;
 
-use crate::shared::Shared;
+use crate::shared::OrchestratorContext;
 
 /// Serves `GET /v1/scrape-targets`. Nodes that have shut down and lost members of node groups are
 /// left out.
 pub(super) async fn scrape_targets(
-    State(shared): State<ErasedArc<Shared>>,
+    State(shared): State<ErasedArc<OrchestratorContext>>,
     uri: Uri,
     headers: HeaderMap,
 ) -> Json<Value> {

@@ -13,7 +13,7 @@ use http::StatusCode;
 use serde_json::json;
 use tokio::sync::Semaphore;
 use tradewind_control::port::erased_arc::ErasedArc;
-use tradewind_control::port::explain::{ActiveRules, Explain, Explained};
+use tradewind_control::port::explain::{ActiveRules, Explain, ExplainedRequest};
 use tradewind_control::port::problem;
 use tradewind_engine::fleet::followers::Follower;
 use tradewind_engine::fleet::problem::Finding;
@@ -30,11 +30,11 @@ use tradewind_rules::wire::pools::pool_targets;
 use tradewind_rules::wire::rollout_proto::rollout_of;
 
 use crate::fleet::state::{FleetState, relay_regions};
-use crate::records::Records;
+use crate::records::LedgerRecords;
 
 #[derive(Clone)]
 pub(crate) struct Explainer {
-    records: ErasedArc<Records>,
+    records: ErasedArc<LedgerRecords>,
     fleet: ErasedArc<FleetState>,
     explain: Option<Explain>,
     /// Admits one request at a time, because each explanation reads all rules.
@@ -43,7 +43,7 @@ pub(crate) struct Explainer {
 
 impl Explainer {
     pub(crate) fn new(
-        records: ErasedArc<Records>,
+        records: ErasedArc<LedgerRecords>,
         fleet: ErasedArc<FleetState>,
         explain: Option<Explain>,
     ) -> Explainer {
@@ -84,8 +84,8 @@ pub(crate) async fn explain(
 
 /// Completes an explanation with the state of the fleet: rejected versions, relay problems and
 /// recent traffic.
-fn with_fleet(found: Explained, ledger: &Ledger, fleet: &FleetState) -> ExplanationDocument {
-    let Explained { document: mut explained, rule, involved, active } = found;
+fn with_fleet(found: ExplainedRequest, ledger: &Ledger, fleet: &FleetState) -> ExplanationDocument {
+    let ExplainedRequest { document: mut explained, rule, involved, active } = found;
 
     for id in &involved {
         explained.notes.extend(differences_between_nodes(ledger, &active, id));

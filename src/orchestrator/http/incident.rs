@@ -11,8 +11,8 @@ use serde_json::json;
 use tradewind_control::port::caller::Caller;
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::problem;
-use tradewind_control::wire::fleet::region_drain::Regions;
-use tradewind_control::wire::fleet::selection::Selection;
+use tradewind_control::wire::fleet::region_drain::RegionStates;
+use tradewind_control::wire::fleet::selection::FleetSelection;
 use tradewind_control::wire::rules::maintenance::{self, DEFAULT_BODY, same_host};
 use tradewind_engine::commits::write::{Intent, Write};
 use tradewind_model::ids::Revision;
@@ -25,12 +25,12 @@ use tradewind_rules::wire::document::{
 use tradewind_rules::wire::rollout_proto::without_rollout;
 
 use crate::command::DriverError;
-use crate::earlier_rules::{ChangedSince, Earlier, Since, changed_since};
+use crate::earlier_rules::{ChangedSince, ChangedSinceQuery, RuleAtRevision, changed_since};
 use crate::fleet_document;
 use crate::host_claim::HostClaim;
 use crate::service::checked_write::write_and_warn;
-use crate::service::rights::Rights;
-use crate::shared::Shared;
+use crate::service::rights::CallerRights;
+use crate::shared::OrchestratorContext;
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -40,12 +40,12 @@ pub(super) struct Reason {
 
 /// Commits a write if the caller may make it.
 pub(super) async fn write(
-    shared: &Shared,
+    shared: &OrchestratorContext,
     caller: &Caller,
     intents: Vec<Intent>,
     message: &str,
 ) -> Response {
-    match Rights::new(Some(caller.clone())).check_write(&shared.records, &intents).await {
+    match CallerRights::new(Some(caller.clone())).check_write(&shared.records, &intents).await {
         Ok(claim) => commit(shared, intents, claim, note(caller, message)).await,
         Err(refusal) => problem::response(StatusCode::FORBIDDEN, "forbidden", refusal.message()),
     }
@@ -57,7 +57,7 @@ pub(super) fn note(caller: &Caller, message: &str) -> CommitNote {
 
 /// Commits a write whose rights have been checked.
 pub(super) async fn commit(
-    shared: &Shared,
+    shared: &OrchestratorContext,
     intents: Vec<Intent>,
     claim: Option<Box<HostClaim>>,
     note: CommitNote,
@@ -81,7 +81,7 @@ pub(super) async fn commit(
 
 /// Undoes a commit as one new commit, unless one of its rules has changed since.
 pub(super) async fn undo(
-    State(shared): State<ErasedArc<Shared>>,
+    State(shared): State<ErasedArc<OrchestratorContext>>,
     Path(revision): Path<String>,
     Extension(caller): Extension<Caller>,
 ) -> Response {
@@ -89,7 +89,7 @@ pub(super) async fn undo(
         return problem::bad_query("a revision is a number from 1");
     };
 
-    let since = Since {
+    let since = ChangedSinceQuery {
         revision: Revision(revision - 1),
         prefix: String::new(),
         next_only: true,
@@ -110,9 +110,11 @@ pub(super) async fn undo(
         }
 
         let body = match earlier {
-            Earlier::Rule(record) => without_rollout(record.body),
-            Earlier::NoRule => Body::Retired,
-            Earlier::Forgotten => return not_done(&format!("the earlier {id} is no longer kept")),
+            RuleAtRevision::Rule(record) => without_rollout(record.body),
+            RuleAtRevision::NoRule => Body::Retired,
+            RuleAtRevision::Forgotten => {
+                return not_done(&format!("the earlier {id} is no longer kept"));
+            }
         };
         let expected = Some(if current.body.is_retired() { 0 } else { current.version.get() });
         intents.push(Intent { id, body, expected, version: None });
@@ -125,14 +127,14 @@ pub(super) async fn undo(
 }
 
 pub(super) async fn drain(
-    State(shared): State<ErasedArc<Shared>>,
+    State(shared): State<ErasedArc<OrchestratorContext>>,
     Path(region): Path<String>,
     Extension(caller): Extension<Caller>,
     query: Result<Query<Reason>, QueryRejection>,
 ) -> Response {
     let Ok(Query(Reason { message })) = query else { return problem::bad_query(ONLY_MESSAGE) };
 
-    let nodes = Selection { list: "nodes".to_owned(), ..Selection::default() };
+    let nodes = FleetSelection { list: "nodes".to_owned(), ..FleetSelection::default() };
     let source = shared.clone();
     let make = move || fleet_document::make(&source, &nodes, source.clock.now());
     let Ok(document) = tokio::task::spawn_blocking(make).await else {
@@ -141,7 +143,7 @@ pub(super) async fn drain(
     };
 
     let drained = shared.records.drained_regions().into_iter().map(|it| it.drain.region);
-    let regions = Regions::new(&document, &drained.collect::<Vec<_>>());
+    let regions = RegionStates::new(&document, &drained.collect::<Vec<_>>());
     let region = match regions.find(&region) {
         Ok(region) => region,
         Err(why) => {
@@ -163,7 +165,7 @@ pub(super) async fn drain(
 }
 
 pub(super) async fn undrain(
-    State(shared): State<ErasedArc<Shared>>,
+    State(shared): State<ErasedArc<OrchestratorContext>>,
     Path(region): Path<String>,
     Extension(caller): Extension<Caller>,
 ) -> Response {
@@ -178,7 +180,7 @@ pub(super) async fn undrain(
 }
 
 pub(super) async fn begin_maintenance(
-    State(shared): State<ErasedArc<Shared>>,
+    State(shared): State<ErasedArc<OrchestratorContext>>,
     Path(host): Path<String>,
     Extension(caller): Extension<Caller>,
     query: Result<Query<Reason>, QueryRejection>,
@@ -201,7 +203,7 @@ pub(super) async fn begin_maintenance(
 }
 
 pub(super) async fn end_maintenance(
-    State(shared): State<ErasedArc<Shared>>,
+    State(shared): State<ErasedArc<OrchestratorContext>>,
     Path(host): Path<String>,
     Extension(caller): Extension<Caller>,
 ) -> Response {

@@ -12,9 +12,9 @@ use tradewind_platform::telemetry::metric_text::{own_expiry, samples, usage_drop
 
 use crate::inventory;
 use crate::metrics::Metrics;
-use crate::shared::Shared;
+use crate::shared::OrchestratorContext;
 
-pub(super) fn text(shared: &Shared) -> String {
+pub(super) fn text(shared: &OrchestratorContext) -> String {
     let mut text = String::new();
     let metrics = &shared.metrics;
     let view = shared.records.view();
@@ -83,7 +83,7 @@ pub(super) fn text(shared: &Shared) -> String {
 }
 
 /// Writes the metrics about the disk, etcd, other orchestrators, clocks and expiring credentials.
-fn write_surroundings(shared: &Shared, text: &mut String) {
+fn write_surroundings(shared: &OrchestratorContext, text: &mut String) {
     let now = shared.clock.now();
 
     let has_failed = matches!(shared.records.view().fence, Some(Fence::StoreFailed(_)));
@@ -122,7 +122,7 @@ fn write_surroundings(shared: &Shared, text: &mut String) {
 }
 
 /// Writes the number of nodes in each group, and returns the tokens of groups that should be replaced.
-fn write_groups(shared: &Shared, text: &mut String) -> Vec<Expiry> {
+fn write_groups(shared: &OrchestratorContext, text: &mut String) -> Vec<Expiry> {
     let head = shared.records.view().ledger.position();
     let now = shared.clock.wall();
     let followers = shared.fleet.followers();

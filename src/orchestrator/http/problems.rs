@@ -14,17 +14,17 @@ use tradewind_control::port::problem;
 use tradewind_control::wire::fleet::selection::MAX_LISTED;
 
 use crate::service::problems::{SilenceChange, set_silence};
-use crate::shared::Shared;
+use crate::shared::OrchestratorContext;
 
 /// Serves `GET /v1/ended-problems`, which lists the errors and warnings that ended most recently.
-pub(super) async fn ended(State(shared): State<ErasedArc<Shared>>) -> Response {
+pub(super) async fn ended(State(shared): State<ErasedArc<OrchestratorContext>>) -> Response {
     let problems = shared.on_call.past(MAX_LISTED);
     problem::json(StatusCode::OK, &json!({ "problems": problems }))
 }
 
 /// Serves `POST /v1/silences`.
 pub(super) async fn silence(
-    State(shared): State<ErasedArc<Shared>>,
+    State(shared): State<ErasedArc<OrchestratorContext>>,
     Extension(caller): Extension<Caller>,
     query: Result<Query<SilenceChange>, QueryRejection>,
 ) -> Response {

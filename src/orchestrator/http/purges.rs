@@ -8,7 +8,7 @@ use axum::extract::{Request, State};
 use axum::response::Response;
 use http::StatusCode;
 use serde_json::json;
-use tradewind_control::port::access::{Access, refused};
+use tradewind_control::port::access::{PortAccess, refused};
 use tradewind_control::port::caller::Caller;
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::problem;
@@ -16,18 +16,18 @@ use tradewind_control::port::purge_endpoint::{read_request, too_large};
 use tradewind_control::wire::purges::request::MAX_REQUEST_BYTES;
 use tradewind_control::wire::purges::response::{LISTED_PURGES, list_json};
 
-use crate::shared::Shared;
+use crate::shared::OrchestratorContext;
 
 /// How long a client may take to send the body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Serves `POST /v1/purge`.
 pub(super) async fn purge(
-    State(shared): State<ErasedArc<Shared>>,
+    State(shared): State<ErasedArc<OrchestratorContext>>,
     Extension(caller): Extension<Caller>,
     request: Request,
 ) -> Response {
-    if let Err(problem) = Access::check_post(&request) {
+    if let Err(problem) = PortAccess::check_post(&request) {
         return refused(&problem);
     }
 
@@ -53,7 +53,7 @@ pub(super) async fn purge(
 }
 
 /// Serves `GET /v1/purges`.
-pub(super) async fn list(State(shared): State<ErasedArc<Shared>>) -> Response {
+pub(super) async fn list(State(shared): State<ErasedArc<OrchestratorContext>>) -> Response {
     let purges = list_json(&shared.purges.logs(), LISTED_PURGES);
     problem::json(StatusCode::OK, &json!({ "purges": purges }))
 }

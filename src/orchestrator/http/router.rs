@@ -15,8 +15,8 @@ use axum::{Extension, Router};
 use http_body::Body as _;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
-use tradewind_control::port::access::{Access, head_of, refused};
-use tradewind_control::port::caller::{Caller, Port};
+use tradewind_control::port::access::{PortAccess, head_of, refused};
+use tradewind_control::port::caller::{Caller, ControlPort};
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::{exposition, openapi, page, problem};
 use tradewind_control::wire::fleet::messages::NodePage;
@@ -31,26 +31,28 @@ use tradewind_rules::wire::secrets::hide_json;
 
 use super::explain::{Explainer, explain};
 use super::{dashboard_actions, discovery, metrics, purges};
-use crate::fleet::document_cache::Reader;
+use crate::fleet::document_cache::DocumentReader;
 use crate::fleet_document;
 use crate::service::fleet;
-use crate::shared::Shared;
+use crate::shared::OrchestratorContext;
 
 #[derive(Clone)]
-struct Site {
-    shared: ErasedArc<Shared>,
-    access: Access,
+struct RouterState {
+    shared: ErasedArc<OrchestratorContext>,
+    access: PortAccess,
 }
 
-pub(crate) fn router(shared: ErasedArc<Shared>, access: Access) -> Router {
+pub(crate) fn router(shared: ErasedArc<OrchestratorContext>, access: PortAccess) -> Router {
     let documented = shared.clone();
     let page = page::router(
         access.clone(),
-        Arc::new(move |selection| fleet_document::text(&documented, Reader::Dashboard, selection)),
+        Arc::new(move |selection| {
+            fleet_document::text(&documented, DocumentReader::Dashboard, selection)
+        }),
     );
     let explainer = Explainer::new(shared.records.clone(), shared.fleet.clone(), shared.explain);
     let actions = dashboard_actions::router(shared.clone());
-    let site = Site { shared, access };
+    let site = RouterState { shared, access };
 
     let guarded = Router::new()
         .route("/metrics", get(scrape))
@@ -70,11 +72,11 @@ pub(crate) fn router(shared: ErasedArc<Shared>, access: Access) -> Router {
         .route("/readyz", get(ready).options(ready))
         .route("/healthz", get(ready).options(ready))
         .route("/version", get(version))
-        .route("/openapi.json", get(async || openapi::response(Port::Orchestrator)))
+        .route("/openapi.json", get(async || openapi::response(ControlPort::Orchestrator)))
         .merge(guarded)
         .fallback(not_found)
         .method_not_allowed_fallback(problem::method_not_allowed)
-        .layer(middleware::from_fn_with_state(site.clone(), check))
+        .layer(middleware::from_fn_with_state(site.clone(), check_host_and_body))
         .with_state(site)
         .merge(page)
 }
@@ -85,10 +87,14 @@ async fn not_found(uri: Uri) -> Response {
          /v1/configuration/ID at a node",
         uri.path()
     );
-    problem::no_endpoint(Port::Orchestrator, "not_found", &detail)
+    problem::no_endpoint(ControlPort::Orchestrator, "not_found", &detail)
 }
 
-async fn require_token(State(site): State<Site>, mut request: Request, next: Next) -> Response {
+async fn require_token(
+    State(site): State<RouterState>,
+    mut request: Request,
+    next: Next,
+) -> Response {
     match site.access.require_token(&request) {
         Ok(caller) => {
             request.extensions_mut().insert(caller);
@@ -99,7 +105,11 @@ async fn require_token(State(site): State<Site>, mut request: Request, next: Nex
 }
 
 /// Checks the `Host` of a request, and refuses an unexpected body without reading it.
-async fn check(State(site): State<Site>, request: Request, next: Next) -> Response {
+async fn check_host_and_body(
+    State(site): State<RouterState>,
+    request: Request,
+    next: Next,
+) -> Response {
     if let Err(problem) = site.access.check_host(&request) {
         return refused(&problem);
     }
@@ -109,7 +119,7 @@ async fn check(State(site): State<Site>, request: Request, next: Next) -> Respon
         return next.run(request).await;
     }
 
-    let mut refused = if Port::Orchestrator.serves(request.method(), request.uri().path()) {
+    let mut refused = if ControlPort::Orchestrator.serves(request.method(), request.uri().path()) {
         let detail = "only POST /v1/purge accepts a body at this port";
         problem::response(StatusCode::PAYLOAD_TOO_LARGE, "too_large", detail)
     } else {
@@ -126,7 +136,7 @@ async fn live() -> &'static str {
     "ok\n"
 }
 
-async fn ready(State(site): State<Site>) -> Response {
+async fn ready(State(site): State<RouterState>) -> Response {
     match &site.shared.records.view().fence {
         _ if site.shared.stopping.is_cancelled() => {
             (StatusCode::SERVICE_UNAVAILABLE, "shutting down\n").into_response()
@@ -137,7 +147,7 @@ async fn ready(State(site): State<Site>) -> Response {
     }
 }
 
-async fn version(State(site): State<Site>) -> Response {
+async fn version(State(site): State<RouterState>) -> Response {
     let cluster = site.shared.cluster.id.to_string();
     let body = json!({
         "version": VERSION,
@@ -150,7 +160,7 @@ async fn version(State(site): State<Site>) -> Response {
     axum::Json(body).into_response()
 }
 
-async fn scrape(State(site): State<Site>, headers: header::HeaderMap) -> Response {
+async fn scrape(State(site): State<RouterState>, headers: header::HeaderMap) -> Response {
     let Ok(text) = tokio::task::spawn_blocking(move || metrics::text(&site.shared)).await else {
         return problem::response(
             StatusCode::INTERNAL_SERVER_ERROR,
@@ -158,7 +168,7 @@ async fn scrape(State(site): State<Site>, headers: header::HeaderMap) -> Respons
             "the metrics cannot be read",
         );
     };
-    exposition::response(&headers, exposition::Usual::OpenMetrics, text)
+    exposition::response(&headers, exposition::DefaultFormat::OpenMetrics, text)
 }
 
 #[derive(Default, Deserialize)]
@@ -170,7 +180,7 @@ struct RulesQuery {
 }
 
 async fn rules(
-    State(site): State<Site>,
+    State(site): State<RouterState>,
     Extension(caller): Extension<Caller>,
     query: Result<Query<RulesQuery>, axum::extract::rejection::QueryRejection>,
 ) -> Response {
@@ -178,7 +188,7 @@ async fn rules(
         return problem::bad_query("the query takes prefix, after and limit");
     };
 
-    let limit = query.limit.unwrap_or(PAGE).clamp(1, PAGE);
+    let limit = query.limit.unwrap_or(MAX_PAGE_SIZE).clamp(1, MAX_PAGE_SIZE);
     let view = site.shared.records.view();
     let live = view.ledger.records_from(&query.after, &query.prefix);
     let mut live = live.filter(|record| record.is_live_rule());
@@ -222,7 +232,7 @@ fn rule_json(record: &Record, caller: &Caller) -> Value {
     both_cases(rule)
 }
 
-async fn nodes(State(site): State<Site>) -> Response {
+async fn nodes(State(site): State<RouterState>) -> Response {
     let shared = site.shared.clone();
     let list = move || fleet::nodes(&shared, &NodePage::ALL, None, None);
     let Ok(table) = tokio::task::spawn_blocking(list).await else {
@@ -283,7 +293,7 @@ struct PropagationQuery {
 }
 
 async fn propagation(
-    State(site): State<Site>,
+    State(site): State<RouterState>,
     query: Result<Query<PropagationQuery>, axum::extract::rejection::QueryRejection>,
 ) -> Response {
     let Ok(Query(query)) = query else {
@@ -358,4 +368,4 @@ fn camel_case(key: &str) -> String {
 }
 
 /// The maximum number of rules in one response.
-const PAGE: usize = 1_000;
+const MAX_PAGE_SIZE: usize = 1_000;

@@ -20,13 +20,13 @@ use tradewind_control::port::{background, event_stream, problem};
 use tradewind_model::ids::NodeId;
 
 use crate::connecting::to_control_port;
-use crate::shared::Shared;
+use crate::shared::OrchestratorContext;
 
 /// The total time for connecting to the node and receiving its response head.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn requests(
-    State(shared): State<ErasedArc<Shared>>,
+    State(shared): State<ErasedArc<OrchestratorContext>>,
     Path(node): Path<String>,
     RawQuery(query): RawQuery,
 ) -> Response {
@@ -35,7 +35,7 @@ pub(super) async fn requests(
         return problem::response(StatusCode::NOT_FOUND, "no_such_node", &detail);
     };
 
-    let asked = ask(&shared, address, query.as_deref().unwrap_or_default());
+    let asked = request_tap(&shared, address, query.as_deref().unwrap_or_default());
     let why = match tokio::time::timeout(TIMEOUT, asked).await {
         Ok(Ok(answer)) if answer.status() == StatusCode::OK => {
             return event_stream::response(Body::new(answer.into_body()));
@@ -57,14 +57,14 @@ pub(super) async fn requests(
 
 /// Returns the peer address of a node, but only while the node is connected. The address of a node
 /// that has left may have been reassigned.
-fn peer_port(shared: &Shared, node: &str) -> Option<SocketAddr> {
+fn peer_port(shared: &OrchestratorContext, node: &str) -> Option<SocketAddr> {
     let followers = shared.fleet.followers();
     let follower = followers.get(&NodeId::parse(node)?).filter(|it| it.stream.is_some())?;
     Some(follower.hello.peer_address?.0)
 }
 
-async fn ask(
-    shared: &Shared,
+async fn request_tap(
+    shared: &OrchestratorContext,
     address: SocketAddr,
     query: &str,
 ) -> Result<Response<Incoming>, BoxError> {

@@ -13,7 +13,7 @@ use tradewind_rules::wire::balance_use::{StickyUse, sticky_use};
 use tradewind_rules::wire::protection::{StoredRules, newest};
 
 use super::formats::changed;
-use crate::rules_by_host::{Listing, RulesByHost};
+use crate::rules_by_host::{RuleCategory, RulesByHost};
 
 /// Warnings about changed rules whose sticky cookie another rule of the same host would overwrite.
 pub(crate) fn shared_cookies(held: &RulesByHost, intents: &[Intent]) -> Vec<Warning> {
@@ -28,7 +28,7 @@ pub(crate) fn shared_cookies(held: &RulesByHost, intents: &[Intent]) -> Vec<Warn
     // Collect the rules that may set a cookie for the same hosts after the write.
     let hosts: BTreeSet<_> =
         written.iter().flat_map(|(_, _, outline)| outline.patterns()).collect();
-    let beside = hosts.into_iter().flat_map(|host| held.overlapping(Listing::Sticky, host));
+    let beside = hosts.into_iter().flat_map(|host| held.overlapping(RuleCategory::Sticky, host));
     let mut rules: BTreeMap<&RuleId, Option<&Bytes>> = BTreeMap::new();
     rules.extend(beside.filter_map(|id| held.rule(id)).map(|(id, data)| (id, Some(data))));
     rules.extend(intents.iter().map(|intent| (&intent.id, intent.body.data())));

@@ -67,7 +67,7 @@ pub(crate) struct OlderNodes(Mutex<BTreeSet<NodeId>>);
 impl OlderNodes {
     /// Removes rejected certificate records from a node's report, and remembers whether there were
     /// any.
-    pub(crate) fn hear(&self, node: &NodeId, report: &mut Report) {
+    pub(crate) fn filter_report(&self, node: &NodeId, report: &mut Report) {
         let before = report.rejected.len();
         report.rejected.retain(|rejected| rejected.id.kind() != RecordKind::Certificate);
 

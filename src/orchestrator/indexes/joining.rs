@@ -36,7 +36,7 @@ struct Entry {
 
 /// What a node does with the hosts of a rule that it cannot apply.
 #[derive(Clone, Copy)]
-enum Harm {
+enum HostEffect {
     Opens,
     Closes,
 }
@@ -58,11 +58,13 @@ impl JoiningIndex {
         let entries: Vec<&Entry> =
             live.flat_map(|(_, versions)| versions).filter(|it| is_for(&it.held, node)).collect();
 
-        let mut harms: Vec<(&Held, Harm)> =
+        let mut harms: Vec<(&Held, HostEffect)> =
             entries.iter().filter_map(|it| Some((&it.held, it.harm(node.rule_format)?))).collect();
         if node.rule_format < FAILS_CLOSED {
             let rules: Vec<&Held> = entries.iter().map(|it| &it.held).collect();
-            harms.extend(ignored_sites(&rules, node).into_iter().map(|site| (site, Harm::Opens)));
+            harms.extend(
+                ignored_sites(&rules, node).into_iter().map(|site| (site, HostEffect::Opens)),
+            );
         }
 
         // If a member cannot apply the rule either, an operator has accepted that with `--force`.
@@ -71,8 +73,8 @@ impl JoiningIndex {
 
         let host = host_text(rule.outline.hosts.first());
         let effect = match harm {
-            Harm::Opens => format!("serve {host} without that protection"),
-            Harm::Closes => format!("answer 503 for {host}"),
+            HostEffect::Opens => format!("serve {host} without that protection"),
+            HostEffect::Closes => format!("answer 503 for {host}"),
         };
         Some(format!(
             "the node's release is too old for {} {}, so it would {effect}; update the node, or keep \
@@ -84,18 +86,18 @@ impl JoiningIndex {
 }
 
 impl Entry {
-    fn harm(&self, format: u32) -> Option<Harm> {
+    fn harm(&self, format: u32) -> Option<HostEffect> {
         let outline = &self.held.outline;
         if format >= outline.format {
             return None;
         }
         if format >= FAILS_CLOSED && (outline.protects() || format < self.format_of_filters) {
-            return Some(Harm::Closes);
+            return Some(HostEffect::Closes);
         }
 
         let restricts =
             outline.protects() || self.names_peer || outline.is_site && outline.has_limits;
-        restricts.then_some(Harm::Opens)
+        restricts.then_some(HostEffect::Opens)
     }
 }
 

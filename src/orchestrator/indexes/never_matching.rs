@@ -10,7 +10,7 @@ use arc_swap::ArcSwap;
 use tokio::task::JoinError;
 use tokio_util::sync::CancellationToken;
 use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::{Finding, Next};
+use tradewind_engine::fleet::problem::{Finding, NextStep};
 use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_engine::protection::warnings::{UNENFORCED_REMEDY, unenforced_protection};
 use tradewind_model::ids::RuleId;
@@ -24,7 +24,7 @@ use tradewind_rules::wire::document::decode_rule_data;
 use tradewind_rules::wire::pools::{is_pool, is_same_route};
 use tradewind_rules::wire::protection::StoredRules;
 
-use crate::view::Published;
+use crate::view::PublishedView;
 
 /// Pairs of a rule that can never match and the rule that takes its requests.
 pub(crate) type Pairs = Vec<(RuleId, RuleId)>;
@@ -67,7 +67,7 @@ impl NeverMatching {
     /// Repeats the search after each change of the ledger, until the orchestrator stops.
     pub(crate) async fn follow(
         self: Arc<Self>,
-        published: Arc<Published>,
+        published: Arc<PublishedView>,
         stopping: CancellationToken,
     ) {
         let mut changed = published.subscribe();
@@ -80,7 +80,10 @@ impl NeverMatching {
     }
 
     /// Updates the index to the newest commit on a blocking thread.
-    pub(crate) async fn refresh(self: Arc<Self>, published: Arc<Published>) -> Option<Arc<Pairs>> {
+    pub(crate) async fn refresh(
+        self: Arc<Self>,
+        published: Arc<PublishedView>,
+    ) -> Option<Arc<Pairs>> {
         let updated = tokio::task::spawn_blocking(move || self.update(&published.load().ledger));
         let log =
             |error: &JoinError| tracing::error!(%error, "the search for shadowed rules failed");
@@ -109,13 +112,13 @@ impl NeverMatching {
                 }
 
                 for record in &changed {
-                    state.take(record);
+                    state.index_record(record);
                 }
             }
             None => {
                 state.shadowing = Shadowing::default();
                 for record in ledger.records() {
-                    state.take(record);
+                    state.index_record(record);
                 }
             }
         }
@@ -136,7 +139,7 @@ impl NeverMatching {
 }
 
 impl State {
-    fn take(&mut self, record: &Record) {
+    fn index_record(&mut self, record: &Record) {
         match record.body.data().and_then(|data| decode_rule_data(data).ok()) {
             Some(rule) => self.shadowing.set(&record.id, &rule, record.created),
             None => self.shadowing.remove(&record.id),
@@ -153,7 +156,7 @@ fn shadowed_problem(rule: &RuleId, by: &RuleId, unenforced_kinds: Option<&str>) 
         }
         None => (
             Severity::Warning,
-            Next::advise(
+            NextStep::advise(
                 "change the conditions of one of them, or",
                 format!("tradewind rule delete {rule}"),
             ),

@@ -19,7 +19,7 @@ use tradewind_model::network::Network;
 use tradewind_model::record_kind::RecordKind;
 use tradewind_model::rule::outline::{Outline, OutlineReader, host_text};
 use tradewind_model::rule::passthrough::Passthrough;
-use tradewind_model::rule::ports::Ports;
+use tradewind_model::rule::ports::RulePorts;
 use tradewind_model::rule::{ClientScheme, HostPattern, NodeSelector, Rule};
 use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_rules::filters::connections::ConnectionCheck;
@@ -53,7 +53,7 @@ struct Decoded {
 
 /// A host of a passthrough rule that a site closes, or where the protection of another rule is
 /// bypassed.
-struct Conflict<'e> {
+struct PassthroughConflict<'e> {
     passing: &'e Entry,
     other: &'e Entry,
     text: String,
@@ -80,8 +80,8 @@ impl PassthroughIndex {
     }
 
     /// Maps each host pattern of the `passthrough` rules, as written, to the ports of those rules.
-    pub(crate) fn hosts(&self, ledger: &Ledger) -> BTreeMap<String, Vec<Ports>> {
-        let mut hosts: BTreeMap<String, Vec<Ports>> = BTreeMap::new();
+    pub(crate) fn hosts(&self, ledger: &Ledger) -> BTreeMap<String, Vec<RulePorts>> {
+        let mut hosts: BTreeMap<String, Vec<RulePorts>> = BTreeMap::new();
         for entry in
             self.entries(ledger).values().filter(|it| it.passes && has_passthrough(&it.data))
         {
@@ -125,7 +125,7 @@ impl Entry {
     }
 
     /// Whether the two rules have a node and a port in common.
-    fn meets(&self, other: &Entry) -> bool {
+    fn shares_clients_with(&self, other: &Entry) -> bool {
         self.outline.nodes.overlaps(&other.outline.nodes)
             && self.outline.ports().overlaps(&other.outline.ports())
     }
@@ -133,7 +133,7 @@ impl Entry {
 
 impl Decoded {
     /// The first filter that may keep this client out.
-    fn lock(&self, connection: &MatchInput<'_>) -> Option<&ConnectionCheck> {
+    fn refusing_filter(&self, connection: &MatchInput<'_>) -> Option<&ConnectionCheck> {
         self.checks.iter().find(|check| check.is_lock && check.may_refuse(connection))
     }
 
@@ -169,7 +169,7 @@ fn warnings(
     entries.retain(|id, _| !writes.contains_key(id));
     entries.extend(written.clone());
 
-    let warning = |Conflict { passing, other, text, is_exception }| {
+    let warning = |PassthroughConflict { passing, other, text, is_exception }| {
         let cause = [passing, other].into_iter().find(|it| written.contains_key(&it.id))?;
         let remedy = if other.outline.is_site { CLOSED_REMEDY } else { BYPASS_REMEDY };
         (!is_exception || !known.contains(&text))
@@ -178,8 +178,8 @@ fn warnings(
     conflicts(&entries).into_iter().filter_map(warning).collect()
 }
 
-fn conflict_problem(conflict: Conflict<'_>) -> Finding {
-    let Conflict { passing, other, text, .. } = conflict;
+fn conflict_problem(conflict: PassthroughConflict<'_>) -> Finding {
+    let PassthroughConflict { passing, other, text, .. } = conflict;
     let finding = if other.outline.is_site {
         Finding::new(Severity::Error, ProblemKind::PassthroughClosed, text, CLOSED_REMEDY)
     } else {
@@ -193,7 +193,7 @@ fn entries_of<'r>(rules: impl Iterator<Item = (&'r RuleId, &'r Bytes)>) -> Entri
 }
 
 /// The most serious conflict of each rule with `passthrough`.
-fn conflicts(entries: &Entries) -> Vec<Conflict<'_>> {
+fn conflicts(entries: &Entries) -> Vec<PassthroughConflict<'_>> {
     let (rules, others): (Vec<&Entry>, Vec<&Entry>) =
         entries.values().map(Arc::as_ref).partition(|it| it.passes);
     if rules.is_empty() {
@@ -211,7 +211,10 @@ fn conflicts(entries: &Entries) -> Vec<Conflict<'_>> {
         for host in passing.outline.patterns() {
             // Sites for a single host below the rule's wildcard are ignored. They close only that
             // host, which another rule may serve.
-            let others = by_host.including(host).into_iter().filter(|other| other.meets(passing));
+            let others = by_host
+                .including(host)
+                .into_iter()
+                .filter(|other| other.shares_clients_with(passing));
             let (sites, rules): (Vec<_>, Vec<_>) = others.partition(|it| it.outline.is_site);
             own.extend(sites.iter().find_map(|site| closed(passing, site, host)));
             own.extend(rules.iter().rev().find_map(|rule| bypassed(passing, rule, &sites, host)));
@@ -226,7 +229,7 @@ fn closed<'e>(
     passing: &'e Entry,
     site: &'e Entry,
     host: Option<&HostPattern>,
-) -> Option<Conflict<'e>> {
+) -> Option<PassthroughConflict<'e>> {
     let name = host.map(HostPattern::text).unwrap_or_default();
     let carried = Passthrough::of(&passing.decoded()?.rule)?.carried;
     let closing =
@@ -240,7 +243,7 @@ fn closed<'e>(
         site.id,
         carried.filter()
     );
-    Some(Conflict { passing, other: site, text, is_exception: false })
+    Some(PassthroughConflict { passing, other: site, text, is_exception: false })
 }
 
 /// Looks for a client that `other` may refuse, and that gets in through `passing` and its sites.
@@ -249,7 +252,7 @@ fn bypassed<'e>(
     other: &'e Entry,
     sites: &[&Entry],
     host: Option<&HostPattern>,
-) -> Option<Conflict<'e>> {
+) -> Option<PassthroughConflict<'e>> {
     let protected = other.decoded()?;
     if protected.rule.alternatives.iter().all(|it| it.scheme == Some(ClientScheme::Http)) {
         return None;
@@ -269,15 +272,15 @@ fn bypassed<'e>(
     let name = host_text(host);
     let lock = clients
         .map(|client| connection(&name, Some(client)))
-        .filter(|connection| levels.iter().all(|level| level.lock(connection).is_none()))
-        .find_map(|connection| protected.lock(&connection))?;
+        .filter(|connection| levels.iter().all(|level| level.refusing_filter(connection).is_none()))
+        .find_map(|connection| protected.refusing_filter(&connection))?;
 
     let text = format!(
         "rule {} takes HTTPS for {name} from rule {}, and lets in clients that its {} refuses",
         passing.id, other.id, lock.name
     );
     let is_exception = other.outline.patterns().all(|pattern| pattern != host);
-    Some(Conflict { passing, other, text, is_exception })
+    Some(PassthroughConflict { passing, other, text, is_exception })
 }
 
 fn connection(host: &str, client: Option<IpAddr>) -> MatchInput<'_> {

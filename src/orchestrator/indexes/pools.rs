@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tradewind_engine::commits::write::Intent;
 use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::{Finding, Next, named};
+use tradewind_engine::fleet::problem::{Finding, NextStep, named};
 use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_engine::protection::warnings::Warning;
 use tradewind_model::ids::RuleId;
@@ -44,7 +44,7 @@ struct State {
 
 /// What is wrong with the pools of a rule. Rules with the same fault are one problem.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Fault<'a> {
+enum PoolFault<'a> {
     /// The rule has no targets. The list names its pools, and is empty for a service without
     /// endpoints.
     NoTargets(Vec<&'a PoolName>),
@@ -67,9 +67,10 @@ impl PoolIndex {
     /// regions.
     pub(crate) fn problems(&self, ledger: &Ledger, now: WallTime) -> Vec<Finding> {
         let state = self.follow(ledger);
-        let mut faults: BTreeMap<Fault<'_>, Vec<&RuleId>> = BTreeMap::new();
+        let mut faults: BTreeMap<PoolFault<'_>, Vec<&RuleId>> = BTreeMap::new();
         for (id, uses) in &state.users {
-            let own: BTreeSet<_> = uses.iter().flat_map(|it| Fault::of(it, &state.pools)).collect();
+            let own: BTreeSet<_> =
+                uses.iter().flat_map(|it| PoolFault::of(it, &state.pools)).collect();
             for fault in own {
                 faults.entry(fault).or_default().push(id);
             }
@@ -122,13 +123,13 @@ impl PoolIndex {
         match ledger.changes_for_index(state.seen) {
             Some(changed) => {
                 for record in &changed {
-                    state.take(record);
+                    state.index_record(record);
                 }
             }
             None => {
                 *state = State::default();
                 for record in ledger.records() {
-                    state.take(record);
+                    state.index_record(record);
                 }
             }
         }
@@ -143,7 +144,7 @@ fn changes_rule(ledger: &Ledger, intent: &Intent) -> bool {
 }
 
 impl State {
-    fn take(&mut self, record: &Record) {
+    fn index_record(&mut self, record: &Record) {
         let id = &record.id;
         let data = if record.is_live_rule() { record.body.data() } else { None };
         self.pools.set(id, data.and_then(|data| pool(data)).as_ref());
@@ -195,8 +196,8 @@ impl State {
     }
 }
 
-impl<'a> Fault<'a> {
-    fn of(used: &'a PoolUse, pools: &Pools) -> Vec<Fault<'a>> {
+impl<'a> PoolFault<'a> {
+    fn of(used: &'a PoolUse, pools: &Pools) -> Vec<PoolFault<'a>> {
         let weighted =
             used.pools.iter().filter(|(_, has_weight)| *has_weight).map(|(name, _)| name);
         let targets = |name: &'a PoolName| pools.sources(name).flat_map(|(_, targets)| targets);
@@ -207,12 +208,13 @@ impl<'a> Fault<'a> {
             let is_meant = empty.is_empty() && !used.pools.is_empty();
             let is_asleep = used.waits_for_target
                 && empty.iter().all(|name| pools.sources(name).next().is_some());
-            let fault = if used.is_mirror { Fault::EmptyMirror } else { Fault::NoTargets(empty) };
+            let fault =
+                if used.is_mirror { PoolFault::EmptyMirror } else { PoolFault::NoTargets(empty) };
             return if is_meant || is_asleep { Vec::new() } else { vec![fault] };
         }
 
         let unknown = weighted.filter(|name| pools.sources(name).next().is_none());
-        let mut faults: Vec<Fault<'a>> = unknown.map(Fault::Unknown).collect();
+        let mut faults: Vec<PoolFault<'a>> = unknown.map(PoolFault::Unknown).collect();
 
         let all = used.pools.iter().map(|(name, _)| name);
         if used.own + all.clone().flat_map(targets).count() > TARGETS_PER_RULE {
@@ -220,7 +222,7 @@ impl<'a> Fault<'a> {
                 all.clone().flat_map(targets).map(|it| &it.address).collect();
             let count = used.own + distinct.len();
             if count > TARGETS_PER_RULE {
-                faults.push(Fault::TooLarge(all.collect(), count));
+                faults.push(PoolFault::TooLarge(all.collect(), count));
             }
         }
         faults
@@ -231,39 +233,40 @@ impl<'a> Fault<'a> {
         let listed = |names: &[&PoolName]| {
             named(&names.iter().map(|name| name.as_str()).collect::<Vec<_>>(), "pools")
         };
-        let compare =
-            || Next::run("tradewind rule list").within("compare the name with the pools in `", "`");
+        let compare = || {
+            NextStep::run("tradewind rule list").within("compare the name with the pools in `", "`")
+        };
 
         let problem = match self {
-            Fault::NoTargets(names) if names.is_empty() => {
+            PoolFault::NoTargets(names) if names.is_empty() => {
                 let text = format!("{rules}: the service has no endpoints, so requests get a 503");
                 let next = "check why the service has no ready pod or container".to_owned();
                 Finding::new(Severity::Error, ProblemKind::NoTargets, text, next)
             }
-            Fault::NoTargets(names) => {
+            PoolFault::NoTargets(names) => {
                 let text =
                     format!("{rules}: no target in pool {}, so requests get a 503", listed(names));
                 let source = names.iter().find_map(|name| pools.sources(name).next());
                 let next = source.map_or_else(compare, |(id, _)| {
-                    Next::advise(
+                    NextStep::advise(
                         "check that the service has ready servers",
                         format!("tradewind rule history {id}"),
                     )
                 });
                 Finding::new(Severity::Error, ProblemKind::NoTargets, text, next)
             }
-            Fault::EmptyMirror => {
+            PoolFault::EmptyMirror => {
                 let text =
                     format!("{rules}: the mirror has no endpoints, so its copies are dropped");
                 let next = "start its service, or remove the mirror".to_owned();
                 Finding::new(Severity::Warning, ProblemKind::MirrorEmpty, text, next)
             }
-            Fault::Unknown(name) => {
+            PoolFault::Unknown(name) => {
                 let text =
                     format!("{rules}: no rule adds to pool {name}, so other targets get its share");
                 Finding::new(Severity::Warning, ProblemKind::PoolUnknown, text, compare())
             }
-            Fault::TooLarge(names, count) => {
+            PoolFault::TooLarge(names, count) => {
                 let text = format!(
                     "{rules}: {count} targets with pool {}; each node uses only {TARGETS_PER_RULE}, \
                      those of its own region first",

@@ -15,7 +15,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::record::Record;
 use tradewind_model::lock::Locked;
-use tradewind_model::rule::ports::Ports;
+use tradewind_model::rule::ports::RulePorts;
 use tradewind_rules::wire::port_claims::{PortClaim, PortConflict};
 use tradewind_rules::wire::protection::{is_site, newest, ports_of};
 
@@ -134,7 +134,7 @@ fn exposure_warning(ledger: &Ledger, id: &RuleId, data: &Bytes) -> Option<Warnin
     }
 
     let after = ports_of(&newest(data));
-    if after == Ports::Every || !after.has(None) || is_site(data) {
+    if after == RulePorts::Every || !after.has(None) || is_site(data) {
         return None;
     }
 

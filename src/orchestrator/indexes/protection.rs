@@ -12,7 +12,7 @@ use tradewind_control::wire::rules::scope;
 use tradewind_engine::commits::write::Intent;
 use tradewind_engine::fleet::followers::Followers;
 use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::{Finding, Next, named};
+use tradewind_engine::fleet::problem::{Finding, NextStep, named};
 use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_engine::problems::client_authorities::{Authorities, authority_problems};
 use tradewind_engine::protection::auth_services::{
@@ -25,7 +25,7 @@ use tradewind_engine::protection::older_nodes::{
 };
 use tradewind_engine::protection::scope::ServedHosts;
 use tradewind_engine::protection::warnings::{
-    Compared, Loss, Warning, applies_nowhere, lost_protection, removed_protection,
+    FilterComparison, Loss, Warning, applies_nowhere, lost_protection, removed_protection,
 };
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
@@ -35,7 +35,7 @@ use tradewind_model::moment::WallTime;
 use tradewind_model::record_kind::RecordKind;
 use tradewind_model::rule::HostPattern;
 use tradewind_model::rule::outline::{Outline, OutlineReader, RuleChange, host_text};
-use tradewind_model::rule::ports::Ports;
+use tradewind_model::rule::ports::RulePorts;
 use tradewind_platform::tls::x509::X509;
 use tradewind_rules::wire::protection::{
     StoredRules, client_authorities, is_site, newest, ports_of, remembers_by_url,
@@ -45,13 +45,13 @@ use tradewind_rules::wire::rollout_proto::StagedData;
 
 use super::formats::held_data;
 use super::ledger_index::LedgerIndex;
-use crate::rules_by_host::{Listing, RulesByHost};
+use crate::rules_by_host::{RuleCategory, RulesByHost};
 
 #[derive(Default)]
 pub(crate) struct ProtectionIndex(Mutex<LedgerIndex<Arc<Entry>>>);
 
 /// The protecting rules and the sites of one ledger.
-pub(crate) struct Protection(Vec<Arc<Entry>>);
+pub(crate) struct ProtectingRules(Vec<Arc<Entry>>);
 
 /// A rule that, in at least one of its versions, has protection or is a site.
 struct Entry {
@@ -77,8 +77,8 @@ pub(crate) struct ProtectionChanges {
 impl ProtectionIndex {
     /// Returns the protecting rules and sites of `ledger`, or of a newer ledger if one is already
     /// indexed.
-    pub(crate) fn of(&self, ledger: &Ledger) -> Protection {
-        Protection(self.follow(ledger).rules.values().cloned().collect())
+    pub(crate) fn of(&self, ledger: &Ledger) -> ProtectingRules {
+        ProtectingRules(self.follow(ledger).rules.values().cloned().collect())
     }
 
     fn follow(&self, ledger: &Ledger) -> MutexGuard<'_, LedgerIndex<Arc<Entry>>> {
@@ -120,7 +120,7 @@ impl ProtectionIndex {
     }
 }
 
-impl Protection {
+impl ProtectingRules {
     /// Reports problems such as hosts that nodes of earlier releases leave unprotected, and
     /// protection that applies at no node.
     pub(crate) fn problems(&self, followers: &Followers) -> Vec<Finding> {
@@ -152,7 +152,7 @@ impl Protection {
             };
 
             let text = format!("{} {id}: {why}", outline.noun());
-            let next = Next::run("tradewind status").within("compare its `nodes` with `", "`");
+            let next = NextStep::run("tradewind status").within("compare its `nodes` with `", "`");
             let problem =
                 Finding::new(Severity::Warning, ProblemKind::ProtectionUnused, text, next);
             problems.push(problem.with_rule(id.clone()));
@@ -162,19 +162,19 @@ impl Protection {
 
     /// Reports protecting filters that have recently become optional, because their rules still
     /// look protected.
-    pub(crate) fn opened_locks(&self, now: WallTime) -> Vec<Finding> {
+    pub(crate) fn optional_protection(&self, now: WallTime) -> Vec<Finding> {
         let opened = self.0.iter().filter_map(|entry| entry.opened.as_deref());
         let recent = opened.filter(|(_, since)| now.0 < since.0 + OPENED_WARNING_MS);
         let changes: Vec<RuleChange> = recent.map(|(change, _)| change.clone()).collect();
 
         let others = self.0.iter().filter_map(|it| it.newest()).map(|it| (&it.id, &it.outline));
-        let mut losses = lost_protection(&changes, others, Compared::Kinds);
+        let mut losses = lost_protection(&changes, others, FilterComparison::Kinds);
         losses.dedup_by_key(|loss| loss.rule);
 
         let problem = |Loss { rule, host, .. }| {
             let text =
                 format!("since its recent change, {rule} lets strangers in at {}", host_text(host));
-            let next = Next::advise(
+            let next = NextStep::advise(
                 "unless that is intended, find the change with",
                 format!("tradewind rule history {rule}"),
             );
@@ -279,7 +279,7 @@ impl ProtectionChanges {
     /// oldest site.
     pub(crate) fn check_sites(
         &self,
-        protection: &Protection,
+        protection: &ProtectingRules,
         followers: &Followers,
     ) -> Result<(), NodesTooOld> {
         let newest = protection.0.iter().filter_map(|entry| entry.newest());
@@ -368,7 +368,10 @@ impl Entry {
             }),
             is_tightened: change.tightened().is_some(),
             remembers_by_url: remembers_by_url(&newest(data)),
-            authorities: client_authorities(&newest(data)).iter().map(|it| ends_of(it)).collect(),
+            authorities: client_authorities(&newest(data))
+                .iter()
+                .map(|it| expiry_by_subject(it))
+                .collect(),
             settled: change.before.map(held),
             next: change.after.map(held),
         })
@@ -402,7 +405,7 @@ fn settled_sites<'r>(
     hosts: &BTreeSet<Option<&HostPattern>>,
 ) -> Vec<(&'r RuleId, Outline)> {
     let ids: BTreeSet<&RuleId> =
-        hosts.iter().flat_map(|host| rules.overlapping(Listing::Sites, *host)).collect();
+        hosts.iter().flat_map(|host| rules.overlapping(RuleCategory::Sites, *host)).collect();
     let settled = |id| {
         let (id, data) = rules.rule(id)?;
         let data = staged_data(data).map_or(Some(data.clone()), |staged| staged.old)?;
@@ -422,13 +425,14 @@ fn served_hosts(
     let mut held: BTreeMap<_, _> = written.keys().filter_map(|id| rules.rule(id)).collect();
 
     let replaced = held.values().flat_map(|data| rollout_proto::versions(data));
-    let ports: BTreeSet<Ports> = replaced.map(|data| ports_of(&data)).collect();
+    let ports: BTreeSet<RulePorts> = replaced.map(|data| ports_of(&data)).collect();
     let takes_requests = |data: &Bytes| {
         scope::rule_scope(data).is_some() && ports.iter().any(|it| it.overlaps(&ports_of(data)))
     };
 
     for host in hosts {
-        let others = rules.overlapping(Listing::All, *host).filter(|id| !written.contains_key(id));
+        let others =
+            rules.overlapping(RuleCategory::All, *host).filter(|id| !written.contains_key(id));
         let mut others = others.filter_map(|id| rules.rule(id));
         held.extend(
             others.find(|(_, data)| rollout_proto::versions(data).iter().any(takes_requests)),
@@ -438,7 +442,7 @@ fn served_hosts(
     scope::served_hosts(held.into_iter().map(|(id, data)| (id.clone(), data.clone())), &written)
 }
 
-fn ends_of(certificates: &[Vec<u8>]) -> Authorities {
+fn expiry_by_subject(certificates: &[Vec<u8>]) -> Authorities {
     let mut ends = Authorities::new();
     for (at, der) in certificates.iter().enumerate() {
         let (subject, end) = match X509::parse(der) {

@@ -5,7 +5,7 @@
 use std::sync::Mutex;
 
 use tradewind_control::wire::fleet::rules::search_text;
-use tradewind_control::wire::fleet::selection::Selection;
+use tradewind_control::wire::fleet::selection::FleetSelection;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::lock::Locked;
@@ -18,7 +18,7 @@ use super::ledger_index::LedgerIndex;
 pub(crate) struct SearchIndex(Mutex<LedgerIndex<String>>);
 
 impl SearchIndex {
-    pub(crate) fn find(&self, ledger: &Ledger, selection: &Selection) -> Vec<RuleId> {
+    pub(crate) fn find(&self, ledger: &Ledger, selection: &FleetSelection) -> Vec<RuleId> {
         let mut index = self.0.locked();
         if !selection.search.is_empty() {
             index.follow(ledger, |record| {

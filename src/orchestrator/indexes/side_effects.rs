@@ -16,7 +16,7 @@ use tradewind_rules::wire::named_hosts::NamedHosts;
 use tradewind_rules::wire::protection::{StoredRules, certificate_limits, newest, serves_https};
 
 use super::admitted_certificates;
-use crate::rules_by_host::{Listing, RulesByHost};
+use crate::rules_by_host::{RuleCategory, RulesByHost};
 
 /// The newest version of each rule.
 type Rules<'a> = BTreeMap<&'a RuleId, Bytes>;
@@ -37,9 +37,11 @@ pub(crate) fn warnings(rules: &RulesByHost, intents: &[Intent]) -> Vec<Warning> 
 
         // A site may take over the check of client certificates.
         if let Some(held) = held.filter(|it| certificate_limits(&newest(it)).is_some()) {
-            related.extend(rules.with_pattern(Listing::Sites, None).cloned());
+            related.extend(rules.with_pattern(RuleCategory::Sites, None).cloned());
             for host in NamedHosts::of_newest(held).patterns {
-                related.extend(rules.naming(Listing::Sites, Some(&host)).map(|(_, id)| id.clone()));
+                related.extend(
+                    rules.naming(RuleCategory::Sites, Some(&host)).map(|(_, id)| id.clone()),
+                );
             }
         }
 
@@ -48,7 +50,8 @@ pub(crate) fn warnings(rules: &RulesByHost, intents: &[Intent]) -> Vec<Warning> 
             continue;
         };
         related.extend(written.mirrors.iter().filter_map(|id| RuleId::parse(id)));
-        let rivals = if written.terminates_tls { Listing::All } else { Listing::TerminatingTls };
+        let rivals =
+            if written.terminates_tls { RuleCategory::All } else { RuleCategory::TerminatingTls };
         hosts.extend(written.patterns.into_iter().map(|host| (rivals, host)));
     }
 
@@ -86,7 +89,7 @@ pub fn side_effect_warnings(
     let mut warned = BTreeSet::new();
     for conflict in conflicts {
         let Some(cause) = conflict.rules().into_iter().find(|id| is_changed(id)) else { continue };
-        if let Conflict::TakesHttps { tcp, host, .. } = &conflict {
+        if let RuleConflict::TakesHttps { tcp, host, .. } = &conflict {
             let is_first = warned.insert((tcp.clone(), host.clone()));
             if !is_first {
                 continue;
@@ -99,7 +102,7 @@ pub fn side_effect_warnings(
 
 /// Two rules that do not work together as their authors expect.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Conflict {
+enum RuleConflict {
     /// A rule that terminates TLS names exactly the same host as a website. A name below the
     /// website's wildcard is no conflict, because that is the usual way to share a port.
     TakesHttps { tcp: RuleId, host: HostPattern, website: RuleId },
@@ -107,26 +110,26 @@ enum Conflict {
     IdleMirror { from: RuleId, to: RuleId },
 }
 
-impl Conflict {
+impl RuleConflict {
     fn rules(&self) -> [&RuleId; 2] {
         match self {
-            Conflict::TakesHttps { tcp, website, .. } => [tcp, website],
-            Conflict::IdleMirror { from, to } => [from, to],
+            RuleConflict::TakesHttps { tcp, website, .. } => [tcp, website],
+            RuleConflict::IdleMirror { from, to } => [from, to],
         }
     }
 
     fn text(&self) -> String {
         match self {
-            Conflict::TakesHttps { tcp, host, website } => format!(
+            RuleConflict::TakesHttps { tcp, host, website } => format!(
                 "rule {tcp} has terminateTls, and so takes HTTPS for {} from rule {website}; give it \
                  another host or a named port, or limit rule {website} to `scheme: http`",
                 host.text()
             ),
-            Conflict::IdleMirror { from, to } if from == to => format!(
+            RuleConflict::IdleMirror { from, to } if from == to => format!(
                 "the mirror of rule {from} copies nothing, because a rule never mirrors to itself; name \
                  another rule, with the targets for the copies"
             ),
-            Conflict::IdleMirror { from, to } => format!(
+            RuleConflict::IdleMirror { from, to } => format!(
                 "the mirror of rule {from} copies nothing, because there is no rule {to}; write that \
                  rule, or correct or remove the mirror"
             ),
@@ -134,7 +137,7 @@ impl Conflict {
     }
 }
 
-fn conflicts_among(rules: &Rules<'_>) -> BTreeSet<Conflict> {
+fn conflicts_among(rules: &Rules<'_>) -> BTreeSet<RuleConflict> {
     let named: Vec<(&RuleId, NamedHosts)> =
         rules.iter().map(|(id, data)| (*id, NamedHosts::of_newest(data))).collect();
     let mut terminating: BTreeMap<&HostPattern, Vec<&RuleId>> = BTreeMap::new();
@@ -148,14 +151,14 @@ fn conflicts_among(rules: &Rules<'_>) -> BTreeSet<Conflict> {
     for &(id, ref rule) in &named {
         for to in rule.mirrors.iter().filter_map(|to| RuleId::parse(to)) {
             if to == *id || !rules.contains_key(&to) {
-                conflicts.insert(Conflict::IdleMirror { from: id.clone(), to });
+                conflicts.insert(RuleConflict::IdleMirror { from: id.clone(), to });
             }
         }
 
         for host in &rule.patterns {
             for &tcp in terminating.get(host).into_iter().flatten() {
                 if serves_https(&rules[id]) && share_clients(&rules[tcp], &rules[id]) {
-                    conflicts.insert(Conflict::TakesHttps {
+                    conflicts.insert(RuleConflict::TakesHttps {
                         tcp: tcp.clone(),
                         host: host.clone(),
                         website: id.clone(),

@@ -14,7 +14,7 @@ use tradewind_model::ledger::record::Record;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::Rule;
-use tradewind_model::rule::ports::Ports;
+use tradewind_model::rule::ports::RulePorts;
 use tradewind_rules::wire::document::decode_rule_data;
 use tradewind_rules::wire::protection::{is_site, ports_of};
 
@@ -26,7 +26,7 @@ pub(crate) struct SitesIndex(Mutex<State>);
 #[derive(Default)]
 struct State {
     sites: LedgerIndex<(WallTime, Rule)>,
-    scopes: LedgerIndex<(Scope, Ports)>,
+    scopes: LedgerIndex<(Scope, RulePorts)>,
     summarized: Option<Position>,
     summary: Arc<SiteSummary>,
 }

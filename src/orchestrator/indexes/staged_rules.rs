@@ -21,17 +21,17 @@ use super::ledger_index::LedgerIndex;
 use super::rollout_settings::RolloutSetting;
 
 #[derive(Debug, Default)]
-pub(crate) struct Rollouts {
+pub(crate) struct RolloutIndex {
     /// The settings that select which rules are rolled out by default.
     pub(crate) settings: Vec<RolloutSetting>,
-    staged: Mutex<LedgerIndex<Arc<Staged>>>,
+    staged: Mutex<LedgerIndex<Arc<RuleInRollout>>>,
     /// The rollouts for the dashboard, as of their last evaluation.
     documents: Mutex<Vec<RolloutEntry>>,
 }
 
 /// A rule in a rollout.
 #[derive(Debug)]
-pub(crate) struct Staged {
+pub(crate) struct RuleInRollout {
     pub(crate) id: RuleId,
     pub(crate) version: Version,
     pub(crate) data: StagedData,
@@ -45,11 +45,11 @@ pub(crate) struct Staged {
 
 /// Rules that are rolled out together. Invariant: the list is not empty.
 #[derive(Clone, Debug)]
-pub(crate) struct Group(pub(crate) Vec<Arc<Staged>>);
+pub(crate) struct RolloutRules(pub(crate) Vec<Arc<RuleInRollout>>);
 
-impl Rollouts {
-    pub(crate) fn new(settings: Vec<RolloutSetting>) -> Rollouts {
-        Rollouts { settings, ..Rollouts::default() }
+impl RolloutIndex {
+    pub(crate) fn new(settings: Vec<RolloutSetting>) -> RolloutIndex {
+        RolloutIndex { settings, ..RolloutIndex::default() }
     }
 
     pub(crate) fn documents(&self) -> Vec<RolloutEntry> {
@@ -62,42 +62,42 @@ impl Rollouts {
     }
 
     /// All rollouts in this ledger.
-    pub(crate) fn groups(&self, ledger: &Ledger, now: Moment) -> Vec<Group> {
+    pub(crate) fn groups(&self, ledger: &Ledger, now: Moment) -> Vec<RolloutRules> {
         let mut staged = self.staged.locked();
-        staged.follow(ledger, |record| Staged::of(record, now).map(Arc::new));
+        staged.follow(ledger, |record| RuleInRollout::of(record, now).map(Arc::new));
 
-        let mut groups: BTreeMap<&str, Vec<Arc<Staged>>> = BTreeMap::new();
+        let mut groups: BTreeMap<&str, Vec<Arc<RuleInRollout>>> = BTreeMap::new();
         for staged in staged.rules.values() {
             groups.entry(&staged.data.rollout.id).or_default().push(staged.clone());
         }
-        groups.into_values().map(Group).collect()
+        groups.into_values().map(RolloutRules).collect()
     }
 
     /// Finds a rollout by its own id or by the id of one of its rules.
-    pub(crate) fn find(&self, ledger: &Ledger, name: &str, now: Moment) -> Option<Group> {
-        let is_meant = |group: &Group| {
+    pub(crate) fn find(&self, ledger: &Ledger, name: &str, now: Moment) -> Option<RolloutRules> {
+        let is_meant = |group: &RolloutRules| {
             group.rollout().id == name || group.0.iter().any(|one| one.id.as_str() == name)
         };
         self.groups(ledger, now).into_iter().find(is_meant)
     }
 }
 
-impl Group {
+impl RolloutRules {
     /// Returns the rollout that all rules of the group share.
     pub(crate) fn rollout(&self) -> &Rollout {
         &self.0[0].data.rollout
     }
 }
 
-impl Staged {
+impl RuleInRollout {
     /// Reads a rule in a rollout. Returns `None` if the rule is in no rollout, or if the rollout
     /// has the format of a later release.
-    pub(crate) fn of(record: &Record, now: Moment) -> Option<Staged> {
+    pub(crate) fn of(record: &Record, now: Moment) -> Option<RuleInRollout> {
         let data = decode(record.body.data()?).ok()??;
         let both = data.old.iter().chain([&data.rollout.next]);
         let nodes = both.filter_map(|data| Some(decode_rule_data(data).ok()?.nodes)).collect();
 
-        Some(Staged {
+        Some(RuleInRollout {
             id: record.id.clone(),
             version: record.version,
             data,

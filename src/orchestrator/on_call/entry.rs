@@ -25,7 +25,7 @@ pub(super) const MAX_NAMES: usize = 100;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Entry {
+pub(super) struct JournalEntry {
     /// The problem at its worst, over all recurrences.
     pub(super) worst: ProblemEntry,
     /// The problem at its worst since `opened`.
@@ -64,16 +64,16 @@ pub(super) struct Entry {
     pub(super) last_failure: Option<Moment>,
 }
 
-impl Entry {
-    pub(super) fn new(id: String, now: u64) -> Entry {
+impl JournalEntry {
+    pub(super) fn new(id: String, now: u64) -> JournalEntry {
         let problem =
             ProblemEntry { id, first_seen: Some(now), ended: Some(now), ..Default::default() };
-        Entry { problem, hold_ms: MIN_HOLD_MS, ..Entry::default() }
+        JournalEntry { problem, hold_ms: MIN_HOLD_MS, ..JournalEntry::default() }
     }
 
     /// Converts an entry that release 0.5.0 wrote. An open entry is split into one entry per
     /// subject.
-    pub(super) fn migrated(mut self) -> Vec<Entry> {
+    pub(super) fn migrated(mut self) -> Vec<JournalEntry> {
         if !self.group.is_empty() {
             return vec![self];
         }
@@ -89,7 +89,7 @@ impl Entry {
     }
 
     /// Returns a copy of the entry that covers only one of its subjects.
-    fn for_subject(&self, subject: String, seen: u64) -> Entry {
+    fn for_subject(&self, subject: String, seen: u64) -> JournalEntry {
         let mut entry = self.clone();
         entry.problem.id = problem_id(self.kind(), &subject);
 
@@ -128,11 +128,11 @@ impl Entry {
     /// Whether the problem has been an error for `LASTING_MS`. This stays true until the error has
     /// been absent for the hold time.
     pub(super) fn is_lasting_error(&self) -> bool {
-        self.error_ms >= LASTING_MS || self.wakes()
+        self.error_ms >= LASTING_MS || self.should_page()
     }
 
     /// Whether the problem has been urgent for long enough to page somebody.
-    pub(super) fn wakes(&self) -> bool {
+    pub(super) fn should_page(&self) -> bool {
         self.urgent_ms >= LASTING_MS
     }
 
@@ -142,7 +142,8 @@ impl Entry {
         // A restart makes these kinds urgent for a few seconds, so they have to last.
         let may_pass =
             |kind: ProblemKind| kind.is_failure_of_rules() || kind == ProblemKind::NodeSilent;
-        self.wakes() || self.urgent_ms > 0 && !ProblemKind::parse(self.kind()).is_some_and(may_pass)
+        self.should_page()
+            || self.urgent_ms > 0 && !ProblemKind::parse(self.kind()).is_some_and(may_pass)
     }
 
     /// Whether the entry is open only because this process was not running. The problem may have
@@ -180,7 +181,7 @@ impl Entry {
 
     /// Updates the entry with a finding and its description. Returns whether the problem has just
     /// begun or become more severe.
-    pub(super) fn see(
+    pub(super) fn record_finding(
         &mut self,
         finding: &Finding,
         problem: ProblemEntry,
@@ -271,8 +272,10 @@ impl Entry {
 
 /// Groups the entries that began together for the same cause. Open and ended entries are never in
 /// one group.
-pub(super) fn grouped<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> Vec<Vec<&'a Entry>> {
-    let mut groups: Vec<Vec<&Entry>> = Vec::new();
+pub(super) fn grouped<'a>(
+    entries: impl IntoIterator<Item = &'a JournalEntry>,
+) -> Vec<Vec<&'a JournalEntry>> {
+    let mut groups: Vec<Vec<&JournalEntry>> = Vec::new();
     let mut latest: BTreeMap<_, usize> = BTreeMap::new();
     for entry in entries {
         let key = (&entry.group, entry.is_open());
@@ -290,9 +293,9 @@ pub(super) fn grouped<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> Vec<V
 }
 
 /// Merges a group of entries into one problem, which has the text of the worst entry.
-pub(super) fn together(
-    group: &[&Entry],
-    describe: impl Fn(&Entry) -> ProblemEntry,
+pub(super) fn merge_group(
+    group: &[&JournalEntry],
+    describe: impl Fn(&JournalEntry) -> ProblemEntry,
 ) -> ProblemEntry {
     let mut all: Vec<_> = group.iter().map(|it| (it.subject(), describe(it))).collect();
     all.sort_by_key(|(_, it)| (severity(it), !it.is_urgent()));

@@ -13,7 +13,7 @@ use tradewind_engine::fleet::problem::Finding;
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_model::ids::RuleId;
 
-use super::entry::{Entry, LASTING_MS, MIN_HOLD_MS, grouped, severity, together};
+use super::entry::{JournalEntry, LASTING_MS, MIN_HOLD_MS, grouped, merge_group, severity};
 
 /// A problem that recurs within this time continues its earlier entry.
 const RECURRENCE_MS: u64 = 1_800_000;
@@ -24,9 +24,9 @@ pub(super) const MAX_ENTRIES: usize = 2_000;
 const MIN_SHOWN_MS: u64 = 8_000;
 
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct Journal {
+pub(super) struct ProblemJournal {
     /// The entries, oldest first.
-    pub(super) entries: Vec<Entry>,
+    pub(super) entries: Vec<JournalEntry>,
     /// The time of the last evaluation.
     #[serde(skip)]
     evaluated: u64,
@@ -35,7 +35,7 @@ pub(super) struct Journal {
     resumed: u64,
 }
 
-impl Journal {
+impl ProblemJournal {
     /// Records the findings of one evaluation, which are sorted worst first. Returns the problems
     /// that have begun, become worse or ended.
     pub(super) fn record(
@@ -69,7 +69,7 @@ impl Journal {
             }
 
             let at = *index.entry(finding.id()).or_insert_with_key(|id| {
-                self.entries.push(Entry::new(id.clone(), now));
+                self.entries.push(JournalEntry::new(id.clone(), now));
                 self.entries.len() - 1
             });
             let is_duplicate = present.insert(at, finding).is_some();
@@ -77,7 +77,8 @@ impl Journal {
                 continue;
             }
 
-            let is_new_or_worse = self.entries[at].see(finding, describe(finding), elapsed, now);
+            let is_new_or_worse =
+                self.entries[at].record_finding(finding, describe(finding), elapsed, now);
             if is_new_or_worse {
                 changed.push(at);
             }
@@ -102,8 +103,10 @@ impl Journal {
             .into_iter()
             .map(|at| &self.entries[at])
             .filter(|it| it.problem.part_of.is_none());
-        let changes =
-            grouped(changed).iter().map(|group| together(group, |it| it.problem.clone())).collect();
+        let changes = grouped(changed)
+            .iter()
+            .map(|group| merge_group(group, |it| it.problem.clone()))
+            .collect();
 
         self.trim(now);
         changes
@@ -130,14 +133,14 @@ impl Journal {
         }
     }
 
-    pub(super) fn open(&self) -> impl Iterator<Item = &Entry> {
+    pub(super) fn open(&self) -> impl Iterator<Item = &JournalEntry> {
         self.entries.iter().filter(|entry| entry.is_open())
     }
 
     /// Returns the most recent errors and warnings that are no longer found, including those that
     /// are still within their hold time.
     pub(super) fn past(&self, most: usize) -> Vec<ProblemEntry> {
-        let alone_ms = |it: &Entry| {
+        let alone_ms = |it: &JournalEntry| {
             it.last_seen.saturating_sub(it.problem.first_seen.unwrap_or(0) + it.part_ms)
         };
         let past = self.entries.iter().filter(|it| {
@@ -149,8 +152,9 @@ impl Journal {
 
         let mut groups = grouped(past);
         groups.sort_by_key(|group| Reverse(group[0].last_seen));
-        let ended = |it: &Entry| ProblemEntry { ended: Some(it.last_seen), ..it.at_its_worst() };
-        groups.iter().take(most).map(|group| together(group, ended)).collect()
+        let ended =
+            |it: &JournalEntry| ProblemEntry { ended: Some(it.last_seen), ..it.at_its_worst() };
+        groups.iter().take(most).map(|group| merge_group(group, ended)).collect()
     }
 
     /// Maps each problem id to the position of its latest entry. Entries that are too old to be
@@ -183,7 +187,8 @@ impl Journal {
     fn trim(&mut self, now: u64) {
         self.entries.retain(|it| it.is_open() || now < it.last_seen + RETENTION_MS);
 
-        let is_needed = |it: &Entry| it.is_open() && severity(&it.worst) != Some(Severity::Notice);
+        let is_needed =
+            |it: &JournalEntry| it.is_open() && severity(&it.worst) != Some(Severity::Notice);
         let room = MAX_ENTRIES + self.entries.iter().filter(|it| is_needed(it)).count();
         if self.entries.len() <= room {
             return;

@@ -8,7 +8,7 @@ use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::Urgency;
 use tradewind_platform::telemetry::metric_text::samples;
 
-use super::entry::{Entry, grouped};
+use super::entry::{JournalEntry, grouped};
 
 const MAX_SERIES_PER_PROBLEM: usize = 20;
 /// Beyond this many series, only urgent problems get one. Older problems take precedence, so that
@@ -18,7 +18,7 @@ const MAX_URGENT_SERIES: usize = 10_000;
 const MAX_LABEL_CHARACTERS: usize = 256;
 
 /// Writes the metrics of the open entries. The flag beside each entry is whether it is silenced.
-pub(super) fn write(open: &[(&Entry, bool)], now: u64, text: &mut String) {
+pub(super) fn write(open: &[(&JournalEntry, bool)], now: u64, text: &mut String) {
     let (parts, wholes): (Vec<_>, Vec<_>) =
         open.iter().copied().partition(|(entry, _)| entry.is_part);
     samples(
@@ -41,7 +41,7 @@ pub(super) fn write(open: &[(&Entry, bool)], now: u64, text: &mut String) {
     samples("tradewind_problems", "gauge", "Open problems.", counts, text);
 }
 
-fn series(open: &[(&Entry, bool)], now: u64) -> BTreeMap<String, u64> {
+fn series(open: &[(&JournalEntry, bool)], now: u64) -> BTreeMap<String, u64> {
     let mut all = Vec::new();
     for (entry, is_silenced) in open {
         let Some(severity) = entry.alert_severity() else { continue };
@@ -63,7 +63,7 @@ fn series(open: &[(&Entry, bool)], now: u64) -> BTreeMap<String, u64> {
     labelled.collect()
 }
 
-fn labels(entry: &Entry, rule: &str, severity: &str, is_silenced: bool) -> String {
+fn labels(entry: &JournalEntry, rule: &str, severity: &str, is_silenced: bool) -> String {
     let [kind, subject, rule] = [entry.kind(), entry.subject(), rule].map(quoted);
     let urgency = if entry.was_urgent() && severity == Severity::Error.as_str() {
         Urgency::High
@@ -79,7 +79,7 @@ fn labels(entry: &Entry, rule: &str, severity: &str, is_silenced: bool) -> Strin
 }
 
 /// The values of the label `rule`.
-fn rules_of(entry: &Entry) -> Vec<&str> {
+fn rules_of(entry: &JournalEntry) -> Vec<&str> {
     let rules = &entry.problem.rules;
     if rules.is_empty() {
         vec![""]

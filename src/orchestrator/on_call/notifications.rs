@@ -10,7 +10,7 @@ use tradewind_control::wire::fleet::document::problems::ProblemEntry;
 use tradewind_control::wire::paging::{Notification, Resolution};
 use tradewind_engine::fleet::problem::Urgency;
 
-use super::entry::{Entry, LASTING_MS, MAX_NAMES, grouped, together};
+use super::entry::{JournalEntry, LASTING_MS, MAX_NAMES, grouped, merge_group};
 
 /// An error is resolved if no orchestrator confirms it for this long. An orchestrator that sees the
 /// error confirms it at least twice in this time.
@@ -24,19 +24,19 @@ const MAX_NOTIFICATIONS: usize = 200;
 const MAX_KEPT: usize = 1_000;
 
 /// Confirms the notifications whose errors are still among these open entries.
-pub(super) fn confirm(all: &mut [Notification], open: &[&Entry], now: u64) {
+pub(super) fn confirm(all: &mut [Notification], open: &[&JournalEntry], now: u64) {
     let errors = open.iter().copied().filter(|it| it.is_failing() || it.is_lasting_error());
-    let errors: BTreeMap<&String, &Entry> = errors.map(|it| (&it.problem.id, it)).collect();
+    let errors: BTreeMap<&String, &JournalEntry> = errors.map(|it| (&it.problem.id, it)).collect();
 
     let reported = reported(all);
-    let unreported: Vec<&Entry> = errors
+    let unreported: Vec<&JournalEntry> = errors
         .values()
         .copied()
         .filter(|it| it.is_failing() && !reported.contains_key(&it.problem.id))
         .collect();
 
     for notification in all.iter_mut().filter(|it| !it.is_resolved) {
-        let mut own: Vec<&Entry> =
+        let mut own: Vec<&JournalEntry> =
             notification.seen.keys().filter_map(|id| errors.get(id).copied()).collect();
         if !own.iter().any(|it| it.is_failing()) {
             let subjects = notification
@@ -57,12 +57,17 @@ pub(super) fn confirm(all: &mut [Notification], open: &[&Entry], now: u64) {
 
 /// Adds notifications for the lasting errors among `unsilenced`. An error that is not urgent has to
 /// last for `delay_ms`, and is reported again if it becomes urgent.
-pub(super) fn add(all: &mut Vec<Notification>, unsilenced: &[&Entry], delay_ms: u64, now: u64) {
+pub(super) fn add(
+    all: &mut Vec<Notification>,
+    unsilenced: &[&JournalEntry],
+    delay_ms: u64,
+    now: u64,
+) {
     let reported = reported(all);
-    let is_news = |it: &&Entry| {
+    let is_news = |it: &&JournalEntry| {
         reported
             .get(&it.problem.id)
-            .is_none_or(|was_urgent| it.wakes() && !was_urgent && delay_ms > LASTING_MS)
+            .is_none_or(|was_urgent| it.should_page() && !was_urgent && delay_ms > LASTING_MS)
     };
 
     let errors = unsilenced
@@ -70,7 +75,7 @@ pub(super) fn add(all: &mut Vec<Notification>, unsilenced: &[&Entry], delay_ms: 
         .copied()
         .filter(|it| !it.is_part && (it.is_failing() || it.is_lasting_error()));
     let mut groups = grouped(errors.filter(is_news));
-    groups.retain(|group| group.iter().any(|it| it.wakes() || it.error_ms >= delay_ms));
+    groups.retain(|group| group.iter().any(|it| it.should_page() || it.error_ms >= delay_ms));
 
     let room = MAX_NOTIFICATIONS.saturating_sub(all.iter().filter(|it| !it.is_resolved).count());
     if groups.len() > room {
@@ -79,8 +84,9 @@ pub(super) fn add(all: &mut Vec<Notification>, unsilenced: &[&Entry], delay_ms: 
     }
 
     for group in groups {
-        let mut problem = together(&group, |it| it.problem.clone());
-        let urgency = if group.iter().any(|it| it.wakes()) { Urgency::High } else { Urgency::Low };
+        let mut problem = merge_group(&group, |it| it.problem.clone());
+        let urgency =
+            if group.iter().any(|it| it.should_page()) { Urgency::High } else { Urgency::Low };
         problem.urgency = Some(urgency.as_str().to_owned());
         problem.since = problem.since.or(Some(group[0].opened));
         problem.resolution = None;
@@ -99,7 +105,7 @@ pub(super) fn add(all: &mut Vec<Notification>, unsilenced: &[&Entry], delay_ms: 
 
 /// Returns the notifications to send. Each is already marked as sent, ready to be merged once the
 /// receiver accepts it.
-pub(super) fn due(all: &[Notification], entries: &[Entry], now: u64) -> Vec<Notification> {
+pub(super) fn due(all: &[Notification], entries: &[JournalEntry], now: u64) -> Vec<Notification> {
     let mut due = Vec::new();
     for notification in all.iter().filter(|notification| !notification.is_resolved) {
         let is_resolved = now > last_seen(notification) + CONFIRMATION_MS;
@@ -154,9 +160,9 @@ fn reported(all: &[Notification]) -> BTreeMap<String, bool> {
 }
 
 /// Returns why the errors of a notification have ended, if this orchestrator has seen them.
-fn resolution(notification: &Notification, entries: &[Entry]) -> Option<String> {
+fn resolution(notification: &Notification, entries: &[JournalEntry]) -> Option<String> {
     let own = entries.iter().filter(|it| notification.seen.contains_key(&it.problem.id));
-    let latest: BTreeMap<&String, &Entry> = own.map(|it| (&it.problem.id, it)).collect();
+    let latest: BTreeMap<&String, &JournalEntry> = own.map(|it| (&it.problem.id, it)).collect();
 
     let all = latest.values().filter_map(|it| {
         if it.is_present {
@@ -170,7 +176,7 @@ fn resolution(notification: &Notification, entries: &[Entry]) -> Option<String> 
 
 /// Whether `entry` continues the incident `before` under another kind, as when a rule that hung
 /// begins to fail. An error that affects requests never continues one that did not.
-fn is_successor(before: &ProblemEntry, subjects: &BTreeSet<&str>, entry: &Entry) -> bool {
+fn is_successor(before: &ProblemEntry, subjects: &BTreeSet<&str>, entry: &JournalEntry) -> bool {
     let after = &entry.problem;
     let is_related = subjects.contains(entry.subject())
         || before.target.as_deref() == Some(entry.subject())

@@ -10,7 +10,7 @@ use tradewind_control::wire::fleet::document::problems::{ProblemEntry, Silence};
 use tradewind_control::wire::paging::SilenceScope;
 use tradewind_engine::fleet::problem_kind::ProblemKind;
 
-use super::entry::Entry;
+use super::entry::JournalEntry;
 
 pub(super) const MAX_DURATION_MS: u64 = 30 * 86_400_000;
 /// The maximum number of active silences. Twice as many are stored, including ended ones.
@@ -38,15 +38,15 @@ pub(super) fn merge(all: &mut Vec<Silence>, more: Vec<Silence>, now: u64) {
 }
 
 /// The silences that apply now, by scope and name.
-pub(super) struct Active(BTreeMap<SilenceScope, BTreeMap<String, Silence>>);
+pub(super) struct ActiveSilences(BTreeMap<SilenceScope, BTreeMap<String, Silence>>);
 
-impl Active {
-    pub(super) fn of(all: &[Silence], now: u64) -> Active {
+impl ActiveSilences {
+    pub(super) fn of(all: &[Silence], now: u64) -> ActiveSilences {
         let of_scope = |scope: SilenceScope| {
             let active = all.iter().filter(|it| now < it.until && it.scope == scope.as_str());
             (scope, active.map(|it| (it.name.clone(), it.clone())).collect())
         };
-        Active(SilenceScope::ALL.map(of_scope).into())
+        ActiveSilences(SilenceScope::ALL.map(of_scope).into())
     }
 
     /// Returns the silence that applies to a finding. If the finding concerns several rules or
@@ -71,7 +71,7 @@ impl Active {
 
     /// Returns the silence that applies to an open entry. A silence for the entry's group applies
     /// only if the entry was already open, so that the operator could see it in the group.
-    pub(super) fn of_entry(&self, entry: &Entry) -> Option<&Silence> {
+    pub(super) fn of_entry(&self, entry: &JournalEntry) -> Option<&Silence> {
         if !entry.is_open() {
             return None;
         }

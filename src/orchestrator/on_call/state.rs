@@ -12,18 +12,18 @@ use tokio::sync::{Notify, watch};
 use tradewind_control::wire::fleet::document::problems::{ProblemEntry, Silence};
 use tradewind_control::wire::paging::{Notification, Paging};
 use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::{Finding, Next};
+use tradewind_engine::fleet::problem::{Finding, NextStep};
 use tradewind_engine::fleet::problem_kind::ProblemKind;
-use tradewind_engine::problems::assessment::presentation::Line;
+use tradewind_engine::problems::assessment::presentation::ProblemLine;
 use tradewind_engine::traffic::baselines::Baseline;
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::millis;
 use tradewind_platform::storage::private_file;
 
-use super::entry::{Entry, grouped, severity, together};
-use super::journal::{Journal, MAX_ENTRIES};
-use super::silences::{Active, MAX_DURATION_MS, MAX_SILENCES};
+use super::entry::{JournalEntry, grouped, merge_group, severity};
+use super::journal::{MAX_ENTRIES, ProblemJournal};
+use super::silences::{ActiveSilences, MAX_DURATION_MS, MAX_SILENCES};
 use super::webhook::{DEFAULT_DELAY, Undelivered, Webhook};
 use super::{message, metric, notifications, silences};
 
@@ -34,7 +34,7 @@ const MAX_TEXT_BYTES: usize = 512;
 /// What an orchestrator keeps about the problems that it has found.
 pub struct OnCall {
     path: PathBuf,
-    journal: Mutex<Journal>,
+    journal: Mutex<ProblemJournal>,
     /// The silences and notifications. Each change is sent to the other orchestrators.
     pub(crate) paging: watch::Sender<Paging>,
     /// Notified of changes that a crash should not lose.
@@ -48,7 +48,7 @@ pub struct OnCall {
 }
 
 #[derive(Default, Serialize, Deserialize)]
-struct Stored<J, P> {
+struct OnCallFile<J, P> {
     format: u32,
     journal: J,
     paging: P,
@@ -74,13 +74,13 @@ impl OnCall {
     /// empty.
     pub fn open(directory: &Path, webhook: Option<Webhook>) -> OnCall {
         let path = directory.join(FILE_NAME);
-        let Stored { journal, paging, baselines, .. } = read(&path).unwrap_or_else(|error| {
+        let OnCallFile { journal, paging, baselines, .. } = read(&path).unwrap_or_else(|error| {
             if error.kind() != ErrorKind::NotFound {
                 let kept = path.with_extension("json.unreadable");
                 let _ = std::fs::rename(&path, &kept);
                 tracing::warn!(%error, kept = %kept.display(), "the problem journal cannot be read; starting without it and its silences");
             }
-            Stored::default()
+            OnCallFile::default()
         });
 
         OnCall {
@@ -97,7 +97,7 @@ impl OnCall {
     pub(crate) fn save(&self) -> io::Result<()> {
         let bytes = {
             let journal = self.journal.locked();
-            serde_json::to_vec(&Stored {
+            serde_json::to_vec(&OnCallFile {
                 format: FILE_FORMAT,
                 journal: &*journal,
                 paging: &*self.paging.borrow(),
@@ -137,7 +137,7 @@ impl OnCall {
     /// Describes the lines of `tradewind check`, each with its history and its silence.
     pub(crate) fn annotated(
         &self,
-        lines: &[Line<'_>],
+        lines: &[ProblemLine<'_>],
         describe: impl Fn(&Finding) -> ProblemEntry,
         now: u64,
     ) -> Vec<ProblemEntry> {
@@ -151,13 +151,13 @@ impl OnCall {
             None => silences.find(&describe(finding), finding.subject()),
         };
 
-        let annotate = |line: &Line<'_>| {
+        let annotate = |line: &ProblemLine<'_>| {
             let mut problem = describe(&line.shown);
-            let mut entries: Vec<&Entry> =
+            let mut entries: Vec<&JournalEntry> =
                 line.members.iter().filter_map(|it| entry_of(it)).collect();
             entries.sort_by_key(|it| (it.opened, it.group != it.problem.id));
 
-            let id_of = |group: &Vec<&Entry>| {
+            let id_of = |group: &Vec<&JournalEntry>| {
                 if group.len() > 1 { group[0].group.clone() } else { group[0].problem.id.clone() }
             };
             if let Some((newest, earlier)) = grouped(entries).split_last() {
@@ -189,11 +189,11 @@ impl OnCall {
         }
 
         let silences = self.active_silences(now);
-        let describe = |entry: &Entry| ProblemEntry {
+        let describe = |entry: &JournalEntry| ProblemEntry {
             silence: silences.of_entry(entry).cloned(),
             ..entry.at_its_worst()
         };
-        groups.iter().map(|group| together(group, describe)).collect()
+        groups.iter().map(|group| merge_group(group, describe)).collect()
     }
 
     /// Returns the most recent errors and warnings that are no longer found.
@@ -208,14 +208,18 @@ impl OnCall {
 
     /// Returns the open entries that were seen recently. The flag beside each entry is whether it
     /// is silenced or muted.
-    fn confirmed<'a>(&self, journal: &'a Journal, now: u64) -> Vec<(&'a Entry, bool)> {
+    fn confirmed<'a>(
+        &self,
+        journal: &'a ProblemJournal,
+        now: u64,
+    ) -> Vec<(&'a JournalEntry, bool)> {
         let silences = self.active_silences(now);
         let open = journal.open().filter(|it| !it.is_unconfirmed(now));
         open.map(|entry| (entry, entry.is_muted || silences.of_entry(entry).is_some())).collect()
     }
 
-    fn active_silences(&self, now: u64) -> Active {
-        Active::of(&self.paging.borrow().silences, now)
+    fn active_silences(&self, now: u64) -> ActiveSilences {
+        ActiveSilences::of(&self.paging.borrow().silences, now)
     }
 
     /// The silences that apply now.
@@ -322,16 +326,18 @@ impl OnCall {
     /// Returns a warning if the last delivery failed.
     pub(crate) fn delivery_problem(&self) -> Option<Finding> {
         let text = self.undelivered.locked().as_ref()?.0.to_string();
-        let next = Next::advise(Undelivered::NEXT, "tradewind notify test");
+        let next = NextStep::advise(Undelivered::NEXT, "tradewind notify test");
         Some(Finding::new(Severity::Warning, ProblemKind::NotifyFailing, text, next))
     }
 }
 
-fn read(path: &Path) -> io::Result<Stored<Journal, Paging>> {
-    let mut stored: Stored<Journal, Paging> = serde_json::from_slice(&std::fs::read(path)?)?;
+fn read(path: &Path) -> io::Result<OnCallFile<ProblemJournal, Paging>> {
+    let mut stored: OnCallFile<ProblemJournal, Paging> =
+        serde_json::from_slice(&std::fs::read(path)?)?;
     if stored.format > FILE_FORMAT {
         return Err(io::Error::other("a later release has written it"));
     }
-    stored.journal.entries = stored.journal.entries.into_iter().flat_map(Entry::migrated).collect();
+    stored.journal.entries =
+        stored.journal.entries.into_iter().flat_map(JournalEntry::migrated).collect();
     Ok(stored)
 }

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use http::Request;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, RETRY_AFTER, USER_AGENT};
 use serde_json::Value;
-use tradewind_platform::http_client::client::{HttpClient, Options};
-use tradewind_platform::http_client::dialer::Dialer;
+use tradewind_platform::http_client::client::{HttpClient, HttpClientOptions};
+use tradewind_platform::http_client::dialer::HttpDialer;
 use tradewind_platform::http_client::service_url::ServiceUrl;
 
 use super::message::MessageFormat;
@@ -26,7 +26,7 @@ pub(super) const DEFAULT_DELAY: Duration = Duration::from_secs(600);
 #[derive(Clone)]
 pub struct Webhook {
     pub url: ServiceUrl,
-    pub dialer: Dialer,
+    pub dialer: HttpDialer,
     pub format: MessageFormat,
     /// For how long an error that is not urgent has to last before it is posted.
     pub delay: Duration,
@@ -49,7 +49,7 @@ impl Undelivered {
 
 impl Webhook {
     /// A receiver with the format that its URL suggests, and the default delay.
-    pub fn new(url: ServiceUrl, dialer: Dialer) -> Webhook {
+    pub fn new(url: ServiceUrl, dialer: HttpDialer) -> Webhook {
         Webhook { format: MessageFormat::of_url(&url), url, dialer, delay: DEFAULT_DELAY }
     }
 
@@ -67,7 +67,7 @@ impl Webhook {
         }
         let request = request.body(Bytes::from(message.to_string()));
         let request = request.map_err(|error| undelivered(error.to_string()))?;
-        let client = HttpClient::new(self.dialer.clone(), Options::new(RESPONSE_TIMEOUT));
+        let client = HttpClient::new(self.dialer.clone(), HttpClientOptions::new(RESPONSE_TIMEOUT));
 
         let begun = Instant::now();
         match client.send(request).await {

@@ -24,16 +24,16 @@ use tradewind_model::rule::NodeSelector;
 use tradewind_model::rule::rollout::Rollout;
 use tradewind_rules::wire::rollout_proto::{StagedData, encode};
 
-use super::status::{Status, documents, under_way};
+use super::status::{RunningRollout, documents, under_way};
 use crate::command::DriverError;
 use crate::fleet::state::FleetState;
-use crate::indexes::staged_rules::{Group, Staged};
-use crate::records::Records;
+use crate::indexes::staged_rules::{RolloutRules, RuleInRollout};
+use crate::records::LedgerRecords;
 use crate::store::history::OWN_AUTHOR;
 
 /// Advances, pauses and reverts rollouts until the orchestrator stops.
-pub(crate) async fn carry_on(
-    records: ErasedArc<Records>,
+pub(crate) async fn advance_rollouts(
+    records: ErasedArc<LedgerRecords>,
     fleet: ErasedArc<FleetState>,
     stopping: CancellationToken,
 ) {
@@ -53,7 +53,7 @@ pub(crate) async fn carry_on(
         let under_way = under_way(&records, &fleet, now).await;
         records.rollouts.set_documents(documents(&under_way));
 
-        for Status { group, decision, lockout, .. } in under_way {
+        for RunningRollout { group, decision, lockout, .. } in under_way {
             let id = &group.rollout().id;
             if resting.contains_key(id) {
                 continue;
@@ -82,7 +82,7 @@ pub(crate) async fn carry_on(
 /// Gathers the situation of a rollout, and the traffic figures per node for each of its rules.
 pub(crate) fn situation(
     fleet: &FleetState,
-    group: &Group,
+    group: &RolloutRules,
     now: Moment,
 ) -> (Situation, Vec<Vec<NodeFigures>>) {
     let selectors: Vec<NodeSelector> =
@@ -102,7 +102,7 @@ pub(crate) fn situation(
 
     let (rules, nodes) = {
         let traffic = fleet.traffic();
-        let figures = |one: &Arc<Staged>| {
+        let figures = |one: &Arc<RuleInRollout>| {
             let (groups, nodes) = traffic.rollouts.by_node(&one.id, one.version, region);
             ((one.id.clone(), groups), nodes)
         };
@@ -119,7 +119,7 @@ pub(crate) fn situation(
 /// and the reason.
 fn rejected(
     fleet: &FleetState,
-    group: &Group,
+    group: &RolloutRules,
     members: &[Member],
 ) -> Vec<(NodeId, RuleId, String)> {
     let rollout = group.rollout();
@@ -130,7 +130,8 @@ fn rejected(
 
     let rejected = reports.flat_map(|(report, member)| {
         let of_group = report.rejected.iter().filter(|rejected| {
-            let held = |one: &Arc<Staged>| one.id == rejected.id && one.version == rejected.version;
+            let held =
+                |one: &Arc<RuleInRollout>| one.id == rejected.id && one.version == rejected.version;
             group.0.iter().any(held)
         });
         of_group.map(|one| (member.node.clone(), one.id.clone(), one.why.clone()))
@@ -139,7 +140,7 @@ fn rejected(
 }
 
 /// Returns the write that carries out a decision, or `None` if the rollout waits.
-fn next_write(group: &Group, decision: Decision) -> Option<Write> {
+fn next_write(group: &RolloutRules, decision: Decision) -> Option<Write> {
     let Rollout { id, author, message, .. } = group.rollout();
     let why = if message.is_empty() { String::new() } else { format!(": {message}") };
     Some(match decision {
@@ -162,7 +163,7 @@ fn next_write(group: &Group, decision: Decision) -> Option<Write> {
     })
 }
 
-fn pause(group: &Group, why: &str) -> Write {
+fn pause(group: &RolloutRules, why: &str) -> Write {
     let note = CommitNote::new(OWN_AUTHOR, why);
     write(group, note, |staged| {
         with_rollout(staged, |rollout| Rollout { paused: true, ..rollout.clone() })
@@ -175,19 +176,23 @@ fn advanced(rollout: &Rollout, step: &Step) -> Rollout {
 }
 
 /// Encodes a staged rule with `change` applied to its rollout.
-pub(crate) fn with_rollout(staged: &Staged, change: impl Fn(&Rollout) -> Rollout) -> Body {
+pub(crate) fn with_rollout(staged: &RuleInRollout, change: impl Fn(&Rollout) -> Rollout) -> Body {
     let StagedData { old, rollout } = &staged.data;
     Body::Live(encode(&StagedData { old: old.clone(), rollout: change(rollout) }))
 }
 
 /// The body that the rule had before the rollout.
-pub(crate) fn old_body(staged: &Staged) -> Body {
+pub(crate) fn old_body(staged: &RuleInRollout) -> Body {
     staged.data.old.clone().map_or(Body::Retired, Body::Live)
 }
 
 /// Builds a write of all rules of a rollout, on the condition that none has changed. Orchestrators
 /// that reach the same decision derive the same write id.
-pub(crate) fn write(group: &Group, note: CommitNote, body: impl Fn(&Staged) -> Body) -> Write {
+pub(crate) fn write(
+    group: &RolloutRules,
+    note: CommitNote,
+    body: impl Fn(&RuleInRollout) -> Body,
+) -> Write {
     let intents: Vec<Intent> = group
         .0
         .iter()

@@ -7,15 +7,15 @@ use tradewind_model::rule::outline::OutlineReader;
 use tradewind_rules::wire::protection::StoredRules;
 use tradewind_rules::wire::rollout_proto::rollout_of;
 
-use crate::indexes::staged_rules::{Group, Staged};
-use crate::records::Records;
+use crate::indexes::staged_rules::{RolloutRules, RuleInRollout};
+use crate::records::LedgerRecords;
 use crate::store::history::OWN_AUTHOR;
 
 /// Returns why a rollout is or must be paused for a lockout. Once a person has resumed the rollout,
 /// it is not paused again.
 pub(super) fn reason(
-    records: &Records,
-    group: &Group,
+    records: &LedgerRecords,
+    group: &RolloutRules,
     nodes: &[Vec<NodeFigures>],
 ) -> Option<String> {
     if group.rollout().paused
@@ -36,7 +36,7 @@ pub(super) fn reason(
     pause_message(records, group, usize::MAX).is_none().then_some(why)
 }
 
-fn changes_protection(staged: &Staged) -> bool {
+fn changes_protection(staged: &RuleInRollout) -> bool {
     let old = staged.data.old.as_ref().and_then(|data| StoredRules.outline(data));
     let new = StoredRules.outline(&staged.data.rollout.next);
     new != old && new.is_some_and(|new| !new.protections.is_empty() || new.has_limits)
@@ -44,7 +44,7 @@ fn changes_protection(staged: &Staged) -> bool {
 
 /// Returns the message with which an orchestrator has paused the rollout. Searches only the newest
 /// `versions` entries of the history.
-fn pause_message(records: &Records, group: &Group, versions: usize) -> Option<String> {
+fn pause_message(records: &LedgerRecords, group: &RolloutRules, versions: usize) -> Option<String> {
     let history = records.store.history(&group.0[0].id).ok()?;
     history.into_iter().take(versions).find_map(|entry| {
         let rollout = rollout_of(entry.filed.record.body.data()?)?;

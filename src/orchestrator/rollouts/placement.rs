@@ -23,11 +23,11 @@ use tradewind_rules::wire::pools::is_pool;
 use tradewind_rules::wire::protection::StoredRules;
 use tradewind_rules::wire::rollout_proto::decode;
 
-use crate::indexes::staged_rules::Group;
+use crate::indexes::staged_rules::RolloutRules;
 
 /// Where a new version takes effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Placement {
+pub(super) enum RolloutPlacement {
     /// At all nodes at once.
     Everywhere,
     /// In the running rollout with this name.
@@ -43,7 +43,7 @@ pub(super) struct Placed {
     pub(super) old: Option<Bytes>,
     /// The rollout that the rule is in now.
     running: Option<Rollout>,
-    pub(super) placement: Placement,
+    pub(super) placement: RolloutPlacement,
 }
 
 /// Why the rules of a write cannot be placed. Nothing was written.
@@ -68,7 +68,7 @@ pub(crate) enum Unplaceable {
 /// a running rollout to the new one are appended.
 pub(super) fn place_rules(
     ledger: &Ledger,
-    running: &[Group],
+    running: &[RolloutRules],
     intents: &[Intent],
     is_chosen: impl Fn(&RuleId) -> bool,
 ) -> Result<Vec<Placed>, Unplaceable> {
@@ -77,7 +77,7 @@ pub(super) fn place_rules(
 
     // The other rules of the rollouts that this write touches may have to move too.
     let written: BTreeSet<&RuleId> = intents.iter().map(|intent| &intent.id).collect();
-    let is_touched = |group: &&Group| group.0.iter().any(|one| written.contains(&one.id));
+    let is_touched = |group: &&RolloutRules| group.0.iter().any(|one| written.contains(&one.id));
     let members = running.iter().filter(is_touched).flat_map(|group| &group.0);
     for staged in members.filter(|one| !written.contains(&one.id)) {
         let intent = Intent {
@@ -89,10 +89,12 @@ pub(super) fn place_rules(
         rules.push(Placed::new(ledger, intent, true));
     }
 
-    if rules.iter().any(|rule| rule.placement != Placement::Everywhere) {
+    if rules.iter().any(|rule| rule.placement != RolloutPlacement::Everywhere) {
         keep_together(&mut rules)?;
     }
-    rules.retain(|rule| written.contains(&rule.intent.id) || rule.placement == Placement::New);
+    rules.retain(|rule| {
+        written.contains(&rule.intent.id) || rule.placement == RolloutPlacement::New
+    });
     Ok(rules)
 }
 
@@ -127,7 +129,9 @@ fn keep_together(rules: &mut [Placed]) -> Result<(), Unplaceable> {
 fn join(rules: &mut [Placed], at: usize, required: usize) -> Result<bool, Unplaceable> {
     let rule = &rules[at];
     let placement = rules[required].placement.clone();
-    if placement == Placement::Everywhere || placement == rule.placement || rule.never_has_stages()
+    if placement == RolloutPlacement::Everywhere
+        || placement == rule.placement
+        || rule.never_has_stages()
     {
         return Ok(false);
     }
@@ -138,13 +142,13 @@ fn join(rules: &mut [Placed], at: usize, required: usize) -> Result<bool, Unplac
         return Err(Unplaceable::Deletion { deleted, staged });
     }
 
-    if rule.placement == Placement::Everywhere
+    if rule.placement == RolloutPlacement::Everywhere
         && rule.unchanged_rollout().as_ref() == Some(&placement)
     {
         rules[at].placement = placement;
     } else {
-        rules[at].placement = Placement::New;
-        rules[required].placement = Placement::New;
+        rules[at].placement = RolloutPlacement::New;
+        rules[required].placement = RolloutPlacement::New;
     }
     Ok(true)
 }
@@ -163,19 +167,19 @@ impl Placed {
             None => (held.cloned(), None),
         };
 
-        let mut rule = Placed { intent, old, running, placement: Placement::Everywhere };
+        let mut rule = Placed { intent, old, running, placement: RolloutPlacement::Everywhere };
         let has_stages = |data: &Bytes| !is_unstaged(&rule.intent.id, data);
         if is_chosen && rule.is_changed() && rule.intent.body.data().is_some_and(has_stages) {
-            rule.placement = rule.unchanged_rollout().unwrap_or(Placement::New);
+            rule.placement = rule.unchanged_rollout().unwrap_or(RolloutPlacement::New);
         }
         rule
     }
 
     /// Returns the rule's running rollout, if that already rolls out the version being written.
-    fn unchanged_rollout(&self) -> Option<Placement> {
+    fn unchanged_rollout(&self) -> Option<RolloutPlacement> {
         let running = self.running.as_ref()?;
         (self.intent.body.data() == Some(&running.next))
-            .then(|| Placement::Running(running.id.clone()))
+            .then(|| RolloutPlacement::Running(running.id.clone()))
     }
 
     fn is_changed(&self) -> bool {

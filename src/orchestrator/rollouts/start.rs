@@ -14,14 +14,14 @@ use tradewind_model::rule::rollout::{Rollout, Scope, Stage, Unclear};
 use tradewind_rules::wire::document::decode_rule_data;
 use tradewind_rules::wire::rollout_proto::{StagedData, encode};
 
-use super::placement::{Placed, Placement, Unplaceable, place_rules};
+use super::placement::{Placed, RolloutPlacement, Unplaceable, place_rules};
 use crate::fleet::state::FleetState;
 use crate::indexes::rollout_settings::stages_for;
-use crate::records::Records;
+use crate::records::LedgerRecords;
 
 /// How rules are to be rolled out.
 #[derive(Clone, Debug)]
-pub(crate) struct Request {
+pub(crate) struct StagingRequest {
     /// Whether to roll out only the rules whose prefix has stages in the settings.
     pub(crate) by_prefix: bool,
     /// The stages of the rollout. If empty, the stages from the settings are used.
@@ -31,7 +31,7 @@ pub(crate) struct Request {
 }
 
 /// A write that begins a rollout.
-pub(crate) struct Plan {
+pub(crate) struct RolloutPlan {
     pub(crate) write: Write,
     /// The name of the rollout, and its rules.
     pub(crate) started: Option<(String, Vec<RuleId>)>,
@@ -54,18 +54,19 @@ pub(crate) enum NotStaged {
 /// Changes a write so that its rules begin the first stage of a rollout, based on the current
 /// ledger.
 pub(crate) fn plan(
-    records: &Records,
+    records: &LedgerRecords,
     fleet: &FleetState,
     write: &Write,
-    request: &Request,
-) -> Result<Plan, NotStaged> {
+    request: &StagingRequest,
+) -> Result<RolloutPlan, NotStaged> {
     let ledger = &records.view().ledger;
     let settings = &records.rollouts.settings;
     let is_chosen = |id: &RuleId| !request.by_prefix || stages_for(settings, id).is_some();
     let running = records.rollouts.groups(ledger, records.clock.now());
     let mut rules = place_rules(ledger, &running, &write.intents, is_chosen)?;
 
-    let new: Vec<&Placed> = rules.iter().filter(|rule| rule.placement == Placement::New).collect();
+    let new: Vec<&Placed> =
+        rules.iter().filter(|rule| rule.placement == RolloutPlacement::New).collect();
     if new.len() > limits::ROLLOUT_RULES {
         return Err(NotStaged::TooManyRules(new.len()));
     }
@@ -111,7 +112,7 @@ pub(crate) fn plan(
         note: write.note.clone(),
         ..Write::default()
     };
-    Ok(Plan { write, started: (!started.is_empty()).then_some((rollout.id, started)) })
+    Ok(RolloutPlan { write, started: (!started.is_empty()).then_some((rollout.id, started)) })
 }
 
 /// Sets the body of a rule according to its placement. In a new rollout, the body holds both the
@@ -120,8 +121,8 @@ fn stage(ledger: &Ledger, rule: &mut Placed, rollout: &Rollout) -> Result<(), No
     let Placed { intent, old, placement, .. } = rule;
     let live = ledger.record(&intent.id).filter(|record| !record.body.is_retired());
     match (placement, &intent.body, live) {
-        (Placement::Running(_), _, Some(held)) => intent.body = held.body.clone(),
-        (Placement::New, Body::Live(next), _) => {
+        (RolloutPlacement::Running(_), _, Some(held)) => intent.body = held.body.clone(),
+        (RolloutPlacement::New, Body::Live(next), _) => {
             let rollout = Rollout { next: next.clone(), ..rollout.clone() };
             let data = encode(&StagedData { old: old.clone(), rollout });
             if data.len() > limits::RULE_BYTES {

@@ -8,12 +8,12 @@ use tradewind_model::moment::Moment;
 use super::controller::situation;
 use super::lockout;
 use crate::fleet::state::FleetState;
-use crate::indexes::staged_rules::Group;
-use crate::records::Records;
+use crate::indexes::staged_rules::RolloutRules;
+use crate::records::LedgerRecords;
 
 /// A rollout under way.
-pub(crate) struct Status {
-    pub(crate) group: Group,
+pub(crate) struct RunningRollout {
+    pub(crate) group: RolloutRules,
     pub(crate) situation: Situation,
     /// The next action for the rollout.
     pub(super) decision: Decision,
@@ -23,7 +23,7 @@ pub(crate) struct Status {
     pub(crate) included: usize,
 }
 
-impl Status {
+impl RunningRollout {
     pub(crate) fn state(&self) -> &'static str {
         if self.group.rollout().paused { "paused" } else { "running" }
     }
@@ -45,10 +45,10 @@ impl Status {
 }
 
 pub(crate) async fn under_way(
-    records: &ErasedArc<Records>,
+    records: &ErasedArc<LedgerRecords>,
     fleet: &ErasedArc<FleetState>,
     now: Moment,
-) -> Vec<Status> {
+) -> Vec<RunningRollout> {
     let groups = records.rollouts_under_way();
     if groups.is_empty() {
         return Vec::new();
@@ -62,7 +62,12 @@ pub(crate) async fn under_way(
     tokio::task::spawn_blocking(read).await.unwrap_or_default()
 }
 
-fn status_of(group: Group, records: &Records, fleet: &FleetState, now: Moment) -> Status {
+fn status_of(
+    group: RolloutRules,
+    records: &LedgerRecords,
+    fleet: &FleetState,
+    now: Moment,
+) -> RunningRollout {
     let (situation, nodes) = situation(fleet, &group, now);
     let rollout = group.rollout();
     let mut decision = decide(rollout, &situation, &nodes);
@@ -77,17 +82,17 @@ fn status_of(group: Group, records: &Records, fleet: &FleetState, now: Moment) -
 
     let members = situation.members.iter();
     let included = members.filter(|one| rollout.includes(&one.node, &one.region)).count();
-    Status { group, situation, decision, lockout, included }
+    RunningRollout { group, situation, decision, lockout, included }
 }
 
 /// The rollouts for the fleet document.
-pub(super) fn documents(under_way: &[Status]) -> Vec<RolloutEntry> {
-    under_way.iter().take(ROLLOUTS).map(rollout_entry).collect()
+pub(super) fn documents(under_way: &[RunningRollout]) -> Vec<RolloutEntry> {
+    under_way.iter().take(MAX_LISTED_ROLLOUTS).map(rollout_entry).collect()
 }
 
-fn rollout_entry(status: &Status) -> RolloutEntry {
+fn rollout_entry(status: &RunningRollout) -> RolloutEntry {
     let rollout = status.group.rollout();
-    let rules = status.group.0.iter().take(RULES).map(|staged| staged.id.to_string());
+    let rules = status.group.0.iter().take(MAX_LISTED_RULES).map(|staged| staged.id.to_string());
     RolloutEntry {
         id: rollout.id.clone(),
         rules: rules.collect(),
@@ -105,5 +110,5 @@ fn rollout_entry(status: &Status) -> RolloutEntry {
     }
 }
 
-const ROLLOUTS: usize = 50;
-const RULES: usize = 20;
+const MAX_LISTED_ROLLOUTS: usize = 50;
+const MAX_LISTED_RULES: usize = 20;

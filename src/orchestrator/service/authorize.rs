@@ -15,7 +15,7 @@ use tower::Service;
 use tradewind_control::port::access::is_proxied;
 use tradewind_control::port::caller::{Caller, required};
 use tradewind_control::port::lasting::{Lasting, MayRead};
-use tradewind_control::port::token::{BadCredential, Token};
+use tradewind_control::port::token::{BadCredential, PortAuthenticator};
 
 use super::grpc_connection::GrpcConnectInfo;
 use super::status;
@@ -25,11 +25,11 @@ use super::status;
 #[derive(Clone)]
 pub(super) struct Authorized<S> {
     inner: S,
-    token: Token,
+    token: PortAuthenticator,
 }
 
 impl<S> Authorized<S> {
-    pub(super) fn new(inner: S, token: Token) -> Authorized<S> {
+    pub(super) fn new(inner: S, token: PortAuthenticator) -> Authorized<S> {
         Authorized { inner, token }
     }
 

@@ -22,7 +22,7 @@ use tradewind_proto::v1::{
 use tradewind_rules::schema::text::host_pattern;
 
 use super::grpc_connection::GrpcConnectInfo;
-use super::rights::Rights;
+use super::rights::CallerRights;
 use super::uploads::refused;
 use super::{Reply, status, uploads};
 use crate::acme_settings::AcmeSettings;
@@ -33,20 +33,24 @@ use crate::certificates::permission::agrees;
 use crate::certificates::uploads::UploadKeys;
 use crate::identity::ClusterIdentity;
 use crate::indexes::certificate_records::HeldName;
-use crate::records::Records;
+use crate::records::LedgerRecords;
 
 /// Shows and changes the fleet's certificates.
-pub(crate) struct FleetCertificates {
-    pub(crate) records: ErasedArc<Records>,
+pub(crate) struct CertificateCalls {
+    pub(crate) records: ErasedArc<LedgerRecords>,
     pub(crate) cluster: ErasedArc<ClusterIdentity>,
     /// The ACME settings, or `None` if this orchestrator orders no certificates.
     pub(crate) acme: Option<AcmeSettings>,
     pub(crate) status: Arc<AcmeStatus>,
 }
 
-impl FleetCertificates {
+impl CertificateCalls {
     /// Normalises the names, and checks that the caller may manage their certificates.
-    async fn allowed_names(&self, rights: Rights, names: &[String]) -> Result<Vec<String>, Status> {
+    async fn allowed_names(
+        &self,
+        rights: CallerRights,
+        names: &[String],
+    ) -> Result<Vec<String>, Status> {
         let names: Result<Vec<String>, NameError> =
             names.iter().map(|name| read_name(name)).collect();
         let names = names.map_err(|error| refused(&error))?;
@@ -93,7 +97,7 @@ impl FleetCertificates {
         needed.push(account.value.next_key);
 
         let newest = account.value.generation;
-        let generations = (newest.saturating_sub(GENERATIONS)..=newest).rev();
+        let generations = (newest.saturating_sub(MAX_KEY_GENERATIONS)..=newest).rev();
         generations
             .map(|generation| SealingKey::for_certificates(&self.cluster.keys.key, generation))
             .filter(|key| needed.contains(&key.id()))
@@ -122,13 +126,13 @@ impl FleetCertificates {
     }
 
     /// Like `allowed_names`, for one name.
-    async fn allowed_name(&self, rights: Rights, name: &str) -> Result<String, Status> {
+    async fn allowed_name(&self, rights: CallerRights, name: &str) -> Result<String, Status> {
         Ok(self.allowed_names(rights, &[name.to_owned()]).await?.remove(0))
     }
 }
 
 #[tonic::async_trait]
-impl CertificateService for FleetCertificates {
+impl CertificateService for CertificateCalls {
     async fn add_certificates(
         &self,
         request: Request<AddCertificatesRequest>,
@@ -144,7 +148,7 @@ impl CertificateService for FleetCertificates {
             return Err(Status::invalid_argument("give at least one name"));
         }
 
-        let mut names = self.allowed_names(Rights::of(&request), names).await?;
+        let mut names = self.allowed_names(CallerRights::of(&request), names).await?;
         names.sort_unstable();
         names.dedup();
         for name in &names {
@@ -186,7 +190,7 @@ impl CertificateService for FleetCertificates {
         request: Request<RenewCertificateRequest>,
     ) -> Reply<RenewCertificateResponse> {
         let author = author(&request);
-        let name = self.allowed_name(Rights::of(&request), &request.get_ref().name).await?;
+        let name = self.allowed_name(CallerRights::of(&request), &request.get_ref().name).await?;
         let renewed = names::renew(&self.records, &name, &author).await;
         renewed.map_err(|error| refused(&error))?;
         Ok(Response::new(RenewCertificateResponse {}))
@@ -197,7 +201,7 @@ impl CertificateService for FleetCertificates {
         request: Request<RemoveCertificateRequest>,
     ) -> Reply<RemoveCertificateResponse> {
         let author = author(&request);
-        let name = self.allowed_name(Rights::of(&request), &request.get_ref().name).await?;
+        let name = self.allowed_name(CallerRights::of(&request), &request.get_ref().name).await?;
         let removed = names::forget(&self.records, &name, &author).await;
         removed.map_err(|error| refused(&error))?;
         Ok(Response::new(RemoveCertificateResponse {}))
@@ -295,4 +299,4 @@ fn author<T>(request: &Request<T>) -> String {
 
 /// How many generations of sealing keys are searched. Revoking a node starts a new generation, and
 /// after this many no certificate still uses an older key.
-const GENERATIONS: u64 = 1_000;
+const MAX_KEY_GENERATIONS: u64 = 1_000;

@@ -7,18 +7,18 @@ use tradewind_engine::problems::relay_warnings::{RelayUse, relay_warnings};
 use tradewind_engine::protection::warnings::Warning;
 use tradewind_model::record_kind::RecordKind;
 
-use crate::command::{Command, DriverError};
+use crate::command::{DriverCommand, DriverError};
 use crate::fleet::state::{FleetState, relay_regions};
 use crate::host_claim::HostClaim;
 use crate::indexes::balance::shared_cookies;
 use crate::indexes::ports::published_rules;
 use crate::indexes::protection::ProtectionChanges;
 use crate::indexes::side_effects;
-use crate::records::Records;
+use crate::records::LedgerRecords;
 
 /// Commits a write, and logs its warnings unless it is a dry run.
 pub(crate) async fn write_and_warn(
-    records: &ErasedArc<Records>,
+    records: &ErasedArc<LedgerRecords>,
     fleet: &ErasedArc<FleetState>,
     write: Write,
     claim: Option<Box<HostClaim>>,
@@ -41,7 +41,7 @@ pub(crate) async fn write_and_warn(
 
     let author = write.note.author().to_owned();
     let is_dry_run = write.dry_run;
-    let answer = records.ask(|reply| Command::Write(write, claim, reply)).await??;
+    let answer = records.ask(|reply| DriverCommand::Write(write, claim, reply)).await??;
 
     if !is_dry_run {
         for (rule, warning) in &warnings {
@@ -51,7 +51,7 @@ pub(crate) async fn write_and_warn(
     Ok((answer, warnings))
 }
 
-fn warnings(records: &Records, fleet: &FleetState, write: &Write) -> Vec<Warning> {
+fn warnings(records: &LedgerRecords, fleet: &FleetState, write: &Write) -> Vec<Warning> {
     let view = records.view();
     let intents = &write.intents;
     let changes = ProtectionChanges::of(&view.ledger, intents);

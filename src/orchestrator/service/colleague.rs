@@ -33,18 +33,18 @@ use tradewind_proto::v1::{
     DrainOrder, OrchestratorState, RelayRequest, SendHeartbeatRequest, SetDrainingRequest,
 };
 
-use super::session::receiving::take_report;
+use super::session::receiving::record_report;
 use super::status;
-use crate::command::Command;
+use crate::command::DriverCommand;
 use crate::connecting::to_control_port;
-use crate::fleet::others::Others;
+use crate::fleet::others::OtherOrchestrators;
 use crate::identity::ClusterIdentity;
-use crate::shared::Shared;
+use crate::shared::OrchestratorContext;
 
 /// Runs a listening task for each other orchestrator in the shared log, until shutdown.
-pub(crate) async fn listen_to_all(shared: ErasedArc<Shared>) {
+pub(crate) async fn listen_to_all(shared: ErasedArc<OrchestratorContext>) {
     let mut members = shared.others.members.subscribe();
-    let mut listening: BTreeMap<String, Listener> = BTreeMap::new();
+    let mut listening: BTreeMap<String, ListenerTask> = BTreeMap::new();
 
     loop {
         let named = members.borrow_and_update().clone();
@@ -56,7 +56,7 @@ pub(crate) async fn listen_to_all(shared: ErasedArc<Shared>) {
         let others = || named.iter().filter(|url| own.is_some_and(|own| own != *url));
         shared.others.colleagues().named(others(), shared.clock.now());
         for url in others() {
-            let listen = || Listener(background::spawn(listen_to(shared.clone(), url.clone())));
+            let listen = || ListenerTask(background::spawn(listen_to(shared.clone(), url.clone())));
             listening.entry(url.clone()).or_insert_with(listen);
         }
 
@@ -68,9 +68,9 @@ pub(crate) async fn listen_to_all(shared: ErasedArc<Shared>) {
 }
 
 /// The task that listens to one orchestrator. It is aborted on drop.
-struct Listener(JoinHandle<()>);
+struct ListenerTask(JoinHandle<()>);
 
-impl Drop for Listener {
+impl Drop for ListenerTask {
     fn drop(&mut self) {
         self.0.abort();
     }
@@ -78,7 +78,7 @@ impl Drop for Listener {
 
 /// The nodes that follow another orchestrator.
 struct RemoteNodes {
-    shared: ErasedArc<Shared>,
+    shared: ErasedArc<OrchestratorContext>,
     url: Arc<str>,
     /// For each node, the other orchestrator's number for its stream, and the local id of that
     /// stream.
@@ -88,7 +88,7 @@ struct RemoteNodes {
     missing: Option<Position>,
 }
 
-async fn listen_to(shared: ErasedArc<Shared>, url: String) {
+async fn listen_to(shared: ErasedArc<OrchestratorContext>, url: String) {
     let channel = channel(&shared.cluster, &url);
     loop {
         let mut remote = RemoteNodes {
@@ -135,7 +135,7 @@ impl RemoteNodes {
 
         while let Some(message) = reports.message().await? {
             if let Some(state) = &message.state {
-                self.take_state(state);
+                self.handle_state(state);
                 continue;
             }
             if let Some(update) = &message.purges {
@@ -151,12 +151,12 @@ impl RemoteNodes {
                 continue;
             }
             if let Some(heartbeat) = message.heartbeat {
-                self.take_heartbeat(heartbeat);
+                self.handle_heartbeat(heartbeat);
                 continue;
             }
 
             match read_node_report(&message) {
-                Ok(Some(report)) => self.take(report).await,
+                Ok(Some(report)) => self.handle_report(report).await,
                 Ok(None) => {}
                 Err(error) => {
                     tracing::debug!(%error, "another orchestrator sent an invalid node report")
@@ -166,14 +166,14 @@ impl RemoteNodes {
         Ok(())
     }
 
-    fn take_state(&self, state: &OrchestratorState) {
+    fn handle_state(&self, state: &OrchestratorState) {
         let shared = &self.shared;
         let theirs = WallTime(state.time_ms);
         shared.others.colleagues().heard(&self.url, &field::reason(state.trouble.clone()));
         shared.fleet.clocks().heard(&self.url, theirs, shared.clock.wall(), shared.clock.now());
     }
 
-    fn take_heartbeat(&self, message: SendHeartbeatRequest) {
+    fn handle_heartbeat(&self, message: SendHeartbeatRequest) {
         // An unreadable heartbeat is ignored, because a later release may have new kinds of
         // sources.
         let Ok(heartbeat) = read_heartbeat(message) else { return };
@@ -183,10 +183,10 @@ impl RemoteNodes {
         }
     }
 
-    async fn take(&mut self, report: NodeReport) {
+    async fn handle_report(&mut self, report: NodeReport) {
         let NodeReport { node, stream, age, said, tick } = report;
 
-        self.shared.others.heard_tick(tick, self.shared.clock.wall());
+        self.shared.others.observe_tick(tick, self.shared.clock.wall());
         let now = self.shared.clock.now();
         if let Some(FromNode::Hello(hello)) = said {
             let via = self.url.clone();
@@ -195,7 +195,7 @@ impl RemoteNodes {
             self.streams.insert(node.clone(), (stream, own));
 
             if is_new {
-                let greeted = Command::Greeted(node, Some(hello));
+                let greeted = DriverCommand::Greeted(node, Some(hello));
                 drop(self.shared.records.commands.send(greeted).await);
             }
             return;
@@ -213,7 +213,7 @@ impl RemoteNodes {
                 if let Some(active) = report.active {
                     self.wait_for(active).await;
                 }
-                take_report(&self.shared, &node, own, *report, details);
+                record_report(&self.shared, &node, own, *report, details);
             }
             Some(FromNode::Traffic(report)) => {
                 let region = {
@@ -226,9 +226,11 @@ impl RemoteNodes {
             }
             Some(FromNode::Goodbye) => {
                 self.shared.fleet.followers().said_goodbye(&node, own, now);
-                drop(self.shared.records.commands.send(Command::ShutDown(node)).await);
+                drop(self.shared.records.commands.send(DriverCommand::ShutDown(node)).await);
             }
-            Some(FromNode::Usage(reports)) => self.shared.fleet.shared_limits.heard(reports, now),
+            Some(FromNode::Usage(reports)) => {
+                self.shared.fleet.shared_limits.add_reports(reports, now)
+            }
             Some(
                 FromNode::Hello(_)
                 | FromNode::HandIn(_)
@@ -269,7 +271,7 @@ impl Drop for RemoteNodes {
 /// Forwards a drain order to the orchestrator that the node follows.
 pub(super) async fn order(
     cluster: &ClusterIdentity,
-    others: &Others,
+    others: &OtherOrchestrators,
     url: &str,
     node: &NodeId,
     DrainOrder { draining, keep }: DrainOrder,
@@ -284,12 +286,17 @@ fn channel(cluster: &ClusterIdentity, url: &str) -> Option<Channel> {
     let tls = cluster.tls.clone();
     let connector = service_fn(move |uri| to_control_port(tls.clone(), uri, RESPONSE_TIMEOUT));
     let endpoint = Endpoint::from_shared(url.to_owned()).ok()?;
-    let endpoint =
-        endpoint.http2_keep_alive_interval(KEEP_ALIVE).keep_alive_timeout(RESPONSE_TIMEOUT);
+    let endpoint = endpoint
+        .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
+        .keep_alive_timeout(RESPONSE_TIMEOUT);
     Some(endpoint.connect_with_connector_lazy(connector))
 }
 
-fn with_credentials<T>(cluster: &ClusterIdentity, others: &Others, message: T) -> Request<T> {
+fn with_credentials<T>(
+    cluster: &ClusterIdentity,
+    others: &OtherOrchestrators,
+    message: T,
+) -> Request<T> {
     let mut request = Request::new(message);
     if let Some(bearer) = others.bearer(cluster)
         && let Ok(bearer) = bearer.parse::<MetadataValue<Ascii>>()
@@ -310,4 +317,4 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval of HTTP/2 pings, which detect an orchestrator that has vanished without closing the
 /// connection.
-const KEEP_ALIVE: Duration = Duration::from_secs(3);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(3);

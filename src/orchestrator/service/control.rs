@@ -22,39 +22,40 @@ use tradewind_rules::wire::rollout_proto::without_rollout;
 
 use super::Reply;
 use super::checked_write::write_and_warn;
-use super::rights::Rights;
+use super::rights::CallerRights;
 use super::rules::read_id;
 use super::status::{self, WriteMethod};
-use crate::command::Command;
+use crate::command::DriverCommand;
 use crate::fleet::state::FleetState;
-use crate::recover::{Done, Failure};
-use crate::shared::Shared;
+use crate::recover::{Done, FailedRecovery};
+use crate::shared::OrchestratorContext;
 use crate::store::Store;
 use crate::store::archive::Archived;
 use crate::store::error::StoreError;
 use crate::{command, recover};
 
-pub(crate) struct Control {
-    pub(crate) shared: ErasedArc<Shared>,
+pub(crate) struct ControlCalls {
+    pub(crate) shared: ErasedArc<OrchestratorContext>,
     /// The token with which a recovery fetches ledgers from nodes.
     pub(crate) token: Option<Arc<str>>,
 }
 
 #[tonic::async_trait]
-impl ControlService for Control {
+impl ControlService for ControlCalls {
     async fn recover(&self, request: Request<RecoverRequest>) -> Reply<RecoverResponse> {
         let RecoverRequest { from, new_fleet, accept_loss, dry_run } = request.into_inner();
         let consent = Consent { new_fleet, loss: accept_loss };
-        let request = command::Request { consent, dry_run };
+        let request = command::RecoveryRequest { consent, dry_run };
 
         let done = recover::recover(&self.shared, &from, self.token.as_deref(), request).await;
         let Done { outcome, failures } = done.map_err(|failure| match failure {
-            Failure::Recover(error) => status::not_recovered(&error),
-            Failure::Driver(error) => status::failed(&error),
-            Failure::TooManyNodes => Status::invalid_argument("too many nodes are named"),
+            FailedRecovery::Recover(error) => status::not_recovered(&error),
+            FailedRecovery::Driver(error) => status::failed(&error),
+            FailedRecovery::TooManyNodes => Status::invalid_argument("too many nodes are named"),
         })?;
 
-        let changes = outcome.recovered.filed.iter().take(CHANGES).map(words::historic_rule);
+        let changes =
+            outcome.recovered.filed.iter().take(MAX_LISTED_CHANGES).map(words::historic_rule);
         let failure = |(from, why): (String, String)| RecoverFailure { from, why };
         Ok(Response::new(RecoverResponse {
             position: Some((&outcome.position).into()),
@@ -71,11 +72,11 @@ impl ControlService for Control {
         &self,
         request: Request<ListArchivedRequest>,
     ) -> Reply<ListArchivedResponse> {
-        let reader = Rights::of(&request);
+        let reader = CallerRights::of(&request);
         let ListArchivedRequest { rule, page_size, page_token } = request.into_inner();
         let size = match page_size as usize {
-            0 => PAGE,
-            size => size.min(PAGE),
+            0 => MAX_PAGE_SIZE,
+            size => size.min(MAX_PAGE_SIZE),
         };
         let only = match rule.as_str() {
             "" => None,
@@ -85,7 +86,7 @@ impl ControlService for Control {
         let (begin, number) = page_token.rsplit_once('/').unwrap_or((&rule, "0"));
         let after = (begin.to_owned(), number.parse().unwrap_or(0));
         let read = move |store: &Store| store.archived((&after.0, after.1), size);
-        let (mut versions, total) = self.store(read).await?;
+        let (mut versions, total) = self.read_store(read).await?;
 
         let full = versions.len() == size;
         versions.retain(|one| only.as_ref().is_none_or(|rule| one.filed.record.id == *rule));
@@ -108,7 +109,7 @@ impl ControlService for Control {
         let id = read_id(&rule)?;
 
         let wanted = id.clone();
-        let archived = self.store(move |store| store.archived_of(&wanted)).await?;
+        let archived = self.read_store(move |store| store.archived_of(&wanted)).await?;
         let mut named =
             archived.into_iter().rev().filter(|one| number == 0 || one.number == number);
         let named = named.next().ok_or_else(|| {
@@ -117,7 +118,8 @@ impl ControlService for Control {
 
         let body = without_rollout(named.filed.record.body);
         let intents = vec![Intent { id: id.clone(), body, expected: None, version: None }];
-        let claim = Rights::new(Some(caller)).check_write(&self.shared.records, &intents).await?;
+        let claim =
+            CallerRights::new(Some(caller)).check_write(&self.shared.records, &intents).await?;
 
         let write = Write { intents, note, ..Write::default() };
         let written = write_and_warn(&self.shared.records, &self.shared.fleet, write, claim).await;
@@ -137,14 +139,14 @@ impl ControlService for Control {
         &self,
         request: Request<DiscardArchivedRequest>,
     ) -> Reply<DiscardArchivedResponse> {
-        let rights = Rights::of(&request);
+        let rights = CallerRights::of(&request);
         let DiscardArchivedRequest { rule, number } = request.into_inner();
         let id = read_id(&rule)?;
         let number = (number > 0).then_some(number);
 
         // A caller may discard the versions that it may restore.
         let wanted = id.clone();
-        let named = self.store(move |store| store.discardable(&wanted, number)).await?;
+        let named = self.read_store(move |store| store.discardable(&wanted, number)).await?;
         let changes = named.iter().map(|one| (id.clone(), one.record.body.data().cloned()));
         rights.check_changes(&self.shared.records, changes.collect()).await?;
 
@@ -153,18 +155,18 @@ impl ControlService for Control {
     }
 }
 
-impl Control {
+impl ControlCalls {
     /// Discards one archived version of a rule, or all of them if `number` is `None`. Returns how
     /// many were discarded.
     async fn discard(&self, rule: RuleId, number: Option<u64>) -> Result<u64, Status> {
         let discarded =
-            self.shared.records.ask(|reply| Command::Discard(rule, number, reply)).await;
+            self.shared.records.ask(|reply| DriverCommand::Discard(rule, number, reply)).await;
         let discarded = discarded.and_then(|discarded| discarded);
         discarded.map_err(|error| status::refused(&error, WriteMethod::Delete))
     }
 
     /// Reads the store on a blocking thread.
-    async fn store<T: Send + 'static>(
+    async fn read_store<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, Status> {
@@ -211,7 +213,7 @@ fn recovery_node(follower: &Follower) -> RecoveryNode {
     }
 }
 
-fn archived_rule(archived: &Archived, reader: &Rights) -> ArchivedRule {
+fn archived_rule(archived: &Archived, reader: &CallerRights) -> ArchivedRule {
     let mut version = words::historic_rule(&archived.filed);
     if let Some(rule) = &mut version.rule {
         reader.hide(rule);
@@ -220,6 +222,6 @@ fn archived_rule(archived: &Archived, reader: &Rights) -> ArchivedRule {
 }
 
 /// The maximum number of changed rules in a response to `Recover`.
-const CHANGES: usize = 1_000;
+const MAX_LISTED_CHANGES: usize = 1_000;
 /// The maximum number of archived versions on one page.
-const PAGE: usize = 1_000;
+const MAX_PAGE_SIZE: usize = 1_000;

@@ -12,8 +12,8 @@ use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::fleet::document::problems::ProblemEntry;
 use tradewind_control::wire::fleet::messages as words;
 use tradewind_control::wire::fleet::messages::NodePage;
-use tradewind_control::wire::fleet::outline::Wanted;
-use tradewind_control::wire::fleet::selection::Selection;
+use tradewind_control::wire::fleet::outline::WantedDocument;
+use tradewind_control::wire::fleet::selection::FleetSelection;
 use tradewind_control::wire::groups_proto::group_rows;
 use tradewind_control::wire::stream::follow_proto::drain_frame;
 use tradewind_engine::fleet::followers::{Forgetting, StreamId};
@@ -34,21 +34,21 @@ pub(crate) use self::progress::propagation;
 use super::group_identity::group_name;
 use super::grpc_connection::local_ip;
 use super::{Reply, colleague, status};
-use crate::command::{Command, DriverError};
-use crate::fleet::document_cache::Reader;
+use crate::command::{DriverCommand, DriverError};
+use crate::fleet::document_cache::DocumentReader;
 use crate::fleet::groups::forget_all;
 use crate::fleet::state::FleetState;
 use crate::fleet_document;
 use crate::indexes::formats::lowest_format;
 use crate::problems::{all_problems, listed};
-use crate::shared::Shared;
+use crate::shared::OrchestratorContext;
 
-pub(crate) struct Fleet {
-    pub(crate) shared: ErasedArc<Shared>,
+pub(crate) struct FleetCalls {
+    pub(crate) shared: ErasedArc<OrchestratorContext>,
 }
 
 #[tonic::async_trait]
-impl FleetService for Fleet {
+impl FleetService for FleetCalls {
     async fn list_nodes(&self, request: Request<ListNodesRequest>) -> Reply<ListNodesResponse> {
         let here = local_ip(request.extensions());
         let shared = self.shared.clone();
@@ -59,15 +59,17 @@ impl FleetService for Fleet {
     }
 
     async fn get_fleet(&self, request: Request<GetFleetRequest>) -> Reply<GetFleetResponse> {
-        let wanted = Wanted::read(request.metadata());
-        let selection = Selection::from(request.into_inner()).checked();
+        let wanted = WantedDocument::read(request.metadata());
+        let selection = FleetSelection::from(request.into_inner()).checked();
         let selection = selection.map_err(|why| Status::invalid_argument(why.to_string()))?;
 
         let shared = self.shared.clone();
         let make = move || match wanted {
-            None => fleet_document::text(&shared, Reader::Command, &selection),
-            Some(Wanted::Cached) => fleet_document::text(&shared, Reader::Dashboard, &selection),
-            Some(Wanted::Outline(known)) => fleet_document::outline(&shared, known),
+            None => fleet_document::text(&shared, DocumentReader::Command, &selection),
+            Some(WantedDocument::Cached) => {
+                fleet_document::text(&shared, DocumentReader::Dashboard, &selection)
+            }
+            Some(WantedDocument::Outline(known)) => fleet_document::outline(&shared, known),
         };
         let made = tokio::task::spawn_blocking(make).await;
         let made = made.map_err(|_| Status::internal("the document cannot be made"))?;
@@ -98,7 +100,7 @@ impl FleetService for Fleet {
     async fn forget_node(&self, request: Request<ForgetNodeRequest>) -> Reply<ForgetNodeResponse> {
         let node = read_node(&request.into_inner().node)?;
         let forgetting =
-            self.shared.records.ask(|reply| Command::Forget(node.clone(), reply)).await;
+            self.shared.records.ask(|reply| DriverCommand::Forget(node.clone(), reply)).await;
 
         match forgetting.and_then(|done| done).map_err(|error| status::failed(&error))? {
             Forgetting::Done => Ok(Response::new(ForgetNodeResponse {})),
@@ -153,7 +155,7 @@ impl FleetService for Fleet {
 
 /// Drains or undrains a node, and waits until the node reports its new state.
 pub(crate) async fn drain(
-    shared: &Shared,
+    shared: &OrchestratorContext,
     node: &NodeId,
     draining: bool,
     keep: bool,
@@ -233,7 +235,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Returns a page of the node table. The first page also lists the fleet's problems, or only those
 /// of `rule`. `here` is the address at which the caller reached this orchestrator.
 pub(crate) fn nodes(
-    shared: &Shared,
+    shared: &OrchestratorContext,
     page: &NodePage,
     rule: Option<&RuleId>,
     here: Option<IpAddr>,

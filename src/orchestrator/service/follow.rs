@@ -24,13 +24,13 @@ use tradewind_proto::v1::FollowRequest;
 use tradewind_proto::v1::follow_service_server::SERVICE_NAME;
 
 use super::grpc_connection::{GrpcConnectInfo, local_ip};
-use super::session::Session;
-use crate::shared::Shared;
+use super::session::FollowSession;
+use crate::shared::OrchestratorContext;
 
 /// Serves `tradewind.v1.FollowService`.
 #[derive(Clone)]
 pub(crate) struct FollowServer {
-    pub(crate) shared: ErasedArc<Shared>,
+    pub(crate) shared: ErasedArc<OrchestratorContext>,
 }
 
 impl NamedService for FollowServer {
@@ -64,7 +64,7 @@ impl Service<http::Request<Body>> for FollowServer {
 
 /// Starts a session, and returns what it sends as the body of the response.
 fn serve(
-    shared: ErasedArc<Shared>,
+    shared: ErasedArc<OrchestratorContext>,
     extensions: &http::Extensions,
     inbound: Streaming<FollowRequest>,
 ) -> http::Response<Body> {
@@ -75,9 +75,9 @@ fn serve(
     let certified = extensions.get::<Caller>().and_then(Caller::certificate).cloned();
     let local = local_ip(extensions);
     let peer = extensions.get::<GrpcConnectInfo>().and_then(|info| info.peer.as_ref());
-    tokio::spawn(Session::new(shared, inbound, out, certified, peer.cloned(), local).run());
+    tokio::spawn(FollowSession::new(shared, inbound, out, certified, peer.cloned(), local).run());
 
-    let mut response = http::Response::new(Body::new(Frames { frames, is_over: false }));
+    let mut response = http::Response::new(Body::new(FrameBody { frames, is_over: false }));
     let grpc = HeaderValue::from_static("application/grpc");
     response.headers_mut().insert(CONTENT_TYPE, grpc);
     response
@@ -85,12 +85,12 @@ fn serve(
 
 /// A response body of frames that are already encoded. All streams share the same bytes without
 /// copying them.
-struct Frames {
+struct FrameBody {
     frames: mpsc::Receiver<Result<Bytes, Status>>,
     is_over: bool,
 }
 
-impl http_body::Body for Frames {
+impl http_body::Body for FrameBody {
     type Data = Bytes;
     type Error = Infallible;
 

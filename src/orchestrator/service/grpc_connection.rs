@@ -19,8 +19,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::server::{Connected, TcpConnectInfo};
 use tradewind_control::port::connections::{ConnectionPermit, PortBounds, accept};
 use tradewind_platform::identity::stream;
-use tradewind_platform::identity::stream::{PortTls, ServerStream};
-use tradewind_platform::identity::tls::Peer;
+use tradewind_platform::identity::stream::{ControlPortTls, ServerStream};
+use tradewind_platform::identity::tls::CertifiedPeer;
 
 /// Limits for a large fleet behind few addresses.
 pub(crate) const BOUNDS: PortBounds = PortBounds {
@@ -35,9 +35,9 @@ pub(crate) const BOUNDS: PortBounds = PortBounds {
 pub(super) fn incoming(
     listener: TcpListener,
     bounds: PortBounds,
-    tls: PortTls,
+    tls: ControlPortTls,
 ) -> impl Stream<Item = io::Result<GrpcConnection>> {
-    let (sender, receiver) = mpsc::channel(HANDSHAKES);
+    let (sender, receiver) = mpsc::channel(MAX_QUEUED_CONNECTIONS);
     tokio::spawn(async move {
         let mut accepted = accept(listener, bounds);
         loop {
@@ -70,7 +70,7 @@ pub(super) fn incoming(
 /// A connection with a deadline for its preface.
 pub(super) struct GrpcConnection {
     stream: ServerStream,
-    peer: Option<Peer>,
+    peer: Option<CertifiedPeer>,
     /// The number of bytes received, and the deadline. `None` once the preface is complete.
     preface: Option<(usize, Pin<Box<Sleep>>)>,
     permit: Arc<ConnectionPermit>,
@@ -88,7 +88,7 @@ impl AsyncRead for GrpcConnection {
 
         let Some((heard, late)) = &mut connection.preface else { return read };
         *heard += buffer.filled().len() - before;
-        if *heard >= PREFACE {
+        if *heard >= PREFACE_BYTES {
             connection.preface = None;
             return read;
         }
@@ -147,7 +147,7 @@ impl Connected for GrpcConnection {
 pub(super) struct GrpcConnectInfo {
     pub(super) tcp: TcpConnectInfo,
     /// The client's identity, if it has presented a certificate.
-    pub(super) peer: Option<Peer>,
+    pub(super) peer: Option<CertifiedPeer>,
     /// Whether the connection comes from another machine without TLS. See
     /// `ServerStream::is_exposed`.
     pub(super) is_exposed: bool,
@@ -165,10 +165,10 @@ pub(super) fn remote_ip(extensions: &tonic::Extensions) -> Option<IpAddr> {
 }
 
 /// The maximum number of connections that have completed their handshake and wait to be served.
-const HANDSHAKES: usize = 64;
+const MAX_QUEUED_CONNECTIONS: usize = 64;
 /// The length of the HTTP/2 preface and of the header of the SETTINGS frame that must follow it
 /// (RFC 9113, section 3.4).
-const PREFACE: usize = 24 + 9;
+const PREFACE_BYTES: usize = 24 + 9;
 
 #[cfg(test)]
 mod tests {
@@ -185,7 +185,7 @@ mod tests {
         bounds: PortBounds,
     ) -> (SocketAddr, impl Stream<Item = io::Result<GrpcConnection>>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        (listener.local_addr().unwrap(), incoming(listener, bounds, PortTls::default()))
+        (listener.local_addr().unwrap(), incoming(listener, bounds, ControlPortTls::default()))
     }
 
     #[tokio::test]

@@ -13,20 +13,20 @@ use tradewind_model::record_kind::RecordKind;
 use tradewind_platform::identity::name::Identity;
 use tradewind_rules::wire::document::rule_to_proto;
 
-use super::rights::Rights;
-use crate::records::Records;
-use crate::shared::Shared;
+use super::rights::CallerRights;
+use crate::records::LedgerRecords;
+use crate::shared::OrchestratorContext;
 
 /// Whether an override is a deletion, or decodes as a rule of this or a later release. Other bytes
 /// must stay out of the ledger, because nobody could show or edit them.
-pub(super) fn says_a_rule(offered: &Override) -> bool {
+pub(super) fn has_valid_body(offered: &Override) -> bool {
     offered.body.data().is_none_or(|data| rule_to_proto(&offered.id, data).is_ok())
 }
 
 /// Whether the certificate of the node `author` allows it to write this rule. A node without a
 /// certificate may write any rule. The author need not be connected, because another node may hand
 /// in its overrides.
-pub(super) fn is_allowed_at(shared: &Shared, author: &NodeId, id: &RuleId) -> bool {
+pub(super) fn is_allowed_at(shared: &OrchestratorContext, author: &NodeId, id: &RuleId) -> bool {
     let is_allowed = match shared.fleet.followers().get(author) {
         Some(author) => may_write(&author.hello.writes, id.as_str()),
         // A member of a node group can have itself forgotten, which must not lift its limits.
@@ -38,7 +38,7 @@ pub(super) fn is_allowed_at(shared: &Shared, author: &NodeId, id: &RuleId) -> bo
 /// Checks the rights of the token holder who wrote an override to its hosts. Returns the reason for
 /// a refusal, or `None` if the write is allowed.
 pub(super) async fn refused_hosts(
-    records: &ErasedArc<Records>,
+    records: &ErasedArc<LedgerRecords>,
     offered: &Override,
 ) -> Result<Option<String>, Status> {
     let Some(writer) = &offered.writer else { return Ok(None) };
@@ -50,7 +50,7 @@ pub(super) async fn refused_hosts(
         return Ok(None);
     }
 
-    let rights = Rights::new(Some(Caller::Known(identity)));
+    let rights = CallerRights::new(Some(Caller::Known(identity)));
     let change = (offered.id.clone(), offered.body.data().cloned());
     match rights.check_changes(records, vec![change]).await {
         Ok(_) => Ok(None),
@@ -61,7 +61,7 @@ pub(super) async fn refused_hosts(
     }
 }
 
-pub(super) fn no_rule(offered: &Override) -> Settled {
+pub(super) fn refuse_invalid_body(offered: &Override) -> Settled {
     let why = "its body is not a rule".to_owned();
     Settled { mark: offered.mark(), outcome: SettledOutcome::Refused, why }
 }

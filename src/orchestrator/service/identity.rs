@@ -22,7 +22,7 @@ use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::ledger::marks::retirement_of_key;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
-use tradewind_platform::identity::authority::Authority;
+use tradewind_platform::identity::authority::ClusterCa;
 use tradewind_platform::identity::grant::{BadToken, Grant};
 use tradewind_platform::identity::group_token::JoinToken;
 use tradewind_platform::identity::name::Identity;
@@ -39,10 +39,10 @@ use super::{Reply, certified_names, status};
 use crate::command::DriverError;
 use crate::fleet::state::FleetState;
 use crate::identity::ClusterIdentity;
-use crate::records::Records;
+use crate::records::LedgerRecords;
 
 pub(crate) struct Identities {
-    pub(crate) records: ErasedArc<Records>,
+    pub(crate) records: ErasedArc<LedgerRecords>,
     pub(crate) fleet: ErasedArc<FleetState>,
     pub(crate) cluster: ErasedArc<ClusterIdentity>,
     /// The gRPC URLs of all orchestrators that share a log.
@@ -52,7 +52,7 @@ pub(crate) struct Identities {
 }
 
 impl Identities {
-    pub(super) fn authority(&self) -> Result<&Authority, Status> {
+    pub(super) fn authority(&self) -> Result<&ClusterCa, Status> {
         self.cluster.authority.as_deref().ok_or_else(|| {
             let detail = "this fleet has no CA: start the orchestrator with --advertise";
             Status::failed_precondition(detail)
@@ -137,7 +137,7 @@ impl Identities {
         names: &[String],
     ) -> Result<Vec<bytes::Bytes>, Status> {
         check_key(key)?;
-        let issued = self.authority()?.certify(identity, key, names, NODE_CERTIFICATE);
+        let issued = self.authority()?.certify(identity, key, names, NODE_CERTIFICATE_LIFETIME);
         let chain = issued.map_err(|error| {
             tracing::error!(%error, "a certificate cannot be issued");
             Status::internal("the certificate cannot be issued")
@@ -321,7 +321,7 @@ pub(super) fn author<T>(request: &Request<T>) -> String {
 }
 
 /// How long a node's certificate is valid. The node renews it after two thirds of this time.
-pub(crate) const NODE_CERTIFICATE: Duration = Duration::from_secs(7 * 86_400);
+pub(crate) const NODE_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(7 * 86_400);
 /// The minimum time between two log messages about refused joins.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum number of orchestrators that a join token names.

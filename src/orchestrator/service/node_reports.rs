@@ -28,16 +28,16 @@ use tradewind_proto::v1::{RelayRequest, RelayResponse};
 
 use super::{Reply, status};
 use crate::dependencies::Dependencies;
-use crate::fleet::others::Others;
+use crate::fleet::others::OtherOrchestrators;
 use crate::fleet::state::FleetState;
 use crate::on_call::state::OnCall;
-use crate::purges::Purges;
-use crate::records::Records;
-use crate::shared::Shared;
+use crate::purges::OrchestratorPurges;
+use crate::records::LedgerRecords;
+use crate::shared::OrchestratorContext;
 
 /// Reports the nodes of this orchestrator to the others.
 pub(super) struct NodeReportService {
-    pub(super) shared: ErasedArc<Shared>,
+    pub(super) shared: ErasedArc<OrchestratorContext>,
 }
 
 type Out = mpsc::Sender<Result<RelayResponse, Status>>;
@@ -71,7 +71,7 @@ impl RelayService for NodeReportService {
     }
 }
 
-async fn send_reports(shared: &Shared, out: &Out) {
+async fn send_reports(shared: &OrchestratorContext, out: &Out) {
     // Subscribing before the snapshot is taken loses no message, but may send one twice.
     let mut messages = shared.others.node_reports.listen();
     let last = latest_reports(&shared.fleet, &shared.others);
@@ -131,7 +131,7 @@ async fn send_heartbeats(fleet: &FleetState, out: &Out) {
 }
 
 /// Sends the batches of purges that the other orchestrator lacks, as they arrive.
-async fn send_purges(purges: &Purges, mut cursor: Cursor, out: &Out) {
+async fn send_purges(purges: &OrchestratorPurges, mut cursor: Cursor, out: &Out) {
     let mut logs = purges.subscribe();
     loop {
         let page = cursor.next_page(&logs.borrow_and_update());
@@ -165,7 +165,7 @@ async fn send_paging(on_call: &OnCall, out: &Out) {
 }
 
 /// Describes a failed store or a full disk at this orchestrator.
-fn own_trouble(records: &Records, dependencies: &Dependencies) -> Option<String> {
+fn own_trouble(records: &LedgerRecords, dependencies: &Dependencies) -> Option<String> {
     match &records.view().fence {
         Some(fence @ Fence::StoreFailed(_)) => Some(fence.to_string()),
         _ => dependencies.full_disk(),
@@ -173,7 +173,7 @@ fn own_trouble(records: &Records, dependencies: &Dependencies) -> Option<String>
 }
 
 /// The hello and the latest report of each node that is connected here.
-fn latest_reports(fleet: &FleetState, others: &Others) -> Vec<NodeReport> {
+fn latest_reports(fleet: &FleetState, others: &OtherOrchestrators) -> Vec<NodeReport> {
     let mut reports = Vec::new();
     let followers = fleet.followers();
     for follower in followers.iter().filter(|follower| follower.via.is_none()) {
@@ -195,7 +195,7 @@ fn latest_reports(fleet: &FleetState, others: &Others) -> Vec<NodeReport> {
 
 fn node_report(
     fleet: &FleetState,
-    others: &Others,
+    others: &OtherOrchestrators,
     node: &NodeId,
     stream: StreamId,
     opened: Option<Moment>,

@@ -13,7 +13,7 @@ use tonic_health::server::HealthReporter;
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::purges::request::MAX_REQUEST_BYTES;
 use tradewind_model::limits;
-use tradewind_platform::identity::stream::PortTls;
+use tradewind_platform::identity::stream::ControlPortTls;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::certificate_service_server::CertificateServiceServer;
 use tradewind_proto::v1::control_service_server::ControlServiceServer;
@@ -27,21 +27,21 @@ use tradewind_proto::v1::rule_service_server::RuleServiceServer;
 use tradewind_proto::v1::sync_service_server::SyncServiceServer;
 
 use super::authorize::Authorized;
-use super::certificates::FleetCertificates;
+use super::certificates::CertificateCalls;
 use super::identity::Identities;
-use super::problems::Problems;
+use super::problems::ProblemCalls;
 use super::purges::PurgeCalls;
 use super::strict::Strict;
 use super::sync::SyncHeartbeats;
 use super::{control, fleet, follow, grpc_connection, node_reports, rollouts, rules};
-use crate::records::Records;
-use crate::shared::Shared;
+use crate::records::LedgerRecords;
+use crate::shared::OrchestratorContext;
 
 /// Serves until the orchestrator shuts down.
 pub(crate) async fn serve_grpc(
-    shared: ErasedArc<Shared>,
+    shared: ErasedArc<OrchestratorContext>,
     token: Option<String>,
-    tls: PortTls,
+    tls: ControlPortTls,
     listener: TcpListener,
 ) {
     let stopping = shared.stopping.clone();
@@ -59,20 +59,20 @@ pub(crate) async fn serve_grpc(
     };
 
     let (Ok(reflection), Ok(reflection_alpha)) =
-        (described().build_v1(), described().build_v1alpha())
+        (reflection_builder().build_v1(), reflection_builder().build_v1alpha())
     else {
         tracing::error!("gRPC is not served: the built-in protobuf descriptors are malformed");
         return;
     };
 
     // The health service requires no token, so its requests have to be cheap.
-    let health_service = health_service.max_decoding_message_size(HEALTH_BYTES);
+    let health_service = health_service.max_decoding_message_size(MAX_HEALTH_REQUEST_BYTES);
     let serving = Server::builder()
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
-        .max_concurrent_streams(STREAMS)
-        .initial_stream_window_size(WINDOW)
-        .http2_max_header_list_size(HEADER_BYTES)
+        .max_concurrent_streams(MAX_CONCURRENT_STREAMS)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .http2_max_header_list_size(MAX_HEADER_BYTES)
         .add_routes(routes)
         .add_service(health_service)
         .add_service(Authorized::new(reflection, guard.clone()))
@@ -93,16 +93,16 @@ pub(crate) async fn serve_grpc(
 }
 
 /// The services of Tradewind itself, each behind the check of credentials.
-fn own_services(shared: &ErasedArc<Shared>, token: Option<String>) -> Routes {
+fn own_services(shared: &ErasedArc<OrchestratorContext>, token: Option<String>) -> Routes {
     let guard = shared.cluster.token.clone();
-    let rules = rules::Rules {
+    let rules = rules::RuleCalls {
         records: shared.records.clone(),
         fleet: shared.fleet.clone(),
         tracer: shared.tracer.clone(),
         watchers: Arc::new(Semaphore::new(MAX_WATCHERS)),
         stopping: shared.stopping.clone(),
     };
-    let rollouts = rollouts::Rollouts {
+    let rollouts = rollouts::RolloutCalls {
         records: shared.records.clone(),
         fleet: shared.fleet.clone(),
         rules: rules.clone(),
@@ -111,14 +111,14 @@ fn own_services(shared: &ErasedArc<Shared>, token: Option<String>) -> Routes {
     let rules = RuleServiceServer::new(rules)
         .max_decoding_message_size(limits::RULE_TEXT_BYTES)
         .max_encoding_message_size(limits::RULE_TEXT_BYTES);
-    let fleet = FleetServiceServer::new(fleet::Fleet { shared: shared.clone() })
+    let fleet = FleetServiceServer::new(fleet::FleetCalls { shared: shared.clone() })
         .max_decoding_message_size(MAX_FLEET_REQUEST_BYTES)
         .max_encoding_message_size(limits::RULE_TEXT_BYTES);
     let rollouts = RolloutServiceServer::new(rollouts)
         .max_decoding_message_size(limits::RULE_TEXT_BYTES)
         .max_encoding_message_size(limits::RULE_TEXT_BYTES);
 
-    let control = control::Control { shared: shared.clone(), token: token.map(Arc::from) };
+    let control = control::ControlCalls { shared: shared.clone(), token: token.map(Arc::from) };
     let control = ControlServiceServer::new(control);
     let follow = follow::FollowServer { shared: shared.clone() };
 
@@ -130,10 +130,10 @@ fn own_services(shared: &ErasedArc<Shared>, token: Option<String>) -> Routes {
         logged: Mutex::default(),
     };
     // Nodes join without credentials, so these messages have to be small.
-    let identities =
-        IdentityServiceServer::new(identities).max_decoding_message_size(IDENTITY_BYTES);
+    let identities = IdentityServiceServer::new(identities)
+        .max_decoding_message_size(MAX_IDENTITY_REQUEST_BYTES);
 
-    let certificates = CertificateServiceServer::new(FleetCertificates {
+    let certificates = CertificateServiceServer::new(CertificateCalls {
         records: shared.records.clone(),
         cluster: shared.cluster.clone(),
         acme: shared.acme.clone(),
@@ -151,7 +151,7 @@ fn own_services(shared: &ErasedArc<Shared>, token: Option<String>) -> Routes {
     };
     // In a forwarded request, each purge repeats its hosts and limits.
     let purges = PurgeServiceServer::new(purges).max_decoding_message_size(8 * MAX_REQUEST_BYTES);
-    let problems = ProblemServiceServer::new(Problems { shared: shared.clone() });
+    let problems = ProblemServiceServer::new(ProblemCalls { shared: shared.clone() });
 
     Routes::default()
         .add_service(Authorized::new(Strict::new(rules), guard.clone()))
@@ -168,7 +168,7 @@ fn own_services(shared: &ErasedArc<Shared>, token: Option<String>) -> Routes {
 }
 
 /// Returns a builder for the reflection service, with all descriptors registered.
-fn described() -> tonic_reflection::server::Builder<'static> {
+fn reflection_builder() -> tonic_reflection::server::Builder<'static> {
     tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(proto::DESCRIPTORS)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
@@ -178,32 +178,32 @@ fn described() -> tonic_reflection::server::Builder<'static> {
 
 /// Reports the services that are always available as healthy.
 async fn report_services(health: &HealthReporter) {
-    health.set_serving::<FleetServiceServer<fleet::Fleet>>().await;
-    health.set_serving::<ControlServiceServer<control::Control>>().await;
+    health.set_serving::<FleetServiceServer<fleet::FleetCalls>>().await;
+    health.set_serving::<ControlServiceServer<control::ControlCalls>>().await;
     health.set_serving::<follow::FollowServer>().await;
 }
 
 /// Reports the rule service as healthy only while the orchestrator is not fenced. The server as a
 /// whole stays healthy, because `recover` and the nodes need the other services even then.
-async fn report_writes(records: &Records, health: &HealthReporter) {
+async fn report_writes(records: &LedgerRecords, health: &HealthReporter) {
     if records.view().fence.is_none() {
-        health.set_serving::<RuleServiceServer<rules::Rules>>().await;
+        health.set_serving::<RuleServiceServer<rules::RuleCalls>>().await;
     } else {
-        health.set_not_serving::<RuleServiceServer<rules::Rules>>().await;
+        health.set_not_serving::<RuleServiceServer<rules::RuleCalls>>().await;
     }
 }
 
 /// The maximum number of concurrent `WatchRules` calls.
 const MAX_WATCHERS: usize = 1_024;
 /// The maximum number of concurrent calls on one connection.
-const STREAMS: u32 = 256;
+const MAX_CONCURRENT_STREAMS: u32 = 256;
 /// The size limit of a health request, which contains only the name of a service.
-const HEALTH_BYTES: usize = 1 << 10;
+const MAX_HEALTH_REQUEST_BYTES: usize = 1 << 10;
 /// The initial flow-control window of a stream: one frame and some room.
-const WINDOW: u32 = 2 << 20;
+const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 /// The size limit of a request to the identity service, which has to fit a token and a key.
-const IDENTITY_BYTES: usize = 16 << 10;
-const HEADER_BYTES: u32 = 16 << 10;
+const MAX_IDENTITY_REQUEST_BYTES: usize = 16 << 10;
+const MAX_HEADER_BYTES: u32 = 16 << 10;
 /// The interval of HTTP/2 pings. A shorter one closes healthy streams when one machine holds
 /// thousands of them.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(40);

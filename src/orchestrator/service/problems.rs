@@ -15,15 +15,15 @@ use tradewind_proto::v1::{
 };
 
 use super::fleet::read_node;
-use super::rights::Rights;
+use super::rights::CallerRights;
 use super::rules::read_id;
 use super::{Reply, status};
 use crate::on_call::state::SilenceError;
 use crate::on_call::webhook::Undelivered;
-use crate::shared::Shared;
+use crate::shared::OrchestratorContext;
 
-pub(super) struct Problems {
-    pub(super) shared: ErasedArc<Shared>,
+pub(super) struct ProblemCalls {
+    pub(super) shared: ErasedArc<OrchestratorContext>,
 }
 
 /// A `SetSilenceRequest`, or the query of `POST /v1/silences`.
@@ -38,12 +38,12 @@ pub(crate) struct SilenceChange {
 }
 
 #[tonic::async_trait]
-impl ProblemService for Problems {
+impl ProblemService for ProblemCalls {
     async fn list_problems(
         &self,
         request: Request<ListProblemsRequest>,
     ) -> Reply<ListProblemsResponse> {
-        let Shared { on_call, clock, .. } = &*self.shared;
+        let OrchestratorContext { on_call, clock, .. } = &*self.shared;
         let problems = on_call.history(request.get_ref().period_ms, clock.wall().0).to_wire();
         Ok(Response::new(ListProblemsResponse { problems }))
     }
@@ -78,7 +78,7 @@ impl ProblemService for Problems {
 
 /// Begins, replaces or ends a silence, if the caller may.
 pub(crate) fn set_silence(
-    shared: &Shared,
+    shared: &OrchestratorContext,
     request: SilenceChange,
     author: &str,
     caller: &Caller,
@@ -106,14 +106,18 @@ pub(crate) fn set_silence(
 
 /// Checks that the caller may silence the subject. A limited operator may silence only its own
 /// rules, and a new silence for a rule or node requires that it exists.
-fn check_subject(shared: &Shared, request: &SilenceChange, caller: &Caller) -> Result<(), Status> {
+fn check_subject(
+    shared: &OrchestratorContext,
+    request: &SilenceChange,
+    caller: &Caller,
+) -> Result<(), Status> {
     let is_new = request.duration_ms > 0;
     match SilenceScope::parse(&request.scope) {
         None => return Err(Status::invalid_argument("the scope is problem, rule or node")),
         Some(SilenceScope::Rule) => {
             let id = read_id(&request.name)?;
             let view = shared.records.view();
-            Rights::new(Some(caller.clone())).check_access(&view.ledger, &id)?;
+            CallerRights::new(Some(caller.clone())).check_access(&view.ledger, &id)?;
             if is_new && view.ledger.record(&id).is_none() {
                 return Err(status::no_rule(&id));
             }

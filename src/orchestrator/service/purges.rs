@@ -13,13 +13,13 @@ use tradewind_proto::v1::purge_service_server::PurgeService;
 
 use super::Reply;
 use crate::fleet::state::FleetState;
-use crate::purges::Purges;
-use crate::records::Records;
+use crate::purges::OrchestratorPurges;
+use crate::records::LedgerRecords;
 
 /// Passes calls to the purge logs.
 pub(super) struct PurgeCalls {
-    pub(super) purges: Arc<Purges>,
-    pub(super) records: ErasedArc<Records>,
+    pub(super) purges: Arc<OrchestratorPurges>,
+    pub(super) records: ErasedArc<LedgerRecords>,
     pub(super) fleet: ErasedArc<FleetState>,
 }
 

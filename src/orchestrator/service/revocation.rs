@@ -77,7 +77,7 @@ impl Identities {
 
         if response.is_node {
             (response.certificates, response.uploads) =
-                self.expose_keys(name, "a revoked node", author).await?;
+                self.replace_exposed_keys(name, "a revoked node", author).await?;
         }
         Ok(response)
     }
@@ -107,13 +107,13 @@ impl Identities {
         // The keys are replaced even if no node is known, because a leaked token gives access to
         // them without leaving a trace.
         let (certificates, uploads) =
-            self.expose_keys(&format!("group {group}"), "a revoked group", author).await?;
+            self.replace_exposed_keys(&format!("group {group}"), "a revoked group", author).await?;
         Ok(RevokeGroupResponse { nodes, certificates, uploads, drained })
     }
 
     /// Treats the private keys of the fleet's certificates as compromised. Returns how many
     /// certificates are ordered again, and which uploaded certificates are marked as exposed.
-    async fn expose_keys(
+    async fn replace_exposed_keys(
         &self,
         revoked: &str,
         who: &str,

@@ -20,19 +20,19 @@ use tradewind_rules::wire::protection::newest;
 use tradewind_rules::wire::secrets::hide;
 
 use crate::host_claim::{HostClaim, refuse_certificates};
-use crate::records::Records;
+use crate::records::LedgerRecords;
 use crate::rules_by_host::RulesByHost;
 
 /// The permissions of a call's caller.
-pub(crate) struct Rights(Caller);
+pub(crate) struct CallerRights(Caller);
 
-impl Rights {
-    pub(crate) fn new(caller: Option<Caller>) -> Rights {
-        Rights(caller.unwrap_or(Caller::Trusted))
+impl CallerRights {
+    pub(crate) fn new(caller: Option<Caller>) -> CallerRights {
+        CallerRights(caller.unwrap_or(Caller::Trusted))
     }
 
-    pub(super) fn of<T>(request: &Request<T>) -> Rights {
-        Rights::new(request.extensions().get::<Caller>().cloned())
+    pub(super) fn of<T>(request: &Request<T>) -> CallerRights {
+        CallerRights::new(request.extensions().get::<Caller>().cloned())
     }
 
     /// Replaces the password hashes in a rule that the caller may not see.
@@ -43,7 +43,7 @@ impl Rights {
     /// Refuses a caller who could not change the rule with this id. Unlike `check_write`, it reads no
     /// other rule.
     pub(super) fn check_access(&self, ledger: &Ledger, id: &RuleId) -> Result<(), Status> {
-        let Rights(caller) = self;
+        let CallerRights(caller) = self;
         let data = ledger.record(id).and_then(|record| record.body.data());
         if caller.may_write(id.as_str()) && data.is_none_or(|data| caller.sees(id.as_str(), data)) {
             return Ok(());
@@ -55,7 +55,7 @@ impl Rights {
     /// again, because another write may take the hosts first.
     pub(crate) async fn check_write(
         &self,
-        records: &ErasedArc<Records>,
+        records: &ErasedArc<LedgerRecords>,
         intents: &[Intent],
     ) -> Result<Option<Box<HostClaim>>, Status> {
         let change = |intent: &Intent| (intent.id.clone(), intent.body.data().cloned());
@@ -67,7 +67,7 @@ impl Rights {
     /// Pools are always checked.
     pub(crate) async fn check_rollback(
         &self,
-        records: &ErasedArc<Records>,
+        records: &ErasedArc<LedgerRecords>,
         id: &RuleId,
         earlier: &Body,
     ) -> Result<Option<Box<HostClaim>>, Status> {
@@ -88,10 +88,10 @@ impl Rights {
     /// Checks a write like `check_write`, given as pairs of a rule id and its new data.
     pub(super) async fn check_changes(
         &self,
-        records: &ErasedArc<Records>,
+        records: &ErasedArc<LedgerRecords>,
         changes: Vec<RuleChange>,
     ) -> Result<Option<Box<HostClaim>>, Status> {
-        let Rights(caller) = self;
+        let CallerRights(caller) = self;
         if let Some((id, _)) = changes.iter().find(|(id, _)| !caller.may_write(id.as_str())) {
             return Err(Status::permission_denied(format!("{caller} may not write rule {id}")));
         }
@@ -109,7 +109,7 @@ impl Rights {
     /// Refuses to change certificates for hosts that the caller may not write rules for.
     pub(super) async fn check_certificates(
         &self,
-        records: &ErasedArc<Records>,
+        records: &ErasedArc<LedgerRecords>,
         names: Vec<HostPattern>,
     ) -> Result<(), Status> {
         let Some(identity) = self.0.limited_to_hosts().cloned() else { return Ok(()) };
@@ -123,7 +123,7 @@ impl Rights {
 /// Runs a check against the published rules. It uses a blocking thread, because a large write takes
 /// long to check.
 async fn check_hosts<T: Send + 'static>(
-    records: &Records,
+    records: &LedgerRecords,
     check: impl FnOnce(&RulesByHost) -> Result<T, String> + Send + 'static,
 ) -> Result<T, Status> {
     let view = records.view();

@@ -23,25 +23,25 @@ use tradewind_rules::wire::rollout_proto::read_unclear;
 
 use super::Reply;
 use super::checked_write::write_and_warn;
-use super::rights::Rights;
-use super::rules::{Rules, Writer, read_large};
+use super::rights::CallerRights;
+use super::rules::{RuleCalls, WriteContext, read_large};
 use super::status::{self, WriteMethod};
 use crate::fleet::state::FleetState;
-use crate::records::Records;
+use crate::records::LedgerRecords;
 use crate::rollouts::controller::{old_body, with_rollout, write};
 use crate::rollouts::start;
-use crate::rollouts::start::{Plan, plan};
-use crate::rollouts::status::{Status as RolloutState, under_way};
+use crate::rollouts::start::{RolloutPlan, plan};
+use crate::rollouts::status::{RunningRollout as RolloutState, under_way};
 use crate::store::recent_changes::RecentChange;
 
-pub(crate) struct Rollouts {
-    pub(crate) records: ErasedArc<Records>,
+pub(crate) struct RolloutCalls {
+    pub(crate) records: ErasedArc<LedgerRecords>,
     pub(crate) fleet: ErasedArc<FleetState>,
-    pub(crate) rules: Rules,
+    pub(crate) rules: RuleCalls,
 }
 
 #[tonic::async_trait]
-impl RolloutService for Rollouts {
+impl RolloutService for RolloutCalls {
     async fn stage_rules(&self, request: Request<StageRulesRequest>) -> Reply<StageRulesResponse> {
         let rules = &self.rules;
         let mut writer = rules.writer(&request);
@@ -69,17 +69,17 @@ impl RolloutService for Rollouts {
             let planning =
                 tokio::task::spawn_blocking(move || plan(&records, &fleet, &requested, &settings));
             let planned = planning.await.map_err(|_| Status::internal("no stage can be made"))?;
-            let Plan { write: planned, started } =
+            let RolloutPlan { write: planned, started } =
                 planned.map_err(|error| Status::invalid_argument(error.to_string()))?;
 
-            let once = Writer {
+            let once = WriteContext {
                 note: writer.note.clone(),
                 trace: writer.trace.take(),
                 caller: writer.caller.clone(),
             };
             match rules.write(Ok(planned), once, WriteMethod::Apply).await {
                 // A running rollout may have advanced since the plan was made, so plan again.
-                Err(status) if status.code() == Code::Aborted && attempts < ATTEMPTS => {}
+                Err(status) if status.code() == Code::Aborted && attempts < MAX_ATTEMPTS => {}
                 Err(status) => return Err(status),
                 Ok(applied) => {
                     let (rollout, ids) = started.unwrap_or_default();
@@ -120,7 +120,7 @@ impl RolloutService for Rollouts {
             group.ok_or_else(|| Status::not_found(format!("there is no rollout {name:?}")))?;
 
         let changes = group.0.iter().map(|staged| (staged.id.clone(), None)).collect();
-        let claim = Rights::new(caller).check_changes(&self.records, changes).await?;
+        let claim = CallerRights::new(caller).check_changes(&self.records, changes).await?;
 
         let done = match action.as_str() {
             "pause" => "paused",
@@ -153,7 +153,7 @@ impl RolloutService for Rollouts {
     }
 }
 
-impl Rollouts {
+impl RolloutCalls {
     /// Refuses a stage that names a region without nodes. A misspelt region would otherwise be
     /// ignored.
     fn refuse_unknown_regions(&self, stages: &[Stage]) -> Result<(), Status> {
@@ -192,7 +192,7 @@ impl Rollouts {
     }
 }
 
-fn read_request(request: &StageRulesRequest) -> Result<start::Request, Status> {
+fn read_request(request: &StageRulesRequest) -> Result<start::StagingRequest, Status> {
     let stage = |text: &String| {
         Stage::parse(text).ok_or_else(|| {
             let detail =
@@ -203,7 +203,7 @@ fn read_request(request: &StageRulesRequest) -> Result<start::Request, Status> {
     let stages = request.stages.iter().map(stage).collect::<Result<_, _>>()?;
 
     let stage_time = match request.stage_time.as_str() {
-        "" => STAGE_TIME,
+        "" => DEFAULT_STAGE_TIME,
         text => parse_duration(text)
             .map_err(|_| Status::invalid_argument("stage_time is not a duration such as 1m"))?,
     };
@@ -215,7 +215,7 @@ fn read_request(request: &StageRulesRequest) -> Result<start::Request, Status> {
         })?,
     };
 
-    Ok(start::Request { by_prefix: request.by_prefix, stages, stage_time, unclear })
+    Ok(start::StagingRequest { by_prefix: request.by_prefix, stages, stage_time, unclear })
 }
 
 fn running(status: &RolloutState) -> RolloutStatus {
@@ -280,6 +280,6 @@ fn ended(change: &RecentChange) -> Option<RolloutStatus> {
 }
 
 /// How often a write is attempted if it conflicts with a new stage of the rollout that it replaces.
-const ATTEMPTS: usize = 3;
+const MAX_ATTEMPTS: usize = 3;
 /// The default time limit of a stage.
-const STAGE_TIME: Duration = Duration::from_secs(60);
+const DEFAULT_STAGE_TIME: Duration = Duration::from_secs(60);

@@ -41,25 +41,25 @@ use tradewind_proto::v1::{
 use tradewind_rules::schema::problems::Problems;
 use tradewind_rules::wire::rollout_proto::rollout_of;
 
-use self::watch::{Watch, Watched};
+use self::watch::{WatchSession, Watched};
 use super::Reply;
 use super::checked_write::write_and_warn;
-use super::rights::Rights;
+use super::rights::CallerRights;
 use super::status::{self, WriteMethod};
 use super::write_trace::WriteTrace;
 use crate::command::DriverError;
-use crate::earlier_rules::{ChangedSince, Earlier, Since, changed_since};
+use crate::earlier_rules::{ChangedSince, ChangedSinceQuery, RuleAtRevision, changed_since};
 use crate::fleet::state::FleetState;
-use crate::indexes::staged_rules::{Group, Staged};
-use crate::records::Records;
+use crate::indexes::staged_rules::{RolloutRules, RuleInRollout};
+use crate::records::LedgerRecords;
 use crate::store::error::StoreError;
 use crate::store::history::{HistoryCursor, HistoryEntry};
 use crate::store::recent_changes::{Period, RecentChange};
 
 /// Reads and writes the fleet's rules.
 #[derive(Clone)]
-pub(crate) struct Rules {
-    pub(crate) records: ErasedArc<Records>,
+pub(crate) struct RuleCalls {
+    pub(crate) records: ErasedArc<LedgerRecords>,
     pub(crate) fleet: ErasedArc<FleetState>,
     pub(crate) tracer: Option<Arc<Tracer>>,
     /// Limits the number of concurrent `WatchRules` streams.
@@ -68,17 +68,17 @@ pub(crate) struct Rules {
 }
 
 /// The context of a write: its commit note, its trace and its caller.
-pub(super) struct Writer {
+pub(super) struct WriteContext {
     pub(super) note: CommitNote,
     pub(super) trace: Option<WriteTrace>,
     pub(super) caller: Option<Caller>,
 }
 
-impl Rules {
+impl RuleCalls {
     pub(super) async fn write(
         &self,
         write: Result<Write, Problems>,
-        writer: Writer,
+        writer: WriteContext,
         method: WriteMethod,
     ) -> Result<ApplyRulesResponse, Status> {
         self.try_write(write, writer, method)
@@ -91,12 +91,12 @@ impl Rules {
     async fn try_write(
         &self,
         write: Result<Write, Problems>,
-        writer: Writer,
+        writer: WriteContext,
         method: WriteMethod,
     ) -> Result<Result<ApplyRulesResponse, DriverError>, Status> {
-        let Writer { note, trace, caller } = writer;
+        let WriteContext { note, trace, caller } = writer;
         let write = write.map_err(|problems| status::invalid(&problems))?;
-        let claim = Rights::new(caller).check_write(&self.records, &write.intents).await?;
+        let claim = CallerRights::new(caller).check_write(&self.records, &write.intents).await?;
 
         let author = note.author().to_owned();
         let write = Write { note, ..write };
@@ -123,7 +123,7 @@ impl Rules {
         Ok(Ok(response))
     }
 
-    pub(super) fn writer<T>(&self, request: &Request<T>) -> Writer {
+    pub(super) fn writer<T>(&self, request: &Request<T>) -> WriteContext {
         let metadata = request.metadata();
         let trace = WriteTrace::begin(self.tracer.clone(), metadata);
         let caller = request.extensions().get::<Caller>().cloned();
@@ -132,19 +132,19 @@ impl Rules {
             Some(caller) => caller.sign(said),
             None => said,
         };
-        Writer { note, trace, caller }
+        WriteContext { note, trace, caller }
     }
 }
 
 /// A rule without the password hashes that its reader may not see.
-fn visible_rule(record: &Record, reader: &Rights) -> proto::StoredRule {
+fn visible_rule(record: &Record, reader: &CallerRights) -> proto::StoredRule {
     let mut rule = words::stored_rule(record);
     reader.hide(&mut rule);
     rule
 }
 
 #[tonic::async_trait]
-impl RuleService for Rules {
+impl RuleService for RuleCalls {
     async fn put_rule(&self, request: Request<PutRuleRequest>) -> Reply<PutRuleResponse> {
         let writer = self.writer(&request);
         let write = words::write_from_put(request.into_inner(), self.records.read_state());
@@ -195,7 +195,7 @@ impl RuleService for Rules {
     }
 
     async fn get_rule(&self, request: Request<GetRuleRequest>) -> Reply<GetRuleResponse> {
-        let reader = Rights::of(&request);
+        let reader = CallerRights::of(&request);
         let id = read_id(&request.into_inner().id)?;
         let view = self.records.view();
         match view.ledger.record(&id) {
@@ -207,7 +207,7 @@ impl RuleService for Rules {
     }
 
     async fn list_rules(&self, request: Request<ListRulesRequest>) -> Reply<ListRulesResponse> {
-        let reader = Rights::of(&request);
+        let reader = CallerRights::of(&request);
         list::page(&self.records.view(), request.get_ref(), &reader).map(Response::new)
     }
 
@@ -217,12 +217,13 @@ impl RuleService for Rules {
         &self,
         request: Request<WatchRulesRequest>,
     ) -> Reply<Self::WatchRulesStream> {
-        let reader = Rights::of(&request);
+        let reader = CallerRights::of(&request);
 
         let permit = self.watchers.clone().try_acquire_owned();
         let permit =
             permit.map_err(|_| Status::resource_exhausted("too many clients watch the rules"))?;
-        let watch = Watch::begin(request.into_inner(), reader, &self.records.published).await?;
+        let watch =
+            WatchSession::begin(request.into_inner(), reader, &self.records.published).await?;
 
         let (tx, rx) = mpsc::channel(1);
         let records = self.records.clone();
@@ -267,7 +268,7 @@ impl RuleService for Rules {
         &self,
         request: Request<GetRuleHistoryRequest>,
     ) -> Reply<GetRuleHistoryResponse> {
-        let reader = Rights::of(&request);
+        let reader = CallerRights::of(&request);
         let request = request.into_inner();
         let id = read_id(&request.id)?;
         let after = match request.page_token.as_str() {
@@ -297,7 +298,7 @@ impl RuleService for Rules {
         &self,
         request: Request<ListRulesChangedSinceRequest>,
     ) -> Reply<ListRulesChangedSinceResponse> {
-        let reader = Rights::of(&request);
+        let reader = CallerRights::of(&request);
         let ListRulesChangedSinceRequest { revision, prefix, next_only, page_token } =
             request.into_inner();
         let newest = self.records.view().ledger.head().revision.0;
@@ -305,9 +306,14 @@ impl RuleService for Rules {
             return Err(Status::out_of_range(format!("the newest revision is {newest}")));
         }
 
-        let since = Since { revision: Revision(revision), prefix, next_only, after: page_token };
+        let since = ChangedSinceQuery {
+            revision: Revision(revision),
+            prefix,
+            next_only,
+            after: page_token,
+        };
         let records = self.records.clone();
-        let read = move || changed_since(&records, &since, (PAGE, PAGE_BYTES));
+        let read = move || changed_since(&records, &since, (MAX_PAGE_SIZE, PAGE_BYTES));
         let read = tokio::task::spawn_blocking(read).await;
         let (changed, next_page_token) = read_history(read)?;
 
@@ -358,21 +364,21 @@ fn earlier_rule(changed: &ChangedSince) -> proto::EarlierRule {
         version: if is_live { current.version.get() } else { 0 },
         revision: current.revision.0,
         earlier: match earlier {
-            Earlier::Rule(record) => Some(words::stored_rule(record)),
-            Earlier::NoRule | Earlier::Forgotten => None,
+            RuleAtRevision::Rule(record) => Some(words::stored_rule(record)),
+            RuleAtRevision::NoRule | RuleAtRevision::Forgotten => None,
         },
-        is_forgotten: *earlier == Earlier::Forgotten,
+        is_forgotten: *earlier == RuleAtRevision::Forgotten,
     }
 }
 
 /// Sets `ended_rollout` in the result of each rule whose rollout this write has ended.
-fn note_ended_rollouts(response: &mut ApplyRulesResponse, before: &[Group], after: &Ledger) {
+fn note_ended_rollouts(response: &mut ApplyRulesResponse, before: &[RolloutRules], after: &Ledger) {
     if before.is_empty() {
         return;
     }
 
     let staged = before.iter().flat_map(|group| &group.0);
-    let staged: BTreeMap<&str, &Arc<Staged>> =
+    let staged: BTreeMap<&str, &Arc<RuleInRollout>> =
         staged.map(|staged| (staged.id.as_str(), staged)).collect();
 
     for result in response.results.iter_mut().filter(|one| one.outcome != "unchanged") {
@@ -391,8 +397,8 @@ fn history_page(
     page_size: u32,
 ) -> GetRuleHistoryResponse {
     let (size, most_bytes) = match page_size as usize {
-        0 => (PAGE, usize::MAX),
-        size => (size.min(PAGE), PAGE_BYTES),
+        0 => (MAX_PAGE_SIZE, usize::MAX),
+        size => (size.min(MAX_PAGE_SIZE), PAGE_BYTES),
     };
 
     let rest = entries.iter().filter(|entry| after.is_none_or(|after| entry.cursor < after));
@@ -447,7 +453,7 @@ pub(super) fn read_id(text: &str) -> Result<RuleId, Status> {
 }
 
 /// The maximum number of rules or versions on one page.
-const PAGE: usize = 1_000;
+const MAX_PAGE_SIZE: usize = 1_000;
 /// The size at which a page ends. It is well below the 4 MiB that gRPC clients accept in one
 /// message by default.
 const PAGE_BYTES: usize = 1 << 20;

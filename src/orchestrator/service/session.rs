@@ -41,36 +41,36 @@ use tradewind_model::protocol::exchange::{FromNode, FromOrchestrator};
 use tradewind_model::protocol::follow::{Hello, Welcome};
 use tradewind_model::protocol::purge::PurgePositions;
 use tradewind_platform::identity::name::Identity;
-use tradewind_platform::identity::tls::Peer;
+use tradewind_platform::identity::tls::CertifiedPeer;
 use tradewind_proto::v1::FollowRequest;
 use tradewind_proto::v1::follow_request::Kind;
 
 use super::grpc_connection::BOUNDS;
 use super::status;
-use crate::command::Command;
-use crate::records::Records;
-use crate::shared::Shared;
+use crate::command::DriverCommand;
+use crate::records::LedgerRecords;
+use crate::shared::OrchestratorContext;
 
 /// Sends encoded frames to the node. An `Err` ends the stream with that status.
 type Out = mpsc::Sender<Result<Bytes, Status>>;
 
 /// A node's stream, with what the connection reveals about the node.
-pub(super) struct Session {
-    shared: ErasedArc<Shared>,
+pub(super) struct FollowSession {
+    shared: ErasedArc<OrchestratorContext>,
     inbound: Streaming<FollowRequest>,
     reader: NodeReader,
     out: Out,
     /// The node's identity, if it has authenticated with a certificate.
     certified: Option<Identity>,
     /// The client certificate of the TLS connection.
-    peer: Option<Peer>,
+    peer: Option<CertifiedPeer>,
     /// The address at which the node reached this orchestrator.
     here: Option<IpAddr>,
 }
 
 /// The state of an admitted node's stream, which the three loops share.
-struct Following {
-    shared: ErasedArc<Shared>,
+struct NodeStream {
+    shared: ErasedArc<OrchestratorContext>,
     node: NodeId,
     region: String,
     stream: StreamId,
@@ -93,17 +93,17 @@ struct Following {
     purge_positions: watch::Sender<Option<PurgePositions>>,
 }
 
-impl Session {
+impl FollowSession {
     pub(super) fn new(
-        shared: ErasedArc<Shared>,
+        shared: ErasedArc<OrchestratorContext>,
         inbound: Streaming<FollowRequest>,
         out: Out,
         certified: Option<Identity>,
-        peer: Option<Peer>,
+        peer: Option<CertifiedPeer>,
         here: Option<IpAddr>,
-    ) -> Session {
+    ) -> FollowSession {
         let reader = NodeReader::default();
-        Session { shared, inbound, reader, out, certified, peer, here }
+        FollowSession { shared, inbound, reader, out, certified, peer, here }
     }
 
     /// Serves the stream until it fails, the node disconnects or the orchestrator shuts down.
@@ -127,13 +127,13 @@ impl Session {
 
     /// Performs the handshake, and then runs the stream's loops.
     async fn follow(&mut self) -> Result<(), Status> {
-        let hello = timeout(TIMES.open_stream, self.hello()).await;
+        let hello = timeout(TIMES.open_stream, self.receive_hello()).await;
         let mut hello = hello.map_err(|_| Status::deadline_exceeded("hello did not come"))??;
         self.apply_certificate(&mut hello)?;
 
         let is_certified = self.certified.is_some();
         let following =
-            Following::admit(&self.shared, hello, self.here, &self.out, is_certified).await?;
+            NodeStream::admit(&self.shared, hello, self.here, &self.out, is_certified).await?;
 
         // Drain orders and the outcomes of overrides reach the sending loop through this queue.
         let (queue_tx, mut queue_rx) = mpsc::channel(1);
@@ -142,13 +142,13 @@ impl Session {
         let certificate = self.certified.as_ref().and(self.peer.as_ref());
         tokio::select! {
             status = end_of_certificate(&self.shared, certificate) => Err(status),
-            ended = following.listen(&mut self.inbound, &mut self.reader, &queue_tx) => ended,
-            ended = following.speak(&self.out, &mut queue_rx) => ended,
+            ended = following.receive_loop(&mut self.inbound, &mut self.reader, &queue_tx) => ended,
+            ended = following.send_loop(&self.out, &mut queue_rx) => ended,
             ended = following.exchange_purges(&self.out) => ended,
         }
     }
 
-    async fn hello(&mut self) -> Result<Hello, Status> {
+    async fn receive_hello(&mut self) -> Result<Hello, Status> {
         let first = self.inbound.message().await?;
         let parsed = match &first {
             Some(message) if matches!(message.kind, Some(Kind::Hello(_))) => {
@@ -185,8 +185,11 @@ impl Session {
 ///
 /// The stream of a member of a node group also ends when its certificate expires, so that the node
 /// has to prove that it could renew the certificate.
-async fn end_of_certificate(shared: &Shared, certificate: Option<&Peer>) -> Status {
-    let Some(Peer { identity, key, expires, .. }) = certificate else {
+async fn end_of_certificate(
+    shared: &OrchestratorContext,
+    certificate: Option<&CertifiedPeer>,
+) -> Status {
+    let Some(CertifiedPeer { identity, key, expires, .. }) = certificate else {
         return std::future::pending().await;
     };
 
@@ -210,31 +213,31 @@ async fn end_of_certificate(shared: &Shared, certificate: Option<&Peer>) -> Stat
     }
 }
 
-impl Following {
+impl NodeStream {
     /// Decides whether the node may follow this orchestrator, and if so registers and welcomes it.
     async fn admit(
-        shared: &ErasedArc<Shared>,
+        shared: &ErasedArc<OrchestratorContext>,
         hello: Hello,
         here: Option<IpAddr>,
         out: &Out,
         is_certified: bool,
-    ) -> Result<Following, Status> {
-        if shared.fleet.followers().connected_here() >= BOUNDS.connections - OPERATORS {
-            shared.fleet.refusals.note(&hello.node, TOO_MANY, shared.clock.now());
-            return Err(Status::resource_exhausted(TOO_MANY));
+    ) -> Result<NodeStream, Status> {
+        if shared.fleet.followers().connected_here() >= BOUNDS.connections - RESERVED_CONNECTIONS {
+            shared.fleet.refusals.note(&hello.node, TOO_MANY_NODES, shared.clock.now());
+            return Err(Status::resource_exhausted(TOO_MANY_NODES));
         }
 
         let node = hello.node.clone();
         let head = hello.head;
         let trusted = trusted_key(shared.cluster.trust(), &hello, is_certified);
-        shared.others.heard_tick(hello.beacon_tick, shared.clock.wall());
+        shared.others.observe_tick(hello.beacon_tick, shared.clock.wall());
 
         if head.is_some_and(|signed| signed.head.cluster != shared.cluster.id) {
             shared.fleet.refusals.note(&node, OTHER_CLUSTER, shared.clock.now());
 
             // The welcome identifies this fleet. The node can then report the mismatch, or follow
             // this fleet if it trusts no other yet.
-            let welcome = FromOrchestrator::Welcome(Box::new(welcome(shared)));
+            let welcome = FromOrchestrator::Welcome(Box::new(minimal_welcome(shared)));
             send(out, follow_frames(&welcome)).await?;
             return Err(Status::failed_precondition("the node belongs to another fleet"));
         }
@@ -243,7 +246,8 @@ impl Following {
         // greeted. Otherwise it could accept a write in between.
         let has_unknown_commits = head.is_some_and(|signed| verdict(shared, &signed).is_news());
         if has_unknown_commits && let Some(signed) = head {
-            let seen = shared.records.ask(|reply| Command::Saw(node.clone(), signed, reply)).await;
+            let seen =
+                shared.records.ask(|reply| DriverCommand::Saw(node.clone(), signed, reply)).await;
             seen.map_err(|_| Status::unavailable("the orchestrator is going down"))?;
         }
 
@@ -265,7 +269,7 @@ impl Following {
         let announcement = || Some(FromNode::Hello(Box::new(hello.clone())));
         shared.others.node_reports.send(&node, stream, announcement);
 
-        let following = Following {
+        let following = NodeStream {
             shared: shared.clone(),
             node,
             region: hello.region.clone(),
@@ -300,7 +304,7 @@ impl Following {
 
         let news = is_new.then(|| Box::new(hello));
         let node = self.node.clone();
-        notify_driver(&shared.records, Command::Greeted(node.clone(), news)).await;
+        notify_driver(&shared.records, DriverCommand::Greeted(node.clone(), news)).await;
 
         let peers = shared.fleet.followers().peers_for(&node, self.here);
         let reconnect_spread = reconnect_spread(shared.fleet.followers().len());
@@ -314,7 +318,7 @@ impl Following {
             summary_interval: shared.fleet.update_summary_budget().interval,
             orchestrators: shared.others.members.borrow().clone(),
             key: trusted,
-            ..welcome(shared)
+            ..minimal_welcome(shared)
         }));
         send(out, follow_frames(&welcome)).await?;
 
@@ -354,7 +358,7 @@ fn trusted_key(trust: &Trust, hello: &Hello, is_certified: bool) -> PublicKey {
 }
 
 /// Returns a minimal welcome, which may also be sent to a node that is refused.
-fn welcome(shared: &Shared) -> Welcome {
+fn minimal_welcome(shared: &OrchestratorContext) -> Welcome {
     Welcome {
         cluster: shared.cluster.id,
         key: shared.cluster.keys.key.public(),
@@ -369,7 +373,7 @@ fn welcome(shared: &Shared) -> Welcome {
     }
 }
 
-impl Drop for Following {
+impl Drop for NodeStream {
     /// Unregisters the stream however it ends, even if its task is cancelled.
     fn drop(&mut self) {
         self.shared.fleet.fetches.release(self.stream);
@@ -383,12 +387,12 @@ impl Drop for Following {
 }
 
 /// Compares a node's head with this orchestrator's history.
-fn verdict(shared: &Shared, signed: &SignedHead) -> HeadVerdict {
+fn verdict(shared: &OrchestratorContext, signed: &SignedHead) -> HeadVerdict {
     let view = shared.records.view();
     judge_head(signed, &view.ledger, shared.cluster.trust(), &view.known)
 }
 
-async fn notify_driver(records: &Records, command: Command) {
+async fn notify_driver(records: &LedgerRecords, command: DriverCommand) {
     // Sending fails only if the driver has stopped, which ends the stream anyway.
     drop(records.commands.send(command).await);
 }
@@ -401,10 +405,10 @@ async fn send(out: &Out, frames: impl IntoIterator<Item = Bytes>) -> Result<(), 
     Ok(())
 }
 
-const TOO_MANY: &str = "this orchestrator has as many nodes as it serves";
+const TOO_MANY_NODES: &str = "this orchestrator has as many nodes as it serves";
 /// The number of connections that nodes cannot take, so that operators and writers can still
 /// connect.
-const OPERATORS: usize = 256;
+const RESERVED_CONNECTIONS: usize = 256;
 const OTHER_NAME: &str = "its certificate has another name than it says";
 const OTHER_CLUSTER: &str =
     "it belongs to another fleet; correct its --orchestrator, or empty its --data directory";

@@ -50,7 +50,7 @@ pub(super) fn invalid(problems: &Problems) -> Status {
         let description = format!("{}: {}{hint}", problem.code.as_str(), problem.detail);
         FieldViolation::new(problem.pointer.clone(), description)
     });
-    let details = ErrorDetails::with_bad_request(shown(violations));
+    let details = ErrorDetails::with_bad_request(truncate_violations(violations));
 
     let all = problems.list().len() + problems.more();
     let first = problems.list().first().map_or_else(String::new, ToString::to_string);
@@ -58,11 +58,11 @@ pub(super) fn invalid(problems: &Problems) -> Status {
         1 => first,
         _ => format!("{all} problems; the first: {first}"),
     };
-    Status::with_error_details(Code::InvalidArgument, cut(&message), details)
+    Status::with_error_details(Code::InvalidArgument, truncate_message(&message), details)
 }
 
 /// Truncates a message so that it takes at most `MESSAGE_BYTES` when percent-encoded in a header.
-fn cut(message: &str) -> &str {
+fn truncate_message(message: &str) -> &str {
     let mut bytes = 0;
     for (index, character) in message.char_indices() {
         bytes += if character.is_ascii_alphanumeric() { 1 } else { 3 * character.len_utf8() };
@@ -74,7 +74,7 @@ fn cut(message: &str) -> &str {
 }
 
 /// Returns as many violations as fit into `DETAIL_BYTES`.
-fn shown(violations: impl Iterator<Item = FieldViolation>) -> Vec<FieldViolation> {
+fn truncate_violations(violations: impl Iterator<Item = FieldViolation>) -> Vec<FieldViolation> {
     let shown = violations.scan(0, |bytes, violation| {
         *bytes += violation.field.len() + violation.description.len() + 16;
         (*bytes < DETAIL_BYTES).then_some(violation)
@@ -222,8 +222,8 @@ fn faulty(error: &WriteError, faults: &Faults, method: WriteMethod) -> Status {
         FieldViolation::new(method.pointer(fault), description)
     });
     let mut details = ErrorDetails::with_error_info(reason, DOMAIN, metadata);
-    details.set_bad_request(shown(violations));
-    Status::with_error_details(code, cut(&error.to_string()), details)
+    details.set_bad_request(truncate_violations(violations));
+    Status::with_error_details(code, truncate_message(&error.to_string()), details)
 }
 
 fn with_reason<const N: usize>(
@@ -235,7 +235,7 @@ fn with_reason<const N: usize>(
     let metadata: HashMap<String, String> =
         metadata.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
     let details = ErrorDetails::with_error_info(reason, DOMAIN, metadata);
-    Status::with_error_details(code, cut(&error.to_string()), details)
+    Status::with_error_details(code, truncate_message(&error.to_string()), details)
 }
 
 const DOMAIN: &str = "tradewind.v1";

@@ -18,7 +18,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::server::NamedService;
 use tower::Service;
-use tradewind_control::port::bodies::{BodyError, BodyMemory};
+use tradewind_control::port::bodies::{BodyMemory, BodyReadError};
 use tradewind_model::limits;
 use tradewind_rules::wire::counted::check_request;
 use tradewind_rules::wire::unknown_fields::request_unknown_fields;
@@ -34,7 +34,7 @@ pub(super) struct Strict<S> {
 
 impl<S> Strict<S> {
     pub(super) fn new(inner: S) -> Strict<S> {
-        Strict { inner, memory: BodyMemory::new(BODIES, limits::RULE_TEXT_BYTES) }
+        Strict { inner, memory: BodyMemory::new(MAX_LARGE_BODIES, limits::RULE_TEXT_BYTES) }
     }
 }
 
@@ -62,7 +62,8 @@ where
         let mut inner = std::mem::replace(&mut self.inner, clone);
 
         let method = request.uri().path().rsplit('/').next().unwrap_or_default();
-        let Some(message) = CHECKED.iter().find(|(name, _)| *name == method).map(|(_, of)| *of)
+        let Some(message) =
+            CHECKED_METHODS.iter().find(|(name, _)| *name == method).map(|(_, of)| *of)
         else {
             return Box::pin(inner.call(request));
         };
@@ -85,15 +86,17 @@ async fn check(
     memory: &BodyMemory,
 ) -> Result<http::Request<Body>, Status> {
     let (mut head, body) = request.into_parts();
-    let reading = timeout(READ_TIMEOUT, memory.read(body, limits::RULE_TEXT_BYTES + PREFIX)).await;
+    let reading =
+        timeout(READ_TIMEOUT, memory.read(body, limits::RULE_TEXT_BYTES + MESSAGE_PREFIX_BYTES))
+            .await;
     let reading = reading
         .map_err(|_| Status::deadline_exceeded("the request did not arrive completely in time"))?;
     let (bytes, held) = reading.map_err(|error| {
         let detail = error.to_string();
         match error {
-            BodyError::TooLarge(_) => Status::out_of_range(detail),
-            BodyError::Incomplete => Status::cancelled(detail),
-            BodyError::Full | BodyError::Busy => Status::resource_exhausted(detail),
+            BodyReadError::TooLarge(_) => Status::out_of_range(detail),
+            BodyReadError::Incomplete => Status::cancelled(detail),
+            BodyReadError::Full | BodyReadError::Busy => Status::resource_exhausted(detail),
         }
     })?;
 
@@ -115,23 +118,23 @@ async fn check(
 /// Returns the message in the body of a unary call. A compressed message, which the service refuses
 /// anyway, yields an empty slice.
 fn content(sent: &Bytes) -> &[u8] {
-    match sent.split_at_checked(PREFIX) {
+    match sent.split_at_checked(MESSAGE_PREFIX_BYTES) {
         Some(([0, ..], message)) => message,
         _ => &[],
     }
 }
 
 /// The methods that carry rules, each with the name of its request message.
-const CHECKED: [(&str, &str); 4] = [
+const CHECKED_METHODS: [(&str, &str); 4] = [
     ("PutRule", "PutRuleRequest"),
     ("ApplyRules", "ApplyRulesRequest"),
     ("StageRules", "StageRulesRequest"),
     ("ValidateRules", "ValidateRulesRequest"),
 ];
 /// The size of the prefix of a gRPC message: a compression flag and the length.
-const PREFIX: usize = 5;
+const MESSAGE_PREFIX_BYTES: usize = 5;
 /// How many requests of the maximum size may be in memory at once.
-const BODIES: usize = 4;
+const MAX_LARGE_BODIES: usize = 4;
 /// How long reading a request may take, including the wait for other large requests.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 

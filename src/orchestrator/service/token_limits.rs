@@ -11,7 +11,7 @@ use tradewind_model::limits;
 use tradewind_model::protocol::group::GROUP_PREFIX;
 use tradewind_model::rule::HostPattern;
 use tradewind_platform::identity::hosts::{UNCLAIMED, covers};
-use tradewind_platform::identity::name::{Identity, Issuer, Role};
+use tradewind_platform::identity::name::{Identity, Role, TokenIssuer};
 use tradewind_platform::identity::pools::{
     is_pool_pattern, is_port_pattern, only_pools, with_pools, with_ports,
 };
@@ -86,7 +86,7 @@ pub(super) fn check_lengths(region: &str, prefixes: &[String]) -> Result<(), Sta
 
 /// Returns the issuers whose revocation also revokes the caller's new token. The list is empty for
 /// an operator without limits.
-fn issuers(caller: Option<&Caller>) -> Result<Vec<Issuer>, Status> {
+fn issuers(caller: Option<&Caller>) -> Result<Vec<TokenIssuer>, Status> {
     let issuers =
         caller.and_then(Caller::limited_to_hosts).map(Identity::chain).unwrap_or_default();
     if issuers.len() > MAX_ISSUERS {

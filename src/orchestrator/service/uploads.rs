@@ -15,16 +15,16 @@ use tradewind_proto::v1::{PutCertificateRequest, RemoveUploadsRequest, UploadSta
 use tradewind_rules::schema::section::Normal;
 use tradewind_rules::schema::text::host_pattern;
 
-use super::rights::Rights;
+use super::rights::CallerRights;
 use super::status;
 use crate::certificates::names::NameError;
 use crate::certificates::uploads;
 use crate::certificates::uploads::{NewUpload, UploadKeys};
 use crate::identity::ClusterIdentity;
-use crate::records::Records;
+use crate::records::LedgerRecords;
 
 /// Returns the status of each uploaded certificate, sorted by name.
-pub(super) fn rows(records: &Records, cluster: &ClusterIdentity) -> Vec<UploadStatus> {
+pub(super) fn rows(records: &LedgerRecords, cluster: &ClusterIdentity) -> Vec<UploadStatus> {
     let held = records.uploads();
     let keys = UploadKeys::of(&held, &cluster.keys);
     held.all.iter().map(|upload| row(&upload.value, &keys)).collect()
@@ -45,7 +45,7 @@ fn row(upload: &Upload, keys: &UploadKeys) -> UploadStatus {
 
 /// Handles `PutCertificate`, and returns the names whose certificate has changed.
 pub(super) async fn put(
-    records: &ErasedArc<Records>,
+    records: &ErasedArc<LedgerRecords>,
     cluster: &ClusterIdentity,
     request: Request<PutCertificateRequest>,
 ) -> Result<Vec<String>, Status> {
@@ -58,7 +58,7 @@ pub(super) async fn put(
     }
 
     let (names, patterns) = read_names(&names)?;
-    Rights::new(Some(caller.clone())).check_certificates(records, patterns).await?;
+    CallerRights::new(Some(caller.clone())).check_certificates(records, patterns).await?;
 
     let mut pair = CertificatePair::of_der(chain, key);
     if source == MANUAL_SOURCE {
@@ -82,7 +82,7 @@ pub(super) async fn put(
 
 /// Handles `RemoveUploads`.
 pub(super) async fn remove(
-    records: &ErasedArc<Records>,
+    records: &ErasedArc<LedgerRecords>,
     request: Request<RemoveUploadsRequest>,
 ) -> Result<(), Status> {
     let caller = caller(&request);
@@ -95,7 +95,7 @@ pub(super) async fn remove(
     let is_own = source != MANUAL_SOURCE
         && caller.limited_to_hosts().is_some_and(Identity::has_unclaimed_hosts);
     if !is_own {
-        Rights::new(Some(caller.clone())).check_certificates(records, patterns).await?;
+        CallerRights::new(Some(caller.clone())).check_certificates(records, patterns).await?;
     }
 
     let author = caller.author().unwrap_or_default();

@@ -19,7 +19,7 @@ use tradewind_platform::storage::private_file;
 use super::error::StoreError;
 use super::file::open_database;
 use super::key_file::ClusterKeys;
-use super::{FORMAT, Reader, STORE};
+use super::{FORMAT, STORE_FILE, StoreReader};
 
 /// Blocks new backups until the returned lock is dropped.
 ///
@@ -47,7 +47,7 @@ pub(crate) fn write(
     keys: Option<&ClusterKeys>,
     to: &Path,
 ) -> Result<(), StoreError> {
-    let from = directory.join(STORE);
+    let from = directory.join(STORE_FILE);
     let source = File::open(&from).map_err(StoreError::io("open", &from))?;
     if to.symlink_metadata().is_ok() {
         return Err(StoreError::io("create", to)(io::ErrorKind::AlreadyExists.into()));
@@ -63,7 +63,7 @@ pub(crate) fn write(
 }
 
 fn copy(directory: &Path, mut source: File, mut target: File) -> io::Result<()> {
-    for _ in 0..ATTEMPTS {
+    for _ in 0..MAX_COPY_ATTEMPTS {
         target.set_len(0)?;
         target.rewind()?;
 
@@ -100,14 +100,14 @@ fn verify(copy: &Path, keys: Option<&ClusterKeys>, original: &Path) -> Result<()
     let transaction = database.begin_read()?;
     format::check(&transaction, FORMAT).map_err(newer)?;
 
-    Reader { transaction, keys: keys.map(|keys| (keys.key.public(), keys.trust())) }
+    StoreReader { transaction, keys: keys.map(|keys| (keys.key.public(), keys.trust())) }
         .held()
         .map(drop)
 }
 
 /// The size of the file's first page, which identifies its last two commits.
 const HEADER_BYTES: u64 = 4_096;
-const ATTEMPTS: usize = 5;
+const MAX_COPY_ATTEMPTS: usize = 5;
 /// A backup that hangs delays one commit by this time.
 const MAX_COMMIT_DELAY: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);

@@ -6,31 +6,31 @@
 use redb::{ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
 use tradewind_engine::commits::filed::{Filed, FiledKind};
 use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::{Finding, Next};
+use tradewind_engine::fleet::problem::{Finding, NextStep};
 use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_model::ids::RuleId;
 use tradewind_platform::storage::format::open_table;
 use tradewind_rules::wire::pools::is_pool;
 
 use super::error::StoreError;
-use super::{Group, Store};
+use super::{CommitGroup, Store};
 
 /// Two concurrent edits of one rule.
-pub(crate) struct Conflict {
+pub(crate) struct EditConflict {
     in_force: Filed,
     pub(crate) lost: Filed,
 }
 
 impl Store {
     /// Returns up to `most` open conflicts, sorted by rule id.
-    pub(crate) fn conflicts(&self, most: usize) -> Result<Vec<Conflict>, StoreError> {
+    pub(crate) fn conflicts(&self, most: usize) -> Result<Vec<EditConflict>, StoreError> {
         let read = self.database()?.begin_read()?;
         let Some(table) = open_table(&read, CONFLICTS)? else { return Ok(Vec::new()) };
         let ids = table.iter()?.filter_map(|line| RuleId::parse(line.ok()?.0.value()));
         ids.filter_map(|id| self.conflict_of(&id).transpose()).take(most).collect()
     }
 
-    pub(crate) fn conflict_of(&self, id: &RuleId) -> Result<Option<Conflict>, StoreError> {
+    pub(crate) fn conflict_of(&self, id: &RuleId) -> Result<Option<EditConflict>, StoreError> {
         let read = self.database()?.begin_read()?;
         let Some(table) = open_table(&read, CONFLICTS)? else { return Ok(None) };
         if table.get(id.as_str())?.is_none() {
@@ -42,11 +42,11 @@ impl Store {
         let Some(in_force) = versions.clone().find(|it| it.was_in_force()) else { return Ok(None) };
         let has_lost = |it: &&Filed| it.needs_decision() && it.record.body != in_force.record.body;
         let lost = versions.take_while(|it| !ends_conflict(it)).find(has_lost);
-        Ok(lost.map(|lost| Conflict { in_force: in_force.clone(), lost: lost.clone() }))
+        Ok(lost.map(|lost| EditConflict { in_force: in_force.clone(), lost: lost.clone() }))
     }
 }
 
-impl Conflict {
+impl EditConflict {
     /// Returns a finding that names both versions, and the commands for choosing between them.
     pub(crate) fn problem(&self) -> Finding {
         let id = &self.lost.record.id;
@@ -57,7 +57,7 @@ impl Conflict {
             "rule {id} was edited on both sides of a partition: {in_force} is in force, and {lost} \
              is not; `tradewind rule discard {id}` accepts that"
         );
-        let next = Next::advise(
+        let next = NextStep::advise(
             "to restore the other edit",
             format!("tradewind rule rollback {id} --conflict"),
         );
@@ -80,7 +80,10 @@ fn ends_conflict(filed: &Filed) -> bool {
 }
 
 /// Records the conflicts that a group of commits opens and resolves.
-pub(super) fn write(transaction: &WriteTransaction, group: &Group<'_>) -> Result<(), redb::Error> {
+pub(super) fn write(
+    transaction: &WriteTransaction,
+    group: &CommitGroup<'_>,
+) -> Result<(), redb::Error> {
     let mut table = transaction.open_table(CONFLICTS)?;
     for filed in group.filed {
         let id = filed.record.id.as_str();

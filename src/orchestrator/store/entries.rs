@@ -58,7 +58,7 @@ impl Store {
             let (_, value) = line?;
             let (kind, node, record) = value.value();
             filed.push(read_filed(kind, node, record)?);
-            add(&mut filed, VERSIONS);
+            add(&mut filed, VERSIONS_PER_ENTRY);
         }
 
         filed.extend(archive::read_all(&reader.transaction)?);
@@ -68,4 +68,4 @@ impl Store {
 }
 
 /// The number of rule versions beyond which a new log entry is begun.
-const VERSIONS: usize = 1_000;
+const VERSIONS_PER_ENTRY: usize = 1_000;

@@ -89,16 +89,16 @@ mod tests {
     use redb::ReadableDatabase;
 
     use super::*;
-    use crate::store::{Reader, STORE, Store};
+    use crate::store::{STORE_FILE, Store, StoreReader};
 
     #[test]
     fn a_copy_in_memory_can_be_read_takes_no_writes_and_keeps_other_processes_out() {
         let home = tempfile::tempdir().unwrap();
         let (opened, path) =
-            (Store::open(home.path(), home.path()).unwrap(), home.path().join(STORE));
+            (Store::open(home.path(), home.path()).unwrap(), home.path().join(STORE_FILE));
         opened.store.close();
         let copy = StoreFile::in_memory(&path).unwrap();
-        let reader = Reader { transaction: copy.database.begin_read().unwrap(), keys: None };
+        let reader = StoreReader { transaction: copy.database.begin_read().unwrap(), keys: None };
         assert_eq!(
             reader.held().unwrap().commits.ledger().head(),
             opened.held.commits.ledger().head()
@@ -114,7 +114,7 @@ mod tests {
             Store::open(home.path(), home.path()).unwrap().store.close();
             File::options()
                 .write(true)
-                .open(home.path().join(STORE))
+                .open(home.path().join(STORE_FILE))
                 .unwrap()
                 .set_len(length)
                 .unwrap();

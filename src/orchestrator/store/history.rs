@@ -235,7 +235,7 @@ pub(crate) fn read_filed(kind: u8, node: &str, record: &[u8]) -> Result<Filed, S
 /// Formats the cursor for a page token.
 impl fmt::Display for HistoryCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", if self.is_archived { ARCHIVED } else { "" }, self.number)
+        write!(f, "{}{}", if self.is_archived { ARCHIVED_PREFIX } else { "" }, self.number)
     }
 }
 
@@ -243,7 +243,7 @@ impl FromStr for HistoryCursor {
     type Err = std::num::ParseIntError;
 
     fn from_str(text: &str) -> Result<HistoryCursor, Self::Err> {
-        let archived = text.strip_prefix(ARCHIVED);
+        let archived = text.strip_prefix(ARCHIVED_PREFIX);
         let number = archived.unwrap_or(text).parse()?;
         Ok(HistoryCursor { is_archived: archived.is_some(), number })
     }
@@ -253,4 +253,4 @@ impl FromStr for HistoryCursor {
 /// its record with the commit note.
 pub(crate) const HISTORY: TableDefinition<'_, (&str, u64), (u8, &str, &[u8])> =
     TableDefinition::new("history");
-const ARCHIVED: &str = "archived-";
+const ARCHIVED_PREFIX: &str = "archived-";

@@ -192,7 +192,7 @@ impl RecentChanges {
         ledger: &Ledger,
         now: WallTime,
     ) -> Result<RecentChanges, StoreError> {
-        let period = Period { since: WallTime(now.0.saturating_sub(HOUR)), before: None };
+        let period = Period { since: WallTime(now.0.saturating_sub(HOUR_MS)), before: None };
         let max_rules = limits::RECENT_COMMITS * limits::RECENT_COMMIT_RULES;
         let changes = store.changes(ledger, period, max_rules)?.into_iter().rev().map(Arc::new);
         Ok(RecentChanges { changes: Mutex::new(changes.collect()), ..RecentChanges::default() })
@@ -215,7 +215,7 @@ impl RecentChanges {
     /// The commits of the last hour, newest first.
     pub(crate) fn list(&self, now: WallTime) -> Vec<Arc<RecentChange>> {
         let held = self.changes.locked();
-        let since = now.0.saturating_sub(HOUR);
+        let since = now.0.saturating_sub(HOUR_MS);
         held.iter().rev().filter(|change| change.at.0 >= since).cloned().collect()
     }
 }
@@ -239,7 +239,7 @@ fn live_version(record: &Record) -> Option<u64> {
     record.is_live_rule().then(|| record.version.get())
 }
 
-const HOUR: u64 = 3_600_000;
+const HOUR_MS: u64 = 3_600_000;
 
 #[cfg(test)]
 mod tests {
@@ -295,11 +295,11 @@ mod tests {
             rules: Vec::new(),
             rules_total: 0,
         };
-        recent.add(vec![change(1), change(HOUR), change(HOUR + 1)]);
+        recent.add(vec![change(1), change(HOUR_MS), change(HOUR_MS + 1)]);
         let times = |now| recent.list(WallTime(now)).iter().map(|it| it.at.0).collect::<Vec<_>>();
-        assert_eq!(times(HOUR + 2), [HOUR + 1, HOUR]);
-        recent.add((0..500).map(|number| change(HOUR + number)).collect());
-        assert_eq!(times(HOUR).len(), limits::RECENT_COMMITS);
-        assert_eq!(times(HOUR)[0], HOUR + 499);
+        assert_eq!(times(HOUR_MS + 2), [HOUR_MS + 1, HOUR_MS]);
+        recent.add((0..500).map(|number| change(HOUR_MS + number)).collect());
+        assert_eq!(times(HOUR_MS).len(), limits::RECENT_COMMITS);
+        assert_eq!(times(HOUR_MS)[0], HOUR_MS + 499);
     }
 }

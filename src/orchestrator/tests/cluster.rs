@@ -16,14 +16,14 @@ use tradewind_model::ledger::Ledger;
 use tradewind_platform::identity::grant::cluster_key_of;
 use tradewind_platform::identity::name::Identity;
 use tradewind_platform::identity::stream;
-use tradewind_platform::identity::tls::{ControlTls, Credentials};
+use tradewind_platform::identity::tls::{ClusterCredentials, ControlTls};
 use tradewind_proto::v1::fleet_service_client::FleetServiceClient;
 use tradewind_proto::v1::identity_service_client::IdentityServiceClient;
 use tradewind_proto::v1::{
     CreateGroupTokenRequest, JoinRequest, ListNodesRequest, RenewRequest, RevokeGroupRequest,
 };
 
-use crate::command::Command;
+use crate::command::DriverCommand;
 use crate::{Orchestrator, OrchestratorOptions};
 
 /// An orchestrator with a CA.
@@ -52,7 +52,7 @@ impl Cluster {
     /// Merges the ledger of a node, which also recovers a lost store.
     pub(super) async fn merge(&self, ledger: Ledger) {
         let offers = vec![Offer { from: None, ledger }];
-        let recover = |reply| Command::Recover(offers, Default::default(), reply);
+        let recover = |reply| DriverCommand::Recover(offers, Default::default(), reply);
         self.orchestrator.shared().records.ask(recover).await.unwrap().unwrap().unwrap();
     }
 
@@ -64,11 +64,11 @@ impl Cluster {
         Cluster { orchestrator, operator, home }
     }
 
-    fn tls(&self, credentials: Option<Credentials>) -> Arc<ControlTls> {
+    fn tls(&self, credentials: Option<ClusterCredentials>) -> Arc<ControlTls> {
         ControlTls::new(vec![cluster_key_of(&self.operator).unwrap()], credentials).unwrap()
     }
 
-    pub(super) async fn channel(&self, credentials: Option<Credentials>) -> Channel {
+    pub(super) async fn channel(&self, credentials: Option<ClusterCredentials>) -> Channel {
         let (at, tls) = (self.orchestrator.grpc_addr(), self.tls(credentials));
         let connector = tower::service_fn(move |_: http::Uri| {
             let tls = tls.clone();
@@ -105,7 +105,7 @@ impl Cluster {
         listed.unwrap().into_inner().head.unwrap().head.unwrap().revision
     }
 
-    pub(super) async fn join(&self, token: &str) -> Result<Credentials, Status> {
+    pub(super) async fn join(&self, token: &str) -> Result<ClusterCredentials, Status> {
         let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let public_key = Bytes::copy_from_slice(pair.der_bytes());
         let mut client = IdentityServiceClient::new(self.channel(None).await);
@@ -115,7 +115,11 @@ impl Cluster {
         Ok(credentials(&pair, &joined.into_inner().certificates))
     }
 
-    pub(super) async fn renew(&self, node: &Credentials, token: &str) -> Result<Identity, Code> {
+    pub(super) async fn renew(
+        &self,
+        node: &ClusterCredentials,
+        token: &str,
+    ) -> Result<Identity, Code> {
         let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let public_key = Bytes::copy_from_slice(pair.der_bytes());
         let mut client = IdentityServiceClient::new(self.channel(Some(node.clone())).await);
@@ -126,14 +130,14 @@ impl Cluster {
         Ok(self.identity(&credentials(&pair, &renewed.certificates)))
     }
 
-    pub(super) fn identity(&self, node: &Credentials) -> Identity {
+    pub(super) fn identity(&self, node: &ClusterCredentials) -> Identity {
         self.tls(None).peer(&node.chain).unwrap().identity
     }
 }
 
-fn credentials(pair: &KeyPair, chain: &[Bytes]) -> Credentials {
+fn credentials(pair: &KeyPair, chain: &[Bytes]) -> ClusterCredentials {
     let chain = chain.iter().map(|one| CertificateDer::from(one.to_vec())).collect();
-    Credentials { chain, key: pair.serialize_der() }
+    ClusterCredentials { chain, key: pair.serialize_der() }
 }
 
 pub(super) fn with_token<T>(token: &str, message: T) -> Request<T> {

@@ -15,7 +15,7 @@ use tradewind_proto::v1::{
 };
 
 use super::bed::{Node, channel, eventually, node_key, put, rules, start};
-use crate::fleet::document_cache::Reader;
+use crate::fleet::document_cache::DocumentReader;
 use crate::fleet_document;
 
 fn tick(said: &FromOrchestrator) -> Option<u64> {
@@ -232,7 +232,7 @@ async fn a_node_that_rejects_a_commit_is_not_counted_as_reached() {
     settles(3, (0, 1, 2)).await;
     let document: serde_json::Value = serde_json::from_slice(&fleet_document::text(
         orchestrator.shared(),
-        Reader::Command,
+        DocumentReader::Command,
         &Default::default(),
     ))
     .unwrap();

@@ -27,7 +27,7 @@ use crate::command::DriverError;
 use crate::host_claim::{HostClaim, check_overrides};
 use crate::rules_by_host::RulesByHost;
 use crate::service::checked_write::write_and_warn;
-use crate::service::rights::Rights;
+use crate::service::rights::CallerRights;
 
 /// The rights of a token with `--prefix NAME-`.
 fn team(name: &str) -> WriterCertificate {
@@ -67,7 +67,7 @@ async fn claim(
     let shared = orchestrator.shared();
     let intents =
         vec![intent(&format!("{name}-{number}"), &app(&format!("h{number}.example"), name))];
-    let rights = Rights::new(Some(Caller::Known(Identity::from(&team(name)))));
+    let rights = CallerRights::new(Some(Caller::Known(Identity::from(&team(name)))));
     let claim = rights.check_write(&shared.records, &intents).await.unwrap();
     let write = Write { intents, ..Write::default() };
     async move { write_and_warn(&shared.records, &shared.fleet, write, claim).await.map(drop) }

@@ -23,7 +23,7 @@ use tradewind_rules::schema::read_state::ReadState;
 
 use super::bed::{Node, channel, eventually, put, rules, start};
 use crate::Orchestrator;
-use crate::command::Command;
+use crate::command::DriverCommand;
 
 async fn recover(
     orchestrator: &Orchestrator,
@@ -275,7 +275,7 @@ async fn a_write_whose_caller_gave_up_while_it_waited_is_not_made() {
     // Writes wait for the node that it knows.
     let orchestrator = start(home.path()).await;
     let (reply, answer) = oneshot::channel();
-    let write = Command::Write(
+    let write = DriverCommand::Write(
         write_from_put(put("a", 9002), ReadState::of_new_rules()).unwrap(),
         None,
         reply,

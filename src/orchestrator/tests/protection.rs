@@ -265,7 +265,11 @@ async fn a_lock_that_begins_to_admit_strangers_is_warned_of_until_it_is_restored
             let records = &orchestrator.shared().records;
             let much_later = tradewind_model::moment::WallTime(u64::MAX);
             assert!(
-                records.protection.of(&records.view().ledger).opened_locks(much_later).is_empty()
+                records
+                    .protection
+                    .of(&records.view().ledger)
+                    .optional_protection(much_later)
+                    .is_empty()
             );
         }
     }

@@ -18,7 +18,7 @@ use tradewind_proto::v1::rule_write;
 use tradewind_rules::wire::rollout_proto::rollout_of;
 
 use super::bed::{Node, PATIENCE, channel, eventually, put, rule, rules, start};
-use crate::indexes::staged_rules::Staged;
+use crate::indexes::staged_rules::RuleInRollout;
 use crate::rollouts::controller::{old_body, write};
 use crate::{Orchestrator, OrchestratorOptions};
 
@@ -311,7 +311,7 @@ async fn of_two_orchestrators_that_carry_a_rollout_on_one_writes_each_stage() {
     service.stage_rules(staged("shop", 2)).await.unwrap();
     let shared = orchestrator.shared();
     let group = shared.records.rollouts_under_way().remove(0);
-    let next = |staged: &Staged| Body::Live(staged.data.rollout.next.clone());
+    let next = |staged: &RuleInRollout| Body::Live(staged.data.rollout.next.clone());
     let [first, second] = [(), ()].map(|()| write(&group, CommitNote::default(), next));
     let reverted = write(&group, CommitNote::default(), old_body);
     assert_eq!(first.write_id, second.write_id);

@@ -21,17 +21,17 @@ fn write(rule: &str, text: &str, write_id: &str) -> Write {
 }
 
 /// Decides and stores one write, as acknowledged.
-fn commit(opened: &mut Opened, write: &Write) -> Answer {
+fn commit(opened: &mut OpenedStore, write: &Write) -> Answer {
     let before = opened.held.commits.ledger().clone();
     let decision = opened.held.commits.decide(write, WallTime(7)).unwrap();
     opened.held.commits.seal(&opened.keys.key);
     let answers: Vec<_> = decision.remembered.into_iter().collect();
-    let group = Group {
+    let group = CommitGroup {
         filed: &decision.filed,
         answers: &answers,
         forgotten: decision.forgotten,
         tick: Some(99),
-        ..Group::between(&before, &opened.held.commits)
+        ..CommitGroup::between(&before, &opened.held.commits)
     };
     opened.store.write(&group).unwrap();
     decision.answer
@@ -179,9 +179,9 @@ fn a_flipped_byte_never_becomes_a_rule() {
 fn a_deleted_store_takes_no_writes_and_its_key_is_written_again() {
     let home = tempfile::tempdir().unwrap();
     let opened = Store::open(home.path(), home.path()).unwrap();
-    opened.store.check_log_position(&opened.keys).unwrap();
+    opened.store.check_file_identity(&opened.keys).unwrap();
     fs::remove_dir_all(home.path()).unwrap();
-    let refused = opened.store.check_log_position(&opened.keys).unwrap_err().to_string();
+    let refused = opened.store.check_file_identity(&opened.keys).unwrap_err().to_string();
     assert!(refused.contains("was deleted or replaced"), "{refused}");
     drop(opened.store);
     let again = Store::open(home.path(), home.path()).unwrap();
@@ -193,7 +193,7 @@ fn a_deleted_store_takes_no_writes_and_its_key_is_written_again() {
 fn a_store_of_a_newer_release_is_named_and_left_as_it_is() {
     let home = tempfile::tempdir().unwrap();
     Store::open(home.path(), home.path()).unwrap().store.close();
-    let path = home.path().join(STORE);
+    let path = home.path().join(STORE_FILE);
     let set = |format: Option<&[u8]>| {
         let database = Database::create(&path).unwrap();
         let transaction = database.begin_write().unwrap();
@@ -222,7 +222,7 @@ fn only_the_owner_can_read_the_store_and_its_copies() {
 
     let home = tempfile::tempdir().unwrap();
     let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
-    let path = home.path().join(STORE);
+    let path = home.path().join(STORE_FILE);
     Store::open(home.path(), home.path()).unwrap().store.close();
     assert_eq!(mode(&path), 0o600);
     // As an earlier release left it.

@@ -21,9 +21,9 @@ fn commit(commits: &mut Commits, text: &[u8]) {
     commits.seal(&key());
 }
 
-fn frame(next: Next) -> Arc<Frame> {
+fn frame(next: NextFrame) -> Arc<DeltaFrame> {
     match next {
-        Next::Frame(frame) => frame,
+        NextFrame::Frame(frame) => frame,
         _ => panic!("a frame was due"),
     }
 }
@@ -32,7 +32,7 @@ fn frame(next: Next) -> Arc<Frame> {
 fn followers_at_one_place_share_their_bytes_wherever_it_is() {
     let ledger = Ledger::genesis(key().public().cluster(), |head| head.sign(&key()));
     let mut commits = Commits::new(ledger, key().public(), None);
-    let mut view = View::new(&commits, &RulesByHost::of(commits.ledger()));
+    let mut view = LedgerView::new(&commits, &RulesByHost::of(commits.ledger()));
     let mut positions = vec![view.ledger.position()];
     for number in 0..10u8 {
         commit(&mut commits, &[number; 50]);
@@ -48,19 +48,19 @@ fn followers_at_one_place_share_their_bytes_wherever_it_is() {
         assert_eq!(one.to.position(), positions[10]);
     }
     assert_eq!(frame(view.next(Some(positions[8]))).to.position(), positions[9]);
-    assert!(matches!(view.next(Some(positions[10])), Next::Current));
+    assert!(matches!(view.next(Some(positions[10])), NextFrame::Current));
 }
 
 #[test]
 fn frames_kept_are_bounded() {
     let ledger = Ledger::genesis(key().public().cluster(), |head| head.sign(&key()));
     let mut commits = Commits::new(ledger, key().public(), None);
-    let mut view = View::new(&commits, &RulesByHost::of(commits.ledger()));
+    let mut view = LedgerView::new(&commits, &RulesByHost::of(commits.ledger()));
     for number in 0..40 {
         commit(&mut commits, &vec![number; 600 << 10]);
         view = view.advance(&commits, &view.hosts, None).0;
     }
-    assert!(view.frame_bytes <= FRAMES_BYTES && view.frames.len() > 10);
+    assert!(view.frame_bytes <= MAX_TOTAL_FRAME_BYTES && view.frames.len() > 10);
     let before = view.ledger.position();
     commit(&mut commits, &[1; 20]);
     view = view.advance(&commits, &view.hosts, None).0;

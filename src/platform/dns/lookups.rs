@@ -26,27 +26,27 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The running and queued DNS queries.
 pub(super) struct Lookups {
-    query: Box<dyn Fn(&str) -> Answer + Send + Sync>,
+    query: Box<dyn Fn(&str) -> ResolverAnswer + Send + Sync>,
     state: Mutex<State>,
     /// One condition variable per queue, which wakes an idle thread when a name is added.
     added: [Condvar; 3],
 }
 
 /// What the resolver returned, and how long that took.
-pub(super) struct Answer {
+pub(super) struct ResolverAnswer {
     pub(super) addresses: io::Result<Vec<SocketAddr>>,
     pub(super) duration: Duration,
 }
 
 struct State {
-    names: HashMap<String, Name>,
+    names: HashMap<String, NameLookup>,
     /// One queue for each `Speed`.
-    queues: [Queue; 3],
+    queues: [LookupQueue; 3],
     max_threads: usize,
 }
 
 #[derive(Default)]
-struct Name {
+struct NameLookup {
     speed: Speed,
     /// Delivers the result of the running or queued query to the waiting tasks.
     pending: Option<watch::Sender<Option<SharedResult>>>,
@@ -62,7 +62,7 @@ enum Speed {
 }
 
 #[derive(Default)]
-struct Queue {
+struct LookupQueue {
     waiting: VecDeque<String>,
     threads: usize,
     idle_threads: usize,
@@ -72,7 +72,7 @@ type SharedResult = Result<Vec<SocketAddr>, Arc<io::Error>>;
 
 impl Lookups {
     pub(super) fn new(
-        query: impl Fn(&str) -> Answer + Send + Sync + 'static,
+        query: impl Fn(&str) -> ResolverAnswer + Send + Sync + 'static,
         max_threads: usize,
     ) -> Arc<Lookups> {
         let state = State { names: HashMap::new(), queues: Default::default(), max_threads };
@@ -139,10 +139,10 @@ impl Lookups {
     /// Runs the queries of one queue on this thread, until the queue stays empty.
     fn work(&self, speed: Speed) {
         while let Some(name) = self.next(speed) {
-            let Answer { addresses, duration } = (self.query)(&name);
+            let ResolverAnswer { addresses, duration } = (self.query)(&name);
             let speed = if duration < SLOW_QUERY { Speed::Prompt } else { Speed::Slow };
 
-            let before = self.state().names.insert(name, Name { speed, pending: None });
+            let before = self.state().names.insert(name, NameLookup { speed, pending: None });
             if let Some(pending) = before.and_then(|known| known.pending) {
                 pending.send_replace(Some(addresses.map_err(Arc::new)));
             }

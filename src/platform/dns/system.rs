@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use tradewind_model::network::without_brackets;
 
-use super::lookups::{Answer, Lookups};
+use super::lookups::{Lookups, ResolverAnswer};
 
 /// The maximum number of concurrent resolver threads. `limit_threads` can lower it.
 const MAX_THREADS: usize = 768;
@@ -44,8 +44,8 @@ pub fn limit_threads(threads: usize) {
 }
 
 /// Blocks until the resolver answers or gives up, which takes 10 s with the defaults of glibc.
-fn query(name: &str) -> Answer {
+fn query(name: &str) -> ResolverAnswer {
     let begun = Instant::now();
     let addresses = (name, 0).to_socket_addrs().map(Iterator::collect);
-    Answer { addresses, duration: begun.elapsed() }
+    ResolverAnswer { addresses, duration: begun.elapsed() }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::timeout;
 
-use super::lookups::{Answer, Lookups, MAX_NAMES, SLOW_QUERY};
+use super::lookups::{Lookups, MAX_NAMES, ResolverAnswer, SLOW_QUERY};
 use super::system;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -36,9 +36,9 @@ impl Fixture {
             if name.starts_with("silent") {
                 let _ = given_up.lock().unwrap().recv();
                 let error = io::Error::new(io::ErrorKind::TimedOut, "no answer");
-                return Answer { addresses: Err(error), duration: SLOW_QUERY };
+                return ResolverAnswer { addresses: Err(error), duration: SLOW_QUERY };
             }
-            Answer { addresses: Ok(vec![address()]), duration: Duration::ZERO }
+            ResolverAnswer { addresses: Ok(vec![address()]), duration: Duration::ZERO }
         };
         Fixture { lookups: Lookups::new(query, max_threads), queries, give_up }
     }

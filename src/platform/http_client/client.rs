@@ -15,18 +15,18 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 use tokio::time::timeout;
 use tower::BoxError;
 
-use super::dialer::Dialer;
+use super::dialer::HttpDialer;
 
 /// An HTTP client. Its clones share their connections.
 #[derive(Clone)]
-pub struct HttpClient<C = Dialer> {
+pub struct HttpClient<C = HttpDialer> {
     pool: Client<C, Full<Bytes>>,
-    options: Options,
+    options: HttpClientOptions,
 }
 
 /// The settings of an `HttpClient`.
 #[derive(Clone, Copy)]
-pub struct Options {
+pub struct HttpClientOptions {
     /// The timeout for a whole call, including connection setup and redirects.
     pub timeout: Duration,
     /// How many connections to each server stay open for later requests.
@@ -48,15 +48,15 @@ pub enum HttpError {
     Failed(#[source] BoxError),
 }
 
-impl Options {
+impl HttpClientOptions {
     /// Creates options that use a new connection for each request and follow no redirects.
-    pub fn new(timeout: Duration) -> Options {
-        Options { timeout, idle_connections: 0, follows_redirects: false }
+    pub fn new(timeout: Duration) -> HttpClientOptions {
+        HttpClientOptions { timeout, idle_connections: 0, follows_redirects: false }
     }
 }
 
 impl<C: Connect + Clone + Send + Sync + 'static> HttpClient<C> {
-    pub fn new(connector: C, options: Options) -> HttpClient<C> {
+    pub fn new(connector: C, options: HttpClientOptions) -> HttpClient<C> {
         let pool = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_TIMEOUT)

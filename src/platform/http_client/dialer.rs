@@ -24,16 +24,16 @@ use tower::{BoxError, Service, ServiceExt, service_fn};
 use tradewind_model::network::without_brackets;
 
 use super::client::root_cause;
-use super::stream::Stream;
+use super::stream::IoStream;
 use crate::dns;
 use crate::tls::certified_key::{CertificateError, UnusableFile};
-use crate::tls::client::{self, Trust};
+use crate::tls::client::{self, ServerTrust};
 
 /// Opens connections for an HTTP client. The default dialer connects directly, and supports only
 /// `http://` URLs.
 #[derive(Clone, Debug, Default)]
-pub struct Dialer {
-    pub destination: Destination,
+pub struct HttpDialer {
+    pub destination: DialDestination,
     /// The configuration for `https://` URLs.
     pub tls: Option<Arc<ClientConfig>>,
     /// Selects the proxy for an `https://` URL. Loopback hosts are always reached directly.
@@ -44,7 +44,7 @@ pub struct Dialer {
 
 /// Where a dialer connects to.
 #[derive(Clone, Debug, Default)]
-pub enum Destination {
+pub enum DialDestination {
     /// Connects to any address of the URL's host.
     #[default]
     Host,
@@ -58,15 +58,15 @@ pub enum Destination {
     Proxy(Intercept),
 }
 
-impl Destination {
+impl DialDestination {
     /// Parses the URL of an HTTP or SOCKS5 proxy. Returns `None` for any other text.
-    pub fn proxy(url: &str) -> Option<Destination> {
+    pub fn proxy(url: &str) -> Option<DialDestination> {
         let proxy = Matcher::builder()
             .all(url)
             .build_lossy()
             .intercept(&Uri::from_static("https://any"))?;
         matches!(proxy.uri().scheme_str()?, "http" | "socks5" | "socks5h")
-            .then_some(Destination::Proxy(proxy))
+            .then_some(DialDestination::Proxy(proxy))
     }
 }
 
@@ -75,24 +75,24 @@ pub trait AddressFilter: std::fmt::Debug + Send + Sync {
     fn allows(&self, address: SocketAddr) -> bool;
 }
 
-impl Dialer {
+impl HttpDialer {
     /// Creates a dialer for third-party services.
     ///
     /// The dialer trusts the CAs in the PEM file `ca_file`, or by default the public CAs. It uses
     /// `HTTPS_PROXY` except for the hosts in `NO_PROXY`.
-    pub fn external(ca_file: Option<&Path>) -> Result<Dialer, UnusableFile> {
-        let tls = client::config(Trust::read(ca_file)?, None)
+    pub fn external(ca_file: Option<&Path>) -> Result<HttpDialer, UnusableFile> {
+        let tls = client::config(ServerTrust::read(ca_file)?, None)
             .map_err(|why| CertificateError::Tls(why).at(ca_file.unwrap_or(Path::new("TLS"))))?;
-        Ok(Dialer::with_tls(Arc::new(tls)))
+        Ok(HttpDialer::with_tls(Arc::new(tls)))
     }
 
     /// Creates a dialer that uses `HTTPS_PROXY` and the given TLS configuration, which must not
     /// offer ALPN.
-    pub fn with_tls(tls: Arc<ClientConfig>) -> Dialer {
-        Dialer { tls: Some(tls), proxy: PROXY.clone(), ..Dialer::default() }
+    pub fn with_tls(tls: Arc<ClientConfig>) -> HttpDialer {
+        HttpDialer { tls: Some(tls), proxy: PROXY.clone(), ..HttpDialer::default() }
     }
 
-    async fn open(self, url: Uri) -> Result<TokioIo<Box<dyn Stream>>, BoxError> {
+    async fn open(self, url: Uri) -> Result<TokioIo<Box<dyn IoStream>>, BoxError> {
         let host = without_brackets(url.host().unwrap_or_default());
         let (tls, default_port) = match (url.scheme_str(), &self.tls) {
             (Some("http"), _) => (None, 80),
@@ -101,7 +101,7 @@ impl Dialer {
         };
         let port = url.port_u16().unwrap_or(default_port);
 
-        let stream: Box<dyn Stream> = if let Destination::Unix(path) = &self.destination {
+        let stream: Box<dyn IoStream> = if let DialDestination::Unix(path) = &self.destination {
             let stream = UnixStream::connect(path).await;
             Box::new(stream.map_err(|error| format!("{}: {error}", path.display()))?)
         } else if let Some(proxy) = self.proxy_for(&url, host) {
@@ -122,7 +122,7 @@ impl Dialer {
     }
 
     fn proxy_for(&self, url: &Uri, host: &str) -> Option<Intercept> {
-        if let Destination::Proxy(proxy) = &self.destination {
+        if let DialDestination::Proxy(proxy) = &self.destination {
             return Some(proxy.clone());
         }
 
@@ -133,12 +133,12 @@ impl Dialer {
 
     /// Resolves a host to the addresses that the destination allows. Fails if there are none.
     async fn addresses(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, BoxError> {
-        if let Destination::Address(address) = self.destination {
+        if let DialDestination::Address(address) = self.destination {
             return Ok(vec![address]);
         }
 
         let mut found = dns::system::look_up(host, port).await?;
-        if let Destination::Filtered(filter) = &self.destination {
+        if let DialDestination::Filtered(filter) = &self.destination {
             found.retain(|address| filter.allows(*address));
         }
 
@@ -150,8 +150,8 @@ impl Dialer {
     }
 }
 
-impl Service<Uri> for Dialer {
-    type Response = TokioIo<Box<dyn Stream>>;
+impl Service<Uri> for HttpDialer {
+    type Response = TokioIo<Box<dyn IoStream>>;
     type Error = BoxError;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, BoxError>> + Send>>;
 

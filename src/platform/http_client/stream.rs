@@ -4,12 +4,12 @@ use hyper_util::client::legacy::connect::{Connected, Connection};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 /// A bidirectional byte stream over any transport.
-pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+pub trait IoStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> IoStream for T {}
 
 /// Lets hyper's client use a boxed stream.
-impl Connection for Box<dyn Stream> {
+impl Connection for Box<dyn IoStream> {
     fn connected(&self) -> Connected {
         Connected::new()
     }

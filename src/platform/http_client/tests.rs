@@ -15,11 +15,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UnixListener};
 use tokio_rustls::TlsAcceptor;
 
-use super::client::{HttpClient, HttpError, Options};
-use super::dialer::{AddressFilter, Destination, Dialer};
-use super::stream::Stream;
+use super::client::{HttpClient, HttpClientOptions, HttpError};
+use super::dialer::{AddressFilter, DialDestination, HttpDialer};
+use super::stream::IoStream;
 use crate::tls::certified_key;
-use crate::tls::server::{self, Port};
+use crate::tls::server::{self, TlsPortKind};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -44,7 +44,7 @@ impl PrivateCa {
         let leaf = leaf.signed_by(&key, &Issuer::from_params(&ca, &ca_key)).unwrap();
         let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
         let certified = certified_key::from_der(vec![leaf.der().clone()], key).unwrap();
-        let config = server::config(Port::Tcp, SingleCertAndKey::from(certified)).unwrap();
+        let config = server::config(TlsPortKind::Tcp, SingleCertAndKey::from(certified)).unwrap();
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("ca.pem");
         // Editors on Windows add a byte-order mark.
@@ -54,9 +54,9 @@ impl PrivateCa {
     }
 
     /// Trusts this CA, connects to `server` for every name, and ignores the environment's proxy.
-    fn dialer(&self, server: SocketAddr) -> Dialer {
-        let tls = Dialer::external(Some(&self.file)).unwrap().tls;
-        Dialer { destination: Destination::Address(server), tls, ..Dialer::default() }
+    fn dialer(&self, server: SocketAddr) -> HttpDialer {
+        let tls = HttpDialer::external(Some(&self.file)).unwrap().tls;
+        HttpDialer { destination: DialDestination::Address(server), tls, ..HttpDialer::default() }
     }
 }
 
@@ -69,7 +69,7 @@ impl AddressFilter for OnlyPort {
     }
 }
 
-async fn read_head(stream: &mut impl Stream) -> String {
+async fn read_head(stream: &mut impl IoStream) -> String {
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
         let Ok(byte) = stream.read_u8().await else { break };
@@ -79,7 +79,7 @@ async fn read_head(stream: &mut impl Stream) -> String {
 }
 
 /// Redirects `/to/LOCATION`, stalls at `/silent` and `/slow`, and otherwise returns the head.
-async fn respond(mut stream: impl Stream) {
+async fn respond(mut stream: impl IoStream) {
     let head = read_head(&mut stream).await;
     let path = head.split(' ').nth(1).unwrap_or_default();
     let redirect = |to| format!("HTTP/1.1 302 x\r\nlocation: {to}\r\ncontent-length: 0\r\n\r\n");
@@ -136,28 +136,37 @@ async fn proxy(server: SocketAddr) -> (SocketAddr, Heads) {
     (address, heads)
 }
 
-fn with_proxy(dialer: Dialer, https_proxy: &str, no_proxy: &str) -> Dialer {
+fn with_proxy(dialer: HttpDialer, https_proxy: &str, no_proxy: &str) -> HttpDialer {
     let matcher =
         Matcher::builder().https(https_proxy.to_owned()).no(no_proxy.to_owned()).build_lossy();
-    Dialer { proxy: Some(Arc::new(matcher)), ..dialer }
+    HttpDialer { proxy: Some(Arc::new(matcher)), ..dialer }
 }
 
 fn request(url: &str) -> Request<Bytes> {
     Request::get(url).header("authorization", "secret").body(Bytes::new()).unwrap()
 }
 
-async fn fetch(dialer: Dialer, options: Options, url: &str) -> Result<Response<String>, String> {
+async fn fetch(
+    dialer: HttpDialer,
+    options: HttpClientOptions,
+    url: &str,
+) -> Result<Response<String>, String> {
     let response = HttpClient::new(dialer, options).fetch(request(url), 1_000).await;
     let response = response.map_err(|error| error.to_string())?;
     Ok(response.map(|body| String::from_utf8_lossy(&body).into_owned()))
 }
 
-async fn get(dialer: Dialer, url: &str) -> Result<Response<String>, String> {
-    fetch(dialer, Options::new(TIMEOUT), url).await
+async fn get(dialer: HttpDialer, url: &str) -> Result<Response<String>, String> {
+    fetch(dialer, HttpClientOptions::new(TIMEOUT), url).await
 }
 
-async fn follow(dialer: Dialer, url: &str) -> Result<Response<String>, String> {
-    fetch(dialer, Options { follows_redirects: true, ..Options::new(TIMEOUT) }, url).await
+async fn follow(dialer: HttpDialer, url: &str) -> Result<Response<String>, String> {
+    fetch(
+        dialer,
+        HttpClientOptions { follows_redirects: true, ..HttpClientOptions::new(TIMEOUT) },
+        url,
+    )
+    .await
 }
 
 #[tokio::test]
@@ -167,12 +176,12 @@ async fn a_server_is_accepted_only_with_its_private_ca_and_its_name() {
     let head = get(ca.dialer(server), "https://shop.test/a?b").await.unwrap().into_body();
     assert!(head.starts_with("GET /a?b HTTP/1.1") && head.contains("host: shop.test\r"), "{head}");
     let url = format!("https://{server}/");
-    get(Dialer::external(Some(&ca.file)).unwrap(), &url).await.unwrap();
+    get(HttpDialer::external(Some(&ca.file)).unwrap(), &url).await.unwrap();
     for (dialer, url, cause) in [
-        (Dialer::external(None).unwrap(), &url[..], "UnknownIssuer"),
+        (HttpDialer::external(None).unwrap(), &url[..], "UnknownIssuer"),
         (PrivateCa::new().dialer(server), &url, "invalid peer certificate"),
         (ca.dialer(server), "https://blog.test/", "not valid for name"),
-        (Dialer::default(), &url, "scheme of this URL is not supported"),
+        (HttpDialer::default(), &url, "scheme of this URL is not supported"),
     ] {
         let why = get(dialer, url).await.unwrap_err();
         assert!(why.contains(cause), "{why}");
@@ -182,14 +191,14 @@ async fn a_server_is_accepted_only_with_its_private_ca_and_its_name() {
 #[test]
 fn a_ca_file_without_a_certificate_is_refused() {
     let file = tempfile::NamedTempFile::new().unwrap();
-    let why = Dialer::external(Some(file.path())).unwrap_err().to_string();
+    let why = HttpDialer::external(Some(file.path())).unwrap_err().to_string();
     assert_eq!(why, format!("{} contains no certificate", file.path().display()));
 }
 
 #[tokio::test]
 async fn the_timeout_includes_the_handshake_the_head_and_a_fetched_body() {
     let server = serve(None).await;
-    let options = Options::new(Duration::from_millis(100));
+    let options = HttpClientOptions::new(Duration::from_millis(100));
     let client = HttpClient::new(PrivateCa::new().dialer(server), options);
     let never_accepts = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let stalled = PrivateCa::new().dialer(never_accepts.local_addr().unwrap());
@@ -204,7 +213,7 @@ async fn the_timeout_includes_the_handshake_the_head_and_a_fetched_body() {
 #[tokio::test]
 async fn a_fetched_body_is_limited_and_a_streamed_one_is_left_to_the_caller() {
     let server = serve(None).await;
-    let client = HttpClient::new(Dialer::default(), Options::new(TIMEOUT));
+    let client = HttpClient::new(HttpDialer::default(), HttpClientOptions::new(TIMEOUT));
     let why = client.fetch(request(&format!("http://{server}/")), 10).await.unwrap_err();
     assert_eq!(why.to_string(), "length limit exceeded");
     assert_eq!(client.send(request(&format!("http://{server}/slow"))).await.unwrap().status(), 200);
@@ -214,7 +223,7 @@ async fn a_fetched_body_is_limited_and_a_streamed_one_is_left_to_the_caller() {
 async fn redirects_are_followed_only_where_the_caller_chooses_it() {
     let (server, other) = (serve(None).await, serve(None).await);
     let url = format!("http://{server}/to//new");
-    assert_eq!(get(Dialer::default(), &url).await.unwrap().status(), 302);
+    assert_eq!(get(HttpDialer::default(), &url).await.unwrap().status(), 302);
     for (path, arrives_at) in [
         ("/to//new".to_owned(), "/new"),
         ("/keys/old".to_owned(), "/keys/new"),
@@ -222,15 +231,15 @@ async fn redirects_are_followed_only_where_the_caller_chooses_it() {
         (format!("/to/http://{server}/new"), "/new"),
         (format!("/to///{server}/new"), "/new"),
     ] {
-        let response = follow(Dialer::default(), &format!("http://{server}{path}")).await;
+        let response = follow(HttpDialer::default(), &format!("http://{server}{path}")).await;
         let head = response.unwrap().into_body();
         assert!(head.starts_with(&format!("GET {arrives_at} ")), "{path}: {head}");
     }
     for origin in [other.to_string(), format!("localhost:{}", server.port())] {
         let url = format!("http://{server}/to/http://{origin}/new");
-        assert_eq!(follow(Dialer::default(), &url).await.unwrap().status(), 302, "{origin}");
+        assert_eq!(follow(HttpDialer::default(), &url).await.unwrap().status(), 302, "{origin}");
     }
-    let why = follow(Dialer::default(), &format!("http://{server}/loop")).await.unwrap_err();
+    let why = follow(HttpDialer::default(), &format!("http://{server}/loop")).await.unwrap_err();
     assert_eq!(why, "it redirects more than 5 times");
 }
 
@@ -238,13 +247,13 @@ async fn redirects_are_followed_only_where_the_caller_chooses_it() {
 async fn a_redirect_neither_leaves_tls_nor_passes_the_address_filter() {
     let ca = PrivateCa::new();
     let (secure, plain) = (serve(Some(&ca)).await, serve(None).await);
-    let dialer = Dialer::external(Some(&ca.file)).unwrap();
+    let dialer = HttpDialer::external(Some(&ca.file)).unwrap();
     let down = follow(dialer.clone(), &format!("https://{secure}/to/http://{plain}/")).await;
     assert_eq!(down.unwrap().status(), 302);
     let up = follow(dialer, &format!("http://{plain}/to/https://{secure}/")).await;
     assert_eq!(up.unwrap().status(), 200);
-    let destination = Destination::Filtered(Arc::new(OnlyPort(plain.port())));
-    let dialer = Dialer { destination, ..Dialer::external(Some(&ca.file)).unwrap() };
+    let destination = DialDestination::Filtered(Arc::new(OnlyPort(plain.port())));
+    let dialer = HttpDialer { destination, ..HttpDialer::external(Some(&ca.file)).unwrap() };
     get(dialer.clone(), &format!("http://{plain}/")).await.unwrap();
     let why = follow(dialer, &format!("http://{plain}/to/https://{secure}/")).await.unwrap_err();
     assert_eq!(why, "no address of this host may be asked");
@@ -285,7 +294,8 @@ async fn the_proxy_is_used_only_for_https_to_other_machines_outside_no_proxy() {
 async fn a_unix_socket_is_reached_and_named_in_errors() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("api.sock");
-    let dialer = Dialer { destination: Destination::Unix(path.clone()), ..Dialer::default() };
+    let dialer =
+        HttpDialer { destination: DialDestination::Unix(path.clone()), ..HttpDialer::default() };
     let why = get(dialer.clone(), "http://localhost/info").await.unwrap_err();
     assert!(why.contains("api.sock: No such file"), "{why}");
     let listener = UnixListener::bind(path).unwrap();
@@ -301,15 +311,18 @@ async fn a_chosen_proxy_applies_to_loopback_and_a_server_name_replaces_the_host(
     let (http, heads) = proxy(server).await;
     for url in [format!("http://ann:pw@{http}"), format!("socks5://{}", socks_proxy(server).await)]
     {
-        let dialer = Dialer { destination: Destination::proxy(&url).unwrap(), ..ca.dialer(server) };
+        let dialer =
+            HttpDialer { destination: DialDestination::proxy(&url).unwrap(), ..ca.dialer(server) };
         let why = get(dialer.clone(), "https://localhost:1/").await.unwrap_err();
         assert!(why.contains("not valid for name"), "{why}");
         let server_name = Some("shop.test".try_into().unwrap());
-        get(Dialer { server_name, ..dialer }, "https://localhost:1/").await.unwrap();
+        get(HttpDialer { server_name, ..dialer }, "https://localhost:1/").await.unwrap();
     }
     assert!(heads.lock().unwrap()[0].starts_with("CONNECT localhost:1 "));
     assert!(
-        ["https://a", "socks4://a", "ftp://a"].iter().all(|it| Destination::proxy(it).is_none())
+        ["https://a", "socks4://a", "ftp://a"]
+            .iter()
+            .all(|it| DialDestination::proxy(it).is_none())
     );
 }
 

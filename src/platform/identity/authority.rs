@@ -23,12 +23,12 @@ use tradewind_model::ledger::key::{Domain, KeyLink, PrivateKey, PublicKey, Signa
 use tradewind_model::text::hex::hex;
 
 use super::name::{Identity, SCHEME};
-use super::tls::Credentials;
+use super::tls::ClusterCredentials;
 use crate::storage::private_file;
 use crate::tls::pem::Pem;
 
 /// The cluster's CA, with its private key.
-pub struct Authority {
+pub struct ClusterCa {
     issuer: Issuer<'static, KeyPair>,
     certificate: CertificateDer<'static>,
     /// The CA certificate in PEM format, for programs such as curl.
@@ -60,9 +60,9 @@ impl PublicKeyData for Point<'_> {
     }
 }
 
-impl Authority {
+impl ClusterCa {
     /// Loads the CA from a directory, or creates it if the directory has none.
-    pub fn open(directory: &Path, voucher: Voucher<'_>) -> io::Result<Authority> {
+    pub fn open(directory: &Path, voucher: Voucher<'_>) -> io::Result<ClusterCa> {
         let path = directory.join(FILE);
         finish_renewal(directory, voucher)?;
 
@@ -77,10 +77,10 @@ impl Authority {
             Err(error) => return Err(error),
         };
 
-        Authority::new(pair, voucher).map_err(io::Error::other)
+        ClusterCa::new(pair, voucher).map_err(io::Error::other)
     }
 
-    fn new(pair: KeyPair, voucher: Voucher<'_>) -> Result<Authority, rcgen::Error> {
+    fn new(pair: KeyPair, voucher: Voucher<'_>) -> Result<ClusterCa, rcgen::Error> {
         let Voucher { cluster, key, links, vouched } = voucher;
         let statement = statement(cluster, &pair.subject_public_key_info());
         let former = links.last().zip(vouched);
@@ -106,7 +106,7 @@ impl Authority {
         let certificate = parameters.self_signed(&pair)?;
         let pem = certificate.pem();
         let certificate = certificate.der().clone();
-        Ok(Authority { issuer: Issuer::new(parameters, pair), certificate, pem })
+        Ok(ClusterCa { issuer: Issuer::new(parameters, pair), certificate, pem })
     }
 
     /// Issues a certificate for the public key `point`. Returns that certificate, followed by the
@@ -140,10 +140,10 @@ impl Authority {
         identity: &Identity,
         names: &[String],
         valid: Duration,
-    ) -> Result<Credentials, rcgen::Error> {
+    ) -> Result<ClusterCredentials, rcgen::Error> {
         let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let chain = self.certify(identity, pair.public_key_raw(), names, valid)?;
-        Ok(Credentials { chain, key: pair.serialize_der() })
+        Ok(ClusterCredentials { chain, key: pair.serialize_der() })
     }
 }
 

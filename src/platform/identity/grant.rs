@@ -17,7 +17,7 @@ use tradewind_model::ledger::writer::{WriterCertificate, WriterKey};
 use tradewind_model::moment::{WallTime, millis};
 
 use super::group_token::GroupMessage;
-use super::name::{Identity, Issuer, Role};
+use super::name::{Identity, Role, TokenIssuer};
 
 /// The content of a token.
 #[derive(Clone, PartialEq, Eq)]
@@ -80,7 +80,7 @@ pub(super) struct GrantMessage {
     pub(super) issuers: Vec<IssuerMessage>,
 }
 
-/// The wire format of an `Issuer`.
+/// The wire format of an `TokenIssuer`.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct IssuerMessage {
     #[prost(string, tag = "1")]
@@ -183,7 +183,8 @@ impl Grant {
         let certified = message.signing_certified.try_into().ok().map(Signature);
         let signing = seed.zip(certified).map(|(seed, certified)| SigningKey { seed, certified });
         let issuers = message.issuers.into_iter();
-        let issuers = issuers.map(|it| Issuer { name: it.name, issued: WallTime(it.issued_ms) });
+        let issuers =
+            issuers.map(|it| TokenIssuer { name: it.name, issued: WallTime(it.issued_ms) });
 
         Some(Grant {
             serial: message.serial,
@@ -299,7 +300,7 @@ mod tests {
             writes: vec!["shop-".to_owned()],
             hosts: Vec::new(),
             issued: WallTime(1),
-            issuers: vec![Issuer { name: "lead".to_owned(), issued: WallTime(1) }],
+            issuers: vec![TokenIssuer { name: "lead".to_owned(), issued: WallTime(1) }],
         };
         let (serial, expires) = (9, WallTime(1_000));
         let address = "orch.example:7400".to_owned();

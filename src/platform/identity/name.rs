@@ -31,12 +31,12 @@ pub struct Identity {
     /// The limited operators from whose tokens this token derives, earliest first. Revoking any of
     /// them also revokes this token. The token itself carries the list, because a restored store
     /// may lack the token's record.
-    pub issuers: Vec<Issuer>,
+    pub issuers: Vec<TokenIssuer>,
 }
 
 /// A limited operator whose token was used to issue another token.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Issuer {
+pub struct TokenIssuer {
     pub name: String,
     /// The `Identity::issued` of the operator's token.
     pub issued: WallTime,
@@ -105,10 +105,10 @@ impl Identity {
 
     /// Returns the issuers followed by the holder, with each name once. The first entry identifies
     /// the team.
-    pub fn chain(&self) -> Vec<Issuer> {
+    pub fn chain(&self) -> Vec<TokenIssuer> {
         let mut chain = self.issuers.clone();
         if chain.iter().all(|issuer| issuer.name != self.name) {
-            chain.push(Issuer { name: self.name.clone(), issued: self.issued });
+            chain.push(TokenIssuer { name: self.name.clone(), issued: self.issued });
         }
         chain
     }
@@ -140,7 +140,7 @@ impl Identity {
         for (key, value) in pairs {
             uri.push_str(&format!("&{key}={}", encoded(value)));
         }
-        for Issuer { name, issued } in issuers {
+        for TokenIssuer { name, issued } in issuers {
             uri.push_str(&format!("&issuer={}:{}", issued.0, encoded(name)));
         }
 
@@ -179,7 +179,7 @@ impl Identity {
                 ("issuer", value) => {
                     let (issued, name) = value.split_once(':')?;
                     let issued = WallTime(issued.parse().ok()?);
-                    identity.issuers.push(Issuer { name: decoded(name)?, issued });
+                    identity.issuers.push(TokenIssuer { name: decoded(name)?, issued });
                 }
                 // An unknown parameter may be a restriction from a later release, which must not be
                 // ignored.
@@ -264,7 +264,7 @@ mod tests {
             writes: writes.iter().map(ToString::to_string).collect(),
             hosts: vec!["*.shop.example".to_owned()],
             issued: WallTime(7),
-            issuers: vec![Issuer { name: "lead".to_owned(), issued: WallTime(3) }],
+            issuers: vec![TokenIssuer { name: "lead".to_owned(), issued: WallTime(3) }],
         };
         for one in [identity("anna", "", &[]), identity("a/b?c=d&é", "eu west", &["shop-", "a=b&"])]
         {

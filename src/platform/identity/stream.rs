@@ -18,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector, client, server};
 
-use super::tls::{ControlTls, Peer};
+use super::tls::{CertifiedPeer, ControlTls};
 use crate::tls::store::Certificates;
 
 /// An accepted connection.
@@ -29,14 +29,14 @@ pub enum ServerStream {
 
 /// The certificates of a control port. Without any, it serves only clear text.
 #[derive(Clone, Default)]
-pub struct PortTls {
+pub struct ControlPortTls {
     /// The certificate issued by the cluster's CA, which the cluster's programs verify.
     pub cluster: Option<Arc<ControlTls>>,
     /// The files of `--control-certificate`, for browsers and other clients.
     pub files: Option<Arc<Certificates>>,
 }
 
-impl PortTls {
+impl ControlPortTls {
     /// The configuration for a client that requests this server name.
     fn config(&self, name: Option<&str>) -> Option<Arc<ServerConfig>> {
         let of_cluster = self.cluster.as_ref().and_then(|tls| tls.server());
@@ -48,7 +48,10 @@ impl PortTls {
         if is_requested || of_cluster.is_none() { Some(file.config()) } else { of_cluster }
     }
 
-    async fn handshake(&self, stream: TcpStream) -> io::Result<(ServerStream, Option<Peer>)> {
+    async fn handshake(
+        &self,
+        stream: TcpStream,
+    ) -> io::Result<(ServerStream, Option<CertifiedPeer>)> {
         let started = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
         let config = self.config(started.client_hello().server_name());
         let config = config.ok_or(io::ErrorKind::Unsupported)?;
@@ -69,7 +72,10 @@ impl PortTls {
 
 /// Detects whether a connection uses TLS, and if so completes the handshake. Also returns the peer,
 /// if it has authenticated with a certificate.
-pub async fn accept(stream: TcpStream, tls: &PortTls) -> io::Result<(ServerStream, Option<Peer>)> {
+pub async fn accept(
+    stream: TcpStream,
+    tls: &ControlPortTls,
+) -> io::Result<(ServerStream, Option<CertifiedPeer>)> {
     if tls.config(None).is_none() {
         return Ok((ServerStream::Plain(stream), None));
     }
@@ -103,7 +109,7 @@ async fn close_after_alert(mut stream: TcpStream) {
 pub async fn connect<T: AsyncRead + AsyncWrite + Unpin>(
     stream: T,
     tls: &ControlTls,
-) -> io::Result<(client::TlsStream<T>, Peer)> {
+) -> io::Result<(client::TlsStream<T>, CertifiedPeer)> {
     // The server name is not verified, because the certificate itself identifies its holder.
     let name = ServerName::try_from(CLUSTER_SERVER_NAME).map_err(io::Error::other)?;
     let connecting = TlsConnector::from(tls.client()).connect(name, stream);

@@ -25,13 +25,13 @@ use tradewind_model::moment::WallTime;
 use super::authority::certified;
 use super::name::{Identity, Role};
 use crate::tls::certified_key;
-use crate::tls::client::{self, Trust};
-use crate::tls::server::{self, Port};
+use crate::tls::client::{self, ServerTrust};
+use crate::tls::server::{self, TlsPortKind};
 use crate::tls::x509::X509;
 
 /// A certificate chain with its private key.
 #[derive(Clone)]
-pub struct Credentials {
+pub struct ClusterCredentials {
     /// The holder's certificate, followed by the CA certificate.
     pub chain: Vec<CertificateDer<'static>>,
     /// The private key in PKCS #8 format.
@@ -40,7 +40,7 @@ pub struct Credentials {
 
 /// The authenticated peer of a control connection.
 #[derive(Clone, Debug)]
-pub struct Peer {
+pub struct CertifiedPeer {
     pub identity: Identity,
     /// When the peer's certificate expires. A connection may last longer.
     pub expires: WallTime,
@@ -53,11 +53,11 @@ pub struct Peer {
 /// The TLS configuration for all control connections of a program.
 pub struct ControlTls {
     keys: Arc<ArcSwap<Vec<PublicKey>>>,
-    current: ArcSwap<Configs>,
+    current: ArcSwap<ControlTlsConfigs>,
 }
 
-struct Configs {
-    credentials: Option<Credentials>,
+struct ControlTlsConfigs {
+    credentials: Option<ClusterCredentials>,
     client: Arc<ClientConfig>,
     /// The server configuration, or `None` if there are no credentials.
     server: Option<Arc<ServerConfig>>,
@@ -68,16 +68,16 @@ impl ControlTls {
     /// only be a client.
     pub fn new(
         keys: Vec<PublicKey>,
-        credentials: Option<Credentials>,
+        credentials: Option<ClusterCredentials>,
     ) -> Result<Arc<ControlTls>, Error> {
         let keys = Arc::new(ArcSwap::from_pointee(keys));
-        let current = ArcSwap::from_pointee(Configs::new(&keys, credentials)?);
+        let current = ArcSwap::from_pointee(ControlTlsConfigs::new(&keys, credentials)?);
         Ok(Arc::new(ControlTls { keys, current }))
     }
 
     /// Uses a renewed certificate for new connections.
-    pub fn renew(&self, credentials: Credentials) -> Result<(), Error> {
-        self.current.store(Arc::new(Configs::new(&self.keys, Some(credentials))?));
+    pub fn renew(&self, credentials: ClusterCredentials) -> Result<(), Error> {
+        self.current.store(Arc::new(ControlTlsConfigs::new(&self.keys, Some(credentials))?));
         Ok(())
     }
 
@@ -123,16 +123,16 @@ impl ControlTls {
     }
 
     /// Verifies a certificate chain, and returns the peer that it identifies.
-    pub fn peer(&self, chain: &[CertificateDer<'_>]) -> Option<Peer> {
+    pub fn peer(&self, chain: &[CertificateDer<'_>]) -> Option<CertifiedPeer> {
         verify(chain, &self.keys.load(), UnixTime::now()).ok()
     }
 }
 
-impl Configs {
+impl ControlTlsConfigs {
     fn new(
         keys: &Arc<ArcSwap<Vec<PublicKey>>>,
-        credentials: Option<Credentials>,
-    ) -> Result<Configs, Error> {
+        credentials: Option<ClusterCredentials>,
+    ) -> Result<ControlTlsConfigs, Error> {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let authority = credentials.as_ref().and_then(|own| own.chain.get(1));
         let authority = authority.and_then(|one| webpki::anchor_from_trusted_cert(one).ok());
@@ -140,19 +140,25 @@ impl Configs {
             .iter()
             .map(|anchor| DistinguishedName::in_sequence(&anchor.subject))
             .collect();
-        let verifier = Arc::new(Verifier { keys: keys.clone(), provider, authorities });
-        let trust = Trust::Cluster(verifier.clone());
+        let verifier =
+            Arc::new(PeerCertificateVerifier { keys: keys.clone(), provider, authorities });
+        let trust = ServerTrust::Cluster(verifier.clone());
 
         let Some(own) = &credentials else {
             let client = Arc::new(client::config(trust, None)?);
-            return Ok(Configs { credentials, client, server: None });
+            return Ok(ControlTlsConfigs { credentials, client, server: None });
         };
 
         let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(own.key.clone()));
         let certified = certified_key::from_der(own.chain.clone(), key)?;
         let client = client::config(trust, Some(certified.clone()))?;
-        let server = server::config(Port::Control(verifier), SingleCertAndKey::from(certified))?;
-        Ok(Configs { credentials, client: Arc::new(client), server: Some(Arc::new(server)) })
+        let server =
+            server::config(TlsPortKind::Control(verifier), SingleCertAndKey::from(certified))?;
+        Ok(ControlTlsConfigs {
+            credentials,
+            client: Arc::new(client),
+            server: Some(Arc::new(server)),
+        })
     }
 }
 
@@ -169,12 +175,12 @@ fn valid_at(
 }
 
 /// Verifies that the cluster's CA issued a certificate, and returns its holder. An expired
-/// certificate is accepted, with `Peer::expired` set.
+/// certificate is accepted, with `CertifiedPeer::expired` set.
 fn verify(
     chain: &[CertificateDer<'_>],
     keys: &[PublicKey],
     now: UnixTime,
-) -> Result<Peer, CertificateError> {
+) -> Result<CertifiedPeer, CertificateError> {
     let [first, authority, ..] = chain else { return Err(CertificateError::UnknownIssuer) };
     let issuer =
         webpki::EndEntityCert::try_from(authority).map_err(|_| CertificateError::BadEncoding)?;
@@ -206,12 +212,12 @@ fn verify(
     let identity = identity.ok_or(CertificateError::ApplicationVerificationFailure)?;
 
     let (_, not_after) = X509::parse(first).map_err(|_| CertificateError::BadEncoding)?.validity();
-    Ok(Peer { identity, expires: WallTime(not_after.saturating_mul(1_000)), expired, key })
+    Ok(CertifiedPeer { identity, expires: WallTime(not_after.saturating_mul(1_000)), expired, key })
 }
 
 /// Verifies the cluster certificates of both servers and clients.
 #[derive(Debug)]
-struct Verifier {
+struct PeerCertificateVerifier {
     keys: Arc<ArcSwap<Vec<PublicKey>>>,
     provider: Arc<CryptoProvider>,
     /// The CA names that are sent to clients, so that browsers and curl do not offer certificates
@@ -219,20 +225,20 @@ struct Verifier {
     authorities: Vec<DistinguishedName>,
 }
 
-impl Verifier {
+impl PeerCertificateVerifier {
     fn verify(
         &self,
         first: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
         now: UnixTime,
-    ) -> Result<Peer, Error> {
+    ) -> Result<CertifiedPeer, Error> {
         let chain: Vec<CertificateDer<'_>> =
             std::iter::once(first).chain(others).cloned().collect();
         verify(&chain, &self.keys.load(), now).map_err(Error::InvalidCertificate)
     }
 }
 
-impl ServerCertVerifier for Verifier {
+impl ServerCertVerifier for PeerCertificateVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -275,7 +281,7 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-impl ClientCertVerifier for Verifier {
+impl ClientCertVerifier for PeerCertificateVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &self.authorities
     }
@@ -317,7 +323,7 @@ impl ClientCertVerifier for Verifier {
     }
 }
 
-impl std::fmt::Debug for Credentials {
+impl std::fmt::Debug for ClusterCredentials {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Credentials(secret)")
     }
@@ -330,7 +336,7 @@ mod tests {
     use tradewind_model::ids::{ClusterId, Epoch};
     use tradewind_model::ledger::key::{KeyLink, PrivateKey};
 
-    use super::super::authority::{Authority, Voucher, begin_renewal};
+    use super::super::authority::{ClusterCa, Voucher, begin_renewal};
     use super::*;
 
     /// Old and new certificates count for who has heard of the rotation, the new one also for others.
@@ -341,7 +347,7 @@ mod tests {
         let cluster = old.public().cluster();
         let certificate = |voucher: Voucher<'_>| {
             let identity = identity(cluster);
-            let authority = Authority::open(home.path(), voucher).unwrap();
+            let authority = ClusterCa::open(home.path(), voucher).unwrap();
             authority.credentials(&identity, &[], Duration::from_secs(60)).unwrap()
         };
         let first = Voucher { cluster, key: &old, links: &[], vouched: None };
@@ -351,7 +357,8 @@ mod tests {
         let vouched = begin_renewal(home.path(), cluster, &old).unwrap();
         let links = [KeyLink::sign(&old, new.public(), (cluster, 1, Epoch(9)))];
         let after = certificate(Voucher { cluster, key: &new, links: &links, vouched });
-        let by = |own: &Credentials, keys: &[PublicKey]| peer(own, keys).map(|peer| peer.key);
+        let by =
+            |own: &ClusterCredentials, keys: &[PublicKey]| peer(own, keys).map(|peer| peer.key);
         assert_eq!(by(&after, &[old.public()]), Some(new.public()), "by the link");
         assert_eq!(by(&after, &[new.public()]), Some(new.public()));
         assert_eq!(by(&before, &[old.public(), new.public()]), Some(old.public()));
@@ -360,7 +367,7 @@ mod tests {
         assert!(tls.is_certified_by(&old.public()) && !tls.is_certified_by(&new.public()));
     }
 
-    fn peer(own: &Credentials, keys: &[PublicKey]) -> Option<Peer> {
+    fn peer(own: &ClusterCredentials, keys: &[PublicKey]) -> Option<CertifiedPeer> {
         verify(&own.chain, keys, UnixTime::now()).ok()
     }
 
@@ -383,7 +390,7 @@ mod tests {
         let key = PrivateKey::from_seed([7; 32]);
         let cluster = key.public().cluster();
         let voucher = Voucher { cluster, key: &key, links: &[], vouched: None };
-        let authority = Authority::open(home.path(), voucher).unwrap();
+        let authority = ClusterCa::open(home.path(), voucher).unwrap();
         let other = PrivateKey::from_seed([8; 32]).public();
         let identity = identity(cluster);
         let peer_at = |valid: u64, keys: &[PublicKey], at: u64| {

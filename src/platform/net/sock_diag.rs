@@ -11,7 +11,7 @@ use crate::os;
 
 /// What a TCP connection waits for.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Waiting {
+pub(super) enum TcpWaitState {
     /// The peer has acknowledged all bytes.
     Nothing,
     /// Sent bytes are unacknowledged. Holds the number of retransmissions.
@@ -35,14 +35,14 @@ pub struct Counters {
 }
 
 /// What the connection between these addresses waits for.
-pub(super) fn waiting(local: SocketAddr, peer: SocketAddr) -> io::Result<Waiting> {
+pub(super) fn waiting(local: SocketAddr, peer: SocketAddr) -> io::Result<TcpWaitState> {
     let reply = ask::<REPLY_BYTES>(local, peer, 0)?;
     let count = reply[TIMER_AT + 1];
     Ok(match reply[TIMER_AT] {
-        RETRANSMISSION_TIMER => Waiting::Acknowledgement(count),
-        ZERO_WINDOW_TIMER => Waiting::Window(count),
-        KEEP_ALIVE_TIMER if count > 0 => Waiting::KeepAlive(count),
-        _ => Waiting::Nothing,
+        RETRANSMISSION_TIMER => TcpWaitState::Acknowledgement(count),
+        ZERO_WINDOW_TIMER => TcpWaitState::Window(count),
+        KEEP_ALIVE_TIMER if count > 0 => TcpWaitState::KeepAlive(count),
+        _ => TcpWaitState::Nothing,
     })
 }
 
@@ -172,10 +172,10 @@ mod tests {
         let local = listener.local_addr().unwrap();
         let _client = TcpStream::connect(local).unwrap();
         let (mut server, peer) = listener.accept().unwrap();
-        assert_eq!(waiting(local, peer).unwrap(), Waiting::Nothing);
+        assert_eq!(waiting(local, peer).unwrap(), TcpWaitState::Nothing);
         server.set_write_timeout(Some(Duration::from_millis(10))).unwrap();
         let begun = Instant::now();
-        while waiting(local, peer).unwrap() != Waiting::Window(0) {
+        while waiting(local, peer).unwrap() != TcpWaitState::Window(0) {
             let _ = server.write(&[0; 1 << 16]);
             assert!(begun.elapsed() < Duration::from_secs(60));
         }

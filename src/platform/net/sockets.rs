@@ -19,7 +19,7 @@ use crate::os;
 
 /// Listening sockets inherited from another process. Sockets that are not taken are closed on drop.
 #[derive(Debug, Default)]
-pub struct Inherited {
+pub struct InheritedSockets {
     listeners: Vec<TcpListener>,
     pub datagrams: Datagrams,
 }
@@ -54,16 +54,16 @@ pub struct ListenError {
     pub reason: std::io::Error,
 }
 
-impl Inherited {
-    pub fn new(sockets: Vec<TcpListener>) -> Inherited {
-        Inherited { listeners: sockets, datagrams: Datagrams::default() }
+impl InheritedSockets {
+    pub fn new(sockets: Vec<TcpListener>) -> InheritedSockets {
+        InheritedSockets { listeners: sockets, datagrams: Datagrams::default() }
     }
 
     /// Takes the sockets that a service manager has passed (`LISTEN_FDS`). Only the first call
     /// returns them.
-    pub fn from_service_manager() -> io::Result<Inherited> {
+    pub fn from_service_manager() -> io::Result<InheritedSockets> {
         let mut passed = listenfd::ListenFd::from_env();
-        let mut inherited = Inherited::default();
+        let mut inherited = InheritedSockets::default();
         for index in 0..passed.len() {
             match passed.take_udp_socket(index) {
                 Ok(socket) => inherited.datagrams.sockets.extend(socket),
@@ -73,7 +73,7 @@ impl Inherited {
         Ok(inherited)
     }
 
-    pub fn extend(&mut self, more: Inherited) {
+    pub fn extend(&mut self, more: InheritedSockets) {
         self.listeners.extend(more.listeners);
         self.datagrams.sockets.extend(more.datagrams.sockets);
         self.datagrams.bridge = self.datagrams.bridge.take().or(more.datagrams.bridge);
@@ -101,7 +101,7 @@ impl Sockets {
     pub fn open(
         listen: &[SocketAddr],
         threads: usize,
-        inherited: &mut Inherited,
+        inherited: &mut InheritedSockets,
     ) -> Result<Sockets, ListenError> {
         let threads = threads.max(1);
         let mut addresses = Vec::new();
@@ -146,7 +146,7 @@ impl Sockets {
         listen: &[SocketAddr],
         ports: &[NamedPort],
         threads: usize,
-        inherited: &mut Inherited,
+        inherited: &mut InheritedSockets,
     ) -> Result<Sockets, ListenError> {
         let mut all = listen.to_vec();
         all.extend(ports.iter().flat_map(NamedPort::singles).map(|port| port.address));
@@ -255,12 +255,12 @@ mod tests {
     #[test]
     fn every_inherited_socket_is_served_by_a_thread() {
         for (before, after) in [(1, 3), (3, 1), (2, 2), (3, 2)] {
-            let old = Sockets::open(&[any()], before, &mut Inherited::default()).unwrap();
+            let old = Sockets::open(&[any()], before, &mut InheritedSockets::default()).unwrap();
             let address = old.addresses[0];
-            let mut inherited = Inherited::new(old.duplicates().unwrap());
+            let mut inherited = InheritedSockets::new(old.duplicates().unwrap());
             drop(old);
-            let other = Sockets::open(&[any()], 1, &mut Inherited::default()).unwrap();
-            inherited.extend(Inherited::new(other.duplicates().unwrap()));
+            let other = Sockets::open(&[any()], 1, &mut InheritedSockets::default()).unwrap();
+            inherited.extend(InheritedSockets::new(other.duplicates().unwrap()));
             let new = Sockets::open(&[address], after, &mut inherited).unwrap();
             assert_eq!(new.addresses, [address]);
             assert_eq!(new.rows.len(), after);
@@ -272,9 +272,9 @@ mod tests {
 
     #[test]
     fn an_address_in_use_is_not_shared_with_another_process() {
-        let first = Sockets::open(&[any()], 2, &mut Inherited::default()).unwrap();
+        let first = Sockets::open(&[any()], 2, &mut InheritedSockets::default()).unwrap();
         let address = first.addresses[0];
-        let open = || Sockets::open(&[address], 2, &mut Inherited::default());
+        let open = || Sockets::open(&[address], 2, &mut InheritedSockets::default());
         let error = open().err().expect("both would get half of the connections");
         assert_eq!(error.reason.kind(), io::ErrorKind::AddrInUse);
         assert!(error.to_string().contains("--listen"), "{error}");
@@ -285,13 +285,16 @@ mod tests {
         drop((again, client));
         let port = SocketAddr::from(([0, 0, 0, 0], address.port()));
         let both = [address, port];
-        assert!(Sockets::open(&both, 2, &mut Inherited::default()).is_ok(), "of one process");
+        assert!(
+            Sockets::open(&both, 2, &mut InheritedSockets::default()).is_ok(),
+            "of one process"
+        );
     }
 
     #[test]
     #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
     fn accepted_connections_do_not_delay_small_writes() {
-        let sockets = Sockets::open(&[any()], 1, &mut Inherited::default()).unwrap();
+        let sockets = Sockets::open(&[any()], 1, &mut InheritedSockets::default()).unwrap();
         let _client = std::net::TcpStream::connect(sockets.addresses[0]).unwrap();
         sockets.rows[0][0].set_nonblocking(false).unwrap();
         let (accepted, _) = sockets.rows[0][0].accept().unwrap();
@@ -316,7 +319,7 @@ mod tests {
 
     #[test]
     fn a_free_port_is_the_same_for_all_threads() {
-        let sockets = Sockets::open(&[any()], 3, &mut Inherited::default()).unwrap();
+        let sockets = Sockets::open(&[any()], 3, &mut InheritedSockets::default()).unwrap();
         let ports: Vec<u16> =
             sockets.rows.iter().flatten().map(|s| s.local_addr().unwrap().port()).collect();
         assert_eq!(ports, [sockets.addresses[0].port(); 3]);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use rustix::net::sockopt;
 use tokio::net::{TcpSocket, TcpStream};
 
-use super::sock_diag::{self, Waiting};
+use super::sock_diag::{self, TcpWaitState};
 pub use super::sock_diag::{Counters, counters};
 use crate::os;
 
@@ -70,7 +70,7 @@ pub fn limit_unacknowledged(socket: impl AsFd) {
 /// that disappears is therefore dropped within three times `PAUSE_LEASE`, even though one lost
 /// probe is tolerated.
 pub fn extend_pause(socket: &TcpStream, paused: Duration) -> bool {
-    let is_paused = matches!(waiting(socket), Some(Waiting::Window(0 | 1)));
+    let is_paused = matches!(waiting(socket), Some(TcpWaitState::Window(0 | 1)));
     if is_paused {
         os::set_user_timeout(socket.as_fd(), (paused + PAUSE_LEASE).max(UNACKNOWLEDGED));
     }
@@ -81,37 +81,39 @@ pub fn extend_pause(socket: &TcpStream, paused: Duration) -> bool {
 /// `None` if no bytes are outstanding. The count is zero for a peer that has only stopped reading.
 pub fn missed_acknowledgements(socket: &TcpStream) -> Option<u32> {
     // If the kernel does not report the state, bytes may be outstanding.
-    match waiting(socket).map_or(Unanswered::Bytes(0), Unanswered::from) {
-        Unanswered::Bytes(misses) => Some(misses),
-        Unanswered::KeepAlive(_) => None,
+    match waiting(socket).map_or(Unacknowledged::Bytes(0), Unacknowledged::from) {
+        Unacknowledged::Bytes(misses) => Some(misses),
+        Unacknowledged::KeepAlive(_) => None,
     }
 }
 
 /// What the peer of a connection has not acknowledged, and how often in a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unanswered {
+pub enum Unacknowledged {
     /// Bytes are outstanding; see [`missed_acknowledgements`].
     Bytes(u32),
     /// No bytes are outstanding. Holds the number of unanswered keep-alive probes.
     KeepAlive(u32),
 }
 
-impl From<Waiting> for Unanswered {
-    fn from(waiting: Waiting) -> Unanswered {
+impl From<TcpWaitState> for Unacknowledged {
+    fn from(waiting: TcpWaitState) -> Unacknowledged {
         match waiting {
-            Waiting::Nothing => Unanswered::KeepAlive(0),
-            Waiting::KeepAlive(probes) => Unanswered::KeepAlive(probes.into()),
-            Waiting::Acknowledgement(retransmissions) => Unanswered::Bytes(retransmissions.into()),
+            TcpWaitState::Nothing => Unacknowledged::KeepAlive(0),
+            TcpWaitState::KeepAlive(probes) => Unacknowledged::KeepAlive(probes.into()),
+            TcpWaitState::Acknowledgement(retransmissions) => {
+                Unacknowledged::Bytes(retransmissions.into())
+            }
             // The answer to the last probe may be on its way.
-            Waiting::Window(probes) => Unanswered::Bytes(probes.saturating_sub(1).into()),
+            TcpWaitState::Window(probes) => Unacknowledged::Bytes(probes.saturating_sub(1).into()),
         }
     }
 }
 
 /// Returns what the peer of a connection has not acknowledged, or `KeepAlive(0)` if the kernel does
 /// not report it.
-pub fn unanswered(local: SocketAddr, peer: SocketAddr) -> Unanswered {
-    sock_diag::waiting(local, peer).unwrap_or(Waiting::Nothing).into()
+pub fn unanswered(local: SocketAddr, peer: SocketAddr) -> Unacknowledged {
+    sock_diag::waiting(local, peer).unwrap_or(TcpWaitState::Nothing).into()
 }
 
 /// Returns how many bytes the kernel has yet to deliver to the peer, or 0 if that is unknown.
@@ -132,7 +134,7 @@ pub fn round_trip(socket: &TcpStream) -> Option<Duration> {
     sock_diag::round_trip(socket.local_addr().ok()?, socket.peer_addr().ok()?)
 }
 
-fn waiting(socket: &TcpStream) -> Option<Waiting> {
+fn waiting(socket: &TcpStream) -> Option<TcpWaitState> {
     sock_diag::waiting(socket.local_addr().ok()?, socket.peer_addr().ok()?).ok()
 }
 

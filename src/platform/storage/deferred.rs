@@ -14,7 +14,7 @@ use tradewind_model::lock::Locked;
 use super::private_file;
 
 /// A file change that has failed and waits for a retry.
-struct Waiting {
+struct PendingChange {
     /// The file's new content, or `None` for a deletion.
     content: Option<Vec<u8>>,
     why: String,
@@ -22,7 +22,7 @@ struct Waiting {
 
 /// The changes that wait for a retry. This lock is never held during I/O, so that a hanging disk
 /// does not block readers.
-static WAITING: Mutex<BTreeMap<PathBuf, Waiting>> = Mutex::new(BTreeMap::new());
+static WAITING: Mutex<BTreeMap<PathBuf, PendingChange>> = Mutex::new(BTreeMap::new());
 /// The lock that is held during I/O, so that a retry cannot overwrite newer content.
 static WRITING: Mutex<()> = Mutex::new(());
 
@@ -94,7 +94,8 @@ fn attempt(path: &Path, content: Option<&[u8]>) {
 
     let file = path.display();
     if let Err(error) = result {
-        let waiting = Waiting { content: content.map(<[u8]>::to_vec), why: error.to_string() };
+        let waiting =
+            PendingChange { content: content.map(<[u8]>::to_vec), why: error.to_string() };
         let is_first_failure = WAITING.locked().insert(path.to_owned(), waiting).is_none();
         if is_first_failure {
             tracing::warn!(%file, %error, "cannot store a file: using it from memory, and retrying");

@@ -17,7 +17,7 @@ const HEADER_BYTES: u64 = 4 + 8;
 
 /// A file of records. Its methods block.
 #[derive(Debug)]
-pub struct Journal {
+pub struct JournalFile {
     path: PathBuf,
     /// The size beyond which the file is rewritten.
     max_bytes: u64,
@@ -25,9 +25,9 @@ pub struct Journal {
     is_damaged: bool,
 }
 
-impl Journal {
+impl JournalFile {
     /// Opens a file that may not exist, and passes its intact records to `take`.
-    pub fn open(path: PathBuf, max_bytes: u64, take: impl FnMut(&[u8])) -> Journal {
+    pub fn open(path: PathBuf, max_bytes: u64, take: impl FnMut(&[u8])) -> JournalFile {
         let is_damaged = match File::open(&path).and_then(|file| read_records(file, take)) {
             Ok(is_intact) => !is_intact,
             Err(error) if error.kind() == io::ErrorKind::NotFound => false,
@@ -36,7 +36,7 @@ impl Journal {
                 true
             }
         };
-        Journal { path, max_bytes, is_damaged }
+        JournalFile { path, max_bytes, is_damaged }
     }
 
     /// Appends records and syncs them. If the file is too large or damaged, it is replaced by the
@@ -116,9 +116,9 @@ mod tests {
 
     use super::*;
 
-    fn open(path: &std::path::Path, max_bytes: u64) -> (Journal, Vec<Vec<u8>>) {
+    fn open(path: &std::path::Path, max_bytes: u64) -> (JournalFile, Vec<Vec<u8>>) {
         let mut records = Vec::new();
-        let journal = Journal::open(path.to_owned(), max_bytes, |it| records.push(it.to_vec()));
+        let journal = JournalFile::open(path.to_owned(), max_bytes, |it| records.push(it.to_vec()));
         (journal, records)
     }
 

@@ -12,7 +12,7 @@ use super::request_record::RequestRecord;
 
 /// The records and texts of finished requests, in order of completion.
 #[derive(Debug)]
-pub(super) struct Batch {
+pub(super) struct LogBatch {
     pub(super) lines: Vec<(RequestRecord, Lengths)>,
     /// The texts of all lines, one after the other.
     pub(super) texts: Vec<u8>,
@@ -25,13 +25,13 @@ pub(super) struct InFlight {
     /// The number of batches that wait to be written.
     pub(super) waiting: AtomicUsize,
     /// Emptied batches that can be reused.
-    pub(super) spare: Mutex<Vec<Batch>>,
+    pub(super) spare: Mutex<Vec<LogBatch>>,
 }
 
-impl Batch {
+impl LogBatch {
     /// Creates a batch with its full capacity, so that it never reallocates.
-    pub(super) fn new() -> Batch {
-        Batch {
+    pub(super) fn new() -> LogBatch {
+        LogBatch {
             lines: Vec::with_capacity(BATCH),
             texts: Vec::with_capacity(BATCH_TEXTS + LONGEST_TEXTS),
         }
@@ -44,7 +44,7 @@ impl Batch {
 
 impl InFlight {
     /// Records that a batch has been written, and keeps it for reuse.
-    pub(super) fn written(&self, mut batch: Batch) {
+    pub(super) fn written(&self, mut batch: LogBatch) {
         batch.lines.clear();
         batch.texts.clear();
 

@@ -12,7 +12,7 @@ use memchr::{memchr, memchr2, memmem, memrchr};
 use tradewind_model::text::hex::hex;
 
 use super::json_text::{self, field_value, number, string};
-use super::refusals::Refusal;
+use super::refusals::LoggedRefusal;
 use super::request_record::{PASSED_TLS, RequestRecord};
 use super::timestamps;
 
@@ -26,7 +26,7 @@ pub struct LineTexts {
 
 /// The text fields of a log line. `None` is written as `null`.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Texts<'a> {
+pub struct LogTextFields<'a> {
     pub client: Option<&'a [u8]>,
     pub method: Option<&'a [u8]>,
     /// The host, which is logged as empty unless it is visible ASCII.
@@ -52,7 +52,7 @@ pub struct Texts<'a> {
     pub refused_by: Option<&'a [u8]>,
 }
 
-/// The length of each text in bytes, in the order of the fields of `Texts`.
+/// The length of each text in bytes, in the order of the fields of `LogTextFields`.
 pub(super) type Lengths = [u16; 13];
 
 impl LineTexts {
@@ -62,8 +62,9 @@ impl LineTexts {
 
     /// Copies the texts of a new request, except for its rule, target and nodes, which are not
     /// known yet. Truncates long texts, and removes user names and passwords from URLs.
-    pub(super) fn copy(&mut self, texts: &Texts<'_>) {
-        let Texts { client, method, host, path, request_id, user_agent, referrer, .. } = *texts;
+    pub(super) fn copy(&mut self, texts: &LogTextFields<'_>) {
+        let LogTextFields { client, method, host, path, request_id, user_agent, referrer, .. } =
+            *texts;
         let host = host.map(without_userinfo);
         let path = path.map(without_credentials);
         let referrer = referrer.map(without_query).map(without_credentials);
@@ -102,16 +103,16 @@ impl LineTexts {
     }
 }
 
-impl<'a> Texts<'a> {
+impl<'a> LogTextFields<'a> {
     /// Splits the texts of one line off the front of `all`.
-    pub(super) fn take(lengths: Lengths, all: &mut &'a [u8]) -> Texts<'a> {
+    pub(super) fn take(lengths: Lengths, all: &mut &'a [u8]) -> LogTextFields<'a> {
         let mut take = |index: usize| match lengths[index] {
             NONE => None,
             length => all.split_off(..usize::from(length)),
         };
 
         // The fields must be taken in the order in which they were copied.
-        Texts {
+        LogTextFields {
             client: take(0),
             method: take(1),
             host: take(2),
@@ -134,7 +135,7 @@ impl<'a> Texts<'a> {
 pub(super) fn write(
     time: &timestamps::Text,
     record: &RequestRecord,
-    texts: &Texts<'_>,
+    texts: &LogTextFields<'_>,
     line: &mut Vec<u8>,
 ) {
     line.extend_from_slice(b"{\"time\":\"");
@@ -257,7 +258,7 @@ fn write_results(record: &RequestRecord, line: &mut Vec<u8>) {
     }
 }
 
-fn write_refusal(refusal: Refusal, by: Option<&[u8]>, line: &mut Vec<u8>) {
+fn write_refusal(refusal: LoggedRefusal, by: Option<&[u8]>, line: &mut Vec<u8>) {
     let fields = [
         (&b",\"refusal\":"[..], Some(refusal.cause.as_str().as_bytes())),
         (b",\"refused_by\":", by),
@@ -333,7 +334,7 @@ mod tests {
     use tradewind_test_support::seeded;
 
     use super::*;
-    use crate::telemetry::request_record::Outcome;
+    use crate::telemetry::request_record::RecordedOutcome;
 
     /// A line as serde_json writes it: its fields, in their order.
     #[derive(Serialize)]
@@ -388,7 +389,8 @@ mod tests {
 
         fn record(&mut self) -> RequestRecord {
             let protocols = [Version::HTTP_10, Version::HTTP_11, Version::HTTP_2, Version::HTTP_3];
-            let outcomes = [Outcome::Forwarded, Outcome::Failed, Outcome::Cancelled];
+            let outcomes =
+                [RecordedOutcome::Forwarded, RecordedOutcome::Failed, RecordedOutcome::Cancelled];
             RequestRecord {
                 rule_version: ids::Version::new(self.0.random_range(0..99)),
                 attempts: self.0.random_range(0..12),
@@ -425,7 +427,7 @@ mod tests {
             let [client, method, rule, target] = [(); 4].map(|()| plain(&mut random));
             let [host, id, agent, referrer] = [(); 4].map(|()| mixed(&mut random));
             let path = random.maybe(|random| random.text("abc/%2e{\"}|~\\\u{7f}é\u{1f4a9}"));
-            let texts = Texts {
+            let texts = LogTextFields {
                 client: client.as_deref(),
                 method: method.as_deref(),
                 host: host.as_deref(),
@@ -435,13 +437,13 @@ mod tests {
                 referrer: referrer.as_deref(),
                 rule: rule.as_deref(),
                 target: target.as_deref(),
-                ..Texts::default()
+                ..LogTextFields::default()
             };
             copied.copy(&texts);
             copied.add_route(texts.rule, texts.target);
             let (mut line, mut left) = (Vec::new(), copied.bytes.as_slice());
             let time = b"2026-01-02T03:04:05.678Z";
-            write(time, &record, &Texts::take(copied.lengths, &mut left), &mut line);
+            write(time, &record, &LogTextFields::take(copied.lengths, &mut left), &mut line);
             let reference = Reference {
                 time: str::from_utf8(time).unwrap(),
                 client: texts.client.map(read),
@@ -465,7 +467,7 @@ mod tests {
                 bytes: record.sent,
                 duration_ms: millis(record.duration),
                 overhead_ms: record.overhead.map(millis),
-                complete: record.outcome != Outcome::Cancelled,
+                complete: record.outcome != RecordedOutcome::Cancelled,
             };
             let said = String::from_utf8(line).unwrap();
             assert_eq!(said, serde_json::to_string(&reference).unwrap() + "\n");
@@ -477,7 +479,7 @@ mod tests {
     fn a_referrer_tells_no_secrets() {
         let referrer = b"https://me:key@shop.example/login?code=7#token=8".as_slice();
         let mut copied = LineTexts::new();
-        copied.copy(&Texts { referrer: Some(referrer), ..Texts::default() });
+        copied.copy(&LogTextFields { referrer: Some(referrer), ..LogTextFields::default() });
         assert_eq!(copied.bytes, b"https://shop.example/login");
     }
 

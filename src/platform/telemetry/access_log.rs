@@ -25,10 +25,10 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tradewind_model::lock::Locked;
 
-pub use self::selection::Selection;
-use super::access_batch::{Batch, InFlight};
-use super::access_line::{self, LineTexts, Texts};
-use super::access_writer::{self, Writer, WriterMessage};
+pub use self::selection::LogSelection;
+use super::access_batch::{InFlight, LogBatch};
+use super::access_line::{self, LineTexts, LogTextFields};
+use super::access_writer::{self, AccessLogWriter, WriterMessage};
 use super::clock::Clock;
 use super::request_record::RequestRecord;
 use super::tap::Tap;
@@ -41,7 +41,7 @@ pub struct AccessLog {
     reopen: Arc<AtomicBool>,
     /// Whether there is a file or a stream for the lines.
     is_written: bool,
-    pub selection: Selection,
+    pub selection: LogSelection,
     /// Passes lines to users who watch requests live.
     pub tap: Arc<Tap>,
 }
@@ -49,14 +49,14 @@ pub struct AccessLog {
 /// Collects the log lines of one traffic thread. `keep` sends them to the writer thread
 /// periodically, and dropping the sender sends the rest.
 pub struct LogSender {
-    batch: RefCell<Batch>,
+    batch: RefCell<LogBatch>,
     /// Wakes `keep` when the batch receives its first line.
     begun: Notify,
     in_flight: Arc<InFlight>,
     messages: Sender<WriterMessage>,
     dropped: Arc<AtomicU64>,
     is_written: bool,
-    selection: Selection,
+    selection: LogSelection,
     tap: Arc<Tap>,
     /// Text buffers for reuse, as a stack, because the most recently used buffer is still in the
     /// CPU cache.
@@ -86,7 +86,8 @@ impl AccessLog {
         let reopen = Arc::<AtomicBool>::default();
         let tap = Arc::<Tap>::default();
 
-        let writer = Writer::new(path, output, dropped.clone(), reopen.clone(), tap.clone());
+        let writer =
+            AccessLogWriter::new(path, output, dropped.clone(), reopen.clone(), tap.clone());
         std::thread::Builder::new()
             .name("access-log".to_string())
             .spawn(move || writer.run(&received))?;
@@ -96,7 +97,7 @@ impl AccessLog {
             dropped,
             reopen,
             is_written: true,
-            selection: Selection::default(),
+            selection: LogSelection::default(),
             tap,
         })
     }
@@ -104,7 +105,7 @@ impl AccessLog {
     /// Creates the sender for a traffic thread.
     pub fn log_sender(&self, clock: Clock) -> LogSender {
         LogSender {
-            batch: RefCell::new(Batch::new()),
+            batch: RefCell::new(LogBatch::new()),
             begun: Notify::new(),
             in_flight: Arc::new(InFlight {
                 clock,
@@ -147,7 +148,7 @@ impl LogSender {
     }
 
     /// Copies the texts of a request into a buffer that the request keeps until it ends.
-    pub fn copy(&self, texts: &Texts<'_>) -> Box<LineTexts> {
+    pub fn copy(&self, texts: &LogTextFields<'_>) -> Box<LineTexts> {
         let spare = self.spare.borrow_mut().pop();
         let mut copied = spare.unwrap_or_else(|| Box::new(LineTexts::new()));
         copied.copy(texts);
@@ -171,7 +172,7 @@ impl LogSender {
         }
     }
 
-    fn batch_with_room(&self) -> Option<RefMut<'_, Batch>> {
+    fn batch_with_room(&self) -> Option<RefMut<'_, LogBatch>> {
         let mut batch = self.batch.borrow_mut();
         if batch.is_full() {
             if self.in_flight.waiting.load(Relaxed) >= BATCHES {
@@ -188,10 +189,10 @@ impl LogSender {
     }
 
     /// Sends the batch to the writer thread and begins another one.
-    fn pass_on(&self, batch: &mut Batch) {
+    fn pass_on(&self, batch: &mut LogBatch) {
         self.in_flight.waiting.fetch_add(1, Relaxed);
         let spare = self.in_flight.spare.locked().pop();
-        let full = std::mem::replace(batch, spare.unwrap_or_else(Batch::new));
+        let full = std::mem::replace(batch, spare.unwrap_or_else(LogBatch::new));
         // The writer thread runs for as long as there is a sender.
         let _ = self.messages.send(WriterMessage::Batch(full, self.in_flight.clone()));
     }

@@ -9,8 +9,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::mpsc::{Receiver, SyncSender};
 
-use super::access_batch::{Batch, InFlight};
-use super::access_line::{self, Texts};
+use super::access_batch::{InFlight, LogBatch};
+use super::access_line::{self, LogTextFields};
 use super::clock::Clock;
 use super::tap::Tap;
 use super::timestamps::Timestamps;
@@ -19,13 +19,13 @@ use super::timestamps::Timestamps;
 #[derive(Debug)]
 pub(super) enum WriterMessage {
     /// Lines to write.
-    Batch(Batch, Arc<InFlight>),
+    Batch(LogBatch, Arc<InFlight>),
     /// Requests a reply once all earlier batches are written.
     Flush(SyncSender<()>),
 }
 
 /// The state of the writer thread.
-pub(super) struct Writer {
+pub(super) struct AccessLogWriter {
     /// The path of the log file, or `None` for an output that cannot be reopened.
     path: Option<PathBuf>,
     output: Box<dyn Write + Send>,
@@ -43,15 +43,15 @@ pub(super) struct Writer {
     reopen_failed: bool,
 }
 
-impl Writer {
+impl AccessLogWriter {
     pub(super) fn new(
         path: Option<PathBuf>,
         output: Box<dyn Write + Send>,
         dropped: Arc<AtomicU64>,
         reopen: Arc<AtomicBool>,
         tap: Arc<Tap>,
-    ) -> Writer {
-        Writer {
+    ) -> AccessLogWriter {
+        AccessLogWriter {
             path,
             output,
             lines: Vec::new(),
@@ -80,7 +80,7 @@ impl Writer {
         }
     }
 
-    fn write_batch(&mut self, batch: &Batch, clock: Clock) {
+    fn write_batch(&mut self, batch: &LogBatch, clock: Clock) {
         let mut lines = std::mem::take(&mut self.lines);
         let mut times = Timestamps::new();
         let mut texts = batch.texts.as_slice();
@@ -88,7 +88,7 @@ impl Writer {
         for (record, lengths) in &batch.lines {
             let time = times.text(record.begun, || clock.wall_at(record.begun));
             let begin = lines.len();
-            let own = Texts::take(*lengths, &mut texts);
+            let own = LogTextFields::take(*lengths, &mut texts);
             access_line::write(&time, record, &own, &mut lines);
 
             if self.tap.is_watched() {

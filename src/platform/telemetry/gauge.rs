@@ -15,15 +15,15 @@ const BATCH: i64 = 64;
 /// A number that rises and falls.
 #[derive(Debug)]
 pub struct Gauge {
-    shared: Part,
-    threads: Box<[Part; THREADS]>,
+    shared: GaugeShard,
+    threads: Box<[GaugeShard; THREADS]>,
 }
 
 /// One part of a gauge's value. It is aligned to two cache lines, because processors fetch them in
 /// pairs.
 #[derive(Debug, Default)]
 #[repr(align(128))]
-struct Part(AtomicI64);
+struct GaugeShard(AtomicI64);
 
 static NEXT_THREAD: AtomicUsize = AtomicUsize::new(0);
 
@@ -54,8 +54,8 @@ impl Gauge {
 
 impl Default for Gauge {
     fn default() -> Gauge {
-        let threads = Box::new(std::array::from_fn(|_| Part::default()));
-        Gauge { shared: Part::default(), threads }
+        let threads = Box::new(std::array::from_fn(|_| GaugeShard::default()));
+        Gauge { shared: GaugeShard::default(), threads }
     }
 }
 

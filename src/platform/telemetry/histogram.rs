@@ -9,15 +9,15 @@ use crate::telemetry::metric_text::declare;
 
 /// A counter that only one thread at a time may write, and that any thread may read.
 #[derive(Debug, Default)]
-pub struct Count(AtomicU64);
+pub struct SingleWriterCounter(AtomicU64);
 
 /// A histogram of durations, whose bucket bounds are in seconds.
 #[derive(Debug)]
 pub struct Histogram<const N: usize> {
     bounds: &'static [f64; N],
-    within: [Count; N],
-    beyond: Count,
-    sum_micros: Count,
+    within: [SingleWriterCounter; N],
+    beyond: SingleWriterCounter,
+    sum_micros: SingleWriterCounter,
 }
 
 /// The bucket bounds, in seconds, for the duration of work within this node.
@@ -27,7 +27,7 @@ pub const FROM_50_MICROSECONDS: [f64; 11] =
 pub const FROM_A_MILLISECOND: [f64; 14] =
     [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 60.0];
 
-impl Count {
+impl SingleWriterCounter {
     /// Increases the counter. Only the single writing thread may call this.
     pub fn add(&self, more: u64) {
         self.0.store(self.get().wrapping_add(more), Relaxed);
@@ -47,8 +47,13 @@ impl Count {
 impl<const N: usize> Histogram<N> {
     /// Creates an empty histogram. The bounds must be in ascending order.
     pub fn new(bounds: &'static [f64; N]) -> Histogram<N> {
-        let within = std::array::from_fn(|_| Count::default());
-        Histogram { bounds, within, beyond: Count::default(), sum_micros: Count::default() }
+        let within = std::array::from_fn(|_| SingleWriterCounter::default());
+        Histogram {
+            bounds,
+            within,
+            beyond: SingleWriterCounter::default(),
+            sum_micros: SingleWriterCounter::default(),
+        }
     }
 
     pub fn observe(&self, took: Duration) {

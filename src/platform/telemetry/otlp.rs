@@ -19,8 +19,8 @@ use tradewind_model::lock::Locked;
 use tradewind_model::reports::span::{Span, SpanKind, SpanValue};
 
 use super::clock::Clock;
-use crate::http_client::client::{HttpClient, Options};
-use crate::http_client::dialer::Dialer;
+use crate::http_client::client::{HttpClient, HttpClientOptions};
+use crate::http_client::dialer::HttpDialer;
 use crate::http_client::service_url::ServiceUrl;
 
 /// The timeout for one response from the collector.
@@ -42,13 +42,13 @@ pub struct Collector {
 
 pub(super) struct Exporter {
     inner: SpanExporter,
-    transport: Arc<Transport>,
+    transport: Arc<OtlpTransport>,
     clock: Clock,
     last_warning: Option<Instant>,
 }
 
 /// Adapts our HTTP client to the OpenTelemetry library.
-struct Transport {
+struct OtlpTransport {
     client: HttpClient,
     url: String,
     /// The status or error of the last request, which the library's errors omit.
@@ -71,16 +71,16 @@ impl Exporter {
     /// precedence.
     pub(super) fn new(
         collector: &Collector,
-        dialer: Dialer,
+        dialer: HttpDialer,
         resource: Vec<(&'static str, String)>,
         clock: Clock,
     ) -> io::Result<Exporter> {
         let Collector { url, authorization } = collector.clone();
         let client = HttpClient::new(
             dialer,
-            Options { idle_connections: 1, ..Options::new(RESPONSE_TIMEOUT) },
+            HttpClientOptions { idle_connections: 1, ..HttpClientOptions::new(RESPONSE_TIMEOUT) },
         );
-        let transport = Arc::new(Transport { client, url, outcome: Mutex::default() });
+        let transport = Arc::new(OtlpTransport { client, url, outcome: Mutex::default() });
 
         let mut inner = SpanExporter::builder()
             .with_http()
@@ -123,7 +123,7 @@ impl Exporter {
 }
 
 #[async_trait::async_trait]
-impl opentelemetry_http::HttpClient for Transport {
+impl opentelemetry_http::HttpClient for OtlpTransport {
     async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
         let response = self.client.fetch(request, MAX_RESPONSE_BYTES).await;
         *self.outcome.locked() = match &response {
@@ -134,7 +134,7 @@ impl opentelemetry_http::HttpClient for Transport {
     }
 }
 
-impl fmt::Debug for Transport {
+impl fmt::Debug for OtlpTransport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.url)
     }

@@ -22,7 +22,7 @@ const SERIES_MAX: usize = 1_000;
 
 /// The details of a refusal for the access log, except for the rule or site that refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct LoggedRefusal {
     pub cause: RefusalCause,
     /// The name of the filter that refused the request, as written in rules.
     pub filter: Option<&'static str>,

@@ -19,11 +19,11 @@ use crate::telemetry::cache_counters::{self, ReasonCounts};
 use crate::telemetry::cuts::Cuts;
 use crate::telemetry::exchanges::Exchanges;
 use crate::telemetry::gauge::Gauge;
-use crate::telemetry::histogram::{self, Count, FROM_50_MICROSECONDS, Histogram};
+use crate::telemetry::histogram::{self, FROM_50_MICROSECONDS, Histogram, SingleWriterCounter};
 use crate::telemetry::metric_text::{self, declare};
 use crate::telemetry::refusals::{NodeRefusals, ThreadRefusals};
 use crate::telemetry::request_record::StickyResult;
-pub use crate::telemetry::rule_metrics::{AttemptEnd, Counted, CountedAt, RuleCounters};
+pub use crate::telemetry::rule_metrics::{AttemptEnd, CountedAt, HasRuleCounters, RuleCounters};
 use crate::telemetry::rule_metrics::{Sums, write_attempts, write_hedges, write_requests};
 use crate::telemetry::{status_counters, symptom_counters};
 
@@ -67,44 +67,44 @@ pub struct RequestMetrics {
     pub tunnels: TunnelCounters,
     pub mirrors: MirrorCounters,
     options: MetricOptions,
-    tallies: Mutex<Vec<Arc<Tally>>>,
+    tallies: Mutex<Vec<Arc<ThreadMetrics>>>,
     /// Requests that no rule matched, and those refused before routing.
     pub unrouted: RuleCounters,
-    rules: Mutex<Rules>,
+    rules: Mutex<ReportedRules>,
     refusals: Mutex<NodeRefusals>,
 }
 
 /// The counters of one traffic thread. They have their own cache lines, to avoid false sharing.
 #[derive(Debug)]
 #[repr(align(128))]
-pub struct Tally {
+pub struct ThreadMetrics {
     /// Requests with a response, in the order of `StatusClasses`.
-    by_status: [Count; 4],
+    by_status: [SingleWriterCounter; 4],
     pub duration: Histogram<14>,
     pub overhead: Histogram<11>,
     pub refusals: ThreadRefusals,
     /// Responses of rules with a sticky cookie, in the order of `StickyResult`.
-    pub sticky: [Count; 3],
+    pub sticky: [SingleWriterCounter; 3],
     /// Connections to targets that are idle now.
-    pub idle_target_connections: Count,
+    pub idle_target_connections: SingleWriterCounter,
     /// Idle connections to targets that were closed because there were too many.
-    pub evicted_target_connections: Count,
+    pub evicted_target_connections: SingleWriterCounter,
 }
 
 /// The counters of all rules, and the series in which each rule is reported.
 #[derive(Debug, Default)]
-struct Rules {
-    all: BTreeMap<RuleId, (Arc<dyn Counted>, Series)>,
+struct ReportedRules {
+    all: BTreeMap<RuleId, (Arc<dyn HasRuleCounters>, RuleSeries)>,
     /// A wrapping offset that is added to the `_other` series. It keeps the series from falling
     /// when its set of rules changes, which Prometheus would take for a counter reset.
     apart: Sums,
 }
 
-type CountedRule = (RuleId, Arc<dyn Counted>);
+type CountedRule = (RuleId, Arc<dyn HasRuleCounters>);
 
 /// The series in which a rule was last reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Series {
+enum RuleSeries {
     None,
     Own,
     Other,
@@ -116,28 +116,28 @@ const DURATION_BOUNDS: [f64; 14] =
 /// The number of busiest rules that get their own series.
 const BUSIEST: usize = 100;
 
-impl Default for Tally {
-    fn default() -> Tally {
-        Tally {
+impl Default for ThreadMetrics {
+    fn default() -> ThreadMetrics {
+        ThreadMetrics {
             by_status: Default::default(),
             duration: Histogram::new(&DURATION_BOUNDS),
             overhead: Histogram::new(&FROM_50_MICROSECONDS),
             refusals: ThreadRefusals::default(),
             sticky: Default::default(),
-            idle_target_connections: Count::default(),
-            evicted_target_connections: Count::default(),
+            idle_target_connections: SingleWriterCounter::default(),
+            evicted_target_connections: SingleWriterCounter::default(),
         }
     }
 }
 
-impl Tally {
+impl ThreadMetrics {
     /// Counts a request whose response has begun.
     pub fn answered(&self, status: u16) {
         self.by_status[StatusClasses::place(status)].add(1);
     }
 }
 
-impl Rules {
+impl ReportedRules {
     /// The busiest rules, which have series of their own, and the sums of all others.
     fn shown(&mut self) -> (Vec<CountedRule>, Sums) {
         let totals: Vec<u64> = self.all.values().map(|(rule, _)| rule.counters().total()).collect();
@@ -155,21 +155,21 @@ impl Rules {
         for ((id, (rule, series)), total) in self.all.iter_mut().zip(totals) {
             let is_busy = total > threshold || total == threshold && free_places > 0;
             free_places -= usize::from(is_busy && total == threshold);
-            let now = if is_busy { Series::Own } else { Series::Other };
+            let now = if is_busy { RuleSeries::Own } else { RuleSeries::Other };
 
             // The offset compensates for a rule that leaves or enters `_other`.
             match (std::mem::replace(series, now), now) {
-                (Series::Other, Series::Own) => {
+                (RuleSeries::Other, RuleSeries::Own) => {
                     self.apart.change(&rule.counters().sums(), u64::wrapping_add);
                 }
-                (Series::Own, Series::Other) => {
+                (RuleSeries::Own, RuleSeries::Other) => {
                     self.apart.change(&rule.counters().sums(), u64::wrapping_sub);
                 }
                 _ => {}
             }
 
             match now {
-                Series::Own => own.push((id.clone(), rule.clone())),
+                RuleSeries::Own => own.push((id.clone(), rule.clone())),
                 _ if total == 0 && rule.counters().has_only_usual_counts() => {}
                 _ => rule.counters().add_to(&mut other),
             }
@@ -194,15 +194,15 @@ impl RequestMetrics {
     }
 
     /// Creates and registers the counters for a traffic thread.
-    pub fn tally(&self) -> Arc<Tally> {
-        let tally = Arc::<Tally>::default();
+    pub fn tally(&self) -> Arc<ThreadMetrics> {
+        let tally = Arc::<ThreadMetrics>::default();
         self.tallies.locked().push(tally.clone());
         tally
     }
 
     /// The sums over all threads.
-    fn together(&self) -> Tally {
-        let sum = Tally::default();
+    fn together(&self) -> ThreadMetrics {
+        let sum = ThreadMetrics::default();
         for tally in &*self.tallies.locked() {
             for (total, count) in sum.by_status.iter().zip(&tally.by_status) {
                 total.add(count.get());
@@ -226,7 +226,7 @@ impl RequestMetrics {
 
     /// The number of requests answered since the start, by status class.
     pub fn by_status(&self) -> StatusClasses {
-        StatusClasses(self.together().by_status.each_ref().map(Count::get))
+        StatusClasses(self.together().by_status.each_ref().map(SingleWriterCounter::get))
     }
 
     /// The refusals since the last call, each with the rule that the requests were for.
@@ -249,16 +249,16 @@ impl RequestMetrics {
     }
 
     /// Registers a rule's counters, so that they appear in the metrics.
-    pub fn count(&self, id: RuleId, counted: Arc<dyn Counted>) {
+    pub fn count(&self, id: RuleId, counted: Arc<dyn HasRuleCounters>) {
         let mut rules = self.rules.locked();
-        rules.all.insert(id, (counted, Series::None));
+        rules.all.insert(id, (counted, RuleSeries::None));
     }
 
     /// Removes the series of a deleted rule.
     pub fn forget(&self, id: &RuleId) {
         self.collected_refusals().forget(id);
         let mut rules = self.rules.locked();
-        if let Some((rule, Series::Other)) = rules.all.remove(id) {
+        if let Some((rule, RuleSeries::Other)) = rules.all.remove(id) {
             rules.apart.change(&rule.counters().sums(), u64::wrapping_add);
         }
     }
@@ -325,7 +325,7 @@ impl RequestMetrics {
 
         let together = self.together();
         write_target_connections(&together, out);
-        let Tally { duration, overhead, sticky, .. } = together;
+        let ThreadMetrics { duration, overhead, sticky, .. } = together;
         write_sticky(&sticky, out);
 
         let help = "From the request's head to the response's last byte.";
@@ -396,7 +396,7 @@ impl RequestMetrics {
     }
 }
 
-fn write_target_connections(sum: &Tally, out: &mut String) {
+fn write_target_connections(sum: &ThreadMetrics, out: &mut String) {
     let name = "tradewind_target_connections_idle";
     let help = "Idle connections to targets.";
     metric_text::value(name, "gauge", help, sum.idle_target_connections.get(), out);
@@ -406,9 +406,9 @@ fn write_target_connections(sum: &Tally, out: &mut String) {
     metric_text::value(name, "counter", help, sum.evicted_target_connections.get(), out);
 }
 
-fn write_sticky(counts: &[Count; 3], out: &mut String) {
+fn write_sticky(counts: &[SingleWriterCounter; 3], out: &mut String) {
     let labels = StickyResult::ALL.iter().map(|result| format!("result=\"{}\"", result.as_str()));
-    let samples = labels.zip(counts.iter().map(Count::get));
+    let samples = labels.zip(counts.iter().map(SingleWriterCounter::get));
     let help = "Responses of targets under rules with a sticky cookie.";
     metric_text::samples("tradewind_sticky_requests_total", "counter", help, samples, out);
 }
@@ -453,7 +453,7 @@ mod tests {
 
     use super::*;
 
-    impl Counted for RuleCounters {
+    impl HasRuleCounters for RuleCounters {
         fn counters(&self) -> &RuleCounters {
             self
         }

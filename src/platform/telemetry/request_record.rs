@@ -13,7 +13,7 @@ use tradewind_model::reports::outcome_counts::Symptom;
 use tradewind_model::reports::responses::Responses;
 
 use super::cache_counters::CacheUse;
-use super::refusals::Refusal;
+use super::refusals::LoggedRefusal;
 use crate::auth_failure::AuthFailure;
 
 /// The `protocol` value that marks a passthrough connection. HTTP/0.9 is free for this purpose,
@@ -46,7 +46,7 @@ pub struct RequestRecord {
     pub overhead: Option<Duration>,
     /// The time until a target's response head.
     pub responded: Option<Duration>,
-    pub outcome: Outcome,
+    pub outcome: RecordedOutcome,
     /// A failure that `status` does not show: a gRPC error, a broken body, or a cancelled upload.
     pub hidden: Option<Symptom>,
     /// The RFC 9209 error type that explains why this node answered with an error, or why the body
@@ -62,7 +62,7 @@ pub struct RequestRecord {
     /// Why authentication has refused the request.
     pub auth_failure: Option<AuthFailure>,
     /// Why this node refused the request, if it did.
-    pub refusal: Option<Refusal>,
+    pub refusal: Option<LoggedRefusal>,
     /// What the cache did, if the request reached its rule's cache.
     pub cache: Option<CacheUse>,
     /// Whether the sticky cookie was followed. Set if the rule has a sticky cookie and a target has
@@ -80,7 +80,7 @@ pub struct RequestRecord {
 
 /// How a request ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum RecordedOutcome {
     /// The whole response of a target was passed on.
     Forwarded,
     /// The rule or the proxy itself responded: fixed response, redirect, OPTIONS.
@@ -136,7 +136,7 @@ impl RequestRecord {
             duration: Duration::ZERO,
             overhead: None,
             responded: None,
-            outcome: Outcome::Cancelled,
+            outcome: RecordedOutcome::Cancelled,
             hidden: None,
             error: None,
             no_retry: None,
@@ -157,26 +157,26 @@ impl RequestRecord {
     /// The index of the response's class in `Responses`. Returns `None` if the client left before
     /// the response ended.
     pub fn response_class(&self) -> Option<usize> {
-        if self.is_tcp && self.outcome == Outcome::Tunnelled {
+        if self.is_tcp && self.outcome == RecordedOutcome::Tunnelled {
             // TCP connections are not classified by size. A new version's short connections end
             // first, so its sizes would be misleading.
             let is_answered = self.hidden != Some(Symptom::Empty);
             return Some(Responses::place(200, u64::from(is_answered), true));
         }
 
-        if self.outcome == Outcome::Cancelled {
+        if self.outcome == RecordedOutcome::Cancelled {
             return None;
         }
 
-        let is_complete = self.outcome != Outcome::Truncated;
+        let is_complete = self.outcome != RecordedOutcome::Truncated;
         let status = if self.hidden == Some(Symptom::Rejected) { 400 } else { self.status };
         Some(Responses::place(status, self.sent, is_complete))
     }
 }
 
-impl Outcome {
+impl RecordedOutcome {
     /// Whether there was a response and all of it was passed on.
     pub fn is_complete(self) -> bool {
-        !matches!(self, Outcome::Truncated | Outcome::Cancelled)
+        !matches!(self, RecordedOutcome::Truncated | RecordedOutcome::Cancelled)
     }
 }

@@ -28,7 +28,7 @@ use crate::telemetry::status_counters::StatusCounters;
 use crate::telemetry::symptom_counters::SymptomCounters;
 
 /// A value that contains the counters of a rule.
-pub trait Counted: Debug + Send + Sync {
+pub trait HasRuleCounters: Debug + Send + Sync {
     fn counters(&self) -> &RuleCounters;
 }
 
@@ -39,8 +39,8 @@ pub trait Counted: Debug + Send + Sync {
 #[derive(Debug, Default)]
 #[repr(C)]
 pub struct RuleCounters {
-    targets: Box<Mutex<Targets>>,
-    others: OnceLock<Box<Others>>,
+    targets: Box<Mutex<CountedTargets>>,
+    others: OnceLock<Box<ExtraCounters>>,
     /// The most recent status of 500 or above.
     failed_with: AtomicU16,
     /// The number of answered requests that summaries have already reported. It has only 32 bits
@@ -57,7 +57,7 @@ pub struct RuleCounters {
 
 /// Counters that few rules need.
 #[derive(Debug, Default)]
-struct Others {
+struct ExtraCounters {
     requests: [[Classes; METHODS.len()]; 2],
     /// The counts for HTTP/3 requests, `passthrough` connections and `tcp` connections, in that
     /// order.
@@ -85,7 +85,7 @@ type Classes = [AtomicU64; CLASSES];
 
 /// The targets of a rule that have counters, in the order of their addresses.
 #[derive(Debug, Default)]
-struct Targets {
+struct CountedTargets {
     list: Vec<CountedTarget>,
     /// Whether the rule has more than `SHOWN_TARGETS` targets.
     are_many: bool,
@@ -319,7 +319,7 @@ impl RuleCounters {
         &self.served
     }
 
-    fn others(&self) -> &Others {
+    fn others(&self) -> &ExtraCounters {
         self.others.get_or_init(Box::default)
     }
 
@@ -474,13 +474,13 @@ fn add_counts(sums: &mut [u64], counts: &[AtomicU64]) {
     }
 }
 
-impl Targets {
+impl CountedTargets {
     fn position(&self, address: &TargetAddress) -> Result<usize, usize> {
         self.list.binary_search_by(|held| (*held.address).cmp(address))
     }
 }
 
-impl Others {
+impl ExtraCounters {
     fn add_to(&self, sums: &mut Sums) {
         let rare = self.rare.iter().map(|it| it.get().map(Box::as_ref));
         for (sums, rows) in sums.requests.iter_mut().zip(self.requests.iter().map(Some).chain(rare))

@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use tradewind_model::lock::Locked;
 use tradewind_model::network::Network;
 
-use super::access_line::Texts;
+use super::access_line::LogTextFields;
 
 /// Selects the requests that a watcher sees. A field that is not set matches every request.
 #[derive(Clone, Debug, Default)]
@@ -32,11 +32,11 @@ pub struct TapFilter {
 #[derive(Debug, Default)]
 pub struct Tap {
     is_watched: AtomicBool,
-    watchers: Mutex<Vec<Watcher>>,
+    watchers: Mutex<Vec<TapWatcher>>,
 }
 
 #[derive(Debug)]
-struct Watcher {
+struct TapWatcher {
     filter: TapFilter,
     lines: mpsc::Sender<Bytes>,
     /// When the current second began, and how many more lines may be sent in it.
@@ -57,13 +57,13 @@ impl Tap {
         let second = (Instant::now(), filter.per_second);
 
         let mut watchers = self.watchers.locked();
-        watchers.push(Watcher { filter, lines, second, skipped: 0 });
+        watchers.push(TapWatcher { filter, lines, second, skipped: 0 });
         self.is_watched.store(true, Relaxed);
         received
     }
 
     /// Sends a line to each watcher whose filter matches.
-    pub(super) fn offer(&self, status: u16, texts: &Texts<'_>, line: &[u8]) {
+    pub(super) fn offer(&self, status: u16, texts: &LogTextFields<'_>, line: &[u8]) {
         let mut watchers = self.watchers.locked();
         watchers.retain(|watcher| !watcher.lines.is_closed());
         self.is_watched.store(!watchers.is_empty(), Relaxed);
@@ -83,7 +83,7 @@ impl TapFilter {
         (text.len() == 3 && first >= 100).then_some((first, last))
     }
 
-    fn wants(&self, status: u16, texts: &Texts<'_>) -> bool {
+    fn wants(&self, status: u16, texts: &LogTextFields<'_>) -> bool {
         let is = |wanted: &Option<String>, text: Option<&[u8]>| {
             let Some(wanted) = wanted else { return true };
             text.is_some_and(|text| text.eq_ignore_ascii_case(wanted.as_bytes()))
@@ -104,7 +104,7 @@ impl TapFilter {
     }
 }
 
-impl Watcher {
+impl TapWatcher {
     fn offer(&mut self, line: &[u8], now: Instant) {
         if now.duration_since(self.second.0) >= Duration::from_secs(1) {
             self.second = (now, self.filter.per_second);
@@ -134,8 +134,12 @@ const WAITING: usize = 256;
 mod tests {
     use super::*;
 
-    fn texts(host: &'static str) -> Texts<'static> {
-        Texts { host: Some(host.as_bytes()), rule: Some(b"shop"), ..Texts::default() }
+    fn texts(host: &'static str) -> LogTextFields<'static> {
+        LogTextFields {
+            host: Some(host.as_bytes()),
+            rule: Some(b"shop"),
+            ..LogTextFields::default()
+        }
     }
 
     #[test]
@@ -169,7 +173,7 @@ mod tests {
     fn a_client_is_selected_by_its_network_and_a_site_by_its_refusals() {
         let wants = |network: &str, client: &str| {
             let filter = TapFilter { client: Network::parse(network), ..TapFilter::default() };
-            filter.wants(200, &Texts { client: Some(client.as_bytes()), ..texts("a") })
+            filter.wants(200, &LogTextFields { client: Some(client.as_bytes()), ..texts("a") })
         };
         assert!(wants("203.0.113.7", "203.0.113.7"));
         assert!(!wants("203.0.113.7", "203.0.113.70"));
@@ -178,7 +182,7 @@ mod tests {
         assert!(!wants("0.0.0.0/0", "unknown"));
 
         let site = TapFilter { rule: Some("office".to_owned()), ..TapFilter::default() };
-        assert!(site.wants(403, &Texts { refused_by: Some(b"office"), ..texts("a") }));
+        assert!(site.wants(403, &LogTextFields { refused_by: Some(b"office"), ..texts("a") }));
         assert!(!site.wants(200, &texts("a")));
     }
 
@@ -187,7 +191,7 @@ mod tests {
         let (lines, mut received) = mpsc::channel(9);
         let begun = Instant::now();
         let filter = TapFilter { per_second: 2, ..TapFilter::default() };
-        let mut watcher = Watcher { filter, lines, second: (begun, 2), skipped: 0 };
+        let mut watcher = TapWatcher { filter, lines, second: (begun, 2), skipped: 0 };
         (0..5).for_each(|_| watcher.offer(b"a\n", begun));
         watcher.offer(b"b\n", begun + Duration::from_secs(1));
         let all: Vec<Bytes> = std::iter::from_fn(|| received.try_recv().ok()).collect();

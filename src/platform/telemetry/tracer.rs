@@ -14,21 +14,21 @@ use tradewind_model::reports::span::{Span, TraceContext};
 
 use super::clock::Clock;
 use super::otlp::{Collector, Exporter};
-use crate::http_client::dialer::Dialer;
+use crate::http_client::dialer::HttpDialer;
 
 /// Samples traces and exports the spans of this process.
 #[derive(Debug)]
 pub struct Tracer {
     /// The sampling ratio for traces that begin here, multiplied by 2^32.
     sampled: u64,
-    messages: Sender<Message>,
+    messages: Sender<TracerMessage>,
     /// The number of spans that were dropped because the collector did not accept them.
     dropped: Arc<AtomicU64>,
     clock: Clock,
 }
 
 #[derive(Debug)]
-enum Message {
+enum TracerMessage {
     Spans(Vec<Span>),
     /// Requests a reply once all earlier spans are sent.
     Flush(std::sync::mpsc::SyncSender<()>),
@@ -39,7 +39,7 @@ enum Message {
 pub struct TraceOptions {
     pub collector: Collector,
     /// Connects to the collector.
-    pub dialer: Dialer,
+    pub dialer: HttpDialer,
     /// The sampling ratio for traces that begin here, from 0 to 1.
     pub ratio: f64,
 }
@@ -81,7 +81,7 @@ impl Tracer {
     /// Queues the spans of a finished request for export.
     pub fn export(&self, spans: Vec<Span>) {
         let count = spans.len() as u64;
-        if self.messages.try_send(Message::Spans(spans)).is_err() {
+        if self.messages.try_send(TracerMessage::Spans(spans)).is_err() {
             self.dropped.fetch_add(count, Relaxed);
         }
     }
@@ -94,22 +94,26 @@ impl Tracer {
     /// Waits until all queued spans are sent, but at most `FLUSH_TIMEOUT`.
     pub fn flush(&self) {
         let (done, sent) = sync_channel(1);
-        if self.messages.try_send(Message::Flush(done)).is_ok() {
+        if self.messages.try_send(TracerMessage::Flush(done)).is_ok() {
             let _ = sent.recv_timeout(FLUSH_TIMEOUT);
         }
     }
 }
 
 /// Sends the spans in batches, until all senders have been dropped.
-async fn run(mut exporter: Exporter, mut received: Receiver<Message>, dropped: Arc<AtomicU64>) {
+async fn run(
+    mut exporter: Exporter,
+    mut received: Receiver<TracerMessage>,
+    dropped: Arc<AtomicU64>,
+) {
     while let Some(mut message) = received.recv().await {
         let mut batch = Vec::new();
         let due = Instant::now() + ROUND;
 
         let flushed = loop {
             match message {
-                Message::Spans(spans) => batch.extend(spans),
-                Message::Flush(done) => break Some(done),
+                TracerMessage::Spans(spans) => batch.extend(spans),
+                TracerMessage::Flush(done) => break Some(done),
             }
             if batch.len() >= BATCH {
                 break None;

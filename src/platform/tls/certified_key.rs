@@ -372,7 +372,7 @@ mod tests {
     fn a_key_on_p521_is_accepted_for_a_server_and_for_a_ca() {
         let path = &repository_path("tests/data/certificates/p521.pem");
         read(path).unwrap();
-        assert!(crate::tls::client::Trust::read(Some(path)).is_ok());
+        assert!(crate::tls::client::ServerTrust::read(Some(path)).is_ok());
     }
 
     #[test]

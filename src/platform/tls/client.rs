@@ -20,7 +20,7 @@ use super::x509::X509;
 
 /// The servers that a client accepts.
 #[derive(Clone)]
-pub enum Trust {
+pub enum ServerTrust {
     /// Servers with a certificate from a public CA, or from a CA in the machine's trust store.
     Public,
     /// Servers whose certificate is in this list, or was issued by a CA in this list.
@@ -33,16 +33,16 @@ pub enum Trust {
     Cluster(Arc<dyn ServerCertVerifier>),
 }
 
-impl Trust {
+impl ServerTrust {
     /// Trusts the CAs in a PEM file, or the public CAs if there is no file.
-    pub(crate) fn read(path: Option<&Path>) -> Result<Trust, UnusableFile> {
-        let Some(path) = path else { return Ok(Trust::Public) };
+    pub(crate) fn read(path: Option<&Path>) -> Result<ServerTrust, UnusableFile> {
+        let Some(path) = path else { return Ok(ServerTrust::Public) };
         let text = std::fs::read(path).map_err(|why| CertificateError::Read(why).at(path))?;
-        Trust::from_pem(&[(path.to_path_buf(), text)])
+        ServerTrust::from_pem(&[(path.to_path_buf(), text)])
     }
 
     /// Trusts the CAs in the contents of PEM files, except those whose keys are not supported.
-    pub fn from_pem(files: &[(PathBuf, Vec<u8>)]) -> Result<Trust, UnusableFile> {
+    pub fn from_pem(files: &[(PathBuf, Vec<u8>)]) -> Result<ServerTrust, UnusableFile> {
         let mut trusted = Vec::new();
         let mut unsupported = None;
 
@@ -68,14 +68,14 @@ impl Trust {
 
         match unsupported {
             Some(error) if trusted.is_empty() => Err(error),
-            _ => Ok(Trust::Private(trusted)),
+            _ => Ok(ServerTrust::Private(trusted)),
         }
     }
 
     /// Trusts the public CAs in addition to the private ones.
-    pub(crate) fn with_public(self) -> Trust {
+    pub(crate) fn with_public(self) -> ServerTrust {
         match self {
-            Trust::Private(authorities) => Trust::PublicAndPrivate(authorities),
+            ServerTrust::Private(authorities) => ServerTrust::PublicAndPrivate(authorities),
             other => other,
         }
     }
@@ -83,7 +83,10 @@ impl Trust {
 
 /// Builds a configuration without ALPN. The client presents `identity` if a server requests a
 /// certificate.
-pub fn config(trust: Trust, identity: Option<CertifiedKey>) -> Result<ClientConfig, rustls::Error> {
+pub fn config(
+    trust: ServerTrust,
+    identity: Option<CertifiedKey>,
+) -> Result<ClientConfig, rustls::Error> {
     config_with(trust, identity, KeyExchange::PostQuantum)
 }
 
@@ -99,7 +102,7 @@ pub enum KeyExchange {
 
 /// Builds a configuration like `config`, with the given key exchange groups.
 pub(crate) fn config_with(
-    trust: Trust,
+    trust: ServerTrust,
     identity: Option<CertifiedKey>,
     key_exchange: KeyExchange,
 ) -> Result<ClientConfig, rustls::Error> {
@@ -119,17 +122,17 @@ pub(crate) fn config_with(
     };
 
     let builder = match trust {
-        Trust::Public => verifying(roots::compiled(), roots::of_machine().to_vec())?,
-        Trust::Private(authorities) => verifying(RootCertStore::empty(), authorities)?,
-        Trust::PublicAndPrivate(authorities) => {
+        ServerTrust::Public => verifying(roots::compiled(), roots::of_machine().to_vec())?,
+        ServerTrust::Private(authorities) => verifying(RootCertStore::empty(), authorities)?,
+        ServerTrust::PublicAndPrivate(authorities) => {
             verifying(roots::compiled(), [roots::of_machine(), &authorities].concat())?
         }
-        Trust::Any => {
+        ServerTrust::Any => {
             let verifier = AnyCertificate(provider.signature_verification_algorithms);
             let builder = builder.with_safe_default_protocol_versions()?;
             builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
         }
-        Trust::Cluster(verifier) => {
+        ServerTrust::Cluster(verifier) => {
             let builder = builder.with_protocol_versions(&[&rustls::version::TLS13])?;
             builder.dangerous().with_custom_certificate_verifier(verifier)
         }

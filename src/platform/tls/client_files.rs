@@ -12,7 +12,7 @@ use tradewind_model::lock::Locked;
 use tradewind_model::rule::target_trust::TargetTrust;
 
 use super::certified_key::{CertificateError, CertificateFiles, UnusableFile, digest};
-use super::client::{self, KeyExchange, Trust};
+use super::client::{self, KeyExchange, ServerTrust};
 use super::file_watch::FileWatch;
 use super::files::{authority_files, certificate_files, certificate_inputs};
 
@@ -25,7 +25,7 @@ pub struct ClientFiles {
     authorities: Vec<PathBuf>,
     identity: Option<PathBuf>,
     key_exchange: KeyExchange,
-    current: ArcSwap<Configs>,
+    current: ArcSwap<ClientTlsConfigs>,
     /// The state of the files just before the last successful reload.
     watch: Mutex<Option<FileWatch>>,
 }
@@ -40,7 +40,7 @@ pub enum Alpn {
 }
 
 /// The TLS configurations built from one version of the files.
-pub struct Configs {
+pub struct ClientTlsConfigs {
     /// Offers HTTP/2 and HTTP/1.1.
     pub any: Arc<ClientConfig>,
     /// Offers only HTTP/1.1, for exchanges that HTTP/2 cannot carry.
@@ -58,7 +58,7 @@ pub struct Configs {
 }
 
 /// The contents of the CA files and of the client certificate's files.
-struct Contents {
+struct ClientFileContents {
     authorities: Vec<(PathBuf, Vec<u8>)>,
     identity: Option<(PathBuf, CertificateFiles)>,
 }
@@ -82,7 +82,8 @@ impl ClientFiles {
         authorities: &[PathBuf],
         identity: Option<&Path>,
     ) -> Result<ClientFiles, UnusableFile> {
-        let configs = Configs::new(&Contents::read(authorities, identity)?, key_exchange)?;
+        let configs =
+            ClientTlsConfigs::new(&ClientFileContents::read(authorities, identity)?, key_exchange)?;
         Ok(ClientFiles {
             authorities: authorities.to_vec(),
             identity: identity.map(Path::to_path_buf),
@@ -104,10 +105,10 @@ impl ClientFiles {
         // The watch stays unset after an error, so that the next call reads the files again.
         *watch = None;
         let next_watch = self.watch_files();
-        let contents = Contents::read(&self.authorities, self.identity.as_deref())?;
+        let contents = ClientFileContents::read(&self.authorities, self.identity.as_deref())?;
         let has_changed = contents.digest() != self.current.load().content;
         if has_changed {
-            self.current.store(Arc::new(Configs::new(&contents, self.key_exchange)?));
+            self.current.store(Arc::new(ClientTlsConfigs::new(&contents, self.key_exchange)?));
         }
 
         *watch = Some(next_watch);
@@ -145,9 +146,9 @@ impl ClientFiles {
 
         let source = Path::new("targetTls.ca");
         let trust = match trust {
-            TargetTrust::Any => Trust::Any,
+            TargetTrust::Any => ServerTrust::Any,
             TargetTrust::Authorities(pem) => {
-                Trust::from_pem(&[(source.into(), pem.as_bytes().into())])?
+                ServerTrust::from_pem(&[(source.into(), pem.as_bytes().into())])?
             }
         };
 
@@ -163,17 +164,20 @@ impl ClientFiles {
     }
 
     /// The configurations for a new connection.
-    pub fn current(&self) -> Arc<Configs> {
+    pub fn current(&self) -> Arc<ClientTlsConfigs> {
         self.current.load_full()
     }
 }
 
-impl Configs {
-    fn new(contents: &Contents, key_exchange: KeyExchange) -> Result<Configs, UnusableFile> {
+impl ClientTlsConfigs {
+    fn new(
+        contents: &ClientFileContents,
+        key_exchange: KeyExchange,
+    ) -> Result<ClientTlsConfigs, UnusableFile> {
         let trust = if contents.authorities.is_empty() {
-            Trust::Public
+            ServerTrust::Public
         } else {
-            Trust::from_pem(&contents.authorities)?
+            ServerTrust::from_pem(&contents.authorities)?
         };
         let identity = match &contents.identity {
             Some((path, files)) => Some(files.client_key().map_err(|why| why.at(path))?),
@@ -193,7 +197,7 @@ impl Configs {
             config.alpn_protocols = protocols.iter().map(|it| it.as_bytes().to_vec()).collect();
             Arc::new(config)
         };
-        Ok(Configs {
+        Ok(ClientTlsConfigs {
             any: offering(&["h2", "http/1.1"]),
             http1: offering(&["http/1.1"]),
             http2: offering(&["h2"]),
@@ -204,9 +208,12 @@ impl Configs {
     }
 }
 
-impl Contents {
-    fn read(authorities: &[PathBuf], identity: Option<&Path>) -> Result<Contents, UnusableFile> {
-        let mut contents = Contents { authorities: Vec::new(), identity: None };
+impl ClientFileContents {
+    fn read(
+        authorities: &[PathBuf],
+        identity: Option<&Path>,
+    ) -> Result<ClientFileContents, UnusableFile> {
+        let mut contents = ClientFileContents { authorities: Vec::new(), identity: None };
         for path in authorities {
             let files = authority_files(path).map_err(unreadable(path))?;
             if files.is_empty() {

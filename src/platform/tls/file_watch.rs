@@ -35,12 +35,12 @@ pub(crate) struct FileWatch {
 struct Snapshot {
     path: PathBuf,
     /// The path's metadata, or `None` if the path does not exist.
-    metadata: Option<Metadata>,
+    metadata: Option<FileMetadata>,
 }
 
 /// The metadata that changes when a file is written, replaced or given other permissions.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct Metadata {
+pub struct FileMetadata {
     device: u64,
     inode: u64,
     size: u64,
@@ -94,11 +94,11 @@ impl FileWatch {
 
 impl Snapshot {
     fn new(path: PathBuf) -> Snapshot {
-        Snapshot { metadata: Metadata::read(&path), path }
+        Snapshot { metadata: FileMetadata::read(&path), path }
     }
 
     fn has_changed(&self) -> bool {
-        Metadata::read(&self.path) != self.metadata
+        FileMetadata::read(&self.path) != self.metadata
     }
 
     fn is_recent(&self, now: SystemTime) -> bool {
@@ -110,14 +110,14 @@ impl Snapshot {
     }
 }
 
-impl Metadata {
+impl FileMetadata {
     /// Reads a file's metadata, following symbolic links.
-    pub fn read(path: &Path) -> Option<Metadata> {
+    pub fn read(path: &Path) -> Option<FileMetadata> {
         let metadata = std::fs::metadata(path).ok()?;
         let seconds = u64::try_from(metadata.ctime()).unwrap_or(0);
         let nanoseconds = u32::try_from(metadata.ctime_nsec()).unwrap_or(0);
 
-        Some(Metadata {
+        Some(FileMetadata {
             device: metadata.dev(),
             inode: metadata.ino(),
             size: metadata.len(),
@@ -190,7 +190,7 @@ mod tests {
     fn a_file_that_was_just_written_is_read_again() {
         let home = tempfile::tempdir().unwrap();
         let files = write_files(home.path(), 1);
-        let written = Metadata::read(&files[0]).unwrap().changed;
+        let written = FileMetadata::read(&files[0]).unwrap().changed;
         assert!(FileWatch::at(&[], files, written).poll());
     }
 

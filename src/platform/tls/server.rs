@@ -11,7 +11,7 @@ use rustls::{DEFAULT_VERSIONS, ServerConfig};
 use super::certificate_request::CertificateRequest;
 
 /// The kind of port, which determines the TLS versions, the protocols and who may connect.
-pub enum Port {
+pub enum TlsPortKind {
     /// A traffic port over TCP.
     Tcp,
     /// A traffic port over TCP, for a host that requests client certificates.
@@ -24,19 +24,21 @@ pub enum Port {
 
 /// Builds the configuration for a port. `certificates` selects the certificate to present.
 pub fn config(
-    port: Port,
+    port: TlsPortKind,
     certificates: impl ResolvesServerCert + 'static,
 ) -> Result<ServerConfig, rustls::Error> {
     let only_tls13 = [&TLS13];
     let (versions, protocols): (&[_], &[&str]) = match port {
-        Port::Tcp | Port::TcpAsking(_) => (DEFAULT_VERSIONS, &["h2", "http/1.1", "http/1.0"]),
-        Port::Quic => (&only_tls13, &["h3"]),
-        Port::Control(_) => (&only_tls13, &["h2", "http/1.1"]),
+        TlsPortKind::Tcp | TlsPortKind::TcpAsking(_) => {
+            (DEFAULT_VERSIONS, &["h2", "http/1.1", "http/1.0"])
+        }
+        TlsPortKind::Quic => (&only_tls13, &["h3"]),
+        TlsPortKind::Control(_) => (&only_tls13, &["h2", "http/1.1"]),
     };
     let clients: Arc<dyn ClientCertVerifier> = match &port {
-        Port::Control(verifier) => verifier.clone(),
-        Port::TcpAsking(request) => request.clone(),
-        Port::Tcp | Port::Quic => Arc::new(NoClientAuth),
+        TlsPortKind::Control(verifier) => verifier.clone(),
+        TlsPortKind::TcpAsking(request) => request.clone(),
+        TlsPortKind::Tcp | TlsPortKind::Quic => Arc::new(NoClientAuth),
     };
 
     let mut config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
@@ -45,10 +47,10 @@ pub fn config(
         .with_cert_resolver(Arc::new(certificates));
     config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
 
-    if !matches!(port, Port::Control(_)) {
+    if !matches!(port, TlsPortKind::Control(_)) {
         // Tickets can be resumed on every traffic thread, without a session cache.
         config.ticketer = match port {
-            Port::TcpAsking(request) => request,
+            TlsPortKind::TcpAsking(request) => request,
             _ => aws_lc_rs::Ticketer::new()?,
         };
         config.session_storage = Arc::new(NoServerSessionStorage {});

@@ -31,7 +31,7 @@ use crate::tls::certified_key::{self, CertificateError, CertificateFiles};
 use crate::tls::file_watch::FileWatch;
 use crate::tls::files::{certificate_files, certificate_inputs};
 use crate::tls::on_demand::Demand;
-use crate::tls::server::{self, Port};
+use crate::tls::server::{self, TlsPortKind};
 use crate::tls::x509::X509;
 
 /// The certificates of a node, which can be reloaded.
@@ -95,7 +95,7 @@ pub struct Certificate {
 }
 
 /// The server certificate that was selected for one connection.
-pub struct Identity {
+pub struct SelectedCertificate {
     /// The node's current certificates. A snapshot from the time of the handshake would stay in
     /// memory for as long as the connection.
     current: Arc<ArcSwap<CertificateSet>>,
@@ -240,7 +240,7 @@ impl Certificates {
 
     /// Selects the certificate for a client's requested server name. Returns `None` if there is no
     /// certificate to serve yet.
-    pub fn choose(&self, name: Option<&str>) -> Option<Identity> {
+    pub fn choose(&self, name: Option<&str>) -> Option<SelectedCertificate> {
         let set = self.current.load();
         let name = name.map(|name| name.trim_end_matches('.').to_ascii_lowercase());
         let now = seconds(SystemTime::now());
@@ -254,7 +254,13 @@ impl Certificates {
 
         let current = self.current.clone();
         let is_fallback = set.all.is_empty();
-        Some(Identity { current, certificate, name, matched: found.is_some(), is_fallback })
+        Some(SelectedCertificate {
+            current,
+            certificate,
+            name,
+            matched: found.is_some(),
+            is_fallback,
+        })
     }
 
     /// Returns the expiry of each file's certificate, and the earliest expiry among the fleet's
@@ -300,7 +306,7 @@ impl Certificates {
     }
 }
 
-impl Identity {
+impl SelectedCertificate {
     /// The TLS configuration of this connection.
     pub fn config(&self) -> Arc<ServerConfig> {
         self.certificate.config.clone()
@@ -311,7 +317,7 @@ impl Identity {
     pub fn asking_config(&self, names: &[Arc<[u8]>]) -> Result<Arc<ServerConfig>, rustls::Error> {
         let Certificate { key, asking_tickets, .. } = &*self.certificate;
         let tickets = asking_tickets.get_or_init(Ticketer::new).clone()?;
-        let port = Port::TcpAsking(Arc::new(CertificateRequest::new(names, tickets)));
+        let port = TlsPortKind::TcpAsking(Arc::new(CertificateRequest::new(names, tickets)));
         server::config(port, SingleCertAndKey::from(key.clone())).map(Arc::new)
     }
 
@@ -522,7 +528,7 @@ fn parse(
     let (begins, expires) = certificate.validity();
 
     let key = Arc::new(certified);
-    let config = server::config(Port::Tcp, SingleCertAndKey::from(key.clone()))
+    let config = server::config(TlsPortKind::Tcp, SingleCertAndKey::from(key.clone()))
         .map_err(CertificateError::Tls)?;
 
     Ok(Certificate {
@@ -552,7 +558,7 @@ fn self_signed() -> Option<Certificate> {
 /// Builds a configuration that refuses every handshake with an alert, for use while there is no
 /// certificate.
 pub fn refusal() -> Result<Arc<ServerConfig>, rustls::Error> {
-    server::config(Port::Tcp, NoCertificate).map(Arc::new)
+    server::config(TlsPortKind::Tcp, NoCertificate).map(Arc::new)
 }
 
 #[derive(Debug)]

@@ -36,7 +36,7 @@ impl NoteArguments {
     pub(crate) fn note_or(&self, message: &str) -> CommitNote {
         let author = self.author.clone().filter(|author| !author.trim().is_empty());
         let message = if self.message.is_empty() { message } else { &self.message };
-        CommitNote::new(&author.unwrap_or_else(login), message)
+        CommitNote::new(&author.unwrap_or_else(default_author), message)
     }
 
     /// Encodes the commit note as HTTP headers, for a write at a node.
@@ -67,7 +67,7 @@ pub(super) fn headers(note: &CommitNote) -> Vec<(HeaderName, String)> {
 }
 
 /// Returns `user@host`. Under `sudo`, the user is the one who ran `sudo`.
-pub(super) fn login() -> String {
+pub(super) fn default_author() -> String {
     let names = ["SUDO_USER", "LOGNAME", "USER"].into_iter();
     let user = names.filter_map(|name| std::env::var(name).ok()).find(|name| !name.is_empty());
     let user = user.unwrap_or_else(|| {

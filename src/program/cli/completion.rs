@@ -13,8 +13,8 @@ use clap_complete::engine::{ArgValueCompleter, CompletionCandidate};
 use clap_complete::env::{CompleteEnv, Shells};
 
 use super::connection::FleetArguments;
-use crate::console::client::Client;
-use crate::console::failure::Failure;
+use crate::console::client::OrchestratorClient;
+use crate::console::failure::CommandFailure;
 use crate::console::output::say;
 
 /// If the completion script started this process, prints the completions and exits.
@@ -22,17 +22,17 @@ pub(super) fn answer_shell(command: fn() -> Command) {
     CompleteEnv::with_factory(command).var(VARIABLE).complete();
 }
 
-pub(super) fn print_script(shell: Shell) -> Result<(), Failure> {
+pub(super) fn print_script(shell: Shell) -> Result<(), CommandFailure> {
     let shells = Shells::builtins();
     let name = shell.to_string();
     let completer = shells.completer(&name);
     let completer =
-        completer.ok_or_else(|| Failure::usage(format!("{name} has no completions")))?;
+        completer.ok_or_else(|| CommandFailure::usage(format!("{name} has no completions")))?;
 
     let mut script = Vec::new();
     completer
         .write_registration(VARIABLE, PROGRAM, PROGRAM, PROGRAM, &mut script)
-        .map_err(|error| Failure::failed(format!("the script cannot be made: {error}")))?;
+        .map_err(|error| CommandFailure::failed(format!("the script cannot be made: {error}")))?;
 
     say!("{}", String::from_utf8_lossy(&script).trim_end());
     Ok(())
@@ -42,7 +42,7 @@ pub(super) fn print_script(shell: Shell) -> Result<(), Failure> {
 pub(crate) fn rules() -> ArgValueCompleter {
     ArgValueCompleter::new(|current: &OsStr| {
         let prefix = current.to_str().unwrap_or_default().to_string();
-        ask(async |client| client.rule_ids(&prefix).await)
+        fetch_candidates(async |client| client.rule_ids(&prefix).await)
     })
 }
 
@@ -50,7 +50,7 @@ pub(crate) fn rules() -> ArgValueCompleter {
 pub(crate) fn nodes() -> ArgValueCompleter {
     ArgValueCompleter::new(|current: &OsStr| {
         let prefix = current.to_str().unwrap_or_default().to_string();
-        ask(async |client| {
+        fetch_candidates(async |client| {
             let names = client.nodes().await?.nodes.into_iter().map(|node| node.node);
             Ok(names.filter(|name| name.starts_with(&prefix)).collect())
         })
@@ -58,8 +58,8 @@ pub(crate) fn nodes() -> ArgValueCompleter {
 }
 
 /// Fetches completion candidates from an orchestrator. Returns none after an error or a timeout.
-fn ask(
-    names: impl AsyncFnOnce(Client) -> Result<Vec<String>, Failure>,
+fn fetch_candidates(
+    names: impl AsyncFnOnce(OrchestratorClient) -> Result<Vec<String>, CommandFailure>,
 ) -> Vec<CompletionCandidate> {
     let asked = async {
         let command = FleetArguments::augment_args(Command::new(PROGRAM));
@@ -70,7 +70,7 @@ fn ask(
 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let found = runtime.ok().and_then(|runtime| {
-        runtime.block_on(async { tokio::time::timeout(PATIENCE, asked).await.ok().flatten() })
+        runtime.block_on(async { tokio::time::timeout(FETCH_TIMEOUT, asked).await.ok().flatten() })
     });
     found.unwrap_or_default().into_iter().map(CompletionCandidate::new).collect()
 }
@@ -79,4 +79,4 @@ const PROGRAM: &str = "tradewind";
 /// The environment variable that the completion script sets when it calls this program.
 const VARIABLE: &str = "TRADEWIND_COMPLETE";
 /// The timeout for fetching names. The shell is blocked meanwhile.
-const PATIENCE: Duration = Duration::from_secs(1);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(1);

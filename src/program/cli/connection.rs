@@ -13,10 +13,10 @@ use tradewind_platform::identity::grant::Grant;
 
 use super::completion;
 use super::values::entries;
-use crate::console::client::{Client, NodeStatus, START_ONE};
+use crate::console::client::{NO_ORCHESTRATOR_ADVICE, NodeStatus, OrchestratorClient};
 use crate::console::clusters::Clusters;
-use crate::console::credential::{Credential, local_operator};
-use crate::console::failure::Failure;
+use crate::console::credential::{CommandCredential, local_operator};
+use crate::console::failure::CommandFailure;
 use crate::console::http::{Http, check_url};
 use crate::console::output::Format;
 
@@ -63,39 +63,43 @@ struct ClientFlags {
 }
 
 /// The orchestrators of a fleet, and the credential for them.
-struct Destination {
+struct FleetDestination {
     /// The name of the fleet, if it was selected from the saved clusters.
     name: Option<String>,
     urls: Vec<String>,
-    credential: Credential,
+    credential: CommandCredential,
     /// Whether the user has saved other fleets, so that a write should print where it goes.
     has_choice: bool,
 }
 
-impl Destination {
+impl FleetDestination {
     /// Returns the orchestrator on this machine, or the orchestrator whose address is in the token.
-    fn here(given: Option<Credential>, saved: &Clusters) -> Result<Destination, Failure> {
+    fn here(
+        given: Option<CommandCredential>,
+        saved: &Clusters,
+    ) -> Result<FleetDestination, CommandFailure> {
         let token = match &given {
-            Some(Credential::Named(token)) => token.clone(),
+            Some(CommandCredential::Named(token)) => token.clone(),
             _ => local_operator()?,
         };
         let own = token.as_deref().and_then(Grant::parse);
         let url = own.map_or(ORCHESTRATOR.to_owned(), |own| format!("http://{}", own.address));
 
-        let credential = given.map_or_else(|| Credential::logins(saved), Ok)?;
+        let credential = given.map_or_else(|| CommandCredential::logins(saved), Ok)?;
         let has_choice = !saved.clusters.is_empty();
-        Ok(Destination { name: None, urls: vec![url], credential, has_choice })
+        Ok(FleetDestination { name: None, urls: vec![url], credential, has_choice })
     }
 
-    async fn connect(&self) -> Result<Client, Failure> {
-        let mut failed = Failure::usage("--orchestrator: no URL is given");
+    async fn connect(&self) -> Result<OrchestratorClient, CommandFailure> {
+        let mut failed = CommandFailure::usage("--orchestrator: no URL is given");
         for url in &self.urls {
             match self.credential.at(url).await {
                 Ok(token) => {
-                    let connected = Client::connect_any(&self.urls, token.as_deref()).await;
+                    let connected =
+                        OrchestratorClient::connect_any(&self.urls, token.as_deref()).await;
                     return connected.map_err(|failure| self.explain(failure));
                 }
-                Err(failure) => failed = failure.or_next(START_ONE),
+                Err(failure) => failed = failure.or_next(NO_ORCHESTRATOR_ADVICE),
             }
         }
         Err(failed)
@@ -103,7 +107,10 @@ impl Destination {
 
     /// Retries until an orchestrator answers. Returns an unconnected client instead as soon as the
     /// token for one of `nodes` is known.
-    async fn wait_for_client(&self, nodes: &[String]) -> Result<Client, Failure> {
+    async fn wait_for_client(
+        &self,
+        nodes: &[String],
+    ) -> Result<OrchestratorClient, CommandFailure> {
         let mut logged = String::new();
         loop {
             let failure = match self.connect().await {
@@ -115,7 +122,7 @@ impl Destination {
             for node in nodes {
                 if let Ok(token) = self.credential.at(node).await {
                     tracing::warn!(why, "starting without an orchestrator");
-                    return Client::unconnected(&self.urls, token.as_deref());
+                    return OrchestratorClient::unconnected(&self.urls, token.as_deref());
                 }
             }
 
@@ -128,14 +135,14 @@ impl Destination {
     }
 
     /// Returns an HTTP client for the peer port of a node.
-    async fn node(&self, node: &NodeStatus) -> Result<Http, Failure> {
+    async fn node(&self, node: &NodeStatus) -> Result<Http, CommandFailure> {
         let token = self.credential.at(&node.peer_address).await?;
         Ok(Http::new(&node.peer_address, token.as_deref()))
     }
 
     /// Adds the name of the saved fleet to a failure, since the user may have forgotten which fleet
     /// is current.
-    fn explain(&self, failure: Failure) -> Failure {
+    fn explain(&self, failure: CommandFailure) -> CommandFailure {
         match &self.name {
             Some(name) if !failure.is_usage() => failure.next(format!(
                 "this is the fleet {name}; for another one: tradewind cluster use NAME, or \
@@ -172,12 +179,12 @@ impl FleetArguments {
         orchestrators.chain(token).collect()
     }
 
-    pub(crate) async fn connect(&self) -> Result<Client, Failure> {
+    pub(crate) async fn connect(&self) -> Result<OrchestratorClient, CommandFailure> {
         self.destination()?.connect().await
     }
 
     /// Connects for a write, and first prints the selected fleet if the user knows several.
-    pub(crate) async fn connect_to_write(&self) -> Result<Client, Failure> {
+    pub(crate) async fn connect_to_write(&self) -> Result<OrchestratorClient, CommandFailure> {
         let destination = self.destination()?;
         destination.announce();
         destination.connect().await
@@ -185,7 +192,10 @@ impl FleetArguments {
 
     /// Connects for a long-running command. Waits for an orchestrator, unless the command can write
     /// at one of `nodes` meanwhile. The client rereads `--token-file` for each request.
-    pub(super) async fn connect_to_follow(&self, nodes: &[String]) -> Result<Client, Failure> {
+    pub(super) async fn connect_to_follow(
+        &self,
+        nodes: &[String],
+    ) -> Result<OrchestratorClient, CommandFailure> {
         let destination = self.destination()?;
         destination.announce();
 
@@ -196,10 +206,10 @@ impl FleetArguments {
         Ok(client)
     }
 
-    fn destination(&self) -> Result<Destination, Failure> {
+    fn destination(&self) -> Result<FleetDestination, CommandFailure> {
         let saved = Clusters::read()?;
         let urls = entries(&self.orchestrator);
-        let given = self.token_file.as_deref().map(Credential::read).transpose()?;
+        let given = self.token_file.as_deref().map(CommandCredential::read).transpose()?;
 
         let name = match &urls[..] {
             [] if given.is_some() => None,
@@ -208,29 +218,29 @@ impl FleetArguments {
             _ => None,
         };
 
-        let Some(name) = name.filter(|name| *name != HERE) else {
-            if urls.is_empty() || urls == [HERE] {
-                return Destination::here(given, &saved);
+        let Some(name) = name.filter(|name| *name != LOCAL_CLUSTER) else {
+            if urls.is_empty() || urls == [LOCAL_CLUSTER] {
+                return FleetDestination::here(given, &saved);
             }
 
-            let credential = given.map_or_else(|| Credential::logins(&saved), Ok)?;
+            let credential = given.map_or_else(|| CommandCredential::logins(&saved), Ok)?;
             let is_known =
                 |url: &String| saved.clusters.values().any(|one| one.orchestrator.contains(url));
             let has_choice = saved.clusters.len() > usize::from(urls.iter().any(is_known));
-            return Ok(Destination { name: None, urls, credential, has_choice });
+            return Ok(FleetDestination { name: None, urls, credential, has_choice });
         };
 
         let Some(cluster) = saved.clusters.get(name) else {
             let cause = format!("{name} is neither a URL such as {ORCHESTRATOR} nor a known fleet");
-            return Err(Failure::usage(cause).next("tradewind cluster list"));
+            return Err(CommandFailure::usage(cause).next("tradewind cluster list"));
         };
 
         let credential = match (given, &cluster.token_file) {
             (Some(given), _) => given,
-            (None, Some(file)) => Credential::read(file)?,
-            (None, None) => Credential::Named(cluster.token.clone()),
+            (None, Some(file)) => CommandCredential::read(file)?,
+            (None, None) => CommandCredential::Named(cluster.token.clone()),
         };
-        Ok(Destination {
+        Ok(FleetDestination {
             name: Some(name.to_owned()),
             urls: cluster.orchestrator.clone(),
             credential,
@@ -239,19 +249,19 @@ impl FleetArguments {
     }
 
     /// The token that commands with these arguments send to the orchestrator. Connects to nothing.
-    pub(super) fn token(&self) -> Result<Option<String>, Failure> {
+    pub(super) fn token(&self) -> Result<Option<String>, CommandFailure> {
         match self.destination()?.credential {
-            Credential::Named(token) => Ok(token),
-            Credential::Logins { .. } => local_operator(),
+            CommandCredential::Named(token) => Ok(token),
+            CommandCredential::Logins { .. } => local_operator(),
         }
     }
 
     /// Returns the validated URLs of `--orchestrator`, for `cluster add`.
-    pub(super) fn urls(&self) -> Result<Vec<String>, Failure> {
+    pub(super) fn urls(&self) -> Result<Vec<String>, CommandFailure> {
         let urls = entries(&self.orchestrator);
         urls.iter().try_for_each(|url| check_url(url, ORCHESTRATOR))?;
         if urls.is_empty() {
-            Err(Failure::usage("--orchestrator URL is missing"))
+            Err(CommandFailure::usage("--orchestrator URL is missing"))
         } else {
             Ok(urls)
         }
@@ -259,18 +269,18 @@ impl FleetArguments {
 
     /// Whether the command falls back to the orchestrator on this machine, because no other is
     /// selected.
-    fn is_default(&self) -> Result<bool, Failure> {
+    fn is_default(&self) -> Result<bool, CommandFailure> {
         let is_named = !entries(&self.orchestrator).is_empty();
         Ok(!is_named && self.destination()?.urls == [ORCHESTRATOR])
     }
 
     /// Returns an HTTP client for a node. `node` is the URL of its peer port, or a name that the
     /// orchestrator resolves.
-    pub(crate) async fn node_at(&self, node: &str) -> Result<Http, Failure> {
+    pub(crate) async fn node_at(&self, node: &str) -> Result<Http, CommandFailure> {
         if NodeId::parse(node).is_none() {
             let credential = match &self.token_file {
-                Some(file) => Credential::read(file)?,
-                None => Credential::logins(&Clusters::read()?)?,
+                Some(file) => CommandCredential::read(file)?,
+                None => CommandCredential::logins(&Clusters::read()?)?,
             };
             let token = credential.at(node).await?;
             return Ok(Http::new(node, token.as_deref()));
@@ -287,7 +297,7 @@ impl FleetArguments {
         let fleet = client.nodes().await?;
         let found = fleet.nodes.iter().find(|known| known.node == node).ok_or_else(|| {
             let known: Vec<&str> = fleet.nodes.iter().map(|node| node.node.as_str()).collect();
-            Failure::failed(format!("the orchestrator knows no node {node}"))
+            CommandFailure::failed(format!("the orchestrator knows no node {node}"))
                 .evidence(format!("known: {}", known.join(", ")))
         })?;
         destination.node(found).await
@@ -304,13 +314,13 @@ impl FleetOnlyArguments {
 }
 
 impl ClientArguments {
-    pub(crate) async fn connect(&self) -> Result<Client, Failure> {
+    pub(crate) async fn connect(&self) -> Result<OrchestratorClient, CommandFailure> {
         self.fleet.connect().await
     }
 
     /// Connects to the orchestrator for a write that nodes also accept. A failure suggests
     /// `--node`.
-    pub(crate) async fn connect_to_write(&self) -> Result<Client, Failure> {
+    pub(crate) async fn connect_to_write(&self) -> Result<OrchestratorClient, CommandFailure> {
         let destination = self.fleet.destination()?;
         destination.announce();
 
@@ -328,7 +338,10 @@ impl ClientArguments {
 
     /// Connects to the orchestrator for a query that nodes also answer. A failure suggests
     /// `--node`.
-    pub(crate) async fn connect_or_name_nodes(&self, command: &str) -> Result<Client, Failure> {
+    pub(crate) async fn connect_or_suggest_node(
+        &self,
+        command: &str,
+    ) -> Result<OrchestratorClient, CommandFailure> {
         self.connect().await.map_err(|failure| {
             if failure.is_usage() {
                 return failure;
@@ -343,7 +356,7 @@ impl ClientArguments {
     /// 1. the node given by `--node`
     /// 2. the node on this machine, unless another orchestrator is selected
     /// 3. a node that is connected to the orchestrator
-    pub(crate) async fn any_node(&self) -> Result<Http, Failure> {
+    pub(crate) async fn any_node(&self) -> Result<Http, CommandFailure> {
         if let Some(node) = self.node().await? {
             return Ok(node);
         }
@@ -362,7 +375,7 @@ impl ClientArguments {
 
     /// Returns the name and a client of the node given by `--node`, or else of up to `most`
     /// connected nodes. Fails if there is none.
-    pub(crate) async fn nodes(&self, most: usize) -> Result<Vec<(String, Http)>, Failure> {
+    pub(crate) async fn nodes(&self, most: usize) -> Result<Vec<(String, Http)>, CommandFailure> {
         if let Some(node) = self.node().await? {
             return Ok(vec![(self.node.clone().unwrap_or_default(), node)]);
         }
@@ -375,7 +388,7 @@ impl ClientArguments {
         }
 
         if nodes.is_empty() {
-            let failure = Failure::failed("no node is connected to the orchestrator");
+            let failure = CommandFailure::failed("no node is connected to the orchestrator");
             return Err(failure.next("tradewind status"));
         }
         Ok(nodes)
@@ -394,7 +407,7 @@ impl ClientArguments {
     }
 
     /// The node given by `--node`.
-    pub(crate) async fn node(&self) -> Result<Option<Http>, Failure> {
+    pub(crate) async fn node(&self) -> Result<Option<Http>, CommandFailure> {
         match &self.node {
             Some(node) => Ok(Some(self.fleet.node_at(node).await?)),
             None => Ok(None),
@@ -403,7 +416,7 @@ impl ClientArguments {
 
     /// Returns the node given by `--node`, for a write. For a node name, first prints the selected
     /// fleet if the user knows several.
-    pub(crate) async fn node_to_write(&self) -> Result<Option<Http>, Failure> {
+    pub(crate) async fn node_to_write(&self) -> Result<Option<Http>, CommandFailure> {
         if self.node.as_deref().is_some_and(|node| NodeId::parse(node).is_some()) {
             self.fleet.destination()?.announce();
         }
@@ -444,4 +457,4 @@ const CONNECT_INTERVAL: Duration = Duration::from_millis(500);
 /// The peer port of the node on this machine.
 const NODE: &str = "127.0.0.1:7500";
 /// The reserved cluster name of the orchestrator on this machine.
-pub(super) const HERE: &str = "local";
+pub(super) const LOCAL_CLUSTER: &str = "local";

@@ -6,14 +6,14 @@ use std::path::Path;
 
 use clap::Command;
 
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 
 /// Synonyms for subcommands of `rule`, as `(synonym, subcommand)`.
 const RULE_SYNONYMS: [(&str, &str); 4] =
     [("ls", "list"), ("rules", "list"), ("rm", "delete"), ("remove", "delete")];
 
 /// Commands that users often guess, each with the hint that they get.
-const POINTERS: [(&[&str], &str); 7] = [
+const COMMAND_HINTS: [(&[&str], &str); 7] = [
     (
         &["dashboard", "ui", "web"],
         "open the HTTP port of an orchestrator in a browser, by default http://127.0.0.1:7401/, \
@@ -38,11 +38,14 @@ const POINTERS: [(&[&str], &str); 7] = [
 
 /// Rewrites the command line for the parser, or fails with a hint for a commonly guessed command.
 /// The first word is the program's name.
-pub(super) fn rewrite(mut words: Vec<OsString>, root: &Command) -> Result<Vec<OsString>, Failure> {
+pub(super) fn rewrite(
+    mut words: Vec<OsString>,
+    root: &Command,
+) -> Result<Vec<OsString>, CommandFailure> {
     rewrite_help(&mut words, root);
     join_share(&mut words);
-    if let Some((typed, next)) = pointer(&words) {
-        return Err(Failure::usage(format!("there is no command `{typed}`")).next(next));
+    if let Some((typed, next)) = command_hint(&words) {
+        return Err(CommandFailure::usage(format!("there is no command `{typed}`")).next(next));
     }
 
     // The user may have typed a subcommand of `rule` without `rule`.
@@ -64,12 +67,12 @@ pub(super) fn rewrite(mut words: Vec<OsString>, root: &Command) -> Result<Vec<Os
         ("list", Some("tokens")) => "tradewind tokens".to_owned(),
         _ => rest.fold(format!("tradewind rule {meant}"), |line, word| format!("{line} {word}")),
     };
-    Err(Failure::usage(format!("there is no command `{typed}`")).next(next))
+    Err(CommandFailure::usage(format!("there is no command `{typed}`")).next(next))
 }
 
 /// Recognises a commonly guessed command. Returns the typed words and a hint about what to run
 /// instead.
-fn pointer(words: &[OsString]) -> Option<(String, String)> {
+fn command_hint(words: &[OsString]) -> Option<(String, String)> {
     let words: Vec<&str> = words.iter().skip(1).map(|it| it.to_str().unwrap_or_default()).collect();
 
     // `token create` without a further word is valid: it makes a token for a holder named `create`.
@@ -86,7 +89,7 @@ fn pointer(words: &[OsString]) -> Option<(String, String)> {
     }
 
     let is_typed = |habit: &&&str| words.starts_with(&Vec::from_iter(habit.split(' ')));
-    POINTERS.iter().find_map(|(habits, next)| {
+    COMMAND_HINTS.iter().find_map(|(habits, next)| {
         Some(((*habits.iter().find(is_typed)?).to_owned(), (*next).to_owned()))
     })
 }

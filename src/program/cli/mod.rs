@@ -33,7 +33,7 @@ use self::rules::{apply, differences, explain, maintenance, rollback, rollout, r
 use self::servers::{node, orchestrator, serve};
 use self::sources::{import, sync};
 use crate::build_info::RELEASE;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::output::say;
 use crate::console::runtime::wait_for;
 use crate::lab::{bench, demo};
@@ -56,7 +56,7 @@ pub fn main() -> ExitCode {
 fn parse(
     words: Vec<OsString>,
     variable: &dyn Fn(&str) -> Option<OsString>,
-) -> Result<Arguments, Failure> {
+) -> Result<Arguments, CommandFailure> {
     let command = values::ignore_empty_variables(help::grouped(Arguments::command()), variable);
     let words = habits::rewrite(words, &command)?;
     let words = settings_file::expand(words, &command, variable)?;
@@ -64,7 +64,7 @@ fn parse(
     Ok(Arguments::from_arg_matches_mut(&mut matches).unwrap_or_else(|error| error.exit()))
 }
 
-fn run(arguments: Arguments) -> Result<(), Failure> {
+fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     // The soft limit on open files (1,024 on Linux, 256 on macOS) is too low for servers and for
     // commands that query every node. An error is ignored, because the code that opens sockets
     // handles reaching the limit.

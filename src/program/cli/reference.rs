@@ -19,14 +19,14 @@ const MARKER: &str = "<!-- The rest is generated: UPDATE_EXPECT=1 cargo test -p 
 const SHARED_COMMANDS_MIN: usize = 4;
 
 /// Options that are described in one place, and that other commands link to.
-struct Section {
+struct OptionSection {
     title: String,
-    rows: Vec<Row>,
+    rows: Vec<ArgumentRow>,
 }
 
 /// A command-line argument, rendered as a Markdown list item.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Row {
+struct ArgumentRow {
     /// The long flag, or `None` for a positional argument.
     flag: Option<String>,
     text: String,
@@ -37,10 +37,10 @@ fn reference() -> String {
     let mut root = help::grouped(Arguments::command());
     root.build();
     let command = |name: &str| root.find_subcommand(name).unwrap();
-    let shared = Section { title: "Shared options".to_owned(), rows: shared_rows(&root) };
-    let servers = ["node", "orchestrator"].map(|name| Section {
+    let shared = OptionSection { title: "Shared options".to_owned(), rows: shared_rows(&root) };
+    let servers = ["node", "orchestrator"].map(|name| OptionSection {
         title: format!("tradewind {name}"),
-        rows: arguments(command(name)).map(Row::of).collect(),
+        rows: arguments(command(name)).map(ArgumentRow::of).collect(),
     });
 
     let mut page = String::from("\n## All commands\n\n| Task | Commands |\n|---|---|\n");
@@ -71,9 +71,9 @@ fn reference() -> String {
     page
 }
 
-fn shared_rows(root: &Command) -> Vec<Row> {
-    let mut uses: BTreeMap<Row, usize> = BTreeMap::new();
-    for row in with_subcommands(root).into_iter().flat_map(arguments).map(Row::of) {
+fn shared_rows(root: &Command) -> Vec<ArgumentRow> {
+    let mut uses: BTreeMap<ArgumentRow, usize> = BTreeMap::new();
+    for row in with_subcommands(root).into_iter().flat_map(arguments).map(ArgumentRow::of) {
         *uses.entry(row).or_default() += 1;
     }
     uses.retain(|row, count| row.flag.is_some() && *count >= SHARED_COMMANDS_MIN);
@@ -95,7 +95,7 @@ fn arguments(command: &Command) -> impl Iterator<Item = &Arg> {
 }
 
 /// The heading, the description, the usage and the arguments of one command.
-fn command_section(command: &Command, elsewhere: &[Section]) -> String {
+fn command_section(command: &Command, elsewhere: &[OptionSection]) -> String {
     let name = command.get_bin_name().unwrap();
     let level = "#".repeat(name.split(' ').count() + 1);
     let about = command.get_long_about().or(command.get_about()).unwrap().to_string();
@@ -115,7 +115,7 @@ fn command_section(command: &Command, elsewhere: &[Section]) -> String {
     let mut links = String::new();
     for section in elsewhere {
         let (linked, rest): (Vec<&Arg>, Vec<&Arg>) =
-            own.into_iter().partition(|argument| section.rows.contains(&Row::of(argument)));
+            own.into_iter().partition(|argument| section.rows.contains(&ArgumentRow::of(argument)));
         own = rest;
         links += &link_to(section, &linked);
     }
@@ -125,14 +125,14 @@ fn command_section(command: &Command, elsewhere: &[Section]) -> String {
             text += &format!("\n**{heading}**\n");
         }
         text.push('\n');
-        text.extend(group.iter().map(|argument| Row::of(argument).text));
+        text.extend(group.iter().map(|argument| ArgumentRow::of(argument).text));
     }
 
     text + &links
 }
 
 /// A paragraph that names the flags which another section describes.
-fn link_to(section: &Section, arguments: &[&Arg]) -> String {
+fn link_to(section: &OptionSection, arguments: &[&Arg]) -> String {
     if arguments.is_empty() {
         return String::new();
     }
@@ -143,8 +143,8 @@ fn link_to(section: &Section, arguments: &[&Arg]) -> String {
     format!("\nSee [{}](#{anchor}) for {}.\n", section.title, flags.join(", "))
 }
 
-impl Row {
-    fn of(argument: &Arg) -> Row {
+impl ArgumentRow {
+    fn of(argument: &Arg) -> ArgumentRow {
         let mut help = argument.get_help().map(ToString::to_string).unwrap_or_default();
         let variable = argument.get_env().map(|name| name.to_string_lossy().into_owned());
         let variable = variable.or_else(|| take_note(&mut help, "env"));
@@ -158,7 +158,7 @@ impl Row {
 
         let description = sentence(&help) + &possible_values(argument);
         let flag = argument.get_long().map(str::to_owned);
-        Row { flag, text: format!("* `{}`{notes}: {description}\n", syntax(argument)) }
+        ArgumentRow { flag, text: format!("* `{}`{notes}: {description}\n", syntax(argument)) }
     }
 }
 
@@ -235,7 +235,7 @@ fn a_row_has_the_variable_and_the_default_before_its_description() {
     let row = |argument: Arg| {
         let mut command = Command::new("a").arg(argument.long("wait").value_name("all|N"));
         command.build();
-        Row::of(arguments(&command).next().unwrap()).text
+        ArgumentRow::of(arguments(&command).next().unwrap()).text
     };
     assert_eq!(
         row(Arg::new("a").short('w').env("WAIT").default_value("all").help("For *.a, or `*`")),

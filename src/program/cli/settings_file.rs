@@ -13,7 +13,7 @@ use toml::{Table, Value};
 use tradewind_model::text::file_text;
 use tradewind_rules::schema::problems::did_you_mean;
 
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 
 /// Inserts the settings of the file as flags after the name of the command. `is_set` reads an
 /// environment variable.
@@ -21,9 +21,9 @@ pub(crate) fn expand(
     arguments: Vec<OsString>,
     command: &Command,
     is_set: &dyn Fn(&str) -> Option<OsString>,
-) -> Result<Vec<OsString>, Failure> {
+) -> Result<Vec<OsString>, CommandFailure> {
     let role = arguments.get(1).and_then(|word| word.to_str()).unwrap_or_default();
-    let role = command.find_subcommand(role).filter(|role| argument(role, FLAG).is_some());
+    let role = command.find_subcommand(role).filter(|role| argument(role, CONFIG_FLAG).is_some());
     let Some(role) = role else { return Ok(arguments) };
     let Some((program_and_role, rest)) = arguments.split_at_checked(2) else {
         return Ok(arguments);
@@ -31,7 +31,7 @@ pub(crate) fn expand(
     let Some(path) = file(role, rest, is_set) else { return Ok(arguments) };
 
     let failure = |why: String| {
-        Failure::configuration(format!("the settings file {} is not usable", path.display()))
+        CommandFailure::configuration(format!("the settings file {} is not usable", path.display()))
             .evidence(why)
     };
     let text = std::fs::read(&path).map_err(|error| error.to_string()).and_then(file_text::decode);
@@ -41,7 +41,7 @@ pub(crate) fn expand(
         failure(format!("{error}{hint}"))
     })?;
 
-    let mut reader = Reader { role, rest, is_set, added: Vec::new(), wrong: Vec::new() };
+    let mut reader = SettingsReader { role, rest, is_set, added: Vec::new(), wrong: Vec::new() };
     reader.table("", &table);
     if !reader.wrong.is_empty() {
         return Err(failure(reader.wrong.join("\n")));
@@ -49,7 +49,7 @@ pub(crate) fn expand(
     Ok([program_and_role, &reader.added, rest].concat())
 }
 
-struct Reader<'a> {
+struct SettingsReader<'a> {
     role: &'a Command,
     rest: &'a [OsString],
     is_set: &'a dyn Fn(&str) -> Option<OsString>,
@@ -57,14 +57,15 @@ struct Reader<'a> {
     wrong: Vec<String>,
 }
 
-impl Reader<'_> {
+impl SettingsReader<'_> {
     /// Converts the entries of a TOML table to flags. Nested keys are joined, so `delay` in
     /// `[drain]` is `--drain-delay`. A table with the name of a flag, such as `[label]`, gives that
     /// flag `KEY=VALUE` values.
     fn table(&mut self, before: &str, table: &Table) {
         for (key, value) in table {
             let name = if before.is_empty() { key.clone() } else { format!("{before}-{key}") };
-            let known = if name == FLAG { None } else { argument(self.role, &name).cloned() };
+            let known =
+                if name == CONFIG_FLAG { None } else { argument(self.role, &name).cloned() };
             match (known, value) {
                 (Some(known), value) => self.setting(&name, &known, value),
                 (None, Value::Table(inner)) => self.table(&name, inner),
@@ -77,7 +78,7 @@ impl Reader<'_> {
         let variable = argument.get_env().and_then(|name| name.to_str());
         let has_flag = self.rest.iter().any(|word| is_flag(word, name));
 
-        let Some(values) = written(value) else {
+        let Some(values) = flag_values(value) else {
             self.wrong.push(format!("{name}: a text, a number or a list of them is expected"));
             return;
         };
@@ -100,7 +101,7 @@ impl Reader<'_> {
             }
         };
         for word in &words {
-            if let Some(why) = refused(argument, word) {
+            if let Some(why) = validation_error(argument, word) {
                 self.wrong.push(format!("{name}: {why}"));
             }
         }
@@ -125,8 +126,8 @@ fn file(
     rest: &[OsString],
     is_set: &dyn Fn(&str) -> Option<OsString>,
 ) -> Option<PathBuf> {
-    let flag = format!("--{FLAG}");
-    let with_value = format!("--{FLAG}=");
+    let flag = format!("--{CONFIG_FLAG}");
+    let with_value = format!("--{CONFIG_FLAG}=");
     for (at, word) in rest.iter().enumerate() {
         let word = word.to_str().unwrap_or_default();
         if word == flag {
@@ -137,7 +138,7 @@ fn file(
         }
     }
 
-    is_set(argument(role, FLAG)?.get_env()?.to_str()?).map(PathBuf::from)
+    is_set(argument(role, CONFIG_FLAG)?.get_env()?.to_str()?).map(PathBuf::from)
 }
 
 fn argument<'a>(role: &'a Command, name: &str) -> Option<&'a Arg> {
@@ -150,7 +151,7 @@ fn is_flag(word: &OsString, name: &str) -> bool {
 }
 
 /// Converts a TOML value to command-line values. Returns `None` for types that a flag cannot have.
-fn written(value: &Value) -> Option<Vec<String>> {
+fn flag_values(value: &Value) -> Option<Vec<String>> {
     let one = |value: &Value| match value {
         Value::String(text) => Some(text.clone()),
         Value::Integer(number) => Some(number.to_string()),
@@ -169,7 +170,7 @@ fn written(value: &Value) -> Option<Vec<String>> {
 }
 
 /// Parses one flag on its own, and returns clap's error message if the value is invalid.
-fn refused(argument: &Arg, word: &str) -> Option<String> {
+fn validation_error(argument: &Arg, word: &str) -> Option<String> {
     let alone = Command::new("settings").arg(argument.clone().required(false));
     let error = alone.try_get_matches_from(["settings", word]).err()?.to_string();
     let line = error.lines().next().unwrap_or_default();
@@ -177,7 +178,7 @@ fn refused(argument: &Arg, word: &str) -> Option<String> {
 }
 
 /// The flag that names the settings file.
-const FLAG: &str = "config";
+const CONFIG_FLAG: &str = "config";
 
 #[cfg(test)]
 mod tests {
@@ -263,12 +264,13 @@ mod tests {
     fn every_flag_can_be_set_in_a_file() {
         let mut command = Arguments::command();
         command.build();
-        let roles = command.get_subcommands().filter(|role| argument(role, FLAG).is_some());
+        let roles = command.get_subcommands().filter(|role| argument(role, CONFIG_FLAG).is_some());
         let roles: Vec<&Command> = roles.collect();
         assert_eq!(roles.len(), 3, "serve, orchestrator and node");
         for role in roles {
             let flags = role.get_arguments().map(|flag| (flag, flag.get_long().unwrap()));
-            for (flag, name) in flags.filter(|(_, name)| ![FLAG, "help", "version"].contains(name))
+            for (flag, name) in
+                flags.filter(|(_, name)| ![CONFIG_FLAG, "help", "version"].contains(name))
             {
                 let source = |value: &str| {
                     let text = format!("{name} = {value}");

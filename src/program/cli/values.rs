@@ -9,7 +9,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_platform::net::sockets::all_interfaces;
 use tradewind_rules::schema::quantity::parse_duration;
 
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 
 /// Reads the address of a listener: `ADDRESS:PORT`, `localhost:PORT`, or `:PORT` for all
 /// interfaces.
@@ -78,13 +78,13 @@ pub(super) fn paths(list: &[PathBuf]) -> Vec<PathBuf> {
     list.iter().map(trimmed).filter(|path| !path.as_os_str().is_empty()).collect()
 }
 
-pub(super) fn duration(text: &str) -> Result<std::time::Duration, Failure> {
+pub(super) fn duration(text: &str) -> Result<std::time::Duration, CommandFailure> {
     parse_duration(text)
-        .map_err(|_| Failure::usage(format!("{text} is not a duration such as 1h or 90d")))
+        .map_err(|_| CommandFailure::usage(format!("{text} is not a duration such as 1h or 90d")))
 }
 
-pub(super) fn rule_id(text: &str) -> Result<RuleId, Failure> {
-    RuleId::parse(text).ok_or_else(|| Failure::usage(format!("{text} is not a rule id")))
+pub(super) fn rule_id(text: &str) -> Result<RuleId, CommandFailure> {
+    RuleId::parse(text).ok_or_else(|| CommandFailure::usage(format!("{text} is not a rule id")))
 }
 
 /// Makes a command ignore empty environment variables, so that the defaults apply. An expansion

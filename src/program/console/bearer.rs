@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use tradewind_model::lock::Locked;
 use tradewind_platform::identity::grant::{Grant, PREFIX};
 
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::token;
 
 /// An optional token, which all clones share.
@@ -58,7 +58,7 @@ impl Bearer {
     }
 }
 
-fn read_successor(file: &Path, last: &str) -> Result<String, Failure> {
+fn read_successor(file: &Path, last: &str) -> Result<String, CommandFailure> {
     let token = token::read_quietly(file)?;
     if token == last {
         return Ok(token);
@@ -66,7 +66,7 @@ fn read_successor(file: &Path, last: &str) -> Result<String, Failure> {
 
     let cluster = |token: &str| Grant::parse(token).map(|grant| grant.identity.cluster);
     if token.starts_with(PREFIX) != last.starts_with(PREFIX) || cluster(&token) != cluster(last) {
-        return Err(Failure::configuration(format!(
+        return Err(CommandFailure::configuration(format!(
             "the token in {} is damaged, or is for another fleet and needs a restart",
             file.display()
         )));

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use tradewind_platform::identity::grant::Grant;
 use tradewind_platform::storage::private_file;
 
-use super::failure::Failure;
+use super::failure::CommandFailure;
 
 /// The contents of `clusters.toml`.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -18,13 +18,13 @@ use super::failure::Failure;
 pub(crate) struct Clusters {
     /// The name of the cluster that commands use. `None` selects the orchestrator on this machine.
     pub(crate) current: Option<String>,
-    pub(crate) clusters: BTreeMap<String, Cluster>,
+    pub(crate) clusters: BTreeMap<String, SavedCluster>,
 }
 
 /// How to reach a cluster.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Cluster {
+pub(crate) struct SavedCluster {
     /// The URLs of the orchestrators' gRPC ports.
     pub(crate) orchestrator: Vec<String>,
     /// The token from `tradewind login`, which is either personal or shared by the whole cluster.
@@ -37,14 +37,14 @@ pub(crate) struct Cluster {
 
 impl Clusters {
     /// Reads the saved clusters. A missing file is not an error.
-    pub(crate) fn read() -> Result<Clusters, Failure> {
+    pub(crate) fn read() -> Result<Clusters, CommandFailure> {
         let Some(directory) = directory() else { return Ok(Clusters::default()) };
         let path = directory.join(FILE);
 
         let text = match std::fs::read_to_string(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                return Ok(Clusters::of_earlier_release(&directory.join(TOKEN)));
+                return Ok(Clusters::of_earlier_release(&directory.join(LEGACY_TOKEN_FILE)));
             }
             Err(error) => return Err(unusable(&path, "read", &error)),
         };
@@ -62,8 +62,9 @@ impl Clusters {
     }
 
     /// Replaces the file, and returns its path.
-    pub(crate) fn save(&self) -> Result<PathBuf, Failure> {
-        let directory = directory().ok_or_else(|| Failure::failed("there is no home directory"))?;
+    pub(crate) fn save(&self) -> Result<PathBuf, CommandFailure> {
+        let directory =
+            directory().ok_or_else(|| CommandFailure::failed("there is no home directory"))?;
         let path = directory.join(FILE);
         let text = toml::to_string(self).map_err(|error| unusable(&path, "written", &error))?;
 
@@ -73,14 +74,14 @@ impl Clusters {
 
         // The token file of an earlier release is obsolete: its token is now in the new file, or
         // the user has logged out.
-        let _ = std::fs::remove_file(directory.join(TOKEN));
+        let _ = std::fs::remove_file(directory.join(LEGACY_TOKEN_FILE));
         Ok(path)
     }
 
     /// Adds the cluster of a token, makes it the current cluster, and returns its name. A new token
     /// for a known cluster replaces the old token.
     pub(crate) fn log_in(&mut self, name: Option<String>, grant: &Grant, token: &str) -> String {
-        let is_same = |cluster: &Cluster| {
+        let is_same = |cluster: &SavedCluster| {
             let known = cluster.token.as_deref().and_then(Grant::parse);
             known.is_some_and(|known| known.identity.cluster == grant.identity.cluster)
         };
@@ -116,7 +117,8 @@ impl Clusters {
     }
 
     fn make_current(&mut self, name: String, orchestrator: Vec<String>, token: &str) -> String {
-        let cluster = Cluster { orchestrator, token: Some(token.to_owned()), token_file: None };
+        let cluster =
+            SavedCluster { orchestrator, token: Some(token.to_owned()), token_file: None };
         self.clusters.insert(name.clone(), cluster);
         self.current = Some(name.clone());
         name
@@ -127,8 +129,8 @@ impl Clusters {
     }
 }
 
-fn unusable(path: &Path, done: &str, error: &dyn std::fmt::Display) -> Failure {
-    Failure::configuration(format!("{} cannot be {done}", path.display()))
+fn unusable(path: &Path, done: &str, error: &dyn std::fmt::Display) -> CommandFailure {
+    CommandFailure::configuration(format!("{} cannot be {done}", path.display()))
         .evidence(error.to_string())
 }
 
@@ -145,4 +147,4 @@ pub(super) fn variable(name: &str) -> Option<PathBuf> {
 
 const FILE: &str = "clusters.toml";
 /// The file in which earlier releases kept the token of a login.
-const TOKEN: &str = "token";
+const LEGACY_TOKEN_FILE: &str = "token";

@@ -2,13 +2,13 @@
 
 use std::io::{IsTerminal, Write, stderr, stdin};
 
-use super::failure::Failure;
+use super::failure::CommandFailure;
 
 /// Asks for confirmation. Without a terminal, fails with the advice to confirm with `flag`.
-pub(crate) fn confirm(question: &str, flag: &str) -> Result<(), Failure> {
+pub(crate) fn confirm(question: &str, flag: &str) -> Result<(), CommandFailure> {
     if !can_ask() {
         let cause = format!("{question} Nothing was changed: nobody can be asked here");
-        return Err(Failure::usage(cause).next(format!("repeat the command with {flag}")));
+        return Err(CommandFailure::usage(cause).next(format!("repeat the command with {flag}")));
     }
     ask(question)
 }
@@ -19,12 +19,12 @@ pub(crate) fn can_ask() -> bool {
 }
 
 /// Asks on the terminal, and fails unless the answer is yes.
-pub(crate) fn ask(question: &str) -> Result<(), Failure> {
+pub(crate) fn ask(question: &str) -> Result<(), CommandFailure> {
     eprint!("{question} [y/N] ");
     let mut answer = String::new();
     let read = stderr().flush().and_then(|()| stdin().read_line(&mut answer));
     match (read, answer.trim().to_ascii_lowercase().as_str()) {
         (Ok(_), "y" | "yes") => Ok(()),
-        _ => Err(Failure::failed("not confirmed; nothing was changed")),
+        _ => Err(CommandFailure::failed("not confirmed; nothing was changed")),
     }
 }

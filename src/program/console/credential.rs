@@ -18,12 +18,12 @@ use tradewind_platform::identity::stream;
 use tradewind_platform::identity::tls::ControlTls;
 
 use super::clusters::Clusters;
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::{local_data, token};
 
 /// The tokens that a command may use.
 #[derive(Clone, Debug)]
-pub(crate) enum Credential {
+pub(crate) enum CommandCredential {
     /// An explicit token, which is sent to any server that the command names.
     Named(Option<String>),
     /// The tokens of logins, each of which is only sent to its own cluster.
@@ -37,24 +37,24 @@ pub(crate) struct ClusterToken {
     hosts: Vec<String>,
 }
 
-impl Credential {
-    pub(crate) fn read(file: &Path) -> Result<Credential, Failure> {
-        token::read(Some(file)).map(Credential::Named)
+impl CommandCredential {
+    pub(crate) fn read(file: &Path) -> Result<CommandCredential, CommandFailure> {
+        token::read(Some(file)).map(CommandCredential::Named)
     }
 
     /// Collects this user's logins, and the operator token of an orchestrator on this machine.
-    pub(crate) fn logins(clusters: &Clusters) -> Result<Credential, Failure> {
+    pub(crate) fn logins(clusters: &Clusters) -> Result<CommandCredential, CommandFailure> {
         let mut personal = clusters.tokens();
         personal.extend(local_operator()?);
-        Ok(Credential::Logins { personal, shared: ClusterToken::of_current(clusters) })
+        Ok(CommandCredential::Logins { personal, shared: ClusterToken::of_current(clusters) })
     }
 
     /// Returns the token to send to `url`. Among logins, selects the login for the server's
     /// cluster.
-    pub(crate) async fn at(&self, url: &str) -> Result<Option<String>, Failure> {
+    pub(crate) async fn at(&self, url: &str) -> Result<Option<String>, CommandFailure> {
         match self {
-            Credential::Named(token) => Ok(token.clone()),
-            Credential::Logins { personal, shared } => {
+            CommandCredential::Named(token) => Ok(token.clone()),
+            CommandCredential::Logins { personal, shared } => {
                 let proved = personal_token(personal, url).await?;
                 Ok(proved.or_else(|| shared.as_ref()?.for_server(url)))
             }
@@ -85,7 +85,7 @@ fn host(url: &str) -> Option<String> {
 
 /// Identifies the cluster of the server at `url` with a TLS handshake, and returns the token for
 /// that cluster.
-async fn personal_token(tokens: &[String], url: &str) -> Result<Option<String>, Failure> {
+async fn personal_token(tokens: &[String], url: &str) -> Result<Option<String>, CommandFailure> {
     let known = tokens.iter().filter_map(|token| Some((token, Grant::parse(token)?)));
     let known: Vec<(&String, Grant)> = known.collect();
     let uri = url.parse::<Uri>().unwrap_or_default();
@@ -100,10 +100,11 @@ async fn personal_token(tokens: &[String], url: &str) -> Result<Option<String>, 
         return Ok(None);
     };
 
-    let connecting = tokio::time::timeout(CONNECT, TcpStream::connect((host, port)));
+    let connecting = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect((host, port)));
     let stream = connecting.await.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
     let stream = stream.map_err(|error| {
-        Failure::failed(format!("no server can be reached at {url}")).evidence(error.to_string())
+        CommandFailure::failed(format!("no server can be reached at {url}"))
+            .evidence(error.to_string())
     })?;
 
     let is_here = stream.peer_addr().is_ok_and(|at| at.ip().to_canonical().is_loopback());
@@ -117,7 +118,7 @@ async fn personal_token(tokens: &[String], url: &str) -> Result<Option<String>, 
     let address = uri.authority().map_or("", |authority| authority.as_str());
     if !is_here && known.iter().any(|(_, grant)| grant.address == address) {
         let cause = format!("{url} does not prove that it belongs to the fleet of your login");
-        return Err(Failure::failed(cause)
+        return Err(CommandFailure::failed(cause)
             .next("if another fleet runs there now, leave the old one: tradewind logout"));
     }
 
@@ -125,7 +126,7 @@ async fn personal_token(tokens: &[String], url: &str) -> Result<Option<String>, 
 }
 
 /// Reads the operator token that an orchestrator on this machine has created in its data directory.
-pub(crate) fn local_operator() -> Result<Option<String>, Failure> {
+pub(crate) fn local_operator() -> Result<Option<String>, CommandFailure> {
     let file = local_data::find(OPERATOR_TOKEN).map(|data| data.join(OPERATOR_TOKEN));
     token::read(file.as_deref())
 }
@@ -160,7 +161,7 @@ pub(crate) const OPERATOR_TOKEN: &str = "operator.token";
 pub(crate) const GET_A_TOKEN: &str = "give a token: `tradewind login TOKEN`, or --token-file FILE. \
     The orchestrator has one in its --token-file, or in operator.token of its --data; for the fleet \
     of docker-compose.yml: docker-compose exec orchestrator tradewind token --show";
-const CONNECT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
 mod tests {

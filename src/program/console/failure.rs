@@ -7,8 +7,8 @@ use super::escape::{one_line, printable};
 
 /// Why a command failed. Control characters are escaped when it is printed.
 #[derive(Debug)]
-pub(crate) struct Failure {
-    kind: Kind,
+pub(crate) struct CommandFailure {
+    kind: ExitKind,
     cause: String,
     evidence: Option<String>,
     next: Option<String>,
@@ -17,63 +17,69 @@ pub(crate) struct Failure {
 
 /// The exit codes scripts rely on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum ExitKind {
     Failed = 1,
     Usage = 2,
     NotMet = 3,
     Configuration = 78,
 }
 
-impl Failure {
+impl CommandFailure {
     /// The command could not do its work: exit code 1.
-    pub(crate) fn failed(cause: impl Into<String>) -> Failure {
+    pub(crate) fn failed(cause: impl Into<String>) -> CommandFailure {
         let cause = cause.into();
-        Failure { kind: Kind::Failed, cause, evidence: None, next: None, is_denied: false }
+        CommandFailure {
+            kind: ExitKind::Failed,
+            cause,
+            evidence: None,
+            next: None,
+            is_denied: false,
+        }
     }
 
     /// The token does not allow the request: exit code 1.
-    pub(crate) fn denied(cause: impl Into<String>) -> Failure {
-        Failure { is_denied: true, ..Failure::failed(cause) }
+    pub(crate) fn denied(cause: impl Into<String>) -> CommandFailure {
+        CommandFailure { is_denied: true, ..CommandFailure::failed(cause) }
     }
 
     /// The command line is not valid: exit code 2.
-    pub(crate) fn usage(cause: impl Into<String>) -> Failure {
-        Failure { kind: Kind::Usage, ..Failure::failed(cause) }
+    pub(crate) fn usage(cause: impl Into<String>) -> CommandFailure {
+        CommandFailure { kind: ExitKind::Usage, ..CommandFailure::failed(cause) }
     }
 
     /// The condition that the command checks does not hold: exit code 3.
-    pub(crate) fn not_met(cause: impl Into<String>) -> Failure {
-        Failure { kind: Kind::NotMet, ..Failure::failed(cause) }
+    pub(crate) fn not_met(cause: impl Into<String>) -> CommandFailure {
+        CommandFailure { kind: ExitKind::NotMet, ..CommandFailure::failed(cause) }
     }
 
     /// Settings or rules that are not valid: exit code 78.
-    pub(crate) fn configuration(cause: impl Into<String>) -> Failure {
-        Failure { kind: Kind::Configuration, ..Failure::failed(cause) }
+    pub(crate) fn configuration(cause: impl Into<String>) -> CommandFailure {
+        CommandFailure { kind: ExitKind::Configuration, ..CommandFailure::failed(cause) }
     }
 
     /// Adds output, error texts or lines of a file that show the cause.
-    pub(crate) fn evidence(self, evidence: impl Into<String>) -> Failure {
-        Failure { evidence: Some(evidence.into()), ..self }
+    pub(crate) fn evidence(self, evidence: impl Into<String>) -> CommandFailure {
+        CommandFailure { evidence: Some(evidence.into()), ..self }
     }
 
     /// Sets the advice on what the user can do next.
-    pub(crate) fn next(self, next: impl Into<String>) -> Failure {
-        Failure { next: Some(next.into()), ..self }
+    pub(crate) fn next(self, next: impl Into<String>) -> CommandFailure {
+        CommandFailure { next: Some(next.into()), ..self }
     }
 
     /// Sets the advice on what to do next, unless the failure already has some.
-    pub(crate) fn or_next(self, next: &str) -> Failure {
-        Failure { next: self.next.or_else(|| Some(next.to_owned())), ..self }
+    pub(crate) fn or_next(self, next: &str) -> CommandFailure {
+        CommandFailure { next: self.next.or_else(|| Some(next.to_owned())), ..self }
     }
 
     /// Whether the command line is invalid, so that trying another server would not help.
     pub(crate) fn is_usage(&self) -> bool {
-        self.kind == Kind::Usage
+        self.kind == ExitKind::Usage
     }
 
     /// Whether settings or rules were refused as not valid.
     pub(crate) fn is_configuration(&self) -> bool {
-        self.kind == Kind::Configuration
+        self.kind == ExitKind::Configuration
     }
 
     /// Whether the token does not allow the request.
@@ -104,7 +110,7 @@ impl Failure {
     }
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for CommandFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "error: {}", printable(&self.cause))?;
         if let Some(evidence) = &self.evidence {
@@ -117,4 +123,4 @@ impl fmt::Display for Failure {
     }
 }
 
-impl std::error::Error for Failure {}
+impl std::error::Error for CommandFailure {}

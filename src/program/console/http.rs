@@ -12,13 +12,13 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tradewind_control::wire::problem_document::ProblemDocument;
 use tradewind_node::net::connect::Connector;
-use tradewind_platform::http_client::client::{HttpClient, Options};
+use tradewind_platform::http_client::client::{HttpClient, HttpClientOptions};
 use tradewind_platform::identity::grant::Grant;
 use tradewind_platform::identity::stream::is_other_cluster;
 
 use super::bearer::Bearer;
 use super::credential::{after_refusal, connector};
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::output;
 
 /// A client of one server.
@@ -29,7 +29,7 @@ pub(crate) struct Http {
     token: Bearer,
 }
 
-pub(crate) struct Answer {
+pub(crate) struct HttpAnswer {
     pub(crate) status: StatusCode,
     pub(crate) body: Bytes,
 }
@@ -37,7 +37,8 @@ pub(crate) struct Answer {
 impl Http {
     /// Creates a client for the server at `base`, which has the form `http://HOST:PORT`.
     pub(crate) fn new(base: &str, token: Option<&str>) -> Http {
-        let options = Options { idle_connections: usize::MAX, ..Options::new(TIMEOUT) };
+        let options =
+            HttpClientOptions { idle_connections: usize::MAX, ..HttpClientOptions::new(TIMEOUT) };
         Http {
             client: HttpClient::new(connector(token), options),
             base: without_scheme_of_tls(base.trim_end_matches('/'), token),
@@ -56,7 +57,7 @@ impl Http {
         method: Method,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<HttpAnswer, CommandFailure> {
         self.exchange(method, path, body, Vec::new()).await
     }
 
@@ -66,11 +67,11 @@ impl Http {
         path: &str,
         body: Option<&Value>,
         headers: Vec<(HeaderName, String)>,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<HttpAnswer, CommandFailure> {
         let request = self.request(method, path, body, headers)?;
         let response = self.client.fetch(request, MAX_RESPONSE_BYTES).await;
         let response = response.map_err(|error| self.unreachable(&error))?;
-        Ok(Answer { status: response.status(), body: response.into_body() })
+        Ok(HttpAnswer { status: response.status(), body: response.into_body() })
     }
 
     /// Calls `handle` with the JSON data of each server-sent event, until the stream ends.
@@ -78,14 +79,14 @@ impl Http {
         &self,
         path: &str,
         mut handle: impl FnMut(Value),
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CommandFailure> {
         let request = self.request(Method::GET, path, None, Vec::new())?;
         let response = self.client.send(request).await;
         let response = response.map_err(|error| self.unreachable(&error))?;
         if !response.status().is_success() {
             let base = &self.base;
             let status = response.status();
-            let failure = Failure::failed(format!("{base}{path} answered {status}"));
+            let failure = CommandFailure::failed(format!("{base}{path} answered {status}"));
             return Err(self.with_next_step(failure, status));
         }
 
@@ -111,7 +112,7 @@ impl Http {
         Ok(())
     }
 
-    fn with_next_step(&self, failure: Failure, status: StatusCode) -> Failure {
+    fn with_next_step(&self, failure: CommandFailure, status: StatusCode) -> CommandFailure {
         if status == StatusCode::UNAUTHORIZED {
             failure.next(after_refusal(self.token.current().as_deref()))
         } else {
@@ -119,7 +120,7 @@ impl Http {
         }
     }
 
-    fn unreachable(&self, error: &(dyn Error + 'static)) -> Failure {
+    fn unreachable(&self, error: &(dyn Error + 'static)) -> CommandFailure {
         let cause = format!("no server can be reached at {}", self.base);
         let next = if is_other_cluster(error) {
             format!(
@@ -128,10 +129,10 @@ impl Http {
                 self.base
             )
         } else {
-            PEER_PORT.to_owned()
+            PEER_PORT_ADVICE.to_owned()
         };
 
-        Failure::failed(cause).evidence(error.to_string()).next(next)
+        CommandFailure::failed(cause).evidence(error.to_string()).next(next)
     }
 
     fn request(
@@ -140,7 +141,7 @@ impl Http {
         path: &str,
         body: Option<&Value>,
         headers: Vec<(HeaderName, String)>,
-    ) -> Result<Request<Bytes>, Failure> {
+    ) -> Result<Request<Bytes>, CommandFailure> {
         check_url(&self.base, "http://HOST:7500")?;
 
         let mut request = Request::builder().method(method).uri(format!("{}{path}", self.base));
@@ -155,23 +156,25 @@ impl Http {
         }
 
         let bytes = body.map_or_else(Bytes::new, |body| Bytes::from(body.to_string()));
-        request.body(bytes).map_err(|error| Failure::usage(format!("{}: {error}", self.base)))
+        request
+            .body(bytes)
+            .map_err(|error| CommandFailure::usage(format!("{}: {error}", self.base)))
     }
 
-    pub(crate) async fn get(&self, path: &str) -> Result<Value, Failure> {
+    pub(crate) async fn get(&self, path: &str) -> Result<Value, CommandFailure> {
         self.json(Method::GET, path, None).await
     }
 
     /// Fetches the status of a node. Checks the document, because a target behind a traffic port
     /// may also answer with JSON.
-    pub(crate) async fn node_status(&self) -> Result<Value, Failure> {
+    pub(crate) async fn node_status(&self) -> Result<Value, CommandFailure> {
         let status = self.get("/v1/status").await?;
         if status["node"].is_string() {
             return Ok(status);
         }
 
         let cause = format!("{} answered something else than the status of a node", self.base);
-        Err(Failure::failed(cause).next(PEER_PORT))
+        Err(CommandFailure::failed(cause).next(PEER_PORT_ADVICE))
     }
 
     /// Sends a request and returns the JSON of a successful response.
@@ -180,7 +183,7 @@ impl Http {
         method: Method,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<Value, Failure> {
+    ) -> Result<Value, CommandFailure> {
         self.json_with(method, path, body, Vec::new()).await
     }
 
@@ -191,7 +194,7 @@ impl Http {
         path: &str,
         body: Option<&Value>,
         headers: Vec<(HeaderName, String)>,
-    ) -> Result<Value, Failure> {
+    ) -> Result<Value, CommandFailure> {
         let answer = self.exchange(method, path, body, headers).await?;
         if answer.status.is_success() {
             if answer.body.is_empty() {
@@ -199,13 +202,13 @@ impl Http {
             }
             return serde_json::from_slice(&answer.body).map_err(|_| {
                 let cause = format!("{}{path} answered something else than JSON", self.base);
-                Failure::failed(cause).next(PEER_PORT)
+                CommandFailure::failed(cause).next(PEER_PORT_ADVICE)
             });
         }
 
         let said = ProblemDocument::from_json(&answer.body).map_err(|_| {
-            Failure::failed(format!("{}{path} answered {}", self.base, answer.status))
-                .next(PEER_PORT)
+            CommandFailure::failed(format!("{}{path} answered {}", self.base, answer.status))
+                .next(PEER_PORT_ADVICE)
         })?;
         let mut lines: Vec<String> = said
             .errors()
@@ -220,10 +223,11 @@ impl Http {
         let base = &self.base;
         let status = answer.status;
         let code = said.code();
-        let failure = Failure::failed(format!("{base}{path} answered {status} {code}: {detail}"));
+        let failure =
+            CommandFailure::failed(format!("{base}{path} answered {status} {code}: {detail}"));
 
         let is_other_port = answer.status == 404 && is_from_orchestrator(&said);
-        let failure = if is_other_port { failure.next(PEER_PORT) } else { failure };
+        let failure = if is_other_port { failure.next(PEER_PORT_ADVICE) } else { failure };
         // The node's own certificate is the cause, so another token of the caller would not help.
         let is_of_node = code == "node_not_allowed";
         let failure = if is_of_node { failure } else { self.with_next_step(failure, status) };
@@ -241,9 +245,9 @@ fn is_from_orchestrator(problem: &ProblemDocument) -> bool {
 }
 
 /// Deserialises the JSON of a response.
-pub(crate) fn read<T: DeserializeOwned>(json: &Value) -> Result<T, Failure> {
+pub(crate) fn read<T: DeserializeOwned>(json: &Value) -> Result<T, CommandFailure> {
     T::deserialize(json)
-        .map_err(|error| Failure::failed(format!("the answer is malformed: {error}")))
+        .map_err(|error| CommandFailure::failed(format!("the answer is malformed: {error}")))
 }
 
 /// Rewrites `https://` to `http://` if `token` is a personal token. The connector uses TLS for such
@@ -255,23 +259,24 @@ pub(super) fn without_scheme_of_tls(url: &str, token: Option<&str>) -> String {
 
 /// Refuses an invalid URL, and `https` without a personal token. The connection would then be
 /// unencrypted, although the user expects TLS.
-pub(crate) fn check_url(url: &str, example: &str) -> Result<(), Failure> {
+pub(crate) fn check_url(url: &str, example: &str) -> Result<(), CommandFailure> {
     let uri = url.parse::<http::Uri>().ok().filter(|uri| uri.authority().is_some());
     match uri.as_ref().and_then(http::Uri::scheme_str) {
         Some("http") => Ok(()),
         Some("https") => {
             let cause = format!("{url}: https is not possible without a token of that fleet");
             let next = "tradewind login TOKEN, or --token-file FILE; nothing was sent";
-            Err(Failure::usage(cause).next(next))
+            Err(CommandFailure::usage(cause).next(next))
         }
-        _ => Err(Failure::usage(format!("{url} is not a URL such as {example}"))),
+        _ => Err(CommandFailure::usage(format!("{url} is not a URL such as {example}"))),
     }
 }
 
 /// The error detail for an unknown path, from older orchestrators that do not list their endpoints.
 const OLDER_RELEASE_NO_ENDPOINT: &str = "there is no such endpoint";
 /// The advice when the server is not a node's peer port.
-const PEER_PORT: &str = "--node needs the peer port of a node (7500 by default), not another port";
+const PEER_PORT_ADVICE: &str =
+    "--node needs the peer port of a node (7500 by default), not another port";
 const TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_RESPONSE_BYTES: usize = 256 << 20;
 /// The maximum length of a line in a server-sent event.
@@ -291,6 +296,6 @@ mod tests {
         let said = http.unreachable(&error).to_string();
         assert!(said.contains("provisional") && said.contains(":7500/readyz?verbose"), "{said}");
         let refused = io::Error::from(io::ErrorKind::ConnectionRefused);
-        assert_eq!(http.unreachable(&refused).next_step(), Some(PEER_PORT));
+        assert_eq!(http.unreachable(&refused).next_step(), Some(PEER_PORT_ADVICE));
     }
 }

@@ -13,13 +13,16 @@ use super::clusters::{self, variable};
 /// - the directory of this user's last `tradewind serve`
 /// - the directories of the systemd units
 pub(crate) fn find(file: &str) -> Option<PathBuf> {
-    let named = variable("TRADEWIND_DATA").into_iter().chain(NEARBY.map(PathBuf::from));
+    let named =
+        variable("TRADEWIND_DATA").into_iter().chain(RELATIVE_DIRECTORIES.map(PathBuf::from));
     let mut named = named.filter(|data| data.join(file).exists());
 
     // In the remaining directories the file must be readable, because they may belong to another
     // user's orchestrator.
     let served = link().and_then(|link| fs::read_link(link).ok());
-    let known = served.into_iter().chain([OF_SERVICE, OF_ORCHESTRATOR_UNIT].map(PathBuf::from));
+    let known = served
+        .into_iter()
+        .chain([SERVE_UNIT_DIRECTORY, ORCHESTRATOR_UNIT_DIRECTORY].map(PathBuf::from));
     let mut known = known.filter(|data| File::open(data.join(file)).is_ok());
 
     named.next().or_else(|| known.next())
@@ -27,7 +30,7 @@ pub(crate) fn find(file: &str) -> Option<PathBuf> {
 
 /// The directory that a command has named, or else the one on this machine with a cluster key.
 pub(crate) fn or_found(named: Option<PathBuf>) -> PathBuf {
-    named.or_else(|| find("cluster.key")).unwrap_or_else(|| PathBuf::from(NEARBY[0]))
+    named.or_else(|| find("cluster.key")).unwrap_or_else(|| PathBuf::from(RELATIVE_DIRECTORIES[0]))
 }
 
 /// The default data directory of `tradewind serve`. It is independent of the working directory,
@@ -40,7 +43,7 @@ pub(crate) fn of_user() -> Option<PathBuf> {
 /// Lets the commands of this user find this directory from now on.
 pub(crate) fn remember(data: &Path) -> io::Result<()> {
     let data = fs::canonicalize(data)?;
-    if fs::canonicalize(OF_SERVICE).is_ok_and(|of_service| of_service == data) {
+    if fs::canonicalize(SERVE_UNIT_DIRECTORY).is_ok_and(|of_service| of_service == data) {
         return Ok(());
     }
 
@@ -62,7 +65,7 @@ fn link() -> Option<PathBuf> {
 
 /// The data directories to try below the working directory. The first is the default of `tradewind
 /// orchestrator`.
-const NEARBY: [&str; 2] = ["tradewind-orchestrator", "orchestrator"];
+const RELATIVE_DIRECTORIES: [&str; 2] = ["tradewind-orchestrator", "orchestrator"];
 /// The state directory of the systemd unit for `tradewind serve`.
-const OF_SERVICE: &str = "/var/lib/tradewind";
-const OF_ORCHESTRATOR_UNIT: &str = "/var/lib/tradewind-orchestrator";
+const SERVE_UNIT_DIRECTORY: &str = "/var/lib/tradewind";
+const ORCHESTRATOR_UNIT_DIRECTORY: &str = "/var/lib/tradewind-orchestrator";

@@ -9,7 +9,7 @@ use serde_json::Value;
 use tradewind_rules::wire::yaml::to_yaml;
 
 use super::escape::{one_line, printable};
-use super::failure::Failure;
+use super::failure::CommandFailure;
 
 /// Prints a line to standard output, with control characters escaped. If the reader has closed the
 /// pipe (`… | head`), the process ends.
@@ -113,13 +113,13 @@ pub(crate) fn print(
     format: Format,
     value: &Value,
     table: impl FnOnce() -> String,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     match format {
         Format::Table => document(&table()),
         Format::Json => say!("{value:#}"),
         Format::Yaml => {
             let text = to_yaml(value)
-                .map_err(|error| Failure::failed(format!("cannot print YAML: {error}")))?;
+                .map_err(|error| CommandFailure::failed(format!("cannot print YAML: {error}")))?;
             document(&text);
         }
     }
@@ -131,7 +131,7 @@ pub(crate) fn print_event(
     format: Format,
     value: &Value,
     text: impl FnOnce() -> String,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     match format {
         Format::Table => say!("{}", text()),
         Format::Json => say!("{value}"),

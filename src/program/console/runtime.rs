@@ -5,42 +5,44 @@ use std::pin::Pin;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use super::failure::Failure;
+use super::failure::CommandFailure;
 
 /// The limit on control threads. Further threads would mostly wait for the table of nodes.
 const MAX_CONTROL_THREADS: usize = 16;
 
 /// A boxed command. All commands use this one type, because the runtime's code is compiled again
 /// for each type of future.
-pub(crate) type Command<'a> = Pin<Box<dyn Future<Output = Result<(), Failure>> + 'a>>;
+pub(crate) type Command<'a> = Pin<Box<dyn Future<Output = Result<(), CommandFailure>> + 'a>>;
 
 /// Runs a short command on a runtime of its own.
-pub(crate) fn wait_for(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+pub(crate) fn wait_for(
+    command: impl Future<Output = Result<(), CommandFailure>>,
+) -> Result<(), CommandFailure> {
     let command: Command<'_> = Box::pin(command);
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| Failure::failed(format!("cannot start a runtime: {error}")))?
+        .map_err(|error| CommandFailure::failed(format!("cannot start a runtime: {error}")))?
         .block_on(command)
 }
 
 /// Runs a command that has control tasks, with a thread for each core.
 pub(crate) fn run_control(
-    command: impl Future<Output = Result<(), Failure>>,
-) -> Result<(), Failure> {
+    command: impl Future<Output = Result<(), CommandFailure>>,
+) -> Result<(), CommandFailure> {
     let command: Command<'_> = Box::pin(command);
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     control_runtime(cores.clamp(2, MAX_CONTROL_THREADS))?.block_on(command)
 }
 
 /// A runtime with this number of threads for control tasks; traffic has threads of its own.
-pub(crate) fn control_runtime(threads: usize) -> Result<tokio::runtime::Runtime, Failure> {
+pub(crate) fn control_runtime(threads: usize) -> Result<tokio::runtime::Runtime, CommandFailure> {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(threads)
         .thread_name("control")
         .enable_all()
         .build()
-        .map_err(|error| Failure::failed(format!("cannot start a runtime: {error}")))
+        .map_err(|error| CommandFailure::failed(format!("cannot start a runtime: {error}")))
 }
 
 /// The signal handlers of a process. SIGTERM and SIGINT end the process. SIGHUP does not, because
@@ -52,9 +54,10 @@ pub(crate) struct Signals {
 }
 
 impl Signals {
-    pub(crate) fn new() -> Result<Signals, Failure> {
+    pub(crate) fn new() -> Result<Signals, CommandFailure> {
         let listen = |kind| {
-            signal(kind).map_err(|error| Failure::failed(format!("cannot handle signals: {error}")))
+            signal(kind)
+                .map_err(|error| CommandFailure::failed(format!("cannot handle signals: {error}")))
         };
         Ok(Signals {
             term: listen(SignalKind::terminate())?,

@@ -8,11 +8,11 @@ use rand::Rng;
 use tradewind_model::text::file_text;
 use tradewind_model::text::hex::hex;
 
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::output::say;
 
 /// Reads the token, if a file is given.
-pub(crate) fn read(path: Option<&Path>) -> Result<Option<String>, Failure> {
+pub(crate) fn read(path: Option<&Path>) -> Result<Option<String>, CommandFailure> {
     let Some(path) = path else { return Ok(None) };
     let token = read_quietly(path)?;
     warn_if_open(path, "the token file", "control the fleet");
@@ -20,19 +20,19 @@ pub(crate) fn read(path: Option<&Path>) -> Result<Option<String>, Failure> {
 }
 
 /// Reads a token without a warning about the permissions of its file.
-pub(super) fn read_quietly(path: &Path) -> Result<String, Failure> {
+pub(super) fn read_quietly(path: &Path) -> Result<String, CommandFailure> {
     let next = format!("create one: tradewind token --out {}", path.display());
     let text = read_file("the token file", path).map_err(|failure| failure.next(next))?;
 
     let token = text.trim();
-    if token.len() < SHORTEST {
+    if token.len() < MIN_TOKEN_LENGTH {
         let path = path.display();
-        let cause = format!("the token in {path} is shorter than {SHORTEST} characters");
-        return Err(Failure::configuration(cause));
+        let cause = format!("the token in {path} is shorter than {MIN_TOKEN_LENGTH} characters");
+        return Err(CommandFailure::configuration(cause));
     }
     if !token.chars().all(|char| matches!(char, ' '..='~' | '\t')) {
         let cause = format!("{} has more than a token", path.display());
-        return Err(Failure::configuration(cause)
+        return Err(CommandFailure::configuration(cause)
             .evidence("a token is one line of ASCII characters, as it is sent in a header")
             .next("remove the rest, or create another one: tradewind token --out FILE"));
     }
@@ -41,23 +41,23 @@ pub(super) fn read_quietly(path: &Path) -> Result<String, Failure> {
 }
 
 /// Reads a password: the first line of a file.
-pub(crate) fn read_password(path: &Path) -> Result<String, Failure> {
+pub(crate) fn read_password(path: &Path) -> Result<String, CommandFailure> {
     let text = read_file("the password file", path)?;
     let password = text.lines().next().unwrap_or_default();
     if password.is_empty() {
         let cause = format!("the first line of {} is empty", path.display());
-        return Err(Failure::configuration(cause).next("write the password there"));
+        return Err(CommandFailure::configuration(cause).next("write the password there"));
     }
 
     warn_if_open(path, "the password file", "log in to etcd");
     Ok(password.to_owned())
 }
 
-fn read_file(what: &str, path: &Path) -> Result<String, Failure> {
+fn read_file(what: &str, path: &Path) -> Result<String, CommandFailure> {
     let text = std::fs::read(path).map_err(|error| error.to_string()).and_then(file_text::decode);
     text.map_err(|error| {
         let cause = format!("{what} {} cannot be read", path.display());
-        Failure::configuration(cause).evidence(error)
+        CommandFailure::configuration(cause).evidence(error)
     })
 }
 
@@ -73,7 +73,7 @@ fn warn_if_open(path: &Path, what: &str, power: &str) {
 }
 
 /// `tradewind token --out FILE`: writes a new token, unless the file has one.
-pub(crate) fn create(out: &Path) -> Result<(), Failure> {
+pub(crate) fn create(out: &Path) -> Result<(), CommandFailure> {
     if out.exists() {
         read(Some(out))?;
         say!("{} already holds a token; it is unchanged", out.display());
@@ -85,7 +85,8 @@ pub(crate) fn create(out: &Path) -> Result<(), Failure> {
     let token = hex(&bytes);
 
     let failed = |error: std::io::Error| {
-        Failure::failed(format!("{} cannot be written", out.display())).evidence(error.to_string())
+        CommandFailure::failed(format!("{} cannot be written", out.display()))
+            .evidence(error.to_string())
     };
     let mut options = std::fs::OpenOptions::new();
     let mut file = options.write(true).create_new(true).mode(0o600).open(out).map_err(failed)?;
@@ -97,7 +98,7 @@ pub(crate) fn create(out: &Path) -> Result<(), Failure> {
 
 /// The mode bit that lets users other than the owner and the group read a file.
 const READABLE_BY_ALL: u32 = 0o004;
-pub(crate) const SHORTEST: usize = 16;
+pub(crate) const MIN_TOKEN_LENGTH: usize = 16;
 
 #[cfg(test)]
 mod tests {

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde::de::Error;
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Distances {
+pub(crate) struct SimulatedDistances {
     rtt: BTreeMap<(String, String), Duration>,
     regions: Vec<(String, String)>,
 }
@@ -25,15 +25,15 @@ struct Raw {
     regions: BTreeMap<String, String>,
 }
 
-impl Distances {
+impl SimulatedDistances {
     /// Parses the text of a file. `duration` parses values such as `88ms`.
     pub(crate) fn parse(
         text: &str,
         duration: impl Fn(&str) -> Option<Duration>,
-    ) -> Result<Distances, toml::de::Error> {
+    ) -> Result<SimulatedDistances, toml::de::Error> {
         let raw: Raw = toml::from_str(text)?;
 
-        let mut distances = Distances::default();
+        let mut distances = SimulatedDistances::default();
         for (pair, rtt) in raw.rtt {
             let (Some((a, b)), Some(rtt)) = (pair.split_once('-'), duration(&rtt)) else {
                 let what = format!("[rtt] \"{pair}\" is not \"REGION-REGION\" = \"DURATION\"");
@@ -94,11 +94,11 @@ mod tests {
         let text = "[rtt]\n\"fra-iad\" = \"88\"\n[regions]\n\"127.0.0.1:9\" = \"iad\"\n\
                     \"127.0.0.1:9001\" = \"fra\"\n";
         let milliseconds = |text: &str| text.parse().ok().map(Duration::from_millis);
-        let distances = Distances::parse(text, milliseconds).unwrap();
+        let distances = SimulatedDistances::parse(text, milliseconds).unwrap();
         assert_eq!(distances.one_way("fra", "127.0.0.1:9002"), Duration::from_millis(44));
         assert_eq!(distances.one_way("iad", "127.0.0.1:9001"), Duration::from_millis(44));
         assert_eq!(distances.one_way("fra", "127.0.0.1:9001"), Duration::ZERO);
-        assert!(Distances::parse("[rtt]\n\"fra\" = \"1\"", milliseconds).is_err());
-        assert!(Distances::parse("[rrt]\n", milliseconds).is_err());
+        assert!(SimulatedDistances::parse("[rtt]\n\"fra\" = \"1\"", milliseconds).is_err());
+        assert!(SimulatedDistances::parse("[rrt]\n", milliseconds).is_err());
     }
 }

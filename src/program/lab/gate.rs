@@ -11,31 +11,36 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tradewind_control::port::background;
 
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::runtime::{Signals, run_control};
 use crate::lab::ports::accept;
 
 /// A TCP forwarder that can be paused.
-pub(super) struct Gate {
+pub(super) struct TcpGate {
     silent: watch::Sender<bool>,
     passed: Arc<[AtomicU64; 2]>,
 }
 
-impl Gate {
+impl TcpGate {
     /// Starts forwarding connections from `listen` to `to`.
-    pub(super) async fn start(listen: SocketAddr, to: String) -> Result<Gate, Failure> {
+    pub(super) async fn start(listen: SocketAddr, to: String) -> Result<TcpGate, CommandFailure> {
         let fail = |error: std::io::Error| {
-            Failure::failed(format!("the demo cannot listen on {listen}: {error}"))
+            CommandFailure::failed(format!("the demo cannot listen on {listen}: {error}"))
         };
         let listener = TcpListener::bind(listen).await.map_err(fail)?;
 
         let (silent, watched) = watch::channel(false);
-        let gate = Gate { silent, passed: Arc::default() };
+        let gate = TcpGate { silent, passed: Arc::default() };
         let passed = gate.passed.clone();
         background::spawn(async move {
             loop {
                 let near = accept(&listener).await;
-                background::spawn(relay(near, to.clone(), watched.clone(), passed.clone()));
+                background::spawn(forward_connection(
+                    near,
+                    to.clone(),
+                    watched.clone(),
+                    passed.clone(),
+                ));
             }
         });
 
@@ -58,16 +63,16 @@ impl Gate {
 }
 
 /// Runs one gate until a signal arrives.
-pub(super) fn alone(listen: SocketAddr, to: String) -> Result<(), Failure> {
+pub(super) fn alone(listen: SocketAddr, to: String) -> Result<(), CommandFailure> {
     run_control(async move {
         let mut signals = Signals::new()?;
-        let _gate = Gate::start(listen, to).await?;
+        let _gate = TcpGate::start(listen, to).await?;
         signals.ended().await;
         Ok(())
     })
 }
 
-async fn relay(
+async fn forward_connection(
     near: TcpStream,
     to: String,
     silent: watch::Receiver<bool>,

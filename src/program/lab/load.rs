@@ -23,13 +23,13 @@ use tokio::net::TcpStream;
 use tokio::task::{JoinSet, yield_now};
 use tokio_rustls::TlsConnector;
 use tradewind_model::lock::Locked;
-use tradewind_platform::http_client::stream::Stream;
+use tradewind_platform::http_client::stream::IoStream;
 
 pub(crate) type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
 /// When operations start, how many there are, and how many at a time.
 #[derive(Clone, Debug)]
-pub(crate) struct Load {
+pub(crate) struct LoadProfile {
     pub(crate) arrivals: Arrivals,
     /// The maximum number of concurrent operations. Further operations wait, even if they are due.
     pub(crate) connections: usize,
@@ -60,7 +60,7 @@ pub(crate) enum Arrivals {
 
 /// The timing and the result of one request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Sample {
+pub(crate) struct TimedRequest {
     /// When the request was due, relative to the start of the load.
     pub(crate) due: Duration,
     /// The latency from the due time to the last byte. In a closed loop, a request is due when it
@@ -71,15 +71,15 @@ pub(crate) struct Sample {
 
 /// The result of a measurement.
 #[derive(Debug, Default)]
-pub(crate) struct Outcome {
+pub(crate) struct LoadResults {
     /// The samples, sorted by due time.
-    pub(crate) samples: Vec<Sample>,
+    pub(crate) samples: Vec<TimedRequest>,
     pub(crate) took: Duration,
 }
 
-impl Default for Load {
-    fn default() -> Load {
-        Load {
+impl Default for LoadProfile {
+    fn default() -> LoadProfile {
+        LoadProfile {
             arrivals: Arrivals::Closed,
             connections: 1,
             requests: usize::MAX,
@@ -90,7 +90,7 @@ impl Default for Load {
     }
 }
 
-impl Load {
+impl LoadProfile {
     /// Calls `act` for each operation, with its sequence number and its due time.
     pub(crate) async fn drive<F>(self, act: impl Fn(usize, Instant) -> F + Send + Sync + 'static)
     where
@@ -98,7 +98,7 @@ impl Load {
     {
         let connections = self.connections;
         let on_time = self.on_time;
-        let schedule = Schedule::new(self);
+        let schedule = LoadSchedule::new(self);
         let running = schedule.running.clone();
         let schedule = Arc::new(tokio::sync::Mutex::new(schedule));
         let act = Arc::new(act);
@@ -129,7 +129,7 @@ impl Load {
     }
 
     /// Sends requests, and records their latencies and results.
-    pub(crate) async fn measure(self, clients: Arc<Clients>) -> Outcome {
+    pub(crate) async fn measure(self, clients: Arc<LoadClientPool>) -> LoadResults {
         self.time(move |number| {
             let clients = clients.clone();
             async move { clients.ask(number, |_| ()).await.is_ok() }
@@ -138,7 +138,10 @@ impl Load {
     }
 
     /// Times operations, each of which gets its number and returns whether it succeeded.
-    pub(crate) async fn time<F>(self, act: impl Fn(usize) -> F + Send + Sync + 'static) -> Outcome
+    pub(crate) async fn time<F>(
+        self,
+        act: impl Fn(usize) -> F + Send + Sync + 'static,
+    ) -> LoadResults
     where
         F: Future<Output = bool> + Send + 'static,
     {
@@ -153,18 +156,18 @@ impl Load {
                 let good = operation.await;
                 let ms = since.elapsed().as_secs_f64() * 1e3;
                 let due = since.duration_since(begun);
-                noted.locked().push(Sample { due, ms, good });
+                noted.locked().push(TimedRequest { due, ms, good });
             }
         })
         .await;
 
         let mut samples = std::mem::take(&mut *samples.locked());
         samples.sort_by_key(|sample| sample.due);
-        Outcome { samples, took: begun.elapsed() }
+        LoadResults { samples, took: begun.elapsed() }
     }
 }
 
-impl Outcome {
+impl LoadResults {
     /// The latencies of the good responses, in milliseconds and sorted.
     pub(crate) fn times(&self) -> Vec<f64> {
         let good = self.samples.iter().filter(|sample| sample.good);
@@ -184,8 +187,8 @@ impl Outcome {
 }
 
 /// The moments at which operations are due.
-struct Schedule {
-    load: Load,
+struct LoadSchedule {
+    load: LoadProfile,
     rng: SmallRng,
     begun: Instant,
     number: usize,
@@ -198,21 +201,21 @@ struct Schedule {
     growth: f64,
 }
 
-impl Schedule {
-    fn new(load: Load) -> Schedule {
+impl LoadSchedule {
+    fn new(load: LoadProfile) -> LoadSchedule {
         let seed = if let Arrivals::Random(_, seed) = load.arrivals { seed } else { 0 };
         let rate = if let Arrivals::AtMost(most) = load.arrivals { most / 4.0 } else { 0.0 };
         let rng = SmallRng::seed_from_u64(seed);
         let begun = Instant::now();
         let running = Arc::default();
-        Schedule { load, rng, begun, number: 0, at: 0.0, running, rate, growth: 0.5 }
+        LoadSchedule { load, rng, begun, number: 0, at: 0.0, running, rate, growth: 0.5 }
     }
 
     /// Waits until the next operation is due, and returns its number and due time. Returns `None`
     /// when the load has ended.
     async fn next(&mut self) -> Option<(usize, Instant)> {
         while matches!(self.load.arrivals, Arrivals::AtMost(_))
-            && self.running.load(Relaxed) as f64 > 1.0 + self.rate * SLOW
+            && self.running.load(Relaxed) as f64 > 1.0 + self.rate * OVERLOAD_LATENCY_SECONDS
         {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -245,7 +248,7 @@ impl Schedule {
             Arrivals::AtMost(most) => {
                 let now = elapsed.as_secs_f64();
                 let next = self.at + 1.0 / self.rate;
-                if now > next + MISSED {
+                if now > next + MAX_LATENESS_SECONDS {
                     // The rate backs off, because too many requests were pending or the machine
                     // stalled.
                     self.rate = (self.rate * 0.7).max(1.0).min(most);
@@ -263,7 +266,7 @@ impl Schedule {
 
 /// The requests to send, and the criteria for a good response.
 #[derive(Clone)]
-pub(crate) struct Requests {
+pub(crate) struct RequestSet {
     /// The encoded requests, which are sent in turn. Never empty.
     pub(crate) sent: Arc<[Bytes]>,
     /// The required body size. It exposes a proxy that responds by itself instead of forwarding.
@@ -276,11 +279,11 @@ pub(crate) struct Requests {
 /// A client's TLS settings, and the server name.
 pub(crate) type Tls = (TlsConnector, ServerName<'static>);
 
-impl Requests {
+impl RequestSet {
     /// Creates `GET` requests over keep-alive connections.
-    pub(crate) fn get(host: &str, path: &str, expected: Option<usize>) -> Requests {
+    pub(crate) fn get(host: &str, path: &str, expected: Option<usize>) -> RequestSet {
         let sent = Arc::from([request("GET", path, host, "")]);
-        Requests { sent, expected, fresh: false, tls: None }
+        RequestSet { sent, expected, fresh: false, tls: None }
     }
 }
 
@@ -294,16 +297,16 @@ pub(crate) fn request(method: &str, path: &str, host: &str, body: &str) -> Bytes
 }
 
 /// A pool of connections to one server. The most recently used connection is reused first.
-pub(crate) struct Clients {
+pub(crate) struct LoadClientPool {
     at: Arc<str>,
-    requests: Requests,
-    idle: Mutex<Vec<Client>>,
+    requests: RequestSet,
+    idle: Mutex<Vec<LoadClient>>,
 }
 
-impl Clients {
-    pub(crate) fn new(at: impl ToString, requests: &Requests) -> Arc<Clients> {
+impl LoadClientPool {
+    pub(crate) fn new(at: impl ToString, requests: &RequestSet) -> Arc<LoadClientPool> {
         let at = at.to_string().into();
-        Arc::new(Clients { at, requests: requests.clone(), idle: Mutex::default() })
+        Arc::new(LoadClientPool { at, requests: requests.clone(), idle: Mutex::default() })
     }
 
     /// Sends the request with this sequence number. If the response is good, returns the result of
@@ -311,16 +314,16 @@ impl Clients {
     pub(crate) async fn ask<T>(
         &self,
         number: usize,
-        read: impl FnOnce(Answer<'_>) -> T,
+        read: impl FnOnce(LoadResponse<'_>) -> T,
     ) -> Result<T, AnyError> {
-        let Requests { sent, expected, fresh, tls } = &self.requests;
+        let RequestSet { sent, expected, fresh, tls } = &self.requests;
         let idle = self.idle.locked().pop();
-        let mut client = idle.unwrap_or_else(|| Client::new(self.at.clone(), tls.clone()));
+        let mut client = idle.unwrap_or_else(|| LoadClient::new(self.at.clone(), tls.clone()));
 
         // The stride sends all requests equally often, but keeps neighbouring requests far apart in
         // time, so that caches do not help.
         let request = &sent[number.wrapping_mul(STRIDE) % sent.len()];
-        let answer = tokio::time::timeout(PATIENCE, client.exchange(request)).await;
+        let answer = tokio::time::timeout(RESPONSE_TIMEOUT, client.exchange(request)).await;
         let answer = answer.map_err(|_| "no answer")??;
 
         let length = answer.body.len();
@@ -340,7 +343,7 @@ impl Clients {
 
     /// Opens connections and completes one request on each. They stay open until the result is
     /// dropped.
-    pub(crate) async fn hold(&self, connections: usize) -> Result<Vec<Client>, AnyError> {
+    pub(crate) async fn hold(&self, connections: usize) -> Result<Vec<LoadClient>, AnyError> {
         let mut held = Vec::with_capacity(connections);
         while held.len() < connections {
             self.ask(held.len(), |_| ()).await?;
@@ -353,7 +356,7 @@ impl Clients {
     /// connections. Returns false on a timeout.
     pub(crate) async fn wait_until_answered(&self) -> bool {
         let begun = Instant::now();
-        while begun.elapsed() < STARTING {
+        while begun.elapsed() < STARTUP_TIMEOUT {
             if self.ask(0, |_| ()).await.is_ok() {
                 self.idle.locked().clear();
                 return true;
@@ -365,22 +368,22 @@ impl Clients {
 }
 
 /// A client with one connection, opened on demand.
-pub(crate) struct Client {
+pub(crate) struct LoadClient {
     at: Arc<str>,
     tls: Option<Tls>,
-    stream: Option<Box<dyn Stream>>,
+    stream: Option<Box<dyn IoStream>>,
     received: Vec<u8>,
 }
 
-pub(crate) struct Answer<'a> {
+pub(crate) struct LoadResponse<'a> {
     pub(crate) status: u16,
     head: &'a str,
     pub(crate) body: &'a [u8],
 }
 
-impl Client {
-    pub(crate) fn new(at: impl Into<Arc<str>>, tls: Option<Tls>) -> Client {
-        Client { at: at.into(), tls, stream: None, received: Vec::new() }
+impl LoadClient {
+    pub(crate) fn new(at: impl Into<Arc<str>>, tls: Option<Tls>) -> LoadClient {
+        LoadClient { at: at.into(), tls, stream: None, received: Vec::new() }
     }
 
     /// Whether the client has a connection that can take another request.
@@ -392,7 +395,7 @@ impl Client {
     }
 
     /// Sends a request and reads its response.
-    pub(crate) async fn exchange(&mut self, request: &[u8]) -> io::Result<Answer<'_>> {
+    pub(crate) async fn exchange(&mut self, request: &[u8]) -> io::Result<LoadResponse<'_>> {
         let mut kept = self.stream.take();
         if let Some(stream) = &mut kept
             && !is_quiet(stream).await
@@ -425,11 +428,11 @@ impl Client {
         let (head, body) = self.received.split_at(head);
         let head = str::from_utf8(head).map_err(io::Error::other)?;
         let status = head.get(9..12).and_then(|status| status.parse().ok());
-        Ok(Answer { status: status.ok_or(io::ErrorKind::InvalidData)?, head, body })
+        Ok(LoadResponse { status: status.ok_or(io::ErrorKind::InvalidData)?, head, body })
     }
 }
 
-impl Answer<'_> {
+impl LoadResponse<'_> {
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         field(self.head, name)
     }
@@ -458,7 +461,7 @@ pub(crate) async fn read_head(
     }
 }
 
-pub(crate) async fn connect(at: &str, tls: Option<&Tls>) -> io::Result<Box<dyn Stream>> {
+pub(crate) async fn connect(at: &str, tls: Option<&Tls>) -> io::Result<Box<dyn IoStream>> {
     let stream = TcpStream::connect(at).await?;
     stream.set_nodelay(true)?;
     Ok(match tls {
@@ -468,7 +471,7 @@ pub(crate) async fn connect(at: &str, tls: Option<&Tls>) -> io::Result<Box<dyn S
 }
 
 /// Whether an idle connection is still open, and has received no unexpected data.
-async fn is_quiet(stream: &mut Box<dyn Stream>) -> bool {
+async fn is_quiet(stream: &mut Box<dyn IoStream>) -> bool {
     let mut byte = [0];
     let mut buffer = ReadBuf::new(&mut byte);
     std::future::poll_fn(|cx| {
@@ -477,15 +480,15 @@ async fn is_quiet(stream: &mut Box<dyn Stream>) -> bool {
     .await
 }
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a proxy may take to start. This is enough for an unoptimised build with 100,000 rules.
-const STARTING: Duration = Duration::from_secs(60);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// How many seconds an operation may be late before it is considered missed. Timer jitter and the
 /// pauses of a busy machine are shorter.
-const MISSED: f64 = 0.1;
+const MAX_LATENESS_SECONDS: f64 = 0.1;
 /// The average latency, in seconds, above which the machine is considered too slow for its load.
-const SLOW: f64 = 0.25;
-/// The step between consecutive requests in `Requests::sent`. As a large prime, it visits every
+const OVERLOAD_LATENCY_SECONDS: f64 = 0.25;
+/// The step between consecutive requests in `RequestSet::sent`. As a large prime, it visits every
 /// request.
 const STRIDE: usize = 2_654_435_761;
 
@@ -494,7 +497,7 @@ mod tests {
     use super::*;
 
     fn moments(arrivals: Arrivals) -> Vec<Duration> {
-        let mut schedule = Schedule::new(Load { arrivals, ..Load::default() });
+        let mut schedule = LoadSchedule::new(LoadProfile { arrivals, ..LoadProfile::default() });
         let next = |number| {
             schedule.number = number;
             schedule.due(Duration::ZERO)
@@ -518,8 +521,10 @@ mod tests {
 
     #[test]
     fn what_was_missed_is_dropped_and_the_rate_follows_the_machine() {
-        let mut schedule =
-            Schedule::new(Load { arrivals: Arrivals::AtMost(100.0), ..Load::default() });
+        let mut schedule = LoadSchedule::new(LoadProfile {
+            arrivals: Arrivals::AtMost(100.0),
+            ..LoadProfile::default()
+        });
         let mut now = Duration::ZERO;
         let mut sent = |lasting: u64, each: Duration| {
             let (end, mut count) = (now + Duration::from_secs(lasting), 0);
@@ -545,12 +550,17 @@ mod tests {
     async fn requests_are_answered_and_none_before_it_is_due() {
         let origin = crate::lab::bench::origin::start(100).await.unwrap();
         for (expected, errors) in [(100, 0), (99, 500)] {
-            let requests = Requests::get("any", "/", Some(expected));
+            let requests = RequestSet::get("any", "/", Some(expected));
             for on_time in [false, true] {
                 let arrivals = Arrivals::Even(10_000.0);
-                let load =
-                    Load { arrivals, connections: 4, requests: 500, on_time, ..Load::default() };
-                let outcome = load.measure(Clients::new(origin, &requests)).await;
+                let load = LoadProfile {
+                    arrivals,
+                    connections: 4,
+                    requests: 500,
+                    on_time,
+                    ..LoadProfile::default()
+                };
+                let outcome = load.measure(LoadClientPool::new(origin, &requests)).await;
                 assert_eq!((outcome.samples.len(), outcome.errors()), (500, errors));
                 assert!(outcome.took >= Duration::from_millis(49));
             }

@@ -10,10 +10,10 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tradewind_model::lock::Locked;
 
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 
 /// Returns `N` distinct loopback addresses whose ports are not in use.
-pub(super) fn free_ports<const N: usize>() -> Result<[SocketAddr; N], Failure> {
+pub(super) fn free_ports<const N: usize>() -> Result<[SocketAddr; N], CommandFailure> {
     let mut next = NEXT.locked();
     let free: Vec<SocketAddr> = (*next..HIGHEST)
         .chain(LOWEST..*next)
@@ -25,7 +25,7 @@ pub(super) fn free_ports<const N: usize>() -> Result<[SocketAddr; N], Failure> {
     if let Some(last) = free.last() {
         *next = last.port() + 1;
     }
-    free.try_into().map_err(|_| Failure::failed(format!("there are no {N} free ports")))
+    free.try_into().map_err(|_| CommandFailure::failed(format!("there are no {N} free ports")))
 }
 
 /// Accepts the next connection. Retries after a short pause if `accept` fails.

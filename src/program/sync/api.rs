@@ -15,10 +15,10 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tower::BoxError;
 use tradewind_platform::http_client::client::HttpClient;
-use tradewind_platform::http_client::dialer::Dialer;
+use tradewind_platform::http_client::dialer::HttpDialer;
 
 use super::connection::{OPTIONS, TIMEOUT};
-use super::exec_plugin::{Credential, ExecPlugin};
+use super::exec_plugin::{ExecPlugin, PluginCredential};
 
 /// A client for one JSON API server, with its credentials.
 #[derive(Clone)]
@@ -26,7 +26,7 @@ pub(crate) struct Api {
     client: HttpClient,
     /// The bearer token. It is read again for each request, because Kubernetes rotates service
     /// account tokens.
-    token: Token,
+    token: TokenSource,
     /// Further headers of every request, such as those for impersonation.
     pub(super) headers: HeaderMap,
     /// The base URL of all requests. It includes a path if several clusters are behind one server.
@@ -37,7 +37,7 @@ pub(crate) struct Api {
 
 /// Where the bearer token comes from.
 #[derive(Clone, Default)]
-pub(super) enum Token {
+pub(super) enum TokenSource {
     #[default]
     None,
     Text(String),
@@ -48,7 +48,7 @@ pub(super) enum Token {
 
 /// The error for a request that was refused or received no response.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Refused {
+pub(crate) struct ApiRequestError {
     /// The status of the error response, if there was one.
     pub(crate) status: Option<StatusCode>,
     pub(crate) why: String,
@@ -68,7 +68,7 @@ pub(super) struct ErrorBody {
 }
 
 impl Api {
-    pub(super) fn new(dialer: Dialer, base: String, token: Token) -> Api {
+    pub(super) fn new(dialer: HttpDialer, base: String, token: TokenSource) -> Api {
         let agent = HeaderValue::from_static(concat!("tradewind/", env!("CARGO_PKG_VERSION")));
         let headers = HeaderMap::from_iter([(USER_AGENT, agent)]);
         Api { client: HttpClient::new(dialer, OPTIONS), token, headers, base, omits_content: false }
@@ -79,27 +79,27 @@ impl Api {
         Api { omits_content: true, ..self.clone() }
     }
 
-    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Refused> {
+    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ApiRequestError> {
         self.json(Method::GET, path, None).await
     }
 
     /// Updates an object with a JSON merge patch (RFC 7396).
-    pub(crate) async fn patch(&self, path: &str, change: &Value) -> Result<Value, Refused> {
+    pub(crate) async fn patch(&self, path: &str, change: &Value) -> Result<Value, ApiRequestError> {
         self.json(Method::PATCH, path, Some(change)).await
     }
 
     /// Creates an object, or replaces the fields that this function has written before (server-side apply).
-    pub(super) async fn apply(&self, path: &str, object: &Value) -> Result<(), Refused> {
-        self.patch(&format!("{path}{APPLY}"), object).await.map(drop)
+    pub(super) async fn apply(&self, path: &str, object: &Value) -> Result<(), ApiRequestError> {
+        self.patch(&format!("{path}{APPLY_QUERY}"), object).await.map(drop)
     }
 
     /// Deletes an object, unless it has been replaced by an object with a different `uid`.
-    pub(super) async fn delete(&self, path: &str, uid: &str) -> Result<Value, Refused> {
+    pub(super) async fn delete(&self, path: &str, uid: &str) -> Result<Value, ApiRequestError> {
         let options = serde_json::json!({ "preconditions": { "uid": uid } });
         self.json(Method::DELETE, path, Some(&options)).await
     }
 
-    pub(super) async fn post(&self, path: &str, object: &Value) -> Result<Value, Refused> {
+    pub(super) async fn post(&self, path: &str, object: &Value) -> Result<Value, ApiRequestError> {
         self.json(Method::POST, path, Some(object)).await
     }
 
@@ -108,14 +108,14 @@ impl Api {
         method: Method,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<T, Refused> {
+    ) -> Result<T, ApiRequestError> {
         let body = self.send(method, path, body).await?;
         let bytes = read(body, MAX_DOCUMENT_BYTES).await.map_err(lost(path))?;
         serde_json::from_slice(&bytes).map_err(lost(path))
     }
 
     /// Opens a stream of newline-delimited JSON documents.
-    pub(super) async fn lines(&self, path: &str) -> Result<Lines, Refused> {
+    pub(super) async fn lines(&self, path: &str) -> Result<Lines, ApiRequestError> {
         Ok(Lines { body: self.send(Method::GET, path, None).await?, read: BytesMut::new() })
     }
 
@@ -126,17 +126,18 @@ impl Api {
         method: Method,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<Incoming, Refused> {
+    ) -> Result<Incoming, ApiRequestError> {
         let request = self.request(method, path, body)?;
-        let Token::Plugin(plugin) = &self.token else {
+        let TokenSource::Plugin(plugin) = &self.token else {
             let token = self.token.read().map_err(lost(path))?;
             return exchange(&self.client, request, token.as_deref(), path).await;
         };
 
-        let first = plugin.credential(None).await.map_err(Refused::by_plugin)?;
+        let first = plugin.credential(None).await.map_err(ApiRequestError::by_plugin)?;
         match self.send_as(&first, request.clone(), path).await {
             Err(refused) if refused.status == Some(StatusCode::UNAUTHORIZED) => {
-                let second = plugin.credential(Some(&first)).await.map_err(Refused::by_plugin)?;
+                let second =
+                    plugin.credential(Some(&first)).await.map_err(ApiRequestError::by_plugin)?;
                 self.send_as(&second, request, path).await
             }
             result => result,
@@ -145,10 +146,10 @@ impl Api {
 
     async fn send_as(
         &self,
-        credential: &Credential,
+        credential: &PluginCredential,
         request: Request<Bytes>,
         path: &str,
-    ) -> Result<Incoming, Refused> {
+    ) -> Result<Incoming, ApiRequestError> {
         let client = credential.client.as_ref().unwrap_or(&self.client);
         exchange(client, request, credential.token.as_deref(), path).await
     }
@@ -158,7 +159,7 @@ impl Api {
         method: Method,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<Request<Bytes>, Refused> {
+    ) -> Result<Request<Bytes>, ApiRequestError> {
         let accept = if !self.omits_content {
             "application/json"
         } else if path.contains("watch=1") {
@@ -166,7 +167,7 @@ impl Api {
         } else {
             "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
         };
-        let content_type = if path.ends_with(APPLY) {
+        let content_type = if path.ends_with(APPLY_QUERY) {
             "application/apply-patch+yaml"
         } else if method == Method::PATCH {
             "application/merge-patch+json"
@@ -194,7 +195,7 @@ async fn exchange(
     mut request: Request<Bytes>,
     token: Option<&str>,
     path: &str,
-) -> Result<Incoming, Refused> {
+) -> Result<Incoming, ApiRequestError> {
     if let Some(token) = token {
         let value = HeaderValue::try_from(format!("Bearer {token}")).map_err(lost(path))?;
         request.headers_mut().insert(AUTHORIZATION, value);
@@ -209,7 +210,7 @@ async fn exchange(
     let refused =
         refusal(path, head.status, &read(body, MAX_ERROR_BYTES).await.unwrap_or_default());
     let seconds = head.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
-    Err(Refused { retry_after: seconds.map(Duration::from_secs), ..refused })
+    Err(ApiRequestError { retry_after: seconds.map(Duration::from_secs), ..refused })
 }
 
 async fn read(body: Incoming, max_bytes: usize) -> Result<Bytes, BoxError> {
@@ -217,31 +218,34 @@ async fn read(body: Incoming, max_bytes: usize) -> Result<Bytes, BoxError> {
     Ok(collected??.to_bytes())
 }
 
-fn lost<E: std::fmt::Display>(path: &str) -> impl Fn(E) -> Refused {
+fn lost<E: std::fmt::Display>(path: &str) -> impl Fn(E) -> ApiRequestError {
     // The query is left out, because it can be so long that it hides the cause of the error.
     let path = path.split_once('?').map_or(path, |(path, _)| path);
-    move |error| Refused::lost(format!("{path}: {error}"))
+    move |error| ApiRequestError::lost(format!("{path}: {error}"))
 }
 
 /// Builds the error for an unsuccessful response, using the message in its body.
-fn refusal(path: &str, status: StatusCode, body: &[u8]) -> Refused {
+fn refusal(path: &str, status: StatusCode, body: &[u8]) -> ApiRequestError {
     let ErrorBody { message, .. } = serde_json::from_slice(body).unwrap_or_default();
-    Refused { status: Some(status), ..Refused::lost(format!("{path}: {status}: {message}")) }
+    ApiRequestError {
+        status: Some(status),
+        ..ApiRequestError::lost(format!("{path}: {status}: {message}"))
+    }
 }
 
-impl Token {
+impl TokenSource {
     fn read(&self) -> std::io::Result<Option<String>> {
         match self {
-            Token::None | Token::Plugin(_) => Ok(None),
-            Token::Text(text) => Ok(Some(text.clone())),
-            Token::File(path) => Ok(Some(std::fs::read_to_string(path)?.trim().to_owned())),
+            TokenSource::None | TokenSource::Plugin(_) => Ok(None),
+            TokenSource::Text(text) => Ok(Some(text.clone())),
+            TokenSource::File(path) => Ok(Some(std::fs::read_to_string(path)?.trim().to_owned())),
         }
     }
 }
 
-impl Refused {
-    pub(super) fn lost(why: impl Into<String>) -> Refused {
-        Refused { status: None, why: why.into(), is_of_plugin: false, retry_after: None }
+impl ApiRequestError {
+    pub(super) fn lost(why: impl Into<String>) -> ApiRequestError {
+        ApiRequestError { status: None, why: why.into(), is_of_plugin: false, retry_after: None }
     }
 
     pub(super) fn is_forbidden(&self) -> bool {
@@ -253,8 +257,8 @@ impl Refused {
         matches!(self.status, None | Some(StatusCode::TOO_MANY_REQUESTS))
     }
 
-    fn by_plugin(why: String) -> Refused {
-        Refused { is_of_plugin: true, ..Refused::lost(why) }
+    fn by_plugin(why: String) -> ApiRequestError {
+        ApiRequestError { is_of_plugin: true, ..ApiRequestError::lost(why) }
     }
 }
 
@@ -266,7 +270,7 @@ pub(super) struct Lines {
 
 impl Lines {
     /// Returns the next document, or `None` at the end of the stream. This method is cancel safe.
-    pub(super) async fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Refused> {
+    pub(super) async fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, ApiRequestError> {
         loop {
             if let Some(end) = memchr::memchr(b'\n', &self.read) {
                 let line = self.read.split_to(end + 1);
@@ -274,17 +278,17 @@ impl Lines {
                     continue;
                 }
                 let read = serde_json::from_slice(&line);
-                return read.map(Some).map_err(|error| Refused::lost(error.to_string()));
+                return read.map(Some).map_err(|error| ApiRequestError::lost(error.to_string()));
             }
 
             if self.read.len() > MAX_DOCUMENT_BYTES {
-                return Err(Refused::lost("a line is too long"));
+                return Err(ApiRequestError::lost("a line is too long"));
             }
             match self.body.frame().await {
                 Some(Ok(frame)) => {
                     self.read.extend_from_slice(frame.data_ref().map_or(&[][..], |data| data));
                 }
-                Some(Err(error)) => return Err(Refused::lost(error.to_string())),
+                Some(Err(error)) => return Err(ApiRequestError::lost(error.to_string())),
                 None => return Ok(None),
             }
         }
@@ -295,7 +299,7 @@ impl Lines {
 const MAX_DOCUMENT_BYTES: usize = 256 << 20;
 
 /// The query of a server-side apply.
-const APPLY: &str = "?fieldManager=tradewind&force=true";
+const APPLY_QUERY: &str = "?fieldManager=tradewind&force=true";
 /// The size limit for the body of an error response.
 const MAX_ERROR_BYTES: usize = 64 << 10;
 

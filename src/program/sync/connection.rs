@@ -4,33 +4,33 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::ClientConfig;
-use tradewind_platform::http_client::client::Options;
+use tradewind_platform::http_client::client::HttpClientOptions;
 use tradewind_platform::tls::certified_key::CertificateFiles;
-use tradewind_platform::tls::client::{self, Trust};
+use tradewind_platform::tls::client::{self, ServerTrust};
 
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 
 /// How long a response may take.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 /// The options of the HTTP client. Many idle connections are kept, because each kind of object has
 /// a watch that reuses its connection when it restarts.
-pub(super) const OPTIONS: Options =
-    Options { timeout: TIMEOUT, idle_connections: 32, follows_redirects: false };
+pub(super) const OPTIONS: HttpClientOptions =
+    HttpClientOptions { timeout: TIMEOUT, idle_connections: 32, follows_redirects: false };
 
 /// Builds the TLS configuration for an API server. It trusts only `server_ca` if given, and
 /// otherwise the public CAs. `certificate` is the client's chain and key, as PEM.
 pub(super) fn tls(
     server_ca: Option<&[u8]>,
     certificate: Option<(Vec<u8>, Vec<u8>)>,
-) -> Result<Arc<ClientConfig>, Failure> {
+) -> Result<Arc<ClientConfig>, CommandFailure> {
     let wrong = |error: &dyn std::fmt::Display| {
-        Failure::configuration(format!(
+        CommandFailure::configuration(format!(
             "the certificates for the API server cannot be used: {error}"
         ))
     };
 
-    let trust = server_ca.map_or(Ok(Trust::Public), |pem| {
-        Trust::from_pem(&[("certificate-authority".into(), pem.to_vec())])
+    let trust = server_ca.map_or(Ok(ServerTrust::Public), |pem| {
+        ServerTrust::from_pem(&[("certificate-authority".into(), pem.to_vec())])
     });
     let trust = trust.map_err(|error| wrong(&error))?;
 

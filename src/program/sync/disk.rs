@@ -3,13 +3,13 @@
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use tradewind_import::host::Host;
+use tradewind_import::host::ConfigHost;
 use tradewind_model::text::file_text;
 
 /// The machine on which this process runs.
-pub(crate) struct Disk;
+pub(crate) struct LocalMachine;
 
-impl Host for Disk {
+impl ConfigHost for LocalMachine {
     fn variable(&self, name: &str) -> Option<String> {
         std::env::var(name).ok()
     }

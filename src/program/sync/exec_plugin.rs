@@ -15,7 +15,7 @@ use tokio::process::Command;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tradewind_platform::http_client::client::HttpClient;
-use tradewind_platform::http_client::dialer::Dialer;
+use tradewind_platform::http_client::dialer::HttpDialer;
 
 use super::connection;
 
@@ -27,14 +27,14 @@ pub(super) struct ExecSettings {
     command: String,
     /// The plugin's arguments. They are not strings, because YAML parses some arguments as numbers.
     args: Vec<Value>,
-    env: Vec<Variable>,
+    env: Vec<ExecEnvVar>,
     install_hint: String,
     interactive_mode: String,
     provide_cluster_info: bool,
 }
 
 #[derive(Clone, Deserialize)]
-struct Variable {
+struct ExecEnvVar {
     name: String,
     value: Value,
 }
@@ -45,12 +45,12 @@ struct Variable {
 struct ExecCredential {
     kind: String,
     api_version: String,
-    status: Printed,
+    status: ExecCredentialStatus,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Printed {
+struct ExecCredentialStatus {
     token: Option<String>,
     client_certificate_data: Option<String>,
     client_key_data: Option<String>,
@@ -65,22 +65,22 @@ pub(super) struct ExecPlugin {
     request: Value,
     /// The dialer for the API server. It is used with `server_ca` if the plugin returns a client
     /// certificate.
-    dialer: Dialer,
+    dialer: HttpDialer,
     server_ca: Option<Vec<u8>>,
     /// Locked while the program runs, so that concurrent requests start it only once.
-    last_run: Mutex<Option<Run>>,
+    last_run: Mutex<Option<PluginRun>>,
 }
 
 /// A token or client certificate from a plugin.
-pub(super) struct Credential {
+pub(super) struct PluginCredential {
     pub(super) token: Option<String>,
     /// An HTTP client that presents the client certificate, if there is one.
     pub(super) client: Option<HttpClient>,
     expires: Option<SystemTime>,
 }
 
-struct Run {
-    result: Result<Arc<Credential>, String>,
+struct PluginRun {
+    result: Result<Arc<PluginCredential>, String>,
     /// Until this time, the plugin is not run again after a failure or a 401.
     paused_until: Instant,
 }
@@ -92,7 +92,7 @@ impl ExecPlugin {
         settings: ExecSettings,
         folder: &Path,
         cluster: Value,
-        dialer: Dialer,
+        dialer: HttpDialer,
         server_ca: Option<Vec<u8>>,
     ) -> Result<ExecPlugin, String> {
         let command = &settings.command;
@@ -124,10 +124,10 @@ impl ExecPlugin {
     /// credential that the server has just rejected with 401.
     pub(super) async fn credential(
         &self,
-        refused: Option<&Arc<Credential>>,
-    ) -> Result<Arc<Credential>, String> {
+        refused: Option<&Arc<PluginCredential>>,
+    ) -> Result<Arc<PluginCredential>, String> {
         let mut last_run = self.last_run.lock().await;
-        if let Some(Run { result, paused_until }) = &*last_run {
+        if let Some(PluginRun { result, paused_until }) = &*last_run {
             let is_paused = Instant::now() < *paused_until;
             let is_current = match result {
                 Ok(held) if refused.is_some_and(|refused| Arc::ptr_eq(refused, held)) => is_paused,
@@ -144,11 +144,12 @@ impl ExecPlugin {
             result.map_err(|why| format!("the exec plugin {}: {why}", self.command.display()));
 
         let pause = if refused.is_some() || result.is_err() { RERUN_PAUSE } else { Duration::ZERO };
-        *last_run = Some(Run { result: result.clone(), paused_until: Instant::now() + pause });
+        *last_run =
+            Some(PluginRun { result: result.clone(), paused_until: Instant::now() + pause });
         result
     }
 
-    async fn run(&self) -> Result<Credential, String> {
+    async fn run(&self) -> Result<PluginCredential, String> {
         let text = |value: &Value| value.as_str().map_or(value.to_string(), str::to_owned);
         let child = Command::new(&self.command)
             .args(self.settings.args.iter().map(text))
@@ -175,7 +176,7 @@ impl ExecPlugin {
         self.parse(&output.stdout)
     }
 
-    fn parse(&self, output: &[u8]) -> Result<Credential, String> {
+    fn parse(&self, output: &[u8]) -> Result<PluginCredential, String> {
         let printed: ExecCredential = serde_json::from_slice(output).unwrap_or_default();
         let version = &self.settings.api_version;
         if printed.kind != "ExecCredential" || printed.api_version != *version {
@@ -192,7 +193,7 @@ impl ExecPlugin {
                 let tls =
                     connection::tls(self.server_ca.as_deref(), Some((chain.into(), key.into())));
                 let tls = Some(tls.map_err(|failure| failure.summary())?);
-                Some(HttpClient::new(Dialer { tls, ..dialer }, connection::OPTIONS))
+                Some(HttpClient::new(HttpDialer { tls, ..dialer }, connection::OPTIONS))
             }
             _ => return Err("it printed neither a token nor a certificate with a key".to_owned()),
         };
@@ -202,7 +203,7 @@ impl ExecPlugin {
             let time = time.and_then(|time| SystemTime::try_from(time).ok());
             time.ok_or("its expirationTimestamp is no time")
         });
-        Ok(Credential { token, client, expires: expires.transpose()? })
+        Ok(PluginCredential { token, client, expires: expires.transpose()? })
     }
 }
 

@@ -15,7 +15,7 @@ use tradewind_import::translation::port_of;
 use tradewind_model::ids::RuleId;
 use tradewind_model::network::without_brackets;
 use tradewind_model::rule::pool::PoolName;
-use tradewind_model::rule::ports::Ports;
+use tradewind_model::rule::ports::RulePorts;
 use tradewind_model::rule::{Action, Filter, HostPattern, Rule};
 use tradewind_platform::identity::hosts::{covers, overlap};
 use tradewind_rules::filters::ForwardAuth;
@@ -26,7 +26,7 @@ use tradewind_rules::wire::document::{
 use tradewind_rules::wire::pools::{is_pool, named_pools};
 use tradewind_rules::wire::protection::{has_passthrough, has_tcp};
 
-use crate::console::client::{Stored, Write};
+use crate::console::client::{ClientWrite, FetchedRule};
 
 /// The writes and hosts that the orchestrator has denied, each with its reason.
 #[derive(Default)]
@@ -37,13 +37,13 @@ pub(super) struct Denied {
 
 /// Why a rule could not be written as translated, and which fallback is used.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Refusal {
+pub(crate) struct RuleRefusal {
     why: String,
-    fallback: Fallback,
+    fallback: RuleFallback,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fallback {
+enum RuleFallback {
     Narrowed,
     Closed,
     Absent,
@@ -51,16 +51,16 @@ enum Fallback {
 }
 
 /// The writes of one commit, and the rules that will differ from their source after it.
-pub(super) struct Plan {
-    pub(super) writes: Vec<Write>,
-    pub(super) refused: BTreeMap<RuleId, Refusal>,
+pub(super) struct CommitPlan {
+    pub(super) writes: Vec<ClientWrite>,
+    pub(super) refused: BTreeMap<RuleId, RuleRefusal>,
 }
 
 /// A planned write, with the stored version of its rule and any refusal.
-struct Change<'a> {
-    write: Write,
+struct PlannedWrite<'a> {
+    write: ClientWrite,
     former: Option<&'a Bytes>,
-    refusal: Option<Refusal>,
+    refusal: Option<RuleRefusal>,
 }
 
 /// The hosts that lack a rule because it was refused, each with the id of that rule.
@@ -70,31 +70,31 @@ struct Gaps {
     denied: Vec<(RuleId, HostPattern)>,
     /// Hosts that lack a site or a protecting route, although their other routes can be written. An
     /// empty list of patterns means all hosts.
-    unguarded: Vec<(RuleId, Ports, Vec<HostPattern>)>,
+    unguarded: Vec<(RuleId, RulePorts, Vec<HostPattern>)>,
 }
 
-impl Refusal {
-    pub(super) fn left_out(why: &str) -> Refusal {
-        Refusal { why: why.to_owned(), fallback: Fallback::Absent }
+impl RuleRefusal {
+    pub(super) fn left_out(why: &str) -> RuleRefusal {
+        RuleRefusal { why: why.to_owned(), fallback: RuleFallback::Absent }
     }
 
     pub(super) fn is_left_out(&self) -> bool {
-        self.fallback == Fallback::Absent
+        self.fallback == RuleFallback::Absent
     }
 
     /// Whether the rule was written as translated, but only for some of its hosts.
     pub(super) fn is_partial(&self) -> bool {
-        self.fallback == Fallback::Narrowed
+        self.fallback == RuleFallback::Narrowed
     }
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for RuleRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let effect = match self.fallback {
-            Fallback::Narrowed => "it is written for its other hosts only",
-            Fallback::Closed => "it responds 403",
-            Fallback::Absent => "it is left out",
-            Fallback::Unchanged => "its former version stays",
+            RuleFallback::Narrowed => "it is written for its other hosts only",
+            RuleFallback::Closed => "it responds 403",
+            RuleFallback::Absent => "it is left out",
+            RuleFallback::Unchanged => "its former version stays",
         };
         write!(f, "{effect}; {}", self.why)
     }
@@ -105,17 +105,17 @@ impl Denied {
     /// be changed now.
     pub(super) fn plan(
         &self,
-        wanted: Vec<Write>,
-        held: &[Stored],
+        wanted: Vec<ClientWrite>,
+        held: &[FetchedRule],
         is_due: impl Fn(Option<&Bytes>) -> bool,
-    ) -> Plan {
+    ) -> CommitPlan {
         let held: BTreeMap<&str, &Bytes> =
             held.iter().filter_map(|rule| Some((rule.id.as_str(), rule.data.as_ref()?))).collect();
-        let change = |write: Write| {
+        let change = |write: ClientWrite| {
             let former = held.get(write.id.as_str()).copied();
-            Change { write, former, refusal: None }
+            PlannedWrite { write, former, refusal: None }
         };
-        let mut changes: Vec<Change<'_>> = wanted.into_iter().map(change).collect();
+        let mut changes: Vec<PlannedWrite<'_>> = wanted.into_iter().map(change).collect();
 
         if !self.writes.is_empty() {
             let mut gaps = Gaps::default();
@@ -134,7 +134,7 @@ impl Denied {
         }
         keep_used(&mut changes);
 
-        let mut plan = Plan { writes: Vec::new(), refused: BTreeMap::new() };
+        let mut plan = CommitPlan { writes: Vec::new(), refused: BTreeMap::new() };
         for mut change in changes {
             if change.is_needed()
                 && let Some(why) = self.why(&change.write.id, change.write.data.as_ref())
@@ -158,7 +158,7 @@ impl Denied {
     }
 
     /// Replaces a denied write by a fallback, and records the affected hosts in `gaps`.
-    fn replace(&self, change: &mut Change<'_>, gaps: &mut Gaps) {
+    fn replace(&self, change: &mut PlannedWrite<'_>, gaps: &mut Gaps) {
         let id = change.write.id.clone();
         let why = self.why(&id, change.write.data.as_ref());
         let Some((data, rule)) = change.write.data.clone().zip(change.new_rule()) else {
@@ -176,7 +176,7 @@ impl Denied {
         gaps.denied.extend(denied.iter().map(|host| (id.clone(), host.clone())));
         let is_site = matches!(rule.action, Action::Site);
         if is_site && (rule.hosts.is_empty() || rule.protects() && !denied.is_empty()) {
-            gaps.unguarded.push((id.clone(), Ports::of(&rule), denied));
+            gaps.unguarded.push((id.clone(), RulePorts::of(&rule), denied));
         }
 
         let can_stay = change.former_rule().is_some_and(|former| protects_alike(&former, &rule));
@@ -184,7 +184,7 @@ impl Denied {
             return if can_stay {
                 change.keep(why)
             } else {
-                change.set(None, Fallback::Absent, why)
+                change.set(None, RuleFallback::Absent, why)
             };
         }
 
@@ -192,18 +192,18 @@ impl Denied {
         let is_allowed = |data: &Bytes| self.why(&id, Some(data)).is_none();
         let narrowed = with_hosts(&id, &data, &allowed).unwrap_or(data);
         if allowed.len() < rule.hosts.len() && is_allowed(&narrowed) {
-            return change.set(Some(narrowed), Fallback::Narrowed, why);
+            return change.set(Some(narrowed), RuleFallback::Narrowed, why);
         }
 
         // Otherwise a route is closed, unless its former version protects it equally well.
         let closed =
             closed(&id, &narrowed).filter(|data| !is_site && !can_stay && is_allowed(data));
         if closed.is_some() {
-            return change.set(closed, Fallback::Closed, why);
+            return change.set(closed, RuleFallback::Closed, why);
         }
 
         if is_site || rule.protects() && !can_stay {
-            gaps.unguarded.push((id, Ports::of(&rule), allowed));
+            gaps.unguarded.push((id, RulePorts::of(&rule), allowed));
         }
         change.keep(why);
     }
@@ -211,7 +211,7 @@ impl Denied {
 
 impl Gaps {
     /// Replaces a write that is safe only together with one of the missing rules.
-    fn guard(&self, change: &mut Change<'_>) {
+    fn guard(&self, change: &mut PlannedWrite<'_>) {
         if !change.is_needed() {
             return;
         }
@@ -236,7 +236,7 @@ impl Gaps {
         let can_stay = former.is_some_and(|former| protects_alike(&former, &new));
         let closed = change.write.data.as_ref().and_then(|data| closed(&change.write.id, data));
         match closed {
-            Some(closed) if !can_stay => change.set(Some(closed), Fallback::Closed, needs(id)),
+            Some(closed) if !can_stay => change.set(Some(closed), RuleFallback::Closed, needs(id)),
             _ => change.keep(needs(id)),
         }
     }
@@ -249,24 +249,25 @@ impl Gaps {
     fn unguarded_for(&self, rule: &Rule) -> Option<&RuleId> {
         let is_shared = |host: &HostPattern| rule.hosts.iter().any(|own| overlap(own, host));
         let mut all =
-            self.unguarded.iter().filter(|(_, ports, _)| ports.overlaps(&Ports::of(rule)));
+            self.unguarded.iter().filter(|(_, ports, _)| ports.overlaps(&RulePorts::of(rule)));
         all.find(|(.., hosts)| hosts.is_empty() || hosts.iter().any(is_shared)).map(|(id, ..)| id)
     }
 }
 
-impl Change<'_> {
+impl PlannedWrite<'_> {
     fn is_needed(&self) -> bool {
         self.write.data.as_ref() != self.former || self.write.version.is_some()
     }
 
-    fn set(&mut self, data: Option<Bytes>, fallback: Fallback, why: String) {
+    fn set(&mut self, data: Option<Bytes>, fallback: RuleFallback, why: String) {
         self.write.data = data;
         self.write.version = None;
-        self.refusal = Some(Refusal { why, fallback });
+        self.refusal = Some(RuleRefusal { why, fallback });
     }
 
     fn keep(&mut self, why: String) {
-        let fallback = if self.former.is_some() { Fallback::Unchanged } else { Fallback::Absent };
+        let fallback =
+            if self.former.is_some() { RuleFallback::Unchanged } else { RuleFallback::Absent };
         self.set(self.former.cloned(), fallback, why);
     }
 
@@ -280,7 +281,7 @@ impl Change<'_> {
 
     /// Returns the stored route if it remains in force although its source has changed.
     fn outdated_route(&self) -> Option<Rule> {
-        if self.refusal.as_ref()?.fallback != Fallback::Unchanged {
+        if self.refusal.as_ref()?.fallback != RuleFallback::Unchanged {
             return None;
         }
         self.former_rule()
@@ -288,8 +289,8 @@ impl Change<'_> {
 }
 
 /// Cancels the deletion of auth services and pools that outdated routes still use.
-fn keep_used(changes: &mut [Change<'_>]) {
-    let routes: Vec<Rule> = changes.iter().filter_map(Change::outdated_route).collect();
+fn keep_used(changes: &mut [PlannedWrite<'_>]) {
+    let routes: Vec<Rule> = changes.iter().filter_map(PlannedWrite::outdated_route).collect();
     let filters = routes.iter().flat_map(|route| &route.filters);
     let services: BTreeSet<&RuleId> = filters
         .filter_map(|filter| Some(&filter.parts().0.settings::<ForwardAuth>()?.rule))
@@ -301,7 +302,7 @@ fn keep_used(changes: &mut [Change<'_>]) {
     }
 
     // The routes are collected again, because the auth services that were just kept use pools too.
-    let routes: Vec<Rule> = changes.iter().filter_map(Change::outdated_route).collect();
+    let routes: Vec<Rule> = changes.iter().filter_map(PlannedWrite::outdated_route).collect();
     let used: BTreeSet<&str> =
         routes.iter().flat_map(Rule::pool_names).map(PoolName::as_str).collect();
     for change in changes.iter_mut().filter(|change| change.write.data.is_none()) {

@@ -13,10 +13,10 @@ use tradewind_model::readiness::is_drain_rule_id;
 use tradewind_model::rule::{Action, HostPattern};
 
 use super::fallbacks::route_or_site;
-use super::health::Activity;
+use super::health::SyncActivity;
 use super::prefix::SharedPrefix;
-use crate::console::client::{Stored, Write};
-use crate::console::failure::Failure;
+use crate::console::client::{ClientWrite, FetchedRule};
+use crate::console::failure::CommandFailure;
 
 /// The pause after the first round. In most clusters, it is long enough for the current prefix to
 /// upload its certificates.
@@ -28,7 +28,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(40);
 /// An older prefix of this source that shares routes with the current prefix.
 pub(super) struct FormerPrefix<'a> {
     pub(super) text: &'a str,
-    pub(super) rules: Vec<&'a Stored>,
+    pub(super) rules: Vec<&'a FetchedRule>,
     /// Whether the current prefix has all routes of this former prefix.
     pub(super) is_replaced: bool,
 }
@@ -51,7 +51,7 @@ pub(super) async fn remove(prefix: SharedPrefix) {
                 for warning in &warnings {
                     tracing::warn!("{}", warning.cause);
                 }
-                prefix.health.warn(Activity::Moving, warnings);
+                prefix.health.warn(SyncActivity::Moving, warnings);
             }
 
             for former in known.iter().filter(|text| found.iter().all(|it| it.text != *text)) {
@@ -71,7 +71,7 @@ pub(super) async fn remove(prefix: SharedPrefix) {
 
 /// Removes a former prefix's certificates for names that the current prefix has uploaded too.
 /// Otherwise they would take precedence over a renewed certificate that expires sooner.
-async fn remove_uploads(former: &str, prefix: &SharedPrefix) -> Result<(), Failure> {
+async fn remove_uploads(former: &str, prefix: &SharedPrefix) -> Result<(), CommandFailure> {
     let held = prefix.client.certificates().await?.uploads;
     let of = |text: &str| {
         let start = format!("{text}secret/");
@@ -88,18 +88,19 @@ async fn remove_uploads(former: &str, prefix: &SharedPrefix) -> Result<(), Failu
 /// Finds the former prefixes of the prefix `own`. Prefixes in `known` are treated as older, even if
 /// their rules have since been written again.
 pub(super) fn find<'a>(
-    all: &'a [Stored],
+    all: &'a [FetchedRule],
     own: &str,
     known: &BTreeSet<String>,
 ) -> Vec<FormerPrefix<'a>> {
-    let marked = |rule: &'a Stored| Some((rule.id.strip_suffix(Marker::Owner.as_str())?, rule));
-    let marks: Vec<(&str, &Stored)> = all.iter().filter_map(marked).collect();
+    let marked =
+        |rule: &'a FetchedRule| Some((rule.id.strip_suffix(Marker::Owner.as_str())?, rule));
+    let marks: Vec<(&str, &FetchedRule)> = all.iter().filter_map(marked).collect();
     let Some((_, own_mark)) = marks.iter().find(|(text, _)| *text == own) else {
         return Vec::new();
     };
 
     // One prefix can begin with another, so a rule belongs to the longest prefix that matches.
-    let rules_of = |text: &str| -> Vec<&Stored> {
+    let rules_of = |text: &str| -> Vec<&FetchedRule> {
         let is_inner =
             |id: &str| marks.iter().any(|(it, _)| it.len() > text.len() && id.starts_with(it));
         all.iter()
@@ -127,8 +128,8 @@ pub(super) fn find<'a>(
 }
 
 /// The ids of the routes without their prefix, each with its hosts.
-fn routes<'a>(rules: &[&'a Stored], prefix: &str) -> BTreeSet<(&'a str, Vec<HostPattern>)> {
-    let route = |stored: &&'a Stored| {
+fn routes<'a>(rules: &[&'a FetchedRule], prefix: &str) -> BTreeSet<(&'a str, Vec<HostPattern>)> {
+    let route = |stored: &&'a FetchedRule| {
         let rule = route_or_site(stored.data.as_ref()?)?;
         (rule.action != Action::Site).then(|| (&stored.id[prefix.len()..], rule.hosts))
     };
@@ -138,8 +139,8 @@ fn routes<'a>(rules: &[&'a Stored], prefix: &str) -> BTreeSet<(&'a str, Vec<Host
 impl FormerPrefix<'_> {
     async fn delete(&self, prefix: &SharedPrefix) -> Result<(), SyncFailure> {
         let text = self.text;
-        let deletion = |rule: &&Stored| Some(Write::new(RuleId::parse(&rule.id)?, None));
-        let writes: Vec<Write> = self.rules.iter().filter_map(deletion).collect();
+        let deletion = |rule: &&FetchedRule| Some(ClientWrite::new(RuleId::parse(&rule.id)?, None));
+        let writes: Vec<ClientWrite> = self.rules.iter().filter_map(deletion).collect();
         if self.is_replaced && prefix.client.apply(&writes, false).await.is_ok() {
             tracing::info!("the rules of the former prefix {text} were deleted");
             return Ok(());

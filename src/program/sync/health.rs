@@ -10,21 +10,21 @@ use tokio::sync::watch;
 use tradewind_model::protocol::report_details::BalancerSettings;
 use tradewind_model::protocol::sync_source::{MAX_WARNINGS, SyncFailure};
 
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 
 /// The failures and warnings of all activities; clones share them.
 #[derive(Clone)]
-pub(super) struct Health(watch::Sender<State>);
+pub(super) struct SyncHealth(watch::Sender<SyncHealthState>);
 
-pub(super) struct State {
-    failures: BTreeMap<Activity, SyncFailure>,
-    warnings: BTreeMap<Activity, Vec<SyncFailure>>,
+pub(super) struct SyncHealthState {
+    failures: BTreeMap<SyncActivity, SyncFailure>,
+    warnings: BTreeMap<SyncActivity, Vec<SyncFailure>>,
     balancer: BalancerSettings,
 }
 
 /// A part of `sync` that can fail independently. If several fail, the first variant is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Activity {
+pub(super) enum SyncActivity {
     /// The process as a whole, which is about to exit.
     Process,
     /// Listing the Kubernetes objects of a kind.
@@ -47,14 +47,14 @@ pub(super) enum Activity {
     Adapting,
 }
 
-impl Health {
+impl SyncHealth {
     /// Creates the initial state, in which `Updating` has failed. A process that never completes an
     /// update must not appear healthy.
-    pub(super) fn starting() -> Health {
+    pub(super) fn starting() -> SyncHealth {
         let cause = "it has not finished reading its source since it started".to_owned();
         let failure = SyncFailure { cause, next: SEE_LOG.to_owned() };
-        let failures = BTreeMap::from([(Activity::Updating, failure)]);
-        Health(watch::Sender::new(State {
+        let failures = BTreeMap::from([(SyncActivity::Updating, failure)]);
+        SyncHealth(watch::Sender::new(SyncHealthState {
             failures,
             warnings: BTreeMap::new(),
             balancer: BalancerSettings::default(),
@@ -62,14 +62,14 @@ impl Health {
     }
 
     /// Records that the last attempt at an activity has failed.
-    pub(super) fn fails(&self, activity: Activity, failure: &Failure) {
+    pub(super) fn record_failure(&self, activity: SyncActivity, failure: &CommandFailure) {
         let next = failure.next_step().unwrap_or(SEE_LOG).to_owned();
         let failure = SyncFailure { cause: failure.summary(), next };
         self.0.send_if_modified(|all| all.failures.insert(activity, failure).is_none());
     }
 
     /// Records that the last attempt at an activity has succeeded.
-    pub(super) fn works(&self, activity: Activity) {
+    pub(super) fn record_success(&self, activity: SyncActivity) {
         self.0.send_if_modified(|all| all.failures.remove(&activity).is_some());
     }
 
@@ -88,7 +88,7 @@ impl Health {
     }
 
     /// Replaces the warnings of an activity.
-    pub(super) fn warn(&self, activity: Activity, warnings: Vec<SyncFailure>) {
+    pub(super) fn warn(&self, activity: SyncActivity, warnings: Vec<SyncFailure>) {
         self.0.send_if_modified(|all| {
             all.warnings.insert(activity, warnings.clone()).unwrap_or_default() != warnings
         });
@@ -98,7 +98,7 @@ impl Health {
     /// are otherwise reported only after the heartbeat timeout.
     pub(super) fn warnings(&self) -> Vec<SyncFailure> {
         let state = self.0.borrow();
-        let listing = state.failures.iter().find(|(it, _)| matches!(it, Activity::Listing(_)));
+        let listing = state.failures.iter().find(|(it, _)| matches!(it, SyncActivity::Listing(_)));
         let mut all = Vec::from_iter(listing.map(|(_, failure)| failure.clone()));
         all.extend(state.warnings.values().flatten().cloned());
 
@@ -111,7 +111,7 @@ impl Health {
 
     /// Returns a receiver that is notified when an activity starts failing, recovers, or changes
     /// its warnings.
-    pub(super) fn changes(&self) -> watch::Receiver<State> {
+    pub(super) fn changes(&self) -> watch::Receiver<SyncHealthState> {
         self.0.subscribe()
     }
 }

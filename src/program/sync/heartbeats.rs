@@ -9,13 +9,13 @@ use tokio::time::{Instant, sleep, timeout};
 use tradewind_control::wire::sync_source::marker_rule;
 use tradewind_model::protocol::sync_source::{Heartbeat, Marker, SyncReport};
 
-use super::health::Activity;
-use super::prefix::{Prefix, SharedPrefix};
-use crate::console::client::{Acknowledgement, HeartbeatClient, Write};
-use crate::console::failure::Failure;
+use super::health::SyncActivity;
+use super::prefix::{PrefixWriter, SharedPrefix};
+use crate::console::client::{Acknowledgement, ClientWrite, HeartbeatClient};
+use crate::console::failure::CommandFailure;
 
 /// The sender of the heartbeats for one prefix.
-pub(crate) struct Heartbeats {
+pub(crate) struct HeartbeatSender {
     prefix: SharedPrefix,
     client: HeartbeatClient,
     started: Instant,
@@ -25,11 +25,11 @@ pub(crate) struct Heartbeats {
     logged: String,
 }
 
-impl Heartbeats {
-    pub(crate) fn new(prefix: &Prefix) -> Heartbeats {
+impl HeartbeatSender {
+    pub(crate) fn new(prefix: &PrefixWriter) -> HeartbeatSender {
         let prefix = prefix.shared().clone();
         let client = HeartbeatClient::new(prefix.client.clone());
-        Heartbeats {
+        HeartbeatSender {
             prefix,
             client,
             started: Instant::now(),
@@ -40,7 +40,10 @@ impl Heartbeats {
 
     /// Sends heartbeats until `following` ends. A final heartbeat carries its failure, so that
     /// `tradewind check` can report why the process has exited.
-    pub(crate) async fn send_during(mut self, following: impl Future<Output = Failure>) -> Failure {
+    pub(crate) async fn send_during(
+        mut self,
+        following: impl Future<Output = CommandFailure>,
+    ) -> CommandFailure {
         if !self.prefix.sends_heartbeats() {
             return following.await;
         }
@@ -50,7 +53,7 @@ impl Heartbeats {
             never = self.send_periodically() => match never {},
         };
 
-        self.prefix.health.fails(Activity::Process, &failure);
+        self.prefix.health.record_failure(SyncActivity::Process, &failure);
         let heartbeat = self.heartbeat();
         // An error is ignored, because the failure is printed anyway.
         drop(self.client.send(&heartbeat).await);
@@ -73,7 +76,7 @@ impl Heartbeats {
         }
     }
 
-    async fn send(&mut self) -> Result<(), Failure> {
+    async fn send(&mut self) -> Result<(), CommandFailure> {
         let heartbeat = self.heartbeat();
         let acknowledgement = self.client.send(&heartbeat).await?;
         // If the orchestrator does not support heartbeats, the marker that announces them must be
@@ -81,7 +84,7 @@ impl Heartbeats {
         self.prefix.set_sends_heartbeats(acknowledgement != Acknowledgement::Unsupported);
 
         match acknowledgement {
-            Acknowledgement::Unsupported => Err(Failure::failed(
+            Acknowledgement::Unsupported => Err(CommandFailure::failed(
                 "the orchestrator's release has no heartbeats; the rules are updated all the same",
             )),
             Acknowledgement::NotOwner => Ok(()),
@@ -92,15 +95,18 @@ impl Heartbeats {
     }
 
     /// Writes the heartbeat marker. An unchanged marker causes no commit.
-    async fn register(&mut self) -> Result<(), Failure> {
+    async fn register(&mut self) -> Result<(), CommandFailure> {
         let SharedPrefix { client, text, source, .. } = &self.prefix;
         let marker = marker_rule(Marker::Heartbeat, text, source);
-        let marker = marker.ok_or_else(|| Failure::failed("the heartbeat marker is not valid"))?;
-        let writes = [Write::new(marker.id, Some(marker.data))];
+        let marker =
+            marker.ok_or_else(|| CommandFailure::failed("the heartbeat marker is not valid"))?;
+        let writes = [ClientWrite::new(marker.id, Some(marker.data))];
 
         // A store that hangs must not hold up the heartbeats.
         let written = timeout(REGISTER_TIMEOUT, client.apply(&writes, false)).await;
-        written.map_err(|_| Failure::failed("the heartbeat marker was not written in time"))??;
+        written.map_err(|_| {
+            CommandFailure::failed("the heartbeat marker was not written in time")
+        })??;
         self.has_registered = true;
         Ok(())
     }
@@ -112,7 +118,7 @@ impl Heartbeats {
         SyncReport { heartbeat, warnings: health.warnings(), balancer: health.balancer() }
     }
 
-    fn log(&mut self, failure: &Failure) {
+    fn log(&mut self, failure: &CommandFailure) {
         let why = failure.summary();
         if why != self.logged {
             tracing::warn!(why, "`tradewind check` does not know the state of this process");

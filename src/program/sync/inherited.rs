@@ -13,27 +13,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde_json::{Value, json};
 use tradewind_import::input_state::InputState;
-use tradewind_import::kubernetes::{Published, host_path, hsts_of_rule};
+use tradewind_import::kubernetes::{PublishedRules, host_path, hsts_of_rule};
 use tradewind_import::translation::port_of;
 use tradewind_import::{deny_all, without_port};
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::ports::DEFAULT_PORT;
 use tradewind_model::rule::{Action, Alternative, HostPattern, Rule};
-use tradewind_rules::filters::{ForwardAuth, KINDS, KeptBySync, Kind};
+use tradewind_rules::filters::{FilterKind, ForwardAuth, KINDS, KeptBySync};
 use tradewind_rules::wire::document::rule_data_to_json;
 use tradewind_rules::wire::protection::ports_of;
 
 use super::fallbacks::{closed, edited, route_or_site, without_addresses};
 use super::node_writer::Documents;
 use super::stored_input;
-use crate::console::client::Stored;
+use crate::console::client::FetchedRule;
 
 /// A snapshot of the rules from when the source became incomplete. Holds `None` while the source is
 /// complete.
 #[derive(Default)]
-pub(super) struct Inherited(Option<Vec<Former>>);
+pub(super) struct InheritedRules(Option<Vec<FormerRule>>);
 
-struct Former {
+struct FormerRule {
     id: RuleId,
     data: Bytes,
     /// The decoded route or site, or `None` for a pool.
@@ -45,21 +45,21 @@ struct Former {
 }
 
 /// A rule that the current translation has produced.
-pub(super) struct Wanted<'a> {
+pub(super) struct WantedRule<'a> {
     pub(super) id: &'a RuleId,
     pub(super) rule: &'a Rule,
     /// The encoded rule to write, including any inherited protection.
     pub(super) data: Bytes,
 }
 
-impl Inherited {
+impl InheritedRules {
     /// Adds the inherited protection to the `wanted` rules. Returns the former rules that must be
     /// kept in addition.
     pub(super) fn preserve(
         &mut self,
         input: &InputState,
-        held: &[&Stored],
-        wanted: &mut [Wanted<'_>],
+        held: &[&FetchedRule],
+        wanted: &mut [WantedRule<'_>],
     ) -> Vec<(RuleId, Bytes)> {
         if !input.is_incomplete {
             self.0 = None;
@@ -67,7 +67,7 @@ impl Inherited {
         }
 
         let formers =
-            self.0.get_or_insert_with(|| held.iter().filter_map(|it| Former::of(it)).collect());
+            self.0.get_or_insert_with(|| held.iter().filter_map(|it| FormerRule::of(it)).collect());
         let mut by_host: BTreeMap<Option<HostPattern>, BTreeSet<usize>> = BTreeMap::new();
         for (index, former) in formers.iter().enumerate() {
             for host in former.route().into_iter().flat_map(hosts) {
@@ -82,8 +82,8 @@ impl Inherited {
         for one in wanted.iter_mut().filter(|it| is_route(it.rule)) {
             let mut beside: BTreeSet<usize> =
                 hosts(one.rule).filter_map(|it| by_host.get(&it)).flatten().copied().collect();
-            let has_moved = |it: &Former| !ids.contains(&it.id) && it.is_at_other_port(one);
-            let has_port = |it: &Former| it.route().and_then(port_of) == port_of(one.rule);
+            let has_moved = |it: &FormerRule| !ids.contains(&it.id) && it.is_at_other_port(one);
+            let has_port = |it: &FormerRule| it.route().and_then(port_of) == port_of(one.rule);
             beside.retain(|it| has_port(&formers[*it]) || has_moved(&formers[*it]));
 
             let mut own = beside.clone();
@@ -118,15 +118,21 @@ impl Inherited {
     }
 }
 
-impl Former {
-    fn of(stored: &Stored) -> Option<Former> {
+impl FormerRule {
+    fn of(stored: &FetchedRule) -> Option<FormerRule> {
         let id = RuleId::parse(&stored.id)?;
         let data = stored.data.clone()?;
-        Some(Former { id, rule: route_or_site(&data), data, was_seen: false, is_explained: false })
+        Some(FormerRule {
+            id,
+            rule: route_or_site(&data),
+            data,
+            was_seen: false,
+            is_explained: false,
+        })
     }
 
     /// Whether `wanted` is the same route as this former rule, but at another port.
-    fn is_at_other_port(&self, wanted: &Wanted<'_>) -> bool {
+    fn is_at_other_port(&self, wanted: &WantedRule<'_>) -> bool {
         let before = self.route().and_then(port_of);
         let after = port_of(wanted.rule);
         before != after
@@ -141,9 +147,9 @@ impl Former {
 
 /// The former rules that the translation lacks, and that may still be needed.
 fn remaining(
-    formers: &mut [Former],
+    formers: &mut [FormerRule],
     input: &InputState,
-    wanted: &[Wanted<'_>],
+    wanted: &[WantedRule<'_>],
 ) -> Vec<(RuleId, Bytes)> {
     let ids: BTreeSet<&RuleId> = wanted.iter().map(|it| it.id).collect();
     let routed: BTreeSet<&HostPattern> = wanted.iter().flat_map(|it| &it.rule.hosts).collect();
@@ -154,12 +160,12 @@ fn remaining(
     let filters = formers
         .iter()
         .filter(|it| !it.is_explained)
-        .flat_map(Former::route)
+        .flat_map(FormerRule::route)
         .flat_map(|it| &it.filters);
     let auth_services: BTreeSet<&RuleId> =
         filters.filter_map(|it| Some(&it.parts().0.settings::<ForwardAuth>()?.rule)).collect();
 
-    let kept = |former: &Former| {
+    let kept = |former: &FormerRule| {
         let Some(rule) = &former.rule else {
             return without_addresses(&former.id, &former.data).map(|it| it.data);
         };
@@ -194,7 +200,7 @@ fn shares_path(one: &Rule, other: &Rule) -> bool {
 ///
 /// If the combined rule is invalid, or `new` has lost TLS to its targets, `former` is returned. If
 /// `former` is another route or at another port, `new` is closed instead.
-fn with_protection(new: &Wanted<'_>, former: &Bytes, is_same_route: bool) -> Option<Bytes> {
+fn with_protection(new: &WantedRule<'_>, former: &Bytes, is_same_route: bool) -> Option<Bytes> {
     let after = rule_data_to_json(&new.data).ok()?;
     let before = rule_data_to_json(former).ok()?;
 
@@ -207,14 +213,15 @@ fn with_protection(new: &Wanted<'_>, former: &Bytes, is_same_route: bool) -> Opt
     let mut filters = list(&after["filters"]).to_vec();
     // A route that was closed for lack of a Secret is reopened, because the former version has the
     // Secret's contents.
-    let is_lost = |kind: &Kind| has_filter(&before, kind.name) && !has_filter(&after, kind.name);
+    let is_lost =
+        |kind: &FilterKind| has_filter(&before, kind.name) && !has_filter(&after, kind.name);
     let mut of_secrets = KINDS.iter().filter(|it| it.kept_by_sync == KeptBySync::InPlaceOfSecret);
     if is_same_route && of_secrets.any(is_lost) {
         filters.retain(|filter| filter["access"] != deny_all());
     }
 
     let count = filters.len();
-    let is_kept = |kind: &&Kind| match kind.kept_by_sync {
+    let is_kept = |kind: &&FilterKind| match kind.kept_by_sync {
         KeptBySync::Nowhere => false,
         KeptBySync::OnItsRoute | KeptBySync::InPlaceOfSecret => is_same_route,
         KeptBySync::OnItsHost => true,
@@ -258,8 +265,8 @@ fn uses_tls(data: &Value) -> bool {
 }
 
 /// Summarises the hosts, paths and ports that the stored rules of a prefix serve.
-pub(super) fn published(prefix: &str, documents: Documents) -> Published {
-    let mut published = Published { prefix: prefix.to_owned(), ..Published::default() };
+pub(super) fn published(prefix: &str, documents: Documents) -> PublishedRules {
+    let mut published = PublishedRules { prefix: prefix.to_owned(), ..PublishedRules::default() };
     published.input =
         documents.get(&stored_input::id(prefix)).and_then(stored_input::read).unwrap_or_default();
 

@@ -19,8 +19,8 @@ use tradewind_model::limits::VERSION_JUMP;
 use tradewind_rules::wire::document::{ParsedRule, rule_data_from_json, rule_data_to_json};
 
 use super::fallbacks::without_addresses;
-use crate::console::client::Client;
-use crate::console::failure::Failure;
+use crate::console::client::OrchestratorClient;
+use crate::console::failure::CommandFailure;
 use crate::console::http::Http;
 
 const PATH: &str = "/v1/configuration";
@@ -47,14 +47,14 @@ pub(crate) struct NodeWriter {
     /// The task that tries to reach an orchestrator again. The set is empty outside an outage.
     reconnecting: JoinSet<()>,
     /// The rules of the prefix at the first node.
-    held: Option<Held>,
+    held: Option<RulesAtNode>,
     /// The highest known version of each pool that an orchestrator may still have to adopt.
     overrides: BTreeMap<RuleId, u64>,
     /// The rules that the token did not allow before the outage.
     refused: BTreeSet<RuleId>,
 }
 
-struct Held {
+struct RulesAtNode {
     read_at: Instant,
     /// The data of the marker rule that names the owner of the prefix.
     mark: Option<Bytes>,
@@ -89,7 +89,7 @@ impl NodeWriter {
     }
 
     /// Switches to writing at the nodes until `client` reaches an orchestrator again.
-    pub(super) fn begin_outage(&mut self, client: &Client, refused: BTreeSet<RuleId>) {
+    pub(super) fn begin_outage(&mut self, client: &OrchestratorClient, refused: BTreeSet<RuleId>) {
         tracing::warn!("no orchestrator answers, so pools are written at a node, and routes wait");
         self.held = None;
         self.refused = refused;
@@ -124,7 +124,7 @@ impl NodeWriter {
     }
 
     /// Reads the rules of the prefix from the first node that answers, and returns them.
-    pub(super) async fn read(&mut self, mark: &RuleId) -> Result<Documents, Failure> {
+    pub(super) async fn read(&mut self, mark: &RuleId) -> Result<Documents, CommandFailure> {
         let mut remaining = self.nodes.len();
         loop {
             remaining -= 1;
@@ -145,7 +145,7 @@ impl NodeWriter {
         &mut self,
         import: &Import,
         mark: &ParsedRule,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CommandFailure> {
         // There is one more attempt than there are nodes, because a replica may have raised a
         // version.
         let mut remaining = self.nodes.len();
@@ -168,10 +168,10 @@ impl NodeWriter {
         self.held = None;
     }
 
-    async fn read_first(&mut self, mark: &RuleId) -> Result<Documents, Failure> {
+    async fn read_first(&mut self, mark: &RuleId) -> Result<Documents, CommandFailure> {
         let rules = in_time(READ_TIMEOUT, self.nodes[0].get(PATH)).await?;
 
-        let mut held = Held { read_at: Instant::now(), mark: None, pools: BTreeMap::new() };
+        let mut held = RulesAtNode { read_at: Instant::now(), mark: None, pools: BTreeMap::new() };
         let mut documents = Documents::new();
         let entries = rules.as_object().into_iter().flatten();
         for (id, entry) in entries.filter(|(id, _)| id.starts_with(&self.prefix)) {
@@ -199,10 +199,14 @@ impl NodeWriter {
         Ok(documents)
     }
 
-    async fn write_first(&mut self, import: &Import, mark: &ParsedRule) -> Result<(), Failure> {
-        let is_owned = |held: &&mut Held| held.mark.as_ref() == Some(&mark.data);
+    async fn write_first(
+        &mut self,
+        import: &Import,
+        mark: &ParsedRule,
+    ) -> Result<(), CommandFailure> {
+        let is_owned = |held: &&mut RulesAtNode| held.mark.as_ref() == Some(&mark.data);
         let Some(held) = self.held.as_mut().filter(is_owned) else {
-            return Err(Failure::failed(format!(
+            return Err(CommandFailure::failed(format!(
                 "this source does not own the prefix {}, and can claim it only at an orchestrator",
                 self.prefix
             )));
@@ -217,7 +221,7 @@ impl NodeWriter {
         let mut body = Map::new();
         for rule in &changed {
             let data = rule_data_to_json(&rule.data)
-                .map_err(|problems| Failure::configuration(problems.to_string()))?;
+                .map_err(|problems| CommandFailure::configuration(problems.to_string()))?;
             let mut entry = json!({ "data": data });
             if let Some(pool) = held.pools.get(&rule.id) {
                 let version = pool.version.max(self.overrides.get(&rule.id).copied().unwrap_or(0));
@@ -240,7 +244,7 @@ impl NodeWriter {
     }
 }
 
-impl Held {
+impl RulesAtNode {
     /// Returns the pools that must be written at the node. The pool of a deleted service only loses
     /// its addresses, because its routes stay, and one request cannot both write and delete rules.
     fn changed_pools(&self, import: &Import) -> Vec<ParsedRule> {
@@ -259,8 +263,8 @@ impl Held {
 
 async fn in_time(
     limit: Duration,
-    request: impl Future<Output = Result<Value, Failure>>,
-) -> Result<Value, Failure> {
+    request: impl Future<Output = Result<Value, CommandFailure>>,
+) -> Result<Value, CommandFailure> {
     let response = timeout(limit, request).await;
-    response.unwrap_or_else(|_| Err(Failure::failed("the node did not respond in time")))
+    response.unwrap_or_else(|_| Err(CommandFailure::failed("the node did not respond in time")))
 }

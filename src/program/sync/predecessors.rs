@@ -7,7 +7,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use tradewind_import::kubernetes::api::object::{Object, Page};
+use tradewind_import::kubernetes::api::object::{Object, ObjectList};
 use tradewind_model::ids::NodeId;
 
 use super::api::Api;
@@ -18,17 +18,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The pods of one namespace that match a label selector.
 #[derive(Clone, Debug)]
-pub(crate) struct Predecessors {
+pub(crate) struct PredecessorPods {
     path: String,
 }
 
-impl Predecessors {
+impl PredecessorPods {
     /// Waits until none of the pods is ready. Gives up if the pods cannot be listed, because
     /// briefly alternating rules are better than stale rules.
     pub(crate) async fn wait(&self, api: &Api) {
         let mut has_logged = false;
         loop {
-            match api.get::<Page>(&self.path).await {
+            match api.get::<ObjectList>(&self.path).await {
                 Ok(pods) if pods.objects("Pod").iter().any(|pod| is_ready(pod)) => {}
                 Ok(_) => return,
                 Err(refused) => {
@@ -46,10 +46,10 @@ impl Predecessors {
     }
 }
 
-impl FromStr for Predecessors {
+impl FromStr for PredecessorPods {
     type Err = &'static str;
 
-    fn from_str(text: &str) -> Result<Predecessors, &'static str> {
+    fn from_str(text: &str) -> Result<PredecessorPods, &'static str> {
         let (namespace, selector) = text.split_once('/').unwrap_or_default();
         // Namespaces have the same syntax as the names of nodes.
         if NodeId::parse(namespace).is_none() || selector.is_empty() {
@@ -58,7 +58,7 @@ impl FromStr for Predecessors {
 
         let selector = utf8_percent_encode(selector, NON_ALPHANUMERIC);
         let path = format!("/api/v1/namespaces/{namespace}/pods?labelSelector={selector}");
-        Ok(Predecessors { path })
+        Ok(PredecessorPods { path })
     }
 }
 
@@ -76,10 +76,10 @@ mod tests {
 
     #[test]
     fn the_selector_is_encoded_and_needs_a_namespace() {
-        let parsed: Predecessors = "edge/a/b!=c".parse().unwrap();
+        let parsed: PredecessorPods = "edge/a/b!=c".parse().unwrap();
         assert_eq!(parsed.path, "/api/v1/namespaces/edge/pods?labelSelector=a%2Fb%21%3Dc");
         for invalid in ["edge", "edge/", "app.kubernetes.io/name=sync"] {
-            assert!(invalid.parse::<Predecessors>().is_err(), "{invalid}");
+            assert!(invalid.parse::<PredecessorPods>().is_err(), "{invalid}");
         }
     }
 

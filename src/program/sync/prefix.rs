@@ -16,7 +16,7 @@ use bytes::Bytes;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tradewind_control::wire::sync_source::{fingerprint, marker_rule};
-use tradewind_import::kubernetes::Published;
+use tradewind_import::kubernetes::PublishedRules;
 use tradewind_import::translation::{Import, Imported, SourceAtPort};
 use tradewind_model::ids::RuleId;
 use tradewind_model::protocol::sync_source::{Marker, SourceKind, SyncSource};
@@ -25,21 +25,21 @@ use tradewind_platform::os;
 use tradewind_rules::wire::document::{ParsedRule, rule_data_to_json};
 use tradewind_rules::wire::pools::is_pool;
 
-use super::fallbacks::{Plan, Refusal};
+use super::fallbacks::{CommitPlan, RuleRefusal};
 use super::former_prefixes;
-use super::health::Health;
-use super::inherited::{Inherited, Wanted, published};
+use super::health::SyncHealth;
+use super::inherited::{InheritedRules, WantedRule, published};
 use super::node_writer::{Documents, NodeWriter};
-use super::refusals::{Refusals, is_refusal};
+use super::refusals::{RefusalTracker, is_refusal};
 use super::releases::Releases;
 use super::stored_input;
-use crate::console::client::{Applied, Client, Stored, Write};
+use crate::console::client::{AppliedCommit, ClientWrite, FetchedRule, OrchestratorClient};
 use crate::console::escape::one_line;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 
 /// The Docker daemon or Kubernetes cluster from which rules are translated.
 #[derive(Clone, Debug)]
-pub(crate) struct Source {
+pub(crate) struct SourceIdentity {
     pub(crate) kind: SourceKind,
     /// A text that is unique among the sources of this kind.
     pub(crate) identity: String,
@@ -47,18 +47,18 @@ pub(crate) struct Source {
     pub(crate) name: String,
 }
 
-impl Source {
+impl SourceIdentity {
     /// Converts the source into the form that is reported to orchestrators, with its heartbeat
     /// timeout.
     pub(crate) fn with_timeout(self, timeout: Duration) -> SyncSource {
-        let Source { kind, identity, name } = self;
+        let SourceIdentity { kind, identity, name } = self;
         SyncSource { kind, fingerprint: fingerprint(&identity), name, timeout }
     }
 }
 
 /// The command-line options that control how a process claims its prefix.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Claim {
+pub(crate) struct PrefixClaim {
     /// Whether other processes may write the same rules from the same source.
     pub(crate) is_replica: bool,
     /// Whether to take the prefix over from a previous owner that is gone.
@@ -68,7 +68,7 @@ pub(crate) struct Claim {
 }
 
 /// Keeps the stored rules of one prefix equal to the latest translation.
-pub(crate) struct Prefix {
+pub(crate) struct PrefixWriter {
     shared: SharedPrefix,
     mark: ParsedRule,
     heartbeat_marker: RuleId,
@@ -79,8 +79,8 @@ pub(crate) struct Prefix {
     /// Where pools are written while no orchestrator answers.
     nodes: Option<NodeWriter>,
     releases: Releases,
-    refusals: Refusals,
-    inherited: Inherited,
+    refusals: RefusalTracker,
+    inherited: InheritedRules,
     /// The task that removes former prefixes. It is started after the first commit.
     moving: JoinSet<()>,
     /// The time of the last full comparison and write, and the mark's version after it.
@@ -94,11 +94,11 @@ pub(crate) struct Prefix {
 /// The state of a prefix that is shared between rule updates and heartbeats.
 #[derive(Clone)]
 pub(super) struct SharedPrefix {
-    pub(super) client: Client,
+    pub(super) client: OrchestratorClient,
     /// The prefix of all rule ids.
     pub(super) text: String,
     pub(super) source: SyncSource,
-    pub(super) health: Health,
+    pub(super) health: SyncHealth,
     sends_heartbeats: Arc<AtomicBool>,
 }
 
@@ -118,35 +118,36 @@ impl SharedPrefix {
 #[derive(Debug)]
 pub(crate) enum NotWritten {
     /// A permanent failure that must not be retried, such as another source owning the prefix.
-    Refused(Failure),
+    Refused(CommandFailure),
     /// The write has failed, but a later attempt may succeed.
-    Failed(Failure),
+    Failed(CommandFailure),
 }
 
 /// Which rules an update has compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Compared {
+pub(super) enum ComparedRules {
     All,
     Changed,
 }
 
 /// Which rules a commit changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Scope {
+enum CommitScope {
     All,
     Pools,
 }
 
-impl Prefix {
+impl PrefixWriter {
     /// Validates the prefix, and locks it unless the process is a replica. Nothing is written yet.
     pub(crate) fn new(
-        client: Client,
+        client: OrchestratorClient,
         nodes: Option<NodeWriter>,
         prefix: &str,
         source: SyncSource,
-        claim: Claim,
-    ) -> Result<Prefix, Failure> {
-        let wrong = || Failure::usage(format!("--prefix {prefix}: ids of rules cannot begin so"));
+        claim: PrefixClaim,
+    ) -> Result<PrefixWriter, CommandFailure> {
+        let wrong =
+            || CommandFailure::usage(format!("--prefix {prefix}: ids of rules cannot begin so"));
         let mark = marker_rule(Marker::Owner, prefix, &source).ok_or_else(wrong)?;
         let heartbeat_marker = Marker::Heartbeat.id(prefix).ok_or_else(wrong)?;
 
@@ -160,10 +161,10 @@ impl Prefix {
             client,
             text: prefix.to_owned(),
             source,
-            health: Health::starting(),
+            health: SyncHealth::starting(),
             sends_heartbeats: Arc::new(AtomicBool::new(claim.sends_heartbeats)),
         };
-        Ok(Prefix {
+        Ok(PrefixWriter {
             shared,
             mark,
             heartbeat_marker,
@@ -172,8 +173,8 @@ impl Prefix {
             has_started: false,
             nodes,
             releases: Releases::default(),
-            refusals: Refusals::default(),
-            inherited: Inherited::default(),
+            refusals: RefusalTracker::default(),
+            inherited: InheritedRules::default(),
             moving: JoinSet::new(),
             compared: None,
             logged_notes: BTreeSet::new(),
@@ -197,12 +198,12 @@ impl Prefix {
         &mut self,
         import: &Import,
         changed: Option<BTreeSet<usize>>,
-    ) -> Result<Compared, NotWritten> {
+    ) -> Result<ComparedRules, NotWritten> {
         // A missing choice is fatal only at the start. An entrance that appears later must not stop
         // the updates of all other routes.
         let is_first = !std::mem::replace(&mut self.has_started, true);
         if is_first && let Some(missing) = import.missing_choices.first() {
-            let failure = Failure::usage(format!("no rule was changed, because {missing}"));
+            let failure = CommandFailure::usage(format!("no rule was changed, because {missing}"));
             return Err(NotWritten::Refused(failure.next(missing.next_step())));
         }
 
@@ -225,9 +226,9 @@ impl Prefix {
                 if let Some(changed) = changed
                     && self.write_changed(import, &changed).await
                 {
-                    return Ok(Compared::Changed);
+                    return Ok(ComparedRules::Changed);
                 }
-                self.commit(import).await.map(|()| Compared::All)
+                self.commit(import).await.map(|()| ComparedRules::All)
             };
 
             let written = while_answering(&client, is_watched, commit).await;
@@ -242,7 +243,7 @@ impl Prefix {
     }
 
     /// The sources whose rules the last commit could not write as translated.
-    pub(super) fn refused_sources(&self, import: &Import) -> BTreeMap<SourceAtPort, Refusal> {
+    pub(super) fn refused_sources(&self, import: &Import) -> BTreeMap<SourceAtPort, RuleRefusal> {
         self.refusals.by_source(import)
     }
 
@@ -257,18 +258,20 @@ impl Prefix {
 
     /// Writes the pools at a node. Always returns a failure, which describes what could not be
     /// written.
-    async fn write_at_node(&mut self, import: &Import) -> Failure {
-        let Some(nodes) = &mut self.nodes else { return Failure::failed(NO_ORCHESTRATOR) };
+    async fn write_at_node(&mut self, import: &Import) -> CommandFailure {
+        let Some(nodes) = &mut self.nodes else { return CommandFailure::failed(NO_ORCHESTRATOR) };
         if !nodes.is_in_outage() {
             nodes.begin_outage(&self.shared.client, self.refusals.ids());
             self.compared = None;
         }
 
         match nodes.write(import, &self.mark).await {
-            Ok(()) => Failure::failed(format!("{NO_ORCHESTRATOR}, so only pools are kept current")),
+            Ok(()) => {
+                CommandFailure::failed(format!("{NO_ORCHESTRATOR}, so only pools are kept current"))
+            }
             Err(failure) => {
                 let cause = format!("{NO_ORCHESTRATOR}, and pools cannot be written at a node");
-                Failure::failed(cause).evidence(failure.summary())
+                CommandFailure::failed(cause).evidence(failure.summary())
             }
         }
     }
@@ -285,7 +288,7 @@ impl Prefix {
         }
 
         self.refusals.forget_expired();
-        let mut written = self.write(import, Scope::All).await;
+        let mut written = self.write(import, CommitScope::All).await;
         for retry in 0..MAX_DENIED_RETRIES {
             // A failure usually means that a replica was faster, so the retry finds nothing left to
             // write.
@@ -295,7 +298,7 @@ impl Prefix {
                 break;
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
-            written = self.write(import, Scope::All).await;
+            written = self.write(import, CommitScope::All).await;
         }
 
         if written.is_ok() && self.moving.is_empty() {
@@ -306,23 +309,23 @@ impl Prefix {
             Err(NotWritten::Failed(failure)) if import.rules.iter().any(Imported::is_pool) => {
                 // Routes that the fleet refuses must not freeze the endpoints of all services. A
                 // second error is ignored, because the first one has the cause.
-                drop(self.write(import, Scope::Pools).await);
+                drop(self.write(import, CommitScope::Pools).await);
                 Err(NotWritten::Failed(self.releases.explain(failure, &self.shared).await))
             }
             written => written,
         }
     }
 
-    async fn write(&mut self, import: &Import, scope: Scope) -> Result<(), NotWritten> {
+    async fn write(&mut self, import: &Import, scope: CommitScope) -> Result<(), NotWritten> {
         let held = self.list().await.map_err(NotWritten::Failed)?;
-        let Plan { mut writes, refused } = self.plan(import, &held, scope);
+        let CommitPlan { mut writes, refused } = self.plan(import, &held, scope);
         let marked = self.check_mark(&held)?;
         let is_marked = marked.is_some_and(|mark| mark.data.as_ref() == Some(&self.mark.data));
-        if scope == Scope::Pools && !is_marked {
+        if scope == CommitScope::Pools && !is_marked {
             return Ok(());
         }
 
-        let refused = (scope == Scope::All).then_some(refused);
+        let refused = (scope == CommitScope::All).then_some(refused);
         if writes.is_empty() && is_marked {
             self.report(refused, import);
             self.compared = marked.map(|mark| (Instant::now(), mark.version));
@@ -330,7 +333,7 @@ impl Prefix {
         }
 
         let expected = Some(marked.map_or(0, |mark| mark.version));
-        writes.push(Write { expected, ..self.mark_write() });
+        writes.push(ClientWrite { expected, ..self.mark_write() });
         let applied = self.apply(&writes).await.map_err(NotWritten::Failed)?;
         self.report(refused, import);
         log_writes(&applied);
@@ -338,13 +341,13 @@ impl Prefix {
 
         // A pool that is new to the ledger gets its version from the orchestrator, and only a second
         // write can overtake its override.
-        let is_behind = |write: &Write| {
+        let is_behind = |write: &ClientWrite| {
             let rule = applied.rules.iter().find(|rule| rule.id == write.id.as_str());
             rule.is_some_and(|rule| self.overtaking_version(&write.id, rule.version).is_some())
         };
         if writes.iter().filter(|write| write.expected == Some(0)).any(is_behind) {
             let cause = "a pool that was written at a node has not been adopted yet";
-            return Err(NotWritten::Failed(Failure::failed(cause)));
+            return Err(NotWritten::Failed(CommandFailure::failed(cause)));
         }
 
         let mark = applied.rules.iter().find(|rule| rule.id == self.mark.id.as_str());
@@ -352,12 +355,12 @@ impl Prefix {
         Ok(())
     }
 
-    fn mark_write(&self) -> Write {
-        Write::new(self.mark.id.clone(), Some(self.mark.data.clone()))
+    fn mark_write(&self) -> ClientWrite {
+        ClientWrite::new(self.mark.id.clone(), Some(self.mark.data.clone()))
     }
 
     /// Commits the writes. If some of them are refused, the next plan avoids the cause.
-    async fn apply(&mut self, writes: &[Write]) -> Result<Applied, Failure> {
+    async fn apply(&mut self, writes: &[ClientWrite]) -> Result<AppliedCommit, CommandFailure> {
         let applied = self.shared.client.apply(writes, false).await;
         if applied.as_ref().is_err_and(|failure| is_refusal(failure, writes)) {
             let mark = self.mark_write();
@@ -366,13 +369,13 @@ impl Prefix {
         applied
     }
 
-    fn report(&mut self, refused: Option<BTreeMap<RuleId, Refusal>>, import: &Import) {
+    fn report(&mut self, refused: Option<BTreeMap<RuleId, RuleRefusal>>, import: &Import) {
         if let Some(refused) = refused {
             self.refusals.report(refused, import, &self.shared);
         }
     }
 
-    async fn list(&self) -> Result<Vec<Stored>, Failure> {
+    async fn list(&self) -> Result<Vec<FetchedRule>, CommandFailure> {
         let mut held = self.shared.client.list(&self.shared.text).await?;
         // Drains belong to operators, whatever the prefix is.
         held.retain(|rule| !is_drain_rule_id(&rule.id));
@@ -396,19 +399,20 @@ impl Prefix {
                 return false;
             }
             let data = self.releases.data_of(one, self.shared.source.kind);
-            writes.push(Write::new(one.rule.id.clone(), Some(data)));
+            writes.push(ClientWrite::new(one.rule.id.clone(), Some(data)));
         }
 
         if writes.is_empty() {
             return true;
         }
-        writes.push(Write { expected: Some(mark_version), ..self.mark_write() });
+        writes.push(ClientWrite { expected: Some(mark_version), ..self.mark_write() });
         self.shared.client.apply(&writes, false).await.inspect(log_writes).is_ok()
     }
 
-    fn plan(&mut self, import: &Import, held: &[Stored], scope: Scope) -> Plan {
-        let is_due =
-            |data: Option<&Bytes>| scope == Scope::All || data.is_some_and(|data| is_pool(data));
+    fn plan(&mut self, import: &Import, held: &[FetchedRule], scope: CommitScope) -> CommitPlan {
+        let is_due = |data: Option<&Bytes>| {
+            scope == CommitScope::All || data.is_some_and(|data| is_pool(data))
+        };
         let source = self.shared.source.kind;
         let published = held.iter().filter_map(|it| Some((it.id.as_str(), it.data.as_ref()?)));
         self.releases.keep_published(import, &published.collect());
@@ -417,12 +421,13 @@ impl Prefix {
 
         let rules = import.rules.iter().map(|one| (&one.rule, self.releases.data_of(one, source)));
         let marker = self.input_marker.iter().map(|rule| (rule, rule.data.clone()));
-        let mut wanted: Vec<Wanted<'_>> = rules
+        let mut wanted: Vec<WantedRule<'_>> = rules
             .chain(marker)
-            .map(|(it, data)| Wanted { id: &it.id, rule: &it.rule, data })
+            .map(|(it, data)| WantedRule { id: &it.id, rule: &it.rule, data })
             .collect();
 
-        let own: Vec<&Stored> = held.iter().filter(|it| it.id != self.mark.id.as_str()).collect();
+        let own: Vec<&FetchedRule> =
+            held.iter().filter(|it| it.id != self.mark.id.as_str()).collect();
         let kept = self.inherited.preserve(&import.input, &own, &mut wanted);
         let wanted = wanted.into_iter().map(|it| (it.id.clone(), it.data)).chain(kept);
         let wanted = wanted.filter(|(id, _)| !left_out.contains_key(id)).collect();
@@ -433,8 +438,8 @@ impl Prefix {
     }
 
     /// The writes that turn the stored rules in `held` into the `wanted` rules.
-    fn differences(&self, wanted: Vec<(RuleId, Bytes)>, held: &[&Stored]) -> Vec<Write> {
-        let mut held: BTreeMap<&str, &Stored> =
+    fn differences(&self, wanted: Vec<(RuleId, Bytes)>, held: &[&FetchedRule]) -> Vec<ClientWrite> {
+        let mut held: BTreeMap<&str, &FetchedRule> =
             held.iter().map(|rule| (rule.id.as_str(), *rule)).collect();
         let mut writes = Vec::new();
 
@@ -444,14 +449,18 @@ impl Prefix {
             let is_same = known.is_some_and(|known| known.data.as_ref() == Some(&data));
             if !is_same || version.is_some() {
                 let expected = Some(known.map_or(0, |known| known.version));
-                writes.push(Write { expected, version, ..Write::new(id, Some(data)) });
+                writes.push(ClientWrite { expected, version, ..ClientWrite::new(id, Some(data)) });
             }
         }
 
         for rule in held.values() {
             let Some(id) = RuleId::parse(&rule.id) else { continue };
             let version = self.overtaking_version(&id, rule.version);
-            writes.push(Write { expected: Some(rule.version), version, ..Write::new(id, None) });
+            writes.push(ClientWrite {
+                expected: Some(rule.version),
+                version,
+                ..ClientWrite::new(id, None)
+            });
         }
 
         writes
@@ -462,12 +471,12 @@ impl Prefix {
     }
 
     /// The ids of the rules that the prefix has now.
-    pub(crate) async fn ids(&mut self) -> Result<Vec<String>, Failure> {
+    pub(crate) async fn ids(&mut self) -> Result<Vec<String>, CommandFailure> {
         Ok(self.documents().await?.into_keys().collect())
     }
 
     /// The routes that the prefix serves now.
-    pub(super) async fn published(&mut self) -> Result<Published, Failure> {
+    pub(super) async fn published(&mut self) -> Result<PublishedRules, CommandFailure> {
         let mut documents = self.documents().await?;
         // After a change of --prefix, the former prefix has the stored input.
         if !documents.contains_key(self.mark.id.as_str()) && !self.is_in_outage() {
@@ -485,7 +494,7 @@ impl Prefix {
         Ok(published(&self.shared.text, documents))
     }
 
-    async fn documents(&mut self) -> Result<Documents, Failure> {
+    async fn documents(&mut self) -> Result<Documents, CommandFailure> {
         let client = &self.shared.client;
         if let Some(nodes) = &mut self.nodes
             && (nodes.is_in_outage() || !client.is_answering().await)
@@ -493,21 +502,24 @@ impl Prefix {
             return nodes.read(&self.mark.id).await;
         }
 
-        let document = |rule: Stored| Some((rule.id, rule_data_to_json(&rule.data?).ok()?));
+        let document = |rule: FetchedRule| Some((rule.id, rule_data_to_json(&rule.data?).ok()?));
         Ok(client.list(&self.shared.text).await?.into_iter().filter_map(document).collect())
     }
 
     /// Whether all connected nodes have the newest rules in force.
-    pub(crate) async fn is_in_force(&self) -> Result<bool, Failure> {
+    pub(crate) async fn is_in_force(&self) -> Result<bool, CommandFailure> {
         let client = &self.shared.client;
         let state = while_answering(client, self.nodes.is_some(), client.propagation(0, "")).await;
-        let state = state.ok_or_else(|| Failure::failed(NO_ORCHESTRATOR))??;
+        let state = state.ok_or_else(|| CommandFailure::failed(NO_ORCHESTRATOR))??;
         Ok(state.connected > 0 && state.reached >= state.connected)
     }
 
     /// Returns the stored mark, if any. Fails if the prefix has another source's mark or unmarked
     /// rules, unless `--take-over` is set.
-    fn check_mark<'a>(&self, held: &'a [Stored]) -> Result<Option<&'a Stored>, NotWritten> {
+    fn check_mark<'a>(
+        &self,
+        held: &'a [FetchedRule],
+    ) -> Result<Option<&'a FetchedRule>, NotWritten> {
         let mark = held.iter().find(|rule| rule.id == self.mark.id.as_str());
         let prefix = &self.shared.text;
         let cause = match mark {
@@ -526,7 +538,7 @@ impl Prefix {
 
         let next = "give each source a prefix of its own: --prefix TEXT; if nobody keeps these \
                     rules any more: --take-over";
-        Err(NotWritten::Refused(Failure::usage(cause).next(next)))
+        Err(NotWritten::Refused(CommandFailure::usage(cause).next(next)))
     }
 
     /// Logs the notes of an import that have not been logged yet.
@@ -551,7 +563,7 @@ impl Prefix {
     }
 }
 
-fn log_writes(applied: &Applied) {
+fn log_writes(applied: &AppliedCommit) {
     for rule in applied.rules.iter().filter(|rule| rule.outcome != "unchanged") {
         let what = if rule.outcome == "retired" { "deleted" } else { "written" };
         tracing::info!(rule = rule.id, version = rule.version, "a rule was {what}");
@@ -564,7 +576,7 @@ fn log_writes(applied: &Applied) {
 /// Runs a call to the orchestrator. With `is_watched`, returns `None` as soon as the orchestrator
 /// fails a health check, because a frozen orchestrator would delay pool updates for a minute.
 async fn while_answering<T>(
-    client: &Client,
+    client: &OrchestratorClient,
     is_watched: bool,
     call: impl Future<Output = T>,
 ) -> Option<T> {
@@ -593,14 +605,14 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Takes a machine-wide lock by binding an abstract socket. Returns `None` if the platform has no
 /// such sockets.
-fn lock(name: &str) -> Result<Option<UnixListener>, Failure> {
+fn lock(name: &str) -> Result<Option<UnixListener>, CommandFailure> {
     match os::abstract_address(name).and_then(|address| UnixListener::bind_addr(&address)) {
         Ok(lock) => Ok(Some(lock)),
         Err(error) if error.kind() == ErrorKind::Unsupported => Ok(None),
-        Err(error) if error.kind() == ErrorKind::AddrInUse => Err(Failure::usage(
+        Err(error) if error.kind() == ErrorKind::AddrInUse => Err(CommandFailure::usage(
             "another process on this machine keeps the rules of this prefix already",
         )
         .next("stop it, or give both --replica")),
-        Err(error) => Err(Failure::failed(format!("the prefix cannot be locked: {error}"))),
+        Err(error) => Err(CommandFailure::failed(format!("the prefix cannot be locked: {error}"))),
     }
 }

@@ -18,16 +18,16 @@ use tradewind_rules::schema::section::Normal;
 use tradewind_rules::wire::document::hosts_of;
 use tradewind_rules::wire::port_claims::PortClaim;
 
-use super::fallbacks::{Denied, Refusal};
-use super::health::Activity;
+use super::fallbacks::{Denied, RuleRefusal};
+use super::health::SyncActivity;
 use super::prefix::SharedPrefix;
-use crate::console::client::Write;
+use crate::console::client::ClientWrite;
 use crate::console::escape::one_line;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 
 /// How long a denial is cached. It expires because a host becomes available once the rules of
 /// others no longer name it.
-const LIFETIME: Duration = Duration::from_secs(60);
+const DENIAL_LIFETIME: Duration = Duration::from_secs(60);
 /// The maximum number of refused rules that a heartbeat names.
 const MAX_NAMED: usize = 3;
 const MARK_DENIED: &str = "`sync` may not write its own record; it needs a writer's token for its \
@@ -37,20 +37,20 @@ const NEXT_STEP: &str = "correct the routes that the log of `sync` names, or giv
 
 /// Tracks the writes that the orchestrator has refused recently.
 #[derive(Default)]
-pub(super) struct Refusals {
+pub(super) struct RefusalTracker {
     pub(super) denied: Denied,
     first_denied_at: Option<Instant>,
     /// The rules that the last commit could not write as translated.
-    reported: BTreeMap<RuleId, Refusal>,
+    reported: BTreeMap<RuleId, RuleRefusal>,
 }
 
-impl Refusals {
+impl RefusalTracker {
     pub(super) fn has_denials(&self) -> bool {
         !self.denied.writes.is_empty()
     }
 
     pub(super) fn forget_expired(&mut self) {
-        if self.first_denied_at.is_some_and(|at| at.elapsed() > LIFETIME) {
+        if self.first_denied_at.is_some_and(|at| at.elapsed() > DENIAL_LIFETIME) {
             self.first_denied_at = None;
             self.denied = Denied::default();
         }
@@ -61,12 +61,12 @@ impl Refusals {
     pub(super) async fn find(
         &mut self,
         prefix: &SharedPrefix,
-        writes: &[Write],
-        mark: Write,
-    ) -> Result<(), Failure> {
+        writes: &[ClientWrite],
+        mark: ClientWrite,
+    ) -> Result<(), CommandFailure> {
         match prefix.client.apply(&[mark], true).await {
             Err(failure) if failure.is_denied() => {
-                return Err(Failure::denied(MARK_DENIED).evidence(failure.reason()));
+                return Err(CommandFailure::denied(MARK_DENIED).evidence(failure.reason()));
             }
             checked => checked?,
         };
@@ -88,7 +88,11 @@ impl Refusals {
         Ok(())
     }
 
-    async fn find_hosts(&mut self, prefix: &SharedPrefix, data: &Bytes) -> Result<(), Failure> {
+    async fn find_hosts(
+        &mut self,
+        prefix: &SharedPrefix,
+        data: &Bytes,
+    ) -> Result<(), CommandFailure> {
         for host in hosts_of(data) {
             if !self.denied.hosts.contains_key(&host)
                 && let Some(why) = denial(prefix, &probe(prefix, &host)?).await?
@@ -102,11 +106,12 @@ impl Refusals {
     /// Logs the refusals that are new, and puts all of them into the heartbeats.
     pub(super) fn report(
         &mut self,
-        refused: BTreeMap<RuleId, Refusal>,
+        refused: BTreeMap<RuleId, RuleRefusal>,
         import: &Import,
         prefix: &SharedPrefix,
     ) {
-        let is_new = |(id, refusal): &(&RuleId, &Refusal)| self.reported.get(*id) != Some(*refusal);
+        let is_new =
+            |(id, refusal): &(&RuleId, &RuleRefusal)| self.reported.get(*id) != Some(*refusal);
         for (id, refusal) in refused.iter().filter(is_new) {
             let rule = import.rules.iter().find(|one| one.rule.id == *id);
             let text = format!("{}: {refusal}", rule.map_or(id.as_str(), |one| &one.source));
@@ -120,16 +125,19 @@ impl Refusals {
                 "it cannot write {}{more}; only those are affected; {first}: {refusal}",
                 ids.join(", ")
             );
-            prefix.health.fails(Activity::Authorizing, &Failure::failed(cause).next(NEXT_STEP));
+            prefix.health.record_failure(
+                SyncActivity::Authorizing,
+                &CommandFailure::failed(cause).next(NEXT_STEP),
+            );
         } else {
-            prefix.health.works(Activity::Authorizing);
+            prefix.health.record_success(SyncActivity::Authorizing);
         }
 
         self.reported = refused;
     }
 
     /// The refusals of the last write, by the sources of their rules.
-    pub(super) fn by_source(&self, import: &Import) -> BTreeMap<SourceAtPort, Refusal> {
+    pub(super) fn by_source(&self, import: &Import) -> BTreeMap<SourceAtPort, RuleRefusal> {
         let rules = import.rules.iter();
         rules
             .filter_map(|one| {
@@ -147,19 +155,22 @@ impl Refusals {
 /// Whether a failed commit could succeed without some of its writes, because of a token limit or a
 /// named port. Translated rules are valid, but only the orchestrator knows whether a named port
 /// exists and is free.
-pub(super) fn is_refusal(failure: &Failure, writes: &[Write]) -> bool {
+pub(super) fn is_refusal(failure: &CommandFailure, writes: &[ClientWrite]) -> bool {
     let mut claims = writes.iter().filter_map(|it| PortClaim::of(&it.id, it.data.as_ref()?));
     failure.is_denied() || failure.is_configuration() && claims.any(|it| !it.ports.is_empty())
 }
 
 /// Sends the writes as a dry run, and returns the reason if they are refused.
-async fn denial(prefix: &SharedPrefix, writes: &[Write]) -> Result<Option<String>, Failure> {
+async fn denial(
+    prefix: &SharedPrefix,
+    writes: &[ClientWrite],
+) -> Result<Option<String>, CommandFailure> {
     if writes.is_empty() {
         return Ok(None);
     }
 
-    let plain = |write: &Write| Write::new(write.id.clone(), write.data.clone());
-    let writes: Vec<Write> = writes.iter().map(plain).collect();
+    let plain = |write: &ClientWrite| ClientWrite::new(write.id.clone(), write.data.clone());
+    let writes: Vec<ClientWrite> = writes.iter().map(plain).collect();
     match prefix.client.apply(&writes, true).await {
         Ok(_) => Ok(None),
         Err(failure) if is_refusal(&failure, &writes) => Ok(Some(failure.summary())),
@@ -170,8 +181,8 @@ async fn denial(prefix: &SharedPrefix, writes: &[Write]) -> Result<Option<String
 }
 
 /// Builds a write that tests whether the token allows `host`, and needs no other right.
-fn probe(prefix: &SharedPrefix, host: &HostPattern) -> Result<Vec<Write>, Failure> {
+fn probe(prefix: &SharedPrefix, host: &HostPattern) -> Result<Vec<ClientWrite>, CommandFailure> {
     let data = json!({ "match": { "hosts": [host.normal()] }, "respond": { "status": 403 } });
     let rule = json!({ "id": format!("{}{MARKER}probe", prefix.text), "data": data });
-    Write::all_of(&rule.to_string())
+    ClientWrite::all_of(&rule.to_string())
 }

@@ -25,45 +25,45 @@ use tradewind_model::rule::ports::DEFAULT_PORT;
 use tradewind_model::rule::target_trust::TargetTrust;
 use tradewind_model::rule::{Action, Alternative, FilterSettings, Rule};
 use tradewind_rules::filters::kinds::abort::Abort;
-use tradewind_rules::filters::kinds::access_log::AccessLog;
+use tradewind_rules::filters::kinds::access_log::AccessLogSettings;
 use tradewind_rules::filters::kinds::client_headers::ClientHeaders;
 use tradewind_rules::filters::kinds::group_headers::GroupHeaders;
 use tradewind_rules::filters::{CertificateAuth, ForwardAuth, Mirror, kinds};
 use tradewind_rules::wire::document::ParsedRule;
 use tradewind_rules::wire::protection::format_already_lacking;
 
-use super::fallbacks::{Refusal, closed, edited};
-use super::health::Activity;
+use super::fallbacks::{RuleRefusal, closed, edited};
+use super::health::SyncActivity;
 use super::prefix::SharedPrefix;
 use super::target_options::{self, replace_sign_in_url, take};
-use crate::console::client::Write;
-use crate::console::failure::Failure;
+use crate::console::client::ClientWrite;
+use crate::console::failure::CommandFailure;
 
 /// How long the fleet's support for a format is cached.
 const ANSWER_LIFETIME: Duration = Duration::from_secs(10);
 
-const TARGET_TLS: u32 = kinds::target_tls::KIND.format;
+const TARGET_TLS_FORMAT: u32 = kinds::target_tls::KIND.format;
 /// The rule format that added `clientHeaders`, and the use of `when` groups in templates.
-const CLIENT_HEADERS: u32 = kinds::client_headers::KIND.format;
+const CLIENT_HEADERS_FORMAT: u32 = kinds::client_headers::KIND.format;
 /// The rule format that added `clientCertificate` and `peerAddress`.
-const PEERS: u32 = kinds::client_certificate::KIND.format;
-const PASSTHROUGH: u32 = kinds::passthrough::KIND.format;
-const ACCESS_LOG: u32 = kinds::access_log::KIND.format;
+const PEERS_FORMAT: u32 = kinds::client_certificate::KIND.format;
+const PASSTHROUGH_FORMAT: u32 = kinds::passthrough::KIND.format;
+const ACCESS_LOG_FORMAT: u32 = kinds::access_log::KIND.format;
 /// The rule format that added `port`, `scheme` and `statuses` to health checks.
-const CHECK_OPTIONS: u32 = CLIENT_HEADERS;
+const CHECK_OPTIONS_FORMAT: u32 = CLIENT_HEADERS_FORMAT;
 /// The rule format that added `forwardAuth.signInUrl` and `clientCertificate.commonNames`.
-const AUTH_FIELDS: u32 = 16;
+const AUTH_FIELDS_FORMAT: u32 = 16;
 /// The rule format that added `tcp` and named ports.
-const PORTS: u32 = kinds::tcp::KIND.format;
+const PORTS_FORMAT: u32 = kinds::tcp::KIND.format;
 
 /// The rule format that added `mirror`, `abort`, `groupHeaders` and `redirect.keepPort`.
-const MIRROR: u32 = kinds::mirror::KIND.format;
+const MIRROR_FORMAT: u32 = kinds::mirror::KIND.format;
 
 /// Tracks which rule formats the releases in the fleet support.
 #[derive(Clone, Default)]
 pub(super) struct Releases {
     /// Whether the fleet supports each rule format that has been needed.
-    answers: BTreeMap<u32, Answer>,
+    answers: BTreeMap<u32, FormatSupport>,
     /// The format of each published rule that is not downgraded, although a node lacks that format.
     kept: BTreeMap<RuleId, u32>,
     /// Whether the orchestrator's release is 0.4.0 or earlier. Such an orchestrator refuses to
@@ -72,7 +72,7 @@ pub(super) struct Releases {
 }
 
 #[derive(Clone, Copy)]
-struct Answer {
+struct FormatSupport {
     is_known: bool,
     asked_at: Instant,
 }
@@ -92,7 +92,7 @@ impl Releases {
         &mut self,
         import: &Import,
         prefix: &SharedPrefix,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CommandFailure> {
         self.ask(import.rules.iter().flat_map(needed_formats).collect(), prefix).await
     }
 
@@ -109,8 +109,8 @@ impl Releases {
 
         for one in &import.rules {
             let ParsedRule { id, rule, data, .. } = &one.rule;
-            let would_break = self.lacks(PORTS) && needs_ports(one)
-                || self.lacks(TARGET_TLS) && TargetTrust::of(rule).is_some()
+            let would_break = self.lacks(PORTS_FORMAT) && needs_ports(one)
+                || self.lacks(TARGET_TLS_FORMAT) && TargetTrust::of(rule).is_some()
                 || self.obstacle(rule).is_some();
             if would_break && let Some(held) = held.get(id.as_str()) {
                 self.kept.insert(id.clone(), format_already_lacking(id, held, data));
@@ -140,7 +140,7 @@ impl Releases {
                 "upgrade the orchestrator and the nodes, or `tradewind forget` nodes that are gone"
                     .to_owned(),
         });
-        prefix.health.warn(Activity::Adapting, Vec::from_iter(warning));
+        prefix.health.warn(SyncActivity::Adapting, Vec::from_iter(warning));
     }
 
     /// Queries the fleet's support for these formats, unless a recent answer is cached.
@@ -148,8 +148,8 @@ impl Releases {
         &mut self,
         mut formats: BTreeSet<u32>,
         prefix: &SharedPrefix,
-    ) -> Result<(), Failure> {
-        let is_old = |answer: &Answer| answer.asked_at.elapsed() >= ANSWER_LIFETIME;
+    ) -> Result<(), CommandFailure> {
+        let is_old = |answer: &FormatSupport| answer.asked_at.elapsed() >= ANSWER_LIFETIME;
         formats.retain(|format| self.answers.get(format).is_none_or(is_old));
         if formats.is_empty() {
             return Ok(());
@@ -173,7 +173,7 @@ impl Releases {
             {
                 tracing::warn!(format, why, "the fleet has earlier releases");
             }
-            let answer = Answer { is_known: refusal.is_none(), asked_at: Instant::now() };
+            let answer = FormatSupport { is_known: refusal.is_none(), asked_at: Instant::now() };
             self.answers.insert(format, answer);
         }
 
@@ -182,37 +182,37 @@ impl Releases {
 
     /// The rules that are left out because the fleet lacks named ports. They cannot even be written
     /// closed, because they would then apply at the ordinary ports.
-    pub(super) fn left_out(&self, import: &Import) -> BTreeMap<RuleId, Refusal> {
+    pub(super) fn left_out(&self, import: &Import) -> BTreeMap<RuleId, RuleRefusal> {
         let why = "named ports and TCP need the current release at the orchestrator and at all \
                    nodes; upgrade them, or `tradewind forget` nodes that are gone";
         let is_left_out = |one: &&Imported| {
-            self.for_rule(one).lacks(PORTS)
+            self.for_rule(one).lacks(PORTS_FORMAT)
                 && (port_of(&one.rule.rule).is_some() || one.is_pool() && needs_ports(one))
         };
         let rules = import.rules.iter().filter(is_left_out);
-        rules.map(|one| (one.rule.id.clone(), Refusal::left_out(why))).collect()
+        rules.map(|one| (one.rule.id.clone(), RuleRefusal::left_out(why))).collect()
     }
 
     /// Returns the reason if a rule must be closed, because it has no form that the whole fleet
     /// supports. Rules in `left_out` are not closed.
     fn obstacle(&self, rule: &Rule) -> Option<&'static str> {
-        if self.lacks(PORTS) && port_of(rule).is_some() {
+        if self.lacks(PORTS_FORMAT) && port_of(rule).is_some() {
             return None;
         }
 
-        if self.lacks(PORTS) && Passthrough::of(rule).is_some_and(|it| it.carried.is_tcp()) {
+        if self.lacks(PORTS_FORMAT) && Passthrough::of(rule).is_some_and(|it| it.carried.is_tcp()) {
             return Some("it needs tcp");
         }
-        if self.lacks(CLIENT_HEADERS) && rule.uses_groups_of_when() {
+        if self.lacks(CLIENT_HEADERS_FORMAT) && rule.uses_groups_of_when() {
             return Some("a template uses a group of its filter's `when`");
         }
-        if self.lacks(PASSTHROUGH) && Passthrough::of(rule).is_some() {
+        if self.lacks(PASSTHROUGH_FORMAT) && Passthrough::of(rule).is_some() {
             return Some("it needs passthrough");
         }
-        if self.lacks(MIRROR) && has_filter::<GroupHeaders>(rule) {
+        if self.lacks(MIRROR_FORMAT) && has_filter::<GroupHeaders>(rule) {
             return Some("it needs groupHeaders");
         }
-        let is_unknown = self.lacks(PEERS) && checks_peers(rule);
+        let is_unknown = self.lacks(PEERS_FORMAT) && checks_peers(rule);
         is_unknown.then_some("it needs clientCertificate or peerAddress")
     }
 
@@ -227,17 +227,19 @@ impl Releases {
             Some(substitute) if self.has_older() => &substitute.rule,
             _ => &one.rule,
         };
-        let everywhere = if self.lacks(PORTS) { site_for_every_port(rule) } else { None };
+        let everywhere = if self.lacks(PORTS_FORMAT) { site_for_every_port(rule) } else { None };
         let rule = everywhere.as_ref().unwrap_or(rule);
 
-        let lacks_headers = self.lacks(CLIENT_HEADERS);
-        let lacks_tls = self.lacks(TARGET_TLS) && TargetTrust::of(&rule.rule).is_some();
-        let lacks_log = self.lacks(ACCESS_LOG) && has_filter::<AccessLog>(&one.rule.rule);
+        let lacks_headers = self.lacks(CLIENT_HEADERS_FORMAT);
+        let lacks_tls = self.lacks(TARGET_TLS_FORMAT) && TargetTrust::of(&rule.rule).is_some();
+        let lacks_log =
+            self.lacks(ACCESS_LOG_FORMAT) && has_filter::<AccessLogSettings>(&one.rule.rule);
         let in_older_form = |filter: Value| {
             if lacks_headers && filter.get("clientHeaders").is_some() {
                 header_filters(source)
             } else if lacks_log && filter.get("accessLog").is_some()
-                || self.lacks(MIRROR) && filter.get("mirror").or(filter.get("abort")).is_some()
+                || self.lacks(MIRROR_FORMAT)
+                    && filter.get("mirror").or(filter.get("abort")).is_some()
                 || lacks_tls && filter.get("targetTls").is_some()
             {
                 Vec::new()
@@ -253,24 +255,24 @@ impl Releases {
             let edit = |data: &mut Value| {
                 if let Some(filters) = data.get_mut("filters").and_then(Value::as_array_mut) {
                     *filters = filters.drain(..).flat_map(in_older_form).collect();
-                    if self.lacks(AUTH_FIELDS) {
+                    if self.lacks(AUTH_FIELDS_FORMAT) {
                         for filter in filters {
                             replace_auth_fields(filter, one);
                         }
                     }
                 }
 
-                if self.lacks(MIRROR)
+                if self.lacks(MIRROR_FORMAT)
                     && let Some(redirect) = data.get_mut("redirect")
                 {
                     take(redirect, "keepPort");
                 }
 
                 if self.lacks(target_options::FORMAT) {
-                    target_options::remove(data, one, !self.lacks(CHECK_OPTIONS));
+                    target_options::remove(data, one, !self.lacks(CHECK_OPTIONS_FORMAT));
                 }
                 // Without its options, a check could fail at healthy targets.
-                if self.lacks(CHECK_OPTIONS) && has_check_options(&rule.rule) {
+                if self.lacks(CHECK_OPTIONS_FORMAT) && has_check_options(&rule.rule) {
                     take(&mut data["health"], "active");
                 }
             };
@@ -283,7 +285,11 @@ impl Releases {
     }
 
     /// Adds an explanation to a failure if its cause is that earlier releases lack pools.
-    pub(super) async fn explain(&mut self, failure: Failure, prefix: &SharedPrefix) -> Failure {
+    pub(super) async fn explain(
+        &mut self,
+        failure: CommandFailure,
+        prefix: &SharedPrefix,
+    ) -> CommandFailure {
         let was_refused = failure.is_usage() || failure.is_configuration();
         if !was_refused
             || self.ask([POOLS_FORMAT].into(), prefix).await.is_err()
@@ -294,7 +300,7 @@ impl Releases {
 
         let cause = "the rules stay as they are, because --pools needs the current release at the \
                      orchestrator and at all nodes";
-        Failure::failed(cause).evidence(failure.summary()).next(
+        CommandFailure::failed(cause).evidence(failure.summary()).next(
             "upgrade them, `tradewind forget` nodes that are gone, or run sync without --pools",
         )
     }
@@ -305,18 +311,21 @@ fn needed_formats(one: &Imported) -> impl Iterator<Item = u32> {
     let rule = &one.rule.rule;
     let needs = [
         (POOLS_FORMAT, one.substitute.is_some()),
-        (TARGET_TLS, TargetTrust::of(rule).is_some()),
-        (CLIENT_HEADERS, rule.uses_groups_of_when() || has_filter::<ClientHeaders>(rule)),
-        (PEERS, checks_peers(rule)),
-        (PASSTHROUGH, Passthrough::of(rule).is_some()),
-        (ACCESS_LOG, has_filter::<AccessLog>(rule)),
-        (CHECK_OPTIONS, has_check_options(rule) || target_options::are_used(rule)),
+        (TARGET_TLS_FORMAT, TargetTrust::of(rule).is_some()),
+        (CLIENT_HEADERS_FORMAT, rule.uses_groups_of_when() || has_filter::<ClientHeaders>(rule)),
+        (PEERS_FORMAT, checks_peers(rule)),
+        (PASSTHROUGH_FORMAT, Passthrough::of(rule).is_some()),
+        (ACCESS_LOG_FORMAT, has_filter::<AccessLogSettings>(rule)),
+        (CHECK_OPTIONS_FORMAT, has_check_options(rule) || target_options::are_used(rule)),
         (target_options::FORMAT, target_options::are_used(rule)),
-        (AUTH_FIELDS, has_auth_fields(rule)),
-        (PORTS, needs_ports(one)),
-        (MIRROR, has_filter::<Mirror>(rule) || has_filter::<Abort>(rule)),
-        (MIRROR, has_filter::<GroupHeaders>(rule)),
-        (MIRROR, matches!(&rule.action, Action::Redirect(it) if it.port == Some(REQUESTED_PORT))),
+        (AUTH_FIELDS_FORMAT, has_auth_fields(rule)),
+        (PORTS_FORMAT, needs_ports(one)),
+        (MIRROR_FORMAT, has_filter::<Mirror>(rule) || has_filter::<Abort>(rule)),
+        (MIRROR_FORMAT, has_filter::<GroupHeaders>(rule)),
+        (
+            MIRROR_FORMAT,
+            matches!(&rule.action, Action::Redirect(it) if it.port == Some(REQUESTED_PORT)),
+        ),
     ];
     needs.into_iter().filter_map(|(format, is_needed)| is_needed.then_some(format))
 }
@@ -408,17 +417,19 @@ fn route_probe(filter: Option<Value>) -> Value {
 
 /// Probes an orchestrator up to 0.4.0 with a rule of this format. Returns the reason if the rule is
 /// refused.
-async fn dry_run(format: u32, prefix: &SharedPrefix) -> Result<Option<String>, Failure> {
+async fn dry_run(format: u32, prefix: &SharedPrefix) -> Result<Option<String>, CommandFailure> {
     // Sites are used where possible, because a token that is limited to pools may not write
     // targets.
     let site = |filters: Value| json!({ "site": {}, "filters": filters });
     let mut data = match format {
         POOLS_FORMAT => route_probe(None),
-        TARGET_TLS => route_probe(Some(json!({ "targetTls": { "insecureSkipVerify": true } }))),
-        CLIENT_HEADERS => site(json!([{ "access": deny_all() }, { "clientHeaders": {} }])),
-        PEERS => site(json!([{ "access": { "deny": [{ "peerAddress": ["::/0"] }] } }])),
-        PASSTHROUGH => route_probe(Some(json!({ "passthrough": {} }))),
-        ACCESS_LOG => site(json!([{ "accessLog": { "off": true } }])),
+        TARGET_TLS_FORMAT => {
+            route_probe(Some(json!({ "targetTls": { "insecureSkipVerify": true } })))
+        }
+        CLIENT_HEADERS_FORMAT => site(json!([{ "access": deny_all() }, { "clientHeaders": {} }])),
+        PEERS_FORMAT => site(json!([{ "access": { "deny": [{ "peerAddress": ["::/0"] }] } }])),
+        PASSTHROUGH_FORMAT => route_probe(Some(json!({ "passthrough": {} }))),
+        ACCESS_LOG_FORMAT => site(json!([{ "accessLog": { "off": true } }])),
         _ => return Ok(Some("the orchestrator's release is 0.4.0 or older".to_owned())),
     };
 
@@ -426,7 +437,7 @@ async fn dry_run(format: u32, prefix: &SharedPrefix) -> Result<Option<String>, F
     data["match"] = json!({ "hosts": [host] });
     let rule = json!({ "id": format!("{}{MARKER}probe", prefix.text), "data": data });
 
-    match prefix.client.apply(&Write::all_of(&rule.to_string())?, true).await {
+    match prefix.client.apply(&ClientWrite::all_of(&rule.to_string())?, true).await {
         Ok(_) => Ok(None),
         Err(failure) if failure.is_usage() || failure.is_configuration() => {
             Ok(Some(failure.summary()))

@@ -9,7 +9,7 @@ use tradewind_model::limits::RESPOND_BODY_BYTES;
 use tradewind_model::protocol::sync_source::{MARKER, SyncSource};
 use tradewind_rules::wire::document::{ParsedRule, rule_data_from_json};
 
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 
 pub(super) fn id(prefix: &str) -> String {
     format!("{prefix}{MARKER}input")
@@ -25,7 +25,7 @@ pub(super) fn rule(
     input: &StoredInput,
     prefix: &str,
     source: &SyncSource,
-) -> Result<Option<ParsedRule>, Failure> {
+) -> Result<Option<ParsedRule>, CommandFailure> {
     if *input == StoredInput::default() {
         return Ok(None);
     }
@@ -43,7 +43,8 @@ pub(super) fn rule(
     });
 
     rule_data_from_json(&id(prefix), &data).map(Some).map_err(|_| {
-        let failure = Failure::failed("the settings of the ConfigMap are too large to be stored");
+        let failure =
+            CommandFailure::failed("the settings of the ConfigMap are too large to be stored");
         failure.next("shorten its address lists")
     })
 }

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
-use tradewind_platform::telemetry::request_record::Outcome;
+use tradewind_platform::telemetry::request_record::RecordedOutcome;
 
 use crate::exchange::Exchange;
 use crate::exchange::body::response::{CacheSource, ProxyBody, ResponseBody};
-use crate::transport::body::{BodyError, BodyTimeouts, Progress};
+use crate::transport::body::{BodyError, BodyProgress, BodyTimeouts};
 use crate::transport::exchange_error::ExchangeError;
 
 /// The most bytes that are handed to a connection at once. A longer body is sent in pieces, so that
@@ -26,7 +26,7 @@ struct Pieces(Bytes);
 struct Unshared(ProxyBody);
 
 /// A byte range of a streamed body. `wanted` is relative to the next byte of `source`.
-struct Part {
+struct RangeBody {
     source: CacheSource,
     wanted: Range<usize>,
 }
@@ -37,7 +37,7 @@ pub(crate) fn stored(exchange: &Exchange, bytes: Bytes) -> ProxyBody {
         return streamed(exchange, pieces(bytes));
     }
 
-    exchange.recorder.ends(Outcome::Forwarded);
+    exchange.recorder.ends(RecordedOutcome::Forwarded);
     ProxyBody::full(bytes)
 }
 
@@ -57,7 +57,7 @@ pub(super) fn source(body: ProxyBody) -> CacheSource {
 
 /// Restricts a source to the byte range `wanted`.
 pub(super) fn part(source: CacheSource, wanted: Range<usize>) -> CacheSource {
-    Box::pin(Part { source, wanted })
+    Box::pin(RangeBody { source, wanted })
 }
 
 /// Builds a body that streams from `source`, with the timeouts of the request's rule.
@@ -65,7 +65,7 @@ pub(super) fn streamed(exchange: &Exchange, source: CacheSource) -> ProxyBody {
     let idle = exchange.route.as_ref().map_or(Duration::ZERO, |it| it.payload.policy.timeouts.idle);
     let timeouts = BodyTimeouts { idle, until: exchange.deadline };
 
-    let progress = Progress::new(exchange.worker.clock, exchange.begun());
+    let progress = BodyProgress::new(exchange.worker.clock, exchange.begun());
     // The request has no body.
     progress.set_discarded();
 
@@ -118,7 +118,7 @@ impl Body for Unshared {
     }
 }
 
-impl Body for Part {
+impl Body for RangeBody {
     type Data = Bytes;
     type Error = ExchangeError;
 
@@ -126,7 +126,7 @@ impl Body for Part {
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, ExchangeError>>> {
-        let Part { source, wanted } = self.get_mut();
+        let RangeBody { source, wanted } = self.get_mut();
         while wanted.end > 0 {
             let frame = ready!(source.as_mut().poll_frame(cx)).ok_or(ExchangeError::Ended)??;
             let data = frame.into_data().unwrap_or_default();

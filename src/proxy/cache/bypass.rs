@@ -11,7 +11,7 @@ use super::{cookies, signature};
 use crate::exchange::Exchange;
 
 /// Headers that make web frameworks serve a URL or method other than the one in the cache key.
-const OVERRIDES: [&str; 5] = [
+const OVERRIDE_HEADERS: [&str; 5] = [
     "x-original-url",
     "x-rewrite-url",
     "x-http-method-override",
@@ -134,5 +134,5 @@ impl Bypass {
 
 fn is_override(name: &HeaderName) -> bool {
     let name = name.as_str();
-    name.starts_with('x') && OVERRIDES.iter().any(|known| is_read_as(name, known))
+    name.starts_with('x') && OVERRIDE_HEADERS.iter().any(|known| is_read_as(name, known))
 }

@@ -7,13 +7,13 @@ use bytes::Bytes;
 use tradewind_rules::filters::{AcceptEncoding, Coding};
 
 use super::state::Cache;
-use super::store::Entry;
+use super::store::CacheEntry;
 use crate::exchange::Exchange;
 use crate::exchange::body::encoder::Encoder;
 
 /// Predicts the coding that the rule will apply to this entry. `phases::compress` makes the final
 /// decision, after the filters have edited the response head.
-pub(super) fn expected_coding(exchange: &Exchange, entry: &Entry) -> Option<Coding> {
+pub(super) fn expected_coding(exchange: &Exchange, entry: &CacheEntry) -> Option<Coding> {
     let filter = exchange.filters()?.compression.applying(&exchange.input).next()?;
     let coding = AcceptEncoding::of(&exchange.parts.headers).best(filter.codings())?;
 
@@ -25,7 +25,11 @@ pub(super) fn expected_coding(exchange: &Exchange, entry: &Entry) -> Option<Codi
 
 /// Compresses the entry's body, or waits if another request is already doing so. Returns `None` if
 /// memory is short.
-pub(super) async fn make(cache: Arc<Cache>, entry: Arc<Entry>, coding: Coding) -> Option<Bytes> {
+pub(super) async fn compress_once(
+    cache: Arc<Cache>,
+    entry: Arc<CacheEntry>,
+    coding: Coding,
+) -> Option<Bytes> {
     // A separate task stores the result even if this client disconnects.
     let task = tokio::task::spawn_local(async move {
         let body = entry.body().clone();

@@ -13,13 +13,13 @@ use tradewind_routing::cache::conditions;
 use super::bodies;
 use super::range::{self, Requested};
 
-use super::store::Entry;
+use super::store::CacheEntry;
 use crate::exchange::Exchange;
 use crate::exchange::body::response::{CacheSource, ProxyBody};
 
 /// Where the body of a response comes from.
-pub(super) enum Content {
-    Stored(Arc<Entry>),
+pub(super) enum ResponseContent {
+    Stored(Arc<CacheEntry>),
     /// A whole body that is still arriving. It was fetched without the client's conditional headers
     /// and range.
     Arriving(CacheSource),
@@ -28,21 +28,25 @@ pub(super) enum Content {
 }
 
 /// A response for one client.
-pub(super) struct Delivery {
+pub(super) struct ClientResponse {
     pub(super) response: Response<ProxyBody>,
     /// The stored entry, if the response carries its whole body.
-    pub(super) entry: Option<Arc<Entry>>,
+    pub(super) entry: Option<Arc<CacheEntry>>,
     pub(super) sliced: Option<Sliced>,
 }
 
 /// The head entry of a sliced response, and the byte range to send. `sliced_body` builds the body
 /// from them.
-pub(super) type Sliced = Box<(Arc<Entry>, Range<usize>)>;
+pub(super) type Sliced = Box<(Arc<CacheEntry>, Range<usize>)>;
 
 /// Builds a client's response from a stored entry.
-pub(super) fn from_entry(exchange: &Exchange, entry: Arc<Entry>, age: Duration) -> Delivery {
+pub(super) fn from_entry(
+    exchange: &Exchange,
+    entry: Arc<CacheEntry>,
+    age: Duration,
+) -> ClientResponse {
     let headers = with_age(&entry.headers, age);
-    respond(exchange, entry.status, headers, Content::Stored(entry))
+    respond(exchange, entry.status, headers, ResponseContent::Stored(entry))
 }
 
 /// Copies shared headers and sets `Age`.
@@ -58,10 +62,10 @@ pub(super) fn respond(
     exchange: &Exchange,
     status: StatusCode,
     headers: HeaderMap,
-    content: Content,
-) -> Delivery {
+    content: ResponseContent,
+) -> ClientResponse {
     let body = match content {
-        Content::Unshared(body) => bodies::unshared(exchange, body),
+        ResponseContent::Unshared(body) => bodies::unshared(exchange, body),
         _ if conditions::is_not_modified(&exchange.parts.headers, status, &headers) => {
             if exchange.client.node().is_some() {
                 // A child node needs all headers to update its entry, including the purge tags.
@@ -77,19 +81,21 @@ pub(super) fn respond(
             }
             return without_body(exchange, StatusCode::NOT_MODIFIED, head);
         }
-        Content::Stored(entry) => return from_stored(exchange, status, headers, entry),
-        Content::Arriving(source) => return from_arriving(exchange, status, headers, source),
+        ResponseContent::Stored(entry) => return from_stored(exchange, status, headers, entry),
+        ResponseContent::Arriving(source) => {
+            return from_arriving(exchange, status, headers, source);
+        }
     };
 
-    Delivery::of(status, headers, body)
+    ClientResponse::of(status, headers, body)
 }
 
 fn from_stored(
     exchange: &Exchange,
     status: StatusCode,
     mut headers: HeaderMap,
-    entry: Arc<Entry>,
-) -> Delivery {
+    entry: Arc<CacheEntry>,
+) -> ClientResponse {
     let sliced_length = entry.sliced_length();
     let length = sliced_length.unwrap_or(entry.body().len());
     if status != StatusCode::NO_CONTENT {
@@ -100,18 +106,21 @@ fn from_stored(
         return without_body(exchange, status, headers);
     }
 
-    let (status, part) = select(exchange, status, &mut headers, length);
+    let (status, part) = apply_range(exchange, status, &mut headers, length);
     match part {
         part if sliced_length.is_some() && part != Some(0..0) => {
             let sliced = Some(Box::new((entry, part.unwrap_or(0..length))));
-            Delivery { sliced, ..Delivery::of(status, headers, ProxyBody::full(Bytes::new())) }
+            ClientResponse {
+                sliced,
+                ..ClientResponse::of(status, headers, ProxyBody::full(Bytes::new()))
+            }
         }
         Some(part) => {
-            Delivery::of(status, headers, bodies::stored(exchange, entry.body().slice(part)))
+            ClientResponse::of(status, headers, bodies::stored(exchange, entry.body().slice(part)))
         }
         None => {
             let body = bodies::stored(exchange, entry.body().clone());
-            Delivery { entry: Some(entry), ..Delivery::of(status, headers, body) }
+            ClientResponse { entry: Some(entry), ..ClientResponse::of(status, headers, body) }
         }
     }
 }
@@ -123,19 +132,19 @@ fn from_arriving(
     status: StatusCode,
     mut headers: HeaderMap,
     source: CacheSource,
-) -> Delivery {
+) -> ClientResponse {
     let length = source.size_hint().exact().unwrap_or(0) as usize;
-    let (status, source) = match select(exchange, status, &mut headers, length) {
+    let (status, source) = match apply_range(exchange, status, &mut headers, length) {
         (status, Some(part)) => (status, bodies::part(source, part)),
         (status, None) => (status, source),
     };
-    Delivery::of(status, headers, bodies::streamed(exchange, source))
+    ClientResponse::of(status, headers, bodies::streamed(exchange, source))
 }
 
 /// Adapts the response headers to the request's `Range`. Returns the status and the byte range to
 /// send, or no range for the whole body.
 #[inline]
-fn select(
+fn apply_range(
     exchange: &Exchange,
     status: StatusCode,
     headers: &mut HeaderMap,
@@ -160,15 +169,15 @@ fn select(
     }
 }
 
-fn without_body(exchange: &Exchange, status: StatusCode, headers: HeaderMap) -> Delivery {
-    Delivery::of(status, headers, bodies::stored(exchange, Bytes::new()))
+fn without_body(exchange: &Exchange, status: StatusCode, headers: HeaderMap) -> ClientResponse {
+    ClientResponse::of(status, headers, bodies::stored(exchange, Bytes::new()))
 }
 
-impl Delivery {
-    fn of(status: StatusCode, headers: HeaderMap, body: ProxyBody) -> Delivery {
+impl ClientResponse {
+    fn of(status: StatusCode, headers: HeaderMap, body: ProxyBody) -> ClientResponse {
         let mut response = Response::new(body);
         *response.status_mut() = status;
         *response.headers_mut() = headers;
-        Delivery { response, entry: None, sliced: None }
+        ClientResponse { response, entry: None, sliced: None }
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! A fetch has its own `Exchange`, so it can outlive the client that began it while other requests
 //! wait. It announces the response head to these waiters, and hands a storable body to a
-//! `Receiver`.
+//! `BodyReceiver`.
 
 use std::future::poll_fn;
 use std::rc::Rc;
@@ -20,34 +20,34 @@ use tradewind_routing::cache::terms::Terms;
 use tradewind_routing::cache::unstored::Unstored;
 use tradewind_routing::cache::{conditions, freshness, stored_head, vary};
 
-use super::deliver::Content;
+use super::deliver::ResponseContent;
 use super::fetches::{Announcement, Announcer, SharedHead};
-use super::receiver::{self, Receiver};
-use super::request::{self, CacheRequest};
+use super::receiver::{self, BodyReceiver};
+use super::request::{self, KeyedRequest};
 use super::shared_body::SharedBody;
 use super::slicing::Slicing;
 use super::state::Cache;
 use super::status::CACHE_STATUS;
-use super::store::{Entry, FetchTicket, Found, Source};
-use super::upstream::{self, Fetched, FromParent};
+use super::store::{CacheEntry, FetchTicket, FoundEntry, SourceTarget};
+use super::upstream::{self, FromParent, UpstreamResponse};
 use super::{bodies, slice};
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::recorder::RequestRecorder;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 
 /// A request from the cache to a target.
 pub(super) struct Fetch {
     cache: Arc<Cache>,
     exchange: Exchange,
-    request: CacheRequest,
+    request: KeyedRequest,
     /// The fields that `Vary` compares.
     fields: HeaderMap,
     ticket: Arc<FetchTicket>,
     /// Notifies the requests that wait for this fetch. `None` if no request may join it.
     announcer: Option<Announcer>,
     /// The entry that this fetch revalidates or replaces.
-    stale: Option<Found>,
+    stale: Option<FoundEntry>,
     /// Whether the request carries the validators of `stale`.
     is_conditional: bool,
     /// Whether the fetch asks for a whole response whose key is not marked as unstorable.
@@ -58,20 +58,20 @@ pub(super) struct Fetch {
 /// The result of a fetch, for the client that began it.
 pub(super) struct FetchResult {
     pub(super) recorder: Rc<RequestRecorder>,
-    pub(super) response: Result<FetchResponse, Failure>,
+    pub(super) response: Result<FetchResponse, RequestFailure>,
 }
 
 /// The response to a fetch. After a 304 it holds the revalidated entry.
 pub(super) struct FetchResponse {
     pub(super) status: StatusCode,
     pub(super) headers: HeaderMap,
-    pub(super) content: Content,
+    pub(super) content: ResponseContent,
     pub(super) origin: ResponseOrigin,
     /// Whether the response is stored, or why not. `None` if storing was not attempted, as for a
     /// response to HEAD or to the client's own conditional or range request.
     pub(super) stored: Option<Result<(), Unstored>>,
     /// The entry of a response whose body is stored in slices.
-    pub(super) head_entry: Option<Arc<Entry>>,
+    pub(super) head_entry: Option<Arc<CacheEntry>>,
     /// The body of a response that is being stored in one piece.
     pub(super) arriving: Option<Arc<SharedBody>>,
 }
@@ -82,7 +82,7 @@ pub(super) struct ResponseOrigin {
     pub(super) status: StatusCode,
     pub(super) target: usize,
     pub(super) parent: Option<FromParent>,
-    source: Source,
+    source: SourceTarget,
     timing: Timing,
 }
 
@@ -92,7 +92,7 @@ impl Fetch {
     pub(super) fn for_all(
         cache: &Arc<Cache>,
         client: &Exchange,
-        request: &CacheRequest,
+        request: &KeyedRequest,
         fields: &HeaderMap,
         announcer: Announcer,
     ) -> Fetch {
@@ -114,7 +114,7 @@ impl Fetch {
     pub(super) fn for_one(
         cache: &Arc<Cache>,
         client: &Exchange,
-        request: &CacheRequest,
+        request: &KeyedRequest,
         fields: &HeaderMap,
         is_shared: bool,
     ) -> Fetch {
@@ -128,7 +128,7 @@ impl Fetch {
     fn new(
         cache: &Arc<Cache>,
         client: &Exchange,
-        request: &CacheRequest,
+        request: &KeyedRequest,
         fields: &HeaderMap,
         ticket: Arc<FetchTicket>,
     ) -> Fetch {
@@ -150,7 +150,7 @@ impl Fetch {
     }
 
     /// Replaces the client's validators with those of the stale entry, if there is one.
-    pub(super) fn revalidating(mut self, stale: Option<Found>) -> Fetch {
+    pub(super) fn revalidating(mut self, stale: Option<FoundEntry>) -> Fetch {
         if let Some(stale) = &stale {
             self.remove_validators();
             let headers = &mut self.exchange.parts.headers;
@@ -232,12 +232,12 @@ impl Fetch {
     }
 
     /// Sends the request. Repeats it without validators if a 304 does not match the stale entry.
-    async fn send(&mut self) -> Result<(HeaderMap, ProxyBody, ResponseOrigin), Failure> {
+    async fn send(&mut self) -> Result<(HeaderMap, ProxyBody, ResponseOrigin), RequestFailure> {
         loop {
             let clock = self.exchange.worker.clock;
             let requested = clock.now();
             let Fetch { exchange, request, ticket, is_shared, .. } = self;
-            let Fetched { response, target, parent } =
+            let UpstreamResponse { response, target, parent } =
                 upstream::send(exchange, request, ticket, *is_shared).await?;
             let (head, body) = response.into_parts();
 
@@ -250,8 +250,9 @@ impl Fetch {
             }
 
             self.exchange.recorder.respond(head.status);
-            let route = self.exchange.route.as_ref().ok_or(Failure::Internal)?;
-            let source = request::source(route, target, &head.headers).ok_or(Failure::Internal)?;
+            let route = self.exchange.route.as_ref().ok_or(RequestFailure::Internal)?;
+            let source =
+                request::source(route, target, &head.headers).ok_or(RequestFailure::Internal)?;
             let timing = Timing { requested, received: clock.now(), wall: clock.wall() };
             let origin = ResponseOrigin { status: head.status, target, parent, source, timing };
             return Ok((head.headers, body, origin));
@@ -277,7 +278,7 @@ impl Fetch {
         // stale entry may replace.
         let length = body.size_hint().exact();
         let is_about_request = match &self.request.slice {
-            Some(slice) => !slice.is(status, &headers, length),
+            Some(slice) => !slice.matches_response(status, &headers, length),
             None => matches!(
                 status,
                 StatusCode::NOT_MODIFIED
@@ -293,7 +294,7 @@ impl Fetch {
 
         if is_about_request || is_hidden || self.exchange.parts.method == Method::HEAD {
             self.announce(Announcement::Unstorable(status));
-            let content = Content::Unshared(body);
+            let content = ResponseContent::Unshared(body);
             return FetchResponse {
                 status,
                 headers,
@@ -348,7 +349,7 @@ impl Fetch {
             Ok(head) => {
                 let source = bodies::source(body);
                 let store = self.cache.store.clone();
-                Content::Arriving(Box::pin(Slicing::new(
+                ResponseContent::Arriving(Box::pin(Slicing::new(
                     source,
                     store,
                     self.ticket,
@@ -377,7 +378,7 @@ impl Fetch {
         self.announce(Announcement::Response(head.clone(), body.clone()));
 
         let worker = &self.exchange.worker;
-        let receiver = Receiver {
+        let receiver = BodyReceiver {
             store: self.cache.store.clone(),
             clock: worker.clock,
             _permit: self.permit,
@@ -400,8 +401,9 @@ impl Fetch {
             }
         };
 
-        let content =
-            body.entry().map_or_else(|| Content::Arriving(Box::pin(reader)), Content::Stored);
+        let content = body
+            .entry()
+            .map_or_else(|| ResponseContent::Arriving(Box::pin(reader)), ResponseContent::Stored);
         let stored = unstored.map_or(Ok(()), Err);
         FetchResponse {
             arriving: Some(body),
@@ -412,7 +414,7 @@ impl Fetch {
     /// Renews the entry that a 304 has confirmed.
     fn refresh(
         &self,
-        entry: &Arc<Entry>,
+        entry: &Arc<CacheEntry>,
         not_modified: &HeaderMap,
         origin: ResponseOrigin,
     ) -> FetchResponse {
@@ -431,7 +433,7 @@ impl Fetch {
             }
         }
 
-        let content = Content::Stored(stored.as_ref().unwrap_or(entry).clone());
+        let content = ResponseContent::Stored(stored.as_ref().unwrap_or(entry).clone());
         let response = FetchResponse::whole(headers, content, origin, stored.map(drop));
         FetchResponse { status: entry.status, ..response }
     }
@@ -439,9 +441,9 @@ impl Fetch {
     /// Stores a revalidated entry with its new head, and announces it to the waiters.
     fn store_refreshed(
         &self,
-        entry: &Arc<Entry>,
+        entry: &Arc<CacheEntry>,
         head: SharedHead,
-    ) -> Result<Arc<Entry>, Unstored> {
+    ) -> Result<Arc<CacheEntry>, Unstored> {
         let headers = head.headers.clone();
         let terms = head.terms.clone();
         let parent = head.parent.clone();
@@ -458,7 +460,7 @@ impl Fetch {
         headers: &HeaderMap,
         origin: &ResponseOrigin,
     ) -> Result<SharedHead, Unstored> {
-        let CacheRequest { settings, slice, .. } = &self.request;
+        let KeyedRequest { settings, slice, .. } = &self.request;
         let of_whole = if slice.is_some() { StatusCode::OK } else { status };
         let mut terms =
             Terms::of(&self.request.terms(&self.fields), of_whole, headers, origin.timing)?;
@@ -498,7 +500,7 @@ impl Fetch {
     /// Records that the response is not storable, and wakes the waiters so that they send their own
     /// requests.
     fn refuse(&self, reason: Unstored, origin: &ResponseOrigin) {
-        let CacheRequest { key, credentials, .. } = self.request;
+        let KeyedRequest { key, credentials, .. } = self.request;
         // If the response comes from a parent's cache, it is storable, and only this copy is too
         // old.
         let is_only_too_old = reason == Unstored::Expired
@@ -530,7 +532,7 @@ impl Fetch {
     }
 
     /// Stores the head of a response that is too large for one entry.
-    fn store_head(&self, head: SharedHead) -> Result<Arc<Entry>, Unstored> {
+    fn store_head(&self, head: SharedHead) -> Result<Arc<CacheEntry>, Unstored> {
         let of = (&self.request, self.exchange.route.as_deref());
         let entry = receiver::insert(&self.cache.store, &self.ticket, of, &head, Bytes::new())?;
         self.announce(Announcement::Response(Arc::new(head), SharedBody::of_entry(entry.clone())));
@@ -538,9 +540,13 @@ impl Fetch {
     }
 
     /// Wraps an unstored body for the client that began this fetch.
-    fn unstored(&self, body: ProxyBody) -> Content {
+    fn unstored(&self, body: ProxyBody) -> ResponseContent {
         let is_as_asked = self.announcer.is_none() && self.stale.is_none();
-        if is_as_asked { Content::Unshared(body) } else { Content::Arriving(bodies::source(body)) }
+        if is_as_asked {
+            ResponseContent::Unshared(body)
+        } else {
+            ResponseContent::Arriving(bodies::source(body))
+        }
     }
 
     /// Marks the stale entry as failing, so that it is served for a short time without another
@@ -553,7 +559,7 @@ impl Fetch {
     }
 
     /// Returns the stale entry if `status` is a 304 in reply to that entry's validators.
-    fn confirmed_by(&self, status: StatusCode) -> Option<&Arc<Entry>> {
+    fn confirmed_by(&self, status: StatusCode) -> Option<&Arc<CacheEntry>> {
         if !self.is_conditional || status != StatusCode::NOT_MODIFIED {
             return None;
         }
@@ -579,7 +585,7 @@ impl Fetch {
 impl FetchResponse {
     fn whole(
         headers: HeaderMap,
-        content: Content,
+        content: ResponseContent,
         origin: ResponseOrigin,
         stored: Result<(), Unstored>,
     ) -> FetchResponse {

@@ -15,13 +15,13 @@ use tradewind_routing::cache::credentials::Credentials;
 use tradewind_routing::cache::terms::Terms;
 
 use super::shared_body::SharedBody;
-use super::store::{CacheKey, FetchTicket, Source};
+use super::store::{CacheKey, FetchTicket, SourceTarget};
 use crate::sharded::Sharded;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 
 /// The running fetches of all traffic threads. Only misses take a lock.
 #[derive(Default)]
-pub(super) struct Fetches(Sharded<HashMap<FetchKey, ListedFetch>>);
+pub(super) struct FetchTable(Sharded<HashMap<FetchKey, ListedFetch>>);
 
 /// Groups requests that can probably share a response. Each waiter checks the response when it
 /// arrives.
@@ -46,7 +46,7 @@ struct ListedFetch {
 }
 
 /// A waiter's handle to a running fetch.
-pub(super) struct RunningFetch {
+pub(super) struct JoinedFetch {
     pub(super) ticket: Arc<FetchTicket>,
     pub(super) begun: Instant,
     announcement: watch::Receiver<Option<Announcement>>,
@@ -59,7 +59,7 @@ pub(super) enum Announcement {
     Response(Arc<SharedHead>, Arc<SharedBody>),
     /// A response with this status, which only the request that began the fetch may get.
     Unstorable(StatusCode),
-    Failed(Failure),
+    Failed(RequestFailure),
 }
 
 /// The head of a response that may be stored.
@@ -67,22 +67,22 @@ pub(super) struct SharedHead {
     pub(super) status: StatusCode,
     pub(super) headers: HeaderMap,
     pub(super) terms: Terms,
-    pub(super) target: Source,
+    pub(super) target: SourceTarget,
     pub(super) parent: Option<NodeId>,
     /// Whether a parent has sent this stale response in place of a failure.
     pub(super) hides_failure: bool,
 }
 
 /// Whether a request that has missed begins a fetch, or waits for a running one.
-pub(super) enum Turn {
+pub(super) enum FetchRole {
     Fetch(Announcer),
-    Wait(RunningFetch),
+    Wait(JoinedFetch),
 }
 
 /// Publishes the result of a fetch to its waiters. Dropping the announcer removes the fetch from
 /// the table.
 pub(super) struct Announcer {
-    fetches: Arc<Fetches>,
+    fetches: Arc<FetchTable>,
     key: FetchKey,
     /// Whether this request repeats a stalled fetch. If the repetition fails, the original request
     /// may still succeed.
@@ -91,17 +91,17 @@ pub(super) struct Announcer {
     announcement: watch::Sender<Option<Announcement>>,
 }
 
-impl Fetches {
+impl FetchTable {
     /// Joins the fetch of a key, or begins one if there is none that `is_current` accepts.
     pub(super) fn join_or_begin(
         self: &Arc<Self>,
         key: FetchKey,
         is_current: impl FnOnce(&FetchTicket) -> bool,
         begin: impl FnOnce() -> FetchTicket,
-    ) -> Turn {
+    ) -> FetchRole {
         let mut running = self.lock(&key);
         if let Some(fetch) = running.get(&key).filter(|fetch| is_current(&fetch.ticket)) {
-            return Turn::Wait(RunningFetch {
+            return FetchRole::Wait(JoinedFetch {
                 ticket: fetch.ticket.clone(),
                 begun: fetch.begun,
                 announcement: fetch.announcement.subscribe(),
@@ -118,7 +118,7 @@ impl Fetches {
         };
         running.insert(key, listed);
 
-        Turn::Fetch(Announcer {
+        FetchRole::Fetch(Announcer {
             fetches: self.clone(),
             key,
             ticket,
@@ -163,7 +163,7 @@ impl Fetches {
     }
 }
 
-impl RunningFetch {
+impl JoinedFetch {
     /// Waits for the head of the response; `None` if the fetch has ended without one.
     pub(super) async fn announcement(&mut self) -> Option<Announcement> {
         let announced = self.announcement.wait_for(Option::is_some).await.ok()?;

@@ -21,7 +21,7 @@ use crate::routes::active::ActiveRoute;
 use crate::transport::headers::{X_FORWARDED_FOR, X_FORWARDED_HOST, X_FORWARDED_PROTO};
 
 /// The inputs of a cache key. They come from a client's request or from `explain`.
-pub(crate) struct KeySource<'r> {
+pub(crate) struct CacheKeyInputs<'r> {
     pub(crate) route: &'r ActiveRoute,
     pub(crate) settings: &'r CacheSettings,
     pub(crate) received: ReceivedRequest<'r>,
@@ -62,7 +62,7 @@ pub(crate) enum KeyPart<'p> {
     HashedField(&'p str),
 }
 
-impl<'r> KeySource<'r> {
+impl<'r> CacheKeyInputs<'r> {
     /// Collects the key's inputs from a client's request. `fields` are the headers that the target
     /// receives.
     pub(super) fn of(
@@ -70,8 +70,8 @@ impl<'r> KeySource<'r> {
         route: &'r ActiveRoute,
         settings: &'r CacheSettings,
         fields: &'r HeaderMap,
-    ) -> KeySource<'r> {
-        KeySource {
+    ) -> CacheKeyInputs<'r> {
+        CacheKeyInputs {
             route,
             settings,
             received: exchange.received(),

@@ -12,7 +12,7 @@ use http::uri::PathAndQuery;
 use tokio::time::timeout;
 use tradewind_model::protocol::required_purges::RequiredPurges;
 use tradewind_model::reports::cache_traffic::CacheResult;
-use tradewind_model::rule::ports::Ports;
+use tradewind_model::rule::ports::RulePorts;
 use tradewind_routing::cache::credentials::Credentials;
 use tradewind_routing::cache::settings::CacheSettings;
 use tradewind_routing::cache::unstored::Unstored;
@@ -20,8 +20,8 @@ use tradewind_routing::matching::table::Matched;
 
 use super::bypass::Bypass;
 use super::parent_query::ParentQuery;
-use super::request::CacheRequest;
-use super::served::Served;
+use super::request::KeyedRequest;
+use super::served::CacheResponse;
 use super::sliced_body;
 use super::state::Cache;
 use super::store::CacheKey;
@@ -29,7 +29,7 @@ use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
 use crate::forward::for_node;
 use crate::routes::active::ActiveRoute;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::parent_headers;
 use crate::transport::parent_headers::ParentResult;
 use crate::transport::relay_headers::RelayFailure;
@@ -63,7 +63,7 @@ impl ChildRequest {
 
         let routes = exchange.worker.routes.load();
         // Any port of the rule will do, because the child's key already includes the client's port.
-        let route = Ports::of(&rule.rule).names().find_map(|port| {
+        let route = RulePorts::of(&rule.rule).names().find_map(|port| {
             let matched = Some(Matched { route: &rule, alternative: 0, prefix: None });
             let mut held = None;
             let sites = routes.sites_at(Some(port), &query.resource.host);
@@ -95,7 +95,7 @@ impl ChildRequest {
     ) -> Result<Response<ProxyBody>, RelayFailure> {
         let ChildRequest { route, target, query, .. } = self;
         let ParentQuery { ttl, stale_if_error, .. } = query;
-        let request = CacheRequest {
+        let request = KeyedRequest {
             key: key_at_parent(&query, exchange),
             credentials: Credentials::of(&exchange.parts.headers, query.is_authenticated),
             settings: Arc::new(
@@ -110,10 +110,10 @@ impl ChildRequest {
             slice: None,
         };
 
-        let Served { result, target, status, .. } =
+        let CacheResponse { result, target, status, .. } =
             sliced_body::serve(cache, exchange, request).await;
         exchange.recorder.cache(status.result, status.unstored.map(Unstored::name));
-        let mut response = result.map_err(reported)?;
+        let mut response = result.map_err(to_relay_failure)?;
 
         let result = match status.result {
             CacheResult::Stale => ParentResult::Stale,
@@ -159,20 +159,20 @@ fn key_at_parent(query: &ParentQuery, exchange: &Exchange) -> CacheKey {
 
 /// Converts the failure of a fetch for the child. If the request was `unsent`, the child then tries
 /// the target directly.
-fn reported(failure: Failure) -> RelayFailure {
+fn to_relay_failure(failure: RequestFailure) -> RelayFailure {
     let unsent = matches!(
         failure,
-        Failure::NoTarget
-            | Failure::NameUnknown
-            | Failure::AddressRefused
-            | Failure::ConnectRefused
-            | Failure::ConnectTimeout
-            | Failure::TlsFailed
-            | Failure::TlsCertificate
+        RequestFailure::NoTarget
+            | RequestFailure::NameUnknown
+            | RequestFailure::AddressRefused
+            | RequestFailure::ConnectRefused
+            | RequestFailure::ConnectTimeout
+            | RequestFailure::TlsFailed
+            | RequestFailure::TlsCertificate
     );
 
     match failure {
-        Failure::Overloaded | Failure::Internal => RelayFailure::Relay,
+        RequestFailure::Overloaded | RequestFailure::Internal => RelayFailure::Relay,
         failure => RelayFailure::Target { failure, unsent },
     }
 }

@@ -18,18 +18,18 @@ use tradewind_routing::cache::{tags, terms};
 
 use super::bypass::Bypass;
 use super::cookies::RemovedCookies;
-use super::key::{self, KeySource};
-use super::request::{self, CacheRequest};
-use super::served::Served;
+use super::key::{self, CacheKeyInputs};
+use super::request::{self, KeyedRequest};
+use super::served::CacheResponse;
 use super::state::Cache;
 use super::status::{CacheStatus, Forward};
-use super::store::{CacheKey, Found, Lookup};
+use super::store::{CacheKey, CacheLookup, FoundEntry};
 use super::{compression, deliver, invalidation, sliced_body};
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
 use crate::forward::{attempts, response, selection};
 use crate::routes::active::ActiveRoute;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::headers;
 
 /// A client's request with its key.
@@ -54,8 +54,8 @@ pub(crate) fn is_configured(exchange: &Exchange) -> bool {
 pub(crate) async fn serve(
     cache: &Arc<Cache>,
     exchange: &mut Exchange,
-) -> Result<Response<ProxyBody>, Failure> {
-    let route = exchange.route.clone().ok_or(Failure::NoRoute)?;
+) -> Result<Response<ProxyBody>, RequestFailure> {
+    let route = exchange.route.clone().ok_or(RequestFailure::NoRoute)?;
     let Some(settings) = route.payload.policy.filters.cache_for(&exchange.input) else {
         return Box::pin(forward(cache, exchange)).await;
     };
@@ -83,7 +83,7 @@ pub(crate) async fn serve(
         exchange.parts.headers.remove(COOKIE);
     }
 
-    let Served { mut result, target, former_target, status, mut entry, .. } = {
+    let CacheResponse { mut result, target, former_target, status, mut entry, .. } = {
         let set = selection::choose_set(exchange);
         let keyed = Keyed::of(exchange, &route, settings, set);
         match keyed.hit(cache, exchange) {
@@ -108,7 +108,7 @@ pub(crate) async fn serve(
     {
         let coded = match entry.coded(coding).cloned() {
             Some(coded) => Some(coded),
-            None => Box::pin(compression::make(cache.clone(), entry, coding)).await,
+            None => Box::pin(compression::compress_once(cache.clone(), entry, coding)).await,
         };
         exchange.precompressed = coded.map(|coded| Box::new((coding, coded)));
     }
@@ -118,7 +118,10 @@ pub(crate) async fn serve(
 }
 
 /// Sends a request to the targets as if there were no cache.
-async fn forward(cache: &Cache, exchange: &mut Exchange) -> Result<Response<ProxyBody>, Failure> {
+async fn forward(
+    cache: &Cache,
+    exchange: &mut Exchange,
+) -> Result<Response<ProxyBody>, RequestFailure> {
     let response = attempts::forward(exchange).await?;
     invalidation::apply(&cache.store, exchange, &response);
     Ok(response)
@@ -130,7 +133,7 @@ fn report(
     exchange: &Exchange,
     status: CacheStatus,
     may_have_tags: bool,
-    result: &mut Result<Response<ProxyBody>, Failure>,
+    result: &mut Result<Response<ProxyBody>, RequestFailure>,
 ) {
     if status.hides_failure {
         exchange.recorder.cache_hid_failure();
@@ -161,7 +164,7 @@ impl<'r> Keyed<'r> {
         let edited_fields = is_edited.then(|| request::compared_fields(exchange));
         let fields = edited_fields.as_ref().unwrap_or(received);
 
-        let key = KeySource::of(exchange, route, settings, fields).key();
+        let key = CacheKeyInputs::of(exchange, route, settings, fields).key();
         let is_authenticated = filters.auth.applying(&exchange.input).any(|it| it.is_credential());
         let credentials = Credentials::of(fields, is_authenticated);
         Keyed { route, settings, key, credentials, set, edited_fields }
@@ -169,7 +172,7 @@ impl<'r> Keyed<'r> {
 
     /// Serves a fresh entry on the fast path. After `None`, a fresh entry may still exist:
     /// `serve::by_key` looks again with the exact headers that the target receives.
-    fn hit(&self, cache: &Cache, exchange: &Exchange) -> Option<Served> {
+    fn hit(&self, cache: &Cache, exchange: &Exchange) -> Option<CacheResponse> {
         let now = exchange.worker.clock.now();
         let headers = self.edited_fields.as_ref().unwrap_or(&exchange.parts.headers);
         let request =
@@ -178,7 +181,7 @@ impl<'r> Keyed<'r> {
         let lookup = cache.store.lookup(&self.key, &request, now, |target| {
             request::member_in_use(self.route, self.set, target, now).is_some()
         });
-        let Lookup::Found(Found { entry, freshness }) = lookup else { return None };
+        let CacheLookup::Found(FoundEntry { entry, freshness }) = lookup else { return None };
 
         let is_compared_exactly = self.edited_fields.is_some()
             || entry.terms.variant.names().iter().all(headers::is_passed_unchanged);
@@ -188,7 +191,11 @@ impl<'r> Keyed<'r> {
 
         let target = request::member(self.route, self.set, &entry.target);
         let status = CacheStatus::hit(CacheResult::Hit, freshness.ttl_seconds(now));
-        Some(Served::of(deliver::from_entry(exchange, entry, freshness.age(now)), target, status))
+        Some(CacheResponse::of(
+            deliver::from_entry(exchange, entry, freshness.age(now)),
+            target,
+            status,
+        ))
     }
 
     /// Serves a request for which `hit` has no response. Only such a request can get a `Set-Cookie`.
@@ -197,7 +204,7 @@ impl<'r> Keyed<'r> {
         cache: &Arc<Cache>,
         exchange: &Exchange,
         removed_cookies: Option<RemovedCookies>,
-    ) -> Served {
+    ) -> CacheResponse {
         let counters = self.route.payload.stats.counters.cache();
         let has_only_cookies = self.credentials == Credentials::Cookie;
         let mut served = sliced_body::serve(cache, exchange, self.into_request(exchange)).await;
@@ -215,13 +222,13 @@ impl<'r> Keyed<'r> {
         served
     }
 
-    fn into_request(self, exchange: &Exchange) -> CacheRequest {
+    fn into_request(self, exchange: &Exchange) -> KeyedRequest {
         let uri = &exchange.parts.uri;
         let url = exchange.url();
         let query = key::kept_query(self.settings, uri);
         let rule = self.route.id.clone();
 
-        CacheRequest {
+        KeyedRequest {
             key: self.key,
             resource: Resource::new(rule, &url.authority.host, &url.path, query.as_deref())
                 .ignoring(&self.settings.ignore_query),

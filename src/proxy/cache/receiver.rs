@@ -20,9 +20,9 @@ use tradewind_platform::telemetry::clock::Clock;
 use tradewind_routing::cache::unstored::Unstored;
 
 use super::fetches::{Announcer, SharedHead};
-use super::request::{self, CacheRequest};
-use super::shared_body::{Buffer, End, PART_BYTES, SharedBody};
-use super::store::{CacheStore, Entry, FetchTicket, NewEntry, Source};
+use super::request::{self, KeyedRequest};
+use super::shared_body::{Buffer, PART_BYTES, SharedBody, SharedBodyEnd};
+use super::store::{CacheEntry, CacheStore, FetchTicket, NewEntry, SourceTarget};
 use crate::exchange::body::response::ProxyBody;
 use crate::routes::active::ActiveRoute;
 
@@ -38,11 +38,11 @@ const MAX_STALL: Duration = Duration::from_secs(5);
 const MAX_TIME_WITHOUT_READERS: Duration = Duration::from_secs(60);
 
 /// Receives the body of a fetch after the head has arrived.
-pub(super) struct Receiver {
+pub(super) struct BodyReceiver {
     pub(super) store: Arc<CacheStore>,
     pub(super) clock: Clock,
     pub(super) route: Option<Arc<ActiveRoute>>,
-    pub(super) request: CacheRequest,
+    pub(super) request: KeyedRequest,
     pub(super) ticket: Arc<FetchTicket>,
     /// Keeps the fetch in the table. `None` if no further request may join.
     pub(super) announcer: Option<Announcer>,
@@ -55,7 +55,7 @@ pub(super) struct Receiver {
     pub(super) _permit: Option<OwnedSemaphorePermit>,
 }
 
-impl Receiver {
+impl BodyReceiver {
     /// Receives the whole body. Returns `None` if it was stored, and otherwise the reason why not.
     pub(super) async fn run(mut self) -> Option<Unstored> {
         let mut trailers = None;
@@ -81,7 +81,7 @@ impl Receiver {
             };
 
             // The last bytes are held back until the entry is stored.
-            if self.source.is_end_stream() && self.keeps(data.len()) {
+            if self.source.is_end_stream() && self.reserve_for_storing(data.len()) {
                 last = Some(data);
                 break;
             }
@@ -94,7 +94,7 @@ impl Receiver {
             }
 
             for part in data.chunks(PART_BYTES) {
-                if !self.keeps(part.len()) && !self.make_room(part.len()).await {
+                if !self.reserve_for_storing(part.len()) && !self.make_room(part.len()).await {
                     return self.unstored;
                 }
                 self.body.lock().write(part);
@@ -106,7 +106,7 @@ impl Receiver {
     }
 
     /// Reserves room to store `more` bytes. Returns false if the body will not be stored.
-    fn keeps(&mut self, more: usize) -> bool {
+    fn reserve_for_storing(&mut self, more: usize) -> bool {
         if self.unstored.is_some() {
             return false;
         }
@@ -172,7 +172,7 @@ impl Receiver {
         let mut buffer = body.lock();
         buffer.write(last);
         if self.unstored.is_some() {
-            return buffer.finish(End::Unstored(trailers));
+            return buffer.finish(SharedBodyEnd::Unstored(trailers));
         }
 
         let bytes = Vec::from(std::mem::take(&mut buffer.bytes));
@@ -186,9 +186,9 @@ impl Receiver {
             &self.head,
             whole.clone(),
         ) {
-            Ok(entry) => buffer.finish(End::Stored(entry)),
+            Ok(entry) => buffer.finish(SharedBodyEnd::Stored(entry)),
             Err(reason) => {
-                buffer.finish(End::Refused(whole));
+                buffer.finish(SharedBodyEnd::Refused(whole));
                 drop(buffer);
                 self.give_up(reason);
             }
@@ -198,7 +198,7 @@ impl Receiver {
     /// Records the first reason not to store the body, and lets no further request join.
     fn give_up(&mut self, reason: Unstored) {
         if self.unstored.is_none() {
-            let CacheRequest { key, credentials, .. } = self.request;
+            let KeyedRequest { key, credentials, .. } = self.request;
             self.store.mark_unstorable(key, credentials, reason, self.clock.now());
             self.unstored = Some(reason);
             self.announcer = None;
@@ -206,9 +206,9 @@ impl Receiver {
     }
 }
 
-impl Drop for Receiver {
+impl Drop for BodyReceiver {
     fn drop(&mut self) {
-        self.body.lock().finish(End::Broken);
+        self.body.lock().finish(SharedBodyEnd::Broken);
     }
 }
 
@@ -216,10 +216,10 @@ impl Drop for Receiver {
 pub(super) fn insert(
     store: &CacheStore,
     ticket: &FetchTicket,
-    (request, route): (&CacheRequest, Option<&ActiveRoute>),
+    (request, route): (&KeyedRequest, Option<&ActiveRoute>),
     head: &SharedHead,
     body: Bytes,
-) -> Result<Arc<Entry>, Unstored> {
+) -> Result<Arc<CacheEntry>, Unstored> {
     let entry = NewEntry {
         status: head.status,
         headers: head.headers.clone(),
@@ -229,7 +229,7 @@ pub(super) fn insert(
         body,
     };
 
-    let is_member = |target: &Source| {
+    let is_member = |target: &SourceTarget| {
         route.and_then(|route| request::member(route, request.set, target)).is_some()
     };
     store.insert(ticket, request.key, entry, is_member)

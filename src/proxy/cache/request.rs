@@ -11,14 +11,14 @@ use tradewind_routing::cache::settings::CacheFilter;
 use tradewind_routing::cache::terms;
 
 use super::slice::Slice;
-use super::store::{CacheKey, Source};
+use super::store::{CacheKey, SourceTarget};
 use crate::exchange::Exchange;
 use crate::forward::{outgoing_head, selection};
 use crate::routes::active::{ActiveRoute, RouteTargets, Upstream};
 
 /// What the cache needs to know of a request besides its `Exchange`.
 #[derive(Clone)]
-pub(crate) struct CacheRequest {
+pub(crate) struct KeyedRequest {
     pub(crate) key: CacheKey,
     /// The URL against which purges are matched.
     pub(crate) resource: Resource,
@@ -36,7 +36,7 @@ pub(crate) struct CacheRequest {
     pub(crate) slice: Option<Box<Slice>>,
 }
 
-impl CacheRequest {
+impl KeyedRequest {
     /// Converts the request for the storage rules in `terms`. `fields` are the headers that the
     /// target receives.
     pub(super) fn terms<'r>(&self, fields: &'r HeaderMap) -> terms::CacheRequest<'r> {
@@ -49,7 +49,7 @@ impl CacheRequest {
 
     /// Whether the request may use entries from `target`. A parent accepts the priority of the
     /// target that the child has chosen, and better priorities.
-    pub(super) fn uses(&self, route: &ActiveRoute, target: &Source, now: Moment) -> bool {
+    pub(super) fn uses(&self, route: &ActiveRoute, target: &SourceTarget, now: Moment) -> bool {
         let Some(named) = self.named_target else {
             return member_in_use(route, self.set, target, now).is_some();
         };
@@ -73,7 +73,7 @@ pub(super) fn compared_fields(exchange: &Exchange) -> HeaderMap {
 pub(crate) fn member(
     route: &ActiveRoute,
     set: Option<SetNumber>,
-    target: &Source,
+    target: &SourceTarget,
 ) -> Option<usize> {
     let upstreams = &route.payload.upstreams;
     let has_address = |index: usize| *upstreams[index].known.endpoint.address == target.address;
@@ -96,7 +96,7 @@ pub(crate) fn member(
 ///
 /// If the response head contains the target's own host, successors in the pool do not inherit the
 /// entry, because such URLs are rewritten for each client.
-pub(super) fn source(route: &ActiveRoute, index: usize, head: &HeaderMap) -> Option<Source> {
+pub(super) fn source(route: &ActiveRoute, index: usize, head: &HeaderMap) -> Option<SourceTarget> {
     let address = (*route.payload.upstreams.get(index)?.known.endpoint.address).clone();
     let names_itself =
         || head.values().any(|it| it.to_str().is_ok_and(|it| it.contains(address.host())));
@@ -105,7 +105,7 @@ pub(super) fn source(route: &ActiveRoute, index: usize, head: &HeaderMap) -> Opt
         _ => None,
     };
 
-    Some(Source { address, pool })
+    Some(SourceTarget { address, pool })
 }
 
 /// Returns the index of `target` like `member`, but `None` for a standby that currently receives no
@@ -114,7 +114,7 @@ pub(super) fn source(route: &ActiveRoute, index: usize, head: &HeaderMap) -> Opt
 pub(crate) fn member_in_use(
     route: &ActiveRoute,
     set: Option<SetNumber>,
-    target: &Source,
+    target: &SourceTarget,
     now: Moment,
 ) -> Option<usize> {
     member(route, set, target)
@@ -124,7 +124,11 @@ pub(crate) fn member_in_use(
 /// Whether entries from an otherwise unused target may be served in place of a failure. This
 /// applies to a standby, and to a former pool member while the rule's pools have no target for this
 /// node.
-pub(crate) fn is_last_resort(route: &ActiveRoute, set: Option<SetNumber>, target: &Source) -> bool {
+pub(crate) fn is_last_resort(
+    route: &ActiveRoute,
+    set: Option<SetNumber>,
+    target: &SourceTarget,
+) -> bool {
     let upstreams = &route.payload.upstreams;
     let is_unrelated =
         |it: &Upstream| it.weight == 0 && *it.known.endpoint.address != target.address;

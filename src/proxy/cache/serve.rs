@@ -16,20 +16,20 @@ use tradewind_routing::cache::freshness;
 use tradewind_routing::cache::tags::Tags;
 use tradewind_routing::cache::vary::Variant;
 
-use super::deliver::{self, Content};
+use super::deliver::{self, ResponseContent};
 use super::fetch::{Fetch, FetchResponse, FetchResult};
-use super::fetches::{Announcement, Announcer, FetchKey, RunningFetch, SharedHead, Turn};
+use super::fetches::{Announcement, Announcer, FetchKey, FetchRole, JoinedFetch, SharedHead};
 use super::range::{self, Requested};
-use super::request::{self, CacheRequest};
-use super::served::Served;
+use super::request::{self, KeyedRequest};
+use super::served::CacheResponse;
 use super::shared_body::SharedBody;
 use super::slice::SLICE_BYTES;
 use super::state::Cache;
 use super::status::{CacheStatus, Forward};
-use super::store::{Found, Lookup};
+use super::store::{CacheLookup, FoundEntry};
 use crate::exchange::Exchange;
 use crate::routes::active::ActiveRoute;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 
 /// How many fetches of other requests a request waits for. The first may turn out to be for another
 /// variant, and the second may be purged.
@@ -37,26 +37,26 @@ const MAX_WAITS: usize = 3;
 /// The time without progress after which a fetch is considered stalled. Its waiters then receive a
 /// stale entry if possible, and otherwise one of them repeats the request. The time is capped at a
 /// quarter of `timeouts.request`.
-pub(super) const MAX_PATIENCE: Duration = Duration::from_secs(3);
+pub(super) const MAX_STALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A request on its way through the cache.
-struct Serving<'r> {
+struct CacheTransaction<'r> {
     cache: &'r Arc<Cache>,
     exchange: &'r Exchange,
     route: &'r ActiveRoute,
-    request: &'r CacheRequest,
+    request: &'r KeyedRequest,
     /// The fields that `Vary` compares.
     fields: HeaderMap,
     /// Names the fields by which the responses of the key are known to vary.
     vary: Variant,
     /// The result of the last lookup.
-    stale: Option<Found>,
+    stale: Option<FoundEntry>,
     forward: Forward,
 }
 
 /// The result of waiting for another request's fetch.
 enum Waited {
-    Served(Box<Served>),
+    Served(Box<CacheResponse>),
     /// The fetch was of no use to this request, which may try another shared fetch.
     Again,
     /// The request has to ask a target itself.
@@ -68,11 +68,11 @@ enum Waited {
 pub(super) async fn by_key(
     cache: &Arc<Cache>,
     exchange: &Exchange,
-    request: &CacheRequest,
-) -> Served {
-    match Serving::new(cache, exchange, request) {
+    request: &KeyedRequest,
+) -> CacheResponse {
+    match CacheTransaction::new(cache, exchange, request) {
         Some(serving) => serving.run().await,
-        None => Served::failed(Failure::NoRoute, Forward::UriMiss),
+        None => CacheResponse::failed(RequestFailure::NoRoute, Forward::UriMiss),
     }
 }
 
@@ -80,16 +80,16 @@ pub(super) async fn by_key(
 pub(super) async fn unshared(
     cache: &Arc<Cache>,
     exchange: &Exchange,
-    request: &CacheRequest,
-) -> Served {
+    request: &KeyedRequest,
+) -> CacheResponse {
     let fetch =
         Fetch::for_one(cache, exchange, request, &request::compared_fields(exchange), false);
-    Served::of_fetch(exchange, Box::pin(fetch.run()).await, Forward::UriMiss)
+    CacheResponse::of_fetch(exchange, Box::pin(fetch.run()).await, Forward::UriMiss)
 }
 
 /// Fetches a response in the background, unless it is already stored or is marked as unstorable.
-pub(super) fn prefetch(cache: &Arc<Cache>, exchange: &Exchange, request: &CacheRequest) {
-    if let Some(mut serving) = Serving::new(cache, exchange, request)
+pub(super) fn prefetch(cache: &Arc<Cache>, exchange: &Exchange, request: &KeyedRequest) {
+    if let Some(mut serving) = CacheTransaction::new(cache, exchange, request)
         && serving.find(serving.now()).is_none()
         && !serving.is_unstorable()
     {
@@ -97,13 +97,13 @@ pub(super) fn prefetch(cache: &Arc<Cache>, exchange: &Exchange, request: &CacheR
     }
 }
 
-impl<'r> Serving<'r> {
+impl<'r> CacheTransaction<'r> {
     fn new(
         cache: &'r Arc<Cache>,
         exchange: &'r Exchange,
-        request: &'r CacheRequest,
-    ) -> Option<Serving<'r>> {
-        Some(Serving {
+        request: &'r KeyedRequest,
+    ) -> Option<CacheTransaction<'r>> {
+        Some(CacheTransaction {
             cache,
             exchange,
             route: exchange.route.as_deref()?,
@@ -115,7 +115,7 @@ impl<'r> Serving<'r> {
         })
     }
 
-    async fn run(mut self) -> Served {
+    async fn run(mut self) -> CacheResponse {
         for waits in 0.. {
             if let Some(served) = self.look_up() {
                 return served;
@@ -126,8 +126,8 @@ impl<'r> Serving<'r> {
 
             let key = self.fetch_key();
             let running = match self.join_or_begin(key) {
-                Turn::Wait(running) => running,
-                Turn::Fetch(announcer) => {
+                FetchRole::Wait(running) => running,
+                FetchRole::Fetch(announcer) => {
                     // Another fetch may have ended since the lookup.
                     if let Some(served) = self.look_up() {
                         return served;
@@ -147,7 +147,7 @@ impl<'r> Serving<'r> {
     }
 
     /// Looks the key up, and returns the response if an entry may answer at once.
-    fn look_up(&mut self) -> Option<Served> {
+    fn look_up(&mut self) -> Option<CacheResponse> {
         let now = self.now();
         let found = self.find(now)?;
         if self.request.revalidates {
@@ -177,7 +177,7 @@ impl<'r> Serving<'r> {
 
     /// Finds the entry for the request, fresh or stale. Updates `vary`, `stale` and `forward` for a
     /// later fetch.
-    fn find(&mut self, now: Moment) -> Option<Found> {
+    fn find(&mut self, now: Moment) -> Option<FoundEntry> {
         let store = &self.cache.store;
         let request = &self.request;
         let lookup = store.lookup(&request.key, &request.terms(&self.fields), now, |target| {
@@ -185,18 +185,18 @@ impl<'r> Serving<'r> {
         });
 
         let known = match &lookup {
-            Lookup::Found(found) => Some(found.entry.clone()),
-            Lookup::VaryMiss => store.entries_of(&request.key).into_iter().next(),
-            Lookup::UriMiss => None,
+            CacheLookup::Found(found) => Some(found.entry.clone()),
+            CacheLookup::VaryMiss => store.entries_of(&request.key).into_iter().next(),
+            CacheLookup::UriMiss => None,
         };
         if let Some(entry) = known {
             self.vary = entry.terms.variant.clone();
         }
 
         (self.stale, self.forward) = match lookup {
-            Lookup::Found(found) => (Some(found), Forward::Stale),
-            Lookup::VaryMiss => (None, Forward::VaryMiss),
-            Lookup::UriMiss => (None, Forward::UriMiss),
+            CacheLookup::Found(found) => (Some(found), Forward::Stale),
+            CacheLookup::VaryMiss => (None, Forward::VaryMiss),
+            CacheLookup::UriMiss => (None, Forward::UriMiss),
         };
         self.stale.clone()
     }
@@ -208,7 +208,7 @@ impl<'r> Serving<'r> {
     }
 
     fn is_unstorable(&self) -> bool {
-        let CacheRequest { key, credentials, .. } = &self.request;
+        let KeyedRequest { key, credentials, .. } = &self.request;
         self.cache.store.is_unstorable(key, *credentials, self.now()).is_some()
     }
 
@@ -226,12 +226,12 @@ impl<'r> Serving<'r> {
     }
 
     fn fetch_key(&self) -> FetchKey {
-        let CacheRequest { key, credentials, set, .. } = *self.request;
+        let KeyedRequest { key, credentials, set, .. } = *self.request;
         let set = request::set_identity(self.route, set);
         FetchKey { key, credentials, set, variant: self.vary.digest_for(&self.fields) }
     }
 
-    fn join_or_begin(&self, key: FetchKey) -> Turn {
+    fn join_or_begin(&self, key: FetchKey) -> FetchRole {
         let store = &self.cache.store;
         self.cache.fetches.join_or_begin(
             key,
@@ -246,31 +246,33 @@ impl<'r> Serving<'r> {
             return;
         }
 
-        if let Turn::Fetch(announcer) = self.join_or_begin(self.fetch_key()) {
+        if let FetchRole::Fetch(announcer) = self.join_or_begin(self.fetch_key()) {
             self.shared_fetch(announcer).spawn_in_background();
         }
     }
 
     fn shared_fetch(&self, announcer: Announcer) -> Fetch {
-        let Serving { cache, exchange, request, fields, .. } = self;
+        let CacheTransaction { cache, exchange, request, fields, .. } = self;
         Fetch::for_all(cache, exchange, request, fields, announcer).revalidating(self.stale.clone())
     }
 
     /// Fetches for this request and for those that join it.
-    async fn fetch_for_all(&self, announcer: Announcer) -> Served {
+    async fn fetch_for_all(&self, announcer: Announcer) -> CacheResponse {
         let begun = Instant::now();
         let fetching = self.shared_fetch(announcer).spawn_for_client();
         let stalled = async {
-            sleep(self.patience()).await;
+            sleep(self.stall_timeout()).await;
             self.stale_on_stall()
         };
 
         let result = tokio::select! {
-        biased;
-        result = fetching => result,
-        Some(stale) = stalled, if self.stale.is_some() => return stale,
+            biased;
+            result = fetching => result,
+            Some(stale) = stalled, if self.stale.is_some() => return stale,
         };
-        let Some(result) = result else { return Served::failed(Failure::Internal, self.forward) };
+        let Some(result) = result else {
+            return CacheResponse::failed(RequestFailure::Internal, self.forward);
+        };
 
         if let Ok(FetchResponse { arriving: Some(body), .. }) = &result.response
             && let Some(stale) = self.stale_unless_complete(body, begun).await
@@ -294,7 +296,7 @@ impl<'r> Serving<'r> {
 
     /// Whether the client's range begins beyond the first slice of a body that is still arriving.
     fn wants_late_range(&self, fetched: &FetchResponse) -> bool {
-        let Content::Arriving(source) = &fetched.content else { return false };
+        let ResponseContent::Arriving(source) = &fetched.content else { return false };
 
         let length = source.size_hint().exact().map_or(usize::MAX, |length| length as usize);
         let requested = range::requested(&self.exchange.parts.headers, length);
@@ -303,8 +305,8 @@ impl<'r> Serving<'r> {
 
     /// Fetches for this request alone. The fetch is cancelled if the client leaves before a
     /// storable response begins to arrive.
-    async fn fetch_alone(mut self) -> Served {
-        let Serving { cache, exchange, request, fields, .. } = &self;
+    async fn fetch_alone(mut self) -> CacheResponse {
+        let CacheTransaction { cache, exchange, request, fields, .. } = &self;
         let fetch = Fetch::for_one(cache, exchange, request, fields, self.wants_storable());
 
         // The lookup comes after the fetch has taken its purge stamp, so that a 304 cannot revive a
@@ -314,12 +316,12 @@ impl<'r> Serving<'r> {
         self.of_own_fetch(result)
     }
 
-    async fn wait(&mut self, key: FetchKey, mut running: RunningFetch) -> Waited {
+    async fn wait(&mut self, key: FetchKey, mut running: JoinedFetch) -> Waited {
         let store = &self.cache.store;
         // Only purges that were applied before this request joined can affect it.
         let may_be_purged = store.stamp() != running.ticket.stamp();
         let joined = Instant::now();
-        let patience = self.patience();
+        let patience = self.stall_timeout();
         let may_be_personal = self.may_be_personal();
 
         // Wait for the response head. Each timeout means that the fetch is stalled.
@@ -367,14 +369,16 @@ impl<'r> Serving<'r> {
             Some(Announcement::Failed(failure)) => match (self.stale_on_error(None), failure) {
                 (Some(stale), _) => Some(stale),
                 // The timeout may have been specific to the other user.
-                (None, Failure::ResponseTimeout) if may_be_personal => None,
+                (None, RequestFailure::ResponseTimeout) if may_be_personal => None,
                 // This request has waited for less than half of the timeout.
-                (None, Failure::ResponseTimeout) if joined.elapsed() < joined - running.begun => {
+                (None, RequestFailure::ResponseTimeout)
+                    if joined.elapsed() < joined - running.begun =>
+                {
                     return Waited::Again;
                 }
                 // A second timeout would double the time that the rule allows.
-                (None, Failure::ResponseTimeout | Failure::ConnectTimeout) => {
-                    Some(Served::failed(failure, self.forward))
+                (None, RequestFailure::ResponseTimeout | RequestFailure::ConnectTimeout) => {
+                    Some(CacheResponse::failed(failure, self.forward))
                 }
                 // The other request may have caused the failure.
                 (None, _) => None,
@@ -384,8 +388,8 @@ impl<'r> Serving<'r> {
         served.map_or(Waited::Alone, |served| Waited::Served(Box::new(served)))
     }
 
-    fn patience(&self) -> Duration {
-        MAX_PATIENCE.min(self.exchange.head_timeout / 4)
+    fn stall_timeout(&self) -> Duration {
+        MAX_STALL_TIMEOUT.min(self.exchange.head_timeout / 4)
     }
 
     /// Whether a fetch for this key may be specific to one user, such as a long poll.
@@ -397,10 +401,13 @@ impl<'r> Serving<'r> {
     }
 
     /// Serves the stale entry in place of a stalled fetch. A stall is not reported as a failure.
-    fn stale_on_stall(&self) -> Option<Served> {
+    fn stale_on_stall(&self) -> Option<CacheResponse> {
         self.stale.as_ref()?;
         let served = self.stale_on_error(None)?;
-        Some(Served { status: CacheStatus::hit(CacheResult::Stale, served.status.ttl?), ..served })
+        Some(CacheResponse {
+            status: CacheStatus::hit(CacheResult::Stale, served.status.ttl?),
+            ..served
+        })
     }
 
     /// Waits for the whole body, and serves the stale entry if the body stalls or breaks off. The
@@ -409,14 +416,14 @@ impl<'r> Serving<'r> {
         &self,
         body: &Arc<SharedBody>,
         begun: Instant,
-    ) -> Option<Served> {
+    ) -> Option<CacheResponse> {
         let allowed = self.request.settings.stale_if_error;
         let stale = self.stale.as_ref()?;
         if !stale.freshness.may_serve_on_error(self.now(), allowed) {
             return None;
         }
 
-        match timeout_at(begun + self.patience(), body.completion()).await {
+        match timeout_at(begun + self.stall_timeout(), body.completion()).await {
             Ok(true) => None,
             Ok(false) => self.stale_on_error(None),
             Err(_) => self.stale_on_stall(),
@@ -447,9 +454,9 @@ impl<'r> Serving<'r> {
         }
 
         let content = if let Some(entry) = body.entry() {
-            Content::Stored(entry)
+            ResponseContent::Stored(entry)
         } else if let Some(reader) = body.reader() {
-            Content::Arriving(Box::pin(reader))
+            ResponseContent::Arriving(Box::pin(reader))
         } else {
             return Waited::Alone;
         };
@@ -460,10 +467,10 @@ impl<'r> Serving<'r> {
             hides_failure: head.hides_failure,
             ..CacheStatus::forwarded(CacheResult::Collapsed, self.forward)
         };
-        Waited::Served(Box::new(Served::of(delivery, target, status)))
+        Waited::Served(Box::new(CacheResponse::of(delivery, target, status)))
     }
 
-    fn of_own_fetch(&self, result: FetchResult) -> Served {
+    fn of_own_fetch(&self, result: FetchResult) -> CacheResponse {
         let stale = match &result.response {
             Ok(fetched) if !freshness::is_error(fetched.origin.status) => None,
             response => self.stale_on_error(response.as_ref().ok().map(|it| it.origin.status)),
@@ -472,12 +479,12 @@ impl<'r> Serving<'r> {
             return stale;
         }
 
-        Served::of_fetch(self.exchange, result, self.forward)
+        CacheResponse::of_fetch(self.exchange, result, self.forward)
     }
 
     /// Serves the stale entry in place of a failure or an error response, if stale-if-error allows
     /// it. `forward_status` is the status of the error response.
-    fn stale_on_error(&self, forward_status: Option<StatusCode>) -> Option<Served> {
+    fn stale_on_error(&self, forward_status: Option<StatusCode>) -> Option<CacheResponse> {
         let now = self.now();
         let stale = self.stale.clone().or_else(|| self.last_resort(now))?;
         // A stored error is no better than the failure, and may be the very response that has just
@@ -498,24 +505,24 @@ impl<'r> Serving<'r> {
     }
 
     /// Finds an entry from a target whose entries may be served only in place of a failure.
-    fn last_resort(&self, now: Moment) -> Option<Found> {
+    fn last_resort(&self, now: Moment) -> Option<FoundEntry> {
         let store = &self.cache.store;
         let request = &self.request;
         let lookup = store.lookup(&request.key, &request.terms(&self.fields), now, |target| {
             request::is_last_resort(self.route, request.set, target)
         });
 
-        let Lookup::Found(found) = lookup else { return None };
+        let CacheLookup::Found(found) = lookup else { return None };
         Some(found)
     }
 
-    fn of_entry(&self, found: Found, status: CacheStatus) -> Served {
+    fn of_entry(&self, found: FoundEntry, status: CacheStatus) -> CacheResponse {
         let target = request::member(self.route, self.request.set, &found.entry.target);
         let age = found.freshness.age(self.now());
         let former_target = target.is_none().then(|| Box::new(found.entry.target.address.clone()));
 
         let delivery = deliver::from_entry(self.exchange, found.entry, age);
-        Served { former_target, ..Served::of(delivery, target, status) }
+        CacheResponse { former_target, ..CacheResponse::of(delivery, target, status) }
     }
 
     fn now(&self) -> Moment {

@@ -7,38 +7,46 @@ use http::header::RANGE;
 use tradewind_model::reports::cache_traffic::CacheResult;
 use tradewind_model::rule::TargetAddress;
 
-use super::deliver::{self, Content, Delivery, Sliced};
+use super::deliver::{self, ClientResponse, ResponseContent, Sliced};
 use super::fetch::FetchResult;
 use super::status::{CacheStatus, Forward};
-use super::store::Entry;
+use super::store::CacheEntry;
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 
 /// The cache's response or failure for one request, with its source and cache status.
-pub(crate) struct Served {
-    pub(crate) result: Result<Response<ProxyBody>, Failure>,
+pub(crate) struct CacheResponse {
+    pub(crate) result: Result<Response<ProxyBody>, RequestFailure>,
     /// The target that produced the response, as an index into the rule's targets.
     pub(crate) target: Option<usize>,
     /// The target that produced the response, if the rule no longer has that target.
     pub(super) former_target: Option<Box<TargetAddress>>,
     pub(crate) status: CacheStatus,
     /// The stored entry, if the response carries its whole body.
-    pub(super) entry: Option<Arc<Entry>>,
+    pub(super) entry: Option<Arc<CacheEntry>>,
     pub(super) sliced: Option<Sliced>,
 }
 
-impl Served {
-    pub(super) fn of(delivery: Delivery, target: Option<usize>, status: CacheStatus) -> Served {
-        let Delivery { response, entry, sliced } = delivery;
-        Served { result: Ok(response), target, former_target: None, status, entry, sliced }
+impl CacheResponse {
+    pub(super) fn of(
+        delivery: ClientResponse,
+        target: Option<usize>,
+        status: CacheStatus,
+    ) -> CacheResponse {
+        let ClientResponse { response, entry, sliced } = delivery;
+        CacheResponse { result: Ok(response), target, former_target: None, status, entry, sliced }
     }
 
-    pub(super) fn of_fetch(exchange: &Exchange, result: FetchResult, forward: Forward) -> Served {
+    pub(super) fn of_fetch(
+        exchange: &Exchange,
+        result: FetchResult,
+        forward: Forward,
+    ) -> CacheResponse {
         exchange.recorder.adopt(&result.recorder);
         let fetched = match result.response {
             Ok(fetched) => fetched,
-            Err(failure) => return Served::failed(failure, forward),
+            Err(failure) => return CacheResponse::failed(failure, forward),
         };
 
         let origin = &fetched.origin;
@@ -52,7 +60,9 @@ impl Served {
         // A range of a large response is served from slices. Without a range, the client reads the
         // arriving body.
         let content = match fetched.head_entry {
-            Some(entry) if exchange.parts.headers.contains_key(RANGE) => Content::Stored(entry),
+            Some(entry) if exchange.parts.headers.contains_key(RANGE) => {
+                ResponseContent::Stored(entry)
+            }
             _ => fetched.content,
         };
         let delivery = deliver::respond(exchange, fetched.status, fetched.headers, content);
@@ -65,12 +75,12 @@ impl Served {
             hides_failure: result == CacheResult::Stale,
             ..CacheStatus::forwarded(result, forward)
         };
-        Served::of(delivery, Some(origin.target), status)
+        CacheResponse::of(delivery, Some(origin.target), status)
     }
 
-    pub(super) fn failed(failure: Failure, forward: Forward) -> Served {
+    pub(super) fn failed(failure: RequestFailure, forward: Forward) -> CacheResponse {
         let status = CacheStatus::forwarded(CacheResult::Miss, forward);
-        Served {
+        CacheResponse {
             result: Err(failure),
             target: None,
             former_target: None,

@@ -17,7 +17,7 @@ use http_body::{Body, Frame, SizeHint};
 use tokio::time::Instant;
 use tradewind_model::lock::Locked;
 
-use super::store::{Charge, Entry};
+use super::store::{CacheEntry, MemoryCharge};
 use crate::transport::exchange_error::ExchangeError;
 
 /// The most bytes that are written or read while the lock is held.
@@ -36,12 +36,12 @@ pub(super) struct Buffer {
     pub(super) bytes: VecDeque<u8>,
     /// The memory charge for the capacity of `bytes`. The small window of an unstored body has
     /// none.
-    pub(super) charge: Option<Charge>,
+    pub(super) charge: Option<MemoryCharge>,
     /// The offset of `bytes[0]` in the body.
     start: u64,
-    end: Option<End>,
-    /// The position of each reader, indexed by `Reader::number`. `None` for a reader that has left.
-    readers: Vec<Option<Position>>,
+    end: Option<SharedBodyEnd>,
+    /// The position of each reader, indexed by `SharedBodyReader::number`. `None` for a reader that has left.
+    readers: Vec<Option<ReaderPosition>>,
     /// The writer, while it waits for readers.
     writer: Option<Waker>,
     /// When the head or the last bytes arrived.
@@ -49,8 +49,8 @@ pub(super) struct Buffer {
 }
 
 /// How a body has ended.
-pub(super) enum End {
-    Stored(Arc<Entry>),
+pub(super) enum SharedBodyEnd {
+    Stored(Arc<CacheEntry>),
     /// The store has refused this complete body.
     Refused(Bytes),
     /// The body is complete, but storing it was given up earlier. Holds the trailers, if any.
@@ -58,13 +58,13 @@ pub(super) enum End {
     Broken,
 }
 
-struct Position {
+struct ReaderPosition {
     offset: u64,
     waker: Option<Waker>,
 }
 
 /// Reads a `SharedBody` for one client.
-pub(super) struct Reader {
+pub(super) struct SharedBodyReader {
     body: Arc<SharedBody>,
     number: usize,
     offset: u64,
@@ -78,17 +78,17 @@ impl SharedBody {
     }
 
     /// Wraps the body of an entry that is already stored.
-    pub(super) fn of_entry(entry: Arc<Entry>) -> Arc<SharedBody> {
+    pub(super) fn of_entry(entry: Arc<CacheEntry>) -> Arc<SharedBody> {
         let body = SharedBody::new(Some(entry.body().len() as u64));
-        body.lock().finish(End::Stored(entry));
+        body.lock().finish(SharedBodyEnd::Stored(entry));
         body
     }
 
     /// Creates a reader at the first byte. Returns `None` if that byte has been dropped, or if the
     /// body has broken off.
-    pub(super) fn reader(self: &Arc<Self>) -> Option<Reader> {
+    pub(super) fn reader(self: &Arc<Self>) -> Option<SharedBodyReader> {
         let mut buffer = self.lock();
-        if buffer.start > 0 || matches!(buffer.end, Some(End::Broken)) {
+        if buffer.start > 0 || matches!(buffer.end, Some(SharedBodyEnd::Broken)) {
             return None;
         }
 
@@ -96,9 +96,9 @@ impl SharedBody {
             buffer.readers.push(None);
             buffer.readers.len() - 1
         });
-        buffer.readers[number] = Some(Position { offset: 0, waker: None });
+        buffer.readers[number] = Some(ReaderPosition { offset: 0, waker: None });
 
-        Some(Reader { body: self.clone(), number, offset: 0, has_ended: false })
+        Some(SharedBodyReader { body: self.clone(), number, offset: 0, has_ended: false })
     }
 
     /// Whether the body is unfinished, and no bytes have arrived for `time`.
@@ -119,9 +119,9 @@ impl SharedBody {
     }
 
     /// The entry, once the body is stored.
-    pub(super) fn entry(&self) -> Option<Arc<Entry>> {
+    pub(super) fn entry(&self) -> Option<Arc<CacheEntry>> {
         match &self.lock().end {
-            Some(End::Stored(entry)) => Some(entry.clone()),
+            Some(SharedBodyEnd::Stored(entry)) => Some(entry.clone()),
             _ => None,
         }
     }
@@ -140,7 +140,7 @@ impl Buffer {
     }
 
     /// Ends the body, unless it has ended already.
-    pub(super) fn finish(&mut self, end: End) {
+    pub(super) fn finish(&mut self, end: SharedBodyEnd) {
         if self.end.is_some() {
             return;
         }
@@ -187,7 +187,7 @@ impl Buffer {
         }
     }
 
-    fn set_position(&mut self, number: usize, position: Option<Position>) {
+    fn set_position(&mut self, number: usize, position: Option<ReaderPosition>) {
         self.readers[number] = position;
         if let Some(writer) = self.writer.take() {
             writer.wake();
@@ -198,8 +198,8 @@ impl Buffer {
     /// and `None` if they have been dropped.
     fn part_at(&self, offset: u64) -> Option<Bytes> {
         let whole = match &self.end {
-            Some(End::Stored(entry)) => Some(entry.body()),
-            Some(End::Refused(body)) => Some(body),
+            Some(SharedBodyEnd::Stored(entry)) => Some(entry.body()),
+            Some(SharedBodyEnd::Refused(body)) => Some(body),
             _ => None,
         };
         if let Some(body) = whole {
@@ -215,7 +215,7 @@ impl Buffer {
     }
 }
 
-impl Body for Reader {
+impl Body for SharedBodyReader {
     type Data = Bytes;
     type Error = ExchangeError;
 
@@ -235,8 +235,10 @@ impl Body for Reader {
 
         if !part.is_empty() {
             reader.offset += part.len() as u64;
-            buffer
-                .set_position(reader.number, Some(Position { offset: reader.offset, waker: None }));
+            buffer.set_position(
+                reader.number,
+                Some(ReaderPosition { offset: reader.offset, waker: None }),
+            );
             return Poll::Ready(Some(Ok(Frame::data(part))));
         }
 
@@ -244,12 +246,13 @@ impl Body for Reader {
         let trailers = match &buffer.end {
             None => {
                 let waker = Some(cx.waker().clone());
-                buffer.readers[reader.number] = Some(Position { offset: reader.offset, waker });
+                buffer.readers[reader.number] =
+                    Some(ReaderPosition { offset: reader.offset, waker });
                 return Poll::Pending;
             }
-            Some(End::Broken) => return Poll::Ready(Some(Err(ExchangeError::Ended))),
-            Some(End::Stored(_) | End::Refused(_)) => None,
-            Some(End::Unstored(trailers)) => trailers.clone(),
+            Some(SharedBodyEnd::Broken) => return Poll::Ready(Some(Err(ExchangeError::Ended))),
+            Some(SharedBodyEnd::Stored(_) | SharedBodyEnd::Refused(_)) => None,
+            Some(SharedBodyEnd::Unstored(trailers)) => trailers.clone(),
         };
 
         reader.has_ended = true;
@@ -261,7 +264,11 @@ impl Body for Reader {
         let has_no_trailers = || {
             matches!(
                 self.body.lock().end,
-                Some(End::Stored(_) | End::Refused(_) | End::Unstored(None))
+                Some(
+                    SharedBodyEnd::Stored(_)
+                        | SharedBodyEnd::Refused(_)
+                        | SharedBodyEnd::Unstored(None)
+                )
             )
         };
         self.has_ended || self.body.length == Some(self.offset) && has_no_trailers()
@@ -273,7 +280,7 @@ impl Body for Reader {
     }
 }
 
-impl Drop for Reader {
+impl Drop for SharedBodyReader {
     fn drop(&mut self) {
         self.body.lock().set_position(self.number, None);
     }

@@ -16,7 +16,7 @@ use http::header::{
 use tradewind_routing::cache::conditions::strong_validator;
 
 use super::range;
-use super::store::{CacheKey, CacheStore, Entry};
+use super::store::{CacheEntry, CacheKey, CacheStore};
 
 /// The size of a slice. It is the same at all nodes, so that the slices of a child and its parent
 /// line up.
@@ -55,7 +55,7 @@ pub(super) fn is_sliceable(
 impl Slice {
     /// Returns the slice that contains `offset`. `whole` and `entry` are the key and the head entry
     /// of the response.
-    pub(super) fn at(offset: usize, whole: CacheKey, entry: &Entry) -> Option<Slice> {
+    pub(super) fn at(offset: usize, whole: CacheKey, entry: &CacheEntry) -> Option<Slice> {
         let length = entry.sliced_length().filter(|length| offset < *length)?;
         let start = offset - offset % SLICE_BYTES;
 
@@ -87,7 +87,12 @@ impl Slice {
     }
 
     /// Whether a response is exactly this slice. `bytes` is the length of the response body.
-    pub(super) fn is(&self, status: StatusCode, head: &HeaderMap, bytes: Option<u64>) -> bool {
+    pub(super) fn matches_response(
+        &self,
+        status: StatusCode,
+        head: &HeaderMap,
+        bytes: Option<u64>,
+    ) -> bool {
         status == StatusCode::PARTIAL_CONTENT
             && bytes == Some(self.bytes.len() as u64)
             && head.get(CONTENT_RANGE) == Some(&range::content_range(&self.bytes, self.length))

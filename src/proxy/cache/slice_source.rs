@@ -14,19 +14,19 @@ use http_body::Body;
 use tradewind_routing::cache::conditions;
 use tradewind_routing::cache::unstored::Unstored;
 
-use super::request::{self, CacheRequest};
-use super::served::Served;
+use super::request::{self, KeyedRequest};
+use super::served::CacheResponse;
 use super::slice::{SLICE_BYTES, Slice};
 use super::state::Cache;
-use super::store::{Entry, Lookup};
+use super::store::{CacheEntry, CacheLookup};
 use super::{bodies, range, serve};
 use crate::exchange::Exchange;
 use crate::exchange::body::response::CacheSource;
 
 /// How many slices are fetched ahead of the client, to hide the round trip.
-const AHEAD: usize = 4;
+const PREFETCH_SLICES: usize = 4;
 /// The pause before each attempt to fetch the rest of the body in one request, in milliseconds.
-const PAUSES: [u64; 5] = [0, 200, 500, 1_000, 2_000];
+const RETRY_PAUSES_MS: [u64; 5] = [0, 200, 500, 1_000, 2_000];
 /// Extra attempts, without pauses, for when servers behind one address have different versions of
 /// the file. With three servers, one download in 3,000 then fails to find its version.
 const TRIES_FOR_VERSION: usize = 15;
@@ -35,8 +35,8 @@ pub(super) struct SliceSource {
     cache: Arc<Cache>,
     /// The client's request without its conditional headers.
     exchange: Exchange,
-    request: CacheRequest,
-    head: Arc<Entry>,
+    request: KeyedRequest,
+    head: Arc<CacheEntry>,
     /// The unsent slices that were in the store when the response began, by offset. Holding them
     /// protects the download from purges.
     held: RefCell<BTreeMap<usize, Bytes>>,
@@ -59,11 +59,11 @@ impl SliceSource {
     pub(super) fn new(
         cache: &Arc<Cache>,
         client: &Exchange,
-        request: &CacheRequest,
-        head: Arc<Entry>,
+        request: &KeyedRequest,
+        head: Arc<CacheEntry>,
         target: Option<usize>,
     ) -> Rc<SliceSource> {
-        let mut exchange = inner(client);
+        let mut exchange = unrecorded_copy(client);
         conditions::remove(&mut exchange.parts.headers);
         exchange.preferred_target = target;
 
@@ -100,7 +100,7 @@ impl SliceSource {
             let found = self.cache.store.lookup(&key, &self.request.terms(&fields), now, |it| {
                 self.request.uses(route, it, now)
             });
-            let Lookup::Found(found) = found else { return Some(offset) };
+            let CacheLookup::Found(found) = found else { return Some(offset) };
             self.held.borrow_mut().insert(offset, found.entry.body().clone());
         }
 
@@ -129,12 +129,13 @@ impl SliceSource {
         rest.bytes = wanted;
 
         let mut is_different = false;
-        for attempt in 0..PAUSES.len() + TRIES_FOR_VERSION {
-            if !is_different && let Some(pause) = PAUSES.get(attempt) {
+        for attempt in 0..RETRY_PAUSES_MS.len() + TRIES_FOR_VERSION {
+            if !is_different && let Some(pause) = RETRY_PAUSES_MS.get(attempt) {
                 tokio::time::sleep(Duration::from_millis(*pause)).await;
             }
 
-            let served = serve::unshared(&self.cache, &self.asking_for(&rest), &self.request).await;
+            let served =
+                serve::unshared(&self.cache, &self.exchange_for(&rest), &self.request).await;
             if is_whole_file(&served, &rest) {
                 // The target ignores ranges. A parent that serves slices may have hidden this so
                 // far.
@@ -151,7 +152,7 @@ impl SliceSource {
                     self.give_up(false);
                     is_different = true;
                 }
-                Err(Missed::Failed) if attempt + 1 >= PAUSES.len() => break,
+                Err(Missed::Failed) if attempt + 1 >= RETRY_PAUSES_MS.len() => break,
                 Err(Missed::Failed) => {}
             }
         }
@@ -162,30 +163,30 @@ impl SliceSource {
     async fn slice(&self, wanted: Range<usize>) -> Result<CacheSource, Missed> {
         let slice = Slice::at(wanted.start, self.request.key, &self.head).ok_or(Missed::Failed)?;
         let served =
-            serve::by_key(&self.cache, &self.asking_for(&slice), &self.request_for(&slice)).await;
+            serve::by_key(&self.cache, &self.exchange_for(&slice), &self.request_for(&slice)).await;
         self.passes_through.set(served.status.unstored.is_some());
         let body = body_of(served, &slice)?;
 
         let Range { start, end } = slice.bytes;
-        let prefetch_count = if self.passes_through.get() { 0 } else { AHEAD };
+        let prefetch_count = if self.passes_through.get() { 0 } else { PREFETCH_SLICES };
         let ahead = (end..wanted.end).step_by(SLICE_BYTES).take(prefetch_count);
         for slice in ahead.filter_map(|offset| Slice::at(offset, self.request.key, &self.head)) {
-            serve::prefetch(&self.cache, &self.asking_for(&slice), &self.request_for(&slice));
+            serve::prefetch(&self.cache, &self.exchange_for(&slice), &self.request_for(&slice));
         }
 
         Ok(bodies::part(body, wanted.start - start..wanted.end.min(end) - start))
     }
 
-    fn asking_for(&self, slice: &Slice) -> Exchange {
-        let mut exchange = inner(&self.exchange);
+    fn exchange_for(&self, slice: &Slice) -> Exchange {
+        let mut exchange = unrecorded_copy(&self.exchange);
         exchange.parts.headers.insert(RANGE, range::request_for(&slice.bytes));
         exchange
     }
 
-    fn request_for(&self, slice: &Slice) -> CacheRequest {
+    fn request_for(&self, slice: &Slice) -> KeyedRequest {
         let key = slice.key();
         let slice = Some(Box::new(slice.clone()));
-        CacheRequest { key, slice, revalidates: false, ..self.request.clone() }
+        KeyedRequest { key, slice, revalidates: false, ..self.request.clone() }
     }
 
     /// Removes the head entry from the store. If the head `was_new`, slicing does not work for this
@@ -206,14 +207,14 @@ impl SliceSource {
     }
 }
 
-fn is_whole_file(served: &Served, slice: &Slice) -> bool {
+fn is_whole_file(served: &CacheResponse, slice: &Slice) -> bool {
     let response = served.result.as_ref();
     response.is_ok_and(|it| slice.is_in(it.status(), it.headers(), it.body().size_hint().exact()))
 }
 
-fn body_of(served: Served, slice: &Slice) -> Result<CacheSource, Missed> {
+fn body_of(served: CacheResponse, slice: &Slice) -> Result<CacheSource, Missed> {
     let (head, body) = served.result.map_err(|_| Missed::Failed)?.into_parts();
-    if slice.is(head.status, &head.headers, body.size_hint().exact()) {
+    if slice.matches_response(head.status, &head.headers, body.size_hint().exact()) {
         return Ok(bodies::source(body));
     }
 
@@ -224,7 +225,7 @@ fn body_of(served: Served, slice: &Slice) -> Result<CacheSource, Missed> {
 }
 
 /// Copies a request. The copy appears in no log and no metric.
-fn inner(exchange: &Exchange) -> Exchange {
+fn unrecorded_copy(exchange: &Exchange) -> Exchange {
     let inner = exchange.for_fetch();
     inner.recorder.omit();
     inner

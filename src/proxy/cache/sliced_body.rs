@@ -11,9 +11,9 @@ use http_body::{Body, Frame, SizeHint};
 use tokio::time::{Sleep, sleep};
 
 use super::bodies;
-use super::request::CacheRequest;
-use super::serve::{self, MAX_PATIENCE};
-use super::served::Served;
+use super::request::KeyedRequest;
+use super::serve::{self, MAX_STALL_TIMEOUT};
+use super::served::CacheResponse;
 use super::slice_source::{Missed, SliceSource};
 use super::state::Cache;
 use crate::exchange::Exchange;
@@ -24,12 +24,12 @@ struct SlicedBody {
     source: Rc<SliceSource>,
     /// The byte range that has not been sent yet.
     left: Range<usize>,
-    part: Part,
+    part: SliceState,
     /// The timer that runs while a slice makes no progress.
     stall: Option<Pin<Box<Sleep>>>,
 }
 
-enum Part {
+enum SliceState {
     Due,
     Opening(Pin<Box<dyn Future<Output = Option<CacheSource>>>>),
     Open(CacheSource),
@@ -41,8 +41,8 @@ enum Part {
 pub(super) async fn serve(
     cache: &Arc<Cache>,
     exchange: &Exchange,
-    request: CacheRequest,
-) -> Served {
+    request: KeyedRequest,
+) -> CacheResponse {
     for is_second_head in [false, true] {
         let mut served = serve::by_key(cache, exchange, &request).await;
         let (Some(sliced), Ok(response)) = (served.sliced.take(), &mut served.result) else {
@@ -54,7 +54,7 @@ pub(super) async fn serve(
         match Box::pin(source.prepare(&left)).await {
             Err(Missed::Different) => source.give_up(is_second_head),
             Ok(()) if !source.passes_through.get() => {
-                let body = SlicedBody { source, left, part: Part::Due, stall: None };
+                let body = SlicedBody { source, left, part: SliceState::Due, stall: None };
                 *response.body_mut() = bodies::streamed(exchange, Box::pin(body));
                 return served;
             }
@@ -76,33 +76,34 @@ impl Body for SlicedBody {
         let body = self.get_mut();
         while !body.left.is_empty() {
             body.part = match &mut body.part {
-                Part::Failed => return Poll::Ready(Some(Err(ExchangeError::Ended))),
-                Part::Opening(opening) => {
-                    ready!(opening.as_mut().poll(cx)).map_or(Part::Failed, Part::Open)
+                SliceState::Failed => return Poll::Ready(Some(Err(ExchangeError::Ended))),
+                SliceState::Opening(opening) => {
+                    ready!(opening.as_mut().poll(cx)).map_or(SliceState::Failed, SliceState::Open)
                 }
-                Part::Due => {
+                SliceState::Due => {
                     body.stall = None;
-                    Part::Opening(Box::pin(body.source.clone().open(body.left.clone())))
+                    SliceState::Opening(Box::pin(body.source.clone().open(body.left.clone())))
                 }
-                Part::Open(part) => match part.as_mut().poll_frame(cx) {
+                SliceState::Open(part) => match part.as_mut().poll_frame(cx) {
                     Poll::Ready(Some(Ok(frame))) => {
                         body.left.start += frame.data_ref().map_or(0, Bytes::len);
                         body.stall = None;
                         return Poll::Ready(Some(Ok(frame)));
                     }
-                    Poll::Ready(None) => Part::Due,
+                    Poll::Ready(None) => SliceState::Due,
                     polled if body.source.passes_through.get() => return polled,
                     // If a slice breaks off or stalls, the rest of the body is fetched in one
                     // request.
                     polled => {
                         if polled.is_pending() {
-                            let stall =
-                                body.stall.get_or_insert_with(|| Box::pin(sleep(MAX_PATIENCE)));
+                            let stall = body
+                                .stall
+                                .get_or_insert_with(|| Box::pin(sleep(MAX_STALL_TIMEOUT)));
                             ready!(stall.as_mut().poll(cx));
                         }
 
                         body.source.passes_through.set(true);
-                        Part::Due
+                        SliceState::Due
                     }
                 },
             };

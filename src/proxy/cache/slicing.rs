@@ -11,7 +11,7 @@ use http_body::{Body, Frame, SizeHint};
 
 use super::range;
 use super::slice::Slice;
-use super::store::{CacheKey, CacheStore, Charge, Entry, FetchTicket, NewEntry};
+use super::store::{CacheEntry, CacheKey, CacheStore, FetchTicket, MemoryCharge, NewEntry};
 use crate::exchange::body::response::CacheSource;
 use crate::transport::exchange_error::ExchangeError;
 
@@ -19,9 +19,9 @@ pub(super) struct Slicing {
     source: CacheSource,
     store: Arc<CacheStore>,
     ticket: Arc<FetchTicket>,
-    head: Arc<Entry>,
+    head: Arc<CacheEntry>,
     /// The slice that is arriving. `None` after a slice could not be stored.
-    arriving: Option<(Slice, Charge, Vec<u8>)>,
+    arriving: Option<(Slice, MemoryCharge, Vec<u8>)>,
 }
 
 impl Slicing {
@@ -31,7 +31,7 @@ impl Slicing {
         store: Arc<CacheStore>,
         ticket: Arc<FetchTicket>,
         key: CacheKey,
-        head: Arc<Entry>,
+        head: Arc<CacheEntry>,
     ) -> Slicing {
         let mut slicing = Slicing { source, store, ticket, head, arriving: None };
         slicing.begin(0, key);
@@ -65,7 +65,7 @@ impl Slicing {
 
     /// Stores a slice as the 206 response that the target would have sent for it.
     fn insert(&self, slice: &Slice, body: Bytes) -> bool {
-        let Entry { headers, terms, target, parent, .. } = &*self.head;
+        let CacheEntry { headers, terms, target, parent, .. } = &*self.head;
         let mut headers = headers.clone();
         headers.insert(CONTENT_RANGE, range::content_range(&slice.bytes, slice.length));
         headers.insert(CONTENT_LENGTH, body.len().into());

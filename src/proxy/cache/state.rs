@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 
-use super::fetches::Fetches;
+use super::fetches::FetchTable;
 use super::store::CacheStore;
 
 /// How many stored bodies are compressed at once. Each takes a thread and up to 2 MiB.
@@ -13,7 +13,7 @@ const MAX_ENCODERS: usize = 4;
 /// The cache of a node.
 pub(crate) struct Cache {
     pub(crate) store: Arc<CacheStore>,
-    pub(super) fetches: Arc<Fetches>,
+    pub(super) fetches: Arc<FetchTable>,
     pub(super) encoders: Semaphore,
 }
 

@@ -8,20 +8,20 @@ use tradewind_routing::cache::credentials::Credentials;
 use tradewind_routing::cache::settings::ParentChoice;
 
 use super::parent_query::ParentQuery;
-use super::request::CacheRequest;
+use super::request::KeyedRequest;
 use super::store::FetchTicket;
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::parent::{ParentAnswer, ParentRequest};
 use crate::forward::{attempts, for_node};
 use crate::transport::client_body::ClientBody;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::parent_headers::ParentResult;
 use crate::transport::relay_headers::RelayFailure;
 use crate::upstream::connection_auth;
 
 /// The response to a fetch, as its target has sent it.
-pub(super) struct Fetched {
+pub(super) struct UpstreamResponse {
     pub(super) response: Response<ProxyBody>,
     /// The target that produced the response, as an index into the rule's targets.
     pub(super) target: usize,
@@ -42,10 +42,10 @@ pub(super) struct FromParent {
 /// several ranges, and for keys that are marked as unstorable.
 pub(super) async fn send(
     fetch: &mut Exchange,
-    request: &CacheRequest,
+    request: &KeyedRequest,
     ticket: &FetchTicket,
     is_shared: bool,
-) -> Result<Fetched, Failure> {
+) -> Result<UpstreamResponse, RequestFailure> {
     if fetch.client.node().is_some() {
         return send_as_parent(fetch).await;
     }
@@ -57,20 +57,20 @@ pub(super) async fn send(
 
     let answer = response.extensions_mut().remove::<ParentAnswer>();
     let target = answer.as_ref().map(|answer| answer.target).or(fetch.recorder.responding_target());
-    let target = target.ok_or(Failure::Internal)?;
+    let target = target.ok_or(RequestFailure::Internal)?;
     let parent = answer.map(|ParentAnswer { node, result, .. }| FromParent {
         node,
         is_hit: result == ParentResult::Hit,
         is_stale: result == ParentResult::Stale,
     });
 
-    Ok(Fetched { response, target, parent })
+    Ok(UpstreamResponse { response, target, parent })
 }
 
 /// Builds the parameters for a parent. Returns `None` if the fetch does not use a parent.
 fn parent_request(
     fetch: &Exchange,
-    request: &CacheRequest,
+    request: &KeyedRequest,
     ticket: &FetchTicket,
 ) -> Option<ParentRequest> {
     let relaying = &fetch.worker.relaying;
@@ -105,13 +105,13 @@ fn parent_request(
 
 /// Sends a child node's fetch to the target that the child has named. A parent never uses another
 /// parent.
-async fn send_as_parent(fetch: &Exchange) -> Result<Fetched, Failure> {
-    let route = fetch.route.as_ref().ok_or(Failure::Internal)?;
-    let target = for_node::named_target(fetch, route).ok_or(Failure::Internal)?;
+async fn send_as_parent(fetch: &Exchange) -> Result<UpstreamResponse, RequestFailure> {
+    let route = fetch.route.as_ref().ok_or(RequestFailure::Internal)?;
+    let target = for_node::named_target(fetch, route).ok_or(RequestFailure::Internal)?;
 
     match for_node::send(fetch, route, target, ClientBody::Empty, None).await {
-        Ok((response, _)) => Ok(Fetched { response, target, parent: None }),
+        Ok((response, _)) => Ok(UpstreamResponse { response, target, parent: None }),
         Err(RelayFailure::Target { failure, .. }) => Err(failure),
-        Err(RelayFailure::Relay | RelayFailure::Expired) => Err(Failure::Overloaded),
+        Err(RelayFailure::Relay | RelayFailure::Expired) => Err(RequestFailure::Overloaded),
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use rand::seq::SliceRandom;
 use tradewind_routing::plan::MAX_FAILED_RELAYS;
 
-use super::tester::{Paths, Tester, Via};
+use super::tester::{TestedPaths, Tester, Via};
 use crate::routes::active::{ActiveRoute, RouteTargets};
 use crate::upstream::shared_tests::{Test, TestResult};
 
@@ -24,11 +24,11 @@ impl Tester {
     ) -> Vec<usize> {
         let upstreams = &self.route.payload.upstreams;
         let among = match self.paths {
-            Paths::Direct => upstreams.replicas_of(suspect),
+            TestedPaths::Direct => upstreams.replicas_of(suspect),
             _ => 0..upstreams.len(),
         };
         let is_usable = |index: usize| {
-            (upstreams[index].weight > 0 || self.paths != Paths::OfClients)
+            (upstreams[index].weight > 0 || self.paths != TestedPaths::OfClients)
                 && !upstreams[index].is_down()
         };
         let mut others: Vec<usize> = among
@@ -109,11 +109,11 @@ impl Tester {
     pub(crate) fn paths_to(&self, target: usize) -> Vec<Via> {
         let endpoint = self.endpoint(target);
         let relaying = &self.worker.relaying;
-        let is_elsewhere = relaying.elsewhere(&endpoint.address).is_some();
+        let is_elsewhere = relaying.remote_region(&endpoint.address).is_some();
         let has_relays = match self.paths {
-            Paths::OfClients => is_elsewhere || endpoint.fallback.is_some(),
-            Paths::Direct => false,
-            Paths::OfOtherNodes => true,
+            TestedPaths::OfClients => is_elsewhere || endpoint.fallback.is_some(),
+            TestedPaths::Direct => false,
+            TestedPaths::OfOtherNodes => true,
         };
 
         let mut paths = if is_elsewhere { Vec::new() } else { vec![None] };

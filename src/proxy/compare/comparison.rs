@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep_until, timeout};
 use tradewind_routing::balance::Stake;
-use tradewind_routing::evidence::Finding;
+use tradewind_routing::evidence::ComparisonResult;
 
 use super::tester::{Tester, Via};
 use crate::upstream::happy_eyeballs;
@@ -19,11 +19,11 @@ use crate::upstream::relays::Relay;
 use crate::upstream::shared_tests::{Test, TestResult};
 
 /// The age up to which the result of a test is reused.
-const FRESH: Duration = Duration::from_secs(1);
+const MAX_TEST_AGE: Duration = Duration::from_secs(1);
 /// How often an ejected target is tested for the visitors that wait for it.
 const RETEST_INTERVAL: Duration = Duration::from_secs(2);
 /// How long to wait for the suspect's second test, in addition to its round trips.
-const LAST_CHANCE: Duration = Duration::from_secs(1);
+const SECOND_TEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The round trips of a test: one each for TCP, TLS and the request.
 const ROUND_TRIPS: f64 = 3.0;
 
@@ -39,8 +39,8 @@ impl Tester {
         via: &Via,
         alternatives: &[usize],
         of_path: Stake,
-    ) -> Finding {
-        let first = self.start(target, via, FRESH);
+    ) -> ComparisonResult {
+        let first = self.start(target, via, MAX_TEST_AGE);
         let finding = tokio::select! {
             biased;
             result = first.unless_failed() => of_suspect(result),
@@ -65,7 +65,7 @@ impl Tester {
             let clock = self.worker.clock;
             let begun = clock.now();
             let finding = self.compare(target, &via, &alternatives, Stake::Steering).await;
-            if matches!(finding, Finding::OtherTarget(_) | Finding::Untestable) {
+            if matches!(finding, ComparisonResult::OtherTarget(_) | ComparisonResult::Untestable) {
                 let cells = self.route.payload.cells();
                 cells.of(&self.upstream(target).known.cell).lose_comparison(begun, clock.now());
             }
@@ -84,7 +84,7 @@ impl Tester {
     /// earlier ones have not passed in time.
     pub(super) async fn first_passing(&self, targets: &[usize]) -> Option<usize> {
         let test = async |target: usize| {
-            let tests = self.start_all(target, &self.paths_to(target), FRESH);
+            let tests = self.start_all(target, &self.paths_to(target), MAX_TEST_AGE);
             Test::first_answer(&tests).await.map(|_| target).ok_or(())
         };
         let mut no_more = None::<Pin<Box<Ready<_>>>>;
@@ -98,35 +98,36 @@ impl Tester {
         via: &Via,
         alternatives: &[usize],
         of_path: Stake,
-    ) -> Finding {
+    ) -> ComparisonResult {
         let net_ms = self.upstream(target).known.cell.net_ms();
-        let round_trips = Duration::from_secs_f64(ROUND_TRIPS * net_ms / 1e3).min(LAST_CHANCE);
+        let round_trips =
+            Duration::from_secs_f64(ROUND_TRIPS * net_ms / 1e3).min(SECOND_TEST_TIMEOUT);
         let _ = timeout(self.head_start(target), first.result()).await;
 
         let mut other_paths = self.paths_to(target);
         other_paths
             .retain(|other| Relay::path_of(other.as_deref()) != Relay::path_of(via.as_deref()));
-        let mut of_paths = self.start_all(target, &other_paths, FRESH);
+        let mut of_paths = self.start_all(target, &other_paths, MAX_TEST_AGE);
         let working = tokio::select! {
             biased;
-            Some(path) = Test::first_answer(&of_paths) => Finding::OtherPath(path),
-            Some(other) = self.first_passing(alternatives) => Finding::OtherTarget(other),
+            Some(path) = Test::first_answer(&of_paths) => ComparisonResult::OtherPath(path),
+            Some(other) = self.first_passing(alternatives) => ComparisonResult::OtherTarget(other),
             else => return of_suspect(first.result().await),
         };
 
         let second = self.start(target, via, Duration::ZERO);
-        if matches!(working, Finding::OtherTarget(_)) {
+        if matches!(working, ComparisonResult::OtherTarget(_)) {
             of_paths.extend(self.start_all(target, &other_paths, Duration::ZERO));
         }
         tokio::select! {
             biased;
             result = second.unless_failed() => return of_suspect(result),
             Some(_) = Test::first_answer(&of_paths), if of_path == Stake::Steering => {}
-            () = sleep_until(second.begins + LAST_CHANCE + round_trips) => {}
+            () = sleep_until(second.begins + SECOND_TEST_TIMEOUT + round_trips) => {}
         }
 
         let best_path = of_paths.iter().find(|test| test.has_answer());
-        best_path.map_or(working, |test| Finding::OtherPath(test.path))
+        best_path.map_or(working, |test| ComparisonResult::OtherPath(test.path))
     }
 
     pub(super) fn start_all(&self, target: usize, paths: &[Via], max_age: Duration) -> Vec<Test> {
@@ -135,10 +136,10 @@ impl Tester {
 }
 
 /// Derives the finding from the suspect's own test alone.
-fn of_suspect(result: TestResult) -> Finding {
+fn of_suspect(result: TestResult) -> ComparisonResult {
     match result {
-        TestResult::Passed => Finding::SuspectPasses,
-        TestResult::Refused => Finding::Untestable,
-        TestResult::Failed => Finding::NothingPasses,
+        TestResult::Passed => ComparisonResult::SuspectPasses,
+        TestResult::Refused => ComparisonResult::Untestable,
+        TestResult::Failed => ComparisonResult::NothingPasses,
     }
 }

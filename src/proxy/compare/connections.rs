@@ -6,9 +6,9 @@ use std::sync::{Arc, Weak};
 
 use tradewind_model::ids::RuleId;
 use tradewind_routing::balance::Stake;
-use tradewind_routing::evidence::Finding;
+use tradewind_routing::evidence::ComparisonResult;
 
-use super::tester::{Paths, Question, Tester, Via};
+use super::tester::{TestQuestion, TestedPaths, Tester, Via};
 use crate::exchange::Exchange;
 use crate::exchange::worker::Worker;
 use crate::routes::active::ActiveRoute;
@@ -23,7 +23,7 @@ struct WaysOfRule {
     route: Weak<ActiveRoute>,
     replica_identity: u64,
     via: Via,
-    paths: Paths,
+    paths: TestedPaths,
 }
 
 /// Records the rule, target and path for which a connection is being used.
@@ -49,7 +49,7 @@ pub(crate) fn record_use(
             route: Arc::downgrade(route),
             replica_identity: route.payload.upstreams[target].known.replica_identity,
             via: via.cloned(),
-            paths: if key.is_for_node { Paths::OfOtherNodes } else { Paths::OfClients },
+            paths: if key.is_for_node { TestedPaths::OfOtherNodes } else { TestedPaths::OfClients },
         })
     });
 }
@@ -68,8 +68,13 @@ impl WaysOfRule {
             .iter()
             .position(|it| it.known.replica_identity == self.replica_identity)?;
 
-        let tester =
-            Tester { worker, route, question: Question::Connects, host: None, paths: self.paths };
+        let tester = Tester {
+            worker,
+            route,
+            question: TestQuestion::Connects,
+            host: None,
+            paths: self.paths,
+        };
         Some((tester, target))
     }
 }
@@ -77,7 +82,7 @@ impl WaysOfRule {
 impl OtherWays for WaysOfRule {
     fn compare(&self) -> Comparing {
         let Some((tester, target)) = self.find_target() else {
-            return Finding::Untestable.compare();
+            return ComparisonResult::Untestable.compare();
         };
 
         let via = self.via.clone();

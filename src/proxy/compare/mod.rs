@@ -10,4 +10,4 @@ pub(super) mod connections;
 pub(super) mod relayed;
 mod tester;
 
-pub(crate) use self::tester::{Question, Tester};
+pub(crate) use self::tester::{TestQuestion, Tester};

@@ -10,14 +10,14 @@ use http::{HeaderValue, Method, Response, StatusCode};
 use http_body_util::BodyExt;
 use tokio::time::timeout;
 
-use super::tester::{Question, Tester, is_from_application};
+use super::tester::{TestQuestion, Tester, is_from_application};
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
 use crate::routes::active::ActiveRoute;
 use crate::routes::probe;
 use crate::routes::relay_routes::settings_digest;
 use crate::transport::client_body::ClientBody;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::relay_headers::{self, RelayFailure};
 use crate::upstream::relays::Relay;
 use crate::upstream::shared_tests::TestResult;
@@ -58,7 +58,7 @@ impl Tester {
 
         match RelayFailure::of(head.headers()) {
             None if is_from_application(head.status()) => TestResult::Passed,
-            Some(RelayFailure::Target { failure: Failure::ConnectionEnded, .. }) => {
+            Some(RelayFailure::Target { failure: RequestFailure::ConnectionEnded, .. }) => {
                 TestResult::Passed
             }
             Some(RelayFailure::Relay) => TestResult::Refused,
@@ -74,11 +74,13 @@ pub(crate) async fn answer(
     target: usize,
 ) -> Option<Response<ProxyBody>> {
     let question = match exchange.parts.headers.get(relay_headers::TEST)?.as_bytes() {
-        b"connects" => Question::Connects,
-        b"answers" => Question::Answers,
+        b"connects" => TestQuestion::Connects,
+        b"answers" => TestQuestion::Answers,
         b"hello" if route.payload.policy.passthrough.is_some() => {
             let reading = read_hello(exchange.body.take()?);
-            Question::AnswersHello(timeout(exchange.worker.bounds.handshake, reading).await.ok()??)
+            TestQuestion::AnswersHello(
+                timeout(exchange.worker.bounds.handshake, reading).await.ok()??,
+            )
         }
         _ => return None,
     };

@@ -16,8 +16,8 @@ use crate::exchange::{Exchange, url};
 use crate::routes::active::{ActiveRoute, Upstream};
 use crate::routes::checks::HostCheck;
 use crate::routes::probe;
-use crate::transport::body::{Progress, RequestBody};
-use crate::transport::failure::Failure;
+use crate::transport::body::{BodyProgress, RequestBody};
+use crate::transport::failure::RequestFailure;
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::relays::Relay;
 use crate::upstream::shared_tests::{Test, TestKey, TestResult};
@@ -34,19 +34,19 @@ const CONNECT_TIME: Duration = Duration::from_millis(250);
 /// The relay or detour of a path. `None` is the direct path.
 pub(crate) type Via = Option<Arc<Relay>>;
 
-/// Runs one kind of test, its `Question`, against the targets of one rule.
+/// Runs one kind of test, its `TestQuestion`, against the targets of one rule.
 #[derive(Clone)]
 pub(crate) struct Tester {
     pub(super) worker: Rc<Worker>,
     pub(super) route: Arc<ActiveRoute>,
-    pub(super) question: Question,
+    pub(super) question: TestQuestion,
     /// The `Host` of test requests. `None` means the target's own authority.
     pub(super) host: Option<HeaderValue>,
-    pub(super) paths: Paths,
+    pub(super) paths: TestedPaths,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum Question {
+pub(crate) enum TestQuestion {
     /// Whether the target accepts a connection, including the handshake if it uses TLS.
     Connects,
     /// Whether the target passes the rule's health check or, without one, answers `OPTIONS /`.
@@ -57,7 +57,7 @@ pub(crate) enum Question {
 
 /// The paths on which targets are tested.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Paths {
+pub(super) enum TestedPaths {
     /// The paths that requests from this node's clients can take.
     OfClients,
     /// Only the direct path, because a relay forwards requests only to targets.
@@ -67,12 +67,12 @@ pub(super) enum Paths {
     OfOtherNodes,
 }
 
-impl Question {
+impl TestQuestion {
     pub(super) fn as_str(&self) -> &'static str {
         match self {
-            Question::Connects => "connects",
-            Question::Answers => "answers",
-            Question::AnswersHello(_) => "hello",
+            TestQuestion::Connects => "connects",
+            TestQuestion::Answers => "answers",
+            TestQuestion::AnswersHello(_) => "hello",
         }
     }
 }
@@ -80,7 +80,11 @@ impl Question {
 impl Tester {
     /// Creates a tester that uses the request's host, and the paths that the request can take.
     #[cold]
-    pub(crate) fn new(exchange: &Exchange, route: &Arc<ActiveRoute>, question: Question) -> Tester {
+    pub(crate) fn new(
+        exchange: &Exchange,
+        route: &Arc<ActiveRoute>,
+        question: TestQuestion,
+    ) -> Tester {
         // With `sends_target_host`, the `Host` of a relayed request names one particular target,
         // and is wrong for the others.
         let is_relayed = exchange.client.node().is_some();
@@ -91,15 +95,17 @@ impl Tester {
             route: route.clone(),
             question,
             host: if names_target { None } else { exchange.outgoing.host.clone() },
-            paths: if is_relayed { Paths::Direct } else { Paths::OfClients },
+            paths: if is_relayed { TestedPaths::Direct } else { TestedPaths::OfClients },
         }
     }
 
     /// Joins a matching test that is at most `max_age` old, or starts a new test.
     pub(super) fn start(&self, target: usize, via: &Via, max_age: Duration) -> Test {
         let detail = match (&self.question, self.check(target)) {
-            (Question::Answers, Some(check)) => check.id,
-            (Question::Answers, None) => hash::identity(self.host().unwrap_or_default().as_bytes()),
+            (TestQuestion::Answers, Some(check)) => check.id,
+            (TestQuestion::Answers, None) => {
+                hash::identity(self.host().unwrap_or_default().as_bytes())
+            }
             _ => 0,
         };
         let key = TestKey {
@@ -115,8 +121,8 @@ impl Tester {
     /// How long a test may remain unanswered before alternatives are tested.
     pub(super) fn head_start(&self, target: usize) -> Duration {
         match self.question {
-            Question::Answers => self.check(target).map_or(ANSWER_TIME, |it| it.health.timeout),
-            Question::Connects | Question::AnswersHello(_) => CONNECT_TIME,
+            TestQuestion::Answers => self.check(target).map_or(ANSWER_TIME, |it| it.health.timeout),
+            TestQuestion::Connects | TestQuestion::AnswersHello(_) => CONNECT_TIME,
         }
     }
 
@@ -134,10 +140,10 @@ impl Tester {
     }
 
     pub(super) fn body(&self) -> RequestBody {
-        let progress = Progress::new(self.worker.clock, Instant::now());
+        let progress = BodyProgress::new(self.worker.clock, Instant::now());
         match &self.question {
-            Question::AnswersHello(hello) => RequestBody::own(hello.clone(), &progress),
-            Question::Connects | Question::Answers => RequestBody::empty(&progress),
+            TestQuestion::AnswersHello(hello) => RequestBody::own(hello.clone(), &progress),
+            TestQuestion::Connects | TestQuestion::Answers => RequestBody::empty(&progress),
         }
     }
 
@@ -169,20 +175,20 @@ impl Tester {
         let speaks_http = self.route.payload.policy.passthrough.is_none();
 
         match (&self.question, self.check(target)) {
-            (Question::AnswersHello(hello), _) => {
+            (TestQuestion::AnswersHello(hello), _) => {
                 match pool.open_apart(&endpoint.for_bytes()).await {
                     Ok(mut lease) => lease.send_hello(hello).await,
                     Err(_) => false,
                 }
             }
-            (Question::Answers, Some(check)) => {
+            (TestQuestion::Answers, Some(check)) => {
                 matches!(probe::probe(check, pool, *clock).await, Some(Ok(())))
             }
-            (Question::Answers, None) if speaks_http => self.answers_options(target).await,
+            (TestQuestion::Answers, None) if speaks_http => self.answers_options(target).await,
             // The target may refuse a handshake without the server name of a request.
             _ if speaks_http && endpoint.address.scheme == Scheme::Https => matches!(
                 pool.open_apart(endpoint).await,
-                Ok(_) | Err(Failure::TlsFailed | Failure::TlsCertificate)
+                Ok(_) | Err(RequestFailure::TlsFailed | RequestFailure::TlsCertificate)
             ),
             _ => pool.reach(endpoint).await.is_ok(),
         }
@@ -199,7 +205,7 @@ impl Tester {
             let request = self.root_request(target, method).body(self.body());
             match probe::send(endpoint, request, &self.worker.pool).await {
                 Ok((head, _)) => return is_from_application(head.status()),
-                Err(Failure::ConnectionEnded) => {}
+                Err(RequestFailure::ConnectionEnded) => {}
                 Err(_) => return false,
             }
         }

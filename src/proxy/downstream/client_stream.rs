@@ -13,19 +13,19 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_util::io::poll_read_buf;
 
-use crate::transport::activity::Activity;
+use crate::transport::activity::ConnectionActivity;
 use crate::transport::splice::tunnel::TunnelEnd;
 
 /// A client connection into which bytes can be pushed back after they were read.
 pub(crate) struct ClientStream<T> {
     unread: Bytes,
     inner: T,
-    activity: Rc<Activity>,
+    activity: Rc<ConnectionActivity>,
     shuts_down: bool,
 }
 
 impl<T> ClientStream<T> {
-    pub(crate) fn new(inner: T, activity: Rc<Activity>) -> ClientStream<T> {
+    pub(crate) fn new(inner: T, activity: Rc<ConnectionActivity>) -> ClientStream<T> {
         ClientStream { unread: Bytes::new(), inner, activity, shuts_down: true }
     }
 

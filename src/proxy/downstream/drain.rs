@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until};
 
 /// The lifecycle phase of the traffic threads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Phase {
+pub(crate) enum TrafficPhase {
     Serving,
     Draining(DrainCause),
     Ended,
@@ -27,7 +27,7 @@ pub enum DrainCause {
 
 /// Keeps a listener accepting until the grace period of a drain is over.
 pub(crate) struct AcceptGrace<F> {
-    phase: watch::Receiver<Phase>,
+    phase: watch::Receiver<TrafficPhase>,
     /// The end of the grace period, once it has begun.
     until: Option<Instant>,
     on_drain: F,
@@ -35,7 +35,7 @@ pub(crate) struct AcceptGrace<F> {
 
 impl<F: Fn()> AcceptGrace<F> {
     /// Watches `phase`, and calls `on_drain` once when the grace period begins.
-    pub(crate) fn new(phase: watch::Receiver<Phase>, on_drain: F) -> AcceptGrace<F> {
+    pub(crate) fn new(phase: watch::Receiver<TrafficPhase>, on_drain: F) -> AcceptGrace<F> {
         AcceptGrace { phase, until: None, on_drain }
     }
 
@@ -64,7 +64,8 @@ impl<F: Fn()> AcceptGrace<F> {
         }
 
         // A dropped sender ends the traffic threads, too.
-        let draining = *self.phase.borrow() != Phase::Serving || self.phase.has_changed().is_err();
+        let draining =
+            *self.phase.borrow() != TrafficPhase::Serving || self.phase.has_changed().is_err();
         if draining {
             (self.on_drain)();
             self.until = Some(Instant::now() + ACCEPT_GRACE);
@@ -89,18 +90,20 @@ impl<F: Fn()> AcceptGrace<F> {
 /// times per request, but it is always the same task, so one registration is enough.
 pub(crate) struct DrainSignal<F> {
     signal: Pin<Box<F>>,
-    phase: watch::Receiver<Phase>,
+    phase: watch::Receiver<TrafficPhase>,
     is_registered: bool,
 }
 
 impl DrainSignal<()> {
-    pub(crate) fn new(phase: watch::Receiver<Phase>) -> DrainSignal<impl Future<Output = bool>> {
+    pub(crate) fn new(
+        phase: watch::Receiver<TrafficPhase>,
+    ) -> DrainSignal<impl Future<Output = bool>> {
         DrainSignal::with_hand_over_grace(phase, ACCEPT_GRACE)
     }
 
     /// Like `new`, but the grace period lasts for `grace` if a hand-over causes the drain.
     pub(crate) fn with_hand_over_grace(
-        phase: watch::Receiver<Phase>,
+        phase: watch::Receiver<TrafficPhase>,
         grace: Duration,
     ) -> DrainSignal<impl Future<Output = bool>> {
         DrainSignal { signal: Box::pin(drained(phase.clone(), grace)), phase, is_registered: false }
@@ -120,9 +123,9 @@ impl<F: Future<Output = bool>> Future for DrainSignal<F> {
     }
 }
 
-async fn drained(mut phase: watch::Receiver<Phase>, hand_over_grace: Duration) -> bool {
-    let grace = match phase.wait_for(|phase| *phase != Phase::Serving).await.as_deref() {
-        Ok(Phase::Draining(DrainCause::HandOver)) => hand_over_grace,
+async fn drained(mut phase: watch::Receiver<TrafficPhase>, hand_over_grace: Duration) -> bool {
+    let grace = match phase.wait_for(|phase| *phase != TrafficPhase::Serving).await.as_deref() {
+        Ok(TrafficPhase::Draining(DrainCause::HandOver)) => hand_over_grace,
         Ok(_) => ACCEPT_GRACE,
         Err(_) => return false,
     };

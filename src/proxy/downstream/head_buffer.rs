@@ -16,19 +16,19 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::downstream::client_stream::ClientStream;
 use crate::transport::cuts::{self, Cut};
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::headers::REQUEST_HEAD_BYTES;
 
 /// Why a complete head could not be read.
-pub(crate) enum ReadError {
-    Refused(Failure),
+pub(crate) enum HeadReadError {
+    Refused(RequestFailure),
     /// The client has closed the connection.
     Closed,
 }
 
 /// The buffered bytes of a request head, and the state of the search for its end.
 #[derive(Default)]
-struct Head {
+struct BufferedHead {
     bytes: BytesMut,
     /// The position of the request line, without its line feed.
     request_line: Option<Range<usize>>,
@@ -45,31 +45,31 @@ struct Head {
 pub(crate) async fn read<T>(
     stream: &mut ClientStream<T>,
     until: Instant,
-) -> Result<usize, ReadError>
+) -> Result<usize, HeadReadError>
 where
     T: AsyncRead + Unpin,
 {
-    let mut head = Head::default();
+    let mut head = BufferedHead::default();
     while !head.complete && head.bytes.len() < REQUEST_HEAD_BYTES as usize {
         head.bytes.reserve(READ_BYTES);
         match timeout_at(until, stream.read_buf(&mut head.bytes)).await {
             Ok(Ok(1..)) => head.scan(),
-            Ok(_) => return Err(ReadError::Closed),
+            Ok(_) => return Err(HeadReadError::Closed),
             Err(_) => {
                 cuts::note(Cut::HeadTimeout);
-                return Err(ReadError::Refused(Failure::SlowRequest));
+                return Err(HeadReadError::Refused(RequestFailure::SlowRequest));
             }
         }
     }
 
     let Some(request_line) = head.request_line else {
-        return Err(ReadError::Refused(Failure::TargetTooLong));
+        return Err(HeadReadError::Refused(RequestFailure::TargetTooLong));
     };
     stream.unread(encode_target(head.bytes, request_line));
     Ok(head.fields)
 }
 
-impl Head {
+impl BufferedHead {
     /// Searches the bytes that were read since the last call.
     fn scan(&mut self) {
         while let Some(at) = self.bytes[self.scanned..].iter().position(|byte| *byte == b'\n') {
@@ -150,7 +150,7 @@ mod tests {
     fn a_head_ends_with_its_empty_line_however_it_is_split() {
         let text = b"\r\n\nGET / HTTP/1.1\r\na: 1\nb: 2\r\n\r\nGET /next HTTP/1.1\r\n\r\n";
         for step in [1, 2, 3, 7, text.len()] {
-            let mut head = Head::default();
+            let mut head = BufferedHead::default();
             for some in text.chunks(step) {
                 if !head.complete {
                     head.bytes.extend_from_slice(some);

@@ -21,14 +21,14 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tradewind_platform::delegate_writes;
 
 use crate::downstream::client_stream::ClientStream;
-use crate::transport::activity::Activity;
+use crate::transport::activity::ConnectionActivity;
 use crate::transport::headers::REQUEST_HEAD_BYTES;
 
 /// A connection whose request heads are inspected while hyper reads them.
 pub(crate) struct HeadInspector<'a, T> {
     inner: ClientStream<T>,
     scan: HeadScan,
-    activity: &'a Activity,
+    activity: &'a ConnectionActivity,
     /// Receives the reason when the inspector stops hyper from reading.
     stopped: &'a Cell<Option<io::Error>>,
 }
@@ -60,7 +60,7 @@ enum Stopped {
 impl<'a, T> HeadInspector<'a, T> {
     pub(crate) fn new(
         inner: ClientStream<T>,
-        activity: &'a Activity,
+        activity: &'a ConnectionActivity,
         stopped: &'a Cell<Option<io::Error>>,
     ) -> HeadInspector<'a, T> {
         HeadInspector { inner, scan: HeadScan::default(), activity, stopped }
@@ -121,7 +121,7 @@ impl HeadScan {
             return Ok(());
         }
 
-        self.fields += fields_of_head(fields, in_field);
+        self.fields += count_fields(fields, in_field);
         if self.fields < USUAL_FIELDS { Ok(()) } else { Err(io::Error::other(Stopped::Unusual)) }
     }
 
@@ -165,7 +165,7 @@ static IS_UNUSUAL: [bool; 256] = {
 /// Counts the complete header lines in `bytes`. Stops at the empty line that ends the head, because
 /// a body may follow. With `in_field`, the first line is the rest of a field from the previous
 /// read.
-fn fields_of_head(mut bytes: &[u8], in_field: bool) -> usize {
+fn count_fields(mut bytes: &[u8], in_field: bool) -> usize {
     let end = if in_field { memchr(b'\n', bytes) } else { None };
     if let Some(end) = end {
         bytes = &bytes[end + 1..];

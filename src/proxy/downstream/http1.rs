@@ -22,25 +22,28 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use crate::downstream::client_stream::ClientStream;
-use crate::downstream::drain::{DrainSignal, Phase};
+use crate::downstream::drain::{DrainSignal, TrafficPhase};
 use crate::downstream::gauge::GaugeGuard;
-use crate::downstream::head_buffer::ReadError;
+use crate::downstream::head_buffer::HeadReadError;
 use crate::downstream::head_inspector::{HeadInspector, USUAL_FIELDS};
 use crate::downstream::lingering::linger;
-use crate::downstream::service::{ConnectionService, Liveness};
+use crate::downstream::service::{ClientLiveness, ConnectionService};
 use crate::downstream::waiting_request::WaitingRequest;
 use crate::downstream::{head_buffer, head_inspector, http2};
-use crate::transport::activity::Activity;
+use crate::transport::activity::ConnectionActivity;
 use crate::transport::client_body::ClientBody;
 use crate::transport::cuts::{self, Cut};
-use crate::transport::failure::Failure;
-use crate::transport::headers::{MOST_FIELDS, REQUEST_HEAD_BYTES};
+use crate::transport::failure::RequestFailure;
+use crate::transport::headers::{MAX_FIELDS, REQUEST_HEAD_BYTES};
 use crate::transport::reused_timer::Timer;
 use crate::transport::splice::tunnel::TunnelEnd;
 
 /// Serves requests until the connection ends. Switches to HTTP/2 if the client sends its preface.
-pub(crate) async fn serve<T>(stream: T, service: ConnectionService, phase: watch::Receiver<Phase>)
-where
+pub(crate) async fn serve<T>(
+    stream: T,
+    service: ConnectionService,
+    phase: watch::Receiver<TrafficPhase>,
+) where
     T: TunnelEnd + 'static,
 {
     let bounds = &service.pipeline.worker.bounds;
@@ -55,9 +58,9 @@ where
         // This future is most of an idle connection's memory, so it must hold the stream only once.
         let is_idle;
         (stream, is_idle) = match Box::pin(serving).await {
-            Next::Idle(stream) => (stream, true),
-            Next::ReadHead(stream) => (stream, false),
-            Next::Close => return,
+            ConnectionStep::Idle(stream) => (stream, true),
+            ConnectionStep::ReadHead(stream) => (stream, false),
+            ConnectionStep::Close => return,
             last => return Box::pin(finish(last, service, phase)).await,
         };
 
@@ -76,20 +79,23 @@ where
 
 /// Takes the last step of a connection after HTTP/1.1 has ended: serves HTTP/2, shuts down or
 /// lingers.
-async fn finish<T>(last: Next<T>, service: ConnectionService, phase: watch::Receiver<Phase>)
-where
+async fn finish<T>(
+    last: ConnectionStep<T>,
+    service: ConnectionService,
+    phase: watch::Receiver<TrafficPhase>,
+) where
     T: TunnelEnd + 'static,
 {
     match last {
-        Next::Http2(stream) => {
+        ConnectionStep::Http2(stream) => {
             Box::pin(http2::serve(stream, service, pin!(DrainSignal::new(phase)))).await;
         }
-        Next::Shutdown(mut stream) => shut_down(&mut stream).await,
-        Next::Linger(mut stream) => {
+        ConnectionStep::Shutdown(mut stream) => shut_down(&mut stream).await,
+        ConnectionStep::Linger(mut stream) => {
             stream.set_shuts_down(true);
             linger(stream, service.pipeline.worker.bounds.lingering).await;
         }
-        Next::Close | Next::Idle(_) | Next::ReadHead(_) => {}
+        ConnectionStep::Close | ConnectionStep::Idle(_) | ConnectionStep::ReadHead(_) => {}
     }
 }
 
@@ -102,7 +108,7 @@ struct State {
 }
 
 /// The next step for a connection that hyper no longer serves.
-enum Next<T> {
+enum ConnectionStep<T> {
     /// The client has sent the HTTP/2 preface (RFC 9113, section 3.4). hyper reports the preface as
     /// an error, so other connections need no extra check.
     Http2(ClientStream<T>),
@@ -124,7 +130,7 @@ async fn serve_requests<T>(
     mut drain: Pin<&mut impl Future<Output = bool>>,
     check: &mut Timer,
     state: &mut State,
-) -> Next<T>
+) -> ConnectionStep<T>
 where
     T: TunnelEnd + 'static,
 {
@@ -148,24 +154,24 @@ where
             ended = driven => break ended,
             graceful = drain.as_mut(), if !state.closing => {
                 if !graceful {
-                    return Next::Close;
+                    return ConnectionStep::Close;
                 }
 
                 state.closing = true;
                 Pin::new(&mut serving).graceful_shutdown();
             }
             () = &mut *check => match service.liveness() {
-                Liveness::Late => return Next::Close,
-                Liveness::Active { check_at } => check.reset(check_at),
-                Liveness::Idle { close_at } if client.activity.is_idle() => {
+                ClientLiveness::Late => return ConnectionStep::Close,
+                ClientLiveness::Active { check_at } => check.reset(check_at),
+                ClientLiveness::Idle { close_at } if client.activity.is_idle() => {
                     check.reset(close_at);
                     let stream = take_stream(serving.into_parts());
                     return next_when_idle(stream, &client.activity, close_at, state.closing);
                 }
-                Liveness::Idle { close_at } if close_at <= Instant::now() => {
-                    return Next::Shutdown(take_stream(serving.into_parts()));
+                ClientLiveness::Idle { close_at } if close_at <= Instant::now() => {
+                    return ConnectionStep::Shutdown(take_stream(serving.into_parts()));
                 }
-                Liveness::Idle { close_at } => {
+                ClientLiveness::Idle { close_at } => {
                     let check_at = Instant::now() + service.pipeline.worker.bounds.rest;
                     check.reset(check_at.min(close_at));
                 }
@@ -191,15 +197,15 @@ where
         let mut stream = parts.io.into_inner().into_inner();
         stream.set_shuts_down(true);
         Box::pin(async move { tunnel.carry(&mut stream, parts.read_buf).await }).await;
-        return Next::Close;
+        return ConnectionStep::Close;
     }
 
     let complete = Pin::new(&mut serving).await.is_ok();
     let stream = take_stream(serving.into_parts());
     if complete && (stream.has_unread() || client.activity.may_send_on()) {
-        return Next::Linger(stream);
+        return ConnectionStep::Linger(stream);
     }
-    Next::Close
+    ConnectionStep::Close
 }
 
 /// Configures hyper for requests with up to `fields_max` header fields.
@@ -220,17 +226,17 @@ fn builder(fields_max: usize) -> http1::Builder {
 /// The next step for an idle connection, which is closed at `close_at` at the latest.
 fn next_when_idle<T>(
     stream: ClientStream<T>,
-    activity: &Activity,
+    activity: &ConnectionActivity,
     close_at: Instant,
     closing: bool,
-) -> Next<T> {
+) -> ConnectionStep<T> {
     // Unread bytes that follow an already buffered head do not begin a new head.
     if stream.has_unread() && activity.expected_request().is_some() {
-        Next::ReadHead(stream)
+        ConnectionStep::ReadHead(stream)
     } else if closing || stream.has_unread() || close_at <= Instant::now() {
-        Next::Shutdown(stream)
+        ConnectionStep::Shutdown(stream)
     } else {
-        Next::Idle(stream)
+        ConnectionStep::Idle(stream)
     }
 }
 
@@ -239,15 +245,15 @@ async fn next_when_stopped<T>(
     why: io::Error,
     mut stream: ClientStream<T>,
     service: &ConnectionService,
-) -> Next<T>
+) -> ConnectionStep<T>
 where
     T: AsyncWrite + Unpin,
 {
     if head_inspector::is_too_long(&why) {
-        service.refuse(&mut stream, Failure::TargetTooLong).await;
-        return Next::Linger(stream);
+        service.refuse(&mut stream, RequestFailure::TargetTooLong).await;
+        return ConnectionStep::Linger(stream);
     }
-    Next::ReadHead(stream)
+    ConnectionStep::ReadHead(stream)
 }
 
 fn next_after_error<T>(
@@ -255,22 +261,22 @@ fn next_after_error<T>(
     stream: ClientStream<T>,
     service: &ConnectionService,
     closing: bool,
-) -> Next<T> {
+) -> ConnectionStep<T> {
     // Over TLS, HTTP/2 is negotiated by ALPN or not at all (RFC 9113, section 3.3).
     let may_be_http2 =
         !service.client.is_secured() && !service.client.has_sent_request.get() && !closing;
     if may_be_http2 && error.is_parse_version_h2() {
-        return Next::Http2(stream);
+        return ConnectionStep::Http2(stream);
     }
 
     if !error.is_parse() {
-        return Next::Close;
+        return ConnectionStep::Close;
     }
 
     cuts::note_client(Cut::ProtocolError, service.client.address(), error);
     // hyper has written the response.
     service.record_unreadable(if error.is_parse_too_large() { 431 } else { 400 });
-    Next::Linger(stream)
+    ConnectionStep::Linger(stream)
 }
 
 /// Buffers a complete request head for hyper. Returns false if the connection ends instead.
@@ -286,16 +292,16 @@ where
     match head_buffer::read(stream, Instant::now() + bounds.head_transfer).await {
         Ok(fields) => {
             // Above the limit hyper gets no extra room, so that it refuses the head.
-            state.fields_max = if fields > MOST_FIELDS { USUAL_FIELDS } else { fields };
+            state.fields_max = if fields > MAX_FIELDS { USUAL_FIELDS } else { fields };
             service.client.activity.set_has_head();
             return true;
         }
-        Err(ReadError::Refused(failure)) => {
+        Err(HeadReadError::Refused(failure)) => {
             service.refuse(stream, failure).await;
             stream.set_shuts_down(true);
             linger(stream, bounds.lingering).await;
         }
-        Err(ReadError::Closed) => {}
+        Err(HeadReadError::Closed) => {}
     }
     false
 }
@@ -305,7 +311,7 @@ where
 /// Each turn of the task forwards several pieces of a request body, because the turns of other
 /// connections evict this connection's data from the processor's cache.
 fn drive<T>(
-    activity: &Activity,
+    activity: &ConnectionActivity,
     waiting: &WaitingRequest<impl Future + Unpin>,
     mut poll: impl FnMut(&mut Context<'_>) -> Poll<T>,
 ) -> impl Future<Output = T> {
@@ -342,9 +348,9 @@ where
             readable = stream.readable() => return matches!(readable, Ok(true)),
             _ = drain.as_mut() => break,
             () = &mut *check => match service.liveness() {
-                Liveness::Late => break,
-                Liveness::Idle { close_at } if close_at <= Instant::now() => break,
-                Liveness::Active { check_at: at } | Liveness::Idle { close_at: at } => {
+                ClientLiveness::Late => break,
+                ClientLiveness::Idle { close_at } if close_at <= Instant::now() => break,
+                ClientLiveness::Active { check_at: at } | ClientLiveness::Idle { close_at: at } => {
                     check.reset(at);
                 }
             }

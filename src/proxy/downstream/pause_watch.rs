@@ -18,10 +18,10 @@ use crate::transport::reused_timer::Timer;
 pub(super) struct PauseWatch {
     /// The bytes written since the socket's state was last checked.
     written: usize,
-    active: Option<Box<Active>>,
+    active: Option<Box<ActiveWatch>>,
 }
 
-struct Active {
+struct ActiveWatch {
     timer: Timer,
     /// When the client was last known to read.
     reading: Instant,
@@ -58,7 +58,7 @@ impl PauseWatch {
     pub(super) fn poll(&mut self, cx: &mut Context<'_>, socket: &TcpStream) {
         if self.active.is_none() && self.written >= MIN_WINDOW {
             let reading = Instant::now();
-            self.active = Some(Box::new(Active {
+            self.active = Some(Box::new(ActiveWatch {
                 timer: Timer::new(reading + INTERVAL),
                 reading,
                 is_extended: false,
@@ -84,7 +84,7 @@ impl PauseWatch {
     }
 }
 
-impl Active {
+impl ActiveWatch {
     fn resume(&mut self, socket: &TcpStream) {
         self.reading = Instant::now();
         if std::mem::take(&mut self.is_extended) {

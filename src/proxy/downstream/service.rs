@@ -20,7 +20,7 @@ use crate::phases::purge;
 use crate::pipeline::Pipeline;
 use crate::transport::client_body::ClientBody;
 use crate::transport::cuts::{self, Cut};
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 
 /// The client of a connection, and the traffic thread that serves it.
 pub(crate) struct ConnectionService {
@@ -29,7 +29,7 @@ pub(crate) struct ConnectionService {
 }
 
 /// The result of checking the deadlines of an HTTP/1.1 connection.
-pub(crate) enum Liveness {
+pub(crate) enum ClientLiveness {
     /// A response has passed its deadline.
     Late,
     /// The connection is in use, or was used recently. The next check is due at `check_at`.
@@ -40,7 +40,11 @@ pub(crate) enum Liveness {
 
 impl ConnectionService {
     /// Responds to a request whose head could not be read.
-    pub(crate) async fn refuse(&self, stream: &mut (impl AsyncWrite + Unpin), failure: Failure) {
+    pub(crate) async fn refuse(
+        &self,
+        stream: &mut (impl AsyncWrite + Unpin),
+        failure: RequestFailure,
+    ) {
         self.record_unreadable(failure.status().as_u16());
         // The client may have closed the connection.
         let _ =
@@ -53,15 +57,15 @@ impl ConnectionService {
     }
 
     /// Checks the connection's deadlines.
-    pub(crate) fn liveness(&self) -> Liveness {
+    pub(crate) fn liveness(&self) -> ClientLiveness {
         let bounds = self.pipeline.worker.bounds;
         let now = Instant::now();
         if self.client.activity.is_late(now) {
             cuts::note(Cut::TotalTimeout);
-            return Liveness::Late;
+            return ClientLiveness::Late;
         }
         let Some(since) = self.client.activity.idle_since() else {
-            return Liveness::Active { check_at: now + bounds.rest.min(bounds.head) };
+            return ClientLiveness::Active { check_at: now + bounds.rest.min(bounds.head) };
         };
 
         let parks_at = since + bounds.rest;
@@ -71,7 +75,11 @@ impl ConnectionService {
         }
 
         let check_at = parks_at.min(close_at);
-        if check_at > now { Liveness::Active { check_at } } else { Liveness::Idle { close_at } }
+        if check_at > now {
+            ClientLiveness::Active { check_at }
+        } else {
+            ClientLiveness::Idle { close_at }
+        }
     }
 
     /// Responds to a request, even if serving it panics.
@@ -98,7 +106,7 @@ impl ConnectionService {
         let respond = move |served: Result<_, ()>| {
             Ok(served.unwrap_or_else(|()| {
                 tracing::error!("serving a request panicked; its client gets a 500");
-                reply::failed(Failure::Internal, &pipeline.worker.node, false)
+                reply::failed(RequestFailure::Internal, &pipeline.worker.node, false)
             }))
         };
         poll_fn(move |cx| match served.take() {

@@ -28,7 +28,7 @@ impl SplicingStream {
 }
 
 /// Returns the client's spliced downloads if response bytes are waiting in a pipe.
-fn waiting(client: &Client) -> Option<&Downloads> {
+fn pending_downloads(client: &Client) -> Option<&Downloads> {
     let downloads = &client.splicing.get()?.downloads;
     downloads.has_data().then_some(downloads)
 }
@@ -61,7 +61,7 @@ impl AsyncWrite for SplicingStream {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let SplicingStream { socket, client } = self.get_mut();
-        match waiting(client) {
+        match pending_downloads(client) {
             Some(downloads) => downloads.poll_write(socket, &[IoSlice::new(bytes)], cx),
             None => Pin::new(socket).poll_write(cx, bytes),
         }
@@ -73,7 +73,7 @@ impl AsyncWrite for SplicingStream {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let SplicingStream { socket, client } = self.get_mut();
-        match waiting(client) {
+        match pending_downloads(client) {
             Some(downloads) => downloads.poll_write(socket, slices, cx),
             None => Pin::new(socket).poll_write_vectored(cx, slices),
         }
@@ -87,7 +87,7 @@ impl AsyncWrite for SplicingStream {
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         // hyper has written all its data. If bytes are left in a pipe, their placeholder was
         // dropped, for example after a deadline. They must not become part of another response.
-        if waiting(&self.client).is_some() {
+        if pending_downloads(&self.client).is_some() {
             return Poll::Ready(Err(io::Error::other("a spliced response is incomplete")));
         }
         Pin::new(&mut self.socket).poll_flush(cx)

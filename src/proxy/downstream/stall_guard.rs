@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use tradewind_platform::net::tcp;
 
 use super::pause_watch::PauseWatch;
-use crate::transport::activity::Activity;
+use crate::transport::activity::ConnectionActivity;
 use crate::transport::body::BodyTimeouts;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::splice::pipe::PIPE_BYTES;
@@ -44,7 +44,7 @@ pub(crate) struct StallGuard<T: ClientIo> {
     pub(crate) inner: T,
     /// Whether the client is another node.
     pub(crate) is_shared: bool,
-    activity: Rc<Activity>,
+    activity: Rc<ConnectionActivity>,
     stall: Option<Box<Stall>>,
     pause: PauseWatch,
     has_failed: bool,
@@ -52,7 +52,7 @@ pub(crate) struct StallGuard<T: ClientIo> {
 }
 
 impl<T: ClientIo> StallGuard<T> {
-    pub(crate) fn new(inner: T, activity: Rc<Activity>) -> StallGuard<T> {
+    pub(crate) fn new(inner: T, activity: Rc<ConnectionActivity>) -> StallGuard<T> {
         StallGuard {
             inner,
             activity,
@@ -222,7 +222,7 @@ mod tests {
         for (seconds, limit) in [(3_600, SPLICED_UNSENT_BYTES), (300, 4_096)] {
             let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
             SockRef::from(&socket).set_tcp_notsent_lowat(4_096).unwrap();
-            let mut guard = StallGuard::new(socket, Rc::new(Activity::new()));
+            let mut guard = StallGuard::new(socket, Rc::new(ConnectionActivity::new()));
             guard.activity.allow_pause(Duration::from_secs(seconds));
             let mut cx = Context::from_waker(Waker::noop());
             assert!(guard.check_splice(&mut cx, Poll::Ready(Ok(1))).is_ready());

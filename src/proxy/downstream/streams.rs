@@ -11,13 +11,13 @@ use tokio::time::Instant;
 
 use crate::exchange::bounds::DEFAULT_STREAMS;
 use crate::exchange::client::Client;
-use crate::transport::activity::Activity;
+use crate::transport::activity::ConnectionActivity;
 use crate::transport::cuts::{self, Cut};
 
 /// The streams of one connection.
-pub(crate) struct Streams {
+pub(crate) struct ClientStreamTracker {
     /// The connection's activity. It includes tunnels, which outlive the responses that open them.
-    activity: Rc<Activity>,
+    activity: Rc<ConnectionActivity>,
     active: Cell<usize>,
     /// When the last stream ended.
     idle_since: Cell<Instant>,
@@ -37,15 +37,15 @@ pub(crate) struct Streams {
 }
 
 /// Counts a stream as open until it is dropped, from the request to the last byte of the response.
-pub(crate) struct OpenStream {
-    streams: Rc<Streams>,
+pub(crate) struct OpenClientStream {
+    streams: Rc<ClientStreamTracker>,
     answered: bool,
     opened: Instant,
 }
 
-impl Streams {
-    pub(crate) fn new(client: &Client, max_streams: u32) -> Streams {
-        Streams {
+impl ClientStreamTracker {
+    pub(crate) fn new(client: &Client, max_streams: u32) -> ClientStreamTracker {
+        ClientStreamTracker {
             activity: client.activity.clone(),
             active: Cell::new(0),
             idle_since: Cell::new(Instant::now()),
@@ -77,7 +77,7 @@ impl Streams {
 
     /// Records a cancelled stream. A client that cancels too quickly receives a GOAWAY, which lets
     /// its open streams finish. If the client keeps cancelling, the connection is aborted.
-    fn cancelled(&self, now: Instant) {
+    fn record_cancellation(&self, now: Instant) {
         let Some(client) = self.guarded else { return };
         self.forgiven_at.set(self.forgiven_at.get().max(now) + CANCEL_INTERVAL);
 
@@ -93,10 +93,10 @@ impl Streams {
     }
 }
 
-impl OpenStream {
-    pub(crate) fn new(streams: &Rc<Streams>) -> OpenStream {
+impl OpenClientStream {
+    pub(crate) fn new(streams: &Rc<ClientStreamTracker>) -> OpenClientStream {
         streams.active.set(streams.active.get() + 1);
-        OpenStream { streams: streams.clone(), answered: false, opened: Instant::now() }
+        OpenClientStream { streams: streams.clone(), answered: false, opened: Instant::now() }
     }
 
     /// Records that the stream has a response, and starts a graceful shutdown if one is due.
@@ -120,7 +120,7 @@ impl OpenStream {
     }
 }
 
-impl Drop for OpenStream {
+impl Drop for OpenClientStream {
     fn drop(&mut self) {
         let streams = &self.streams;
         streams.active.set(streams.active.get() - 1);
@@ -129,8 +129,8 @@ impl Drop for OpenStream {
 
         if self.answered && streams.forgiven_at.get() > now {
             streams.forgiven_at.set(streams.forgiven_at.get() - CANCEL_INTERVAL);
-        } else if !self.answered && now - self.opened < CANCELLED_SOON {
-            streams.cancelled(now);
+        } else if !self.answered && now - self.opened < RAPID_RESET_AGE {
+            streams.record_cancellation(now);
         }
     }
 }
@@ -151,7 +151,7 @@ pub(crate) fn cancel_flood(max_streams: u32) -> u32 {
 const CANCEL_INTERVAL: Duration = Duration::from_millis(10);
 /// The age below which a reset stream is counted as cancelled. A client that resets later has
 /// really waited for the response.
-const CANCELLED_SOON: Duration = Duration::from_secs(1);
+const RAPID_RESET_AGE: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
@@ -169,13 +169,13 @@ mod tests {
             (true, 5_000, 0, 5, [false, false]),
         ] {
             let gateway = Gateway { is_trusted, ..Gateway::default() };
-            let streams = Rc::new(Streams::new(
+            let streams = Rc::new(ClientStreamTracker::new(
                 &Client::new([127, 0, 0, 1].into(), None, gateway),
                 DEFAULT_STREAMS,
             ));
             for _ in 0..seconds {
-                (0..cancelled).for_each(|_| drop(OpenStream::new(&streams)));
-                (0..answered).for_each(|_| OpenStream::new(&streams).answered());
+                (0..cancelled).for_each(|_| drop(OpenClientStream::new(&streams)));
+                (0..answered).for_each(|_| OpenClientStream::new(&streams).answered());
                 tokio::time::advance(Duration::from_secs(1)).await;
             }
             let notified = [&streams.shutdown, &streams.abort]

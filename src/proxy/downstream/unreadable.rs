@@ -4,18 +4,18 @@ use http::{HeaderValue, Version};
 use tradewind_model::reports::clients::ClientSet;
 use tradewind_model::reports::outcome_counts::Symptom;
 use tradewind_model::reports::refusal::{RefusalCause, RefusalReason};
-use tradewind_platform::telemetry::access_line::Texts;
-use tradewind_platform::telemetry::refusals::Refusal;
-use tradewind_platform::telemetry::request_record::{Outcome, RequestRecord};
+use tradewind_platform::telemetry::access_line::LogTextFields;
+use tradewind_platform::telemetry::refusals::LoggedRefusal;
+use tradewind_platform::telemetry::request_record::{RecordedOutcome, RequestRecord};
 
 use crate::exchange::worker::Worker;
 
 /// Records a request with an unreadable head. Only its client is known, and it has no duration.
 pub(super) fn record(worker: &Worker, client: &HeaderValue, status: u16) {
     let begun = worker.clock.now();
-    let outcome = Outcome::Failed;
+    let outcome = RecordedOutcome::Failed;
     let cause = RefusalCause::BadRequest;
-    let refusal = Some(Refusal { cause, filter: None });
+    let refusal = Some(LoggedRefusal { cause, filter: None });
     let record =
         RequestRecord { status, outcome, refusal, ..RequestRecord::new(begun, Version::HTTP_11) };
 
@@ -28,7 +28,7 @@ pub(super) fn record(worker: &Worker, client: &HeaderValue, status: u16) {
     worker.tally.refusals.count(None, reason, ClientSet::default(), None);
 
     if let Some(access_log) = worker.access_log.as_ref().filter(|log| log.is_read()) {
-        let texts = Texts { client: Some(client.as_bytes()), ..Texts::default() };
+        let texts = LogTextFields { client: Some(client.as_bytes()), ..LogTextFields::default() };
         access_log.send(&record, access_log.copy(&texts));
     }
     #[cfg(test)]

@@ -27,7 +27,7 @@ pub(super) struct WaitingRequest<F: Future> {
 }
 
 /// The response future that hyper polls. Dropping it cancels the request.
-pub(super) struct Served<'w, F: Future> {
+pub(super) struct ResponseFuture<'w, F: Future> {
     waiting: &'w WaitingRequest<F>,
     /// Whether the request has a body, which arrives only while hyper is polled.
     has_body: bool,
@@ -53,9 +53,9 @@ impl<F: Future + Unpin> WaitingRequest<F> {
     }
 
     /// Stores the next request, and returns the future for hyper.
-    pub(super) fn begin(&self, request: F, has_body: bool) -> Served<'_, F> {
+    pub(super) fn begin(&self, request: F, has_body: bool) -> ResponseFuture<'_, F> {
         *self.request.borrow_mut() = Some(request);
-        Served { waiting: self, has_body }
+        ResponseFuture { waiting: self, has_body }
     }
 
     /// Polls only the request if hyper was not woken. Returns `Ready` if the caller has to poll
@@ -76,7 +76,7 @@ impl<F: Future + Unpin> WaitingRequest<F> {
     }
 }
 
-impl<F: Future + Unpin> Future for Served<'_, F> {
+impl<F: Future + Unpin> Future for ResponseFuture<'_, F> {
     type Output = F::Output;
 
     fn poll(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<F::Output> {
@@ -87,7 +87,7 @@ impl<F: Future + Unpin> Future for Served<'_, F> {
     }
 }
 
-impl<F: Future> Drop for Served<'_, F> {
+impl<F: Future> Drop for ResponseFuture<'_, F> {
     fn drop(&mut self) {
         self.waiting.is_independent.set(false);
         *self.waiting.request.borrow_mut() = None;

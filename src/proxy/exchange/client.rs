@@ -8,12 +8,12 @@ use std::rc::Rc;
 use http::header::HeaderValue;
 use http::{Uri, uri};
 use tradewind_model::network;
-use tradewind_platform::tls::store::Identity;
+use tradewind_platform::tls::store::SelectedCertificate;
 
 use crate::exchange::body::tunnel::Tunnel;
 use crate::exchange::client_chain::ClientChain;
 use crate::exchange::expiry::SenderClock;
-use crate::transport::activity::Activity;
+use crate::transport::activity::ConnectionActivity;
 use crate::transport::node_identity::NodePeer;
 use crate::transport::reused_timer::TimerSlot;
 use crate::transport::splice::connection::Splicing;
@@ -43,7 +43,7 @@ pub(crate) struct Client {
     /// The address as text.
     text: HeaderValue,
     /// The server certificate that the client was shown. `None` without TLS.
-    identity: Option<Identity>,
+    identity: Option<SelectedCertificate>,
     /// The client's certificates, if the handshake requested any.
     chain: Option<Box<ClientChain>>,
     gateway: Gateway,
@@ -54,7 +54,7 @@ pub(crate) struct Client {
     uses_tls: bool,
     /// Whether there was a request on this connection.
     pub(crate) has_sent_request: Cell<bool>,
-    pub(crate) activity: Rc<Activity>,
+    pub(crate) activity: Rc<ConnectionActivity>,
     /// A timer that successive responses on this connection reuse.
     pub(crate) timer: TimerSlot,
     /// The tunnel that the connection becomes once the 101 response is written.
@@ -72,8 +72,12 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    pub(crate) fn new(address: IpAddr, identity: Option<Identity>, gateway: Gateway) -> Client {
-        let activity = Rc::new(Activity::new());
+    pub(crate) fn new(
+        address: IpAddr,
+        identity: Option<SelectedCertificate>,
+        gateway: Gateway,
+    ) -> Client {
+        let activity = Rc::new(ConnectionActivity::new());
         let is_known = gateway.announces || gateway.is_trusted;
 
         Client {

@@ -10,13 +10,13 @@ use tradewind_rules::filters::{ErrorResponse, vary_by};
 
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::{Exchange, grpc, reply};
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::headers::lists;
 
 /// Returns the rule's error page for a failure at this node, and adapts `headers` to the page.
 pub(crate) fn replace_own(
     exchange: &Exchange,
-    failure: Failure,
+    failure: RequestFailure,
     headers: &mut HeaderMap,
 ) -> Option<ProxyBody> {
     let page = replace(exchange, failure.status(), Some(failure.detail()), headers)?;
@@ -72,7 +72,7 @@ fn replace(
     };
     let page = pages.applying(&exchange.input).find_map(|filter| filter.page(&error))?;
 
-    for name in OF_THE_BODY {
+    for name in BODY_HEADERS {
         headers.remove(name);
     }
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(page.content_type));
@@ -85,7 +85,7 @@ fn replace(
 const RESTRICTIONS: [&str; 4] = ["no-store", "no-cache", "private", "max-age=0"];
 /// The headers that describe the replaced body, and are removed with it. `Cache-Control` stays,
 /// because without it caches could store a 404 for as long as they like.
-const OF_THE_BODY: [HeaderName; 7] = [
+const BODY_HEADERS: [HeaderName; 7] = [
     ACCEPT_RANGES,
     CONTENT_ENCODING,
     CONTENT_LANGUAGE,

@@ -18,7 +18,7 @@ pub(crate) const MAX_EXPIRING_BODY: u64 = 64 << 10;
 const MIN_GAP: Duration = Duration::from_secs(2);
 /// How long unsafe requests are held back after an outage. TCP needs a few round trips to deliver
 /// the backlog.
-const HOLD: Duration = Duration::from_millis(750);
+const HOLD_TIME: Duration = Duration::from_millis(750);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Expiry {
@@ -78,7 +78,7 @@ impl SenderClock {
         let delay = (now - self.begun.get()).saturating_sub(expiry.sent);
         let last_delay = self.last_delay.replace(delay);
         if delay > last_delay + MIN_GAP {
-            self.held_until.set(now + HOLD);
+            self.held_until.set(now + HOLD_TIME);
         }
 
         let time_left = expiry.lifetime.saturating_sub(delay);

@@ -18,13 +18,13 @@ use crate::transport::headers::{
 };
 
 /// One hop from `X-Forwarded-For` or `Forwarded`.
-struct Hop<'h> {
+struct ForwardedHop<'h> {
     text: &'h str,
     scheme: Option<&'static str>,
 }
 
 /// The sender of a request according to its connection, regardless of any headers.
-struct Peer<'c> {
+struct ConnectionPeer<'c> {
     address: IpAddr,
     text: &'c HeaderValue,
     /// Whether the address comes from a PROXY header. It then belongs to the load balancer's
@@ -44,7 +44,7 @@ pub(crate) fn read(
     }
 
     let is_proxy = |address| proxies.iter().any(|network| network.contains(address));
-    let peer = Peer {
+    let peer = ConnectionPeer {
         address: client.address().to_canonical(),
         text: client.text(),
         announced: client.gateway().announces,
@@ -56,7 +56,7 @@ pub(crate) fn read(
 impl TrustedForwarding {
     fn by(
         headers: &HeaderMap,
-        peer: &Peer<'_>,
+        peer: &ConnectionPeer<'_>,
         is_proxy: impl Fn(IpAddr) -> bool,
     ) -> Option<TrustedForwarding> {
         let is_forwarding = |name: &HeaderName| {
@@ -72,16 +72,16 @@ impl TrustedForwarding {
         // `X-Forwarded-For` takes precedence, because a proxy that writes it may pass on a client's
         // `Forwarded` unchecked.
         let elements = if addresses.is_empty() { elements(headers) } else { Vec::new() };
-        let mut hops: Vec<Hop<'_>> = if addresses.is_empty() {
-            elements.iter().map(|element| Hop::of_element(element)).collect()
+        let mut hops: Vec<ForwardedHop<'_>> = if addresses.is_empty() {
+            elements.iter().map(|element| ForwardedHop::of_element(element)).collect()
         } else {
-            addresses.iter().map(|text| Hop { text, scheme: None }).collect()
+            addresses.iter().map(|text| ForwardedHop { text, scheme: None }).collect()
         };
 
-        let is_last = |hop: &Hop<'_>| address(hop.text) == Some(peer.address);
+        let is_last = |hop: &ForwardedHop<'_>| address(hop.text) == Some(peer.address);
         let adds_peer = !peer.announced || !hops.last().is_some_and(is_last);
         if peer.announced && adds_peer {
-            hops.push(Hop { text: peer_text, scheme: None });
+            hops.push(ForwardedHop { text: peer_text, scheme: None });
         }
 
         // The client is the nearest hop that is not a trusted proxy.
@@ -116,11 +116,11 @@ impl TrustedForwarding {
     }
 }
 
-impl<'h> Hop<'h> {
+impl<'h> ForwardedHop<'h> {
     /// Parses an element such as `for=192.0.2.60;proto=http;by=203.0.113.43` (RFC 7239, section 4).
-    fn of_element(element: &'h str) -> Hop<'h> {
-        let mut hop = Hop { text: "unknown", scheme: None };
-        for pair in unquoted(element, ';') {
+    fn of_element(element: &'h str) -> ForwardedHop<'h> {
+        let mut hop = ForwardedHop { text: "unknown", scheme: None };
+        for pair in split_outside_quotes(element, ';') {
             let Some((name, value)) = pair.split_once('=') else { continue };
             let value = value.trim().trim_matches('"');
             if name.trim().eq_ignore_ascii_case("for") {
@@ -144,7 +144,7 @@ fn texts<'h>(headers: &'h HeaderMap, name: &HeaderName) -> Vec<&'h str> {
 /// The elements of Forwarded.
 fn elements(headers: &HeaderMap) -> Vec<&str> {
     let lines = headers.get_all(FORWARDED).iter().filter_map(|line| line.to_str().ok());
-    lines.flat_map(|line| unquoted(line, ',')).filter(|text| !text.is_empty()).collect()
+    lines.flat_map(|line| split_outside_quotes(line, ',')).filter(|text| !text.is_empty()).collect()
 }
 
 /// Builds `Forwarded` for the target from the received elements, and appends `peer` if it is given.
@@ -163,7 +163,7 @@ fn join_elements(elements: &[&str], peer: Option<&str>) -> Option<HeaderValue> {
 
 /// Splits `text` at the separators outside quoted strings (RFC 9110, section 5.6.4). A quoted
 /// string may contain the `Host` that a client sent.
-fn unquoted(text: &str, separator: char) -> impl Iterator<Item = &str> {
+fn split_outside_quotes(text: &str, separator: char) -> impl Iterator<Item = &str> {
     let mut quoted = false;
     let mut escaped = false;
     let separates = move |character: char| {
@@ -215,7 +215,7 @@ mod tests {
         }
         let network = Network::parse("10.0.0.0/8").unwrap();
         let (address, text) = (peer.parse().unwrap(), &HeaderValue::from_static(peer));
-        let peer = Peer { address, text, announced, scheme: "http" };
+        let peer = ConnectionPeer { address, text, announced, scheme: "http" };
         TrustedForwarding::by(&headers, &peer, |address| network.contains(address))
     }
 

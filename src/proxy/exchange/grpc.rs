@@ -10,7 +10,7 @@ use http::{Response, StatusCode, Version, request};
 use tradewind_model::protocol::grpc_timeout;
 
 use crate::transport::body::BodyError;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::headers::{GRPC_STATUS, grpc_status};
 
 const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
@@ -70,7 +70,7 @@ pub(crate) fn shorten_timeout(headers: &mut HeaderMap, elapsed: Duration) {
 /// A 421 is left unchanged, so that the client retries on another connection.
 pub(crate) fn convert_error<B: Default>(
     response: &mut Response<B>,
-    failure: Failure,
+    failure: RequestFailure,
     overdue: bool,
 ) {
     if failure.status() == StatusCode::MISDIRECTED_REQUEST {
@@ -97,7 +97,7 @@ pub(crate) fn trailers_of(error: &BodyError) -> HeaderMap {
             (CANCELLED, "the target cancelled the call")
         }
         BodyError::Exchange(error) if error.is_malformed() => {
-            (INTERNAL, Failure::BadResponse.detail())
+            (INTERNAL, RequestFailure::BadResponse.detail())
         }
         _ => (UNAVAILABLE, "the target's response broke off"),
     };
@@ -120,22 +120,25 @@ pub(crate) fn stated_status(fields: &HeaderMap) -> Option<u16> {
 }
 
 /// The gRPC status for a failure.
-pub(crate) fn status(failure: Failure, overdue: bool) -> u16 {
+pub(crate) fn status(failure: RequestFailure, overdue: bool) -> u16 {
     match failure {
-        Failure::ResponseTimeout => DEADLINE_EXCEEDED,
+        RequestFailure::ResponseTimeout => DEADLINE_EXCEEDED,
         // Before the deadline, a connect timeout is UNAVAILABLE: nothing was sent, so the caller
         // may retry.
-        Failure::ConnectTimeout if overdue => DEADLINE_EXCEEDED,
-        Failure::NoRoute | Failure::MethodRefused => UNIMPLEMENTED,
-        Failure::BadRequest(_) | Failure::Internal | Failure::Loop | Failure::BadResponse => {
-            INTERNAL
-        }
-        Failure::SlowRequest => CANCELLED,
+        RequestFailure::ConnectTimeout if overdue => DEADLINE_EXCEEDED,
+        RequestFailure::NoRoute | RequestFailure::MethodRefused => UNIMPLEMENTED,
+        RequestFailure::BadRequest(_)
+        | RequestFailure::Internal
+        | RequestFailure::Loop
+        | RequestFailure::BadResponse => INTERNAL,
+        RequestFailure::SlowRequest => CANCELLED,
         // Callers take this as a reason to get new credentials.
-        Failure::Denied(StatusCode::UNAUTHORIZED) => UNAUTHENTICATED,
-        Failure::Denied(_) | Failure::CertificateRefused | Failure::Closed => PERMISSION_DENIED,
+        RequestFailure::Denied(StatusCode::UNAUTHORIZED) => UNAUTHENTICATED,
+        RequestFailure::Denied(_) | RequestFailure::CertificateRefused | RequestFailure::Closed => {
+            PERMISSION_DENIED
+        }
         // A retry would fail in the same way.
-        Failure::TooLarge | Failure::TargetTooLong => RESOURCE_EXHAUSTED,
+        RequestFailure::TooLarge | RequestFailure::TargetTooLong => RESOURCE_EXHAUSTED,
         _ => UNAVAILABLE,
     }
 }

@@ -8,14 +8,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use rand::RngExt;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::{Moment, millis};
-use tradewind_model::reports::outcome::{Fault, RequestOutcome};
+use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
 use tradewind_routing::balance::{Attempt, Ejected, HangStep, Stake, TargetCell, Witness};
 
 use crate::exchange::worker::Worker;
 use crate::routes::active::{ActiveRoute, ActiveRule};
 
 /// One attempt at a target. Every method must receive the rule with which the attempt began.
-pub(crate) struct Observation {
+pub(crate) struct AttemptObservation {
     index: usize,
     pub(crate) attempt: Attempt,
     /// The rule's own cell for the target, if it had one when the attempt began. Otherwise the
@@ -25,13 +25,13 @@ pub(crate) struct Observation {
     response: Option<(Witness, bool)>,
 }
 
-impl Observation {
-    pub(crate) fn begin(rule: &ActiveRule, index: usize, now: Moment) -> Observation {
+impl AttemptObservation {
+    pub(crate) fn begin(rule: &ActiveRule, index: usize, now: Moment) -> AttemptObservation {
         let upstream = &rule.upstreams[index];
         let own = rule.cells().own(&upstream.known.cell).map(TargetCell::share);
         let cell = own.as_ref().unwrap_or(&upstream.known.cell);
         let attempt = cell.begin(&rule.stats.selector, upstream.set, now);
-        Observation { index, attempt, own, response: None }
+        AttemptObservation { index, attempt, own, response: None }
     }
 
     /// Records the request's URL path. Returns whether the caller should start a comparison of the
@@ -144,7 +144,7 @@ fn stake_of_ejection(rule: &ActiveRule, index: usize) -> Stake {
 }
 
 /// Describes a target's fault for the log, as a phrase that can follow the target's name.
-fn evidence(rule: &ActiveRule, index: usize, fault: Fault) -> &'static str {
+fn evidence(rule: &ActiveRule, index: usize, fault: AttemptFault) -> &'static str {
     let target = &rule.upstreams[index].known;
     if target.endpoint.learned.paths.is_blocked() {
         return "is not reached over any relay";
@@ -152,12 +152,16 @@ fn evidence(rule: &ActiveRule, index: usize, fault: Fault) -> &'static str {
 
     let last_error = *target.last_error.locked();
     match (fault, last_error) {
-        (Fault::Unreachable | Fault::NoResponse, Some(error)) => error.as_str(),
-        (Fault::Unreachable | Fault::NoResponse, None) => "gives no response",
-        (Fault::TimedOut, _) => "does not respond in time",
-        (Fault::CutShort, _) => "does not respond before its clients give up",
-        (Fault::Unavailable { .. }, _) => "responds with 502, 503, 504 or gRPC's UNAVAILABLE",
-        (Fault::Application, _) => "responds with server errors, or breaks off its responses",
+        (AttemptFault::Unreachable | AttemptFault::NoResponse, Some(error)) => error.as_str(),
+        (AttemptFault::Unreachable | AttemptFault::NoResponse, None) => "gives no response",
+        (AttemptFault::TimedOut, _) => "does not respond in time",
+        (AttemptFault::CutShort, _) => "does not respond before its clients give up",
+        (AttemptFault::Unavailable { .. }, _) => {
+            "responds with 502, 503, 504 or gRPC's UNAVAILABLE"
+        }
+        (AttemptFault::Application, _) => {
+            "responds with server errors, or breaks off its responses"
+        }
     }
 }
 

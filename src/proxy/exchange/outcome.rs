@@ -1,36 +1,38 @@
 //! Decides the outcome of an attempt: from a failure, from the response head, or from the end of the body.
 
 use http::{HeaderMap, Method, StatusCode};
-use tradewind_model::reports::outcome::{Fault, RequestOutcome};
+use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
 use tradewind_model::reports::outcome_counts::Symptom;
 use tradewind_model::reports::refusal::RefusalCause;
-use tradewind_platform::telemetry::request_record::{Outcome, RequestRecord};
+use tradewind_platform::telemetry::request_record::{RecordedOutcome, RequestRecord};
 
 use crate::transport::exchange_error::ExchangeError;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::headers;
 
 /// The outcome of an attempt without a response. `is_cut_short` is true if the target had less time
 /// than the rule allows.
-pub(crate) fn of_failure(failure: Failure, is_cut_short: bool) -> RequestOutcome {
+pub(crate) fn of_failure(failure: RequestFailure, is_cut_short: bool) -> RequestOutcome {
     RequestOutcome::Failed(match failure {
-        Failure::ResponseTimeout | Failure::ConnectTimeout if is_cut_short => Fault::CutShort,
-        Failure::ResponseTimeout => Fault::TimedOut,
-        Failure::ConnectionEnded | Failure::BadResponse | Failure::HeadTooLarge => {
-            Fault::NoResponse
+        RequestFailure::ResponseTimeout | RequestFailure::ConnectTimeout if is_cut_short => {
+            AttemptFault::CutShort
         }
+        RequestFailure::ResponseTimeout => AttemptFault::TimedOut,
+        RequestFailure::ConnectionEnded
+        | RequestFailure::BadResponse
+        | RequestFailure::HeadTooLarge => AttemptFault::NoResponse,
         // These failures are caused by the client or this node. A target is also free to decline an
         // upgrade (RFC 9110, section 7.8).
-        Failure::BadRequest(_)
-        | Failure::SlowRequest
-        | Failure::TooLarge
-        | Failure::Refused
-        | Failure::Overloaded
-        | Failure::NoUpgrade => return RequestOutcome::Abandoned,
+        RequestFailure::BadRequest(_)
+        | RequestFailure::SlowRequest
+        | RequestFailure::TooLarge
+        | RequestFailure::Refused
+        | RequestFailure::Overloaded
+        | RequestFailure::NoUpgrade => return RequestOutcome::Abandoned,
         // A relay's refusal concerns only one rule: the relay lacks the rule, or the rule's health
         // check fails there.
-        Failure::NoRelay | Failure::NoTarget => Fault::NoResponse,
-        _ => Fault::Unreachable,
+        RequestFailure::NoRelay | RequestFailure::NoTarget => AttemptFault::NoResponse,
+        _ => AttemptFault::Unreachable,
     })
 }
 
@@ -40,9 +42,9 @@ pub(crate) fn of_head(status: StatusCode, fields: &HeaderMap, is_grpc: bool) -> 
     match status.as_u16() {
         502..=504 => {
             let retry_after = headers::retry_after(status, fields);
-            RequestOutcome::Failed(Fault::Unavailable { retry_after })
+            RequestOutcome::Failed(AttemptFault::Unavailable { retry_after })
         }
-        500..=599 => RequestOutcome::Failed(Fault::Application),
+        500..=599 => RequestOutcome::Failed(AttemptFault::Application),
         400..=499 => RequestOutcome::Refused,
         _ if is_grpc => of_grpc_status(fields),
         _ => RequestOutcome::Good,
@@ -62,7 +64,7 @@ pub(crate) fn of_answer_to_hello(first: Option<u8>, has_client_ended: bool) -> R
         // The client may have offered nothing that the target supports.
         Some(ALERT) => RequestOutcome::Refused,
         None if has_client_ended => RequestOutcome::Abandoned,
-        _ => RequestOutcome::Failed(Fault::NoResponse),
+        _ => RequestOutcome::Failed(AttemptFault::NoResponse),
     }
 }
 
@@ -89,11 +91,11 @@ pub(crate) fn symptom(
 #[inline]
 fn shortfall(record: &RequestRecord, method: &Method) -> Option<Symptom> {
     match (record.outcome, record.status) {
-        (Outcome::Forwarded, 200) if record.sent == 0 && method == Method::GET => {
+        (RecordedOutcome::Forwarded, 200) if record.sent == 0 && method == Method::GET => {
             Some(Symptom::Empty)
         }
-        (Outcome::Forwarded, 301..=303 | 307 | 308) => Some(Symptom::Redirected),
-        (Outcome::Cancelled, 200..) => {
+        (RecordedOutcome::Forwarded, 301..=303 | 307 | 308) => Some(Symptom::Redirected),
+        (RecordedOutcome::Cancelled, 200..) => {
             let waited = record.duration.saturating_sub(record.responded?);
             (Symptom::of_leaving(waited) != Symptom::Cancelled).then_some(Symptom::Unfinished)
         }
@@ -106,9 +108,9 @@ fn shortfall(record: &RequestRecord, method: &Method) -> Option<Symptom> {
 pub(crate) fn of_grpc_status(fields: &HeaderMap) -> RequestOutcome {
     match headers::grpc_status(fields).map(|status| status.as_bytes()) {
         None | Some(b"0") => RequestOutcome::Good,
-        Some(b"14") => RequestOutcome::Failed(Fault::Unavailable { retry_after: None }),
+        Some(b"14") => RequestOutcome::Failed(AttemptFault::Unavailable { retry_after: None }),
         // UNKNOWN, INTERNAL and DATA_LOSS.
-        Some(b"2" | b"13" | b"15") => RequestOutcome::Failed(Fault::Application),
+        Some(b"2" | b"13" | b"15") => RequestOutcome::Failed(AttemptFault::Application),
         Some(_) => RequestOutcome::Refused,
     }
 }
@@ -116,10 +118,10 @@ pub(crate) fn of_grpc_status(fields: &HeaderMap) -> RequestOutcome {
 /// The outcome of a response whose body has ended with an error. The target is not blamed if the
 /// client's upload has failed.
 pub(crate) fn of_broken_body(error: &ExchangeError, has_upload_failed: bool) -> RequestOutcome {
-    if has_upload_failed || error.is_requests() || error.is_cancellation() {
+    if has_upload_failed || error.is_request_error() || error.is_cancellation() {
         RequestOutcome::Good
     } else {
-        RequestOutcome::Failed(Fault::Application)
+        RequestOutcome::Failed(AttemptFault::Application)
     }
 }
 
@@ -134,15 +136,15 @@ mod tests {
     #[test]
     fn a_response_without_an_error_is_judged_by_how_it_ends() {
         for (method, outcome, status, sent, seconds, expected) in [
-            (Method::GET, Outcome::Forwarded, 200, 5, 60, None),
-            (Method::GET, Outcome::Forwarded, 200, 0, 0, Some(Symptom::Empty)),
-            (Method::HEAD, Outcome::Forwarded, 200, 0, 0, None),
-            (Method::GET, Outcome::Forwarded, 302, 0, 0, Some(Symptom::Redirected)),
-            (Method::GET, Outcome::Forwarded, 304, 0, 0, None),
-            (Method::GET, Outcome::Local, 302, 0, 0, None),
-            (Method::GET, Outcome::Cancelled, 200, 5, 3, Some(Symptom::Unfinished)),
-            (Method::GET, Outcome::Cancelled, 200, 5, 0, None),
-            (Method::GET, Outcome::Tunnelled, 101, 5, 60, None),
+            (Method::GET, RecordedOutcome::Forwarded, 200, 5, 60, None),
+            (Method::GET, RecordedOutcome::Forwarded, 200, 0, 0, Some(Symptom::Empty)),
+            (Method::HEAD, RecordedOutcome::Forwarded, 200, 0, 0, None),
+            (Method::GET, RecordedOutcome::Forwarded, 302, 0, 0, Some(Symptom::Redirected)),
+            (Method::GET, RecordedOutcome::Forwarded, 304, 0, 0, None),
+            (Method::GET, RecordedOutcome::Local, 302, 0, 0, None),
+            (Method::GET, RecordedOutcome::Cancelled, 200, 5, 3, Some(Symptom::Unfinished)),
+            (Method::GET, RecordedOutcome::Cancelled, 200, 5, 0, None),
+            (Method::GET, RecordedOutcome::Tunnelled, 101, 5, 60, None),
         ] {
             let (duration, responded) = (Duration::from_secs(seconds), Some(Duration::ZERO));
             let new = RequestRecord::new(Moment::START, http::Version::HTTP_11);

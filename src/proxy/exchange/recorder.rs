@@ -27,11 +27,11 @@ use tradewind_model::reports::outcome_counts::Symptom;
 use tradewind_model::reports::places::RequestSample;
 use tradewind_model::rule::passthrough::Carried;
 use tradewind_platform::auth_failure::AuthFailure;
-use tradewind_platform::telemetry::access_line::{LineTexts, Texts};
+use tradewind_platform::telemetry::access_line::{LineTexts, LogTextFields};
 use tradewind_platform::telemetry::cache_counters::CacheUse;
-use tradewind_platform::telemetry::refusals::Refusal;
+use tradewind_platform::telemetry::refusals::LoggedRefusal;
 use tradewind_platform::telemetry::request_metrics::{CountedAt, RuleCounters};
-use tradewind_platform::telemetry::request_record::{Outcome, RequestRecord, StickyResult};
+use tradewind_platform::telemetry::request_record::{RecordedOutcome, RequestRecord, StickyResult};
 use tradewind_routing::plan::StopReason;
 
 use self::route_cell::RouteCell;
@@ -39,9 +39,9 @@ use crate::exchange::grpc;
 use crate::exchange::trace::RequestTrace;
 use crate::exchange::worker::Worker;
 use crate::routes::active::{ActiveRoute, RouteTraffic};
-use crate::transport::activity::Activity;
-use crate::transport::body::{BodyError, Progress};
-use crate::transport::failure::Failure;
+use crate::transport::activity::ConnectionActivity;
+use crate::transport::body::{BodyError, BodyProgress};
+use crate::transport::failure::RequestFailure;
 use crate::transport::half_closed::Limit;
 use crate::transport::headers::REQUEST_ID;
 use crate::upstream::relays::Relay;
@@ -49,7 +49,7 @@ use crate::upstream::relays::Relay;
 /// The record of a running request.
 pub(crate) struct RequestRecorder {
     pub(super) worker: Rc<Worker>,
-    pub(crate) activity: Rc<Activity>,
+    pub(crate) activity: Rc<ConnectionActivity>,
     pub(crate) begun: Instant,
     /// The method as the client sent it.
     method: Method,
@@ -64,7 +64,7 @@ pub(crate) struct RequestRecorder {
     pub(crate) is_comparison: Cell<bool>,
     record: RefCell<RequestRecord>,
     /// The progress of the request body, which counts its bytes. `None` without a body.
-    pub(crate) upload: Cell<Option<Rc<Progress>>>,
+    pub(crate) upload: Cell<Option<Rc<BodyProgress>>>,
     /// Copies from the request head for the access log, because the head is dropped before the
     /// request ends.
     texts: Cell<Option<Box<LineTexts>>>,
@@ -82,7 +82,7 @@ pub(crate) struct RequestRecorder {
     is_omitted: Cell<bool>,
     /// The rule or site that refused the request.
     refused_by: Cell<Option<RuleId>>,
-    role: Cell<Role>,
+    role: Cell<RecorderRole>,
     /// The received and the sent bytes that have already been added to the metrics.
     counted_bytes: Cell<(u64, u64)>,
     /// A value that a phase keeps alive until the request ends.
@@ -91,7 +91,7 @@ pub(crate) struct RequestRecorder {
 
 /// Which sides of a request a recorder counts.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Role {
+enum RecorderRole {
     /// The client's request and its exchange with a target.
     Whole,
     /// Only the exchange with a target: the cache has made the request.
@@ -112,19 +112,19 @@ impl RequestRecorder {
     /// Starts recording a request whose head has arrived, and counts it as in flight.
     pub(crate) fn begin(
         worker: &Rc<Worker>,
-        activity: &Rc<Activity>,
+        activity: &Rc<ConnectionActivity>,
         parts: &request::Parts,
         bodiless: bool,
     ) -> Rc<RequestRecorder> {
         worker.metrics.in_flight.add(1);
-        activity.begins(bodiless);
+        activity.begin_request(bodiless);
         RequestRecorder::new(worker, activity, parts, Instant::now())
     }
 
     #[inline(always)]
     fn new(
         worker: &Rc<Worker>,
-        activity: &Rc<Activity>,
+        activity: &Rc<ConnectionActivity>,
         parts: &request::Parts,
         begun: Instant,
     ) -> Rc<RequestRecorder> {
@@ -149,7 +149,7 @@ impl RequestRecorder {
             is_judged: Cell::new(false),
             is_omitted: Cell::new(false),
             refused_by: Cell::new(None),
-            role: Cell::new(Role::Whole),
+            role: Cell::new(RecorderRole::Whole),
             counted_bytes: Cell::new((0, 0)),
         })
     }
@@ -157,7 +157,7 @@ impl RequestRecorder {
     /// The recorder of a fetch that the cache makes for this request. Its attempts belong to the trace
     /// of this request.
     pub(crate) fn for_fetch(&self, parts: &request::Parts) -> Rc<RequestRecorder> {
-        let fetch = self.for_own_request(Role::Fetch, parts);
+        let fetch = self.for_own_request(RecorderRole::Fetch, parts);
         if let Some(route) = self.route.get() {
             fetch.matched(route.clone());
         }
@@ -169,28 +169,29 @@ impl RequestRecorder {
 
     /// The recorder of a request to an auth service.
     pub(crate) fn for_subrequest(&self, parts: &request::Parts) -> Rc<RequestRecorder> {
-        self.for_own_request(Role::Subrequest, parts)
+        self.for_own_request(RecorderRole::Subrequest, parts)
     }
 
     /// The recorder of a request that the node makes. It does not keep the client's connection busy.
-    fn for_own_request(&self, role: Role, parts: &request::Parts) -> Rc<RequestRecorder> {
-        let own = RequestRecorder::begin(&self.worker, &Rc::new(Activity::new()), parts, true);
+    fn for_own_request(&self, role: RecorderRole, parts: &request::Parts) -> Rc<RequestRecorder> {
+        let own =
+            RequestRecorder::begin(&self.worker, &Rc::new(ConnectionActivity::new()), parts, true);
         own.role.set(role);
         own
     }
 
     /// The recorder of a copy that a `mirror` filter sends.
     pub(crate) fn for_mirror(&self, parts: &request::Parts) -> Rc<RequestRecorder> {
-        let activity = Rc::new(Activity::new());
+        let activity = Rc::new(ConnectionActivity::new());
         let copy = RequestRecorder::new(&self.worker, &activity, parts, Instant::now());
-        copy.role.set(Role::Mirror);
+        copy.role.set(RecorderRole::Mirror);
         copy
     }
 
     /// The recorder of an attempt that may outlive this request.
     pub(crate) fn for_attempt(&self, parts: &request::Parts) -> Rc<RequestRecorder> {
         let attempt = RequestRecorder::new(&self.worker, &self.activity, parts, self.begun);
-        attempt.role.set(Role::Attempt);
+        attempt.role.set(RecorderRole::Attempt);
         if let Some(route) = self.route.get() {
             attempt.matched(route.clone());
         }
@@ -228,7 +229,7 @@ impl RequestRecorder {
 
         self.is_comparison.set(fetch.is_comparison.get());
         self.relay.set(fetch.relay.take());
-        self.role.set(Role::Client);
+        self.role.set(RecorderRole::Client);
     }
 
     /// When the request head was complete.
@@ -253,7 +254,7 @@ impl RequestRecorder {
         };
         let request_id = own_id.or_else(|| parts.headers.get(REQUEST_ID));
 
-        self.texts.set(Some(access_log.copy(&Texts {
+        self.texts.set(Some(access_log.copy(&LogTextFields {
             client: Some(client.as_bytes()),
             method: Some(self.method.as_str().as_bytes()),
             host: Some(host),
@@ -261,7 +262,7 @@ impl RequestRecorder {
             request_id: request_id.map(HeaderValue::as_bytes),
             user_agent: parts.headers.get(USER_AGENT).map(HeaderValue::as_bytes),
             referrer: parts.headers.get(REFERER).map(HeaderValue::as_bytes),
-            ..Texts::default()
+            ..LogTextFields::default()
         })));
     }
 
@@ -337,7 +338,7 @@ impl RequestRecorder {
 
     /// Takes a slot in each in-flight limit of the rule and its sites. Fails if any limit is
     /// reached.
-    pub(crate) fn enter_limit(&self) -> Result<(), Failure> {
+    pub(crate) fn enter_limit(&self) -> Result<(), RequestFailure> {
         let Some(route) = self.route.get().map(|route| &route.payload) else { return Ok(()) };
 
         for (entered, (most, in_flight)) in route.limits().enumerate() {
@@ -352,7 +353,7 @@ impl RequestRecorder {
                 for (_, in_flight) in route.limits().take(entered + 1) {
                     in_flight.fetch_sub(1, Relaxed);
                 }
-                return Err(Failure::RuleFull);
+                return Err(RequestFailure::RuleFull);
             }
         }
 
@@ -417,7 +418,7 @@ impl RequestRecorder {
     }
 
     /// Ends the current attempt's span with a response status or a failure.
-    pub(crate) fn attempt_ended(&self, result: Result<u16, Failure>) {
+    pub(crate) fn attempt_ended(&self, result: Result<u16, RequestFailure>) {
         if let Some(trace) = self.trace.get() {
             trace.attempt_ended(self.target.get(), result);
         }
@@ -448,7 +449,9 @@ impl RequestRecorder {
         let mut record = self.record.borrow_mut();
         record.status = status.as_u16();
 
-        if self.is_omitted.get() || matches!(self.role.get(), Role::Fetch | Role::Mirror) {
+        if self.is_omitted.get()
+            || matches!(self.role.get(), RecorderRole::Fetch | RecorderRole::Mirror)
+        {
             return;
         }
         if self.from.get().is_some() {
@@ -508,7 +511,7 @@ impl RequestRecorder {
     }
 
     /// Records that this node refuses the request. `by` is the rule or site that made the decision.
-    pub(crate) fn refused(&self, refusal: Refusal, by: Option<RuleId>) {
+    pub(crate) fn refused(&self, refusal: LoggedRefusal, by: Option<RuleId>) {
         self.record.borrow_mut().refusal = Some(refusal);
         self.refused_by.set(by);
     }
@@ -534,20 +537,20 @@ impl RequestRecorder {
     }
 
     /// Sets the outcome of the request. A later call overrides it.
-    pub(crate) fn ends(&self, outcome: Outcome) {
+    pub(crate) fn ends(&self, outcome: RecordedOutcome) {
         self.record.borrow_mut().outcome = outcome;
     }
 
     /// Records that this node answers with an error of its own.
-    pub(crate) fn fails(&self, failure: Failure) {
-        self.ends(Outcome::Failed);
+    pub(crate) fn fails(&self, failure: RequestFailure) {
+        self.ends(RecordedOutcome::Failed);
         self.record.borrow_mut().error = Some(failure.cause());
     }
 
     /// Records that the response body was truncated.
     #[cold]
     pub(crate) fn breaks_off(&self, error: &BodyError) {
-        self.ends(Outcome::Truncated);
+        self.ends(RecordedOutcome::Truncated);
         self.trailers(&grpc::trailers_of(error));
         self.record.borrow_mut().error = Some(match error {
             BodyError::Idle => "connection_read_timeout",

@@ -15,26 +15,26 @@ use http::{Method, Response, StatusCode};
 use tradewind_model::rule::Respond;
 
 use crate::exchange::body::response::ProxyBody;
-use crate::transport::failure::{Failure, Quota};
-use crate::transport::headers::{Fields, PROXY_STATUS};
+use crate::transport::failure::{Quota, RequestFailure};
+use crate::transport::headers::{FieldSink, PROXY_STATUS};
 
 /// How a phase ends a request that no target will receive.
-pub(crate) enum Reply {
+pub(crate) enum LocalReply {
     /// The client gets this response.
     Response(Box<Response<ProxyBody>>),
     /// The client gets the error, or the rule's page for it.
-    Failure(Failure),
+    Failure(RequestFailure),
 }
 
-impl From<Response<ProxyBody>> for Reply {
-    fn from(response: Response<ProxyBody>) -> Reply {
-        Reply::Response(Box::new(response))
+impl From<Response<ProxyBody>> for LocalReply {
+    fn from(response: Response<ProxyBody>) -> LocalReply {
+        LocalReply::Response(Box::new(response))
     }
 }
 
-impl From<Failure> for Reply {
-    fn from(failure: Failure) -> Reply {
-        Reply::Failure(failure)
+impl From<RequestFailure> for LocalReply {
+    fn from(failure: RequestFailure) -> LocalReply {
+        LocalReply::Failure(failure)
     }
 }
 
@@ -43,7 +43,11 @@ pub(crate) const ALLOWED: HeaderValue =
     HeaderValue::from_static("GET, HEAD, POST, PUT, DELETE, PATCH, OPTIONS");
 
 /// The response to a failure.
-pub(crate) fn failed(failure: Failure, node: &str, accepts_json: bool) -> Response<ProxyBody> {
+pub(crate) fn failed(
+    failure: RequestFailure,
+    node: &str,
+    accepts_json: bool,
+) -> Response<ProxyBody> {
     let status = failure.status();
     let (kind, body) = if accepts_json {
         let body = serde_json::json!({
@@ -62,13 +66,16 @@ pub(crate) fn failed(failure: Failure, node: &str, accepts_json: bool) -> Respon
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(kind));
 
-    if failure == Failure::MethodRefused {
+    if failure == RequestFailure::MethodRefused {
         headers.insert(ALLOW, ALLOWED);
     }
-    if matches!(failure, Failure::RuleFull | Failure::Overloaded | Failure::Refused) {
+    if matches!(
+        failure,
+        RequestFailure::RuleFull | RequestFailure::Overloaded | RequestFailure::Refused
+    ) {
         headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
     }
-    if let Failure::Limited(quota) = failure {
+    if let RequestFailure::Limited(quota) = failure {
         announce_quota(quota, headers);
     }
 
@@ -94,7 +101,7 @@ pub(crate) fn omit_body_for_head(method: &Method, response: &mut Response<ProxyB
 }
 
 /// Serialises a final error response, for a connection that hyper no longer serves.
-pub(crate) fn closing_response(failure: Failure, node: &str) -> Vec<u8> {
+pub(crate) fn closing_response(failure: RequestFailure, node: &str) -> Vec<u8> {
     let (mut head, body) = failed(failure, node, false).into_parts();
     let ProxyBody::Full(Some(body)) = body else { return Vec::new() };
 

@@ -18,7 +18,7 @@ use tradewind_routing::balance::sticky::{ReplicaTag, Visit};
 use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_rules::filters::entity_tag::CompressedTag;
 use tradewind_rules::filters::{
-    ActiveFilters, Coding, EditHead, FilterInput, ReceivedRequest, Stage, TemplateHeaders,
+    ActiveFilters, Coding, EditHead, FilterInput, FilterStage, ReceivedRequest, TemplateHeaders,
 };
 
 use super::client::{Client, Gateway};
@@ -34,7 +34,7 @@ use super::worker::Worker;
 use crate::routes::active::ActiveRoute;
 use crate::transport::body_copy::BodyCopy;
 use crate::transport::client_body::ClientBody;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::header_presence::HeaderPresence;
 use crate::transport::headers::{REQUEST_ID, TrustedForwarding};
 use crate::transport::received_stream::Interim;
@@ -301,9 +301,9 @@ impl Exchange {
     }
 
     /// Stores `challenge` for `WWW-Authenticate`, and returns the 401 failure.
-    pub(crate) fn unauthorized(&mut self, challenge: &str) -> Failure {
+    pub(crate) fn unauthorized(&mut self, challenge: &str) -> RequestFailure {
         self.challenge = HeaderValue::from_bytes(challenge.as_bytes()).ok();
-        Failure::Denied(StatusCode::UNAUTHORIZED)
+        RequestFailure::Denied(StatusCode::UNAUTHORIZED)
     }
 
     /// When the request head was complete.
@@ -375,7 +375,7 @@ impl Exchange {
     }
 
     /// Applies the filters of a stage to the headers of the outgoing request or of the response.
-    pub(crate) fn edit(&self, stage: &Stage<dyn EditHead>, head: &mut HeaderMap) {
+    pub(crate) fn edit(&self, stage: &FilterStage<dyn EditHead>, head: &mut HeaderMap) {
         if stage.is_empty() {
             return;
         }

@@ -68,9 +68,9 @@ impl Shedding {
 
 impl Default for Shedding {
     fn default() -> Shedding {
-        Shedding::beyond(REQUESTS, Buffers::default())
+        Shedding::beyond(DEFAULT_MAX_REQUESTS, Buffers::default())
     }
 }
 
 /// The default limit for requests in flight. At about 10 KiB each, they take a gigabyte.
-pub const REQUESTS: u32 = 100_000;
+pub const DEFAULT_MAX_REQUESTS: u32 = 100_000;

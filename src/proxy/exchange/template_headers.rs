@@ -6,7 +6,7 @@
 
 use http::header::{CONNECTION, FORWARDED, HeaderMap, HeaderName, HeaderValue};
 use tradewind_rules::filters::header_spelling::is_read_as;
-use tradewind_rules::filters::{AuthMethod, Stage};
+use tradewind_rules::filters::{AuthMethod, FilterStage};
 
 use crate::transport::headers;
 use crate::transport::headers::REQUEST_ID;
@@ -18,7 +18,7 @@ pub(crate) struct HeaderSources<'e> {
     pub(crate) added: &'e [(HeaderName, HeaderValue)],
     pub(crate) generated_id: Option<&'e HeaderValue>,
     /// The authentication methods of the rule and its sites, whether or not they apply.
-    pub(crate) auth: Option<&'e Stage<AuthMethod>>,
+    pub(crate) auth: Option<&'e FilterStage<AuthMethod>>,
     pub(crate) is_from_trusted_proxy: bool,
 }
 

@@ -13,11 +13,11 @@ use rand::{Rng, RngExt};
 use tradewind_model::moment::Moment;
 use tradewind_model::network::without_brackets;
 use tradewind_model::reports::span::{Span, SpanKind, SpanValue, TraceContext};
-use tradewind_platform::telemetry::request_record::{Outcome, RequestRecord};
+use tradewind_platform::telemetry::request_record::{RecordedOutcome, RequestRecord};
 use tradewind_platform::telemetry::tracer::Tracer;
 
 use crate::routes::active::ActiveRoute;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::headers::TRACEPARENT;
 
 /// The methods that keep their names in spans. A client could otherwise make up any number of names.
@@ -44,7 +44,7 @@ pub(crate) struct RequestTrace {
 struct AttemptSpan {
     target: usize,
     begun: Moment,
-    ended: Option<(Moment, Result<u16, Failure>)>,
+    ended: Option<(Moment, Result<u16, RequestFailure>)>,
 }
 
 impl RequestTrace {
@@ -91,7 +91,7 @@ impl RequestTrace {
         self.attempts.borrow_mut().push(AttemptSpan { target, begun, ended: None });
     }
 
-    pub(crate) fn attempt_ended(&self, target: usize, result: Result<u16, Failure>) {
+    pub(crate) fn attempt_ended(&self, target: usize, result: Result<u16, RequestFailure>) {
         if let Some(attempt) = self.attempts.borrow_mut().iter_mut().rfind(|it| it.target == target)
         {
             attempt.ended = Some((self.tracer.clock().now(), result));
@@ -203,7 +203,9 @@ impl RequestTrace {
 /// The `error.type` and the description of a request that has failed.
 fn error_of(record: &RequestRecord) -> (String, String) {
     match (record.outcome, record.grpc_status) {
-        (Outcome::Truncated, _) => ("truncated".to_owned(), "the response broke off".to_owned()),
+        (RecordedOutcome::Truncated, _) => {
+            ("truncated".to_owned(), "the response broke off".to_owned())
+        }
         (_, Some(status)) if record.status < 500 => {
             (format!("grpc_{status}"), format!("gRPC status {status}"))
         }

@@ -119,7 +119,9 @@ impl UpgradeRequest {
         let agreed = match self {
             UpgradeRequest::None => false,
             UpgradeRequest::Connection(protocols) => among(protocols.as_bytes()),
-            UpgradeRequest::Stream => among(WEBSOCKET.as_bytes()) && proves(asked, &parts.headers),
+            UpgradeRequest::Stream => {
+                among(WEBSOCKET.as_bytes()) && has_valid_accept(asked, &parts.headers)
+            }
             UpgradeRequest::Bytes(_) => among(BYTES.as_bytes()),
         };
         agreed.then(|| chosen.clone())
@@ -127,7 +129,7 @@ impl UpgradeRequest {
 }
 
 /// Whether `Sec-WebSocket-Accept` matches the request's key (RFC 6455, section 4.2.2).
-fn proves(asked: &HeaderMap, answered: &HeaderMap) -> bool {
+fn has_valid_accept(asked: &HeaderMap, answered: &HeaderMap) -> bool {
     let key = asked.get(SEC_WEBSOCKET_KEY).map_or(&b""[..], HeaderValue::as_bytes);
     let digest = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, &[key, KEY_SUFFIX].concat());
     let proof = BASE64.encode(digest.as_ref());

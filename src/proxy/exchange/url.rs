@@ -46,7 +46,7 @@ impl BadRequest {
 pub(crate) struct RequestUrl<'r> {
     /// How the client reached the fleet: `http` or `https`.
     pub(crate) scheme: &'static str,
-    pub(crate) authority: Authority<'r>,
+    pub(crate) authority: RequestAuthority<'r>,
     /// The normalised path, without `.` segments.
     pub(crate) path: Cow<'r, str>,
     /// The URI as the client sent it.
@@ -84,7 +84,7 @@ pub(crate) struct StoredUrl {
 
 impl StoredUrl {
     /// Keeps the authority and the normal path of this URI.
-    pub(crate) fn new(authority: &Authority<'_>, path: &str, uri: &Uri) -> StoredUrl {
+    pub(crate) fn new(authority: &RequestAuthority<'_>, path: &str, uri: &Uri) -> StoredUrl {
         let host = &*authority.host;
         StoredUrl {
             authority: authority.field(),
@@ -104,14 +104,14 @@ impl StoredUrl {
         let field = self.authority.as_ref();
         let whole = field.and_then(|field| str::from_utf8(field.as_bytes()).ok()).unwrap_or("");
         let host = self.host.as_deref().or(whole.get(..self.host_length)).unwrap_or("");
-        let authority = Authority { whole, host: Cow::Borrowed(host), field };
+        let authority = RequestAuthority { whole, host: Cow::Borrowed(host), field };
         let path = Cow::Borrowed(self.path(uri));
         RequestUrl { scheme, authority, path, uri }
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Authority<'r> {
+pub(crate) struct RequestAuthority<'r> {
     /// The authority as the client sent it, for the target's `Host`. Empty for an HTTP/1.0 request
     /// without a host.
     pub(crate) whole: &'r str,
@@ -121,7 +121,7 @@ pub(crate) struct Authority<'r> {
     field: Option<&'r HeaderValue>,
 }
 
-impl Authority<'_> {
+impl RequestAuthority<'_> {
     /// Returns the authority as a header value, reusing the received `Host` if possible.
     pub(crate) fn field(&self) -> Option<HeaderValue> {
         match self.field {
@@ -142,7 +142,7 @@ pub(crate) fn authority<'r>(
     uri: &'r Uri,
     headers: &'r HeaderMap,
     version: Version,
-) -> Result<Authority<'r>, BadRequest> {
+) -> Result<RequestAuthority<'r>, BadRequest> {
     let field = headers.get(HOST);
     let has_repeated_fields = headers.len() > headers.keys_len();
     if has_repeated_fields && headers.get_all(HOST).iter().nth(1).is_some() {
@@ -175,9 +175,9 @@ pub(crate) fn authority<'r>(
     }
 
     match host {
-        Some(host) => Ok(Authority { field, ..parse(host)? }),
+        Some(host) => Ok(RequestAuthority { field, ..parse(host)? }),
         None if version < Version::HTTP_11 => {
-            Ok(Authority { whole: "", host: Cow::Borrowed(""), field: None })
+            Ok(RequestAuthority { whole: "", host: Cow::Borrowed(""), field: None })
         }
         None => Err(BadRequest::NoHost),
     }
@@ -214,7 +214,7 @@ pub(crate) fn http2(parts: &request::Parts, presence: HeaderPresence) -> Result<
 }
 
 /// Parses `name[:port]`, without user information.
-pub(crate) fn parse(text: &str) -> Result<Authority<'_>, BadRequest> {
+pub(crate) fn parse(text: &str) -> Result<RequestAuthority<'_>, BadRequest> {
     let (host, port) = match text.strip_prefix('[') {
         Some(rest) => {
             let (inside, after) = rest.split_once(']').ok_or(BadRequest::BadHost)?;
@@ -239,7 +239,7 @@ pub(crate) fn parse(text: &str) -> Result<Authority<'_>, BadRequest> {
     if port.len() > 5 || !port.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(BadRequest::BadHost);
     }
-    Ok(Authority { whole: text, host, field: None })
+    Ok(RequestAuthority { whole: text, host, field: None })
 }
 
 /// Whether `text` is a lower-case host name without empty labels.

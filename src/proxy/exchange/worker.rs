@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 use tradewind_model::network::Network;
 use tradewind_platform::telemetry::access_log::LogSender;
 use tradewind_platform::telemetry::clock::Clock;
-use tradewind_platform::telemetry::request_metrics::{RequestMetrics, Tally};
+use tradewind_platform::telemetry::request_metrics::{RequestMetrics, ThreadMetrics};
 use tradewind_platform::telemetry::tracer::Tracer;
 
 use crate::exchange::bounds::Bounds;
@@ -23,7 +23,7 @@ use crate::routes::sites::Routes;
 use crate::transport::handshake_queue::HandshakeQueue;
 use crate::transport::splice::pipe::Pipes;
 use crate::transport::write_batch::WriteBatch;
-use crate::upstream::pool::Pool;
+use crate::upstream::pool::ConnectionPool;
 use crate::upstream::relays::Relaying;
 
 /// The state of one traffic thread.
@@ -37,7 +37,7 @@ pub(crate) struct Worker {
     /// The readiness state of `routes`. It is kept here so that each response can read it without
     /// loading a snapshot.
     pub(crate) readiness: Arc<Readiness>,
-    pub(crate) pool: Rc<Pool>,
+    pub(crate) pool: Rc<ConnectionPool>,
     pub(crate) pipes: Rc<Pipes>,
     pub(crate) handshakes: Rc<HandshakeQueue>,
     pub(crate) lag: Lag,
@@ -46,7 +46,7 @@ pub(crate) struct Worker {
     pub(crate) clock: Clock,
     pub(crate) metrics: Arc<RequestMetrics>,
     /// This thread's part of `metrics`.
-    pub(crate) tally: Arc<Tally>,
+    pub(crate) tally: Arc<ThreadMetrics>,
     pub(crate) access_log: Option<Rc<LogSender>>,
     pub(crate) tracer: Option<Arc<Tracer>>,
     /// Receives the record of every request that has ended.

@@ -11,24 +11,24 @@ use std::time::Duration;
 use http::Response;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
-use tradewind_model::reports::outcome::{Fault, RequestOutcome};
+use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
 use tradewind_model::reports::outcome_counts::TargetError;
 use tradewind_model::rule::Scheme;
 use tradewind_model::rule::passthrough::Carried;
 use tradewind_platform::telemetry::request_metrics::AttemptEnd;
 use tradewind_routing::path_health::Blockage;
-use tradewind_routing::plan::{Blame, Cause, SendFailure};
+use tradewind_routing::plan::{Blame, FailureCause, SendFailure};
 
-use crate::compare::{Question, Tester};
+use crate::compare::{TestQuestion, Tester};
 use crate::exchange::body::open::{OpenBody, Undecided};
-use crate::exchange::observation::Observation;
+use crate::exchange::observation::AttemptObservation;
 use crate::exchange::worker::Worker;
 use crate::exchange::{Exchange, grpc, outcome};
 use crate::forward::target_path::TargetPath;
 use crate::forward::witness;
-use crate::routes::active::{ActiveRoute, TargetState, Upstream};
-use crate::transport::body::Progress;
-use crate::transport::failure::Failure;
+use crate::routes::active::{ActiveRoute, KnownTarget, Upstream};
+use crate::transport::body::BodyProgress;
+use crate::transport::failure::RequestFailure;
 use crate::transport::header_presence::HeaderPresence;
 use crate::transport::parent_headers::ParentResult;
 use crate::upstream::pool::Lease;
@@ -41,11 +41,11 @@ pub(crate) struct TargetAttempt<'r> {
     pub(crate) index: usize,
     /// The pending observation of the target. `None` once the outcome is known or has been left to
     /// the response body.
-    observation: Option<Observation>,
+    observation: Option<AttemptObservation>,
     /// Whether the attempt has been added to the rule's counters.
     is_counted: bool,
     /// How much of the request body was sent.
-    pub(crate) progress: &'r Rc<Progress>,
+    pub(crate) progress: &'r Rc<BodyProgress>,
     /// An upper bound on the rule's connect and response timeouts for this attempt.
     pub(crate) longest: Duration,
     pub(crate) path: TargetPath,
@@ -58,7 +58,7 @@ pub(crate) struct TargetAttempt<'r> {
 /// The state of a `TargetAttempt` that is changing owners. The new owner must resume it at once.
 pub(super) struct SuspendedAttempt {
     index: usize,
-    observation: Option<Observation>,
+    observation: Option<AttemptObservation>,
     is_counted: bool,
     longest: Duration,
     path: TargetPath,
@@ -78,14 +78,14 @@ impl<'r> TargetAttempt<'r> {
         worker: &'r Worker,
         route: &'r Arc<ActiveRoute>,
         index: usize,
-        progress: &'r Rc<Progress>,
+        progress: &'r Rc<BodyProgress>,
         now: Moment,
     ) -> TargetAttempt<'r> {
         TargetAttempt {
             worker,
             route,
             index,
-            observation: Some(Observation::begin(&route.payload, index, now)),
+            observation: Some(AttemptObservation::begin(&route.payload, index, now)),
             is_counted: false,
             progress,
             longest: Duration::MAX,
@@ -113,7 +113,8 @@ impl<'r> TargetAttempt<'r> {
             && observation.attempt.is_watched()
             && observation.ask_for(self.route, exchange.parts.uri.path())
         {
-            Tester::new(exchange, self.route, Question::Answers).compare_in_background(self.index);
+            Tester::new(exchange, self.route, TestQuestion::Answers)
+                .compare_in_background(self.index);
         }
     }
 
@@ -128,7 +129,7 @@ impl<'r> TargetAttempt<'r> {
     pub(super) fn resume(
         worker: &'r Worker,
         route: &'r Arc<ActiveRoute>,
-        progress: &'r Rc<Progress>,
+        progress: &'r Rc<BodyProgress>,
         state: SuspendedAttempt,
     ) -> TargetAttempt<'r> {
         TargetAttempt {
@@ -205,12 +206,12 @@ impl<'r> TargetAttempt<'r> {
     }
 
     /// Ends the attempt with `error`. The target is penalised only if the plan blames the target.
-    pub(super) fn fail_without_response(&mut self, error: Failure, failure: &SendFailure) {
+    pub(super) fn fail_without_response(&mut self, error: RequestFailure, failure: &SendFailure) {
         let now = self.worker.clock.now();
         self.record_blockage(failure, now);
 
         let outcome = outcome::of_failure(error, failure.is_cut_short);
-        let is_only_connection = failure.cause == Cause::StaleConnection
+        let is_only_connection = failure.cause == FailureCause::StaleConnection
             && self
                 .observation
                 .as_mut()
@@ -219,16 +220,16 @@ impl<'r> TargetAttempt<'r> {
 
         match (blame, error) {
             // The failing health check already keeps requests away from the target.
-            _ if failure.cause == Cause::CheckFails => {
+            _ if failure.cause == FailureCause::CheckFails => {
                 self.end(AttemptEnd::Aborted, RequestOutcome::Abandoned, now)
             }
-            _ if matches!(failure.cause, Cause::LostRace(_))
+            _ if matches!(failure.cause, FailureCause::LostRace(_))
                 && self.target().cell.has_worked(now) =>
             {
                 self.end(AttemptEnd::Aborted, RequestOutcome::Abandoned, now)
             }
             (Blame::Network, _) => {
-                if failure.cause == Cause::ConnectTimeout {
+                if failure.cause == FailureCause::ConnectTimeout {
                     *self.target().last_error.locked() = error.of_target();
                 }
                 self.end(label(outcome), RequestOutcome::Abandoned, now);
@@ -237,7 +238,10 @@ impl<'r> TargetAttempt<'r> {
             (Blame::Path, _) => self.end(AttemptEnd::ConnectError, RequestOutcome::Abandoned, now),
             (
                 _,
-                Failure::Overloaded | Failure::NoUpgrade | Failure::NoRelay | Failure::NoTarget,
+                RequestFailure::Overloaded
+                | RequestFailure::NoUpgrade
+                | RequestFailure::NoRelay
+                | RequestFailure::NoTarget,
             ) => {
                 self.end(AttemptEnd::ConnectError, outcome, now);
             }
@@ -247,14 +251,14 @@ impl<'r> TargetAttempt<'r> {
 
     /// Ends the attempt with a response that cannot be passed on.
     pub(super) fn reject_response(&mut self) {
-        let outcome = RequestOutcome::Failed(Fault::NoResponse);
-        self.blame_target(Failure::BadResponse, outcome, self.worker.clock.now());
+        let outcome = RequestOutcome::Failed(AttemptFault::NoResponse);
+        self.blame_target(RequestFailure::BadResponse, outcome, self.worker.clock.now());
     }
 
-    fn blame_target(&mut self, error: Failure, outcome: RequestOutcome, now: Moment) {
+    fn blame_target(&mut self, error: RequestFailure, outcome: RequestOutcome, now: Moment) {
         let is_passthrough = self.route.payload.policy.carried() == Some(Carried::Tls);
         *self.target().last_error.locked() = match error {
-            Failure::BadResponse if is_passthrough => Some(TargetError::Handshake),
+            RequestFailure::BadResponse if is_passthrough => Some(TargetError::Handshake),
             _ => error.of_target(),
         };
         self.end(label(outcome), outcome, now);
@@ -263,14 +267,14 @@ impl<'r> TargetAttempt<'r> {
     /// Records whether the attempt failed to get past the relays, for the node's reports.
     fn record_blockage(&self, failure: &SendFailure, now: Moment) {
         let endpoint = &self.target().endpoint;
-        let Some(region) = self.worker.relaying.elsewhere(&endpoint.address) else { return };
+        let Some(region) = self.worker.relaying.remote_region(&endpoint.address) else { return };
         let relays = self.worker.relaying.relays.load();
         let has_reachable_relay = relays.of_region(region).iter().any(|relay| relay.is_reachable());
 
         endpoint.learned.paths.set_blockage(match (failure.cause, failure.blame) {
-            (Cause::NoPath, _) if has_reachable_relay => Some(Blockage::Refused(now)),
-            (Cause::CheckFails, _) => None,
-            (Cause::NoPath | Cause::RelaySilent, _) | (_, Blame::Path) => {
+            (FailureCause::NoPath, _) if has_reachable_relay => Some(Blockage::Refused(now)),
+            (FailureCause::CheckFails, _) => None,
+            (FailureCause::NoPath | FailureCause::RelaySilent, _) | (_, Blame::Path) => {
                 Some(Blockage::Unreachable)
             }
             _ => None,
@@ -376,7 +380,7 @@ impl<'r> TargetAttempt<'r> {
     /// A response that arrives in less than the network's round trip did not wait for that byte, so
     /// its latency is recorded as one round trip.
     fn measure_from_last_byte(&mut self, now: Moment) {
-        let Some(Observation { attempt, .. }) = &mut self.observation else { return };
+        let Some(AttemptObservation { attempt, .. }) = &mut self.observation else { return };
         let last = if self.progress.is_complete() {
             self.progress.ended()
         } else {
@@ -399,7 +403,7 @@ impl<'r> TargetAttempt<'r> {
         &self.route.payload.upstreams[self.index]
     }
 
-    pub(crate) fn target(&self) -> &Arc<TargetState> {
+    pub(crate) fn target(&self) -> &Arc<KnownTarget> {
         &self.upstream().known
     }
 }
@@ -418,8 +422,10 @@ fn label(outcome: RequestOutcome) -> AttemptEnd {
     match outcome {
         RequestOutcome::Good | RequestOutcome::Refused => AttemptEnd::Success,
         RequestOutcome::Abandoned => AttemptEnd::Aborted,
-        RequestOutcome::Failed(Fault::Unreachable) => AttemptEnd::ConnectError,
-        RequestOutcome::Failed(Fault::TimedOut | Fault::CutShort) => AttemptEnd::Timeout,
+        RequestOutcome::Failed(AttemptFault::Unreachable) => AttemptEnd::ConnectError,
+        RequestOutcome::Failed(AttemptFault::TimedOut | AttemptFault::CutShort) => {
+            AttemptEnd::Timeout
+        }
         RequestOutcome::Failed(_) => AttemptEnd::Failure,
     }
 }

@@ -6,46 +6,49 @@ use http::{Response, Version};
 use http_body::Body;
 use tokio::time::Instant;
 use tradewind_model::moment::Moment;
-use tradewind_routing::plan::{Plan, Scope};
+use tradewind_routing::plan::{Plan, PlanScope};
 
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
 use crate::forward::attempt::TargetAttempt;
 use crate::forward::selection::{first_target, no_target};
 use crate::forward::sender::{GivenUp, Sender};
-use crate::forward::take_in::take_in;
+use crate::forward::take_in::buffer_body;
 use crate::forward::target_wait::{self, TargetWait};
 use crate::forward::{hedge, plan_loop, response, retry};
 use crate::routes::active::ActiveRoute;
-use crate::transport::body::{BodyTimeouts, Progress, RequestBody};
+use crate::transport::body::{BodyProgress, BodyTimeouts, RequestBody};
 use crate::transport::client_body::ClientBody;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::{headers, unused_body};
 
 /// A request whose plan has ended without a response.
 struct Unserved {
-    error: Failure,
+    error: RequestFailure,
     unsent: Option<RequestBody>,
     may_wait: bool,
 }
 
-impl From<Failure> for Unserved {
-    fn from(error: Failure) -> Unserved {
+impl From<RequestFailure> for Unserved {
+    fn from(error: RequestFailure) -> Unserved {
         Unserved { error, unsent: None, may_wait: false }
     }
 }
 
 /// Sends the request to the targets of its rule, and returns the response with a streaming body.
-pub(crate) async fn forward(exchange: &mut Exchange) -> Result<Response<ProxyBody>, Failure> {
-    let progress = Progress::new(exchange.worker.clock, exchange.begun());
+pub(crate) async fn forward(
+    exchange: &mut Exchange,
+) -> Result<Response<ProxyBody>, RequestFailure> {
+    let progress = BodyProgress::new(exchange.worker.clock, exchange.begun());
     let mut body = take_body(exchange, &progress)?;
     let Exchange { worker, recorder, .. } = &*exchange;
-    let route = exchange.route.as_ref().ok_or(Failure::NoRoute)?;
+    let route = exchange.route.as_ref().ok_or(RequestFailure::NoRoute)?;
 
     let mut now = recorder.begun_at();
     if !body.is_end_stream() && exchange.mirrored.is_none() && !recorder.is_limit_reached() {
         // The future is boxed because most requests have no body.
-        body = Box::pin(take_in(body, exchange, route.payload.policy.buffering.request)).await?;
+        body =
+            Box::pin(buffer_body(body, exchange, route.payload.policy.buffering.request)).await?;
         now = worker.clock.now();
     }
 
@@ -73,11 +76,11 @@ pub(crate) async fn forward(exchange: &mut Exchange) -> Result<Response<ProxyBod
 async fn follow_plan(
     exchange: &Exchange,
     body: RequestBody,
-    progress: &Rc<Progress>,
+    progress: &Rc<BodyProgress>,
     wait: &mut TargetWait,
     now: Moment,
 ) -> Result<Response<ProxyBody>, Unserved> {
-    let route = exchange.route.as_ref().ok_or(Failure::NoRoute)?;
+    let route = exchange.route.as_ref().ok_or(RequestFailure::NoRoute)?;
     let target =
         if target_wait::is_certain(route) { None } else { first_target(route, exchange, now) };
     let Some(target) = target else {
@@ -90,9 +93,9 @@ async fn follow_plan(
     let (retries, body) = retry::prepare(&route.payload, &exchange.parts, body);
     // A request that may have crashed its target must not be repeated after every restart.
     let retries = if wait.was_delivered { retries.used_up() } else { retries };
-    let mut plan = Plan::new(retries, Scope::Rule, target);
+    let mut plan = Plan::new(retries, PlanScope::Rule, target);
     let attempt = TargetAttempt::begin(&exchange.worker, route, target, progress, now);
-    let mut sender = Sender::new(exchange, Scope::Rule, attempt, body);
+    let mut sender = Sender::new(exchange, PlanScope::Rule, attempt, body);
 
     if let Some(ended) = wait.ended {
         sender.waited = ended - exchange.begun();
@@ -132,13 +135,16 @@ async fn follow_plan(
 /// Takes the client's body and attaches the copies that mirrors wait for. A mirrored request gets
 /// its copy of the body instead.
 #[inline]
-fn take_body(exchange: &mut Exchange, progress: &Rc<Progress>) -> Result<RequestBody, Failure> {
+fn take_body(
+    exchange: &mut Exchange,
+    progress: &Rc<BodyProgress>,
+) -> Result<RequestBody, RequestFailure> {
     let body = exchange.body.take().unwrap_or(ClientBody::Empty);
     if let Some(copy) = exchange.mirrored.as_ref().and_then(|it| it.body.as_ref()) {
         return Ok(RequestBody::again(copy.clone(), progress));
     }
 
-    let route = exchange.route.as_ref().ok_or(Failure::NoRoute)?;
+    let route = exchange.route.as_ref().ok_or(RequestFailure::NoRoute)?;
     let mut body = request_body(route, exchange, body, exchange.deadline, progress)?;
     if !exchange.body_copies.is_empty() {
         body.copy_to(std::mem::take(&mut exchange.body_copies));
@@ -152,12 +158,12 @@ pub(crate) fn request_body(
     exchange: &Exchange,
     body: ClientBody,
     until: Option<Instant>,
-    progress: &Rc<Progress>,
-) -> Result<RequestBody, Failure> {
+    progress: &Rc<BodyProgress>,
+) -> Result<RequestBody, RequestFailure> {
     let policy = &route.payload.policy;
     let mut dropped_trailers = Vec::new();
     if !body.is_end_stream() {
-        exchange.client.activity.reads(progress.clone());
+        exchange.client.activity.set_body_progress(progress.clone());
         exchange.recorder.upload.set(Some(progress.clone()));
         dropped_trailers = headers::named_by_connection(&exchange.parts.headers, exchange.presence);
         // A client must not be able to forge authentication headers by sending them as trailers.
@@ -171,13 +177,17 @@ pub(crate) fn request_body(
         body,
         dropped_trailers,
         timeouts,
-        policy.room(exchange.worker.bounds.body),
+        policy.body_limit(exchange.worker.bounds.body),
         progress.clone(),
     )
 }
 
 /// Drains an unsent body so that the client's connection can be reused, and returns `failure`.
-async fn read_unsent_body(mut body: RequestBody, exchange: &Exchange, failure: Failure) -> Failure {
+async fn read_unsent_body(
+    mut body: RequestBody,
+    exchange: &Exchange,
+    failure: RequestFailure,
+) -> RequestFailure {
     if exchange.parts.version < Version::HTTP_2 && !body.is_end_stream() {
         Box::pin(unused_body::discard(&mut body, &exchange.parts.headers)).await;
     }

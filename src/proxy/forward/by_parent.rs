@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use tradewind_model::reports::outcome::{Fault, RequestOutcome};
-use tradewind_routing::path_health::{Evidence, Path};
-use tradewind_routing::plan::{Blame, Cause, Connection, Delivery, Environment, Plan, SendFailure};
+use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
+use tradewind_routing::path_health::{ForwardingPath, PathFailure};
+use tradewind_routing::plan::{
+    Blame, ConnectionReuse, Environment, FailureCause, Plan, RequestDelivery, SendFailure,
+};
 
 use crate::exchange::Exchange;
 use crate::exchange::parent::{ParentAnswer, ParentRequest};
@@ -17,7 +19,7 @@ use crate::forward::parent_choice::{TargetParents, path_over};
 use crate::forward::sender::{SendResult, Sender};
 use crate::forward::target_path::TargetPath;
 use crate::forward::{parent_distances, retry};
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::parent_headers::ParentResult;
 use crate::transport::relay_headers::RelayFailure;
 use crate::transport::{parent_headers, relay_headers};
@@ -25,7 +27,11 @@ use crate::upstream::parents::Parent;
 
 impl Sender<'_> {
     /// Returns the parents for the fetch's cache key, in the order in which they are tried.
-    pub(super) fn choose_parents(&self, target: usize, request: &ParentRequest) -> Vec<Path> {
+    pub(super) fn choose_parents(
+        &self,
+        target: usize,
+        request: &ParentRequest,
+    ) -> Vec<ForwardingPath> {
         let worker = &self.exchange.worker;
         let route = self.attempt.route;
         let now = worker.clock.now();
@@ -44,12 +50,12 @@ impl Sender<'_> {
 
     pub(super) async fn send_to_parent(
         &mut self,
-        path: Path,
-        connection: Connection,
+        path: ForwardingPath,
+        connection: ConnectionReuse,
         plan: &Plan<'_>,
     ) -> SendResult {
         let Some(parent) = self.find_parent(path) else {
-            return Err(self.parent_failure(Cause::RelayRefused));
+            return Err(self.parent_failure(FailureCause::RelayRefused));
         };
 
         let exchange = self.exchange;
@@ -63,7 +69,7 @@ impl Sender<'_> {
         let result = tokio::select! {
             biased;
             result = self.transmit(connection, plan) => result,
-            cause = watch(&parent, exchange, available) => {
+            cause = until_parent_fails(&parent, exchange, available) => {
                 self.waited += begun.elapsed();
                 Err(self.parent_failure(cause))
             }
@@ -72,16 +78,16 @@ impl Sender<'_> {
         match result {
             Ok(response) => self.read_parent_response(parent, response),
             // The parent answers probes, so it is the target that is slow.
-            Err(failure) if failure.cause == Cause::ResponseTimeout => Err(failure),
+            Err(failure) if failure.cause == FailureCause::ResponseTimeout => Err(failure),
             Err(failure) if matches!(failure.blame, Blame::Connection | Blame::Path) => {
                 Err(failure)
             }
-            Err(_) => Err(self.parent_failure(Cause::ParentUnusable)),
+            Err(_) => Err(self.parent_failure(FailureCause::ParentUnusable)),
         }
     }
 
     /// Returns the parent for `path`, unless that parent has gone out of service in the meantime.
-    pub(super) fn find_parent(&self, path: Path) -> Option<Arc<Parent>> {
+    pub(super) fn find_parent(&self, path: ForwardingPath) -> Option<Arc<Parent>> {
         self.exchange.worker.relaying.parents.load().in_service(path).cloned()
     }
 
@@ -89,12 +95,12 @@ impl Sender<'_> {
     pub(super) fn avoid_parent(&self, parent: &Parent, detail: &str) {
         let now = self.exchange.worker.clock.now();
         let path = path_over(parent, self.attempt.route, self.attempt.index);
-        path.failed(Evidence::Unserved, now);
+        path.failed(PathFailure::Unserved, now);
         path.log_failure(detail, now);
     }
 
-    fn parent_failure(&mut self, cause: Cause) -> SendFailure {
-        self.failure(cause, Delivery::PossiblyDelivered, Failure::NoRelay)
+    fn parent_failure(&mut self, cause: FailureCause) -> SendFailure {
+        self.failure(cause, RequestDelivery::PossiblyDelivered, RequestFailure::NoRelay)
     }
 
     fn read_parent_response(
@@ -109,22 +115,22 @@ impl Sender<'_> {
                 Some((result, target)) => {
                     return Ok(self.accept_from_parent(&parent, response, result, target));
                 }
-                None => self.parent_failure(Cause::ParentUnusable),
+                None => self.parent_failure(FailureCause::ParentUnusable),
             },
             // The parent is to blame only if the target answers on the next path.
             Some(RelayFailure::Target { unsent: true, failure }) => {
                 self.cut_off_parent = Some(parent);
-                self.failure(Cause::ParentUnusable, Delivery::Unsent, failure)
+                self.failure(FailureCause::ParentUnusable, RequestDelivery::Unsent, failure)
             }
             Some(RelayFailure::Target { failure, .. }) => {
-                self.failure(cause_at_target(failure), Delivery::PossiblyDelivered, failure)
+                self.failure(cause_at_target(failure), RequestDelivery::PossiblyDelivered, failure)
             }
             Some(RelayFailure::Relay | RelayFailure::Expired) => {
                 // Just after a change, the rule may still be on its way to the parent.
                 if !self.has_new_rules() {
                     self.avoid_parent(&parent, "it lacks the rule or the target, or is overloaded");
                 }
-                self.parent_failure(Cause::RelayRefused)
+                self.parent_failure(FailureCause::RelayRefused)
             }
         };
 
@@ -152,7 +158,7 @@ impl Sender<'_> {
             }
             ParentResult::Hit => attempt.withdraw(response.at),
             ParentResult::Stale => {
-                attempt.finish(RequestOutcome::Failed(Fault::NoResponse), response.at)
+                attempt.finish(RequestOutcome::Failed(AttemptFault::NoResponse), response.at)
             }
         }
         response
@@ -183,7 +189,11 @@ impl Sender<'_> {
 ///
 /// A frozen parent keeps its connections open and looks like a slow target, so a probe of the
 /// parent is requested after a short wait.
-async fn watch(parent: &Parent, exchange: &Exchange, available: Duration) -> Cause {
+async fn until_parent_fails(
+    parent: &Parent,
+    exchange: &Exchange,
+    available: Duration,
+) -> FailureCause {
     let clock = exchange.worker.clock;
     let begun = clock.now();
 
@@ -194,12 +204,12 @@ async fn watch(parent: &Parent, exchange: &Exchange, available: Duration) -> Cau
 
     loop {
         if parent.relay.has_failed_probe() {
-            return Cause::RelayBroken;
+            return FailureCause::RelayBroken;
         }
         if !parent.has_answered_since(begun) && clock.now().since(begun) >= available / 2 {
             // The rule's timeout is shorter than a probe's, so the remaining time is saved for the
             // direct path.
-            return Cause::ParentUnusable;
+            return FailureCause::ParentUnusable;
         }
         sleep(PROBE_POLL_INTERVAL).await;
     }

@@ -8,27 +8,31 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use tokio::time::Instant;
 use tradewind_routing::balance::sticky::ReplicaTag;
-use tradewind_routing::path_health::Path;
-use tradewind_routing::plan::{Cause, Connection, Delivery, Plan, SendFailure};
+use tradewind_routing::path_health::ForwardingPath;
+use tradewind_routing::plan::{ConnectionReuse, FailureCause, Plan, RequestDelivery, SendFailure};
 
 use crate::forward::attempt::TargetResponse;
 use crate::forward::failed_send::cause_at_target;
 use crate::forward::path_watch::PathWatch;
 use crate::forward::sender::{SendResult, Sender};
 use crate::forward::target_path::TargetPath;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::relay_headers::{self, RelayFailure};
 use crate::upstream::relays::Relay;
 
 impl Sender<'_> {
     pub(super) async fn send_to_relay(
         &mut self,
-        path: Path,
-        connection: Connection,
+        path: ForwardingPath,
+        connection: ConnectionReuse,
         plan: &Plan<'_>,
     ) -> SendResult {
         let Some(relay) = self.find_relay(self.attempt.index, path) else {
-            return Err(self.failure(Cause::RelayRefused, Delivery::Unsent, Failure::NoRelay));
+            return Err(self.failure(
+                FailureCause::RelayRefused,
+                RequestDelivery::Unsent,
+                RequestFailure::NoRelay,
+            ));
         };
 
         relay.note_request();
@@ -40,7 +44,7 @@ impl Sender<'_> {
         let watch = PathWatch::begin(&self.attempt, Some(&relay));
         let result = match self.transmit_beside_other_paths(connection, plan).await {
             Ok(response) => match self.read_relay_response(response, plan) {
-                Err(reported) if reported.cause == Cause::ConnectTimeout => {
+                Err(reported) if reported.cause == FailureCause::ConnectTimeout => {
                     Err(Box::pin(self.outwait_report(reported, begun, plan)).await)
                 }
                 result => result,
@@ -53,7 +57,7 @@ impl Sender<'_> {
     }
 
     /// Returns the relay or detour for `path`, unless it has left the relay table in the meantime.
-    pub(super) fn find_relay(&self, target: usize, path: Path) -> Option<Arc<Relay>> {
+    pub(super) fn find_relay(&self, target: usize, path: ForwardingPath) -> Option<Arc<Relay>> {
         let region = self.upstream(target).known.endpoint.relay_region()?;
         let relays = self.exchange.worker.relaying.relays.load();
         relays.of_region(region).iter().find(|relay| relay.path == path).cloned()
@@ -87,11 +91,11 @@ impl Sender<'_> {
             // connection synchronises them again.
             RelayFailure::Expired => {
                 response.lease.spoil();
-                (Cause::RefusedStream, Failure::Refused)
+                (FailureCause::RefusedStream, RequestFailure::Refused)
             }
-            RelayFailure::Relay => (Cause::RelayRefused, Failure::Refused),
-            RelayFailure::Target { failure: Failure::NoTarget, .. } if has_check => {
-                (Cause::CheckFails, Failure::NoTarget)
+            RelayFailure::Relay => (FailureCause::RelayRefused, RequestFailure::Refused),
+            RelayFailure::Target { failure: RequestFailure::NoTarget, .. } if has_check => {
+                (FailureCause::CheckFails, RequestFailure::NoTarget)
             }
             RelayFailure::Target { failure, .. } => (cause_at_target(failure), failure),
         };
@@ -99,10 +103,10 @@ impl Sender<'_> {
         let lease = &mut response.lease;
         let delivery = if let RelayFailure::Target { unsent: false, .. } = reported {
             self.body.take_back_if_call(lease, plan.retries());
-            Delivery::PossiblyDelivered
+            RequestDelivery::PossiblyDelivered
         } else {
             self.body.take_back(lease);
-            Delivery::Unsent
+            RequestDelivery::Unsent
         };
 
         if lease.is_end_stream() {

@@ -8,15 +8,15 @@ use std::time::Duration;
 use http::Version;
 use tokio::time::{Instant, sleep_until};
 use tradewind_model::rule::Scheme;
-use tradewind_routing::plan::{Connection, Delivery, Plan, SendFailure};
+use tradewind_routing::plan::{ConnectionReuse, Plan, RequestDelivery, SendFailure};
 
 use self::patience::WaitEnd;
-use crate::compare::Question;
+use crate::compare::TestQuestion;
 use crate::exchange::{grpc, url};
 use crate::forward::sender::Sender;
 use crate::forward::target_path::TargetPath;
 use crate::forward::waiting::unless_evicted;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::upstream::connection_auth;
 use crate::upstream::pool::{Endpoint, Lease};
 
@@ -25,11 +25,11 @@ impl Sender<'_> {
     #[inline]
     pub(super) fn kept_connection(
         &self,
-        connection: Connection,
+        connection: ConnectionReuse,
         plan: &Plan<'_>,
         now: Instant,
     ) -> Option<Lease> {
-        if connection == Connection::New || self.needs_own_connection() {
+        if connection == ConnectionReuse::New || self.needs_own_connection() {
             return None;
         }
 
@@ -73,7 +73,7 @@ impl Sender<'_> {
             Ok(Ok(opened)) => opened,
             Ok(Err(error)) => return Err(self.failure_to_connect(error, limit)),
             Err(end) => {
-                let timeout = self.failure_to_connect(Failure::ConnectTimeout, limit);
+                let timeout = self.failure_to_connect(RequestFailure::ConnectTimeout, limit);
                 return Err(self.explain_timeout(timeout, end));
             }
         };
@@ -104,7 +104,7 @@ impl Sender<'_> {
         {
             lease.spoil();
         } else {
-            lease.belongs_to(self.exchange.client.bound_connections());
+            lease.bind_to(self.exchange.client.bound_connections());
         }
     }
 
@@ -141,7 +141,7 @@ impl Sender<'_> {
     }
 
     /// Opens a new connection, and returns it with its round-trip time.
-    async fn dial(&self) -> Result<(Lease, Option<Duration>), Failure> {
+    async fn dial(&self) -> Result<(Lease, Option<Duration>), RequestFailure> {
         let pool = &self.attempt.worker.pool;
         let special = self.special_endpoint(self.next_hop());
         let to = special.as_deref().unwrap_or(self.next_hop());
@@ -164,7 +164,7 @@ impl Sender<'_> {
     async fn until_given_up(&self, begun: Instant, limit: Instant, plan: &Plan<'_>) -> WaitEnd {
         let waiting = async {
             if self.may_outwait(limit) {
-                return self.outwait(Question::Connects, begun, limit, plan).await;
+                return self.outwait(TestQuestion::Connects, begun, limit, plan).await;
             }
             sleep_until(limit).await;
             self.attempt.worker.lag.note(limit.max(begun), Instant::now());
@@ -181,9 +181,9 @@ impl Sender<'_> {
         }
     }
 
-    fn failure_to_connect(&mut self, error: Failure, limit: Duration) -> SendFailure {
+    fn failure_to_connect(&mut self, error: RequestFailure, limit: Duration) -> SendFailure {
         let is_cut_short = self.had_less_than(limit, self.path_since);
-        SendFailure { is_cut_short, ..self.connection_failure(error, Delivery::Unsent) }
+        SendFailure { is_cut_short, ..self.connection_failure(error, RequestDelivery::Unsent) }
     }
 
     #[inline]

@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 use tradewind_model::reports::outcome::RequestOutcome;
 use tradewind_routing::balance::hedge::{Advance, Hedging};
 use tradewind_routing::balance::remaining_work;
-use tradewind_routing::plan::{Plan, Scope};
+use tradewind_routing::plan::{Plan, PlanScope};
 
 use crate::exchange::recorder::RequestRecorder;
 use crate::exchange::{Exchange, outcome};
@@ -42,7 +42,7 @@ pub(super) struct EndedAttempt<'r> {
 }
 
 /// Charges the duration of a hedged copy to the rule's hedging budget when dropped.
-struct Charge<'r> {
+struct HedgeCharge<'r> {
     route: &'r ActiveRoute,
     target: usize,
     advance: Advance,
@@ -71,7 +71,7 @@ impl DetachedAttempt {
         let running = Box::pin(async move {
             let attempt = TargetAttempt::resume(&own.worker, &route, &progress, state);
             let target = attempt.index;
-            let mut charge = advance.map(|advance| Charge {
+            let mut charge = advance.map(|advance| HedgeCharge {
                 route: &route,
                 target,
                 advance,
@@ -81,7 +81,7 @@ impl DetachedAttempt {
 
             let (retries, body) =
                 retry::prepare(&route.payload, &own.parts, RequestBody::empty(&progress));
-            let mut sender = Sender::new(&own, Scope::Attempt, attempt, body);
+            let mut sender = Sender::new(&own, PlanScope::Attempt, attempt, body);
             let retries = if charge.is_some() {
                 sender.waited = begun - own.begun();
                 sender.path_since = begun;
@@ -90,7 +90,7 @@ impl DetachedAttempt {
                 retries
             };
 
-            let mut plan = Plan::new(retries, Scope::Attempt, target);
+            let mut plan = Plan::new(retries, PlanScope::Attempt, target);
             let first = plan.first(&sender);
             let result = plan_loop::follow(&mut plan, &mut sender, first).await;
 
@@ -138,7 +138,7 @@ impl DetachedAttempt {
     }
 }
 
-impl Drop for Charge<'_> {
+impl Drop for HedgeCharge<'_> {
     fn drop(&mut self) {
         let rule = &self.route.payload;
         let cell = &rule.upstreams[self.target].known.cell;

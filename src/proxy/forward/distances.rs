@@ -15,7 +15,7 @@ use crate::routes::active::Upstream;
 pub(crate) fn measure_distance(worker: &Worker, upstream: &Upstream) {
     let known = upstream.known.clone();
     let mut endpoint = known.endpoint.clone();
-    if let Some(region) = worker.relaying.elsewhere(&endpoint.address) {
+    if let Some(region) = worker.relaying.remote_region(&endpoint.address) {
         let relays = worker.relaying.relays.load();
         let Some(&relay) = relays.in_order(region, worker.turn).first() else { return };
         endpoint = relay.endpoint.clone();

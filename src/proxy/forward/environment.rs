@@ -5,8 +5,10 @@ use std::ops::Range;
 use rand::RngExt;
 use tradewind_model::rule::Balance;
 use tradewind_routing::balance::levels::Level;
-use tradewind_routing::path_health::{Path, Subject};
-use tradewind_routing::plan::{Binding, Environment, Reach, RelayCandidate, Scope, Verdict};
+use tradewind_routing::path_health::{AffectedRequests, ForwardingPath};
+use tradewind_routing::plan::{
+    Binding, Environment, PlanScope, PlanVerdict, RelayCandidate, TargetReach,
+};
 
 use crate::forward::selection;
 use crate::forward::sender::Sender;
@@ -60,19 +62,23 @@ impl Environment for Sender<'_> {
     }
 
     #[inline]
-    fn reach(&self, target: usize) -> Reach {
+    fn reach(&self, target: usize) -> TargetReach {
         let upstream = self.upstream(target);
         let endpoint = &upstream.known.endpoint;
 
-        if self.scope == Scope::Target {
+        if self.scope == PlanScope::Target {
             // No request is relayed twice.
-            Reach::Direct
+            TargetReach::Direct
         } else if endpoint.fallback.is_some() {
-            if upstream.takes_fallback() { Reach::RelaysFirst } else { Reach::DirectFirst }
-        } else if self.exchange.worker.relaying.elsewhere(&endpoint.address).is_some() {
-            Reach::Relays
+            if upstream.takes_fallback() {
+                TargetReach::RelaysFirst
+            } else {
+                TargetReach::DirectFirst
+            }
+        } else if self.exchange.worker.relaying.remote_region(&endpoint.address).is_some() {
+            TargetReach::Relays
         } else {
-            Reach::Direct
+            TargetReach::Direct
         }
     }
 
@@ -90,20 +96,26 @@ impl Environment for Sender<'_> {
                 is_reachable: relay.is_reachable(),
                 is_reserve: relay.is_detour() && !relay.is_taken(),
                 fails_check: upstream.check.as_ref().is_some_and(|it| it.fails_at(relay, now)),
-                standing: endpoint.learned.paths.standing(Subject::Target, relay.path, now),
+                standing: endpoint.learned.paths.standing(
+                    AffectedRequests::Target,
+                    relay.path,
+                    now,
+                ),
             });
         }
         candidates
     }
 
-    fn proven_path(&self) -> Option<Path> {
+    fn proven_path(&self) -> Option<ForwardingPath> {
         self.proven_path.as_deref().copied()
     }
 
     #[inline]
-    fn parents(&self, target: usize) -> Vec<Path> {
+    fn parents(&self, target: usize) -> Vec<ForwardingPath> {
         match &self.exchange.parent {
-            Some(request) if self.scope != Scope::Target => self.choose_parents(target, request),
+            Some(request) if self.scope != PlanScope::Target => {
+                self.choose_parents(target, request)
+            }
             _ => Vec::new(),
         }
     }
@@ -116,19 +128,19 @@ impl Environment for Sender<'_> {
         self.exchange.worker.rng.borrow_mut().random_range(0.0..1.0)
     }
 
-    fn record(&mut self, verdict: Verdict) {
+    fn record(&mut self, verdict: PlanVerdict) {
         match verdict {
-            Verdict::RelayUnreachable => {
+            PlanVerdict::RelayUnreachable => {
                 if let TargetPath::Relay(node) | TargetPath::Parent(node) = &self.attempt.path {
                     node.note_failure();
                 }
             }
-            Verdict::TargetDown => {
+            PlanVerdict::TargetDown => {
                 if let Some(check) = &self.attempt.upstream().check {
                     check.refused_by_all_relays(self.exchange.worker.clock.now());
                 }
             }
-            Verdict::AttemptFailed(failure) => self.end_attempt(&failure),
+            PlanVerdict::AttemptFailed(failure) => self.end_attempt(&failure),
         }
     }
 }

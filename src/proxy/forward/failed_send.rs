@@ -1,15 +1,17 @@
 //! Builds the `SendFailure` that the plan decides on: the cause, and how far the request got.
 
-use tradewind_routing::plan::{Cause, Connection, Delivery, Plan, Pushback, Scope, SendFailure};
+use tradewind_routing::plan::{
+    ConnectionReuse, FailureCause, Plan, PlanScope, Pushback, RequestDelivery, SendFailure,
+};
 
 use crate::exchange::grpc;
 use crate::forward::attempt::TargetResponse;
 use crate::forward::grpc_retry;
 use crate::forward::sender::Sender;
 use crate::forward::target_path::TargetPath;
-use crate::transport::body::Progress;
+use crate::transport::body::BodyProgress;
 use crate::transport::exchange_error::ExchangeError;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::parent_headers::ParentResult;
 use crate::upstream::pool::Lease;
 
@@ -19,9 +21,9 @@ impl Sender<'_> {
     /// The result records whether the body is still available, so recover the body first.
     pub(super) fn failure(
         &mut self,
-        cause: Cause,
-        delivery: Delivery,
-        error: Failure,
+        cause: FailureCause,
+        delivery: RequestDelivery,
+        error: RequestFailure,
     ) -> SendFailure {
         self.last_error = error;
         SendFailure {
@@ -35,16 +37,20 @@ impl Sender<'_> {
     ///
     /// A relay or parent reports failures of its target in a header, so a connection error is
     /// always attributed to that node itself.
-    pub(super) fn connection_failure(&mut self, error: Failure, delivery: Delivery) -> SendFailure {
+    pub(super) fn connection_failure(
+        &mut self,
+        error: RequestFailure,
+        delivery: RequestDelivery,
+    ) -> SendFailure {
         let cause = match &self.attempt.path {
             TargetPath::Direct | TargetPath::Relayed => cause_at_target(error),
             TargetPath::Relay(node) | TargetPath::Parent(node) => match error {
-                Failure::ConnectTimeout => Cause::RelaySilent,
-                Failure::ConnectRefused
-                | Failure::TlsFailed
-                | Failure::TlsCertificate
-                | Failure::ConnectionEnded => Cause::RelayBroken,
-                Failure::Overloaded if node.is_detour() => Cause::DetourFull,
+                RequestFailure::ConnectTimeout => FailureCause::RelaySilent,
+                RequestFailure::ConnectRefused
+                | RequestFailure::TlsFailed
+                | RequestFailure::TlsCertificate
+                | RequestFailure::ConnectionEnded => FailureCause::RelayBroken,
+                RequestFailure::Overloaded if node.is_detour() => FailureCause::DetourFull,
                 _ => cause_at_target(error),
             },
         };
@@ -52,12 +58,20 @@ impl Sender<'_> {
     }
 
     /// Builds the failure for a send that has timed out.
-    pub(super) fn timeout_failure(&mut self, lease: &Lease, delivery: Delivery) -> SendFailure {
+    pub(super) fn timeout_failure(
+        &mut self,
+        lease: &Lease,
+        delivery: RequestDelivery,
+    ) -> SendFailure {
         if matches!(self.attempt.path, TargetPath::Relay(_)) && lease.is_stuck() {
             self.attempt.wait_for_node();
-            return self.failure(Cause::RelaySilent, delivery, Failure::ConnectTimeout);
+            return self.failure(
+                FailureCause::RelaySilent,
+                delivery,
+                RequestFailure::ConnectTimeout,
+            );
         }
-        self.failure(Cause::ResponseTimeout, delivery, Failure::ResponseTimeout)
+        self.failure(FailureCause::ResponseTimeout, delivery, RequestFailure::ResponseTimeout)
     }
 
     /// Builds the failure for an exchange that broke off before its response head.
@@ -65,7 +79,7 @@ impl Sender<'_> {
         &mut self,
         broken: &ExchangeError,
         lease: &mut Lease,
-        connection: Connection,
+        connection: ConnectionReuse,
         plan: &Plan<'_>,
     ) -> SendFailure {
         let progress = self.attempt.progress;
@@ -80,22 +94,22 @@ impl Sender<'_> {
         // The request body is recovered where possible, so that the plan can send it again.
         let delivery = if let Some(unsent) = lease.take_unsent() {
             self.body.put_back(unsent);
-            Delivery::Unsent
+            RequestDelivery::Unsent
         } else if is_refused {
             self.body.take_back(lease);
-            Delivery::Unsent
+            RequestDelivery::Unsent
         } else {
             self.body.take_back_if_call(lease, plan.retries());
-            Delivery::PossiblyDelivered
+            RequestDelivery::PossiblyDelivered
         };
 
         if is_refused {
-            let error = if self.body.is_kept() { error } else { Failure::Refused };
-            return self.failure(Cause::RefusedStream, delivery, error);
+            let error = if self.body.is_kept() { error } else { RequestFailure::Refused };
+            return self.failure(FailureCause::RefusedStream, delivery, error);
         }
 
         // Another connection to a relay that fails its probes would only cost time.
-        if error == Failure::ConnectionEnded
+        if error == RequestFailure::ConnectionEnded
             && self.attempt.path.node().is_some_and(|it| it.has_failed_probe())
         {
             self.attempt.wait_for_node();
@@ -103,9 +117,9 @@ impl Sender<'_> {
         }
 
         // The reset of one stream does not mean that the connection was stale.
-        let is_connection_lost = delivery == Delivery::Unsent || broken.ends_connection();
-        let was_kept = lease.reused && connection == Connection::Any;
-        if !was_kept || !is_connection_lost || !is_upload_well || broken.is_requests() {
+        let is_connection_lost = delivery == RequestDelivery::Unsent || broken.ends_connection();
+        let was_kept = lease.reused && connection == ConnectionReuse::Any;
+        if !was_kept || !is_connection_lost || !is_upload_well || broken.is_request_error() {
             return self.connection_failure(error, delivery);
         }
 
@@ -113,7 +127,7 @@ impl Sender<'_> {
         if !lease.is_stuck() {
             lease.closed_while_idle();
         }
-        self.failure(Cause::StaleConnection, delivery, error)
+        self.failure(FailureCause::StaleConnection, delivery, error)
     }
 
     /// Converts a response into a failure if the plan has to decide on a retry.
@@ -121,7 +135,7 @@ impl Sender<'_> {
     /// This includes every 5xx status, so that the request's record can state why it was not
     /// retried.
     #[inline]
-    pub(super) fn objection_to(
+    pub(super) fn failure_of_response(
         &mut self,
         response: &mut TargetResponse,
         plan: &Plan<'_>,
@@ -136,7 +150,7 @@ impl Sender<'_> {
             && self.is_repeatable(plan)
             && self.has_several_targets();
         let is_acceptable = !status.is_server_error() && !is_named && !may_improve_on_stale;
-        if is_acceptable || self.scope != Scope::Rule {
+        if is_acceptable || self.scope != PlanScope::Rule {
             return None;
         }
 
@@ -149,52 +163,57 @@ impl Sender<'_> {
             self.body.take_back_if_call(lease, plan.retries());
         }
 
-        let cause =
-            if may_improve_on_stale { Cause::StaleResponse } else { Cause::Status(pushback) };
-        let failure = SendFailure::new(cause, Delivery::Answered, status);
+        let cause = if may_improve_on_stale {
+            FailureCause::StaleResponse
+        } else {
+            FailureCause::Status(pushback)
+        };
+        let failure = SendFailure::new(cause, RequestDelivery::Answered, status);
         Some(SendFailure { body: self.body.state(), grpc_status, ..failure })
     }
 }
 
-/// Maps an error on the last hop to the target to its `Cause`.
-pub(super) fn cause_at_target(error: Failure) -> Cause {
+/// Maps an error on the last hop to the target to its `FailureCause`.
+pub(super) fn cause_at_target(error: RequestFailure) -> FailureCause {
     match error {
-        Failure::BadRequest(_) | Failure::SlowRequest | Failure::TooLarge => Cause::BadUpload,
-        Failure::Overloaded | Failure::Internal => Cause::Overloaded,
-        Failure::ConnectRefused => Cause::ConnectRefused,
-        Failure::ConnectTimeout => Cause::ConnectTimeout,
-        Failure::NameUnknown => Cause::NameUnknown,
-        Failure::ConnectionEnded => Cause::Closed,
-        Failure::BadResponse | Failure::HeadTooLarge => Cause::BadResponse,
-        Failure::ResponseTimeout => Cause::ResponseTimeout,
-        _ => Cause::AddressUnusable,
+        RequestFailure::BadRequest(_) | RequestFailure::SlowRequest | RequestFailure::TooLarge => {
+            FailureCause::BadUpload
+        }
+        RequestFailure::Overloaded | RequestFailure::Internal => FailureCause::Overloaded,
+        RequestFailure::ConnectRefused => FailureCause::ConnectRefused,
+        RequestFailure::ConnectTimeout => FailureCause::ConnectTimeout,
+        RequestFailure::NameUnknown => FailureCause::NameUnknown,
+        RequestFailure::ConnectionEnded => FailureCause::Closed,
+        RequestFailure::BadResponse | RequestFailure::HeadTooLarge => FailureCause::BadResponse,
+        RequestFailure::ResponseTimeout => FailureCause::ResponseTimeout,
+        _ => FailureCause::AddressUnusable,
     }
 }
 
 /// Returns the error for the client, if `cause` corresponds to exactly one.
-pub(super) fn error_of_cause(cause: Cause) -> Option<Failure> {
+pub(super) fn error_of_cause(cause: FailureCause) -> Option<RequestFailure> {
     match cause {
-        Cause::NoPath => Some(Failure::NoRelay),
-        Cause::CheckFails => Some(Failure::NoTarget),
-        Cause::ConnectRefused => Some(Failure::ConnectRefused),
-        Cause::ConnectTimeout => Some(Failure::ConnectTimeout),
-        Cause::NameUnknown => Some(Failure::NameUnknown),
+        FailureCause::NoPath => Some(RequestFailure::NoRelay),
+        FailureCause::CheckFails => Some(RequestFailure::NoTarget),
+        FailureCause::ConnectRefused => Some(RequestFailure::ConnectRefused),
+        FailureCause::ConnectTimeout => Some(RequestFailure::ConnectTimeout),
+        FailureCause::NameUnknown => Some(RequestFailure::NameUnknown),
         _ => None,
     }
 }
 
 /// Classifies a broken exchange. A failure of the client's upload takes precedence over errors of
 /// the target.
-pub(super) fn error_of_exchange(broken: &ExchangeError, progress: &Progress) -> Failure {
+pub(super) fn error_of_exchange(broken: &ExchangeError, progress: &BodyProgress) -> RequestFailure {
     if let Some(failure) = progress.failure() {
         failure
-    } else if broken.is_requests() {
-        Failure::BadRequest("the request body broke off")
+    } else if broken.is_request_error() {
+        RequestFailure::BadRequest("the request body broke off")
     } else if matches!(broken, ExchangeError::HeadTooLarge) {
-        Failure::HeadTooLarge
+        RequestFailure::HeadTooLarge
     } else if broken.is_malformed() {
-        Failure::BadResponse
+        RequestFailure::BadResponse
     } else {
-        Failure::ConnectionEnded
+        RequestFailure::ConnectionEnded
     }
 }

@@ -14,7 +14,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_routing::balance::Standing;
 use tradewind_routing::balance::sticky::Visit;
-use tradewind_routing::plan::{Blame, Plan, Scope};
+use tradewind_routing::plan::{Blame, Plan, PlanScope};
 
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
@@ -24,16 +24,16 @@ use crate::forward::sender::{GivenUp, Sender};
 use crate::forward::target_wait::TargetWait;
 use crate::forward::{attempts, plan_loop, response, retry, witness};
 use crate::routes::active::{ActiveRoute, ActiveRule, Upstream};
-use crate::transport::body::{Progress, RequestBody};
+use crate::transport::body::{BodyProgress, RequestBody};
 use crate::transport::client_body::ClientBody;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::relay_headers::RelayFailure;
 use crate::transport::{relay_headers, replay};
 
 /// Returns this node's version of the rule that a relayed request names, and the index of the named
 /// target.
 pub(crate) fn own_target(exchange: &Exchange) -> Option<(Arc<ActiveRoute>, usize)> {
-    let id = RuleId::parse(text(exchange, &relay_headers::RULE)?)?;
+    let id = RuleId::parse(header_text(exchange, &relay_headers::RULE)?)?;
     let route = exchange.worker.routes.load().route(&id)?.clone();
     let target = named_target(exchange, &route)?;
     Some((route, target))
@@ -41,10 +41,10 @@ pub(crate) fn own_target(exchange: &Exchange) -> Option<(Arc<ActiveRoute>, usize
 
 /// Returns the index of the target that a request names, if this node may use it without a relay.
 pub(crate) fn named_target(exchange: &Exchange, route: &ActiveRoute) -> Option<usize> {
-    let named = text(exchange, &relay_headers::TARGET)?;
+    let named = header_text(exchange, &relay_headers::TARGET)?;
     route.payload.upstreams.iter().position(|upstream| {
         let is_here =
-            exchange.worker.relaying.elsewhere(&upstream.known.endpoint.address).is_none();
+            exchange.worker.relaying.remote_region(&upstream.known.endpoint.address).is_none();
         *upstream.known.text == *named && upstream.weight > 0 && is_here
     })
 }
@@ -62,7 +62,7 @@ pub(crate) async fn send(
 ) -> Result<(Response<ProxyBody>, Duration), RelayFailure> {
     let worker = &exchange.worker;
     let own = |failure| RelayFailure::Target { failure, unsent: false };
-    let progress = Progress::new(worker.clock, exchange.begun());
+    let progress = BodyProgress::new(worker.clock, exchange.begun());
     let until = body_deadline.or(exchange.deadline);
     let mut body = attempts::request_body(route, exchange, body, until, &progress).map_err(own)?;
 
@@ -71,17 +71,17 @@ pub(crate) async fn send(
     let mut ready_at = exchange.recorder.begun_at();
 
     loop {
-        let mut reported = RelayFailure::Target { failure: Failure::NoTarget, unsent: true };
+        let mut reported = RelayFailure::Target { failure: RequestFailure::NoTarget, unsent: true };
         if let Some(index) = first_replica(exchange, route, target, ready_at).await {
             let (mut retries, kept) = retry::prepare(&route.payload, &exchange.parts, body);
-            if text(exchange, &relay_headers::REPEATABLE) != Some("1") {
+            if header_text(exchange, &relay_headers::REPEATABLE) != Some("1") {
                 retries = retries.used_up();
             }
 
             let now = worker.clock.now();
-            let mut plan = Plan::new(retries, Scope::Target, index);
+            let mut plan = Plan::new(retries, PlanScope::Target, index);
             let attempt = TargetAttempt::begin(worker, route, index, &progress, now);
-            let mut sender = Sender::new(exchange, Scope::Target, attempt, kept);
+            let mut sender = Sender::new(exchange, PlanScope::Target, attempt, kept);
             sender.announce_attempt(&plan, now);
 
             let first = plan.first(&sender);
@@ -129,7 +129,8 @@ fn report(GivenUp { error, failure }: GivenUp) -> RelayFailure {
 
     // Here `Overloaded` means that the target has stopped reading an upload, but the sending node
     // would conclude that the request was never sent.
-    let failure = if error == Failure::Overloaded { Failure::ResponseTimeout } else { error };
+    let failure =
+        if error == RequestFailure::Overloaded { RequestFailure::ResponseTimeout } else { error };
     RelayFailure::Target { failure, unsent }
 }
 
@@ -193,7 +194,7 @@ fn respond(
     attempt: &mut TargetAttempt<'_>,
     answered: TargetResponse,
     exchange: &Exchange,
-) -> Result<Response<ProxyBody>, Failure> {
+) -> Result<Response<ProxyBody>, RequestFailure> {
     let sticky = attempt.route.payload.upstreams.sticky();
     let tag = sticky.map(|it| it.values.load().tag(attempt.index).0).filter(|tag| *tag > 0);
 
@@ -209,6 +210,6 @@ fn respond(
     Ok(response)
 }
 
-fn text<'e>(exchange: &'e Exchange, name: &HeaderName) -> Option<&'e str> {
+fn header_text<'e>(exchange: &'e Exchange, name: &HeaderName) -> Option<&'e str> {
     exchange.parts.headers.get(name)?.to_str().ok()
 }

@@ -11,16 +11,16 @@ use bytes::Bytes;
 use http::{Response, StatusCode};
 use tokio::time::{Instant, sleep_until};
 use tradewind_routing::balance::Standing;
-use tradewind_routing::plan::{Cause, Delivery, Plan, SendFailure};
+use tradewind_routing::plan::{FailureCause, Plan, RequestDelivery, SendFailure};
 
-use crate::compare::Question;
+use crate::compare::TestQuestion;
 use crate::exchange::Exchange;
 use crate::exchange::upgrade::UpgradeRequest;
 use crate::forward::attempt::TargetResponse;
 use crate::forward::connect::patience::WaitEnd;
 use crate::forward::sender::{SendResult, Sender};
 use crate::forward::target_path::TargetPath;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::header_presence::HeaderPresence;
 use crate::upstream::pool::Lease;
 
@@ -54,7 +54,11 @@ impl Sender<'_> {
         // as delivered.
         let begun = Instant::now();
         let has_alternative = self.has_alternative(plan);
-        let delivery = if has_alternative { Delivery::Unsent } else { Delivery::PossiblyDelivered };
+        let delivery = if has_alternative {
+            RequestDelivery::Unsent
+        } else {
+            RequestDelivery::PossiblyDelivered
+        };
         let deadline = exchange.head_deadline(exchange.begun());
 
         self.attempt.sent(clock.at(begun.into_std()));
@@ -71,7 +75,9 @@ impl Sender<'_> {
                 exchange.recorder.received(hello.len());
                 Ok(TargetResponse { head, lease, at: clock.now() })
             }
-            Ok(false) => Err(self.failure(Cause::BadResponse, delivery, Failure::BadResponse)),
+            Ok(false) => {
+                Err(self.failure(FailureCause::BadResponse, delivery, RequestFailure::BadResponse))
+            }
             Err(end) => {
                 let connect = policy.timeouts.connect;
                 let allowed =
@@ -107,7 +113,7 @@ impl Sender<'_> {
             return Some(WaitEnd::Timeout);
         }
 
-        let end = self.outwait(Question::AnswersHello(hello.clone()), begun, limit, plan).await;
+        let end = self.outwait(TestQuestion::AnswersHello(hello.clone()), begun, limit, plan).await;
         (end != WaitEnd::NothingWorks).then_some(end)
     }
 

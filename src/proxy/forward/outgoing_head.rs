@@ -12,7 +12,7 @@ use crate::forward::target_path::TargetPath;
 use crate::routes::active::RouteTargets;
 use crate::routes::relay_routes::settings_digest;
 use crate::transport::body::RequestBody;
-use crate::transport::headers::{Fields, Hop};
+use crate::transport::headers::{FieldSink, HopHeaders};
 use crate::transport::{headers, parent_headers, relay_headers};
 use crate::upstream::http1::request;
 use crate::upstream::http1::request::BodyFraming;
@@ -31,7 +31,7 @@ impl TargetAttempt<'_> {
             request::fields(&self.fields(exchange), out);
         } else {
             // Most requests need no edits, so their fields are written without building a map.
-            self.for_target(exchange, out);
+            self.write_unedited_fields(exchange, out);
         }
 
         if self.carries_tunnel(exchange) {
@@ -52,7 +52,7 @@ impl TargetAttempt<'_> {
             .ok()
     }
 
-    fn for_target(&self, exchange: &Exchange, out: &mut impl Fields) {
+    fn write_unedited_fields(&self, exchange: &Exchange, out: &mut impl FieldSink) {
         let own = if exchange.outgoing.host.is_none() { self.own_host(exchange) } else { None };
 
         if let Some(mirrored) = &exchange.mirrored {
@@ -83,7 +83,7 @@ impl TargetAttempt<'_> {
     /// Returns all header fields for the target, except the fields that frame the body.
     pub(crate) fn fields(&self, exchange: &Exchange) -> HeaderMap {
         let mut out = HeaderMap::with_capacity(exchange.parts.headers.len() + 8);
-        self.for_target(exchange, &mut out);
+        self.write_unedited_fields(exchange, &mut out);
         if let TargetPath::Relayed = self.path {
             return out;
         }
@@ -196,9 +196,9 @@ fn write_fields(
     exchange: &Exchange,
     own_host: Option<&HeaderValue>,
     traceparent: Option<&HeaderValue>,
-    out: &mut impl Fields,
+    out: &mut impl FieldSink,
 ) {
-    let hop = Hop {
+    let hop = HopHeaders {
         client: exchange.client.text(),
         trusted: exchange.trusted.as_deref(),
         scheme: exchange.scheme(),

@@ -6,7 +6,7 @@ use tradewind_model::moment::Moment;
 use tradewind_routing::balance::hash;
 use tradewind_routing::cache::parents::{NoParent, Placement, RegionChoice};
 use tradewind_routing::cache::settings::ParentChoice;
-use tradewind_routing::path_health::Subject;
+use tradewind_routing::path_health::AffectedRequests;
 
 use crate::routes::active::{ActiveRoute, RouteTargets};
 use crate::upstream::parents::{Parent, Parents};
@@ -102,7 +102,7 @@ fn path_of_rule(route: &ActiveRoute, index: usize) -> PathToTarget<'_> {
     PathToTarget {
         target: &upstreams[upstreams.replicas_of(index).start].known.endpoint,
         via: None,
-        subject: Subject::Rule(hash::identity(route.id.as_str().as_bytes())),
+        subject: AffectedRequests::Rule(hash::identity(route.id.as_str().as_bytes())),
     }
 }
 

@@ -18,8 +18,8 @@ use tradewind_routing::cache::parents::Legs;
 
 use crate::exchange::worker::Worker;
 use crate::forward::parent_choice::path_over;
-use crate::routes::active::{ActiveRoute, TargetState};
-use crate::transport::body::{Progress, RequestBody};
+use crate::routes::active::{ActiveRoute, KnownTarget};
+use crate::transport::body::{BodyProgress, RequestBody};
 use crate::transport::{parent_headers, relay_headers};
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::http2;
@@ -78,7 +78,7 @@ async fn legs_over(
     worker: &Worker,
     parent: &Parent,
     rule: &RuleId,
-    target: &TargetState,
+    target: &KnownTarget,
 ) -> Option<Legs> {
     let endpoint = &parent.relay.endpoint;
     let request = Request::get("/")
@@ -86,7 +86,7 @@ async fn legs_over(
         .header(relay_headers::RULE, rule.as_str())
         .header(relay_headers::TARGET, target.text.as_bytes())
         .header(parent_headers::DISTANCE, "1");
-    let body = RequestBody::empty(&Progress::new(worker.clock, Instant::now().into()));
+    let body = RequestBody::empty(&BodyProgress::new(worker.clock, Instant::now().into()));
     let mut request = request.body(body).ok()?;
     http2::rewrite(&mut request, &HeaderMap::new(), endpoint.address.scheme);
 

@@ -12,20 +12,20 @@ use tokio::time::{sleep, timeout};
 use tradewind_model::moment::Moment;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_routing::balance::Stake;
-use tradewind_routing::evidence::Finding;
-use tradewind_routing::path_health::{Evidence, Subject};
-use tradewind_routing::plan::{Blame, Cause, Connection, Plan, SendFailure};
+use tradewind_routing::evidence::ComparisonResult;
+use tradewind_routing::path_health::{AffectedRequests, PathFailure};
+use tradewind_routing::plan::{Blame, ConnectionReuse, FailureCause, Plan, SendFailure};
 
-use crate::compare::{Question, Tester};
+use crate::compare::{TestQuestion, Tester};
 use crate::exchange::worker::Worker;
 use crate::forward::attempt::TargetAttempt;
 use crate::forward::connect::patience::WaitEnd;
 use crate::forward::failed_send::error_of_cause;
 use crate::forward::sender::{SendResult, Sender};
-use crate::routes::active::{TargetState, Upstreams};
-use crate::transport::failure::Failure;
+use crate::routes::active::{KnownTarget, Upstreams};
+use crate::transport::failure::RequestFailure;
 use crate::upstream::path_changes::PathToTarget;
-use crate::upstream::pool::Pool;
+use crate::upstream::pool::ConnectionPool;
 use crate::upstream::relays::Relay;
 
 /// How long a cancelled request must have waited for its path to be suspected.
@@ -54,7 +54,7 @@ impl Sender<'_> {
     /// Sends the request directly to a target with `via: fallback`.
     pub(super) async fn send_beside_fallback(
         &mut self,
-        connection: Connection,
+        connection: ConnectionReuse,
         plan: &Plan<'_>,
     ) -> SendResult {
         let watch = PathWatch::begin(&self.attempt, None);
@@ -69,7 +69,7 @@ impl Sender<'_> {
     /// Otherwise the target would be blamed for a broken path, and the retry could go to a standby.
     pub(super) async fn transmit_beside_other_paths(
         &mut self,
-        connection: Connection,
+        connection: ConnectionReuse,
         plan: &Plan<'_>,
     ) -> SendResult {
         let exchange = self.exchange;
@@ -80,7 +80,7 @@ impl Sender<'_> {
         let mut finding = None;
         let comparing = async {
             sleep(available.saturating_sub(COMPARISON_LEAD).max(available / 3)).await;
-            let tester = Tester::new(exchange, route, Question::Connects);
+            let tester = Tester::new(exchange, route, TestQuestion::Connects);
             if tester.paths_to(target).len() > 1 {
                 finding = Some(Box::pin(tester.compare(target, &via, &[], Stake::Moving)).await);
             }
@@ -93,8 +93,8 @@ impl Sender<'_> {
         };
 
         match (result, finding) {
-            (Err(failure), Some(Finding::OtherPath(path)))
-                if failure.cause == Cause::ResponseTimeout =>
+            (Err(failure), Some(ComparisonResult::OtherPath(path)))
+                if failure.cause == FailureCause::ResponseTimeout =>
             {
                 Err(self.explain_timeout(failure, WaitEnd::OtherPath(path)))
             }
@@ -125,9 +125,11 @@ impl<'a> PathWatch<'a> {
             // A comparison has shown that the relay cannot connect to the target.
             (
                 Some(relay),
-                Err(SendFailure { cause: Cause::ResponseTimeout, blame: Blame::Path, .. }),
+                Err(SendFailure {
+                    cause: FailureCause::ResponseTimeout, blame: Blame::Path, ..
+                }),
             ) => {
-                self.relay_failed(relay, Cause::ConnectTimeout);
+                self.relay_failed(relay, FailureCause::ConnectTimeout);
             }
             (Some(relay), Err(failure)) => self.relay_failed(relay, failure.cause),
             (None, Ok(_)) => {}
@@ -135,9 +137,9 @@ impl<'a> PathWatch<'a> {
         }
     }
 
-    fn relay_failed(&self, relay: &Relay, cause: Cause) {
+    fn relay_failed(&self, relay: &Relay, cause: FailureCause) {
         let now = self.worker.clock.now();
-        if cause == Cause::CheckFails
+        if cause == FailureCause::CheckFails
             && let Some(check) = &self.upstreams[self.target].check
         {
             return check.refused_by(relay, now);
@@ -150,14 +152,14 @@ impl<'a> PathWatch<'a> {
 
         let path = self.path();
         // A long poll times out in the same way, so this is not logged as a warning.
-        if cause == Cause::ResponseTimeout {
+        if cause == FailureCause::ResponseTimeout {
             let url = &path.target.address;
             tracing::debug!(%url, via = %relay, "a request got no answer, so its path is on trial");
-            return path.failed(Evidence::NoAnswer, now);
+            return path.failed(PathFailure::NoAnswer, now);
         }
 
         let Some(error) = error_of_cause(cause) else { return };
-        path.failed(Evidence::NoConnection, now);
+        path.failed(PathFailure::NoConnection, now);
 
         // The failure is logged only if a better relay exists, because otherwise no request changes
         // its path.
@@ -171,13 +173,13 @@ impl<'a> PathWatch<'a> {
     }
 
     fn direct_path_failed(&self, failure: &SendFailure) {
-        if failure.cause == Cause::ConnectTimeout {
+        if failure.cause == FailureCause::ConnectTimeout {
             // The other replicas are probably behind the same network. If not, their first probe passes.
             for replica in self.upstreams.replicas_of(self.target) {
                 self.take_fallback(replica);
             }
         } else if failure.is_unreached()
-            || matches!(failure.cause, Cause::LostRace(_) | Cause::ResponseTimeout)
+            || matches!(failure.cause, FailureCause::LostRace(_) | FailureCause::ResponseTimeout)
         {
             self.take_fallback(self.target);
         }
@@ -201,7 +203,7 @@ impl<'a> PathWatch<'a> {
 
     fn path(&self) -> PathToTarget<'a> {
         let target = &self.upstreams[self.target].known.endpoint;
-        PathToTarget { target, via: self.relay, subject: Subject::Target }
+        PathToTarget { target, via: self.relay, subject: AffectedRequests::Target }
     }
 }
 
@@ -213,17 +215,18 @@ impl Drop for PathWatch<'_> {
         }
 
         match self.relay {
-            Some(relay) => self.relay_failed(relay, Cause::ResponseTimeout),
+            Some(relay) => self.relay_failed(relay, FailureCause::ResponseTimeout),
             None => self.take_fallback(self.target),
         }
     }
 }
 
-async fn probe_direct_path(target: Weak<TargetState>, pool: Rc<Pool>, clock: Clock) {
+async fn probe_direct_path(target: Weak<KnownTarget>, pool: Rc<ConnectionPool>, clock: Clock) {
     while let Some(target) = target.upgrade() {
-        let path = PathToTarget { target: &target.endpoint, via: None, subject: Subject::Target };
+        let path =
+            PathToTarget { target: &target.endpoint, via: None, subject: AffectedRequests::Target };
         let probed = timeout(PROBE_TIMEOUT, pool.reach(&target.endpoint)).await;
-        match probed.unwrap_or(Err(Failure::ConnectTimeout)) {
+        match probed.unwrap_or(Err(RequestFailure::ConnectTimeout)) {
             Ok(_) => return path.reached(clock.now()),
             Err(error) => path.log_failure(error.detail(), clock.now()),
         }

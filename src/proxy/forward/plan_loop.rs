@@ -2,7 +2,7 @@
 //! connection.
 
 use tracing::debug;
-use tradewind_routing::plan::{NextSend, Plan, Scope, SendFailure, Step};
+use tradewind_routing::plan::{NextSend, Plan, PlanScope, PlanStep, SendFailure};
 
 use crate::forward::attempt::TargetResponse;
 use crate::forward::sender::{GivenUp, Sender};
@@ -11,33 +11,33 @@ use crate::forward::sender::{GivenUp, Sender};
 pub(super) async fn follow(
     plan: &mut Plan<'_>,
     sender: &mut Sender<'_>,
-    mut step: Step,
+    mut step: PlanStep,
 ) -> Result<TargetResponse, GivenUp> {
     loop {
         log_step(sender, &step);
 
         step = match step {
-            Step::Send(next) => match sender.send(next, plan).await {
+            PlanStep::Send(next) => match sender.send(next, plan).await {
                 Ok(response) => return Ok(response),
                 Err(failure) => {
                     log_failure(sender, &failure);
                     plan.next(failure, sender.timing(), sender)
                 }
             },
-            Step::Wait(pause) => {
+            PlanStep::Wait(pause) => {
                 sender.wait(pause).await;
                 plan.resume(sender.timing(), sender)
             }
-            Step::AwaitTarget(failure) => return sender.stop_for_now(failure),
-            Step::Stop(reason, failure) => return sender.stop(reason, failure),
+            PlanStep::AwaitTarget(failure) => return sender.stop_for_now(failure),
+            PlanStep::Stop(reason, failure) => return sender.stop(reason, failure),
         };
     }
 }
 
 #[inline]
-fn log_step(sender: &Sender<'_>, step: &Step) {
+fn log_step(sender: &Sender<'_>, step: &PlanStep) {
     match step {
-        Step::Send(NextSend { target, path, connection, purpose }) => debug!(
+        PlanStep::Send(NextSend { target, path, connection, purpose }) => debug!(
             request_id = request_id(sender),
             rule = sender.attempt.route.id.as_str(),
             url = &*sender.upstream(*target).known.text,
@@ -49,16 +49,16 @@ fn log_step(sender: &Sender<'_>, step: &Step) {
             is_exploration = sender.attempt.is_exploration(),
             "sending a request"
         ),
-        Step::Wait(pause) => {
+        PlanStep::Wait(pause) => {
             debug!(request_id = request_id(sender), ?pause, "waiting before the next send");
         }
-        Step::AwaitTarget(_) => {
+        PlanStep::AwaitTarget(_) => {
             debug!(request_id = request_id(sender), "no target takes the request now")
         }
-        Step::Stop(..) if sender.scope == Scope::Attempt => {
+        PlanStep::Stop(..) if sender.scope == PlanScope::Attempt => {
             debug!(request_id = request_id(sender), "a hedged attempt has failed");
         }
-        Step::Stop(reason, failure) => debug!(
+        PlanStep::Stop(reason, failure) => debug!(
             request_id = request_id(sender),
             reason = reason.as_str(),
             blame = ?failure.blame,

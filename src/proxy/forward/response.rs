@@ -19,7 +19,7 @@ use crate::forward::attempt::{TargetAttempt, TargetResponse};
 use crate::forward::target_path::TargetPath;
 use crate::forward::{grpc_retry, retry, returned_urls};
 use crate::transport::body::BodyTimeouts;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::header_presence::HeaderPresence;
 use crate::transport::headers;
 use crate::transport::headers::Framing;
@@ -30,7 +30,7 @@ pub(crate) fn for_client(
     attempt: &mut TargetAttempt<'_>,
     response: TargetResponse,
     exchange: &Exchange,
-) -> Result<Response<ProxyBody>, Failure> {
+) -> Result<Response<ProxyBody>, RequestFailure> {
     let TargetResponse { head, lease, at } = response;
     if head.status() == StatusCode::SWITCHING_PROTOCOLS {
         return switch_protocols(attempt, head, lease, at, exchange);
@@ -38,7 +38,7 @@ pub(crate) fn for_client(
 
     let Some(framing) = headers::framing(head.status(), head.headers(), *head.body()) else {
         attempt.reject_response();
-        return Err(Failure::BadResponse);
+        return Err(RequestFailure::BadResponse);
     };
     attempt.respond(exchange, &head, at);
 
@@ -46,7 +46,7 @@ pub(crate) fn for_client(
     if exchange.upgrade.is_stream() && parts.status.is_success() {
         // A 2xx status would tell the client that its stream is now a tunnel. The target is not
         // blamed, because it may ignore an Upgrade (RFC 9110, section 7.8).
-        return Err(Failure::BadResponse);
+        return Err(RequestFailure::BadResponse);
     }
 
     // The hop to the client has its own version (RFC 9112, section 2.3).
@@ -72,7 +72,7 @@ pub(crate) fn for_client(
                 error_page::replace_targets(exchange, parts.status, &mut parts.headers)
         {
             retry::discard(lease);
-            exchange.recorder.ends(request_record::Outcome::Forwarded);
+            exchange.recorder.ends(request_record::RecordedOutcome::Forwarded);
             return Ok(Response::from_parts(parts, page));
         }
     }
@@ -102,7 +102,7 @@ pub(crate) fn adapt(
     returned_urls::map(headers, presence, target, exchange);
 
     let Some(page) = error_page::replace_targets(exchange, status, headers) else { return false };
-    exchange.recorder.ends(request_record::Outcome::Forwarded);
+    exchange.recorder.ends(request_record::RecordedOutcome::Forwarded);
     *response.body_mut() = page;
     true
 }
@@ -134,7 +134,7 @@ fn switch_protocols(
     mut lease: Lease,
     at: Moment,
     exchange: &Exchange,
-) -> Result<Response<ProxyBody>, Failure> {
+) -> Result<Response<ProxyBody>, RequestFailure> {
     let (mut parts, presence): (response::Parts, HeaderPresence) = head.into_parts();
     let agreed = exchange.upgrade.agreed(&exchange.parts.headers, &parts);
 
@@ -144,7 +144,7 @@ fn switch_protocols(
     let stream = lease.into_stream();
     let Some((chosen, target)) = agreed.zip(stream) else {
         attempt.reject_response();
-        return Err(Failure::BadResponse);
+        return Err(RequestFailure::BadResponse);
     };
 
     let is_relayed = matches!(attempt.path, TargetPath::Relayed);

@@ -11,9 +11,9 @@ use tradewind_routing::plan::{BodyState, RequestKind, Retries, RetryRule};
 
 use crate::exchange::grpc;
 use crate::routes::active::ActiveRule;
-use crate::transport::body::{Progress, RequestBody};
+use crate::transport::body::{BodyProgress, RequestBody};
 use crate::transport::replay::Replay;
-use crate::upstream::http2::exchange::Exchange as Stream;
+use crate::upstream::http2::exchange::Http2Exchange as Stream;
 use crate::upstream::pool::Lease;
 
 /// The body of a request between its sends.
@@ -82,7 +82,7 @@ pub(super) fn prepare<'r>(
 impl RetryBody {
     /// Returns the body for the next send, or `None` if the body is lost.
     #[inline]
-    pub(super) fn take(&mut self, progress: &Rc<Progress>) -> Option<RequestBody> {
+    pub(super) fn take(&mut self, progress: &Rc<BodyProgress>) -> Option<RequestBody> {
         if let Some(unsent) = self.unsent.take() {
             return Some(unsent);
         }
@@ -130,7 +130,7 @@ impl RetryBody {
 /// Drains a short, unwanted response in the background, so that its connection can be reused.
 pub(crate) fn discard(mut lease: Lease) {
     tokio::task::spawn_local(async move {
-        let mut room = DISCARDED;
+        let mut room = MAX_DISCARDED_BYTES;
         let end = async {
             while let Some(frame) = poll_fn(|cx| lease.poll_frame(cx)).await {
                 let length = frame.ok()?.data_ref().map_or(0, bytes::Bytes::len);
@@ -139,13 +139,13 @@ pub(crate) fn discard(mut lease: Lease) {
             Some(())
         };
 
-        if let Ok(Some(())) = tokio::time::timeout(DISCARDING, end).await {
+        if let Ok(Some(())) = tokio::time::timeout(DISCARD_TIMEOUT, end).await {
             lease.give_back();
         }
     });
 }
 
 /// The most bytes drained from a discarded response. Beyond this, a new connection is cheaper.
-const DISCARDED: usize = 64 << 10;
+const MAX_DISCARDED_BYTES: usize = 64 << 10;
 /// How long draining a discarded response may take.
-const DISCARDING: Duration = Duration::from_secs(1);
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);

@@ -12,13 +12,13 @@ use tradewind_routing::balance::pick::{Candidate, Criteria, Picked, Steering};
 use tradewind_routing::balance::sets::SetNumber;
 use tradewind_routing::balance::{Standing, pick};
 
-use crate::compare::{Question, Tester};
+use crate::compare::{TestQuestion, Tester};
 use crate::exchange::Exchange;
 use crate::forward::distances::measure_distance;
 use crate::forward::witness;
 use crate::routes::active::{ActiveRoute, ActiveRule, Upstreams};
 use crate::routes::steering::RuleSteering;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 
 /// Chooses the target set for a request's first attempt. The set is chosen after regions and
 /// priorities, and before the target.
@@ -213,11 +213,11 @@ pub(crate) fn is_idle_standby(rule: &ActiveRule, index: usize, now: Moment) -> b
 }
 
 /// The failure of a request for which no target is available.
-pub(crate) fn no_target(route: &ActiveRoute) -> Failure {
+pub(crate) fn no_target(route: &ActiveRoute) -> RequestFailure {
     if route.payload.upstreams.steering().is_some_and(RuleSteering::has_left_out) {
-        Failure::NoAllowedTarget
+        RequestFailure::NoAllowedTarget
     } else {
-        Failure::NoTarget
+        RequestFailure::NoTarget
     }
 }
 
@@ -261,7 +261,7 @@ fn primary_on_trial(
 
     let upstreams = &route.payload.upstreams;
     let cells = route.payload.cells();
-    let tester = Tester::new(exchange, route, Question::Answers);
+    let tester = Tester::new(exchange, route, TestQuestion::Answers);
     let primaries = tester.alternatives(named, |index| {
         upstreams.level(index).priority < upstreams.level(named).priority
             && upstreams[index].standing(&cells, now) == Standing::HalfOpen

@@ -6,7 +6,7 @@ use std::time::Duration;
 use http::Method;
 use http_body::Body;
 use tokio::time::Instant;
-use tradewind_routing::plan::{Cause, Connection, Delivery, Plan, SendFailure};
+use tradewind_routing::plan::{ConnectionReuse, FailureCause, Plan, RequestDelivery, SendFailure};
 
 use crate::compare::connections;
 use crate::exchange::expiry::{Expiry, MAX_EXPIRING_BODY};
@@ -18,7 +18,7 @@ use crate::forward::target_path::TargetPath;
 use crate::forward::waiting::Deadlines;
 use crate::transport::body::RequestBody;
 use crate::transport::exchange_error::ExchangeError;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::{read_ahead, relay_headers};
 use crate::upstream::connection_auth;
 use crate::upstream::http1::request::BodyFraming;
@@ -27,7 +27,11 @@ use crate::upstream::pool::Lease;
 impl Sender<'_> {
     /// Sends the request to the next hop of the attempt's path, and waits for the head of the response.
     /// Futures that few requests need are boxed, because a large future is costly to move.
-    pub(super) async fn transmit(&mut self, connection: Connection, plan: &Plan<'_>) -> SendResult {
+    pub(super) async fn transmit(
+        &mut self,
+        connection: ConnectionReuse,
+        plan: &Plan<'_>,
+    ) -> SendResult {
         let exchange = self.exchange;
         let worker = self.attempt.worker;
         let progress = self.attempt.progress;
@@ -67,7 +71,7 @@ impl Sender<'_> {
         }
         let Some(body) = body else {
             let error = error_of_exchange(&ExchangeError::Ended, progress);
-            return Err(self.connection_failure(error, Delivery::Unsent));
+            return Err(self.connection_failure(error, RequestDelivery::Unsent));
         };
 
         self.begin_exchange(&mut lease, body, plan);
@@ -135,7 +139,7 @@ impl Sender<'_> {
             stream.set_repeatable(
                 plan.retries().may_repeat() && (self.body.has_copy() || self.body.is_call),
             );
-            stream.ask(request);
+            stream.send(request);
             return;
         }
 
@@ -175,7 +179,7 @@ impl Sender<'_> {
 
     /// Determines the delivery state of a request that has timed out. A retryable write is recalled
     /// if possible, so that it cannot arrive after its retry.
-    fn delivery_at_timeout(&self, lease: &Lease, plan: &Plan<'_>) -> Delivery {
+    fn delivery_at_timeout(&self, lease: &Lease, plan: &Plan<'_>) -> RequestDelivery {
         let time = self.timing();
         let needs_recall = match self.attempt.path.node() {
             _ if self.exchange.parts.method.is_safe() || time.left.is_zero() => false,
@@ -184,9 +188,9 @@ impl Sender<'_> {
         };
 
         if needs_recall && !lease.recall() {
-            Delivery::InTransit
+            RequestDelivery::InTransit
         } else {
-            Delivery::PossiblyDelivered
+            RequestDelivery::PossiblyDelivered
         }
     }
 
@@ -201,13 +205,13 @@ impl Sender<'_> {
         // While the client is still sending, only the overall request deadline can have expired.
         if progress.waits_for_client() && !progress.is_complete() {
             return self.failure(
-                Cause::BadUpload,
-                Delivery::PossiblyDelivered,
-                Failure::SlowRequest,
+                FailureCause::BadUpload,
+                RequestDelivery::PossiblyDelivered,
+                RequestFailure::SlowRequest,
             );
         }
 
-        let failure = self.timeout_failure(lease, Delivery::PossiblyDelivered);
+        let failure = self.timeout_failure(lease, RequestDelivery::PossiblyDelivered);
         SendFailure { is_cut_short, delivery: self.delivery_at_timeout(lease, plan), ..failure }
     }
 }

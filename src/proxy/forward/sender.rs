@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tradewind_model::moment::Moment;
-use tradewind_routing::path_health::Path;
+use tradewind_routing::path_health::ForwardingPath;
 use tradewind_routing::plan::{
-    Delivery, NextSend, Plan, Purpose, Scope, SendFailure, StopReason, Timing,
+    NextSend, Plan, PlanScope, PlanTiming, Purpose, RequestDelivery, SendFailure, StopReason,
 };
 
 use crate::exchange::Exchange;
@@ -19,7 +19,7 @@ use crate::forward::retry::RetryBody;
 use crate::forward::target_path::TargetPath;
 use crate::forward::{grpc_retry, retry};
 use crate::routes::active::Upstream;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::upstream::parents::Parent;
 
 /// The response head of one send, or why there is none.
@@ -28,7 +28,7 @@ pub(super) type SendResult = Result<TargetResponse, SendFailure>;
 /// A request on its way to a target.
 pub(super) struct Sender<'r> {
     pub(super) exchange: &'r Exchange,
-    pub(super) scope: Scope,
+    pub(super) scope: PlanScope,
     pub(super) attempt: TargetAttempt<'r>,
     pub(super) body: RetryBody,
     /// The time spent waiting for targets and relays.
@@ -36,17 +36,17 @@ pub(super) struct Sender<'r> {
     /// When the request began to use its current path.
     pub(super) path_since: Instant,
     /// The error of the last failed send, as a client would get it.
-    pub(super) last_error: Failure,
+    pub(super) last_error: RequestFailure,
     /// The parent that could not connect to the target of this attempt.
     pub(super) cut_off_parent: Option<Arc<Parent>>,
     /// An alternative path that passed a test which the last send's path failed. Boxed because it
     /// is rarely set.
-    pub(super) proven_path: Option<Box<Path>>,
+    pub(super) proven_path: Option<Box<ForwardingPath>>,
     /// The delivery state of the last failed attempt.
-    last_delivery: Delivery,
+    last_delivery: RequestDelivery,
     /// Whether a target may have processed any failed attempt.
     pub(super) was_delivered: bool,
-    /// Whether the plan has ended with `Step::AwaitTarget`.
+    /// Whether the plan has ended with `PlanStep::AwaitTarget`.
     pub(super) awaits_target: bool,
     held: Option<Box<HeldResponse<'r>>>,
 }
@@ -55,7 +55,7 @@ pub(super) struct Sender<'r> {
 #[derive(Clone, Copy)]
 pub(super) struct GivenUp {
     /// The error to send to the client.
-    pub(super) error: Failure,
+    pub(super) error: RequestFailure,
     pub(super) failure: SendFailure,
 }
 
@@ -70,7 +70,7 @@ impl<'r> Sender<'r> {
     #[inline]
     pub(super) fn new(
         exchange: &'r Exchange,
-        scope: Scope,
+        scope: PlanScope,
         attempt: TargetAttempt<'r>,
         body: RetryBody,
     ) -> Sender<'r> {
@@ -81,10 +81,10 @@ impl<'r> Sender<'r> {
             body,
             waited: Duration::ZERO,
             path_since: exchange.begun(),
-            last_error: Failure::Internal,
+            last_error: RequestFailure::Internal,
             cut_off_parent: None,
             proven_path: None,
-            last_delivery: Delivery::Unsent,
+            last_delivery: RequestDelivery::Unsent,
             was_delivered: false,
             awaits_target: false,
             held: None,
@@ -102,11 +102,11 @@ impl<'r> Sender<'r> {
         // Rare paths are boxed, which keeps the future of an ordinary request small.
         let connection = next.connection;
         let mut result = match next.path {
-            Some(Path::Direct) if self.has_fallback() => {
+            Some(ForwardingPath::Direct) if self.has_fallback() => {
                 Box::pin(self.send_beside_fallback(connection, plan)).await
             }
-            Some(Path::Direct) => self.transmit(connection, plan).await,
-            Some(parent @ Path::Parent(_)) => {
+            Some(ForwardingPath::Direct) => self.transmit(connection, plan).await,
+            Some(parent @ ForwardingPath::Parent(_)) => {
                 Box::pin(self.send_to_parent(parent, connection, plan)).await
             }
             Some(relay) => Box::pin(self.send_to_relay(relay, connection, plan)).await,
@@ -171,7 +171,7 @@ impl<'r> Sender<'r> {
             );
         }
 
-        self.objection_to(response, plan)
+        self.failure_of_response(response, plan)
     }
 
     /// Ends the attempt with an error response, which is held in case no retry gets a response.
@@ -186,7 +186,7 @@ impl<'r> Sender<'r> {
     #[inline]
     pub(super) fn announce_attempt(&mut self, plan: &Plan<'_>, now: Moment) {
         self.attempt.announce(self.exchange);
-        if self.scope == Scope::Target {
+        if self.scope == PlanScope::Target {
             self.attempt.path = TargetPath::Relayed;
         } else if plan.retries().covers_timeout(now)
             && self.body.has_copy()
@@ -199,8 +199,8 @@ impl<'r> Sender<'r> {
     /// Counts the failure of the current attempt for its target and its relays.
     pub(super) fn end_attempt(&mut self, failure: &SendFailure) {
         self.last_delivery = failure.delivery;
-        self.was_delivered |= failure.delivery != Delivery::Unsent;
-        if failure.delivery == Delivery::Answered {
+        self.was_delivered |= failure.delivery != RequestDelivery::Unsent;
+        if failure.delivery == RequestDelivery::Answered {
             return;
         }
 
@@ -211,10 +211,10 @@ impl<'r> Sender<'r> {
 
     /// Returns the request's timing for the plan. The deadline is measured from the request head,
     /// so that resending a body does not gain time for more attempts.
-    pub(super) fn timing(&self) -> Timing {
+    pub(super) fn timing(&self) -> PlanTiming {
         let now = Instant::now();
         let deadline = self.exchange.head_deadline(self.exchange.begun());
-        Timing {
+        PlanTiming {
             now: self.exchange.worker.clock.at(now.into_std()),
             waited: self.waited,
             left: deadline.saturating_duration_since(now),
@@ -237,10 +237,12 @@ impl<'r> Sender<'r> {
     }
 
     /// Describes a path to a target for the log.
-    pub(super) fn describe(&self, target: usize, path: Option<Path>) -> String {
+    pub(super) fn describe(&self, target: usize, path: Option<ForwardingPath>) -> String {
         let node = match path {
-            Some(Path::Direct) => return "direct".to_owned(),
-            Some(parent @ Path::Parent(_)) => self.find_parent(parent).map(|it| it.relay.clone()),
+            Some(ForwardingPath::Direct) => return "direct".to_owned(),
+            Some(parent @ ForwardingPath::Parent(_)) => {
+                self.find_parent(parent).map(|it| it.relay.clone())
+            }
             Some(relay) => self.find_relay(target, relay),
             None => None,
         };
@@ -249,11 +251,11 @@ impl<'r> Sender<'r> {
 
     #[inline]
     fn has_fallback(&self) -> bool {
-        self.attempt.target().endpoint.fallback.is_some() && self.scope != Scope::Target
+        self.attempt.target().endpoint.fallback.is_some() && self.scope != PlanScope::Target
     }
 
     fn begin_next_attempt(&mut self, target: usize, plan: &Plan<'_>) {
-        if self.scope == Scope::Rule && self.last_delivery != Delivery::Unsent {
+        if self.scope == PlanScope::Rule && self.last_delivery != RequestDelivery::Unsent {
             grpc_retry::count_attempt(self.exchange);
         }
 
@@ -278,7 +280,7 @@ impl<'r> Sender<'r> {
 
     /// Returns the error for the client. The failure's cause takes precedence over `last_error`,
     /// because the plan may end an attempt with the failure of an earlier path.
-    fn error_of(&self, failure: &SendFailure) -> Failure {
+    fn error_of(&self, failure: &SendFailure) -> RequestFailure {
         error_of_cause(failure.cause).unwrap_or(self.last_error)
     }
 }

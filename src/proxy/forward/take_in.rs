@@ -14,9 +14,9 @@ use tokio::time::timeout;
 
 use crate::exchange::{Exchange, grpc};
 use crate::transport::body::{BodyError, RequestBody};
-use crate::transport::buffers::Held;
+use crate::transport::buffers::BufferReservation;
 use crate::transport::cuts::{self, Cut};
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::replay::{PIECE_OVERHEAD, Replay};
 
 /// How long to keep buffering a body.
@@ -28,12 +28,12 @@ enum WaitFor {
 }
 
 /// Buffers as much of the body as is useful. `asked` is the rule's buffer size for requests.
-pub(crate) async fn take_in(
+pub(crate) async fn buffer_body(
     body: RequestBody,
     exchange: &Exchange,
     asked: Option<u64>,
-) -> Result<RequestBody, Failure> {
-    let limit = asked.unwrap_or(SHORT);
+) -> Result<RequestBody, RequestFailure> {
+    let limit = asked.unwrap_or(MAX_SHORT_BODY_BYTES);
     let wait_for = match body.size_hint().exact() {
         Some(length) if length <= limit => WaitFor::Complete,
         None if asked.is_some() => WaitFor::Complete,
@@ -56,20 +56,20 @@ pub(crate) async fn take_in(
 async fn receive(
     mut body: RequestBody,
     mut received: Replay,
-    mut held: Held,
+    mut held: BufferReservation,
     wait_for: WaitFor,
-) -> Result<RequestBody, Failure> {
+) -> Result<RequestBody, RequestFailure> {
     loop {
         let next = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx));
         let frame = match wait_for {
             WaitFor::Complete => next.await,
-            WaitFor::Arriving => match timeout(PAUSE, next).await {
+            WaitFor::Arriving => match timeout(MAX_PAUSE, next).await {
                 Ok(frame) => frame,
                 Err(_) => break,
             },
         };
         if let Some(Err(_)) = frame {
-            let broken = Failure::BadRequest("the request body broke off");
+            let broken = RequestFailure::BadRequest("the request body broke off");
             return Err(body.progress().failure().unwrap_or(broken));
         }
 
@@ -93,6 +93,6 @@ async fn receive(
 }
 
 /// Bodies up to this size are received before a target is chosen.
-const SHORT: u64 = 64 << 10;
+const MAX_SHORT_BODY_BYTES: u64 = 64 << 10;
 /// The pause after which a body of unknown length is no longer buffered.
-const PAUSE: Duration = Duration::from_millis(50);
+const MAX_PAUSE: Duration = Duration::from_millis(50);

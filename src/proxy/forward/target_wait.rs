@@ -16,13 +16,13 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 use tradewind_model::ids::RuleId;
 
-use crate::compare::{Question, Tester};
+use crate::compare::{TestQuestion, Tester};
 use crate::exchange::Exchange;
 use crate::exchange::worker::Worker;
 use crate::forward::waiting::unless_evicted;
 use crate::routes::active::{ActiveRoute, ActiveRule, RouteTraffic};
-use crate::transport::body::Progress;
-use crate::transport::failure::Failure;
+use crate::transport::body::BodyProgress;
+use crate::transport::failure::RequestFailure;
 
 /// The maximum number of waiting requests per rule and node: a tenth of the default
 /// `--max-requests`.
@@ -48,17 +48,17 @@ pub(super) struct TargetWait {
 
 /// The waiting requests of one rule at this thread.
 #[derive(Default)]
-struct Queue {
+struct WaitQueue {
     /// One channel per request, which delivers the delay before the request continues.
     requests: Vec<oneshot::Sender<Duration>>,
     has_failed_test: bool,
 }
 
 /// Counts a waiting request until it is dropped.
-struct Counted<'r>(&'r AtomicU16);
+struct WaitingGuard<'r>(&'r AtomicU16);
 
 thread_local! {
-    static QUEUES: RefCell<BTreeMap<RuleId, Queue>> = RefCell::default();
+    static QUEUES: RefCell<BTreeMap<RuleId, WaitQueue>> = RefCell::default();
 }
 
 /// Whether a new request would have to wait, so that an attempt is pointless.
@@ -74,7 +74,7 @@ impl TargetWait {
     pub(super) async fn until_target(
         &mut self,
         exchange: &mut Exchange,
-        progress: &Progress,
+        progress: &BodyProgress,
     ) -> bool {
         let Some(route) = exchange.route.clone() else { return false };
         let head_deadline = exchange.head_deadline(progress.moved());
@@ -82,7 +82,7 @@ impl TargetWait {
             return false;
         };
 
-        let turn = async { join_queue(exchange, &route).await.or(Err(Failure::NoTarget)) };
+        let turn = async { join_queue(exchange, &route).await.or(Err(RequestFailure::NoTarget)) };
         exchange.client.activity.has_awaited_target.set(true);
         let Ok(Ok(delay)) = timeout_at(deadline, unless_evicted(progress, turn)).await else {
             return false;
@@ -103,13 +103,13 @@ impl TargetWait {
         exchange: &Exchange,
         route: &Arc<ActiveRoute>,
         target: usize,
-        progress: &Progress,
+        progress: &BodyProgress,
     ) -> bool {
         let Some((_counted, deadline)) = self.begin(exchange, route, progress) else {
             return false;
         };
 
-        let tester = Tester::new(exchange, route, Question::Connects);
+        let tester = Tester::new(exchange, route, TestQuestion::Connects);
         let available = async {
             loop {
                 // Jitter keeps the waiting requests from reaching the target all at once.
@@ -127,8 +127,8 @@ impl TargetWait {
         &mut self,
         exchange: &Exchange,
         route: &'r ActiveRoute,
-        progress: &Progress,
-    ) -> Option<(Counted<'r>, Instant)> {
+        progress: &BodyProgress,
+    ) -> Option<(WaitingGuard<'r>, Instant)> {
         let head_deadline = exchange.head_deadline(progress.moved());
         let deadline =
             *self.deadline.get_or_insert(head_deadline.min(Instant::now() + limit(route)));
@@ -137,20 +137,20 @@ impl TargetWait {
         if deadline <= Instant::now() || self.count > MAX_WAITS || exchange.mirrored.is_some() {
             return None;
         }
-        Some((Counted::below_limit(&route.payload.stats.waiting)?, deadline))
+        Some((WaitingGuard::below_limit(&route.payload.stats.waiting)?, deadline))
     }
 }
 
-impl<'r> Counted<'r> {
-    fn below_limit(waiting: &'r AtomicU16) -> Option<Counted<'r>> {
+impl<'r> WaitingGuard<'r> {
+    fn below_limit(waiting: &'r AtomicU16) -> Option<WaitingGuard<'r>> {
         waiting
             .fetch_update(Relaxed, Relaxed, |count| (count < MAX_WAITING).then_some(count + 1))
             .ok()?;
-        Some(Counted(waiting))
+        Some(WaitingGuard(waiting))
     }
 }
 
-impl Drop for Counted<'_> {
+impl Drop for WaitingGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Relaxed);
     }
@@ -169,13 +169,13 @@ fn join_queue(exchange: &Exchange, route: &Arc<ActiveRoute>) -> oneshot::Receive
     let (request, turn) = oneshot::channel();
     QUEUES.with_borrow_mut(|queues| {
         let queue = queues.entry(route.id.clone()).or_insert_with(|| {
-            let tester = Tester::new(exchange, route, Question::Connects);
+            let tester = Tester::new(exchange, route, TestQuestion::Connects);
             tokio::task::spawn_local(serve_queue(
                 exchange.worker.clone(),
                 route.id.clone(),
                 tester,
             ));
-            Queue::default()
+            WaitQueue::default()
         });
         queue.requests.push(request);
     });

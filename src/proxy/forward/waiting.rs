@@ -12,9 +12,9 @@ use tokio::time::Instant;
 use crate::exchange::Exchange;
 use crate::forward::attempt::TargetAttempt;
 use crate::forward::target_path::TargetPath;
-use crate::transport::body::Progress;
+use crate::transport::body::BodyProgress;
 use crate::transport::exchange_error::ExchangeError;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::header_presence::HeaderPresence;
 use crate::transport::headers::{self, Framing};
 use crate::upstream::pool::Lease;
@@ -33,7 +33,7 @@ pub(super) struct Deadlines<'a> {
     pub(super) idle: Duration,
     pub(super) exchange: &'a Exchange,
     pub(super) begun: Instant,
-    pub(super) progress: &'a Progress,
+    pub(super) progress: &'a BodyProgress,
 }
 
 impl TargetAttempt<'_> {
@@ -159,14 +159,14 @@ impl Deadlines<'_> {
 /// Awaits `opening`, but fails if the node evicts the request to free the memory of its buffered
 /// upload.
 pub(super) async fn unless_evicted<T>(
-    progress: &Progress,
-    opening: impl Future<Output = Result<T, Failure>>,
-) -> Result<T, Failure> {
+    progress: &BodyProgress,
+    opening: impl Future<Output = Result<T, RequestFailure>>,
+) -> Result<T, RequestFailure> {
     progress.may_pile_up.set(true);
     tokio::select! {
         biased;
         opened = opening => opened,
-        () = poll_fn(|cx| progress.poll_evicted(false, cx)) => Err(Failure::Overloaded),
+        () = poll_fn(|cx| progress.poll_evicted(false, cx)) => Err(RequestFailure::Overloaded),
     }
 }
 

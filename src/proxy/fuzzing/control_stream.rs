@@ -27,7 +27,7 @@ const INPUT_BYTES_MAX: usize = 16 << 10;
 const ATTEMPTS_MAX: usize = 5;
 
 thread_local! {
-    static ENDPOINTS: Endpoints = Endpoints::new().expect("the loopback has two free UDP ports");
+    static ENDPOINTS: QuicEndpoints = QuicEndpoints::new().expect("the loopback has two free UDP ports");
 }
 
 /// Sends `bytes` as a stream and ends the stream. Returns whether the bytes were valid, ignoring
@@ -37,7 +37,7 @@ thread_local! {
 /// If the proxy's close code differs from the model's.
 pub fn check(bytes: &[u8]) -> bool {
     let bytes = &bytes[..bytes.len().min(INPUT_BYTES_MAX)];
-    let attempt = |endpoints: &Endpoints| {
+    let attempt = |endpoints: &QuicEndpoints| {
         let code = endpoints.runtime.block_on(endpoints.close_code(bytes));
         code.expect("a connection on the loopback does not fail")
     };
@@ -84,14 +84,14 @@ fn first_violation(mut frames: &[u8]) -> Option<VarInt> {
     }
 }
 
-struct Endpoints {
+struct QuicEndpoints {
     client: Endpoint,
     server: Endpoint,
     runtime: Runtime,
 }
 
-impl Endpoints {
-    fn new() -> Result<Endpoints, Box<dyn Error>> {
+impl QuicEndpoints {
+    fn new() -> Result<QuicEndpoints, Box<dyn Error>> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let _entered = runtime.enter();
 
@@ -106,7 +106,7 @@ impl Endpoints {
         let server = Endpoint::server(config, loopback)?;
         let mut client = Endpoint::client(loopback)?;
         client.set_default_client_config(ClientConfig::with_root_certificates(Arc::new(roots))?);
-        Ok(Endpoints { client, server, runtime })
+        Ok(QuicEndpoints { client, server, runtime })
     }
 
     /// The code that the client receives; `NO_ERROR` if the proxy leaves the connection open.

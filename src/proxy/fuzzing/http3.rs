@@ -6,12 +6,12 @@ use http::HeaderMap;
 
 use crate::downstream::http3::head;
 use crate::transport::headers::REQUEST_HEAD_BYTES;
-use crate::transport::http3::field_lines::{FieldLines, Name, write_section};
-use crate::transport::http3::frames::{Frame, FrameDecoder, FrameError};
+use crate::transport::http3::field_lines::{FieldLines, QpackName, write_section};
+use crate::transport::http3::frames::{FrameDecoder, FrameError, RequestFrame};
 
 /// A decoded stream: its field sections, its body, and the error that ended decoding, if any.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Message {
+struct DecodedStream {
     sections: Vec<Bytes>,
     body: Vec<u8>,
     error: Option<FrameError>,
@@ -38,16 +38,16 @@ pub(super) fn read(bytes: &[u8]) -> bool {
     true
 }
 
-fn message(bytes: &[u8], piece: usize) -> Message {
+fn message(bytes: &[u8], piece: usize) -> DecodedStream {
     let mut decoder = FrameDecoder::default();
-    let mut message = Message::default();
+    let mut message = DecodedStream::default();
 
     for piece in bytes.chunks(piece.min(bytes.len()).max(1)) {
         let mut piece = Bytes::copy_from_slice(piece);
         loop {
             match decoder.next(&mut piece) {
-                Ok(Some(Frame::Fields(section))) => message.sections.push(section),
-                Ok(Some(Frame::Data(data))) => message.body.extend_from_slice(&data),
+                Ok(Some(RequestFrame::Fields(section))) => message.sections.push(section),
+                Ok(Some(RequestFrame::Data(data))) => message.body.extend_from_slice(&data),
                 Ok(None) => break,
                 Err(error) => {
                     message.error = Some(error);
@@ -69,7 +69,7 @@ fn written_and_read(fields: &HeaderMap) -> HeaderMap {
     let mut lines = FieldLines::new(section).expect("a valid prefix");
     let mut read = HeaderMap::new();
     while let Some((name, value)) = lines.next().expect("valid fields") {
-        let Name::Field(name) = name else { panic!("{name:?}") };
+        let QpackName::Field(name) = name else { panic!("{name:?}") };
         read.append(name, value[..].try_into().expect("a valid value"));
     }
     read

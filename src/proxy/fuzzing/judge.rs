@@ -13,7 +13,7 @@ use crate::transport::body::RequestBody;
 
 /// The client's request and the rule's changes to it, against which the forwarded request is
 /// checked.
-pub(super) struct Seen {
+pub(super) struct ExpectedRequest {
     method: String,
     /// Path and query.
     target: String,
@@ -33,14 +33,18 @@ pub(super) struct Seen {
 }
 
 /// A parsed request head.
-struct Head<'b> {
+struct ForwardedHead<'b> {
     method: &'b str,
     target: &'b str,
     fields: Vec<(String, &'b [u8])>,
 }
 
-impl Seen {
-    pub(super) fn new(parts: &request::Parts, route: &ActiveRoute, tunnel: bool) -> Seen {
+impl ExpectedRequest {
+    pub(super) fn new(
+        parts: &request::Parts,
+        route: &ActiveRoute,
+        tunnel: bool,
+    ) -> ExpectedRequest {
         let text = |value: &http::HeaderValue| String::from_utf8_lossy(value.as_bytes()).into();
         let members = |name: &str| {
             let lines = parts.headers.get_all(name).iter();
@@ -68,7 +72,7 @@ impl Seen {
             _ => None,
         };
 
-        Seen {
+        ExpectedRequest {
             method: parts.method.to_string(),
             target: parts.uri.path_and_query().map_or("/".into(), |both| both.to_string()),
             host: absolute.or_else(|| parts.headers.get("host").map(text)),
@@ -121,7 +125,8 @@ impl Seen {
 
         for name in names {
             assert!(!HOP_BY_HOP.contains(&name), "{name} goes on");
-            let ours = OURS.contains(&name) || self.added.iter().any(|added| added == name);
+            let ours =
+                PROXY_HEADERS.contains(&name) || self.added.iter().any(|added| added == name);
             let listed = self.listed.iter().any(|listed| listed == name);
             assert!(ours || !listed, "{name} is listed in Connection and goes on");
         }
@@ -130,7 +135,7 @@ impl Seen {
 
 /// Checks the bytes that have been sent to a target so far. They must form a complete request if
 /// and only if the client's body is complete.
-pub(super) fn judge(seen: &Seen, sent: &[u8], body: &Recorded) {
+pub(super) fn judge(seen: &ExpectedRequest, sent: &[u8], body: &Recorded) {
     let Some(end) = sent.windows(4).position(|four| four == b"\r\n\r\n") else {
         // A body that breaks off at once leaves nothing to send.
         assert!(sent.is_empty(), "half a head: {:?}", String::from_utf8_lossy(sent));
@@ -138,7 +143,7 @@ pub(super) fn judge(seen: &Seen, sent: &[u8], body: &Recorded) {
         return;
     };
 
-    let head = Head::read(&sent[..end]);
+    let head = ForwardedHead::read(&sent[..end]);
     assert_eq!(head.method, seen.method);
     seen.judge_target(head.target);
     seen.judge_host(&head.one("host").unwrap_or_else(|| panic!("no Host")));
@@ -200,7 +205,7 @@ pub(super) fn judge(seen: &Seen, sent: &[u8], body: &Recorded) {
 }
 
 /// Checks a request that is forwarded over HTTP/2, which has no textual framing.
-pub(super) fn judge_http2(seen: &Seen, request: &Request<RequestBody>) {
+pub(super) fn judge_http2(seen: &ExpectedRequest, request: &Request<RequestBody>) {
     let uri = request.uri();
     assert_eq!(request.method().as_str(), seen.method);
     seen.judge_target(uri.path_and_query().map_or("", |both| both.as_str()));
@@ -226,10 +231,10 @@ pub(super) fn answered(asked: &Uri, response: &Response<ProxyBody>) {
     }
 }
 
-impl<'b> Head<'b> {
+impl<'b> ForwardedHead<'b> {
     /// Parses a head strictly. Lines must end in CRLF, contain no other CR, LF or NUL, and not be
     /// folded.
-    fn read(bytes: &'b [u8]) -> Head<'b> {
+    fn read(bytes: &'b [u8]) -> ForwardedHead<'b> {
         let mut lines = Vec::new();
         let mut rest = bytes;
         while let Some(at) = rest.windows(2).position(|two| two == b"\r\n") {
@@ -256,7 +261,7 @@ impl<'b> Head<'b> {
             (name, line[at + 1..].trim_ascii())
         });
 
-        Head { method, target, fields: fields.collect() }
+        ForwardedHead { method, target, fields: fields.collect() }
     }
 
     /// Returns the value of a field, and panics if the field is repeated.
@@ -322,7 +327,7 @@ fn judge_announced(trailers: &str) {
     for name in trailers.split(", ") {
         assert!(!name.is_empty() && name.bytes().all(is_token), "{trailers:?}");
         let name = name.to_ascii_lowercase();
-        let dropped = HOP_BY_HOP.iter().chain(&FOR_HEADS).any(|it| *it == name);
+        let dropped = HOP_BY_HOP.iter().chain(&FORBIDDEN_TRAILERS).any(|it| *it == name);
         assert!(!dropped || name == "forwarded", "{name} is announced");
     }
 }
@@ -355,7 +360,7 @@ const HOP_BY_HOP: [&str; 10] = [
 ];
 
 /// The fields that must not appear in trailers (RFC 9110, section 6.5.1).
-const FOR_HEADS: [&str; 9] = [
+const FORBIDDEN_TRAILERS: [&str; 9] = [
     "authorization",
     "content-encoding",
     "content-length",
@@ -368,7 +373,7 @@ const FOR_HEADS: [&str; 9] = [
 ];
 
 /// The headers that the proxy sets itself, even if the client lists them in `Connection`.
-const OURS: [&str; 10] = [
+const PROXY_HEADERS: [&str; 10] = [
     "cdn-loop",
     "content-length",
     "host",

@@ -10,7 +10,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use serde_json::{Value, json};
 use tradewind_model::login::KeySource;
-use tradewind_rules::filters::{TokenAuth, TokenSource};
+use tradewind_rules::filters::{TokenAuth, TokenLocation};
 
 use crate::jwt::key_set::KeySet;
 
@@ -60,7 +60,7 @@ pub fn check(bytes: &[u8]) -> bool {
 fn rule() -> TokenAuth {
     TokenAuth {
         keys: KeySource::File("keys.json".to_owned()),
-        source: TokenSource::default(),
+        source: TokenLocation::default(),
         issuers: vec![ISSUER.to_owned()],
         audience: vec!["shop".to_owned()],
         claims: BTreeMap::from([("role".to_owned(), "admin".to_owned())]),

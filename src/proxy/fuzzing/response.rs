@@ -11,9 +11,9 @@ use http::{HeaderMap, StatusCode};
 use http_body_util::Empty;
 use tokio::io::{AsyncRead, ReadBuf};
 
-use crate::upstream::http1::connection::Connection;
+use crate::upstream::http1::connection::Http1Connection;
 use crate::upstream::http1::request::BodyFraming;
-use crate::upstream::stream::Stream;
+use crate::upstream::stream::TargetStream;
 
 /// Reads bytes as the response to a GET and to a HEAD. Returns whether the response to the GET is
 /// complete.
@@ -59,7 +59,7 @@ struct Response {
 fn read(bytes: &Bytes, read_size: usize, is_head: bool) -> Option<Response> {
     let position = Rc::new(Cell::new(0));
     let reader = SplitReader { bytes: bytes.clone(), read_size, position: position.clone() };
-    let mut connection = Connection::new(Box::new(tokio::io::join(reader, tokio::io::sink())));
+    let mut connection = Http1Connection::new(Box::new(tokio::io::join(reader, tokio::io::sink())));
     let request = |out: &mut Vec<u8>| out.extend_from_slice(b"GET / HTTP/1.1\r\n");
     connection.begin(request, is_head, BodyFraming::Nothing, Empty::<Bytes>::new());
 
@@ -118,7 +118,7 @@ impl AsyncRead for SplitReader {
     }
 }
 
-impl Stream for tokio::io::Join<SplitReader, tokio::io::Sink> {}
+impl TargetStream for tokio::io::Join<SplitReader, tokio::io::Sink> {}
 
 #[cfg(test)]
 mod tests {

@@ -66,7 +66,7 @@ fn is_faulty(sent: &str, body: &[u8], whole: bool) -> bool {
     let routes = BENCH.with(|bench| bench.pipeline.worker.routes.load_full());
     let route =
         routes.route(&tradewind_model::ids::RuleId::parse("plain").unwrap()).unwrap().clone();
-    let seen = Seen::new(&parts, &route, false);
+    let seen = ExpectedRequest::new(&parts, &route, false);
     let recorded = Recorded { bytes: RefCell::new(body.to_vec()), whole: Cell::new(whole) };
     let judged = std::panic::AssertUnwindSafe(|| judge(&seen, sent.as_bytes(), &recorded));
     std::panic::catch_unwind(judged).is_err()

@@ -16,10 +16,10 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::upstream::stream::Stream;
+use crate::upstream::stream::TargetStream;
 
 /// A client connection that yields fixed bytes, and discards the responses.
-pub(super) struct Received<'b> {
+pub(super) struct ScriptedClient<'b> {
     bytes: &'b [u8],
     /// Whether the client closes the connection after `bytes`, instead of keeping it open.
     pub(super) ends: Rc<Cell<bool>>,
@@ -63,9 +63,9 @@ impl Wake for Woken {
     }
 }
 
-impl<'b> Received<'b> {
-    pub(super) fn new(bytes: &'b [u8]) -> Received<'b> {
-        Received { bytes, ends: Rc::default() }
+impl<'b> ScriptedClient<'b> {
+    pub(super) fn new(bytes: &'b [u8]) -> ScriptedClient<'b> {
+        ScriptedClient { bytes, ends: Rc::default() }
     }
 }
 
@@ -82,7 +82,7 @@ impl Recorded {
     }
 }
 
-impl AsyncRead for Received<'_> {
+impl AsyncRead for ScriptedClient<'_> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
@@ -99,7 +99,7 @@ impl AsyncRead for Received<'_> {
     }
 }
 
-impl Stream for Sent {}
+impl TargetStream for Sent {}
 
 impl AsyncRead for Sent {
     fn poll_read(
@@ -111,7 +111,7 @@ impl AsyncRead for Sent {
     }
 }
 
-impl AsyncWrite for Received<'_> {
+impl AsyncWrite for ScriptedClient<'_> {
     fn poll_write(
         self: Pin<&mut Self>,
         _: &mut Context<'_>,

@@ -85,7 +85,7 @@ fn has_scope(claim: &Value, scope: &str) -> bool {
 mod tests {
     use serde_json::json;
     use tradewind_model::login::KeySource;
-    use tradewind_rules::filters::TokenSource;
+    use tradewind_rules::filters::TokenLocation;
 
     use super::*;
 
@@ -93,7 +93,7 @@ mod tests {
         let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
         TokenAuth {
             keys: KeySource::File("keys.json".to_owned()),
-            source: TokenSource::default(),
+            source: TokenLocation::default(),
             issuers: vec!["https://id.example".to_owned(), "id.example".to_owned()],
             audience: vec!["shop".to_owned()],
             claims: claims.iter().map(owned).collect(),

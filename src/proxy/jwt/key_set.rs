@@ -7,11 +7,11 @@ use tradewind_platform::auth_failure::AuthFailure;
 use tradewind_rules::filters::TokenAuth;
 
 use super::claims;
-use super::public_key::PublicKey;
+use super::public_key::IssuerKey;
 
 /// The keys of an issuer.
 #[derive(Debug, Default)]
-pub struct KeySet(Vec<PublicKey>);
+pub struct KeySet(Vec<IssuerKey>);
 
 /// Why a JWKS document contains no usable keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -24,7 +24,7 @@ pub enum KeySetError {
 }
 
 /// The parts of a token before verification.
-struct Token<'t> {
+struct UnverifiedToken<'t> {
     header: Value,
     /// The encoded header and claims, over which the signature is made.
     message: &'t str,
@@ -40,7 +40,7 @@ impl KeySet {
         let document: Value = serde_json::from_slice(text).map_err(|_| KeySetError::Malformed)?;
         let listed = document["keys"].as_array().ok_or(KeySetError::Malformed)?;
 
-        let keys: Vec<PublicKey> = listed.iter().filter_map(PublicKey::read).collect();
+        let keys: Vec<IssuerKey> = listed.iter().filter_map(IssuerKey::read).collect();
         if keys.is_empty() { Err(KeySetError::NoUsableKey) } else { Ok(KeySet(keys)) }
     }
 
@@ -58,11 +58,11 @@ impl KeySet {
         rule: &TokenAuth,
         now: u64,
     ) -> Result<Value, AuthFailure> {
-        let token = Token::split(text).ok_or(AuthFailure::MalformedCredentials)?;
+        let token = UnverifiedToken::split(text).ok_or(AuthFailure::MalformedCredentials)?;
         let algorithm = token.header["alg"].as_str().ok_or(AuthFailure::MalformedCredentials)?;
 
         let id = token.header["kid"].as_str();
-        let has_id = |key: &PublicKey| id.is_none() || key.id.is_none() || key.id.as_deref() == id;
+        let has_id = |key: &IssuerKey| id.is_none() || key.id.is_none() || key.id.as_deref() == id;
         let mut keys = self.0.iter().filter(|key| has_id(key) && key.is_for(algorithm)).peekable();
         if keys.peek().is_none() {
             let is_unknown = id.is_some_and(|id| !self.has_key(id));
@@ -89,8 +89,8 @@ pub(crate) fn key_id(token: &str) -> Option<String> {
     decode(header)?["kid"].as_str().map(str::to_owned)
 }
 
-impl Token<'_> {
-    fn split(text: &str) -> Option<Token<'_>> {
+impl UnverifiedToken<'_> {
+    fn split(text: &str) -> Option<UnverifiedToken<'_>> {
         let (message, signature) = text.rsplit_once('.')?;
         let (header, encoded_claims) = message.split_once('.')?;
         // `crit` lists extensions that the recipient must understand, and we support none (RFC
@@ -98,7 +98,7 @@ impl Token<'_> {
         let header = decode(header).filter(|header| header["crit"].is_null())?;
         BASE64.decode(signature).ok()?;
 
-        Some(Token { header, message, encoded_claims, signature })
+        Some(UnverifiedToken { header, message, encoded_claims, signature })
     }
 }
 

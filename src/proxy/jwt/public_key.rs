@@ -15,7 +15,7 @@ use serde_json::Value;
 const MIN_MODULUS_BYTES: usize = 256;
 
 #[derive(Debug)]
-pub(super) struct PublicKey {
+pub(super) struct IssuerKey {
     pub(super) id: Option<String>,
     /// The allowed algorithms: the one that the JWK states in `alg`, or else all for the key's
     /// type.
@@ -23,9 +23,9 @@ pub(super) struct PublicKey {
     key: DecodingKey,
 }
 
-impl PublicKey {
+impl IssuerKey {
     /// Reads a JWK; `None` if it is malformed, not for signatures, or of an unsupported kind.
-    pub(super) fn read(jwk: &Value) -> Option<PublicKey> {
+    pub(super) fn read(jwk: &Value) -> Option<IssuerKey> {
         if jwk["use"].as_str().is_some_and(|used| used != "sig") {
             return None;
         }
@@ -46,7 +46,7 @@ impl PublicKey {
             algorithms = vec![stated.parse().ok().filter(|it| algorithms.contains(it))?];
         }
 
-        Some(PublicKey { id: jwk["kid"].as_str().map(str::to_owned), algorithms, key })
+        Some(IssuerKey { id: jwk["kid"].as_str().map(str::to_owned), algorithms, key })
     }
 
     /// Whether the key may be used with this value of `alg`.

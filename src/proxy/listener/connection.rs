@@ -15,7 +15,7 @@ use tradewind_model::rule::passthrough::Carried;
 use tradewind_platform::net::tcp;
 
 use crate::downstream::client_stream::ClientStream;
-use crate::downstream::drain::{DrainSignal, Phase};
+use crate::downstream::drain::{DrainSignal, TrafficPhase};
 use crate::downstream::gauge::GaugeGuard;
 use crate::downstream::lingering::linger;
 use crate::downstream::service::ConnectionService;
@@ -24,13 +24,15 @@ use crate::downstream::stall_guard::StallGuard;
 use crate::downstream::{http1, http2};
 use crate::exchange::client::{Client, Gateway};
 use crate::exchange::expiry::SenderClock;
-use crate::listener::handshake::{Handshake, Port, Secured, fault, handshake, note_refusal};
+use crate::listener::handshake::{
+    HandshakeOutcome, Secured, TrafficPort, fault, handshake, note_refusal,
+};
 use crate::listener::hello::HANDSHAKE_RECORD;
 use crate::listener::{detours, passthrough, postgres, proxy_protocol, relay_probes};
 use crate::phases::auth::CertificateWatch;
 use crate::pipeline::Pipeline;
 use crate::transport::cuts::{self, Cut};
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::node_identity::{
     OwnCertificate, RELAY_ALPN, RELAY_PADDED_PROBE_ALPN, RELAY_PROBE_ALPN, RELAY_TUNNEL_ALPN,
 };
@@ -42,9 +44,9 @@ pub(crate) async fn serve(
     _permit: OwnedSemaphorePermit,
     mut stream: TcpStream,
     peer: SocketAddr,
-    port: Rc<Port>,
+    port: Rc<TrafficPort>,
     pipeline: Rc<Pipeline>,
-    phase: watch::Receiver<Phase>,
+    phase: watch::Receiver<TrafficPhase>,
 ) {
     let _gauge = GaugeGuard::new(&pipeline.worker.metrics, |metrics| &metrics.connections);
 
@@ -117,7 +119,7 @@ pub(crate) async fn serve(
     }
 }
 
-async fn asks_for_tls(stream: &TcpStream, port: &Port, pipeline: &Pipeline) -> bool {
+async fn asks_for_tls(stream: &TcpStream, port: &TrafficPort, pipeline: &Pipeline) -> bool {
     match first_byte(stream, pipeline).await {
         Some(HANDSHAKE_RECORD) => true,
         Some(postgres::FIRST_BYTE) => pipeline.worker.routes.load().answers_postgres(port.name),
@@ -147,10 +149,10 @@ fn note_missing_header(pipeline: &Pipeline, address: IpAddr, has_hung_up: bool) 
 async fn begin_tls(
     stream: StallGuard<TcpStream>,
     plain: Rc<Client>,
-    port: &Port,
+    port: &TrafficPort,
     is_only_for_nodes: bool,
     pipeline: Rc<Pipeline>,
-    phase: watch::Receiver<Phase>,
+    phase: watch::Receiver<TrafficPhase>,
 ) -> Option<Pin<Box<dyn Future<Output = ()>>>> {
     let address = plain.address();
     let metrics = &pipeline.worker.metrics;
@@ -161,11 +163,11 @@ async fn begin_tls(
     let handshake = timeout(pipeline.worker.bounds.handshake, handshake).await;
 
     match handshake.unwrap_or_else(|late| Err(late.into())) {
-        Ok(Handshake::Secured(secured)) => {
+        Ok(HandshakeOutcome::Secured(secured)) => {
             outcomes.usable();
             return Some(Box::pin(serve_secured(secured, plain, pipeline, phase)));
         }
-        Ok(Handshake::Node(mut stream, node, own)) => {
+        Ok(HandshakeOutcome::Node(mut stream, node, own)) => {
             stream.get_mut().0.is_shared = true;
             // If the link fails, the other node's reset may be lost too. Keep-alive probes detect
             // that.
@@ -175,13 +177,13 @@ async fn begin_tls(
             let service = ConnectionService { pipeline, client };
             return Some(Box::pin(serve_node(stream, service, own, phase)));
         }
-        Ok(Handshake::Passed(stream, hello)) => {
+        Ok(HandshakeOutcome::Passed(stream, hello)) => {
             outcomes.usable();
             return Some(Box::pin(passthrough::serve_tls(stream, plain, hello, pipeline)));
         }
-        Ok(Handshake::MissingProxyHeader) => note_missing_header(&pipeline, address, false),
-        Ok(Handshake::Shed) => note_refusal(&pipeline.worker, Cut::HandshakeQueue),
-        Ok(Handshake::PlainHttp(mut stream)) => {
+        Ok(HandshakeOutcome::MissingProxyHeader) => note_missing_header(&pipeline, address, false),
+        Ok(HandshakeOutcome::Shed) => note_refusal(&pipeline.worker, Cut::HandshakeQueue),
+        Ok(HandshakeOutcome::PlainHttp(mut stream)) => {
             metrics.failed_handshakes.fetch_add(1, Relaxed);
             outcomes.failed(ConnectionFault::PlainHttp);
 
@@ -209,7 +211,7 @@ async fn serve_secured(
     secured: Secured,
     plain: Rc<Client>,
     pipeline: Rc<Pipeline>,
-    phase: watch::Receiver<Phase>,
+    phase: watch::Receiver<TrafficPhase>,
 ) {
     let address = plain.address();
     let gateway = plain.gateway();
@@ -250,7 +252,7 @@ async fn serve_node(
     stream: Box<TlsStream<StallGuard<TcpStream>>>,
     service: ConnectionService,
     own: OwnCertificate,
-    phase: watch::Receiver<Phase>,
+    phase: watch::Receiver<TrafficPhase>,
 ) {
     let client = service.client.clone();
     let Some(node) = client.node() else { return };
@@ -294,7 +296,7 @@ async fn serve_node(
 async fn serve_http(
     stream: Box<TlsStream<StallGuard<TcpStream>>>,
     service: ConnectionService,
-    phase: watch::Receiver<Phase>,
+    phase: watch::Receiver<TrafficPhase>,
 ) {
     if stream.get_ref().1.alpn_protocol() == Some(b"h2") {
         let drain = pin!(DrainSignal::new(phase));
@@ -308,5 +310,5 @@ async fn serve_http(
     }
 }
 
-const PLAIN_HTTP: Failure =
-    Failure::BadRequest("this port expects HTTPS; begin the URL with https://");
+const PLAIN_HTTP: RequestFailure =
+    RequestFailure::BadRequest("this port expects HTTPS; begin the URL with https://");

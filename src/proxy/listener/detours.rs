@@ -20,17 +20,17 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 use tradewind_model::lock::Locked;
 use tradewind_platform::net::tcp;
-use tradewind_routing::evidence::Finding;
+use tradewind_routing::evidence::ComparisonResult;
 use tradewind_routing::plan::MAX_FAILED_RELAYS;
 
-use crate::downstream::drain::Phase;
+use crate::downstream::drain::TrafficPhase;
 use crate::exchange::worker::Worker;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::node_identity::{NodePeer, TUNNEL_FOR_PROBES, TUNNEL_FULL, TUNNEL_OPEN};
 use crate::transport::splice::tunnel::{SharedEnd, TunnelEnd, copy};
-use crate::upstream::path::Path;
+use crate::upstream::path::NetworkPath;
 use crate::upstream::silence::{ConnectionWatch, Watched, WaysKey};
-use crate::upstream::stream::Stream;
+use crate::upstream::stream::TargetStream;
 
 /// The most tunnels that a relay carries in total. Each WebSocket needs its own tunnel.
 const TUNNELS_MAX: usize = 16_384;
@@ -43,7 +43,7 @@ const PROBES_PER_NODE_MAX: usize = 64;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The idle timeout of a tunnel that is half-closed or draining. Its ends send a ping every second
 /// for as long as a request waits.
-const LAST_SILENCE: Duration = Duration::from_secs(10);
+const CLOSING_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Counts a node's tunnel against the limits until it is dropped.
 struct Permit<'a> {
@@ -56,7 +56,7 @@ pub(super) async fn carry(
     mut near: impl TunnelEnd,
     node: &NodePeer,
     worker: &Worker,
-    mut phase: watch::Receiver<Phase>,
+    mut phase: watch::Receiver<TrafficPhase>,
 ) {
     let Ok(Ok((purpose, region))) = timeout(worker.bounds.handshake, read_request(&mut near)).await
     else {
@@ -84,16 +84,19 @@ pub(super) async fn carry(
     let near_end = SharedEnd::new(&mut near);
     let far_end = SharedEnd::new(&mut far);
     let both = async {
-        let up = pass(&near_end, &far_end, (&moved, &has_half_closed), worker);
-        tokio::try_join!(up, pass(&far_end, &near_end, (&moved, &has_half_closed), worker))
+        let up = copy_direction(&near_end, &far_end, (&moved, &has_half_closed), worker);
+        tokio::try_join!(
+            up,
+            copy_direction(&far_end, &near_end, (&moved, &has_half_closed), worker)
+        )
     };
 
     // After a half-close or in a drain, the tunnel ends as soon as it falls silent.
     let ending = async {
-        let mut silence = LAST_SILENCE;
+        let mut silence = CLOSING_IDLE_TIMEOUT;
         tokio::select! {
             () = has_half_closed.notified() => {}
-            _ = phase.wait_for(|phase| *phase != Phase::Serving) => {
+            _ = phase.wait_for(|phase| *phase != TrafficPhase::Serving) => {
                 // Closing the probe tunnel makes the other node use new connections for new
                 // requests. The delay lets one probe be answered, because this process still
                 // accepts connections during a hand-over.
@@ -160,19 +163,19 @@ async fn connect(region: &str, node: &NodePeer, worker: &Worker) -> Option<Watch
 
 /// Watches the link to the far relay, so that a lasting silence ends it. The requesting node cannot
 /// see that this part of an idle tunnel is dead.
-fn watched(link: Box<dyn Stream>, worker: &Worker) -> Watched {
+fn watched(link: Box<dyn TargetStream>, worker: &Worker) -> Watched {
     let watch = Rc::new(ConnectionWatch::of(&*link));
     watch.set_ways(WaysKey { is_for_node: true, ..WaysKey::default() }, || {
-        Box::new(Finding::Untestable)
+        Box::new(ComparisonResult::Untestable)
     });
 
     let is_relay = false;
-    worker.pool.watcher.add(&watch, Path::default(), is_relay);
+    worker.pool.watcher.add(&watch, NetworkPath::default(), is_relay);
     Watched::new(link, watch)
 }
 
 /// Copies one direction of a tunnel, then forwards the half-close.
-async fn pass(
+async fn copy_direction(
     from: &SharedEnd<'_>,
     to: &SharedEnd<'_>,
     (moved, has_half_closed): (&Cell<Instant>, &Notify),

@@ -14,12 +14,12 @@ use tokio_rustls::StartHandshake;
 use tokio_rustls::server::TlsStream;
 use tradewind_model::reports::connections::ConnectionFault;
 use tradewind_model::rule::passthrough::Carried;
-use tradewind_platform::tls::store::{Certificates, Identity, refusal};
+use tradewind_platform::tls::store::{Certificates, SelectedCertificate, refusal};
 
 use crate::downstream::stall_guard::StallGuard;
 use crate::exchange::client_chain::ClientChain;
 use crate::exchange::worker::Worker;
-use crate::listener::hello::{Hello, server_name};
+use crate::listener::hello::{ReceivedHello, server_name};
 use crate::listener::postgres;
 use crate::routes::sites::Routes;
 use crate::transport::cuts::{self, Cut};
@@ -29,7 +29,7 @@ type Stream = StallGuard<TcpStream>;
 
 /// The protocols and peers that a listening socket serves.
 #[derive(Clone)]
-pub(crate) struct Port {
+pub(crate) struct TrafficPort {
     /// The name of a named port, or `None` for an ordinary port.
     pub(crate) name: Option<&'static str>,
     /// Whether clients may use clear text.
@@ -43,7 +43,7 @@ pub(crate) struct Port {
 }
 
 /// The outcome of the handshake at a TLS port.
-pub(super) enum Handshake {
+pub(super) enum HandshakeOutcome {
     Secured(Secured),
     /// Another node has completed the handshake.
     Node(Box<TlsStream<Stream>>, NodePeer, OwnCertificate),
@@ -69,7 +69,7 @@ pub(super) struct PassedHello {
 pub(super) struct Secured {
     /// The TLS stream, boxed because it takes a kilobyte and is moved several times.
     pub(super) stream: Box<TlsStream<Stream>>,
-    pub(super) identity: Identity,
+    pub(super) identity: SelectedCertificate,
     pub(super) chain: Option<ClientChain>,
     /// Whether a TCP rule takes the connection.
     pub(super) is_tcp: bool,
@@ -77,14 +77,14 @@ pub(super) struct Secured {
 
 pub(super) async fn handshake(
     mut stream: Stream,
-    port: &Port,
+    port: &TrafficPort,
     is_only_for_nodes: bool,
     worker: &Worker,
-) -> io::Result<Handshake> {
+) -> io::Result<HandshakeOutcome> {
     let mut first = [0];
     // An HTTP method begins with a letter, and a TLS record does not.
     if stream.inner.peek(&mut first).await? == 1 && first[0].is_ascii_uppercase() {
-        return Ok(Handshake::PlainHttp(stream));
+        return Ok(HandshakeOutcome::PlainHttp(stream));
     }
 
     let is_postgres = first == [postgres::FIRST_BYTE]
@@ -93,7 +93,7 @@ pub(super) async fn handshake(
     let hello = if is_postgres {
         Box::pin(postgres_hello(&mut stream, port, worker)).await?
     } else {
-        Hello::read(&mut stream).await?
+        ReceivedHello::read(&mut stream).await?
     };
 
     let is_for_nodes = |alpn: &[u8]| RELAY_PROTOCOLS.contains(&alpn);
@@ -109,11 +109,11 @@ pub(super) async fn handshake(
 
         let node = nodes.peer(stream.get_ref().1.peer_certificates().unwrap_or_default());
         let node = node.ok_or(io::ErrorKind::PermissionDenied)?;
-        return Ok(Handshake::Node(Box::new(stream), node, own));
+        return Ok(HandshakeOutcome::Node(Box::new(stream), node, own));
     }
 
     if is_only_for_nodes {
-        return Ok(Handshake::MissingProxyHeader);
+        return Ok(HandshakeOutcome::MissingProxyHeader);
     }
 
     if port.serves_tls
@@ -121,20 +121,24 @@ pub(super) async fn handshake(
         && let Some(name) = server_name(&hello.bytes)
         && worker.routes.load().passes(port.name, &name)
     {
-        return Ok(Handshake::Passed(
+        return Ok(HandshakeOutcome::Passed(
             stream,
             PassedHello { name, bytes: hello.bytes, is_postgres },
         ));
     }
 
     let hello = StartHandshake::from_parts(hello.accept(&mut stream).await?, stream);
-    with_client(hello, port, worker).await
+    handshake_with_client(hello, port, worker).await
 }
 
 /// Reads the hello of a PostgreSQL client. Fails unless the rule of its server name expects such clients.
-async fn postgres_hello(stream: &mut Stream, port: &Port, worker: &Worker) -> io::Result<Hello> {
+async fn postgres_hello(
+    stream: &mut Stream,
+    port: &TrafficPort,
+    worker: &Worker,
+) -> io::Result<ReceivedHello> {
     postgres::accept_tls(stream).await?;
-    let hello = Hello::read(stream).await?;
+    let hello = ReceivedHello::read(stream).await?;
 
     let name = server_name(&hello.bytes);
     if worker
@@ -150,11 +154,11 @@ async fn postgres_hello(stream: &mut Stream, port: &Port, worker: &Worker) -> io
     Err(io::Error::other(format!("no rule with startTls: postgres takes {name}")))
 }
 
-async fn with_client(
+async fn handshake_with_client(
     hello: StartHandshake<Stream>,
-    port: &Port,
+    port: &TrafficPort,
     worker: &Worker,
-) -> io::Result<Handshake> {
+) -> io::Result<HandshakeOutcome> {
     let certificates = port.certificates.as_deref();
     let outcomes = &worker.metrics.connection_outcomes;
     let name = hello.client_hello().server_name().map(str::to_owned);
@@ -189,16 +193,16 @@ async fn with_client(
         return Err(io::ErrorKind::NotFound.into());
     };
 
-    let Terms { config, asks, is_tcp } =
-        terms(&worker.routes.load(), port.name, &identity, &hello.client_hello())
+    let HandshakeSettings { config, asks, is_tcp } =
+        handshake_settings(&worker.routes.load(), port.name, &identity, &hello.client_hello())
             .map_err(io::Error::other)?;
 
     let turn = tokio::select! {
         biased;
         turn = worker.handshakes.turn() => turn,
-        () = hang_up(&hello.io.inner) => return Err(io::ErrorKind::UnexpectedEof.into()),
+        () = wait_for_hang_up(&hello.io.inner) => return Err(io::ErrorKind::UnexpectedEof.into()),
     };
-    let Some(turn) = turn else { return Ok(Handshake::Shed) };
+    let Some(turn) = turn else { return Ok(HandshakeOutcome::Shed) };
     let stream = turn.run(|| hello.into_stream(config)).await;
 
     // The metrics record for each server name whether clients accept its certificate.
@@ -215,11 +219,11 @@ async fn with_client(
     let stream = Box::new(stream?);
     let chain =
         asks.then(|| ClientChain::new(stream.get_ref().1.peer_certificates().unwrap_or_default()));
-    Ok(Handshake::Secured(Secured { stream, identity, chain, is_tcp }))
+    Ok(HandshakeOutcome::Secured(Secured { stream, identity, chain, is_tcp }))
 }
 
 /// Resolves only if the client closes its connection without sending another byte.
-async fn hang_up(socket: &TcpStream) {
+async fn wait_for_hang_up(socket: &TcpStream) {
     if matches!(socket.peek(&mut [0]).await, Ok(1..)) {
         std::future::pending().await
     }
@@ -236,8 +240,13 @@ pub(super) fn note_refusal(worker: &Worker, reason: Cut) {
 
 /// Whether the port routes connections by server name and cannot serve `name`. The connection is
 /// then closed without an alert, as if the node did not speak TLS itself.
-fn is_unknown(name: &str, identity: Option<&Identity>, port: &Port, routes: &Routes) -> bool {
-    let is_useful = |identity: &Identity| {
+fn is_unknown(
+    name: &str,
+    identity: Option<&SelectedCertificate>,
+    port: &TrafficPort,
+    routes: &Routes,
+) -> bool {
+    let is_useful = |identity: &SelectedCertificate| {
         routes.takes_requests(port.name)
             || routes.passthrough(port.name, identity.requested_name()).is_some()
             || port.name.is_none() && identity.suits(Some(name))
@@ -246,19 +255,19 @@ fn is_unknown(name: &str, identity: Option<&Identity>, port: &Port, routes: &Rou
 }
 
 /// The handshake settings that the rules of a port require.
-struct Terms {
+struct HandshakeSettings {
     config: Arc<ServerConfig>,
     /// Whether the client is asked for a certificate.
     asks: bool,
     is_tcp: bool,
 }
 
-fn terms(
+fn handshake_settings(
     routes: &Routes,
     port: Option<&str>,
-    identity: &Identity,
+    identity: &SelectedCertificate,
     hello: &ClientHello<'_>,
-) -> Result<Terms, rustls::Error> {
+) -> Result<HandshakeSettings, rustls::Error> {
     let name = identity.requested_name();
     let asks = routes.asks_for_certificate(port, name);
     let mut config = if asks {
@@ -280,7 +289,7 @@ fn terms(
         Arc::make_mut(&mut config).alpn_protocols = protocols;
     }
 
-    Ok(Terms { config, asks, is_tcp: tcp.is_some() })
+    Ok(HandshakeSettings { config, asks, is_tcp: tcp.is_some() })
 }
 
 /// Classifies the error of a failed handshake.

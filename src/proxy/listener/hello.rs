@@ -27,18 +27,18 @@ const SERVER_NAME: [u8; 2] = [0, 0];
 const HOST_NAME: [u8; 1] = [0];
 
 /// The first bytes that a TLS client has sent.
-pub(super) struct Hello {
+pub(super) struct ReceivedHello {
     pub(super) bytes: Vec<u8>,
     /// The result of parsing the bytes with rustls.
     pub(super) accepted: Result<Accepted, (rustls::Error, AcceptedAlert)>,
 }
 
 /// A cursor that consumes bytes from the front of a slice.
-struct Reader<'b>(&'b [u8]);
+struct TlsCursor<'b>(&'b [u8]);
 
-impl Hello {
+impl ReceivedHello {
     /// Reads until rustls accepts or refuses the bytes. The client gets no answer yet.
-    pub(super) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Hello> {
+    pub(super) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<ReceivedHello> {
         let mut acceptor = Acceptor::default();
         let mut bytes = Vec::new();
 
@@ -52,7 +52,7 @@ impl Hello {
             let mut new = &bytes[before..];
             while !new.is_empty() && acceptor.read_tls(&mut new)? > 0 {}
             if let Some(accepted) = acceptor.accept().transpose() {
-                return Ok(Hello { bytes, accepted });
+                return Ok(ReceivedHello { bytes, accepted });
             }
         }
 
@@ -81,10 +81,10 @@ impl Hello {
 /// Returns the server name of a complete hello, in lower case. Returns `None` if there are several
 /// names, because the target might choose a different name than this node.
 pub(crate) fn server_name(bytes: &[u8]) -> Option<String> {
-    let mut records = Reader(bytes);
+    let mut records = TlsCursor(bytes);
     let message = std::iter::from_fn(|| records.handshake_record()).collect::<Vec<_>>().concat();
 
-    let mut hello = Reader(message.strip_prefix(&CLIENT_HELLO)?).vector(3)?;
+    let mut hello = TlsCursor(message.strip_prefix(&CLIENT_HELLO)?).vector(3)?;
     hello.bytes(FIXED_BYTES)?;
     let _session_id = hello.vector(1)?;
     let _cipher_suites = hello.vector(2)?;
@@ -102,7 +102,7 @@ pub(crate) fn server_name(bytes: &[u8]) -> Option<String> {
         }
     }
 
-    let mut names = Reader(found?.vector(2)?.0.strip_prefix(&HOST_NAME)?);
+    let mut names = TlsCursor(found?.vector(2)?.0.strip_prefix(&HOST_NAME)?);
     let name = DnsName::try_from(names.vector(2)?.0).ok()?;
     let is_single = !names.0.starts_with(&HOST_NAME);
     is_single.then(|| name.as_ref().trim_end_matches('.').to_ascii_lowercase())
@@ -110,27 +110,27 @@ pub(crate) fn server_name(bytes: &[u8]) -> Option<String> {
 
 /// Returns the total length of the complete handshake records at the start of `bytes`.
 pub(crate) fn handshake_length(bytes: &[u8]) -> usize {
-    let mut records = Reader(bytes);
+    let mut records = TlsCursor(bytes);
     while records.handshake_record().is_some() {}
     bytes.len() - records.0.len()
 }
 
-impl<'b> Reader<'b> {
+impl<'b> TlsCursor<'b> {
     fn bytes(&mut self, count: usize) -> Option<&'b [u8]> {
         self.0.split_off(..count)
     }
 
     /// Reads a vector whose length prefix has `length_bytes` bytes (RFC 8446, section 3.4).
-    fn vector(&mut self, length_bytes: usize) -> Option<Reader<'b>> {
+    fn vector(&mut self, length_bytes: usize) -> Option<TlsCursor<'b>> {
         let digits = self.bytes(length_bytes)?;
         let length = digits.iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte));
-        self.bytes(length).map(Reader)
+        self.bytes(length).map(TlsCursor)
     }
 
     /// Reads the content of the next record. Consumes nothing unless it is a complete handshake
     /// record.
     fn handshake_record(&mut self) -> Option<&'b [u8]> {
-        let mut rest = Reader(self.0);
+        let mut rest = TlsCursor(self.0);
         let [HANDSHAKE_RECORD, ..] = rest.bytes(RECORD_PREFIX_BYTES)? else { return None };
         let content = rest.vector(2)?;
         *self = rest;

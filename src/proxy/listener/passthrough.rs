@@ -45,7 +45,7 @@ pub(super) async fn serve_tls(
     let announced = move |settings: &Passthrough| [header(settings), hello].concat().into();
     let tunnel = tokio::select! {
         biased;
-        tunnel = Box::pin(pipeline.pass(passed(&plain), Some(&name), Carried::Tls, announced)) => tunnel,
+        tunnel = Box::pin(pipeline.pass(passthrough_client(&plain), Some(&name), Carried::Tls, announced)) => tunnel,
         () = read_until_gone(&mut stream, &mut early) => None,
     };
 
@@ -57,7 +57,7 @@ pub(super) async fn serve_tls(
 
 /// Forwards a plain TCP connection to a target until either side ends it.
 pub(super) async fn serve_tcp(stream: Socket, plain: &Client, pipeline: &Pipeline) {
-    forward(stream, |it| &it.inner, passed(plain), Carried::Tcp, pipeline).await;
+    forward(stream, |it| &it.inner, passthrough_client(plain), Carried::Tcp, pipeline).await;
 }
 
 /// Forwards the decrypted bytes of a connection whose TLS this node has terminated.
@@ -125,7 +125,7 @@ async fn left_during_wait(socket: &TcpStream, client: &Client) {
 
 /// Returns the `Client` that rules see for a forwarded connection. It is marked as using TLS, so
 /// that the settings of sites for plain HTTP do not apply.
-fn passed(plain: &Client) -> Rc<Client> {
+fn passthrough_client(plain: &Client) -> Rc<Client> {
     let gateway = Gateway { ended_tls: true, ..plain.gateway() };
     Client::new(plain.address(), None, gateway).succeeding(plain)
 }

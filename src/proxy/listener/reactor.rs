@@ -16,7 +16,7 @@ use tradewind_platform::os;
 ///
 /// Other threads end stalled responses to free memory. With Tokio's default of 31, a busy thread
 /// would receive megabytes of new data for each such response.
-const REMOTE_TURN: u32 = 2;
+const GLOBAL_QUEUE_INTERVAL: u32 = 2;
 /// The largest allocation that jemalloc caches for a traffic thread. It is large enough for the
 /// pieces of an upload.
 const CACHED_BYTES_MAX: usize = 128 << 10;
@@ -38,7 +38,7 @@ impl Reactor {
     fn new(sockets: Vec<std::net::TcpListener>) -> io::Result<Reactor> {
         let runtime = Builder::new_current_thread()
             .enable_all()
-            .global_queue_interval(REMOTE_TURN)
+            .global_queue_interval(GLOBAL_QUEUE_INTERVAL)
             .build_local(LocalOptions::default())?;
 
         let context = runtime.enter();

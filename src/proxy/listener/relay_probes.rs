@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::downstream::drain::Phase;
+use crate::downstream::drain::TrafficPhase;
 use crate::transport::node_identity::{NodePeer, PROBE_DRAINING, PROBE_SERVING};
 
 /// Answers probes until the connection is idle, the other node is revoked, or this process ends.
@@ -21,7 +21,7 @@ pub(super) async fn answer(
     is_padded: bool,
     node: &NodePeer,
     is_draining: &AtomicBool,
-    mut phase: watch::Receiver<Phase>,
+    mut phase: watch::Receiver<TrafficPhase>,
 ) {
     // The first probe is answered in any phase. During a hand-over the old process still accepts
     // connections, and closing one would make the relay look unreachable.
@@ -29,7 +29,7 @@ pub(super) async fn answer(
     while is_open {
         is_open = tokio::select! {
             is_open = answer_one(&mut stream, is_padded, node, is_draining) => is_open,
-            _ = phase.wait_for(|phase| *phase != Phase::Serving) => false,
+            _ = phase.wait_for(|phase| *phase != TrafficPhase::Serving) => false,
         };
     }
 }

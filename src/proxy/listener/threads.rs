@@ -26,7 +26,7 @@ pub use tradewind_platform::net::sockets::ListenError;
 use tradewind_platform::net::sockets::Sockets;
 use tradewind_platform::telemetry::access_log::AccessLog;
 use tradewind_platform::telemetry::clock::Clock;
-use tradewind_platform::telemetry::request_metrics::{RequestMetrics, Tally};
+use tradewind_platform::telemetry::request_metrics::{RequestMetrics, ThreadMetrics};
 use tradewind_platform::telemetry::tracer::Tracer;
 use tradewind_platform::tls::store::Certificates;
 
@@ -36,13 +36,13 @@ use crate::cache::store::CacheStore;
 pub(crate) use crate::downstream::drain::ACCEPT_GRACE;
 use crate::downstream::drain::AcceptGrace;
 pub use crate::downstream::drain::DrainCause;
-pub(crate) use crate::downstream::drain::Phase;
+pub(crate) use crate::downstream::drain::TrafficPhase;
 use crate::exchange::bounds::Bounds;
 use crate::exchange::lag::Lag;
 use crate::exchange::shedding::Shedding;
 use crate::exchange::worker::Worker;
 use crate::listener::connection;
-use crate::listener::handshake::{Port, note_refusal};
+use crate::listener::handshake::{TrafficPort, note_refusal};
 use crate::listener::quic::endpoint;
 use crate::listener::quic::endpoint::{EndpointSettings, ThreadSockets};
 use crate::listener::quic::sockets::{Http3Sockets, RunningSockets};
@@ -59,9 +59,9 @@ use crate::transport::flow_control::window;
 use crate::transport::splice::pipe::Pipes;
 use crate::transport::stall;
 use crate::transport::write_batch::WriteBatch;
-use crate::upstream::dial::{Dialer, Distance};
+use crate::upstream::dial::{Distance, TargetDialer};
 use crate::upstream::idle_budget::IdleBudget;
-use crate::upstream::pool::Pool;
+use crate::upstream::pool::ConnectionPool;
 use crate::upstream::relays::Relaying;
 use crate::upstream::resolve::{AddressPolicy, Resolver};
 use crate::upstream::tls::TargetTls;
@@ -86,7 +86,7 @@ pub struct ProxyConfig {
     pub bounds: Bounds,
     pub shedding: Arc<Shedding>,
     pub cache_store: Arc<CacheStore>,
-    pub tls: Option<Tls>,
+    pub tls: Option<TlsListeners>,
     pub target_tls: Arc<TargetTls>,
     /// Networks whose connections begin with a header of the PROXY protocol.
     pub proxy_protocol_peers: Vec<Network>,
@@ -100,7 +100,7 @@ pub struct ProxyConfig {
 }
 
 /// The listening addresses that serve TLS, and their certificates.
-pub struct Tls {
+pub struct TlsListeners {
     pub addresses: Vec<SocketAddr>,
     pub certificates: Arc<Certificates>,
     /// The port to which plain HTTP requests are redirected. With `None`, the rules handle those
@@ -109,13 +109,13 @@ pub struct Tls {
 }
 
 impl ProxyConfig {
-    /// Returns the `Port` settings of each listening address.
-    fn ports(&self) -> HashMap<SocketAddr, Port> {
+    /// Returns the `TrafficPort` settings of each listening address.
+    fn ports(&self) -> HashMap<SocketAddr, TrafficPort> {
         let mut ports = HashMap::new();
         for address in &self.sockets.addresses {
             let tls = self.tls.as_ref().filter(|tls| tls.addresses.contains(address));
             let serves_nodes = self.relaying.listen.contains(address);
-            let port = Port {
+            let port = TrafficPort {
                 name: None,
                 serves_http: tls.is_none() && !serves_nodes,
                 serves_tls: tls.is_some(),
@@ -126,7 +126,7 @@ impl ProxyConfig {
         }
 
         for named in self.sockets.named.iter().flat_map(NamedPort::singles) {
-            let port = Port {
+            let port = TrafficPort {
                 // The name is leaked, so that records can copy it without reference counting. A
                 // port stays open until the process exits.
                 name: Some(named.name.leak()),
@@ -161,7 +161,7 @@ pub struct ProxyHandle {
     /// last handle is dropped.
     sockets: Vec<std::net::TcpListener>,
     http3: Option<RunningSockets>,
-    phase: watch::Sender<Phase>,
+    phase: watch::Sender<TrafficPhase>,
     threads: Vec<JoinHandle<()>>,
     metrics: Arc<RequestMetrics>,
     tracer: Option<Arc<Tracer>>,
@@ -180,7 +180,7 @@ impl ProxyHandle {
         let http3 = config.http3.as_ref().map(Http3Sockets::running).transpose().map_err(fail)?;
         let mut datagrams = config.http3.as_mut().map(|http3| std::mem::take(&mut http3.rows));
 
-        let (phase, watched) = watch::channel(Phase::Serving);
+        let (phase, watched) = watch::channel(TrafficPhase::Serving);
         let tracer = config.tracer.clone();
         let cache = Arc::new(Cache::new(config.cache_store.clone()));
         let config = Arc::new(config);
@@ -241,7 +241,7 @@ impl ProxyHandle {
         if let Some(http3) = self.http3.take() {
             http3.steering.leave();
         }
-        self.phase.send_replace(Phase::Draining(cause));
+        self.phase.send_replace(TrafficPhase::Draining(cause));
 
         let threads = std::mem::take(&mut self.threads);
         let mut joined = tokio::task::spawn_blocking(move || {
@@ -255,7 +255,7 @@ impl ProxyHandle {
         if !matches!(hurry.run_until_cancelled(waiting).await, Some(Ok(_))) {
             let open = self.metrics.connections.get().unsigned_abs();
             self.metrics.cuts.add(Cut::DrainTimeout, open, None);
-            self.phase.send_replace(Phase::Ended);
+            self.phase.send_replace(TrafficPhase::Ended);
             // Waiting lets the aborted requests reach the access log before the caller continues.
             let _ = tokio::time::timeout(END_TIMEOUT, joined).await;
         }
@@ -269,17 +269,17 @@ impl ProxyHandle {
 
 impl Drop for ProxyHandle {
     fn drop(&mut self) {
-        self.phase.send_replace(Phase::Ended);
+        self.phase.send_replace(TrafficPhase::Ended);
     }
 }
 
 fn run(
     config: &ProxyConfig,
-    ports: &HashMap<SocketAddr, Port>,
+    ports: &HashMap<SocketAddr, TrafficPort>,
     cache: Arc<Cache>,
     Reactor { runtime, listeners }: Reactor,
     http3: Option<ThreadSockets>,
-    phase: watch::Receiver<Phase>,
+    phase: watch::Receiver<TrafficPhase>,
 ) {
     let bounds = config.bounds;
     window::limit_budget(bounds.windows);
@@ -290,7 +290,7 @@ fn run(
     let pipeline = pipeline(config, cache, connections.clone());
 
     runtime.block_on(async {
-        tokio::task::spawn_local(pipeline.worker.pool.clone().keep());
+        tokio::task::spawn_local(pipeline.worker.pool.clone().run_upkeep());
         if let Some(log_sender) = pipeline.worker.access_log.clone() {
             tokio::task::spawn_local(log_sender.keep());
         }
@@ -329,7 +329,7 @@ fn run(
         let mut ended = phase.clone();
         tokio::select! {
             _ = connections.acquire_many(all) => {}
-            _ = ended.wait_for(|phase| *phase == Phase::Ended) => {}
+            _ = ended.wait_for(|phase| *phase == TrafficPhase::Ended) => {}
         }
 
         for endpoint in &endpoints {
@@ -402,11 +402,11 @@ pub(crate) fn pipeline(
     })
 }
 
-fn pool(config: &ProxyConfig, tally: Arc<Tally>) -> Rc<Pool> {
+fn pool(config: &ProxyConfig, tally: Arc<ThreadMetrics>) -> Rc<ConnectionPool> {
     let mut own = config.sockets.addresses.clone();
     own.extend(config.sockets.named.iter().flat_map(NamedPort::singles).map(|port| port.address));
 
-    let dialer = Dialer {
+    let dialer = TargetDialer {
         resolver: Resolver::new(config.policy.clone()).with_traffic_ports(own),
         distance: config.distance.clone(),
         tls: config.target_tls.clone(),
@@ -414,15 +414,15 @@ fn pool(config: &ProxyConfig, tally: Arc<Tally>) -> Rc<Pool> {
         room: config.shedding.room.clone(),
         relaying: config.relaying.clone(),
     };
-    Pool::new(dialer, IdleBudget::new(config.bounds.idle_connections, tally))
+    ConnectionPool::new(dialer, IdleBudget::new(config.bounds.idle_connections, tally))
 }
 
 struct Acceptor {
     listener: TcpListener,
-    port: Rc<Port>,
+    port: Rc<TrafficPort>,
 }
 
-async fn accept(acceptor: Acceptor, pipeline: Rc<Pipeline>, phase: watch::Receiver<Phase>) {
+async fn accept(acceptor: Acceptor, pipeline: Rc<Pipeline>, phase: watch::Receiver<TrafficPhase>) {
     let mut grace = AcceptGrace::new(phase.clone(), || pipeline.worker.draining.set(true));
     while let Some(accepted) = grace.next(acceptor.listener.accept()).await {
         match accepted {
@@ -452,7 +452,7 @@ async fn accept(acceptor: Acceptor, pipeline: Rc<Pipeline>, phase: watch::Receiv
 
     // This flag turns the cache off. It is set only after the grace period, whose traffic would
     // otherwise all go to the targets.
-    let is_handed_over = *phase.borrow() == Phase::Draining(DrainCause::HandOver);
+    let is_handed_over = *phase.borrow() == TrafficPhase::Draining(DrainCause::HandOver);
     pipeline.worker.is_handed_over.set(is_handed_over);
     pipeline.worker.shedding.is_handed_over.store(is_handed_over, Relaxed);
 }

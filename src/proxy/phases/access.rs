@@ -2,17 +2,17 @@
 //! preflights of `cors`.
 
 use http::Method;
-use tradewind_rules::filters::{Answer, AnswerRequest};
+use tradewind_rules::filters::{AnswerRequest, FilterAnswer};
 
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
-use crate::exchange::reply::Reply;
+use crate::exchange::reply::LocalReply;
 use crate::phases::redirect;
 use crate::phases::url_template::Filler;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 
 /// Ends the request if an `access`, `redirect` or `cors` filter refuses or answers it.
-pub(crate) fn check(exchange: &Exchange) -> Result<(), Reply> {
+pub(crate) fn check(exchange: &Exchange) -> Result<(), LocalReply> {
     let Some(filters) = exchange.filters() else { return Ok(()) };
     if !filters.answer.applying(&exchange.input).any(|it| it.may_answer(&exchange.parts.method)) {
         return Ok(());
@@ -32,21 +32,21 @@ pub(super) fn reply_of(
     prefix: Option<usize>,
     filler: &Filler<'_>,
     method: &Method,
-) -> Option<Reply> {
+) -> Option<LocalReply> {
     match filter.answer(filler.asked)? {
-        Answer::Refuse(status) => Some(Failure::Denied(status).into()),
-        Answer::Close => Some(Failure::Closed.into()),
-        Answer::Redirect(rule) => match filler.redirect(rule) {
+        FilterAnswer::Refuse(status) => Some(RequestFailure::Denied(status).into()),
+        FilterAnswer::Close => Some(RequestFailure::Closed.into()),
+        FilterAnswer::Redirect(rule) => match filler.redirect(rule) {
             Ok(mut rule) => {
                 // The redirect stays on the named port: that port also accepts TLS, and port 443
                 // has other rules.
                 if filler.asked.port.is_some() && rule.host.is_none() && rule.port.is_none() {
                     rule.to_mut().port = filler.url.authority.port();
                 }
-                redirect::respond_elsewhere(&rule, prefix, filler.url, method).map(Reply::from)
+                redirect::respond_elsewhere(&rule, prefix, filler.url, method).map(LocalReply::from)
             }
             Err(failure) => Some(failure.into()),
         },
-        Answer::Head(head) => Some(head.map(|()| ProxyBody::empty()).into()),
+        FilterAnswer::Head(head) => Some(head.map(|()| ProxyBody::empty()).into()),
     }
 }

@@ -14,7 +14,7 @@ use http::{Method, Response};
 use tradewind_model::protocol::acme::{PATH, REHEARSAL};
 
 use crate::exchange::body::response::ProxyBody;
-use crate::exchange::reply::Reply;
+use crate::exchange::reply::LocalReply;
 use crate::exchange::url::RequestUrl;
 use crate::exchange::{Exchange, url};
 use crate::routes::sites::Routes;
@@ -23,7 +23,7 @@ use crate::routes::sites::Routes;
 pub(crate) fn answer_challenge(
     challenges: &ArcSwap<Challenges>,
     exchange: &Exchange,
-) -> Result<(), Reply> {
+) -> Result<(), LocalReply> {
     let parts = &exchange.parts;
     if let Some(token) = parts.uri.path().strip_prefix(PATH)
         && matches!(parts.method, Method::GET | Method::HEAD)
@@ -67,11 +67,11 @@ impl Challenges {
 /// Whether `text` has the form of an ACME token: base64url without padding.
 fn is_token(text: &str) -> bool {
     let is_digit = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
-    !text.is_empty() && text.len() <= TOKEN_BYTES && text.bytes().all(is_digit)
+    !text.is_empty() && text.len() <= MAX_TOKEN_BYTES && text.bytes().all(is_digit)
 }
 
 /// The maximum length of a token. Certificate authorities use 43 characters.
-const TOKEN_BYTES: usize = 512;
+const MAX_TOKEN_BYTES: usize = 512;
 
 #[cfg(test)]
 mod tests {

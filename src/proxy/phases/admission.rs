@@ -8,26 +8,26 @@ use crate::exchange::url::{BadRequest, StoredUrl};
 use crate::exchange::{Exchange, url};
 use crate::phases::ready;
 use crate::transport::cuts::{self, Cut};
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::{headers, loops};
 
 /// Refuses a request that is malformed or that this node cannot serve. Otherwise parses and stores
 /// its URL.
-pub(crate) fn admit(exchange: &mut Exchange) -> Result<(), Failure> {
+pub(crate) fn admit(exchange: &mut Exchange) -> Result<(), RequestFailure> {
     let Exchange { worker, client, parts, .. } = &*exchange;
     let presence = exchange.presence;
     // An overloaded node stays ready: otherwise its load would overload the next region.
     if worker.shedding.refuses(&worker.metrics.in_flight) && !ready::is_check(exchange) {
         worker.metrics.shed.fetch_add(1, Relaxed);
         cuts::note(Cut::Overloaded);
-        return Err(Failure::Overloaded);
+        return Err(RequestFailure::Overloaded);
     }
 
     if is_refused_method(&parts.method) {
-        return Err(Failure::MethodRefused);
+        return Err(RequestFailure::MethodRefused);
     }
 
-    let bad = |why: BadRequest| Failure::BadRequest(why.as_str());
+    let bad = |why: BadRequest| RequestFailure::BadRequest(why.as_str());
     if parts.version >= Version::HTTP_2 {
         url::http2(parts, presence).map_err(bad)?;
     }
@@ -39,13 +39,13 @@ pub(crate) fn admit(exchange: &mut Exchange) -> Result<(), Failure> {
     // A trusted proxy sends requests for the hosts of all its clients over one connection.
     let may_use = client.may_use_host(&authority.host) || client.gateway().is_trusted;
     if (!may_use || !client.may_use_scheme(&parts.uri)) && !ready::is_check(exchange) {
-        return Err(Failure::Misdirected);
+        return Err(RequestFailure::Misdirected);
     }
 
     let path = url::path(&parts.uri, &parts.method).map_err(bad)?;
     let been_passed_on = presence.via || presence.cdn_loop;
     if been_passed_on && loops::is_loop(&parts.headers, worker.own.as_bytes()) {
-        return Err(Failure::Loop);
+        return Err(RequestFailure::Loop);
     }
 
     exchange.stored_url = StoredUrl::new(&authority, &path, &parts.uri);

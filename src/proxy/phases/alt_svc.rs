@@ -11,7 +11,7 @@ use http::{Response, Version};
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::url::split_port;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 
 /// Caches the most recent `Alt-Svc` value, together with its port.
 #[derive(Debug, Default)]
@@ -23,7 +23,7 @@ impl AltSvc {
         &self,
         exchange: &Exchange,
         response: &mut Response<ProxyBody>,
-        failure: Option<Failure>,
+        failure: Option<RequestFailure>,
     ) {
         let parts = &exchange.parts;
         let response = response.headers_mut();
@@ -32,7 +32,9 @@ impl AltSvc {
         }
 
         // A QUIC handshake never asks for a client certificate, and is never passed through.
-        if exchange.client.chain().is_some() || failure.is_some_and(Failure::needs_own_handshake) {
+        if exchange.client.chain().is_some()
+            || failure.is_some_and(RequestFailure::needs_own_handshake)
+        {
             response.insert(ALT_SVC, HeaderValue::from_static("clear"));
             return;
         }
@@ -53,11 +55,11 @@ impl AltSvc {
             return Some(value.clone());
         }
 
-        let value = HeaderValue::try_from(format!("h3=\":{port}\"; ma={SECONDS}")).ok()?;
+        let value = HeaderValue::try_from(format!("h3=\":{port}\"; ma={MAX_AGE_SECONDS}")).ok()?;
         Some(last.insert((port, value)).1.clone())
     }
 }
 
 const DEFAULT_PORT: u16 = 443;
 /// For how long clients remember the `Alt-Svc` entry.
-const SECONDS: u32 = 3_600;
+const MAX_AGE_SECONDS: u32 = 3_600;

@@ -6,14 +6,14 @@ use tradewind_rules::filters::vary_by;
 
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 
 /// Applies the response header and CORS filters. `failure` is set if the response is an error of
 /// this node.
 pub(crate) fn apply(
     exchange: &Exchange,
     response: &mut Response<ProxyBody>,
-    failure: Option<Failure>,
+    failure: Option<RequestFailure>,
 ) {
     let Some(filters) = exchange.filters() else { return };
 

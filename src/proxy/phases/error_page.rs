@@ -4,12 +4,12 @@ use http::{Response, Version};
 
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::{Exchange, error_page, grpc, reply};
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 
 /// Builds the response to a failure, with the rule's error page if it has one.
-pub(crate) fn render(exchange: &Exchange, failure: Failure) -> Response<ProxyBody> {
+pub(crate) fn render(exchange: &Exchange, failure: RequestFailure) -> Response<ProxyBody> {
     exchange.recorder.fails(failure);
-    if failure == Failure::Internal {
+    if failure == RequestFailure::Internal {
         tracing::error!("a request failed because of a defect of this proxy");
     }
 
@@ -22,7 +22,7 @@ pub(crate) fn render(exchange: &Exchange, failure: Failure) -> Response<ProxyBod
     if let Some(page) = error_page::replace_own(exchange, failure, response.headers_mut()) {
         *response.body_mut() = page;
     }
-    if failure == Failure::Closed {
+    if failure == RequestFailure::Closed {
         *response.body_mut() = ProxyBody::Closed;
     }
 
@@ -33,14 +33,14 @@ pub(crate) fn render(exchange: &Exchange, failure: Failure) -> Response<ProxyBod
 pub(crate) fn convert_for_streams(
     exchange: &Exchange,
     response: &mut Response<ProxyBody>,
-    failure: Option<Failure>,
+    failure: Option<RequestFailure>,
 ) {
     let Some(failure) = failure else { return };
     if exchange.parts.version < Version::HTTP_2 {
         return;
     }
 
-    if failure == Failure::Refused {
+    if failure == RequestFailure::Refused {
         // A client whose stream is refused may send the request again, whatever its method.
         *response.body_mut() = ProxyBody::Refused;
     } else if let Some(call) = exchange.call {

@@ -11,21 +11,21 @@ use tokio::time::Instant;
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::worker::Worker;
-use crate::transport::body::Progress;
-use crate::transport::failure::Failure;
+use crate::transport::body::BodyProgress;
+use crate::transport::failure::RequestFailure;
 use crate::transport::unused_body;
 
 /// Drains a request body that no target has received, so that the connection can be kept alive.
 /// Skips that if the connection closes anyway.
-pub(crate) async fn discard_body(exchange: &mut Exchange, failure: Option<Failure>) {
+pub(crate) async fn discard_body(exchange: &mut Exchange, failure: Option<RequestFailure>) {
     let Some(mut body) = exchange.body.take() else { return };
     if exchange.parts.version >= Version::HTTP_2 || body.is_end_stream() {
         return;
     }
 
     let worker = &exchange.worker;
-    let progress = Progress::new(worker.clock, Instant::now());
-    exchange.client.activity.reads(progress.clone());
+    let progress = BodyProgress::new(worker.clock, Instant::now());
+    exchange.client.activity.set_body_progress(progress.clone());
 
     if must_close(worker, failure) || is_crowded(worker) {
         return;
@@ -44,7 +44,7 @@ pub(crate) async fn discard_body(exchange: &mut Exchange, failure: Option<Failur
 pub(crate) fn decide(
     exchange: &Exchange,
     response: &mut Response<ProxyBody>,
-    failure: Option<Failure>,
+    failure: Option<RequestFailure>,
     is_local: bool,
 ) {
     let activity = &exchange.client.activity;
@@ -56,10 +56,10 @@ pub(crate) fn decide(
     let crowded = is_crowded(&exchange.worker);
     // A `clientCertificate` or `passthrough` filter that is newer than the connection takes effect
     // only with a new handshake.
-    let is_outdated = failure.is_some_and(Failure::needs_own_handshake)
+    let is_outdated = failure.is_some_and(RequestFailure::needs_own_handshake)
         && exchange.client.server_name() == Some(&exchange.url().authority.host);
     // A port without rules may be reassigned to a service that its former clients must not reach.
-    let is_vacant = failure == Some(Failure::NoRoute)
+    let is_vacant = failure == Some(RequestFailure::NoRoute)
         && exchange.client.port.is_some()
         && !exchange.worker.routes.load().takes_requests(exchange.client.port);
     let reconnects = is_outdated || is_vacant || ends_for_drain(exchange, response.status());
@@ -68,7 +68,7 @@ pub(crate) fn decide(
         if reconnects {
             activity.set_goes_away();
         }
-        if crowded || failure == Some(Failure::Overloaded) {
+        if crowded || failure == Some(RequestFailure::Overloaded) {
             activity.set_closing();
         }
         return;
@@ -96,9 +96,11 @@ pub(crate) fn decide(
 
 /// Whether an HTTP/1 connection must close after this response. That includes malformed requests,
 /// because it is uncertain where they end (RFC 9112, section 6.3).
-fn must_close(worker: &Worker, failure: Option<Failure>) -> bool {
-    let always =
-        matches!(failure, Some(Failure::Overloaded | Failure::BadRequest(_) | Failure::Closed));
+fn must_close(worker: &Worker, failure: Option<RequestFailure>) -> bool {
+    let always = matches!(
+        failure,
+        Some(RequestFailure::Overloaded | RequestFailure::BadRequest(_) | RequestFailure::Closed)
+    );
     always || worker.draining.get()
 }
 

@@ -4,20 +4,20 @@ use http::header::ALLOW;
 use http::{Method, Response, request};
 use rand::RngExt;
 use tradewind_model::rule::Action;
-use tradewind_platform::telemetry::request_record::Outcome;
+use tradewind_platform::telemetry::request_record::RecordedOutcome;
 use tradewind_rules::filters::vary_by_templates;
 
 use crate::exchange::body::response::ProxyBody;
-use crate::exchange::reply::Reply;
+use crate::exchange::reply::LocalReply;
 use crate::exchange::{Exchange, reply};
 use crate::phases::url_template::Filler;
 use crate::phases::{ready, redirect};
 use crate::routes::active::RouteTraffic;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::headers::max_forwards;
 
 /// Answers an OPTIONS request that may not be forwarded any further (RFC 9110, section 7.6.2).
-pub(crate) fn answer_last_hop(exchange: &Exchange) -> Result<(), Reply> {
+pub(crate) fn answer_last_hop(exchange: &Exchange) -> Result<(), LocalReply> {
     if is_last_hop(&exchange.parts) {
         let mut response = Response::new(ProxyBody::empty());
         response.headers_mut().insert(ALLOW, reply::ALLOWED);
@@ -32,7 +32,7 @@ pub(super) fn is_last_hop(parts: &request::Parts) -> bool {
 }
 
 /// Answers for a rule that redirects, has a fixed response or reports readiness.
-pub(crate) fn answer_without_targets(exchange: &Exchange) -> Result<(), Reply> {
+pub(crate) fn answer_without_targets(exchange: &Exchange) -> Result<(), LocalReply> {
     let Some(route) = &exchange.route else { return Ok(()) };
     if route.forwards() {
         return Ok(());
@@ -55,34 +55,37 @@ pub(crate) fn answer_without_targets(exchange: &Exchange) -> Result<(), Reply> {
         // These actions should not occur here: `wire` rejects a rule that forwards without targets
         // or pools, `route` has refused a site, and drains and pools match nothing.
         Action::Forward(_) | Action::Site | Action::Drain(_) | Action::Pool(_) => {
-            Failure::NoTarget.into()
+            RequestFailure::NoTarget.into()
         }
     })
 }
 
 /// Fails a random share of the requests, as configured by the `abort` filter.
 #[inline]
-pub(crate) fn abort(exchange: &Exchange) -> Result<(), Failure> {
+pub(crate) fn abort(exchange: &Exchange) -> Result<(), RequestFailure> {
     match exchange.filters().and_then(|it| it.abort.applying(&exchange.input).next()) {
         Some(share) if exchange.worker.rng.borrow_mut().random_bool(*share) => {
-            Err(Failure::Aborted)
+            Err(RequestFailure::Aborted)
         }
         _ => Ok(()),
     }
 }
 
 /// Turns the reply of a phase into the result of the request.
-pub(crate) fn deliver(exchange: &Exchange, reply: Reply) -> Result<Response<ProxyBody>, Failure> {
+pub(crate) fn deliver(
+    exchange: &Exchange,
+    reply: LocalReply,
+) -> Result<Response<ProxyBody>, RequestFailure> {
     let response = match reply {
-        Reply::Response(response) => *response,
-        Reply::Failure(failure) => return Err(failure),
+        LocalReply::Response(response) => *response,
+        LocalReply::Failure(failure) => return Err(failure),
     };
 
     // Any success would open the tunnel that the client asked for (RFC 8441, section 5).
     if exchange.upgrade.is_stream() && response.status().is_success() {
-        return Err(Failure::MethodRefused);
+        return Err(RequestFailure::MethodRefused);
     }
 
-    exchange.recorder.ends(Outcome::Local);
+    exchange.recorder.ends(RecordedOutcome::Local);
     Ok(response)
 }

@@ -8,7 +8,7 @@ use http::header::{HOST, HeaderValue};
 use http::{Method, Request, Uri, Version, uri};
 use tradewind_model::reports::refusal::RefusalCause;
 use tradewind_model::rule::passthrough::Carried;
-use tradewind_platform::telemetry::refusals::Refusal;
+use tradewind_platform::telemetry::refusals::LoggedRefusal;
 use tradewind_platform::telemetry::request_record::PASSED_TLS;
 
 use crate::exchange::Exchange;
@@ -18,7 +18,7 @@ use crate::exchange::worker::Worker;
 use crate::phases::{observe, refusal};
 use crate::routes::active::RouteTraffic;
 use crate::transport::client_body::ClientBody;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 
 /// The path of the synthetic request that represents a connection. It is not `/`, which a `ready`
 /// rule may match.
@@ -56,21 +56,21 @@ pub(crate) fn begin(
 
 /// Ensures that a rule with `passthrough` or `tcp` receives only connections, and any other rule
 /// only requests. Closes a connection if a site's protection would need to see its requests.
-pub(crate) fn check(exchange: &Exchange) -> Result<(), Failure> {
+pub(crate) fn check(exchange: &Exchange) -> Result<(), RequestFailure> {
     let Some(route) = &exchange.route else { return Ok(()) };
     let policy = &route.payload.policy;
     match (policy.passthrough.is_some(), exchange.upgrade.is_bytes()) {
-        (true, false) => Err(Failure::PassedThrough),
+        (true, false) => Err(RequestFailure::PassedThrough),
         // The rules have changed since the TLS `ClientHello`.
-        (false, true) if route.forwards() => Err(Failure::Misdirected),
+        (false, true) if route.forwards() => Err(RequestFailure::Misdirected),
         (false, _) => Ok(()),
         (true, true) => {
             let closing = policy.closed_by(&exchange.match_input(&exchange.url()));
             let Some((site, filter)) = closing else { return Ok(()) };
 
-            let refusal = Refusal { cause: RefusalCause::Access, filter: Some(filter) };
+            let refusal = LoggedRefusal { cause: RefusalCause::Access, filter: Some(filter) };
             refusal::record(exchange, refusal, Some(site));
-            Err(Failure::Closed)
+            Err(RequestFailure::Closed)
         }
     }
 }

@@ -16,19 +16,19 @@ use tradewind_rules::schema::text::host_pattern;
 
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
-use crate::exchange::reply::Reply;
+use crate::exchange::reply::LocalReply;
 use crate::exchange::url::RequestUrl;
 use crate::phases::route;
 use crate::routes::active::ActiveRoute;
 use crate::routes::sites::Routes;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 
 pub(crate) const METHOD: &str = "PURGE";
 
 /// Answers a `PURGE` request if `purgeFrom` is set for its URL. The future does not yield before
 /// the purges are queued.
 #[inline]
-pub(crate) async fn answer(exchange: &mut Exchange) -> Result<(), Reply> {
+pub(crate) async fn answer(exchange: &mut Exchange) -> Result<(), LocalReply> {
     if exchange.parts.method != METHOD {
         return Ok(());
     }
@@ -67,7 +67,7 @@ fn networks(route: &ActiveRoute) -> impl Iterator<Item = &Network> {
     route.payload.policy.filters.cache.all().flat_map(|settings| &settings.purge_from)
 }
 
-async fn issue(exchange: &mut Exchange) -> Result<(), Reply> {
+async fn issue(exchange: &mut Exchange) -> Result<(), LocalReply> {
     let url = exchange.url();
     let asked = exchange.match_input(&url);
     let Some(route) = rule_for(&exchange.worker.routes.load(), &url, &asked) else { return Ok(()) };
@@ -77,21 +77,22 @@ async fn issue(exchange: &mut Exchange) -> Result<(), Reply> {
 
     let client = exchange.client_address();
     if !allows(&route, client) {
-        return Err(Failure::PurgeDenied.into());
+        return Err(RequestFailure::PurgeDenied.into());
     }
 
     let purges = purges_of(exchange)?;
-    let queue = exchange.worker.relaying.purge_queue.as_ref().ok_or(Failure::PurgeUnavailable)?;
+    let queue =
+        exchange.worker.relaying.purge_queue.as_ref().ok_or(RequestFailure::PurgeUnavailable)?;
     queue.admit(&route.id, exchange.worker.clock.now())?;
     queue.issue(purges).await?;
 
     Err(Response::new(ProxyBody::empty()).into())
 }
 
-fn purges_of(exchange: &Exchange) -> Result<Vec<Purge>, Failure> {
+fn purges_of(exchange: &Exchange) -> Result<Vec<Purge>, RequestFailure> {
     let url = exchange.url();
     let Ok(host @ HostPattern::Exact(_)) = host_pattern(&url.authority.host) else {
-        return Err(Failure::BadRequest("a purge needs the name of one host"));
+        return Err(RequestFailure::BadRequest("a purge needs the name of one host"));
     };
 
     let scopes = purge_request::scopes(&url.path, url.uri.query(), &exchange.parts.headers);
@@ -102,5 +103,5 @@ fn purges_of(exchange: &Exchange) -> Result<Vec<Purge>, Failure> {
         author: format!("PURGE from {}", exchange.client_address()),
         rule_prefixes: Vec::new(),
     };
-    Ok(scopes.map_err(Failure::BadRequest)?.into_iter().map(purge).collect())
+    Ok(scopes.map_err(RequestFailure::BadRequest)?.into_iter().map(purge).collect())
 }

@@ -10,7 +10,7 @@ use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use http::{Response, StatusCode};
 
 use crate::exchange::body::response::ProxyBody;
-use crate::exchange::reply::Reply;
+use crate::exchange::reply::LocalReply;
 use crate::exchange::url::RequestUrl;
 use crate::exchange::{Exchange, url};
 use crate::phases::route;
@@ -34,7 +34,7 @@ pub(crate) fn is_check(exchange: &Exchange) -> bool {
 }
 
 /// Ends the request with `reply`, unless it is a readiness check.
-pub(crate) fn exempt(exchange: &Exchange, reply: Reply) -> Result<(), Reply> {
+pub(crate) fn exempt(exchange: &Exchange, reply: LocalReply) -> Result<(), LocalReply> {
     if is_check(exchange) { Ok(()) } else { Err(reply) }
 }
 

@@ -18,7 +18,7 @@ use tradewind_routing::matching::{matcher, path_prefix};
 use tradewind_rules::filters::FilterInput;
 
 use crate::exchange::body::response::ProxyBody;
-use crate::exchange::reply::Reply;
+use crate::exchange::reply::LocalReply;
 use crate::exchange::url::RequestUrl;
 use crate::exchange::{Exchange, url};
 use crate::phases::acme;
@@ -40,7 +40,7 @@ const NOT_IN_URIS: &AsciiSet = &CONTROLS
     .add(b'}');
 
 /// The URL that a redirect leads to.
-struct Location<'r> {
+struct RedirectUrl<'r> {
     scheme: &'r str,
     /// The host, which is empty if an HTTP/1.0 request named none.
     host: &'r str,
@@ -95,7 +95,7 @@ pub(crate) fn respond_elsewhere(
 /// Redirects a plain HTTP request to the same URL with HTTPS at `port`, if a port is given.
 /// Requests at a named port and HTTP/1.0 requests without a host are exempt, because they have no
 /// such URL.
-pub(crate) fn require_https(port: Option<u16>, exchange: &Exchange) -> Result<(), Reply> {
+pub(crate) fn require_https(port: Option<u16>, exchange: &Exchange) -> Result<(), LocalReply> {
     let Some(port) = port else { return Ok(()) };
     if exchange.client.port.is_some() {
         return Ok(());
@@ -133,7 +133,7 @@ fn is_elsewhere(
     url: &RequestUrl<'_>,
     method: &Method,
 ) -> bool {
-    becomes_get(rule.status, method) || !Location::of(rule, prefix, url).is(url)
+    becomes_get(rule.status, method) || !RedirectUrl::of(rule, prefix, url).is(url)
 }
 
 /// Whether the client changes its method to GET when it follows the redirect (RFC 9110, sections
@@ -153,15 +153,16 @@ pub(crate) fn respond(
 ) -> Response<ProxyBody> {
     let mut response = Response::new(ProxyBody::empty());
     *response.status_mut() = StatusCode::from_u16(rule.status).unwrap_or(StatusCode::FOUND);
-    if let Ok(location) = HeaderValue::try_from(Location::of(rule, prefix, url).text().into_bytes())
+    if let Ok(location) =
+        HeaderValue::try_from(RedirectUrl::of(rule, prefix, url).text().into_bytes())
     {
         response.headers_mut().insert(LOCATION, location);
     }
     response
 }
 
-impl<'r> Location<'r> {
-    fn of(rule: &'r Redirect, prefix: Option<usize>, url: &'r RequestUrl<'_>) -> Location<'r> {
+impl<'r> RedirectUrl<'r> {
+    fn of(rule: &'r Redirect, prefix: Option<usize>, url: &'r RequestUrl<'_>) -> RedirectUrl<'r> {
         let scheme = rule.scheme.as_deref().unwrap_or(url.scheme);
         let (host, named) = match &rule.host {
             Some(host) => url::split_port(host),
@@ -194,7 +195,7 @@ impl<'r> Location<'r> {
         };
         let query = query.filter(|query| !query.is_empty());
 
-        Location { scheme, host, port: unless_default(port, scheme), path, query }
+        RedirectUrl { scheme, host, port: unless_default(port, scheme), path, query }
     }
 
     /// Whether this location equals the requested URL.
@@ -208,7 +209,7 @@ impl<'r> Location<'r> {
     }
 
     fn text(&self) -> String {
-        let Location { scheme, host, port, path, query } = self;
+        let RedirectUrl { scheme, host, port, path, query } = self;
         let mut text = String::new();
         if !host.is_empty() {
             let _ = write!(text, "{scheme}://{host}");

@@ -12,58 +12,58 @@ use tradewind_model::network::is_private;
 use tradewind_model::reports::clients::ClientSet;
 use tradewind_model::reports::refusal::{RefusalCause, RefusalReason};
 use tradewind_platform::auth_failure::AuthFailure;
-use tradewind_platform::telemetry::refusals::Refusal;
+use tradewind_platform::telemetry::refusals::LoggedRefusal;
 use tradewind_rules::filters::{ActiveFilters, AuthMethod};
 
 use crate::exchange::Exchange;
-use crate::exchange::reply::Reply;
+use crate::exchange::reply::LocalReply;
 use crate::routes::policy::RulePolicy;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::headers::X_FORWARDED_FOR;
 
 /// Records a failure if it is a refusal, unless its phase has recorded it already.
 #[cold]
-pub(crate) fn record_failure(exchange: &Exchange, failure: Failure) {
+pub(crate) fn record_failure(exchange: &Exchange, failure: RequestFailure) {
     if exchange.recorder.is_refused() {
         return;
     }
 
     let (cause, by) = match failure {
-        Failure::Denied(_) | Failure::Closed => return record_denial(exchange),
-        Failure::PurgeDenied => {
-            let refusal = Refusal { cause: RefusalCause::Access, filter: Some("cache") };
+        RequestFailure::Denied(_) | RequestFailure::Closed => return record_denial(exchange),
+        RequestFailure::PurgeDenied => {
+            let refusal = LoggedRefusal { cause: RefusalCause::Access, filter: Some("cache") };
             let by =
                 owner(exchange, |filters| filters.cache.all().any(|it| !it.purge_from.is_empty()));
             return record(exchange, refusal, by);
         }
-        Failure::NoRoute => (RefusalCause::NoRule, None),
-        Failure::RuleFull => (RefusalCause::ConcurrencyLimit, full_level(exchange)),
-        Failure::TooLarge => (RefusalCause::BodyLimit, level_with_body_limit(exchange)),
-        Failure::Overloaded => (RefusalCause::Overload, None),
-        Failure::BadRequest(_)
-        | Failure::TargetTooLong
-        | Failure::Misdirected
-        | Failure::PassedThrough
-        | Failure::MethodRefused
-        | Failure::SlowRequest => (RefusalCause::BadRequest, None),
+        RequestFailure::NoRoute => (RefusalCause::NoRule, None),
+        RequestFailure::RuleFull => (RefusalCause::ConcurrencyLimit, full_level(exchange)),
+        RequestFailure::TooLarge => (RefusalCause::BodyLimit, level_with_body_limit(exchange)),
+        RequestFailure::Overloaded => (RefusalCause::Overload, None),
+        RequestFailure::BadRequest(_)
+        | RequestFailure::TargetTooLong
+        | RequestFailure::Misdirected
+        | RequestFailure::PassedThrough
+        | RequestFailure::MethodRefused
+        | RequestFailure::SlowRequest => (RefusalCause::BadRequest, None),
         _ => return,
     };
 
-    record(exchange, Refusal { cause, filter: None }, by);
+    record(exchange, LoggedRefusal { cause, filter: None }, by);
 }
 
 /// Records that a rate limit of this rule or site has refused the request.
 pub(super) fn record_rate_limit(exchange: &Exchange, by: &RuleId) {
-    let refusal = Refusal { cause: RefusalCause::RateLimit, filter: Some("rateLimit") };
+    let refusal = LoggedRefusal { cause: RefusalCause::RateLimit, filter: Some("rateLimit") };
     record(exchange, refusal, Some(by));
 }
 
 /// Records that an authentication method has refused the request with this reply. An unavailable
 /// method is a failure, and is not recorded as a refusal.
-pub(super) fn record_authentication(exchange: &Exchange, method: &AuthMethod, reply: &Reply) {
+pub(super) fn record_authentication(exchange: &Exchange, method: &AuthMethod, reply: &LocalReply) {
     let status = match reply {
-        Reply::Response(response) => response.status(),
-        Reply::Failure(failure) => failure.status(),
+        LocalReply::Response(response) => response.status(),
+        LocalReply::Failure(failure) => failure.status(),
     };
     let Some(reason) = exchange.recorder.auth_failure() else { return };
     if status.is_server_error() {
@@ -87,7 +87,7 @@ pub(super) fn record_authentication(exchange: &Exchange, method: &AuthMethod, re
         AuthMethod::Token(_) => "jwt",
     });
     let by = owner(exchange, |filters| filters.auth.all().any(|own| std::ptr::eq(own, method)));
-    record(exchange, Refusal { cause, filter }, by);
+    record(exchange, LoggedRefusal { cause, filter }, by);
 }
 
 /// The address that identifies a client in statistics. Behind a load balancer that is not a trusted
@@ -121,10 +121,10 @@ fn record_denial(exchange: &Exchange) {
         None => ("rewrite", Some(&route.id)),
     };
 
-    record(exchange, Refusal { cause: RefusalCause::Access, filter: Some(filter) }, by);
+    record(exchange, LoggedRefusal { cause: RefusalCause::Access, filter: Some(filter) }, by);
 }
 
-pub(super) fn record(exchange: &Exchange, refusal: Refusal, by: Option<&RuleId>) {
+pub(super) fn record(exchange: &Exchange, refusal: LoggedRefusal, by: Option<&RuleId>) {
     let rule = if refusal.cause == RefusalCause::NoRule {
         let url = exchange.url();
         exchange.worker.routes.load().former.find(&exchange.match_input(&url)).cloned()

@@ -36,7 +36,7 @@ use crate::phases::{keep_alive, observe};
 use crate::routes::active::ActiveRoute;
 use crate::transport::client_body::ClientBody;
 use crate::transport::cuts::{self, Cut};
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::relay_headers::RelayFailure;
 use crate::transport::{parent_headers, relay_headers};
 
@@ -60,8 +60,8 @@ pub(crate) async fn serve(cache: &Arc<Cache>, exchange: &mut Exchange) -> Respon
     let mut response = respond(cache, exchange).await.unwrap_or_else(|failure| {
         recorder.fails(match failure {
             RelayFailure::Target { failure, .. } => failure,
-            RelayFailure::Relay => Failure::NoRelay,
-            RelayFailure::Expired => Failure::SlowRequest,
+            RelayFailure::Relay => RequestFailure::NoRelay,
+            RelayFailure::Expired => RequestFailure::SlowRequest,
         });
         failure_response(failure)
     });

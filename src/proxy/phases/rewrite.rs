@@ -13,7 +13,7 @@ use crate::exchange::{Exchange, OutgoingUrl};
 use crate::phases::rewrite_protection;
 use crate::phases::url_template::Filler;
 use crate::routes::active::RouteTraffic;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::headers;
 use crate::transport::headers::X_FORWARDED_PREFIX;
 
@@ -27,7 +27,7 @@ pub(super) struct Rewriting<'r> {
 }
 
 /// Sets the URL that is sent to the target, if the rule forwards requests.
-pub(crate) fn apply(exchange: &mut Exchange) -> Result<(), Failure> {
+pub(crate) fn apply(exchange: &mut Exchange) -> Result<(), RequestFailure> {
     let Some(route) = &exchange.route else { return Ok(()) };
     if !route.forwards() {
         return Ok(());
@@ -75,14 +75,14 @@ pub(super) fn check_published(
     rule: &Rule,
     path: &str,
     prefix: Option<usize>,
-) -> Result<(), Failure> {
+) -> Result<(), RequestFailure> {
     let is_regex = |it: &Alternative| matches!(it.path, Some(PathMatch::Regex(_)));
     let leaves = match prefix {
         Some(prefix) => readings::leaves_prefix(path, prefix),
         // A regular expression has no prefix to stay within, so every `..` is refused.
         None => rule.alternatives.iter().any(is_regex) && readings::climbs(path),
     };
-    if leaves { Err(Failure::BadRequest(BadRequest::BadPath.as_str())) } else { Ok(()) }
+    if leaves { Err(RequestFailure::BadRequest(BadRequest::BadPath.as_str())) } else { Ok(()) }
 }
 
 /// Rewrites the URL, and refuses the request if the result would bypass protection. `is_bypassed`
@@ -91,20 +91,20 @@ pub(super) fn rewritten_within_protection(
     request: &Rewriting<'_>,
     rewrite: &Rewrite,
     is_bypassed: impl FnOnce(&Uri, &Uri) -> bool,
-) -> Result<OutgoingUrl, Failure> {
+) -> Result<OutgoingUrl, RequestFailure> {
     let outgoing = rewritten(request, rewrite)?;
 
     if let Some(neutral) = rewrite_protection::with_neutral_values(rewrite) {
         let neutral = rewritten(request, &neutral)?;
         if is_bypassed(&outgoing.uri, &neutral.uri) {
-            return Err(Failure::Denied(StatusCode::FORBIDDEN));
+            return Err(RequestFailure::Denied(StatusCode::FORBIDDEN));
         }
     }
 
     Ok(outgoing)
 }
 
-fn rewritten(request: &Rewriting<'_>, rewrite: &Rewrite) -> Result<OutgoingUrl, Failure> {
+fn rewritten(request: &Rewriting<'_>, rewrite: &Rewrite) -> Result<OutgoingUrl, RequestFailure> {
     let url = request.filler.url;
     let rewrite = request.filler.rewrite(rewrite)?;
 
@@ -118,12 +118,12 @@ fn rewritten(request: &Rewriting<'_>, rewrite: &Rewrite) -> Result<OutgoingUrl, 
 
     // `/public/..;/admin` must not leave the part of the target that the rule maps requests to.
     if removes_prefix(&rewrite) && readings::climbs(&url.path) {
-        return Err(Failure::BadRequest(BadRequest::BadPath.as_str()));
+        return Err(RequestFailure::BadRequest(BadRequest::BadPath.as_str()));
     }
 
     let host = match &rewrite.host {
         Some(host) => {
-            Some(HeaderValue::from_bytes(host.as_bytes()).map_err(|_| Failure::Internal)?)
+            Some(HeaderValue::from_bytes(host.as_bytes()).map_err(|_| RequestFailure::Internal)?)
         }
         None => url.authority.field(),
     };
@@ -133,14 +133,14 @@ fn rewritten(request: &Rewriting<'_>, rewrite: &Rewrite) -> Result<OutgoingUrl, 
     Ok(OutgoingUrl { uri: uri.into(), host, removed_prefix })
 }
 
-pub(super) fn unchanged_path(parts: &request::Parts) -> Result<PathAndQuery, Failure> {
+pub(super) fn unchanged_path(parts: &request::Parts) -> Result<PathAndQuery, RequestFailure> {
     Ok(match parts.uri.path_and_query() {
         // An empty path is sent as `/` (RFC 9113, section 8.3.1).
         Some(same) if same.as_str().starts_with('?') => {
             path_and_query(format!("/{}", same.as_str()))?
         }
         Some(same) if same.as_str() != "/" => same.clone(),
-        _ if asks_the_server(parts) => PathAndQuery::from_static("*"),
+        _ if is_server_wide_options(parts) => PathAndQuery::from_static("*"),
         _ => PathAndQuery::from_static("/"),
     })
 }
@@ -164,7 +164,7 @@ fn forwarded_prefix(request: &Rewriting<'_>, removed: &str) -> Option<Box<Header
 ///
 /// `Uri` returns a static `/` for a missing path. A `/` that the client has sent can be recognised
 /// because it follows the authority in memory.
-fn asks_the_server(parts: &request::Parts) -> bool {
+fn is_server_wide_options(parts: &request::Parts) -> bool {
     let path = parts.uri.path().as_ptr();
     let follows =
         |authority: &uri::Authority| authority.as_str().as_bytes().as_ptr_range().end == path;
@@ -173,8 +173,8 @@ fn asks_the_server(parts: &request::Parts) -> bool {
         && parts.uri.authority().is_some_and(|authority| !follows(authority))
 }
 
-fn path_and_query(text: String) -> Result<PathAndQuery, Failure> {
+fn path_and_query(text: String) -> Result<PathAndQuery, RequestFailure> {
     let long = text.len() >= usize::from(u16::MAX) - 1;
-    let failure = if long { Failure::TargetTooLong } else { Failure::Internal };
+    let failure = if long { RequestFailure::TargetTooLong } else { RequestFailure::Internal };
     PathAndQuery::try_from(text).map_err(|_| failure)
 }

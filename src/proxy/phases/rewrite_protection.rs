@@ -22,7 +22,7 @@ const NEUTRAL_VALUE: &str = "tw0";
 /// A protection that applies to a request. A filter is identified by its memory address, which
 /// stays the same when its rule is combined with sites.
 #[derive(PartialEq)]
-enum Obstacle {
+enum AppliedProtection {
     Filter(*const ()),
     RejectedRule,
 }
@@ -70,7 +70,12 @@ pub(super) fn is_bypassed(
 
 /// Lists the protection that would refuse, authenticate or rate-limit this request if it had the
 /// path and query of `uri`.
-fn obstacles(routes: &Routes, request: &Filler<'_>, method: &Method, uri: &Uri) -> Vec<Obstacle> {
+fn obstacles(
+    routes: &Routes,
+    request: &Filler<'_>,
+    method: &Method,
+    uri: &Uri,
+) -> Vec<AppliedProtection> {
     // `Filler` makes only valid paths.
     let path = url::normal_path(uri.path()).unwrap_or(uri.path().into());
     let authority = request.url.authority.clone();
@@ -81,7 +86,7 @@ fn obstacles(routes: &Routes, request: &Filler<'_>, method: &Method, uri: &Uri) 
     let sites = routes.sites_at(asked.port, asked.host);
     let further = routes.further_protection(&asked, matched.as_ref(), &sites);
 
-    let mut found = Vec::from_iter(further.rejected.map(|_| Obstacle::RejectedRule));
+    let mut found = Vec::from_iter(further.rejected.map(|_| AppliedProtection::RejectedRule));
     let mut held = None;
     if let Some(matched) = routes.with_sites(&sites, &further.routes, matched, &mut held) {
         let filters = &matched.route.payload.policy.filters;
@@ -98,11 +103,11 @@ fn obstacles(routes: &Routes, request: &Filler<'_>, method: &Method, uri: &Uri) 
 fn checks<'f>(
     filters: &'f ActiveFilters,
     input: &'f FilterInput,
-) -> impl Iterator<Item = Obstacle> {
+) -> impl Iterator<Item = AppliedProtection> {
     let limits = filters.limits.applying(input).filter(|limit| !limit.is_dry_run);
     filters.auth.applying(input).map(obstacle).chain(limits.map(obstacle))
 }
 
-fn obstacle<T: ?Sized>(filter: &T) -> Obstacle {
-    Obstacle::Filter(std::ptr::from_ref(filter).cast())
+fn obstacle<T: ?Sized>(filter: &T) -> AppliedProtection {
+    AppliedProtection::Filter(std::ptr::from_ref(filter).cast())
 }

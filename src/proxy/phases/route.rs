@@ -12,12 +12,12 @@ use crate::exchange::url::RequestUrl;
 use crate::phases::redirect;
 use crate::routes::active::{ActiveRoute, ActiveRule};
 use crate::routes::sites::Routes;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 
 /// Finds the rule, and which of its conditional filters apply. A request that only a site matches
 /// goes on until `require_rule`, so that the site's filters can answer or count it. Fails for a
 /// request that a rejected rule or site would protect.
-pub(crate) fn find(exchange: &mut Exchange) -> Result<(), Failure> {
+pub(crate) fn find(exchange: &mut Exchange) -> Result<(), RequestFailure> {
     let routes = exchange.worker.routes.load();
     let url = exchange.url();
     let asked = exchange.match_input(&url);
@@ -25,10 +25,10 @@ pub(crate) fn find(exchange: &mut Exchange) -> Result<(), Failure> {
     let matched = rule_for(&routes, &url, &exchange.parts.method, &asked);
     let sites = routes.sites_at(asked.port, asked.host);
     let further = routes.further_protection(&asked, matched.as_ref(), &sites);
-    let refusal = further.rejected.is_some().then_some(Failure::ProtectionRejected);
+    let refusal = further.rejected.is_some().then_some(RequestFailure::ProtectionRejected);
     let mut held = None;
     let matched = routes.with_sites(&sites, &further.routes, matched, &mut held);
-    let matched = matched.ok_or(refusal.unwrap_or(Failure::NoRoute))?;
+    let matched = matched.ok_or(refusal.unwrap_or(RequestFailure::NoRoute))?;
 
     let route = matched.route.clone();
     route.payload.prefetch();
@@ -47,12 +47,12 @@ pub(crate) fn find(exchange: &mut Exchange) -> Result<(), Failure> {
 }
 
 /// Fails for a request that has matched a site, but no rule.
-pub(crate) fn require_rule(exchange: &Exchange) -> Result<(), Failure> {
-    let Some(route) = &exchange.route else { return Err(Failure::NoRoute) };
+pub(crate) fn require_rule(exchange: &Exchange) -> Result<(), RequestFailure> {
+    let Some(route) = &exchange.route else { return Err(RequestFailure::NoRoute) };
     // The targets are checked first, because `route.rule` is rarely in the processor's cache.
     let has_targets = !route.payload.upstreams.is_empty();
     if !has_targets && matches!(route.rule.action, Action::Site) {
-        return Err(Failure::NoRoute);
+        return Err(RequestFailure::NoRoute);
     }
     Ok(())
 }

@@ -19,7 +19,7 @@ use tradewind_rules::filters::{FilterInput, TemplateHeaders};
 
 use crate::exchange::url;
 use crate::exchange::url::RequestUrl;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 
 /// Fills in URL templates with the values of one request.
 #[derive(Clone, Copy)]
@@ -32,7 +32,10 @@ pub(crate) struct Filler<'r> {
 
 impl Filler<'_> {
     /// Returns the redirect with its host and path templates filled in.
-    pub(crate) fn redirect<'f>(&self, rule: &'f Redirect) -> Result<Cow<'f, Redirect>, Failure> {
+    pub(crate) fn redirect<'f>(
+        &self,
+        rule: &'f Redirect,
+    ) -> Result<Cow<'f, Redirect>, RequestFailure> {
         let Some(templates) = &rule.templates else { return Ok(Cow::Borrowed(rule)) };
         let (host, path) = self.url_parts(templates)?;
         let mut rule = rule.clone();
@@ -42,7 +45,10 @@ impl Filler<'_> {
     }
 
     /// Returns the rewrite with its host and path templates filled in.
-    pub(crate) fn rewrite<'f>(&self, rule: &'f Rewrite) -> Result<Cow<'f, Rewrite>, Failure> {
+    pub(crate) fn rewrite<'f>(
+        &self,
+        rule: &'f Rewrite,
+    ) -> Result<Cow<'f, Rewrite>, RequestFailure> {
         let Some(templates) = &rule.templates else { return Ok(Cow::Borrowed(rule)) };
         let (host, path) = self.url_parts(templates)?;
         let mut rule = rule.clone();
@@ -54,13 +60,13 @@ impl Filler<'_> {
     fn url_parts(
         &self,
         templates: &UrlTemplates,
-    ) -> Result<(Option<String>, Option<String>), Failure> {
+    ) -> Result<(Option<String>, Option<String>), RequestFailure> {
         let host = templates.host.as_ref().map(|parts| self.host(parts)).transpose()?;
         let path = templates.path.as_ref().map(|parts| self.path(parts)).transpose()?;
         Ok((host, path))
     }
 
-    fn host(&self, parts: &[TemplatePart]) -> Result<String, Failure> {
+    fn host(&self, parts: &[TemplatePart]) -> Result<String, RequestFailure> {
         let mut host = String::new();
         for part in parts {
             let value = match part {
@@ -90,7 +96,7 @@ impl Filler<'_> {
         }
     }
 
-    fn path(&self, parts: &[TemplatePart]) -> Result<String, Failure> {
+    fn path(&self, parts: &[TemplatePart]) -> Result<String, RequestFailure> {
         let mut path = String::new();
         for part in parts {
             let in_query = path.contains('?');
@@ -147,7 +153,7 @@ impl Filler<'_> {
 
 /// Appends the value of a header or of a query parameter. Encoding is not enough in a path: some targets
 /// decode `%2F`, `%5C` and `%3B` before they split it, and most drop empty segments and `.`.
-fn push_named_value(url: &mut String, value: &[u8], in_query: bool) -> Result<(), Failure> {
+fn push_named_value(url: &mut String, value: &[u8], in_query: bool) -> Result<(), RequestFailure> {
     let is_separator = |byte: &u8| b"/\\;".contains(byte) || byte.is_ascii_control();
     let is_segment = !value.iter().all(|byte| *byte == b'.') && !value.iter().any(is_separator);
     if !in_query && !is_segment {
@@ -158,10 +164,11 @@ fn push_named_value(url: &mut String, value: &[u8], in_query: bool) -> Result<()
     Ok(())
 }
 
-const NO_SEGMENT: Failure = Failure::BadRequest(
+const NO_SEGMENT: RequestFailure = RequestFailure::BadRequest(
     "a header or query parameter that the rule needs is missing, or is not one segment of a path",
 );
-const INVALID: Failure = Failure::BadRequest("the rule makes no valid URL of this request");
+const INVALID: RequestFailure =
+    RequestFailure::BadRequest("the rule makes no valid URL of this request");
 
 /// The characters to percent-encode in a plain text value from the request.
 const IN_VALUES: &AsciiSet =

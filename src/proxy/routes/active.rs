@@ -2,7 +2,7 @@
 //!
 //! With very many rules, a request's rule is rarely in the processor's cache. The layout therefore
 //! keeps the number of cache lines per request small: one or two for the route with its
-//! `ActiveRule`, two for `RuleStats`, and those that rules share (`RulePolicy`, `TargetState`). A
+//! `ActiveRule`, two for `RuleStats`, and those that rules share (`RulePolicy`, `KnownTarget`). A
 //! request reads the `Rule` itself only for uncommon settings.
 
 use std::mem::offset_of;
@@ -16,15 +16,15 @@ use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::latency::AddressLatency;
-use tradewind_model::reports::outcome_counts::{Observed, TargetError};
+use tradewind_model::reports::outcome_counts::{ObservedTraffic, TargetError};
 use tradewind_model::reports::traffic::Figures;
 use tradewind_model::rule::pool::PoolName;
 use tradewind_model::rule::{Balance, Rule, Target, TargetAddress};
 use tradewind_platform::telemetry::prefetch::prefetch;
-use tradewind_platform::telemetry::request_metrics::{Counted, CountedAt, RuleCounters};
+use tradewind_platform::telemetry::request_metrics::{CountedAt, HasRuleCounters, RuleCounters};
 use tradewind_routing::balance::budget::Budget;
 use tradewind_routing::balance::levels::{Level, keeps_client};
-use tradewind_routing::balance::pick::{Candidate, Scope};
+use tradewind_routing::balance::pick::{Candidate, LastResortScope};
 use tradewind_routing::balance::sets::SetNumber;
 use tradewind_routing::balance::sticky::{ReplicaTag, Visit};
 use tradewind_routing::balance::{RuleCells, Selector, Shortlist, Standing, TargetCell};
@@ -36,7 +36,7 @@ use crate::routes::policy::RulePolicy;
 use crate::routes::relay_routes::TlsDigests;
 use crate::routes::steering::{RuleSteering, StickyCookie};
 use crate::upstream::endpoint::Endpoint;
-use crate::upstream::names::Name;
+use crate::upstream::names::TargetName;
 
 /// An active rule with its match conditions.
 pub type ActiveRoute = Route<ActiveRule>;
@@ -95,12 +95,12 @@ pub struct TargetList {
 }
 
 /// A DNS name with a snapshot of its replicas' addresses.
-pub(super) type ResolvedName = (Arc<Name>, Arc<[IpAddr]>);
+pub(super) type ResolvedName = (Arc<TargetName>, Arc<[IpAddr]>);
 
 /// One target of a list.
 #[derive(Clone)]
 pub struct Upstream {
-    pub known: Arc<TargetState>,
+    pub known: Arc<KnownTarget>,
     /// The active health check, if the rule has one.
     pub(crate) check: Option<Arc<HostCheck>>,
     /// The target's weight, which is the same for all replicas of a name. It is 0 if
@@ -116,14 +116,14 @@ pub struct Upstream {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Unchecked {
     /// The target is used only if no other target in this scope is available.
-    LastResort(Scope),
+    LastResort(LastResortScope),
     /// The target is not used, because that would end a failover.
     Unused,
 }
 
 /// The state of a target, which all rules with this target share.
 #[derive(Debug)]
-pub struct TargetState {
+pub struct KnownTarget {
     /// The address, and the settings that distinguish connections to it.
     pub endpoint: Endpoint,
     /// The address as the access log shows it.
@@ -158,7 +158,7 @@ pub struct RuleStats {
     pub(crate) waiting: AtomicU16,
 }
 
-impl Counted for RuleStats {
+impl HasRuleCounters for RuleStats {
     fn counters(&self) -> &RuleCounters {
         &self.counters
     }
@@ -242,7 +242,7 @@ impl Upstreams {
     }
 
     /// The host names of the targets in use, once for each replica.
-    pub(super) fn names(&self) -> impl Iterator<Item = &Arc<Name>> {
+    pub(super) fn names(&self) -> impl Iterator<Item = &Arc<TargetName>> {
         let has_none = self.list().is_some_and(|list| list.names.is_empty());
         let upstreams = if has_none { &[] } else { &self[..] };
         upstreams.iter().filter_map(|it| Some(&it.known.endpoint.replica.as_ref()?.name))
@@ -278,7 +278,7 @@ pub trait RouteTraffic {
 
     /// The statistics of the rule's requests so far. Targets that an edit of the rule has removed
     /// are left out.
-    fn observed(&self) -> Observed;
+    fn observed(&self) -> ObservedTraffic;
 
     /// The latencies and responses of the targets that have left the rule's pools.
     fn departed_figures(&self) -> Figures;
@@ -334,7 +334,7 @@ impl RouteTraffic for ActiveRoute {
         !self.payload.upstreams.is_empty() || self.rule.pools.is_some()
     }
 
-    fn observed(&self) -> Observed {
+    fn observed(&self) -> ObservedTraffic {
         let counters = &self.payload.stats.counters;
         let outcomes = counters.outcomes();
         let mut figures = Figures { requests: outcomes.answered(), ..self.departed_figures() };
@@ -346,7 +346,7 @@ impl RouteTraffic for ActiveRoute {
         if let Some(cache) = counters.used_cache() {
             figures.requests = cache.at_targets(figures.requests);
         }
-        Observed { figures, outcomes }
+        ObservedTraffic { figures, outcomes }
     }
 
     fn departed_figures(&self) -> Figures {
@@ -366,7 +366,8 @@ impl ActiveRule {
                     list.target_indexes.last().map_or(list.upstreams.len(), |last| last + 1);
                 let all = state.counters.get_or_init(|| vec![OnceLock::new(); targets].into());
                 Some(all.get(list.target_index(index))?.get_or_init(|| {
-                    let histograms = MIN_HISTOGRAMS.max(HISTOGRAMS / Arc::strong_count(list));
+                    let histograms =
+                        MIN_HISTOGRAMS.max(HISTOGRAMS_PER_LIST / Arc::strong_count(list));
                     let address = &list.upstreams[index].known.endpoint.address;
                     self.stats.counters.target(address, histograms)
                 }))
@@ -478,7 +479,7 @@ impl Upstream {
         };
 
         if self.takes_fallback() {
-            candidate.last_resort = Some(Scope::Name);
+            candidate.last_resort = Some(LastResortScope::Name);
         }
 
         if self.check.as_ref().is_some_and(|check| check.is_unchecked()) {
@@ -491,7 +492,7 @@ impl Upstream {
         }
 
         if known.endpoint.replica.as_ref().is_some_and(|it| it.name.is_gone()) {
-            candidate.last_resort = Some(Scope::Priority);
+            candidate.last_resort = Some(LastResortScope::Priority);
         }
 
         candidate
@@ -572,7 +573,7 @@ impl std::fmt::Debug for ActiveRule {
 
 /// The total number of per-target latency histograms for all rules that share a list. Each takes
 /// 450 bytes.
-const HISTOGRAMS: usize = 20_000;
+const HISTOGRAMS_PER_LIST: usize = 20_000;
 /// The number of per-target histograms that a rule may have, however many rules share its list.
 const MIN_HISTOGRAMS: usize = 8;
 const ARC_COUNTS: usize = 2 * size_of::<usize>();

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use tradewind_model::ids::RuleId;
 use tradewind_model::network::without_brackets;
-use tradewind_model::rule::ports::Ports;
+use tradewind_model::rule::ports::RulePorts;
 use tradewind_model::rule::{HostPattern, Rule};
 use tradewind_platform::tls::x509::X509;
 use tradewind_rules::filters::CertificateAuth;
@@ -40,7 +40,7 @@ struct AskingRule {
 }
 
 /// The name of a CA, with the ports of a rule that trusts it.
-type Authority = (Arc<[u8]>, Ports);
+type Authority = (Arc<[u8]>, RulePorts);
 
 impl AskingHosts {
     /// Records the active version of a rule. `None` removes the rule.
@@ -51,7 +51,8 @@ impl AskingHosts {
         let name =
             |der| X509::parse(der).map(|it| Arc::from(it.authority_name())).unwrap_or_default();
         let authorities = CertificateAuth::of(rule).flat_map(|it| &it.authorities);
-        let names: Vec<Authority> = authorities.map(|der| (name(der), Ports::of(rule))).collect();
+        let names: Vec<Authority> =
+            authorities.map(|der| (name(der), RulePorts::of(rule))).collect();
         let mut keys: Vec<String> = rule.hosts.iter().map(key).collect();
         if rule.hosts.is_empty() {
             keys.push(ANY_NAME.to_owned());

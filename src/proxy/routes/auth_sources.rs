@@ -18,7 +18,7 @@ use tradewind_rules::filters::{ActiveFilters, AuthMethod};
 use super::active::Upstream;
 use super::service_watch::ServiceWatch;
 use super::sites::Routes;
-use super::source::{Fault, Publisher, Source};
+use super::source::{AuthSource, Fault, Publisher};
 use crate::jwt::key_set::KeySet;
 use crate::routes::active::ActiveRule;
 
@@ -38,13 +38,13 @@ pub enum NewSource {
 
 #[derive(Debug, Default)]
 struct Registry {
-    dependencies: BTreeMap<Name, Weak<Dependency>>,
+    dependencies: BTreeMap<DependencyName, Weak<Dependency>>,
     loader: Option<mpsc::UnboundedSender<NewSource>>,
     has_started: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Name {
+enum DependencyName {
     Users(String),
     Keys(KeySource),
     Service(RuleId),
@@ -52,8 +52,8 @@ enum Name {
 
 #[derive(Debug)]
 enum Dependency {
-    Users(String, Source<Vec<User>>),
-    Keys(KeySource, Source<KeySet>),
+    Users(String, AuthSource<Vec<User>>),
+    Keys(KeySource, AuthSource<KeySet>),
     /// The rule of an auth service. Nothing is loaded, but it is a problem if the rule is missing or
     /// the service is down.
     Service(RuleId, ServiceWatch),
@@ -71,9 +71,9 @@ impl AuthSources {
     /// Returns the sources that these filters need, and starts loading the new ones.
     pub(super) fn of_filters(&self, filters: &ActiveFilters) -> RuleSources {
         let names = filters.auth.all().filter_map(|method| match method {
-            AuthMethod::Basic(basic) => basic.file.clone().map(Name::Users),
-            AuthMethod::Token(token) => Some(Name::Keys(token.keys.clone())),
-            AuthMethod::Forward(forward) => Some(Name::Service(forward.rule.clone())),
+            AuthMethod::Basic(basic) => basic.file.clone().map(DependencyName::Users),
+            AuthMethod::Token(token) => Some(DependencyName::Keys(token.keys.clone())),
+            AuthMethod::Forward(forward) => Some(DependencyName::Service(forward.rule.clone())),
             AuthMethod::Certificate(_) => None,
         });
         RuleSources(names.map(|name| self.lock().find_or_add(name)).collect())
@@ -216,23 +216,23 @@ impl RuleSources {
 }
 
 impl Registry {
-    fn find_or_add(&mut self, name: Name) -> Arc<Dependency> {
+    fn find_or_add(&mut self, name: DependencyName) -> Arc<Dependency> {
         if let Some(known) = self.dependencies.get(&name).and_then(Weak::upgrade) {
             return known;
         }
 
         let dependency = Arc::new(match name.clone() {
-            Name::Users(file) => {
-                let (source, publisher) = Source::new();
+            DependencyName::Users(file) => {
+                let (source, publisher) = AuthSource::new();
                 self.load(NewSource::Users(file.clone(), publisher));
                 Dependency::Users(file, source)
             }
-            Name::Keys(keys) => {
-                let (source, publisher) = Source::new();
+            DependencyName::Keys(keys) => {
+                let (source, publisher) = AuthSource::new();
                 self.load(NewSource::Keys(keys.clone(), publisher));
                 Dependency::Keys(keys, source)
             }
-            Name::Service(rule) => Dependency::Service(rule, ServiceWatch::default()),
+            DependencyName::Service(rule) => Dependency::Service(rule, ServiceWatch::default()),
         });
 
         self.dependencies.insert(name, Arc::downgrade(&dependency));

@@ -29,15 +29,15 @@ use tradewind_routing::balance::TargetCell;
 use tradewind_routing::readiness::Usability;
 
 use self::at_relays::RelayConsensus;
-use self::downtime::Downtime;
+use self::downtime::CheckDowntime;
 pub(crate) use self::host::HostCheck;
-pub(crate) use self::registry::{Checks, Settings, settings};
+pub(crate) use self::registry::{CheckSettings, Checks, settings};
 use crate::routes::probe_failure::ProbeFailure;
 use crate::upstream::endpoint::Endpoint;
 
 /// A health check of one target, and its results.
 #[derive(Debug)]
-pub(crate) struct Check {
+pub(crate) struct TargetCheck {
     pub(crate) endpoint: Endpoint,
     /// The probe settings. Their `host` is always `None`, because each probe uses an entry of
     /// `hosts`.
@@ -50,8 +50,8 @@ pub(crate) struct Check {
     hosts: Mutex<BTreeMap<Option<String>, Weak<HostCheck>>>,
     /// The target's load balancing state. Its ejection ends when the check recovers.
     cell: ArcSwapOption<TargetCell>,
-    results: Results,
-    downtime: Mutex<Option<Downtime>>,
+    results: ProbeResults,
+    downtime: Mutex<Option<CheckDowntime>>,
     /// The results that relays report, if the target is in another region.
     at_relays: Mutex<RelayConsensus>,
     /// A random number that identifies this check in the `PathHealth` of its target.
@@ -64,7 +64,7 @@ pub(crate) struct Check {
 
 /// The health state that the probes have established so far.
 #[derive(Debug, Default)]
-struct Results {
+struct ProbeResults {
     down: AtomicBool,
     /// The target has `via: fallback`, and one of its relays reports no failure.
     passes_at_relay: AtomicBool,
@@ -75,9 +75,9 @@ struct Results {
 }
 
 /// The checks that are still waiting for their first result.
-pub(crate) struct Pending(Vec<Arc<Check>>);
+pub(crate) struct PendingChecks(Vec<Arc<TargetCheck>>);
 
-impl Check {
+impl TargetCheck {
     /// Whether the check fails, so that the target receives no requests.
     pub(crate) fn is_down(&self) -> bool {
         self.results.down.load(Relaxed)
@@ -155,14 +155,14 @@ impl Check {
     /// Waits for the first result, for as long as a probe may take.
     pub(crate) async fn first_result(&self) {
         // If no result arrives in time, the target is treated as healthy.
-        let _ = tokio::time::timeout(self.max_first_result_time(), self.has_result()).await;
+        let _ = tokio::time::timeout(self.max_first_result_time(), self.wait_for_result()).await;
     }
 
     pub(crate) fn max_first_result_time(&self) -> Duration {
-        self.health.timeout + SLACK
+        self.health.timeout + PROBE_TIME_MARGIN
     }
 
-    async fn has_result(&self) {
+    async fn wait_for_result(&self) {
         let mut notified = pin!(self.first_result.notified());
         // The notification is enabled before `streak` is read, so that no result is missed in
         // between.
@@ -173,7 +173,7 @@ impl Check {
     }
 }
 
-impl Results {
+impl ProbeResults {
     /// Records a result and returns whether the state changed. The first result takes effect at
     /// once. After that, a change needs `THRESHOLD` equal results in a row.
     fn record(&self, healthy: bool) -> bool {
@@ -194,19 +194,19 @@ impl Results {
     }
 }
 
-impl Pending {
+impl PendingChecks {
     /// Waits for the first result of each check. Gives up after the time that a probe may take, or
     /// after `limit` if that is shorter.
-    pub(crate) async fn looked_at(self, limit: Duration) {
+    pub(crate) async fn wait_for_results(self, limit: Duration) {
         let Some(longest) = self.0.iter().map(|check| check.health.timeout).max() else { return };
 
         let all = async {
             for check in &self.0 {
-                check.has_result().await;
+                check.wait_for_result().await;
             }
         };
         // A timeout is harmless: late results take effect while the node is already serving.
-        let _ = tokio::time::timeout((longest + SLACK).min(limit), all).await;
+        let _ = tokio::time::timeout((longest + PROBE_TIME_MARGIN).min(limit), all).await;
     }
 }
 
@@ -214,4 +214,4 @@ impl Pending {
 /// chance.
 const THRESHOLD: i32 = 2;
 /// Time for starting a probe and recording its result on a busy machine.
-const SLACK: Duration = Duration::from_secs(1);
+const PROBE_TIME_MARGIN: Duration = Duration::from_secs(1);

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::Rule;
-use tradewind_model::rule::ports::Ports;
+use tradewind_model::rule::ports::RulePorts;
 use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_routing::matching::table::{Route, Table};
 
@@ -74,7 +74,7 @@ impl FormerRulesState {
         next: Option<&Rule>,
     ) {
         let is_same = next.is_some_and(|next| {
-            Ports::of(next) == Ports::of(&former.rule)
+            RulePorts::of(next) == RulePorts::of(&former.rule)
                 && next.hosts == former.rule.hosts
                 && next.alternatives == former.rule.alternatives
         });

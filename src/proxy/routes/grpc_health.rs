@@ -11,12 +11,12 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 /// The path of the health check method.
 pub(crate) const METHOD: &str = "/grpc.health.v1.Health/Check";
 /// The maximum size of a response body.
-pub(crate) const MOST_BYTES: usize = 1 << 10;
+pub(crate) const MAX_RESPONSE_BYTES: usize = 1 << 10;
 
 /// Encodes the health check request for a service. An empty name means the whole server.
-pub(crate) fn question(service: &str) -> Bytes {
+pub(crate) fn encode_request(service: &str) -> Bytes {
     let question = HealthCheckRequest { service: service.to_owned() };
-    let mut frame = BytesMut::with_capacity(PREFIX + question.encoded_len());
+    let mut frame = BytesMut::with_capacity(PREFIX_BYTES + question.encoded_len());
     frame.put_u8(0);
     // The length fits, because rule validation limits the service's name.
     frame.put_u32(u32::try_from(question.encoded_len()).unwrap_or(0));
@@ -32,7 +32,7 @@ pub(crate) fn is_serving(frame: &[u8]) -> bool {
     is_whole && status == Ok(i32::from(ServingStatus::Serving))
 }
 
-const PREFIX: usize = 5;
+const PREFIX_BYTES: usize = 5;
 
 #[cfg(test)]
 mod tests {
@@ -40,8 +40,8 @@ mod tests {
 
     #[test]
     fn only_a_whole_answer_that_says_serving_is_good() {
-        assert_eq!(&question("a.B")[..], b"\0\0\0\0\x05\x0a\x03a.B");
-        assert_eq!(&question("")[..], b"\0\0\0\0\0");
+        assert_eq!(&encode_request("a.B")[..], b"\0\0\0\0\x05\x0a\x03a.B");
+        assert_eq!(&encode_request("")[..], b"\0\0\0\0\0");
         assert!(is_serving(b"\0\0\0\0\x02\x08\x01"));
         for bad in [
             &b"\0\0\0\0\x02\x08\x02"[..],

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, Weak};
 use bytes::Bytes;
 use tradewind_model::lock::Locked;
 
-use crate::routes::checks::Check;
+use crate::routes::checks::TargetCheck;
 
 /// The size limit of an encoded report. Other nodes learn of failing checks beyond this limit when
 /// the relay refuses their requests.
@@ -24,7 +24,7 @@ pub(crate) struct HealthReport(BTreeSet<u64>);
 
 /// The checks of a relay that have failed. Those that pass again or have ended are removed lazily.
 #[derive(Default)]
-pub(crate) struct FailingChecks(Mutex<BTreeMap<usize, Weak<Check>>>);
+pub(crate) struct FailingChecks(Mutex<BTreeMap<usize, Weak<TargetCheck>>>);
 
 impl HealthReport {
     /// Whether the check with this id fails at the relay.
@@ -45,7 +45,7 @@ impl HealthReport {
 
 impl FailingChecks {
     /// Adds a check if it fails and other regions depend on it.
-    pub(crate) fn note(&self, check: &Arc<Check>) {
+    pub(crate) fn note(&self, check: &Arc<TargetCheck>) {
         if check.endpoint.relay_region().is_some() && check.is_down_for_a_host() {
             let mut failing = self.0.locked();
             failing.insert(Arc::as_ptr(check).addr(), Arc::downgrade(check));

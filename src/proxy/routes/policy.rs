@@ -229,7 +229,7 @@ impl RulePolicy {
     }
 
     /// The size limit of request bodies: the lower of the rule's limit and `node_limit`.
-    pub(crate) fn room(&self, node_limit: u64) -> u64 {
+    pub(crate) fn body_limit(&self, node_limit: u64) -> u64 {
         self.limits.max_request_body.map_or(node_limit, |limit| limit.min(node_limit))
     }
 }

@@ -14,21 +14,21 @@ use tradewind_model::rule::{ClientScheme, Probe, Scheme, TargetAddress};
 use tradewind_platform::telemetry::clock::Clock;
 
 use crate::routes::checks::rounds::Probed;
-use crate::routes::checks::{Check, HostCheck};
+use crate::routes::checks::{HostCheck, TargetCheck};
 use crate::routes::probe_failure::ProbeFailure;
 use crate::routes::{grpc_health, tcp_dialogue};
-use crate::transport::body::{Progress, RequestBody};
-use crate::transport::failure::Failure;
+use crate::transport::body::{BodyProgress, RequestBody};
+use crate::transport::failure::RequestFailure;
 use crate::transport::header_presence::HeaderPresence;
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::http1::request;
 use crate::upstream::http1::request::BodyFraming;
 use crate::upstream::http2;
-use crate::upstream::pool::{Lease, Pool};
+use crate::upstream::pool::{ConnectionPool, Lease};
 
 /// Probes the target for one host. Returns `None` if this node lacks the resources for a probe, or
 /// if the target is no longer a replica of its name.
-pub(crate) async fn probe(check: &HostCheck, pool: &Rc<Pool>, clock: Clock) -> Probed {
+pub(crate) async fn probe(check: &HostCheck, pool: &Rc<ConnectionPool>, clock: Clock) -> Probed {
     let endpoint = probed_endpoint(check);
     let longest = check.health.timeout;
 
@@ -36,21 +36,21 @@ pub(crate) async fn probe(check: &HostCheck, pool: &Rc<Pool>, clock: Clock) -> P
     if endpoint.ip().is_some() && !endpoint.is_current() {
         return None;
     }
-    if let Err(failure) = resolved.unwrap_or(Err(Failure::NameUnknown)) {
+    if let Err(failure) = resolved.unwrap_or(Err(RequestFailure::NameUnknown)) {
         return Some(Err(failure.into()));
     }
 
     let deadline = Instant::now() + longest;
     let probing = probe_host(check, &endpoint, deadline, pool, clock);
     match timeout_at(deadline, probing).await.unwrap_or(Err(ProbeFailure::TimedOut(longest))) {
-        Err(ProbeFailure::NoResponse(Failure::Overloaded)) => None,
+        Err(ProbeFailure::NoResponse(RequestFailure::Overloaded)) => None,
         result => Some(result),
     }
 }
 
 /// The endpoint that probes connect to. An HTTP probe at a separate port does not inherit h2c,
 /// because such a port of a gRPC server usually speaks HTTP/1.1.
-fn probed_endpoint(check: &Check) -> Endpoint {
+fn probed_endpoint(check: &TargetCheck) -> Endpoint {
     let mut endpoint = check.endpoint.clone();
     let options = &check.options;
     let own = &*endpoint.address;
@@ -75,19 +75,19 @@ async fn probe_host(
     check: &HostCheck,
     endpoint: &Endpoint,
     deadline: Instant,
-    pool: &Rc<Pool>,
+    pool: &Rc<ConnectionPool>,
     clock: Clock,
 ) -> Result<(), ProbeFailure> {
     let host = check.host.as_deref();
     let name = host.map(|host| host.split_once(':').map_or(host, |(name, _)| name));
     let special = endpoint.for_request(name, matches!(check.health.probe, Probe::Grpc(_)));
     let endpoint = special.as_deref().unwrap_or(endpoint);
-    let progress = Progress::new(clock, Instant::now());
+    let progress = BodyProgress::new(clock, Instant::now());
 
     match &check.health.probe {
         Probe::Tcp if check.options.has_dialogue() => {
             let (lease, _) = pool.open_for_one_exchange(endpoint, true).await?;
-            let (stream, _) = lease.into_stream().ok_or(Failure::Internal)?;
+            let (stream, _) = lease.into_stream().ok_or(RequestFailure::Internal)?;
             tcp_dialogue::run(stream, &check.options, deadline).await
         }
         Probe::Tcp => Ok(pool.reach(endpoint).await.map(drop)?),
@@ -102,7 +102,7 @@ async fn probe_host(
             }
         }
         Probe::Grpc(service) => {
-            let body = grpc_health::question(service);
+            let body = grpc_health::encode_request(service);
             let request = request(endpoint, host, Method::POST, grpc_health::METHOD)
                 .header(CONTENT_TYPE, "application/grpc")
                 .header(TE, "trailers");
@@ -124,7 +124,10 @@ async fn probe_host(
 }
 
 /// Adds the headers of the check, which replace those with the same names.
-fn with_headers(mut request: http::request::Builder, check: &Check) -> http::request::Builder {
+fn with_headers(
+    mut request: http::request::Builder,
+    check: &TargetCheck,
+) -> http::request::Builder {
     for (name, value) in &check.options.headers {
         // The name and the value were validated with the rule.
         if let (Some(headers), Ok(name), Ok(value)) =
@@ -153,9 +156,9 @@ pub(crate) fn request(
 pub(crate) async fn send(
     endpoint: &Endpoint,
     request: http::Result<Request<RequestBody>>,
-    pool: &Rc<Pool>,
-) -> Result<(Response<HeaderPresence>, Lease), Failure> {
-    let mut request = request.map_err(|_| Failure::Internal)?;
+    pool: &Rc<ConnectionPool>,
+) -> Result<(Response<HeaderPresence>, Lease), RequestFailure> {
+    let mut request = request.map_err(|_| RequestFailure::Internal)?;
     let mut lease = pool.open_apart(endpoint).await?;
 
     if lease.is_http2() {
@@ -173,7 +176,7 @@ pub(crate) async fn send(
     }
 
     let response = poll_fn(|cx| lease.poll_head(cx)).await;
-    let response = response.map_err(|_| Failure::ConnectionEnded)?;
+    let response = response.map_err(|_| RequestFailure::ConnectionEnded)?;
     Ok((response, lease))
 }
 
@@ -183,7 +186,9 @@ async fn is_serving(mut lease: Lease) -> Option<bool> {
     let mut trailers = HeaderMap::new();
     while let Some(frame) = poll_fn(|cx| lease.poll_frame(cx)).await {
         match frame.ok()?.into_data() {
-            Ok(data) if message.len() + data.len() > grpc_health::MOST_BYTES => return None,
+            Ok(data) if message.len() + data.len() > grpc_health::MAX_RESPONSE_BYTES => {
+                return None;
+            }
             Ok(data) => message.extend_from_slice(&data),
             Err(frame) => trailers = frame.into_trailers().unwrap_or_default(),
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use http::StatusCode;
 
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProbeFailure {
@@ -15,7 +15,7 @@ pub(crate) enum ProbeFailure {
     /// hold secrets.
     UnexpectedAnswer,
     TimedOut(Duration),
-    NoResponse(Failure),
+    NoResponse(RequestFailure),
 }
 
 impl ProbeFailure {
@@ -25,8 +25,8 @@ impl ProbeFailure {
     }
 }
 
-impl From<Failure> for ProbeFailure {
-    fn from(failure: Failure) -> ProbeFailure {
+impl From<RequestFailure> for ProbeFailure {
+    fn from(failure: RequestFailure) -> ProbeFailure {
         ProbeFailure::NoResponse(failure)
     }
 }

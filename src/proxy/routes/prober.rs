@@ -18,15 +18,15 @@ use tradewind_model::moment::Moment;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::ticks;
 
-use crate::routes::checks::Check;
-use crate::routes::checks::rounds::Round;
+use crate::routes::checks::TargetCheck;
+use crate::routes::checks::rounds::ProbeRound;
 use crate::routes::probe::probe;
 use crate::routes::relay_routes::RelayRoutes;
 use crate::routes::report_poller::ReportPoller;
 use crate::routes::table::RoutesState;
-use crate::upstream::dial::{Dialer, Distance};
+use crate::upstream::dial::{Distance, TargetDialer};
 use crate::upstream::idle_budget::IdleBudget;
-use crate::upstream::pool::Pool;
+use crate::upstream::pool::ConnectionPool;
 use crate::upstream::relays::Relaying;
 use crate::upstream::resolve::{AddressPolicy, Resolver};
 use crate::upstream::tls::TargetTls;
@@ -58,7 +58,7 @@ impl Prober {
         let resolver = Resolver::new(self.policy.clone());
         tokio::task::spawn_local(follow_names(self.routes.clone(), resolver));
 
-        let dialer = Dialer {
+        let dialer = TargetDialer {
             resolver: Resolver::new(self.policy),
             distance: self.distance,
             tls: self.target_tls,
@@ -67,8 +67,8 @@ impl Prober {
             room: Arc::default(),
             relaying: self.relaying.clone(),
         };
-        let pool = Pool::new(dialer, IdleBudget::unlimited());
-        tokio::task::spawn_local(pool.clone().keep());
+        let pool = ConnectionPool::new(dialer, IdleBudget::unlimited());
+        tokio::task::spawn_local(pool.clone().run_upkeep());
         tokio::task::spawn_local(measure_unvisited(self.routes.clone(), pool.clone(), self.clock));
 
         let routes = || self.routes.locked();
@@ -83,7 +83,7 @@ impl Prober {
             let new = routes().new_checks();
             let gap = START_GAP.min(MAX_START_DELAY / (new.len() as u32).max(1));
             for (number, check) in (0..).zip(new.iter().filter_map(Weak::upgrade)) {
-                if let Some(region) = self.relaying.elsewhere(&check.endpoint.address) {
+                if let Some(region) = self.relaying.remote_region(&check.endpoint.address) {
                     poller.follow(region, &check);
                 } else {
                     if let Some(fallback) = &check.endpoint.fallback {
@@ -116,11 +116,11 @@ pub async fn first_results(routes: &Mutex<RoutesState>, limit: Duration) {
         }
     };
     // A timeout is harmless: late DNS answers take effect while the node is already serving.
-    let _ = timeout(FIRST_NAMES, resolved).await;
+    let _ = timeout(FIRST_NAMES_TIMEOUT, resolved).await;
 
     routes.locked().follow_names(Instant::now());
-    let pending = routes.locked().unseen_checks();
-    pending.looked_at(limit).await;
+    let pending = routes.locked().pending_checks();
+    pending.wait_for_results(limit).await;
 }
 
 /// Resolves the watched names, and applies the changes of all names to the routes.
@@ -151,7 +151,11 @@ async fn sweep_relay_routes(relay_routes: Arc<RelayRoutes>) {
 }
 
 /// Measures targets without recent traffic, periodically.
-async fn measure_unvisited(routes: Arc<Mutex<RoutesState>>, pool: Rc<Pool>, clock: Clock) {
+async fn measure_unvisited(
+    routes: Arc<Mutex<RoutesState>>,
+    pool: Rc<ConnectionPool>,
+    clock: Clock,
+) {
     loop {
         sleep(MEASURE_INTERVAL).await;
         visit(&routes, &pool, clock.now()).await;
@@ -163,7 +167,7 @@ async fn measure_unvisited(routes: Arc<Mutex<RoutesState>>, pool: Rc<Pool>, cloc
 /// The network part of a latency estimate does not decay, so a target that has become nearer would
 /// otherwise never be used again. An empty connection measures the distance without risking a
 /// request.
-pub(crate) async fn visit(routes: &Mutex<RoutesState>, pool: &Rc<Pool>, now: Moment) {
+pub(crate) async fn visit(routes: &Mutex<RoutesState>, pool: &Rc<ConnectionPool>, now: Moment) {
     let unvisited = routes.locked().unvisited(MEASURED_MAX, now);
     let mut visiting = JoinSet::new();
     for known in unvisited {
@@ -180,13 +184,13 @@ pub(crate) async fn visit(routes: &Mutex<RoutesState>, pool: &Rc<Pool>, now: Mom
 
 /// Sends the probes of a check for as long as an active rule uses it.
 async fn run_check(
-    check: Weak<Check>,
+    check: Weak<TargetCheck>,
     delay: Duration,
-    pool: Rc<Pool>,
+    pool: Rc<ConnectionPool>,
     clock: Clock,
     relay_routes: Option<Arc<RelayRoutes>>,
 ) {
-    let report = |check: &Arc<Check>| {
+    let report = |check: &Arc<TargetCheck>| {
         if let Some(relay_routes) = &relay_routes {
             relay_routes.failing.note(check);
         }
@@ -200,7 +204,7 @@ async fn run_check(
 
     for number in 1.. {
         let Some(check) = check.upgrade() else { return };
-        let round = Round { check, number, clock };
+        let round = ProbeRound { check, number, clock };
 
         // The separate probes run concurrently, so that the timeouts of hanging hosts do not add
         // up.
@@ -233,10 +237,10 @@ async fn run_check(
 const START_GAP: Duration = Duration::from_millis(1);
 /// The longest delay of a first probe, however many checks begin together.
 const MAX_START_DELAY: Duration = Duration::from_secs(1);
-/// The pause before the next probe after `Check::hurry` is notified.
+/// The pause before the next probe after `TargetCheck::hurry` is notified.
 const HURRIED_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a starting node waits for the watched names.
-const FIRST_NAMES: Duration = Duration::from_secs(1);
+const FIRST_NAMES_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time window in which changes of DNS names are batched.
 const NAMES_PAUSE: Duration = Duration::from_millis(20);
 /// The longest pause of `follow_names` while no name is watched.

@@ -13,15 +13,13 @@ use std::sync::Arc;
 use imbl::OrdSet;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
-use tradewind_model::rule::ports::Ports;
+use tradewind_model::rule::ports::RulePorts;
 use tradewind_model::rule::{Action, Alternative, Filter, Rule};
 use tradewind_routing::matching::matcher::MatchInput;
-use tradewind_routing::matching::protection::conditions::{
-    Expressions, ProtectingConditions, Sense,
-};
+use tradewind_routing::matching::protection::conditions::{ProtectingConditions, RegexMode, Sense};
 use tradewind_routing::matching::regex_sizes;
 use tradewind_routing::matching::regex_sizes::RegexSizes;
-use tradewind_routing::matching::table::guards::{Guard, Guards, Routed};
+use tradewind_routing::matching::table::guards::{Guard, Guards, MatchedRequest};
 use tradewind_routing::matching::table::{Matched, Table};
 use tradewind_rules::wire::readable_part::ReadablePart;
 
@@ -37,9 +35,9 @@ const REJECTED_EXPRESSION_BYTES: usize = 4 << 20;
 /// An index of all protecting rules and sites at this node, whether active or rejected. Cloning it
 /// is cheap.
 #[derive(Clone)]
-pub(crate) struct Protection {
+pub(crate) struct ActiveProtection {
     active: Guards<Arc<ActiveRoute>>,
-    rejected: Guards<Rejected>,
+    rejected: Guards<RejectedProtection>,
     /// Rules whose newest version is rejected, and matches different requests than the active
     /// version.
     outdated: OrdSet<RuleId>,
@@ -63,7 +61,7 @@ pub struct RejectedVersion {
 
 /// The protection of a rule whose newest version is rejected.
 #[derive(Debug)]
-struct Rejected {
+struct RejectedProtection {
     /// The conditions under which the rule's protecting filters can refuse a request.
     refusable: ProtectingConditions,
     /// Whether the active version has the same protecting filters.
@@ -79,10 +77,10 @@ pub(crate) struct FurtherProtection<'p> {
     pub(crate) rejected: Option<RuleId>,
 }
 
-impl Protection {
+impl ActiveProtection {
     /// Creates an empty index. `seed` has the same meaning as in `Table::new`.
-    pub(super) fn new(seed: u64) -> Protection {
-        Protection {
+    pub(super) fn new(seed: u64) -> ActiveProtection {
+        ActiveProtection {
             active: Guards::new(seed),
             rejected: Guards::new(seed),
             outdated: OrdSet::new(),
@@ -103,7 +101,7 @@ impl Protection {
                 let created = (!route.is_site()).then_some(route.created);
                 let rule = route.rule.clone();
                 let guard =
-                    Guard::new(id.clone(), rule, created, Expressions::Compiled, route.clone());
+                    Guard::new(id.clone(), rule, created, RegexMode::Compiled, route.clone());
                 self.active.insert(guard);
             }
         }
@@ -136,7 +134,7 @@ impl Protection {
             // A rule that has moved to a private port must not stay at the public one.
             let has_left_port = readable
                 .as_ref()
-                .is_some_and(|it| !Ports::of(&it.rule).includes(&Ports::of(active)));
+                .is_some_and(|it| !RulePorts::of(&it.rule).includes(&RulePorts::of(active)));
             if is_exposed || has_left_port {
                 self.withdrawn.insert(id.clone());
             }
@@ -154,16 +152,16 @@ impl Protection {
         let expressions = match bytes {
             Ok(bytes) if self.expression_sizes.check(id, bytes).is_ok() => {
                 self.expression_sizes.set(id, bytes);
-                Expressions::Compiled
+                RegexMode::Compiled
             }
-            _ => Expressions::Omitted,
+            _ => RegexMode::Omitted,
         };
 
         let has_the_same_filters = |active: &Rule| {
             let filters = active.filters.iter().filter(|filter| filter.parts().0.protects());
             readable.filters.as_deref().is_some_and(|newest: &[Filter]| filters.eq(newest))
         };
-        let rejected = Rejected {
+        let rejected = RejectedProtection {
             refusable: ProtectingConditions::new(&readable.refusable, Sense::Possibly, expressions),
             is_as_active: !is_exposed && active.is_some_and(has_the_same_filters),
         };
@@ -187,12 +185,12 @@ impl Protection {
         }
 
         let is_current = |id: &RuleId| !self.outdated.contains(id);
-        self.find(&Routed { request, table, taken, is_current: &is_current }, sites)
+        self.find(&MatchedRequest { request, table, taken, is_current: &is_current }, sites)
     }
 
     fn find<'p>(
         &'p self,
-        routed: &Routed<'_, ActiveRule>,
+        routed: &MatchedRequest<'_, ActiveRule>,
         sites: &[&Arc<ActiveRoute>],
     ) -> FurtherProtection<'p> {
         let taken = routed.taken.map(|taken| taken.route);
@@ -214,7 +212,7 @@ impl Protection {
             return FurtherProtection { routes, rejected: None };
         }
 
-        let is_missing = |guard: &Guard<Rejected>| {
+        let is_missing = |guard: &Guard<RejectedProtection>| {
             let applies = is_level(&guard.id) || routes.iter().any(|route| route.id == guard.id);
             !(applies && guard.payload.is_as_active)
         };

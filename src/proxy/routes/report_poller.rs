@@ -21,13 +21,13 @@ use tokio::time::{sleep, timeout, timeout_at};
 use tradewind_model::moment::Moment;
 use tradewind_platform::telemetry::clock::Clock;
 
-use crate::routes::checks::Check;
+use crate::routes::checks::TargetCheck;
 use crate::routes::health_report::{HealthReport, MAX_REPORT_BYTES};
-use crate::transport::body::{Progress, RequestBody};
+use crate::transport::body::{BodyProgress, RequestBody};
 use crate::transport::relay_headers;
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::http2;
-use crate::upstream::pool::{Lease, Pool};
+use crate::upstream::pool::{ConnectionPool, Lease};
 use crate::upstream::relays::{Relay, Relaying};
 
 /// The shortest time between polls, which bounds the load on relays. Normally, reports are polled
@@ -43,19 +43,19 @@ const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(60);
 
 /// Starts one task for each region that has targets with health checks.
 pub(super) struct ReportPoller {
-    pool: Rc<Pool>,
+    pool: Rc<ConnectionPool>,
     relaying: Relaying,
     clock: Clock,
     /// The polled regions by name. A region's task owns its entry, and ends with the last check.
-    regions: BTreeMap<String, std::rc::Weak<Region>>,
+    regions: BTreeMap<String, std::rc::Weak<PolledRegion>>,
 }
 
-struct Region {
+struct PolledRegion {
     name: String,
-    pool: Rc<Pool>,
+    pool: Rc<ConnectionPool>,
     relaying: Relaying,
     clock: Clock,
-    checks: RefCell<Vec<Weak<Check>>>,
+    checks: RefCell<Vec<Weak<TargetCheck>>>,
     /// Notified of each new check.
     added: Notify,
     /// Relays that have no health reports, and when to ask them again.
@@ -69,19 +69,19 @@ enum Polled {
 }
 
 impl ReportPoller {
-    pub(super) fn new(pool: Rc<Pool>, relaying: Relaying, clock: Clock) -> ReportPoller {
+    pub(super) fn new(pool: Rc<ConnectionPool>, relaying: Relaying, clock: Clock) -> ReportPoller {
         ReportPoller { pool, relaying, clock, regions: BTreeMap::new() }
     }
 
     /// Applies the reports of a region's relays to a check, for as long as a rule uses the check.
-    pub(super) fn follow(&mut self, name: &str, check: &Arc<Check>) {
+    pub(super) fn follow(&mut self, name: &str, check: &Arc<TargetCheck>) {
         if let Some(region) = self.regions.get(name).and_then(std::rc::Weak::upgrade) {
             region.checks.borrow_mut().push(Arc::downgrade(check));
             region.added.notify_one();
             return;
         }
 
-        let region = Rc::new(Region {
+        let region = Rc::new(PolledRegion {
             name: name.to_owned(),
             pool: self.pool.clone(),
             relaying: self.relaying.clone(),
@@ -97,8 +97,8 @@ impl ReportPoller {
     }
 }
 
-impl Region {
-    async fn run(self: Rc<Region>) {
+impl PolledRegion {
+    async fn run(self: Rc<PolledRegion>) {
         loop {
             let begun = tokio::time::Instant::now();
             let reports = self.poll_relays().await;
@@ -178,7 +178,7 @@ impl Region {
 }
 
 /// Requests the report of one relay; `None` if it does not respond in time.
-async fn poll_relay(relay: &Endpoint, pool: &Rc<Pool>, clock: Clock) -> Option<Polled> {
+async fn poll_relay(relay: &Endpoint, pool: &Rc<ConnectionPool>, clock: Clock) -> Option<Polled> {
     let now = Instant::now();
     let deadline = (now + POLL_TIMEOUT).into();
     let mut lease = match pool.kept(relay, false, true, now) {
@@ -197,7 +197,7 @@ async fn poll_relay(relay: &Endpoint, pool: &Rc<Pool>, clock: Clock) -> Option<P
 }
 
 async fn request_report(relay: &Endpoint, lease: &mut Lease, clock: Clock) -> Option<Polled> {
-    let body = RequestBody::empty(&Progress::new(clock, Instant::now().into()));
+    let body = RequestBody::empty(&BodyProgress::new(clock, Instant::now().into()));
     let request = Request::get("/").header(HOST, "tradewind").header(relay_headers::HEALTH, "1");
     let mut request = request.body(body).ok()?;
     http2::rewrite(&mut request, &HeaderMap::new(), relay.address.scheme);

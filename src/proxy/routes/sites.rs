@@ -18,14 +18,14 @@ use tradewind_routing::matching::table::{Matched, Table};
 use crate::routes::active::{ActiveRoute, ActiveRule};
 use crate::routes::former::FormerRules;
 use crate::routes::policy::RulePolicy;
-use crate::routes::protection::{FurtherProtection, Protection};
+use crate::routes::protection::{ActiveProtection, FurtherProtection};
 use crate::routes::readiness_state::Readiness;
 use crate::routes::relay_routes::RelayRoutes;
 
 /// A snapshot of the routing table, with a cache of its rules combined with their sites.
 pub struct Routes {
     table: Table<ActiveRule>,
-    protection: Protection,
+    protection: ActiveProtection,
     within_sites: ArcSwap<OrdMap<Key, Arc<ActiveRoute>>>,
     /// The rule versions that were recently deleted, or whose `match` has changed.
     pub(crate) former: FormerRules,
@@ -49,7 +49,7 @@ type Key = Vec<usize>;
 impl Routes {
     pub(super) fn new(
         table: Table<ActiveRule>,
-        protection: Protection,
+        protection: ActiveProtection,
         former: FormerRules,
         relay_routes: Option<Arc<RelayRoutes>>,
         readiness: Arc<Readiness>,
@@ -157,7 +157,8 @@ impl Routes {
         self.within_sites.rcu(|known| {
             // A full cache is emptied, because the number of combinations of rules and sites is
             // unbounded.
-            let mut more = if known.len() < COPIES { (**known).clone() } else { OrdMap::new() };
+            let mut more =
+                if known.len() < MAX_COMBINED_ROUTES { (**known).clone() } else { OrdMap::new() };
             more.insert(key.to_vec(), made.clone());
             more
         });
@@ -192,4 +193,4 @@ fn combined(
 /// A key up to this length is looked up without an allocation.
 const USUAL_KEY_LENGTH: usize = 6;
 /// The maximum number of cached combined routes. Each takes about a kilobyte.
-const COPIES: usize = 100_000;
+const MAX_COMBINED_ROUTES: usize = 100_000;

@@ -1,6 +1,6 @@
 //! One source of authentication data, such as a password file or the keys of an issuer.
 //!
-//! Requests read a `Source`, and a task of the control side writes to its `Publisher`. A request
+//! Requests read a `AuthSource`, and a task of the control side writes to its `Publisher`. A request
 //! waits only for a load that is in progress, and for `LOAD_WAIT` at most. No traffic thread reads
 //! a file or fetches a URL.
 
@@ -20,14 +20,14 @@ pub(crate) const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The reading side of a password file or key set that is loaded in the background.
 #[derive(Debug)]
-pub struct Source<T> {
+pub struct AuthSource<T> {
     state: watch::Receiver<State<T>>,
-    first_load: Load,
-    last_reload: Mutex<Option<Load>>,
+    first_load: RequestedLoad,
+    last_reload: Mutex<Option<RequestedLoad>>,
     reloads: mpsc::Sender<()>,
 }
 
-/// Publishes the results of loads to the `Source` that was created with it.
+/// Publishes the results of loads to the `AuthSource` that was created with it.
 pub struct Publisher<T> {
     state: watch::Sender<State<T>>,
     reloads: mpsc::Receiver<()>,
@@ -45,18 +45,18 @@ struct State<T> {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Load {
+struct RequestedLoad {
     requested: Instant,
     loads_before: u64,
 }
 
-impl<T> Source<T> {
+impl<T> AuthSource<T> {
     /// A source whose first load begins now.
-    pub fn new() -> (Source<T>, Publisher<T>) {
+    pub fn new() -> (AuthSource<T>, Publisher<T>) {
         let (sender, state) = watch::channel(State { loads: 0, content: None, fault: None });
         let (reloads, receiver) = mpsc::channel(1);
-        let first_load = Load { requested: Instant::now(), loads_before: 0 };
-        let source = Source { state, first_load, last_reload: Mutex::default(), reloads };
+        let first_load = RequestedLoad { requested: Instant::now(), loads_before: 0 };
+        let source = AuthSource { state, first_load, last_reload: Mutex::default(), reloads };
         (source, Publisher { state: sender, reloads: receiver })
     }
 
@@ -75,7 +75,7 @@ impl<T> Source<T> {
                 // An error is harmless: a full channel already holds a request, and a closed one
                 // means that the node is shutting down.
                 let _ = self.reloads.try_send(());
-                Load { requested: Instant::now(), loads_before }
+                RequestedLoad { requested: Instant::now(), loads_before }
             })
         };
 
@@ -98,7 +98,7 @@ impl<T> Source<T> {
         self.state.borrow().fault.clone()
     }
 
-    async fn content_after(&self, load: Load) -> Option<Arc<T>> {
+    async fn content_after(&self, load: RequestedLoad) -> Option<Arc<T>> {
         let has_ended = |state: &State<T>| state.loads > load.loads_before;
         let is_pending = !has_ended(&self.state.borrow());
         if is_pending {
@@ -141,8 +141,8 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3_600);
 
     /// Publishes the number of each load, which takes `time`.
-    fn counting(time: Duration) -> Source<u32> {
-        let (source, mut publisher) = Source::new();
+    fn counting(time: Duration) -> AuthSource<u32> {
+        let (source, mut publisher) = AuthSource::new();
         tokio::spawn(async move {
             for number in 1.. {
                 tokio::time::sleep(time).await;
@@ -186,7 +186,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_publisher_learns_that_the_source_is_not_used_any_more() {
-        let (source, mut publisher) = Source::<u32>::new();
+        let (source, mut publisher) = AuthSource::<u32>::new();
         assert!(publisher.next_load(HOUR).await);
         drop(source);
         assert!(!publisher.next_load(HOUR).await);

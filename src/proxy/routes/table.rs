@@ -23,7 +23,7 @@ use arc_swap::ArcSwap;
 use tokio::sync::Notify;
 use tradewind_model::ids::{ClusterId, RuleId, Version};
 use tradewind_model::moment::WallTime;
-use tradewind_model::reports::outcome_counts::Observed;
+use tradewind_model::reports::outcome_counts::ObservedTraffic;
 use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::{Alternative, Rule};
@@ -35,13 +35,13 @@ use tradewind_routing::matching::table::{Route, Table};
 use self::names::NameState;
 use self::pools::PoolState;
 use crate::routes::active::{
-    ActiveRoute, ActiveRule, RouteTraffic, RuleStats, TargetState, Upstreams,
+    ActiveRoute, ActiveRule, KnownTarget, RouteTraffic, RuleStats, Upstreams,
 };
 use crate::routes::auth_sources::AuthSources;
-use crate::routes::checks::{Check, Checks, Pending};
+use crate::routes::checks::{Checks, PendingChecks, TargetCheck};
 use crate::routes::former::FormerRulesState;
 use crate::routes::policy::RecentPolicies;
-use crate::routes::protection::{Protection, RejectedVersion};
+use crate::routes::protection::{ActiveProtection, RejectedVersion};
 use crate::routes::readiness_state::Readiness;
 use crate::routes::relay_routes::RelayRoutes;
 use crate::routes::sites::Routes;
@@ -59,12 +59,12 @@ pub struct RouteChange {
 /// The control side's state of the routing table.
 pub struct RoutesState {
     table: Table<ActiveRule>,
-    protection: Protection,
+    protection: ActiveProtection,
     former: FormerRulesState,
     pools: PoolState,
     names: NameState,
-    targets: BTreeMap<TargetKey, Weak<TargetState>>,
-    new_targets: Vec<Weak<TargetState>>,
+    targets: BTreeMap<TargetKey, Weak<KnownTarget>>,
+    new_targets: Vec<Weak<KnownTarget>>,
     policies: RecentPolicies,
     checks: Checks,
     auth_sources: Arc<AuthSources>,
@@ -88,7 +88,7 @@ pub struct RoutesState {
 impl RoutesState {
     pub fn new(metrics: Arc<RequestMetrics>) -> RoutesState {
         let table = Table::new(rand::random());
-        let protection = Protection::new(rand::random());
+        let protection = ActiveProtection::new(rand::random());
         let readiness = Arc::new(Readiness::new(""));
         let former = FormerRulesState::new();
 
@@ -275,8 +275,8 @@ impl RoutesState {
     }
 
     /// The statistics of a rule's requests so far. They are empty if the rule does not exist.
-    pub fn figures(&self, id: &RuleId) -> Observed {
-        self.table.route(id).map_or_else(Observed::default, |route| route.observed())
+    pub fn figures(&self, id: &RuleId) -> ObservedTraffic {
+        self.table.route(id).map_or_else(ObservedTraffic::default, |route| route.observed())
     }
 
     /// Publishes a new snapshot to the traffic threads with one atomic swap.
@@ -313,12 +313,12 @@ impl RoutesState {
         }
 
         self.pools.set_active(id, &written);
-        self.announce(&route);
+        self.update_indexes(&route);
         Ok(())
     }
 
     /// Updates the secondary indexes after a route was inserted into the table.
-    fn announce(&mut self, route: &Arc<ActiveRoute>) {
+    fn update_indexes(&mut self, route: &Arc<ActiveRoute>) {
         self.protection.set_active(&route.id, Some(route));
         self.names.set_active(route);
         if let Some(relay_routes) = &self.relay_routes {
@@ -349,12 +349,12 @@ impl RoutesState {
     }
 
     /// Removes and returns the new health checks, which the caller probes from now on.
-    pub(crate) fn new_checks(&mut self) -> Vec<Weak<Check>> {
+    pub(crate) fn new_checks(&mut self) -> Vec<Weak<TargetCheck>> {
         self.checks.take_new()
     }
 
     /// The health checks without a result.
-    pub(crate) fn unseen_checks(&self) -> Pending {
+    pub(crate) fn pending_checks(&self) -> PendingChecks {
         self.checks.pending()
     }
 

@@ -8,7 +8,7 @@ use tokio::time::{Instant, timeout_at};
 use tradewind_model::rule::extensions::CheckOptions;
 
 use crate::routes::probe_failure::ProbeFailure;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 
 /// How much of an answer is searched for the expected text.
 const MAX_ANSWER_BYTES: usize = 64 << 10;
@@ -27,7 +27,7 @@ pub(super) async fn run(
     deadline: Instant,
 ) -> Result<(), ProbeFailure> {
     let begun = Instant::now();
-    let ended = ProbeFailure::NoResponse(Failure::ConnectionEnded);
+    let ended = ProbeFailure::NoResponse(RequestFailure::ConnectionEnded);
     stream.write_all(check.send.as_bytes()).await.or(Err(ended))?;
     stream.flush().await.or(Err(ended))?;
     if check.expect.is_empty() {

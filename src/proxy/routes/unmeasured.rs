@@ -6,13 +6,13 @@ use std::sync::{Arc, Weak};
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::TargetAddress;
 
-use crate::routes::active::TargetState;
+use crate::routes::active::KnownTarget;
 use crate::routes::whole_targets::WholeTargets;
 
 /// A set of targets with unknown latency. Its references are weak, so it keeps no removed target
 /// alive.
 #[derive(Default)]
-pub struct Unmeasured(pub(super) Vec<Weak<TargetState>>);
+pub struct Unmeasured(pub(super) Vec<Weak<KnownTarget>>);
 
 impl Unmeasured {
     pub fn is_empty(&self) -> bool {

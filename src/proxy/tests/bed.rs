@@ -14,7 +14,7 @@ use tradewind_model::network::Network;
 use tradewind_model::rule::ports::{DEFAULT_PORT, NamedPort};
 use tradewind_model::rule::{Action, Alternative, Redirect, Rule, Scheme, Target, TargetAddress};
 use tradewind_model::samples;
-use tradewind_platform::net::sockets::{Inherited, Sockets};
+use tradewind_platform::net::sockets::{InheritedSockets, Sockets};
 use tradewind_platform::telemetry::access_log::AccessLog;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
@@ -26,7 +26,7 @@ use crate::cache::store::CacheStore;
 use crate::exchange::bounds::Bounds;
 use crate::exchange::shedding::Shedding;
 use crate::listener::quic::sockets::Http3Sockets;
-use crate::listener::threads::{DrainCause, ProxyConfig, ProxyHandle, Tls};
+use crate::listener::threads::{DrainCause, ProxyConfig, ProxyHandle, TlsListeners};
 use crate::phases::acme::Challenges;
 use crate::phases::rate_limit::limiter::RateLimiter;
 use crate::routes::table::{RouteChange, RoutesState};
@@ -77,7 +77,7 @@ pub(super) struct Setup {
 /// HTTP/3 with so many threads, maybe in place of another bed.
 pub(super) struct Http3Setup {
     pub(super) threads: usize,
-    pub(super) before: Option<(SocketAddr, Inherited)>,
+    pub(super) before: Option<(SocketAddr, InheritedSockets)>,
 }
 
 impl Http3Setup {
@@ -101,13 +101,14 @@ impl Http3Setup {
 
 fn any_port(threads: usize) -> Sockets {
     let any = SocketAddr::from(([127, 0, 0, 1], 0));
-    Sockets::open(&[any], threads, &mut Inherited::default()).unwrap()
+    Sockets::open(&[any], threads, &mut InheritedSockets::default()).unwrap()
 }
 
 fn add_ports(sockets: &mut Sockets, ports: &[&str]) {
     let ports = Vec::from_iter(ports.iter().map(|text| NamedPort::parse(text).unwrap()));
-    let more = Sockets::open_with_ports(&[], &ports, sockets.rows.len(), &mut Inherited::default())
-        .unwrap();
+    let more =
+        Sockets::open_with_ports(&[], &ports, sockets.rows.len(), &mut InheritedSockets::default())
+            .unwrap();
     sockets.named = more.named;
     sockets.rows.iter_mut().zip(more.rows).for_each(|(row, more)| row.extend(more));
 }
@@ -186,7 +187,7 @@ impl Bed {
             target_tls: setup.target_tls,
             proxy_protocol_peers: setup.proxy_protocol_peers,
             trusted_proxies: setup.trusted_proxies,
-            tls: setup.certificates.map(|certificates| Tls {
+            tls: setup.certificates.map(|certificates| TlsListeners {
                 addresses: if setup.redirect_port.is_some() { Vec::new() } else { addresses },
                 certificates,
                 redirect_port: setup.redirect_port,

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::transport::body::Progress;
+use crate::transport::body::BodyProgress;
 
 /// The activity of one client's connection.
-pub(crate) struct Activity {
+pub(crate) struct ConnectionActivity {
     /// The number of requests since the connection was accepted.
     requests: Cell<u64>,
     in_progress: Cell<u32>,
@@ -46,13 +46,13 @@ pub(crate) struct Activity {
     /// Whether bytes were read since the last call of `is_reading_on`.
     has_read: Cell<bool>,
     /// The progress of the last request's body, or `None` if the request had no body.
-    body: RefCell<Option<Rc<Progress>>>,
+    body: RefCell<Option<Rc<BodyProgress>>>,
 }
 
-impl Activity {
-    pub(crate) fn new() -> Activity {
+impl ConnectionActivity {
+    pub(crate) fn new() -> ConnectionActivity {
         let now = Instant::now();
-        Activity {
+        ConnectionActivity {
             requests: Cell::new(0),
             in_progress: Cell::new(0),
             write_blocked: Cell::new(false),
@@ -83,7 +83,7 @@ impl Activity {
     }
 
     /// Records the beginning of a request.
-    pub(crate) fn begins(&self, bodiless: bool) {
+    pub(crate) fn begin_request(&self, bodiless: bool) {
         if self.idle_since().is_some() {
             self.allowed_pause.take();
         }
@@ -93,14 +93,14 @@ impl Activity {
         self.bodiless.set(bodiless);
         self.has_head.set(false);
 
-        // The body is treated as unread until `reads` sets its progress.
+        // The body is treated as unread until `set_body_progress` sets its progress.
         self.body.take();
         // The rest of the last request's body has a deadline of its own.
         self.until.set(None);
     }
 
     /// Records the end of a request, complete or not.
-    pub(crate) fn ends(&self, now: Instant) {
+    pub(crate) fn end_request(&self, now: Instant) {
         self.in_progress.set(self.in_progress.get().saturating_sub(1));
         self.idle_since.set(now);
         if self.in_progress.get() == 0 {
@@ -109,7 +109,7 @@ impl Activity {
     }
 
     /// Sets when the response in progress has to be complete.
-    pub(crate) fn ends_by(&self, until: Option<Instant>) {
+    pub(crate) fn set_response_deadline(&self, until: Option<Instant>) {
         self.until.set(until);
     }
 
@@ -198,7 +198,7 @@ impl Activity {
         self.goes_away.get()
     }
 
-    pub(crate) fn reads(&self, progress: Rc<Progress>) {
+    pub(crate) fn set_body_progress(&self, progress: Rc<BodyProgress>) {
         self.body.replace(Some(progress));
     }
 
@@ -238,28 +238,28 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn old_and_new_connections_each_get_one_moment_within_the_spread_of_a_drain() {
-        let (minute, old) = (Duration::from_secs(60), Activity::new());
+        let (minute, old) = (Duration::from_secs(60), ConnectionActivity::new());
         tokio::time::advance(minute * 10).await;
         let since = Instant::now();
         assert_eq!(old.drain_deadline(since, minute, || 0.5), since + minute / 2);
         assert_eq!(old.drain_deadline(since, minute, || 0.0), since + minute / 2, "drawn once");
         tokio::time::advance(minute * 5).await;
-        let new = Activity::new();
+        let new = ConnectionActivity::new();
         assert_eq!(new.drain_deadline(since, minute, || 0.25), Instant::now() + minute / 4);
     }
 
     #[test]
     fn a_connection_keeps_its_turn_only_while_a_body_arrives() {
-        let activity = Activity::new();
+        let activity = ConnectionActivity::new();
         activity.set_has_read();
         assert!(!activity.is_reading_on(), "that was a head");
-        activity.begins(false);
-        activity.reads(Progress::new(Clock::new(), Instant::now()));
+        activity.begin_request(false);
+        activity.set_body_progress(BodyProgress::new(Clock::new(), Instant::now()));
         assert!(!activity.is_reading_on(), "nothing of the body is there");
         activity.set_has_read();
         assert!(activity.is_reading_on());
         assert!(!activity.is_reading_on(), "that was all for now");
-        activity.begins(true);
+        activity.begin_request(true);
         activity.set_has_read();
         assert!(!activity.is_reading_on(), "that was the next request's head");
     }

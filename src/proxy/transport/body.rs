@@ -21,7 +21,7 @@ use super::cuts::{self, Cut};
 use crate::transport::body_copy::BodyCopy;
 use crate::transport::client_body::ClientBody;
 use crate::transport::exchange_error::ExchangeError;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::headers;
 use crate::transport::replay::Replay;
 use crate::transport::reused_timer::Timer;
@@ -35,26 +35,26 @@ const LARGE_BODY_BYTES: u64 = 16 << 10;
 pub(crate) struct RequestBody {
     /// The part to send again, after an earlier target did not process it.
     replay: Option<Box<Replay>>,
-    source: Source,
+    source: RequestBodySource,
     /// Bytes that the size limit still allows.
     room: u64,
-    progress: Rc<Progress>,
+    progress: Rc<BodyProgress>,
 }
 
 /// Where a request body comes from.
-enum Source {
+enum RequestBodySource {
     Empty,
     /// A client's body, boxed to keep requests without a body small.
-    Client(Box<Received>),
+    Client(Box<ClientSource>),
     /// The body of a request that the proxy itself makes.
     Own(Option<Bytes>),
 }
 
 /// A request body on its way from a client.
-struct Received {
+struct ClientSource {
     body: ClientBody,
-    watch: Watch,
-    progress: Rc<Progress>,
+    watch: BodyWatch,
+    progress: Rc<BodyProgress>,
     copies: Vec<BodyCopy>,
 }
 
@@ -62,7 +62,7 @@ struct Received {
 ///
 /// The task that waits for the response follows the request body here. Both bodies record their
 /// last activity, because progress in one direction extends the idle timeout of the other.
-pub(crate) struct Progress {
+pub(crate) struct BodyProgress {
     clock: Clock,
     /// When a frame of the request body was last forwarded.
     pub(crate) moved: Cell<Instant>,
@@ -74,7 +74,7 @@ pub(crate) struct Progress {
     ended: Cell<Option<Moment>>,
     waiting: Cell<bool>,
     /// Why the body ended before it was complete.
-    failure: Cell<Option<Failure>>,
+    failure: Cell<Option<RequestFailure>>,
     /// Wakes the task that waits for the response, if a different task sends the body.
     waker: Cell<Option<Waker>>,
     /// Whether the request's body is still being read from the client, and may be large.
@@ -92,7 +92,7 @@ pub(crate) struct BodyTimeouts {
 }
 
 /// Enforces the deadlines of a body and filters its trailers.
-pub(crate) struct Watch {
+pub(crate) struct BodyWatch {
     pub(crate) timeouts: BodyTimeouts,
     /// The names of trailers that are not forwarded.
     named: Vec<HeaderName>,
@@ -139,9 +139,9 @@ impl BodyTimeouts {
     }
 }
 
-impl Progress {
-    pub(crate) fn new(clock: Clock, begun: Instant) -> Rc<Progress> {
-        Rc::new(Progress {
+impl BodyProgress {
+    pub(crate) fn new(clock: Clock, begun: Instant) -> Rc<BodyProgress> {
+        Rc::new(BodyProgress {
             clock,
             moved: Cell::new(begun),
             answered: Cell::new(begun),
@@ -192,9 +192,9 @@ impl Progress {
             return Poll::Pending;
         }
 
-        if self.failure() != Some(Failure::Overloaded) {
+        if self.failure() != Some(RequestFailure::Overloaded) {
             ready!(self.stall.poll(cx));
-            self.failure.set(Some(Failure::Overloaded));
+            self.failure.set(Some(RequestFailure::Overloaded));
         }
         Poll::Ready(())
     }
@@ -221,7 +221,7 @@ impl Progress {
     }
 
     /// Why the body ended before it was complete.
-    pub(crate) fn failure(&self) -> Option<Failure> {
+    pub(crate) fn failure(&self) -> Option<RequestFailure> {
         self.failure.get()
     }
 }
@@ -234,20 +234,20 @@ impl RequestBody {
         named: Vec<HeaderName>,
         timeouts: BodyTimeouts,
         room: u64,
-        progress: Rc<Progress>,
-    ) -> Result<RequestBody, Failure> {
+        progress: Rc<BodyProgress>,
+    ) -> Result<RequestBody, RequestFailure> {
         if body.size_hint().lower() > room {
-            return Err(Failure::TooLarge);
+            return Err(RequestFailure::TooLarge);
         }
 
         let empty = body.is_end_stream();
         progress.whole.set(empty);
         let source = if empty {
-            Source::Empty
+            RequestBodySource::Empty
         } else {
             progress.may_pile_up.set(body.size_hint().lower() > LARGE_BODY_BYTES);
-            let watch = Watch::new(timeouts, named);
-            Source::Client(Box::new(Received {
+            let watch = BodyWatch::new(timeouts, named);
+            RequestBodySource::Client(Box::new(ClientSource {
                 body,
                 watch,
                 progress: progress.clone(),
@@ -259,17 +259,17 @@ impl RequestBody {
     }
 
     /// An empty body, for a retry of a request that had none.
-    pub(crate) fn empty(progress: &Rc<Progress>) -> RequestBody {
+    pub(crate) fn empty(progress: &Rc<BodyProgress>) -> RequestBody {
         progress.whole.set(true);
-        RequestBody::of(Source::Empty, progress)
+        RequestBody::of(RequestBodySource::Empty, progress)
     }
 
     /// Creates the body of a request that the proxy itself makes.
-    pub(crate) fn own(bytes: Bytes, progress: &Rc<Progress>) -> RequestBody {
-        RequestBody::of(Source::Own(Some(bytes)), progress)
+    pub(crate) fn own(bytes: Bytes, progress: &Rc<BodyProgress>) -> RequestBody {
+        RequestBody::of(RequestBodySource::Own(Some(bytes)), progress)
     }
 
-    fn of(source: Source, progress: &Rc<Progress>) -> RequestBody {
+    fn of(source: RequestBodySource, progress: &Rc<BodyProgress>) -> RequestBody {
         RequestBody { replay: None, source, room: 0, progress: progress.clone() }
     }
 
@@ -279,7 +279,7 @@ impl RequestBody {
             sent.append(*unsent);
         }
         if sent.is_complete() {
-            self.source = Source::Empty;
+            self.source = RequestBodySource::Empty;
         }
         RequestBody { replay: Some(Box::new(sent)), ..self }
     }
@@ -291,13 +291,13 @@ impl RequestBody {
     }
 
     /// Creates a body from the result of `copy`, to send it again.
-    pub(crate) fn again(copy: Replay, progress: &Rc<Progress>) -> RequestBody {
+    pub(crate) fn again(copy: Replay, progress: &Rc<BodyProgress>) -> RequestBody {
         RequestBody { replay: Some(Box::new(copy)), ..RequestBody::empty(progress) }
     }
 
     /// Adds every frame that is read from the client to `copies`.
     pub(crate) fn copy_to(&mut self, copies: Vec<BodyCopy>) {
-        if let Source::Client(received) = &mut self.source {
+        if let RequestBodySource::Client(received) = &mut self.source {
             received.copies = copies;
         }
     }
@@ -305,31 +305,31 @@ impl RequestBody {
     /// Whether the rest of the body can be spliced: it comes from the client, and no copy is being
     /// made.
     pub(crate) fn may_be_spliced(&self) -> bool {
-        matches!(&self.source, Source::Client(received) if received.copies.is_empty())
+        matches!(&self.source, RequestBodySource::Client(received) if received.copies.is_empty())
     }
 
-    pub(crate) fn progress(&self) -> &Rc<Progress> {
+    pub(crate) fn progress(&self) -> &Rc<BodyProgress> {
         &self.progress
     }
 }
 
-impl Drop for Received {
+impl Drop for ClientSource {
     fn drop(&mut self) {
         self.progress.may_pile_up.set(false);
         self.progress.stall.clear();
     }
 }
 
-impl Watch {
-    pub(crate) fn new(timeouts: BodyTimeouts, named: Vec<HeaderName>) -> Watch {
-        Watch { timeouts, named, since: None, timer: None }
+impl BodyWatch {
+    pub(crate) fn new(timeouts: BodyTimeouts, named: Vec<HeaderName>) -> BodyWatch {
+        BodyWatch { timeouts, named, since: None, timer: None }
     }
 
     /// Applies the deadlines and the trailer filter to the result of polling a body.
     ///
     /// `elsewhere` is the time of the last progress in the other direction. An exchange is not idle
     /// while either body moves.
-    pub(crate) fn over(
+    pub(crate) fn check_frame(
         &mut self,
         polled: Poll<Option<Result<Frame<Bytes>, ExchangeError>>>,
         elsewhere: &Cell<Instant>,
@@ -342,7 +342,7 @@ impl Watch {
                 }
 
                 self.since = None;
-                let passable = |frame| passable(frame, &self.named);
+                let passable = |frame| filter_trailers(frame, &self.named);
                 Poll::Ready(frame.map(|frame| frame.map(passable).map_err(BodyError::Exchange)))
             }
             Poll::Pending => {
@@ -359,7 +359,7 @@ impl Watch {
 }
 
 /// Removes from trailers the fields that are allowed only in a head.
-fn passable(mut frame: Frame<Bytes>, named: &[HeaderName]) -> Frame<Bytes> {
+fn filter_trailers(mut frame: Frame<Bytes>, named: &[HeaderName]) -> Frame<Bytes> {
     if let Some(trailers) = frame.trailers_mut() {
         headers::for_trailers(trailers, named);
     }
@@ -392,18 +392,18 @@ impl Body for RequestBody {
             body.replay = None;
         }
 
-        let Received { body: received, watch, copies, .. } = match &mut body.source {
-            Source::Empty => return Poll::Ready(None),
-            Source::Own(bytes) => {
+        let ClientSource { body: received, watch, copies, .. } = match &mut body.source {
+            RequestBodySource::Empty => return Poll::Ready(None),
+            RequestBodySource::Own(bytes) => {
                 body.progress.whole.set(true);
                 return Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes))));
             }
-            Source::Client(client) => &mut **client,
+            RequestBodySource::Client(client) => &mut **client,
         };
 
         let progress = &body.progress;
         let polled = Pin::new(&mut *received).poll_frame(cx);
-        let polled = watch.over(polled, &progress.answered, cx);
+        let polled = watch.check_frame(polled, &progress.answered, cx);
         let was_waiting = progress.waiting.replace(polled.is_pending());
         if was_waiting != polled.is_pending() {
             progress.wake();
@@ -429,9 +429,9 @@ impl Body for RequestBody {
 
         if let Some(Err(error)) = &frame {
             progress.failure.set(Some(match error {
-                BodyError::Idle | BodyError::Late => Failure::SlowRequest,
-                BodyError::TooLarge => Failure::TooLarge,
-                _ => Failure::BadRequest("the request body broke off"),
+                BodyError::Idle | BodyError::Late => RequestFailure::SlowRequest,
+                BodyError::TooLarge => RequestFailure::TooLarge,
+                _ => RequestFailure::BadRequest("the request body broke off"),
             }));
         }
 
@@ -459,17 +459,17 @@ impl Body for RequestBody {
             return false;
         }
         match &self.source {
-            Source::Empty => true,
-            Source::Client(client) => client.body.is_end_stream(),
-            Source::Own(bytes) => bytes.is_none(),
+            RequestBodySource::Empty => true,
+            RequestBodySource::Client(client) => client.body.is_end_stream(),
+            RequestBodySource::Own(bytes) => bytes.is_none(),
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         let rest = match &self.source {
-            Source::Empty => SizeHint::with_exact(0),
-            Source::Client(client) => client.body.size_hint(),
-            Source::Own(bytes) => {
+            RequestBodySource::Empty => SizeHint::with_exact(0),
+            RequestBodySource::Client(client) => client.body.size_hint(),
+            RequestBodySource::Own(bytes) => {
                 SizeHint::with_exact(bytes.as_ref().map_or(0, |bytes| bytes.len() as u64))
             }
         };

@@ -10,13 +10,13 @@ use http_body::{Body, Frame};
 use tokio::sync::oneshot::{Receiver, Sender, channel};
 use tradewind_platform::telemetry::mirror_counters::MirrorResult;
 
-use crate::transport::buffers::{Buffers, Held};
+use crate::transport::buffers::{BufferReservation, Buffers};
 use crate::transport::replay::{PIECE_OVERHEAD, Replay};
 
 /// A copy of a request body that is still being received.
 pub(crate) struct BodyCopy {
     kept: Replay,
-    held: Held,
+    held: BufferReservation,
     /// Whether the mirror has many other copies outstanding, as a slow mirror does.
     is_one_of_many: bool,
     result: Sender<Result<Replay, MirrorResult>>,

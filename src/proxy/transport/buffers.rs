@@ -15,7 +15,7 @@ pub struct Buffers {
 
 /// A reserved part of the `Buffers` budget, which is released on drop.
 #[derive(Debug)]
-pub(crate) struct Held {
+pub(crate) struct BufferReservation {
     buffers: Arc<Buffers>,
     bytes: usize,
 }
@@ -27,30 +27,30 @@ impl Buffers {
     }
 
     /// Reserves `bytes`, or returns `None` if too little is left.
-    pub(crate) fn hold(self: &Arc<Self>, bytes: usize) -> Option<Held> {
+    pub(crate) fn hold(self: &Arc<Self>, bytes: usize) -> Option<BufferReservation> {
         self.hold_leaving(bytes, 0)
     }
 
     /// Reserves `bytes` for a use that may last hours. Returns `None` unless half of the budget
     /// stays free.
-    pub(crate) fn hold_for_long(self: &Arc<Self>, bytes: usize) -> Option<Held> {
+    pub(crate) fn hold_for_long(self: &Arc<Self>, bytes: usize) -> Option<BufferReservation> {
         self.hold_leaving(bytes, self.total / 2)
     }
 
-    fn hold_leaving(self: &Arc<Self>, bytes: usize, reserve: usize) -> Option<Held> {
+    fn hold_leaving(self: &Arc<Self>, bytes: usize, reserve: usize) -> Option<BufferReservation> {
         let take = |left: usize| left.checked_sub(bytes).filter(|left| *left >= reserve);
         self.left.fetch_update(Relaxed, Relaxed, take).ok()?;
-        Some(Held { buffers: self.clone(), bytes })
+        Some(BufferReservation { buffers: self.clone(), bytes })
     }
 }
 
 impl Default for Buffers {
     fn default() -> Buffers {
-        Buffers::of(DEFAULT)
+        Buffers::of(DEFAULT_BUDGET_BYTES)
     }
 }
 
-impl Held {
+impl BufferReservation {
     /// Reserves `bytes` more. Returns false if too little is left.
     pub(crate) fn grow(&mut self, bytes: usize) -> bool {
         self.join(self.buffers.hold(bytes))
@@ -64,21 +64,21 @@ impl Held {
         self.join(self.buffers.hold_leaving(bytes, reserve))
     }
 
-    fn join(&mut self, more: Option<Held>) -> bool {
+    fn join(&mut self, more: Option<BufferReservation>) -> bool {
         let Some(mut more) = more else { return false };
         self.bytes += std::mem::take(&mut more.bytes);
         true
     }
 }
 
-impl Drop for Held {
+impl Drop for BufferReservation {
     fn drop(&mut self) {
         self.buffers.left.fetch_add(self.bytes, Relaxed);
     }
 }
 
 /// The budget of a node whose memory limit is unknown.
-const DEFAULT: usize = 256 << 20;
+const DEFAULT_BUDGET_BYTES: usize = 256 << 20;
 
 #[cfg(test)]
 mod tests {

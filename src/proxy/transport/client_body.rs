@@ -9,7 +9,7 @@ use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 
 use crate::transport::exchange_error::ExchangeError;
-use crate::transport::http3::upload::Upload;
+use crate::transport::http3::upload::Http3Upload;
 use crate::transport::received_stream::{Interim, ReceivedStream};
 
 pub(crate) enum ClientBody {
@@ -17,7 +17,7 @@ pub(crate) enum ClientBody {
     Http1(Incoming),
     Http2(ReceivedStream),
     /// An HTTP/3 body, boxed to keep the enum small.
-    Http3(Box<Upload>),
+    Http3(Box<Http3Upload>),
     /// A request over HTTP/2 or HTTP/3 that ended with its head. It can still receive interim responses.
     EmptyStream(Rc<Interim>),
 }

@@ -25,7 +25,7 @@ pub(crate) enum ExchangeError {
 
 impl ExchangeError {
     /// Whether the request's body failed. Over HTTP/2 the body records that itself.
-    pub(crate) fn is_requests(&self) -> bool {
+    pub(crate) fn is_request_error(&self) -> bool {
         matches!(self, ExchangeError::Request)
     }
 

@@ -5,7 +5,7 @@ use tradewind_model::reports::outcome_counts::TargetError;
 
 /// Why there is no response from a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Failure {
+pub enum RequestFailure {
     /// The request is malformed or not acceptable.
     BadRequest(&'static str),
     /// The request target alone exceeds the size limit for heads.
@@ -94,45 +94,47 @@ pub struct Quota {
     pub(crate) wait: u32,
 }
 
-impl Failure {
+impl RequestFailure {
     /// The status that the client sees.
     pub(crate) fn status(self) -> StatusCode {
         match self {
-            Failure::BadRequest(_) => StatusCode::BAD_REQUEST,
-            Failure::TargetTooLong => StatusCode::URI_TOO_LONG,
-            Failure::Misdirected | Failure::PassedThrough | Failure::CertificateNotRequested => {
-                StatusCode::MISDIRECTED_REQUEST
+            RequestFailure::BadRequest(_) => StatusCode::BAD_REQUEST,
+            RequestFailure::TargetTooLong => StatusCode::URI_TOO_LONG,
+            RequestFailure::Misdirected
+            | RequestFailure::PassedThrough
+            | RequestFailure::CertificateNotRequested => StatusCode::MISDIRECTED_REQUEST,
+            RequestFailure::MethodRefused => StatusCode::METHOD_NOT_ALLOWED,
+            RequestFailure::NoRoute => StatusCode::NOT_FOUND,
+            RequestFailure::Loop => StatusCode::LOOP_DETECTED,
+            RequestFailure::NoTarget
+            | RequestFailure::NoAllowedTarget
+            | RequestFailure::AuthUnavailable
+            | RequestFailure::ProtectionRejected
+            | RequestFailure::PurgeUnavailable
+            | RequestFailure::RuleFull
+            | RequestFailure::Overloaded
+            | RequestFailure::Refused => StatusCode::SERVICE_UNAVAILABLE,
+            RequestFailure::NoRelay
+            | RequestFailure::NameUnknown
+            | RequestFailure::AddressRefused
+            | RequestFailure::ConnectRefused
+            | RequestFailure::TlsFailed
+            | RequestFailure::TlsCertificate
+            | RequestFailure::NoUpgrade
+            | RequestFailure::ConnectionEnded
+            | RequestFailure::BadResponse
+            | RequestFailure::HeadTooLarge => StatusCode::BAD_GATEWAY,
+            RequestFailure::ConnectTimeout | RequestFailure::ResponseTimeout => {
+                StatusCode::GATEWAY_TIMEOUT
             }
-            Failure::MethodRefused => StatusCode::METHOD_NOT_ALLOWED,
-            Failure::NoRoute => StatusCode::NOT_FOUND,
-            Failure::Loop => StatusCode::LOOP_DETECTED,
-            Failure::NoTarget
-            | Failure::NoAllowedTarget
-            | Failure::AuthUnavailable
-            | Failure::ProtectionRejected
-            | Failure::PurgeUnavailable
-            | Failure::RuleFull
-            | Failure::Overloaded
-            | Failure::Refused => StatusCode::SERVICE_UNAVAILABLE,
-            Failure::NoRelay
-            | Failure::NameUnknown
-            | Failure::AddressRefused
-            | Failure::ConnectRefused
-            | Failure::TlsFailed
-            | Failure::TlsCertificate
-            | Failure::NoUpgrade
-            | Failure::ConnectionEnded
-            | Failure::BadResponse
-            | Failure::HeadTooLarge => StatusCode::BAD_GATEWAY,
-            Failure::ConnectTimeout | Failure::ResponseTimeout => StatusCode::GATEWAY_TIMEOUT,
-            Failure::SlowRequest => StatusCode::REQUEST_TIMEOUT,
-            Failure::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
-            Failure::Limited(_) => StatusCode::TOO_MANY_REQUESTS,
-            Failure::Denied(status) => status,
-            Failure::PurgeDenied | Failure::CertificateRefused | Failure::Closed => {
-                StatusCode::FORBIDDEN
-            }
-            Failure::Aborted | Failure::Internal => StatusCode::INTERNAL_SERVER_ERROR,
+            RequestFailure::SlowRequest => StatusCode::REQUEST_TIMEOUT,
+            RequestFailure::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+            RequestFailure::Limited(_) => StatusCode::TOO_MANY_REQUESTS,
+            RequestFailure::Denied(status) => status,
+            RequestFailure::PurgeDenied
+            | RequestFailure::CertificateRefused
+            | RequestFailure::Closed => StatusCode::FORBIDDEN,
+            RequestFailure::Aborted | RequestFailure::Internal => StatusCode::INTERNAL_SERVER_ERROR,
         }
     }
 
@@ -140,14 +142,14 @@ impl Failure {
     /// an error.
     pub(crate) fn of_target(self) -> Option<TargetError> {
         Some(match self {
-            Failure::NameUnknown => TargetError::NameUnknown,
-            Failure::AddressRefused => TargetError::AddressRefused,
-            Failure::ConnectRefused => TargetError::Refused,
-            Failure::ConnectTimeout => TargetError::ConnectTimeout,
-            Failure::TlsFailed => TargetError::Handshake,
-            Failure::TlsCertificate => TargetError::Certificate,
-            Failure::ConnectionEnded => TargetError::Closed,
-            Failure::BadResponse | Failure::HeadTooLarge => TargetError::Malformed,
+            RequestFailure::NameUnknown => TargetError::NameUnknown,
+            RequestFailure::AddressRefused => TargetError::AddressRefused,
+            RequestFailure::ConnectRefused => TargetError::Refused,
+            RequestFailure::ConnectTimeout => TargetError::ConnectTimeout,
+            RequestFailure::TlsFailed => TargetError::Handshake,
+            RequestFailure::TlsCertificate => TargetError::Certificate,
+            RequestFailure::ConnectionEnded => TargetError::Closed,
+            RequestFailure::BadResponse | RequestFailure::HeadTooLarge => TargetError::Malformed,
             _ => return None,
         })
     }
@@ -155,95 +157,105 @@ impl Failure {
     /// Whether the client has to open a new TLS connection over TCP, with the request's host as
     /// server name.
     pub(crate) fn needs_own_handshake(self) -> bool {
-        matches!(self, Failure::CertificateNotRequested | Failure::PassedThrough)
+        matches!(self, RequestFailure::CertificateNotRequested | RequestFailure::PassedThrough)
     }
 
     /// The error type of RFC 9209, section 2.3.
     pub fn cause(self) -> &'static str {
         match self {
-            Failure::BadRequest(_)
-            | Failure::TargetTooLong
-            | Failure::Misdirected
-            | Failure::PassedThrough
-            | Failure::CertificateNotRequested
-            | Failure::MethodRefused
-            | Failure::SlowRequest
-            | Failure::TooLarge => "http_request_error",
-            Failure::RuleFull
-            | Failure::Overloaded
-            | Failure::Limited(_)
-            | Failure::Denied(_)
-            | Failure::CertificateRefused
-            | Failure::PurgeDenied
-            | Failure::Closed => "http_request_denied",
-            Failure::NoRoute => "destination_not_found",
-            Failure::Loop => "proxy_loop_detected",
-            Failure::NoTarget
-            | Failure::NoAllowedTarget
-            | Failure::AuthUnavailable
-            | Failure::NoRelay => "destination_unavailable",
-            Failure::ProtectionRejected | Failure::Aborted => "proxy_configuration_error",
-            Failure::NameUnknown => "dns_error",
-            Failure::AddressRefused => "destination_ip_prohibited",
-            Failure::ConnectRefused => "connection_refused",
-            Failure::ConnectTimeout => "connection_timeout",
-            Failure::TlsFailed => "tls_protocol_error",
-            Failure::TlsCertificate => "tls_certificate_error",
-            Failure::NoUpgrade => "tls_alert_received",
-            Failure::ConnectionEnded | Failure::Refused => "connection_terminated",
-            Failure::BadResponse => "http_protocol_error",
-            Failure::HeadTooLarge => "http_response_header_section_size",
-            Failure::ResponseTimeout => "http_response_timeout",
-            Failure::PurgeUnavailable | Failure::Internal => "proxy_internal_error",
+            RequestFailure::BadRequest(_)
+            | RequestFailure::TargetTooLong
+            | RequestFailure::Misdirected
+            | RequestFailure::PassedThrough
+            | RequestFailure::CertificateNotRequested
+            | RequestFailure::MethodRefused
+            | RequestFailure::SlowRequest
+            | RequestFailure::TooLarge => "http_request_error",
+            RequestFailure::RuleFull
+            | RequestFailure::Overloaded
+            | RequestFailure::Limited(_)
+            | RequestFailure::Denied(_)
+            | RequestFailure::CertificateRefused
+            | RequestFailure::PurgeDenied
+            | RequestFailure::Closed => "http_request_denied",
+            RequestFailure::NoRoute => "destination_not_found",
+            RequestFailure::Loop => "proxy_loop_detected",
+            RequestFailure::NoTarget
+            | RequestFailure::NoAllowedTarget
+            | RequestFailure::AuthUnavailable
+            | RequestFailure::NoRelay => "destination_unavailable",
+            RequestFailure::ProtectionRejected | RequestFailure::Aborted => {
+                "proxy_configuration_error"
+            }
+            RequestFailure::NameUnknown => "dns_error",
+            RequestFailure::AddressRefused => "destination_ip_prohibited",
+            RequestFailure::ConnectRefused => "connection_refused",
+            RequestFailure::ConnectTimeout => "connection_timeout",
+            RequestFailure::TlsFailed => "tls_protocol_error",
+            RequestFailure::TlsCertificate => "tls_certificate_error",
+            RequestFailure::NoUpgrade => "tls_alert_received",
+            RequestFailure::ConnectionEnded | RequestFailure::Refused => "connection_terminated",
+            RequestFailure::BadResponse => "http_protocol_error",
+            RequestFailure::HeadTooLarge => "http_response_header_section_size",
+            RequestFailure::ResponseTimeout => "http_response_timeout",
+            RequestFailure::PurgeUnavailable | RequestFailure::Internal => "proxy_internal_error",
         }
     }
 
     /// The text in the error document and in `Proxy-Status`.
     pub(crate) fn detail(self) -> &'static str {
         match self {
-            Failure::BadRequest(why) => why,
-            Failure::TargetTooLong => "the request target is too long",
-            Failure::Misdirected => "the certificate of this connection does not cover the host",
-            Failure::MethodRefused => "this method is not supported",
-            Failure::NoRoute => "no rule matches the request",
-            Failure::Loop => "the request has passed this proxy, or other proxies, too often",
-            Failure::NoTarget => "no target is available",
-            Failure::NoAllowedTarget => {
+            RequestFailure::BadRequest(why) => why,
+            RequestFailure::TargetTooLong => "the request target is too long",
+            RequestFailure::Misdirected => {
+                "the certificate of this connection does not cover the host"
+            }
+            RequestFailure::MethodRefused => "this method is not supported",
+            RequestFailure::NoRoute => "no rule matches the request",
+            RequestFailure::Loop => {
+                "the request has passed this proxy, or other proxies, too often"
+            }
+            RequestFailure::NoTarget => "no target is available",
+            RequestFailure::NoAllowedTarget => {
                 "no target is available in the regions that this node may use"
             }
-            Failure::NoRelay => "no relay of the target's region is available",
-            Failure::NameUnknown => "the target's host name has no address",
-            Failure::AddressRefused => "the target's address is not allowed",
-            Failure::ConnectRefused => "the connection to the target failed",
-            Failure::ConnectTimeout => "the target did not accept a connection in time",
-            Failure::TlsFailed => "the TLS handshake with the target failed",
-            Failure::TlsCertificate => "the target's certificate is not valid for it",
-            Failure::NoUpgrade => "the target speaks only HTTP/2, which has no upgrades",
-            Failure::ConnectionEnded => "the target closed the connection",
-            Failure::Refused => "the target did not process the request; send it again",
-            Failure::BadResponse => "the target's response is malformed",
-            Failure::HeadTooLarge => "the target's response head is too large",
-            Failure::ResponseTimeout => "the target did not respond in time",
-            Failure::SlowRequest => "the request did not arrive in time",
-            Failure::TooLarge => "the request body is larger than allowed",
-            Failure::Overloaded => "the proxy is overloaded",
-            Failure::RuleFull => "the rule's limit of concurrent requests is reached",
-            Failure::AuthUnavailable => "authentication is unavailable",
-            Failure::ProtectionRejected => "a rule that protects this request cannot be used here",
-            Failure::CertificateNotRequested => {
+            RequestFailure::NoRelay => "no relay of the target's region is available",
+            RequestFailure::NameUnknown => "the target's host name has no address",
+            RequestFailure::AddressRefused => "the target's address is not allowed",
+            RequestFailure::ConnectRefused => "the connection to the target failed",
+            RequestFailure::ConnectTimeout => "the target did not accept a connection in time",
+            RequestFailure::TlsFailed => "the TLS handshake with the target failed",
+            RequestFailure::TlsCertificate => "the target's certificate is not valid for it",
+            RequestFailure::NoUpgrade => "the target speaks only HTTP/2, which has no upgrades",
+            RequestFailure::ConnectionEnded => "the target closed the connection",
+            RequestFailure::Refused => "the target did not process the request; send it again",
+            RequestFailure::BadResponse => "the target's response is malformed",
+            RequestFailure::HeadTooLarge => "the target's response head is too large",
+            RequestFailure::ResponseTimeout => "the target did not respond in time",
+            RequestFailure::SlowRequest => "the request did not arrive in time",
+            RequestFailure::TooLarge => "the request body is larger than allowed",
+            RequestFailure::Overloaded => "the proxy is overloaded",
+            RequestFailure::RuleFull => "the rule's limit of concurrent requests is reached",
+            RequestFailure::AuthUnavailable => "authentication is unavailable",
+            RequestFailure::ProtectionRejected => {
+                "a rule that protects this request cannot be used here"
+            }
+            RequestFailure::CertificateNotRequested => {
                 "the request needs a client certificate; connect over TCP with this host as server name (SNI)"
             }
-            Failure::PassedThrough => {
+            RequestFailure::PassedThrough => {
                 "this host takes whole connections; connect over TCP with it as server name (SNI)"
             }
-            Failure::CertificateRefused => "the request needs a valid client certificate",
-            Failure::PurgeDenied => "this client may not purge",
-            Failure::PurgeUnavailable => "this node cannot issue the purge; send it again",
-            Failure::Limited(_) => "too many requests; come again later",
-            Failure::Denied(StatusCode::UNAUTHORIZED) => "the request needs valid credentials",
-            Failure::Denied(_) | Failure::Closed => "the request is not allowed",
-            Failure::Aborted => "the rule fails a share of its requests",
-            Failure::Internal => "the proxy has an internal error",
+            RequestFailure::CertificateRefused => "the request needs a valid client certificate",
+            RequestFailure::PurgeDenied => "this client may not purge",
+            RequestFailure::PurgeUnavailable => "this node cannot issue the purge; send it again",
+            RequestFailure::Limited(_) => "too many requests; come again later",
+            RequestFailure::Denied(StatusCode::UNAUTHORIZED) => {
+                "the request needs valid credentials"
+            }
+            RequestFailure::Denied(_) | RequestFailure::Closed => "the request is not allowed",
+            RequestFailure::Aborted => "the rule fails a share of its requests",
+            RequestFailure::Internal => "the proxy has an internal error",
         }
     }
 }

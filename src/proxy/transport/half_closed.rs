@@ -32,7 +32,7 @@ struct Lists {
 }
 
 /// Keeps a tunnel listed in `HalfClosed` until it is dropped.
-pub(crate) struct Listed {
+pub(crate) struct HalfClosedEntry {
     all: Arc<HalfClosed>,
     key: Key,
 }
@@ -44,14 +44,18 @@ impl Limit {
 }
 
 impl HalfClosed {
-    pub(crate) fn list(self: &Arc<Self>, kept_until: Instant, limits: Vec<Limit>) -> Listed {
+    pub(crate) fn list(
+        self: &Arc<Self>,
+        kept_until: Instant,
+        limits: Vec<Limit>,
+    ) -> HalfClosedEntry {
         let key = (kept_until, rand::random());
         let mut lists = self.0.locked();
         for limit in &limits {
             lists.by_limit.entry(*limit).or_default().insert(key);
         }
         lists.tunnels.insert(key, (Waker::noop().clone(), limits));
-        Listed { all: self.clone(), key }
+        HalfClosedEntry { all: self.clone(), key }
     }
 
     /// Ends the tunnel under `limit` that has been silent the longest, if it may be evicted yet.
@@ -88,7 +92,7 @@ impl Lists {
     }
 }
 
-impl Listed {
+impl HalfClosedEntry {
     /// Returns `Ready` once the tunnel has been evicted.
     pub(crate) fn poll_ended(&self, cx: &mut Context<'_>) -> Poll<()> {
         let mut lists = self.all.0.locked();
@@ -98,7 +102,7 @@ impl Listed {
     }
 }
 
-impl Drop for Listed {
+impl Drop for HalfClosedEntry {
     fn drop(&mut self) {
         self.all.0.locked().remove(self.key);
     }
@@ -115,8 +119,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_limit_ends_only_its_own_tunnels_and_only_after_their_time() {
         let all = Arc::<HalfClosed>::default();
-        let has_ended =
-            |it: &Listed| it.poll_ended(&mut Context::from_waker(Waker::noop())).is_ready();
+        let has_ended = |it: &HalfClosedEntry| {
+            it.poll_ended(&mut Context::from_waker(Waker::noop())).is_ready()
+        };
         let oldest = all.list(Instant::now() + MINUTE, vec![Limit::Node]);
         tokio::time::advance(Duration::from_secs(1)).await;
         let limited = all.list(Instant::now() + MINUTE, vec![Limit::Node, Limit::Rule(1)]);

@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 /// The time that a thread spends on handshakes before other tasks get their turn.
-const SLICE: Duration = Duration::from_millis(2);
+const TIME_SLICE: Duration = Duration::from_millis(2);
 /// The ratio of time for open connections to time for handshakes on a busy thread.
 const PRECEDENCE: u32 = 3;
 /// How often the arrivals are compared with the handshakes that were served.
@@ -31,7 +31,7 @@ const TARGET_WAIT: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub(crate) struct HandshakeQueue {
-    backlog: RefCell<Option<Backlog<oneshot::Sender<()>>>>,
+    backlog: RefCell<Option<HandshakeBacklog<oneshot::Sender<()>>>>,
     /// Whether the task that hands out turns is running.
     is_queueing: Cell<bool>,
     /// The time spent on handshakes since other tasks last ran.
@@ -41,7 +41,7 @@ pub(crate) struct HandshakeQueue {
 }
 
 /// The waiting handshakes, and the statistics that decide when to shed new ones.
-struct Backlog<T> {
+struct HandshakeBacklog<T> {
     waiting: VecDeque<T>,
     limit: usize,
     /// The number of intervals in which the queue has grown, minus those in which it has not.
@@ -54,9 +54,9 @@ struct Backlog<T> {
 }
 
 /// The permission to do the expensive part of a handshake now.
-pub(crate) struct Turn<'q>(&'q HandshakeQueue);
+pub(crate) struct HandshakeTurn<'q>(&'q HandshakeQueue);
 
-impl Turn<'_> {
+impl HandshakeTurn<'_> {
     pub(crate) fn run<T>(self, work: impl FnOnce() -> T) -> T {
         let begun = Instant::now();
         let result = work();
@@ -70,11 +70,11 @@ impl Turn<'_> {
 
 impl HandshakeQueue {
     /// Waits for a turn. Returns `None` immediately if the handshake is shed.
-    pub(crate) async fn turn(self: &Rc<Self>) -> Option<Turn<'_>> {
-        if self.spent.get() >= SLICE || self.is_queueing.get() {
+    pub(crate) async fn turn(self: &Rc<Self>) -> Option<HandshakeTurn<'_>> {
+        if self.spent.get() >= TIME_SLICE || self.is_queueing.get() {
             self.enqueue().await.ok()?;
         }
-        Some(Turn(self))
+        Some(HandshakeTurn(self))
     }
 
     fn enqueue(self: &Rc<Self>) -> oneshot::Receiver<()> {
@@ -91,7 +91,7 @@ impl HandshakeQueue {
             tokio::task::spawn_local(self.clone().hand_out_turns());
         }
 
-        backlog.get_or_insert_with(|| Backlog::new(Instant::now())).push(sender);
+        backlog.get_or_insert_with(|| HandshakeBacklog::new(Instant::now())).push(sender);
         turn
     }
 
@@ -101,7 +101,7 @@ impl HandshakeQueue {
             // This polls the sockets, and runs all tasks that are ready.
             tokio::task::yield_now().await;
             let of_others = begun.elapsed().saturating_sub(self.spent.take());
-            let turns = SLICE.max(of_others / PRECEDENCE).div_duration_f64(self.cost.get());
+            let turns = TIME_SLICE.max(of_others / PRECEDENCE).div_duration_f64(self.cost.get());
 
             let mut backlog = self.backlog.borrow_mut();
             let Some(backlog) = backlog.as_mut().filter(|it| !it.waiting.is_empty()) else {
@@ -112,9 +112,9 @@ impl HandshakeQueue {
     }
 }
 
-impl<T> Backlog<T> {
-    fn new(now: Instant) -> Backlog<T> {
-        Backlog {
+impl<T> HandshakeBacklog<T> {
+    fn new(now: Instant) -> HandshakeBacklog<T> {
+        HandshakeBacklog {
             waiting: VecDeque::new(),
             limit: usize::MAX,
             growths: 0,
@@ -173,7 +173,7 @@ mod tests {
     /// How many milliseconds each served handshake has waited, if one takes a millisecond.
     fn waits(patience: u64, arrivals: impl Fn(u64) -> usize) -> Vec<u64> {
         let start = Instant::now();
-        let (mut backlog, mut waits) = (Backlog::new(start), Vec::new());
+        let (mut backlog, mut waits) = (HandshakeBacklog::new(start), Vec::new());
         for now in 0..45_000 {
             (0..arrivals(now)).for_each(|_| backlog.push(now));
             backlog.serve(1, start + Duration::from_millis(now), |came| {
@@ -212,8 +212,8 @@ mod tests {
     async fn other_tasks_run_between_the_handshakes_of_a_burst() {
         let (tasks, order) = (tokio::task::LocalSet::new(), Rc::new(RefCell::new(String::new())));
         let queue = Rc::new(HandshakeQueue::default());
-        queue.spent.set(SLICE);
-        queue.cost.set(10 * SLICE);
+        queue.spent.set(TIME_SLICE);
+        queue.cost.set(10 * TIME_SLICE);
         for name in ['a', 'b', 'c'] {
             let (queue, order) = (queue.clone(), order.clone());
             tasks.spawn_local(async move {

@@ -125,7 +125,7 @@ pub(crate) fn lists(headers: &HeaderMap, name: &HeaderName, token: &str) -> bool
 }
 
 /// Whether a header name is listed in Connection.
-fn listed(headers: &HeaderMap, name: &HeaderName) -> bool {
+fn is_listed_in_connection(headers: &HeaderMap, name: &HeaderName) -> bool {
     lists(headers, &CONNECTION, name.as_str())
 }
 
@@ -154,7 +154,7 @@ pub(crate) struct TrustedForwarding {
 }
 
 /// The values of the headers that this proxy adds to a request for a target.
-pub(crate) struct Hop<'a> {
+pub(crate) struct HopHeaders<'a> {
     /// The address at the other end of the connection.
     pub(crate) client: &'a HeaderValue,
     /// The earlier hops, if the connection comes from a trusted proxy.
@@ -188,18 +188,18 @@ pub(crate) fn max_forwards(headers: &HeaderMap) -> Option<u32> {
 }
 
 /// A destination for the fields of a head.
-pub(crate) trait Fields {
+pub(crate) trait FieldSink {
     fn add(&mut self, name: &HeaderName, value: &HeaderValue);
 }
 
-impl Fields for HeaderMap {
+impl FieldSink for HeaderMap {
     fn add(&mut self, name: &HeaderName, value: &HeaderValue) {
         self.append(name.clone(), value.clone());
     }
 }
 
 /// Serialises fields in the HTTP/1.1 format (RFC 9112, section 5).
-impl Fields for Vec<u8> {
+impl FieldSink for Vec<u8> {
     fn add(&mut self, name: &HeaderName, value: &HeaderValue) {
         let name = name.as_str().as_bytes();
         let value = value.as_bytes();
@@ -214,8 +214,8 @@ impl Fields for Vec<u8> {
 pub(crate) fn for_target(
     received: &HeaderMap,
     presence: HeaderPresence,
-    hop: &Hop<'_>,
-    out: &mut impl Fields,
+    hop: &HopHeaders<'_>,
+    out: &mut impl FieldSink,
 ) {
     if let Some(host) = hop.host {
         out.add(&HOST, host);
@@ -230,7 +230,7 @@ pub(crate) fn for_target(
         let replaced = is_replaced(name) && !passes();
         let dropped = replaced
             || presence.hop_by_hop && is_hop_by_hop(name)
-            || names_fields && listed(received, name)
+            || names_fields && is_listed_in_connection(received, name)
             || hop.traceparent.is_some() && *name == TRACEPARENT;
         if !dropped {
             out.add(name, value);
@@ -335,7 +335,9 @@ pub(crate) fn named_by_connection(
 pub(crate) fn names_of_trailers(headers: &HeaderMap) -> Vec<HeaderName> {
     members(headers, &TRAILER)
         .filter_map(|name| HeaderName::from_bytes(name).ok())
-        .filter(|name| !is_hop_by_hop(name) && !is_for_heads(name) && !listed(headers, name))
+        .filter(|name| {
+            !is_hop_by_hop(name) && !is_for_heads(name) && !is_listed_in_connection(headers, name)
+        })
         .collect()
 }
 
@@ -496,7 +498,7 @@ pub(crate) const REQUEST_HEAD_BYTES: u32 = 64 << 10;
 pub(crate) const RESPONSE_HEAD_BYTES: usize = 128 << 10;
 /// The maximum number of fields in a head. It stays below the 6,553 colliding names beyond which
 /// `HeaderMap` panics. A head of 64 KiB exceeds it only with fields shorter than 11 bytes.
-pub(crate) const MOST_FIELDS: usize = 6_000;
+pub(crate) const MAX_FIELDS: usize = 6_000;
 
 #[cfg(test)]
 mod tests {
@@ -520,8 +522,8 @@ mod tests {
         map
     }
 
-    fn hop<'a>(value: &'a HeaderValue, host: &'a HeaderValue) -> Hop<'a> {
-        Hop {
+    fn hop<'a>(value: &'a HeaderValue, host: &'a HeaderValue) -> HopHeaders<'a> {
+        HopHeaders {
             client: value,
             trusted: None,
             scheme: "http",

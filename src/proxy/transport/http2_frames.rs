@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind};
 #[derive(Debug)]
 pub(crate) struct FrameScanner {
     /// A frame head, and the first bytes of the payload where they matter.
-    head: [u8; HEAD + PREFIX_MAX],
+    head: [u8; FRAME_HEAD_BYTES + PREFIX_MAX],
     head_bytes: usize,
     /// Bytes to skip: a connection preface, or the rest of a payload.
     skip: u32,
@@ -15,7 +15,7 @@ pub(crate) struct FrameScanner {
 
 /// A frame whose head was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Frame {
+pub(crate) struct FrameHead {
     pub(crate) kind: u8,
     pub(crate) flags: u8,
     pub(crate) stream: u32,
@@ -27,12 +27,12 @@ pub(crate) struct Frame {
 impl FrameScanner {
     /// Scans what a client sends, which begins with a preface (RFC 9113, section 3.4).
     pub(crate) fn of_client() -> FrameScanner {
-        FrameScanner { skip: PREFACE, ..FrameScanner::of_server() }
+        FrameScanner { skip: PREFACE_BYTES, ..FrameScanner::of_server() }
     }
 
     /// Scans what a server sends.
     pub(crate) fn of_server() -> FrameScanner {
-        FrameScanner { head: [0; HEAD + PREFIX_MAX], head_bytes: 0, skip: 0 }
+        FrameScanner { head: [0; FRAME_HEAD_BYTES + PREFIX_MAX], head_bytes: 0, skip: 0 }
     }
 
     /// Returns the next frame whose head ends in `bytes`, and advances `at` past the bytes that
@@ -41,16 +41,20 @@ impl FrameScanner {
     /// Fails on a HEADERS frame that makes its stream depend on itself. h2 would reset that stream
     /// without decoding its field block, and then decode later blocks with an outdated compression
     /// table (RFC 9113, section 4.3). A message could thus receive another message's header fields.
-    pub(crate) fn next_frame(&mut self, bytes: &[u8], at: &mut usize) -> io::Result<Option<Frame>> {
+    pub(crate) fn next_frame(
+        &mut self,
+        bytes: &[u8],
+        at: &mut usize,
+    ) -> io::Result<Option<FrameHead>> {
         let skipped = (bytes.len() - *at).min(self.skip as usize);
         self.skip -= skipped as u32;
         *at += skipped;
 
         // Nearly always the head is in one piece.
-        if let (0, Some(head)) = (self.head_bytes, bytes[*at..].first_chunk::<HEAD>()) {
-            self.head[..HEAD].copy_from_slice(head);
-            self.head_bytes = HEAD;
-            *at += HEAD;
+        if let (0, Some(head)) = (self.head_bytes, bytes[*at..].first_chunk::<FRAME_HEAD_BYTES>()) {
+            self.head[..FRAME_HEAD_BYTES].copy_from_slice(head);
+            self.head_bytes = FRAME_HEAD_BYTES;
+            *at += FRAME_HEAD_BYTES;
         }
         while self.head_bytes < self.head_length() {
             let read = (bytes.len() - *at).min(self.head_length() - self.head_bytes);
@@ -64,15 +68,18 @@ impl FrameScanner {
 
         let [_, _, _, kind, flags, a, b, c, d, ..] = self.head;
         let stream = u32::from_be_bytes([a, b, c, d]) & !RESERVED;
-        let prefix = self.head[HEAD..self.head_bytes].last_chunk().copied().map(u32::from_be_bytes);
+        let prefix = self.head[FRAME_HEAD_BYTES..self.head_bytes]
+            .last_chunk()
+            .copied()
+            .map(u32::from_be_bytes);
         if kind == HEADERS && prefix.is_some_and(|dependency| dependency & !RESERVED == stream) {
             return Err(io::Error::new(ErrorKind::InvalidData, "a stream depends on itself"));
         }
 
-        self.skip = self.payload() - (self.head_bytes - HEAD) as u32;
+        self.skip = self.payload() - (self.head_bytes - FRAME_HEAD_BYTES) as u32;
         self.head_bytes = 0;
         let error = if kind == RESET { prefix } else { None };
-        Ok(Some(Frame { kind, flags, stream, error }))
+        Ok(Some(FrameHead { kind, flags, stream, error }))
     }
 
     /// Whether a part of the last frame's payload is still to come.
@@ -85,7 +92,7 @@ impl FrameScanner {
     pub(crate) fn padding(&self) -> u32 {
         let [_, _, _, kind, flags, ..] = self.head;
         let is_padded = kind == DATA && flags & PADDED != 0 && self.payload() > 0;
-        if is_padded { 1 + u32::from(self.head[HEAD]) } else { 0 }
+        if is_padded { 1 + u32::from(self.head[FRAME_HEAD_BYTES]) } else { 0 }
     }
 
     /// The payload length of the last returned frame.
@@ -101,8 +108,8 @@ impl FrameScanner {
     /// code of RST_STREAM, or the pad length of DATA. h2 refuses a payload that is shorter than its
     /// prefix.
     fn head_length(&self) -> usize {
-        if self.head_bytes < HEAD {
-            return HEAD;
+        if self.head_bytes < FRAME_HEAD_BYTES {
+            return FRAME_HEAD_BYTES;
         }
 
         let [_, _, _, kind, flags, ..] = self.head;
@@ -113,14 +120,14 @@ impl FrameScanner {
             DATA if flags & PADDED != 0 => 1,
             _ => 0,
         };
-        HEAD + if self.payload() < prefix as u32 { 0 } else { prefix }
+        FRAME_HEAD_BYTES + if self.payload() < prefix as u32 { 0 } else { prefix }
     }
 }
 
 /// Bytes of the connection preface.
-pub(crate) const PREFACE: u32 = 24;
+pub(crate) const PREFACE_BYTES: u32 = 24;
 /// Bytes of a frame head.
-pub(crate) const HEAD: usize = 9;
+pub(crate) const FRAME_HEAD_BYTES: usize = 9;
 /// The longest payload prefix that is read: a pad length and a stream dependency.
 const PREFIX_MAX: usize = 5;
 /// The highest bit of a stream id field, which is not part of the id.
@@ -150,7 +157,7 @@ mod tests {
     }
 
     /// The frames in these bytes, which come in pieces of `size`.
-    fn scan(mut scanner: FrameScanner, bytes: &[u8], size: usize) -> io::Result<Vec<Frame>> {
+    fn scan(mut scanner: FrameScanner, bytes: &[u8], size: usize) -> io::Result<Vec<FrameHead>> {
         let mut frames = Vec::new();
         for piece in bytes.chunks(size) {
             let mut at = 0;
@@ -166,7 +173,7 @@ mod tests {
     #[test]
     fn frames_are_found_however_the_bytes_are_split() {
         let sent = [
-            vec![b'#'; PREFACE as usize],
+            vec![b'#'; PREFACE_BYTES as usize],
             frame(4, 0, 0, b"123456"),
             frame(HEADERS, END_HEADERS | PRIORITY, 1, &[0, 0, 0, 0, 15, 0x82]),
             frame(HEADERS, PADDED | PRIORITY, RESERVED | 3, &[1, 0x80, 0, 0, 1, 15, 0x82, 0]),
@@ -184,7 +191,7 @@ mod tests {
             (RESET, 0, 5, Some(8)),
             (DATA, END_STREAM, 1, None),
         ]
-        .map(|(kind, flags, stream, error)| Frame { kind, flags, stream, error });
+        .map(|(kind, flags, stream, error)| FrameHead { kind, flags, stream, error });
         for size in [1, 2, 7, 64, 999] {
             let found = scan(FrameScanner::of_client(), &sent.concat(), size).unwrap();
             assert_eq!(found, expected, "pieces of {size}");

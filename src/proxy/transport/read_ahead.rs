@@ -26,7 +26,7 @@ pub(crate) fn is_useful(body: &RequestBody, version: Version) -> bool {
 /// `None` if the body has failed.
 pub(crate) async fn read(mut body: RequestBody) -> Option<RequestBody> {
     let mut read = Replay::of(&body);
-    for _ in 0..TURNS {
+    for _ in 0..MAX_TURNS {
         next_turn().await;
         let frame = match poll_fn(|cx| Poll::Ready(Pin::new(&mut body).poll_frame(cx))).await {
             Poll::Ready(Some(Err(_))) => return None,
@@ -65,4 +65,4 @@ async fn next_turn() {
 /// 9113, section 4.2).
 const BYTES_MAX: usize = 16 << 10;
 /// How often reading ahead may yield. Each chunk takes one turn, and so does the end of the body.
-const TURNS: usize = 8;
+const MAX_TURNS: usize = 8;

@@ -9,8 +9,8 @@ use std::time::Duration;
 use http::header::{CONTENT_LENGTH, HOST, HeaderMap, HeaderName, HeaderValue};
 use tradewind_rules::filters::header_removal::remove_matching;
 
-use crate::transport::failure::Failure;
-use crate::transport::headers::{Fields, TRACEPARENT, is_hop_by_hop};
+use crate::transport::failure::RequestFailure;
+use crate::transport::headers::{FieldSink, TRACEPARENT, is_hop_by_hop};
 
 /// The target's address, as `TargetAddress` formats it.
 pub(crate) const TARGET: HeaderName = HeaderName::from_static("tradewind-target");
@@ -52,7 +52,7 @@ pub(crate) enum RelayFailure {
     /// The write request has arrived after its expiry.
     Expired,
     /// The target failed. `unsent` is true if it has not processed the request.
-    Target { failure: Failure, unsent: bool },
+    Target { failure: RequestFailure, unsent: bool },
 }
 
 impl RelayFailure {
@@ -67,7 +67,7 @@ impl RelayFailure {
             Some(cause) => (cause, true),
             None => (said, false),
         };
-        let failure = OF_TARGETS.into_iter().find(|failure| failure.cause() == cause);
+        let failure = TARGET_FAILURES.into_iter().find(|failure| failure.cause() == cause);
         // An unknown cause may come from a later release, and is not blamed on the target.
         Some(
             failure.map_or(RelayFailure::Relay, |failure| RelayFailure::Target { failure, unsent }),
@@ -110,7 +110,7 @@ pub(crate) fn pass_on(
     received: &HeaderMap,
     host: Option<&HeaderValue>,
     traceparent: Option<&HeaderValue>,
-    out: &mut impl Fields,
+    out: &mut impl FieldSink,
 ) {
     if let Some(host) = host {
         out.add(&HOST, host);
@@ -134,20 +134,20 @@ const UNSENT: &str = ";unsent";
 const EXPIRED: &str = "expired";
 
 /// The target failures that a relay can report. Each has a distinct `cause`.
-const OF_TARGETS: [Failure; 13] = [
-    Failure::NoTarget,
-    Failure::NameUnknown,
-    Failure::AddressRefused,
-    Failure::ConnectRefused,
-    Failure::ConnectTimeout,
-    Failure::TlsFailed,
-    Failure::TlsCertificate,
-    Failure::NoUpgrade,
-    Failure::ConnectionEnded,
-    Failure::BadResponse,
-    Failure::HeadTooLarge,
-    Failure::ResponseTimeout,
-    Failure::SlowRequest,
+const TARGET_FAILURES: [RequestFailure; 13] = [
+    RequestFailure::NoTarget,
+    RequestFailure::NameUnknown,
+    RequestFailure::AddressRefused,
+    RequestFailure::ConnectRefused,
+    RequestFailure::ConnectTimeout,
+    RequestFailure::TlsFailed,
+    RequestFailure::TlsCertificate,
+    RequestFailure::NoUpgrade,
+    RequestFailure::ConnectionEnded,
+    RequestFailure::BadResponse,
+    RequestFailure::HeadTooLarge,
+    RequestFailure::ResponseTimeout,
+    RequestFailure::SlowRequest,
 ];
 
 #[cfg(test)]
@@ -157,7 +157,7 @@ mod tests {
     #[test]
     fn a_relay_says_why_and_whether_the_request_was_processed() {
         let read = |value| RelayFailure::of(&HeaderMap::from_iter([(FAILURE, value)]));
-        for failure in OF_TARGETS {
+        for failure in TARGET_FAILURES {
             for unsent in [false, true] {
                 let said = RelayFailure::Target { failure, unsent };
                 assert_eq!(read(said.value()), Some(said));

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use http::header::HeaderMap;
 use http_body::{Body, Frame};
 
-use crate::transport::buffers::Held;
+use crate::transport::buffers::BufferReservation;
 
 /// The beginning of a body, or the whole body.
 #[derive(Clone)]
@@ -24,7 +24,7 @@ pub(crate) struct Replay {
     /// The maximum number of bytes to keep.
     most: usize,
     /// The reservation for the kept bytes in the memory budget for buffered bodies.
-    _held: Option<Arc<Held>>,
+    _held: Option<Arc<BufferReservation>>,
 }
 
 impl Replay {
@@ -47,7 +47,7 @@ impl Replay {
     }
 
     /// Attaches a memory reservation, which is released with the last clone of the replay.
-    pub(crate) fn holding(self, held: Held) -> Replay {
+    pub(crate) fn holding(self, held: BufferReservation) -> Replay {
         Replay { _held: Some(Arc::new(held)), ..self }
     }
 

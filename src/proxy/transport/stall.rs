@@ -12,14 +12,14 @@ use tokio::time::Instant;
 use super::body::BodyTimeouts;
 use super::cuts::{self, Cut};
 use super::reused_timer::Timer;
-use super::stalls::{self, Listed, Stalls};
+use super::stalls::{self, StallEntry, Stalls};
 
 /// A period in which a response waits for its client. Drop it when the client has read something.
 pub(crate) struct Stall {
     timer: Timer,
     /// The entry through which a lack of memory ends the stall. `None` for a connection that many
     /// clients share, which is exempt.
-    listed: Option<Listed>,
+    listed: Option<StallEntry>,
     since: Instant,
 }
 
@@ -37,7 +37,7 @@ pub(crate) fn configure(stalls: Arc<Stalls>, min_pause: Duration) {
 impl Stall {
     pub(crate) fn new(timeouts: BodyTimeouts, is_shared: bool) -> Box<Stall> {
         let since = Instant::now();
-        let listed = (!is_shared).then(|| Listed::new(since));
+        let listed = (!is_shared).then(|| StallEntry::new(since));
         Box::new(Stall { since, timer: Timer::new(deadline(since, timeouts)), listed })
     }
 

@@ -1,8 +1,8 @@
 //! Decides from memory readings how many responses may stall, so that no request has to be refused.
 //!
 //! This module does no I/O, and needs no estimate of a response's memory. As memory use grows from
-//! `BEGIN` to `FULL`, the number of allowed stalls falls in proportion, so stalls never raise it to
-//! `FULL`. Only growth lowers the number, because the allocator reuses freed memory at once, while
+//! `BEGIN_PERCENT` to `FULL_PERCENT`, the number of allowed stalls falls in proportion, so stalls never raise it to
+//! `FULL_PERCENT`. Only growth lowers the number, because the allocator reuses freed memory at once, while
 //! readings show it as free only later.
 
 use std::time::Duration;
@@ -11,13 +11,13 @@ use tokio::time::Instant;
 
 /// The percentage of the memory limit above which stalls are ended. The cache begins to shrink
 /// earlier.
-const BEGIN: u64 = 81;
+const BEGIN_PERCENT: u64 = 81;
 /// The percentage of the memory limit at which only the minimum number of stalls is allowed.
 /// Requests are refused above 90.
-const FULL: u64 = 89;
+const FULL_PERCENT: u64 = 89;
 /// The growth, in percent of the memory limit, that is ignored as noise on a node whose memory
-/// stays above `BEGIN`.
-const NOISE: u64 = 2;
+/// stays above `BEGIN_PERCENT`.
+const NOISE_PERCENT: u64 = 2;
 /// The memory limit divided by this size is the number of stalls that are always allowed. Even
 /// ordinary downloads stall briefly.
 const BYTES_PER_ALLOWED_STALL: u64 = 8 << 20;
@@ -41,22 +41,22 @@ pub(super) struct StallLimit {
 
 impl StallLimit {
     pub(super) fn new(limit: u64) -> StallLimit {
-        StallLimit { limit, threshold: limit / 100 * BEGIN, allowed: None }
+        StallLimit { limit, threshold: limit / 100 * BEGIN_PERCENT, allowed: None }
     }
 
     /// Records that `used` bytes are in use while `stalled` responses are stalled. Returns how many
     /// responses may stall.
     pub(super) fn update(&mut self, used: u64, stalled: u64, now: Instant) -> u64 {
-        if used <= self.share(BEGIN) {
+        if used <= self.share(BEGIN_PERCENT) {
             *self = StallLimit::new(self.limit);
         } else if used > self.threshold {
-            let room = |used| u128::from(self.share(FULL).saturating_sub(used));
+            let room = |used| u128::from(self.share(FULL_PERCENT).saturating_sub(used));
             let kept = u128::from(stalled) * room(used) / room(self.threshold).max(1);
             self.allowed = Some((u64::try_from(kept).unwrap_or(stalled), now));
             self.threshold = used;
         } else if self.allowed.is_some_and(|(_, decided_at)| now - decided_at > RELEASE_DELAY) {
             self.allowed = None;
-            self.threshold = used + self.share(NOISE);
+            self.threshold = used + self.share(NOISE_PERCENT);
         }
 
         let minimum = self.limit / BYTES_PER_ALLOWED_STALL;
@@ -97,7 +97,7 @@ mod tests {
         assert_eq!(burst(25 * KIB), (78, 2_000));
         for bytes in [64 * KIB, 400 * KIB, 2_000 * KIB] {
             let (percent, stalled) = burst(bytes);
-            assert!(percent < FULL, "{percent} % with {bytes}");
+            assert!(percent < FULL_PERCENT, "{percent} % with {bytes}");
             assert!(stalled * bytes > LIMIT / 100 * 45, "{stalled} stalls with {bytes}");
         }
     }

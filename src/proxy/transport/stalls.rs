@@ -23,7 +23,7 @@ use crate::sharded::Sharded;
 const HANDED_OVER_DIVISOR: u64 = 4;
 /// The stall duration from which a response is considered paused. A slow client that keeps reading
 /// causes shorter stalls.
-const PAUSED: Duration = Duration::from_secs(15);
+const PAUSED_AFTER: Duration = Duration::from_secs(15);
 /// The minimum time between two memory readings. A reading takes some microseconds, and a thread
 /// receives at most about a megabyte per interval.
 const MIN_READING_INTERVAL: Duration = Duration::from_millis(1);
@@ -56,7 +56,7 @@ struct Meter {
 }
 
 /// Keeps a stall listed in `Stalls` until it is dropped.
-pub(super) struct Listed {
+pub(super) struct StallEntry {
     stalls: Arc<Stalls>,
     shard: u8,
     key: Key,
@@ -107,7 +107,7 @@ impl Stalls {
     /// Ends the paused responses of a process that has handed over, if it uses much of its `limit`.
     pub fn make_room_for_successor(&self, used: u64, limit: u64) {
         if used > limit / HANDED_OVER_DIVISOR {
-            while self.end_longest(PAUSED) {}
+            while self.end_longest(PAUSED_AFTER) {}
         }
     }
 
@@ -158,15 +158,15 @@ impl Default for Stalls {
     }
 }
 
-impl Listed {
-    pub(super) fn new(since: Instant) -> Listed {
+impl StallEntry {
+    pub(super) fn new(since: Instant) -> StallEntry {
         let (stalls, shard) = NODE.with_borrow(Clone::clone);
         let key = (since, rand::random());
 
         stalls.count.fetch_add(1, Relaxed);
         stalls.lists.lock(shard).insert(key, Waker::noop().clone());
         stalls.check();
-        Listed { stalls, shard, key }
+        StallEntry { stalls, shard, key }
     }
 
     /// Returns `Ready` once the node has ended the stall to free its memory.
@@ -178,7 +178,7 @@ impl Listed {
     }
 }
 
-impl Drop for Listed {
+impl Drop for StallEntry {
     fn drop(&mut self) {
         self.stalls.remove(self.shard, self.key);
     }

@@ -47,7 +47,7 @@ impl WriteBatch {
         let was_alone = self.next_turn() == turn.wrapping_add(1);
         self.alone.set(if was_alone { self.alone.get().saturating_add(1) } else { 0 });
         if self.alone.get() >= ALONE_MAX {
-            self.skipped.set(SKIPPED);
+            self.skipped.set(SKIPPED_YIELDS);
         }
         true
     }
@@ -62,7 +62,7 @@ impl WriteBatch {
 /// yielding.
 const ALONE_MAX: u32 = 4;
 /// The number of requests that skip the yield on a quiet thread before one tries it again.
-const SKIPPED: u32 = 32;
+const SKIPPED_YIELDS: u32 = 32;
 
 #[cfg(test)]
 mod tests {
@@ -109,7 +109,7 @@ mod tests {
             yields += u32::from(batch.join().await);
         }
         assert!((1..40).contains(&yields), "{yields}");
-        steps(&batch, SKIPPED as usize + 2).await;
+        steps(&batch, SKIPPED_YIELDS as usize + 2).await;
         assert_eq!(steps(&batch, 3).await, "pppwww");
     }
 }

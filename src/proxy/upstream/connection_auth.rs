@@ -14,11 +14,11 @@ use http::header::{AUTHORIZATION, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
 
 use crate::transport::headers;
 use crate::upstream::endpoint::Endpoint;
-use crate::upstream::http1::connection::Connection;
+use crate::upstream::http1::connection::Http1Connection;
 
 /// The idle target connections that are bound to one client connection.
 #[derive(Default)]
-pub(crate) struct BoundConnections(RefCell<Vec<(Endpoint, Box<Connection>)>>);
+pub(crate) struct BoundConnections(RefCell<Vec<(Endpoint, Box<Http1Connection>)>>);
 
 impl BoundConnections {
     /// Whether there is a connection to this target.
@@ -29,7 +29,7 @@ impl BoundConnections {
     }
 
     /// Takes the newest usable connection to `target`.
-    pub(super) fn take(&self, target: &Endpoint, now: Instant) -> Option<Box<Connection>> {
+    pub(super) fn take(&self, target: &Endpoint, now: Instant) -> Option<Box<Http1Connection>> {
         let mut kept = self.0.borrow_mut();
         while let Some(newest) = kept.iter().rposition(|(to, _)| to == target) {
             let (_, mut connection) = kept.remove(newest);
@@ -40,9 +40,9 @@ impl BoundConnections {
         None
     }
 
-    pub(super) fn put(&self, target: &Endpoint, connection: Box<Connection>) {
+    pub(super) fn put(&self, target: &Endpoint, connection: Box<Http1Connection>) {
         let mut kept = self.0.borrow_mut();
-        if kept.len() == KEPT_MAX {
+        if kept.len() == MAX_BOUND_CONNECTIONS {
             kept.remove(0);
         }
         kept.push((target.clone(), connection));
@@ -51,16 +51,20 @@ impl BoundConnections {
 
 /// Whether a request authenticates the connection that it is sent over.
 pub(crate) fn is_used(request: &HeaderMap) -> bool {
-    request.get_all(AUTHORIZATION).iter().map(HeaderValue::as_bytes).any(is_of_connections)
+    request
+        .get_all(AUTHORIZATION)
+        .iter()
+        .map(HeaderValue::as_bytes)
+        .any(has_connection_bound_scheme)
 }
 
 /// Whether a response offers or continues authentication of the connection that it came over.
 pub(crate) fn is_offered(response: &HeaderMap) -> bool {
-    headers::members(response, &WWW_AUTHENTICATE).any(is_of_connections)
+    headers::members(response, &WWW_AUTHENTICATE).any(has_connection_bound_scheme)
 }
 
 /// Whether credentials or a challenge begin with a scheme that authenticates connections.
-fn is_of_connections(text: &[u8]) -> bool {
+fn has_connection_bound_scheme(text: &[u8]) -> bool {
     [&b"ntlm"[..], b"negotiate"].into_iter().any(|scheme| {
         let (begins, rest) = text.split_at(scheme.len().min(text.len()));
         begins.eq_ignore_ascii_case(scheme) && matches!(rest.first(), None | Some(b' ' | b'\t'))
@@ -69,7 +73,7 @@ fn is_of_connections(text: &[u8]) -> bool {
 
 /// The maximum number of bound connections per client connection. An HTTP/1.1 client needs one per
 /// target, while an HTTP/2 client could have one per stream.
-const KEPT_MAX: usize = 8;
+const MAX_BOUND_CONNECTIONS: usize = 8;
 
 #[cfg(test)]
 mod tests {

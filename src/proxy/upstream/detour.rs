@@ -10,14 +10,14 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::Instant;
 use tokio_rustls::client::TlsStream;
 
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::node_identity::{
     NodePeer, RELAY_PROBE_ALPN, RELAY_TUNNEL_ALPN, TUNNEL_FOR_REQUESTS, TUNNEL_FULL, TUNNEL_OPEN,
 };
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::relay_stream::RelayStream;
 use crate::upstream::relays::Relaying;
-use crate::upstream::stream::Stream;
+use crate::upstream::stream::TargetStream;
 use crate::upstream::tls::ClosingTls;
 
 impl Relaying {
@@ -29,16 +29,16 @@ impl Relaying {
         stream: S,
         (transit, region): (&str, &str),
         purpose: u8,
-    ) -> Result<(TlsStream<S>, NodePeer, Duration), Failure> {
+    ) -> Result<(TlsStream<S>, NodePeer, Duration), RequestFailure> {
         // A relay of an older release does not know the tunnel protocol. Without the probe
         // protocol, it would mistake this node for a client and report a failed handshake.
         let protocols = [RELAY_TUNNEL_ALPN, RELAY_PROBE_ALPN];
         let (mut stream, relay) = self.handshake(stream, Some(transit), &protocols).await?;
         if stream.get_ref().1.alpn_protocol() != Some(RELAY_TUNNEL_ALPN) {
-            return Err(Failure::TlsFailed);
+            return Err(RequestFailure::TlsFailed);
         }
 
-        let length = u8::try_from(region.len()).map_err(|_| Failure::ConnectRefused)?;
+        let length = u8::try_from(region.len()).map_err(|_| RequestFailure::ConnectRefused)?;
         let begun = Instant::now();
         let answer = async {
             stream.write_all(&[&[purpose, length], region.as_bytes()].concat()).await?;
@@ -48,8 +48,8 @@ impl Relaying {
 
         match answer.await {
             Ok(TUNNEL_OPEN) => Ok((stream, relay, begun.elapsed())),
-            Ok(TUNNEL_FULL) => Err(Failure::Overloaded),
-            _ => Err(Failure::ConnectRefused),
+            Ok(TUNNEL_FULL) => Err(RequestFailure::Overloaded),
+            _ => Err(RequestFailure::ConnectRefused),
         }
     }
 
@@ -59,9 +59,9 @@ impl Relaying {
     /// The tunnel fails once the transit relay is revoked.
     pub(super) async fn enter_detour(
         &self,
-        (stream, rtt): (Box<dyn Stream>, Duration),
+        (stream, rtt): (Box<dyn TargetStream>, Duration),
         endpoint: &Endpoint,
-    ) -> Result<(Box<dyn Stream>, Duration), Failure> {
+    ) -> Result<(Box<dyn TargetStream>, Duration), RequestFailure> {
         let regions =
             endpoint.learned.transit_region.as_deref().zip(endpoint.address.via.as_deref());
         let Some(regions) = regions else { return Ok((stream, rtt)) };

@@ -18,27 +18,27 @@ use tradewind_model::rule::{Scheme, TargetAddress};
 use tradewind_platform::net::tcp;
 use tradewind_platform::tls::client_files::Alpn;
 
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::node_identity::OwnCertificate;
 use crate::transport::proxy_header;
 use crate::upstream::distance::Delayed;
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::happy_eyeballs;
-use crate::upstream::http1::connection::Connection;
+use crate::upstream::http1::connection::Http1Connection;
 use crate::upstream::http2::connection::Multiplexed;
 use crate::upstream::names::Replica;
-use crate::upstream::path::Path;
+use crate::upstream::path::NetworkPath;
 use crate::upstream::relays::Relaying;
 use crate::upstream::remote::Remote;
 use crate::upstream::resolve::Resolver;
 use crate::upstream::silence::ConnectionWatch;
-use crate::upstream::stream::Stream;
+use crate::upstream::stream::TargetStream;
 use crate::upstream::tls::{ClosingTls, TargetTls};
 
 /// The simulated one-way distance to a target, for demonstrations.
 pub type Distance = Arc<dyn Fn(&TargetAddress) -> Duration + Send + Sync>;
 
-pub(crate) struct Dialer {
+pub(crate) struct TargetDialer {
     pub(crate) resolver: Resolver,
     pub(crate) distance: Option<Distance>,
     pub(crate) tls: Arc<TargetTls>,
@@ -51,9 +51,9 @@ pub(crate) struct Dialer {
 }
 
 /// A new connection with its negotiated HTTP version.
-pub(crate) enum Opened {
+pub(crate) enum OpenedConnection {
     /// One exchange at a time.
-    Http1(Box<Connection>),
+    Http1(Box<Http1Connection>),
     /// As many concurrent exchanges as the target allows.
     Http2(Box<Multiplexed>),
 }
@@ -75,39 +75,39 @@ struct Connected {
 
 /// A guard for a pending TCP connection. If a slow attempt is dropped, because another address won
 /// or the request timed out, later connections try its address last.
-struct Attempt<'r> {
+struct ConnectAttempt<'r> {
     replica: Option<&'r Replica>,
     ip: IpAddr,
     begun: Instant,
 }
 
-impl Drop for Attempt<'_> {
+impl Drop for ConnectAttempt<'_> {
     fn drop(&mut self) {
         if let Some(replica) = self.replica
-            && self.begun.elapsed() >= SLOW
+            && self.begun.elapsed() >= SLOW_CONNECT_TIME
         {
             replica.connected(self.ip, false);
         }
     }
 }
 
-impl Opened {
+impl OpenedConnection {
     pub(super) fn remote(&self) -> &Remote {
         match self {
-            Opened::Http1(connection) => &connection.remote,
-            Opened::Http2(connection) => &connection.remote,
+            OpenedConnection::Http1(connection) => &connection.remote,
+            OpenedConnection::Http2(connection) => &connection.remote,
         }
     }
 }
 
-impl Dialer {
+impl TargetDialer {
     /// Opens a connection, and returns it with the round-trip time, which excludes DNS and TLS. A
     /// connection for a tunnel does not negotiate HTTP/2.
     pub(crate) async fn open(
         &self,
         endpoint: &Endpoint,
         for_tunnel: bool,
-    ) -> Result<(Opened, Duration), Failure> {
+    ) -> Result<(OpenedConnection, Duration), RequestFailure> {
         let mut asked = Cow::Borrowed(endpoint);
         loop {
             match self.open_any(&asked, for_tunnel).await {
@@ -118,10 +118,13 @@ impl Dialer {
     }
 
     /// The addresses of a target, in the order in which to try them.
-    pub(crate) async fn addresses(&self, endpoint: &Endpoint) -> Result<Vec<SocketAddr>, Failure> {
+    pub(crate) async fn addresses(
+        &self,
+        endpoint: &Endpoint,
+    ) -> Result<Vec<SocketAddr>, RequestFailure> {
         if endpoint.is_relay {
             // The address policy applies only to targets, not to relays.
-            let ip = endpoint.address.literal().ok_or(Failure::NameUnknown)?;
+            let ip = endpoint.address.literal().ok_or(RequestFailure::NameUnknown)?;
             return Ok(vec![SocketAddr::new(ip, endpoint.address.port)]);
         }
         self.resolver.resolve(endpoint).await
@@ -132,7 +135,7 @@ impl Dialer {
         &self,
         endpoint: &Endpoint,
         for_tunnel: bool,
-    ) -> Result<(Opened, Duration), Failure> {
+    ) -> Result<(OpenedConnection, Duration), RequestFailure> {
         let mut addresses = self.addresses(endpoint).await?;
         let mut newer = self.resolver.newer(endpoint, &addresses);
         let distance = self.distance_of(endpoint);
@@ -141,14 +144,15 @@ impl Dialer {
             // An error means that all remaining addresses have failed.
             let connect = |address| self.connect(endpoint, address, distance, Visibility::Seen);
             let connected = happy_eyeballs::first(&mut addresses, &mut newer, connect).await;
-            let connected = connected.map_err(|failure| failure.unwrap_or(Failure::NameUnknown))?;
+            let connected =
+                connected.map_err(|failure| failure.unwrap_or(RequestFailure::NameUnknown))?;
 
             let ip = connected.address.ip();
             if connected.stream.as_raw_fd() >= self.descriptors {
-                return Err(Failure::Overloaded);
+                return Err(RequestFailure::Overloaded);
             }
             if self.resolver.refuses(&connected.stream, endpoint) {
-                return Err(Failure::AddressRefused);
+                return Err(RequestFailure::AddressRefused);
             }
 
             match self.negotiate(endpoint, connected, for_tunnel).await {
@@ -173,7 +177,7 @@ impl Dialer {
     }
 
     /// Measures the round trip to the target with a connection that its application does not see.
-    pub(crate) async fn reach(&self, endpoint: &Endpoint) -> Result<Duration, Failure> {
+    pub(crate) async fn reach(&self, endpoint: &Endpoint) -> Result<Duration, RequestFailure> {
         let distance = self.distance_of(endpoint);
         // Sending a PROXY header or opening a detour needs a fully established connection.
         let visibility = if endpoint.announces || endpoint.is_relay {
@@ -186,17 +190,18 @@ impl Dialer {
         let mut addresses = self.addresses(endpoint).await?;
         let mut newer = self.resolver.newer(endpoint, &addresses);
         let connected = happy_eyeballs::first(&mut addresses, &mut newer, connect).await;
-        let connected = connected.map_err(|failure| failure.unwrap_or(Failure::NameUnknown))?;
-        Ok(self.whole_path(endpoint, connected).await?.1)
+        let connected =
+            connected.map_err(|failure| failure.unwrap_or(RequestFailure::NameUnknown))?;
+        Ok(self.prepare_stream(endpoint, connected).await?.1)
     }
 
     /// Prepares a new TCP connection, and extends it through the tunnel if the endpoint is a
     /// detour. Returns the stream and its end-to-end round trip.
-    async fn whole_path(
+    async fn prepare_stream(
         &self,
         endpoint: &Endpoint,
         Connected { mut stream, rtt, .. }: Connected,
-    ) -> Result<(Box<dyn Stream>, Duration), Failure> {
+    ) -> Result<(Box<dyn TargetStream>, Duration), RequestFailure> {
         // An error is ignored, because it only makes requests slower.
         let _ = stream.set_nodelay(true);
         tcp::enable_quick_keep_alive(&stream);
@@ -204,10 +209,10 @@ impl Dialer {
             stream
                 .write_all(&proxy_header::of_node())
                 .await
-                .map_err(|_| Failure::ConnectRefused)?;
+                .map_err(|_| RequestFailure::ConnectRefused)?;
         }
 
-        let stream: Box<dyn Stream> = match &self.distance {
+        let stream: Box<dyn TargetStream> = match &self.distance {
             Some(delay) if !delay(&endpoint.address).is_zero() => {
                 let delay = delay.clone();
                 let address = endpoint.address.clone();
@@ -224,19 +229,19 @@ impl Dialer {
         address: SocketAddr,
         distance: Option<Duration>,
         visibility: Visibility,
-    ) -> Result<Connected, Failure> {
-        if !endpoint.is_relay && self.relaying.elsewhere(&endpoint.address).is_some() {
+    ) -> Result<Connected, RequestFailure> {
+        if !endpoint.is_relay && self.relaying.remote_region(&endpoint.address).is_some() {
             // The target is in another region's network. Here its address may belong to a different
             // machine.
-            return Err(Failure::AddressRefused);
+            return Err(RequestFailure::AddressRefused);
         }
         if endpoint.is_passed && self.resolver.is_traffic_port(address) {
-            return Err(Failure::AddressRefused);
+            return Err(RequestFailure::AddressRefused);
         }
 
         let ip = address.ip();
         let begun = Instant::now();
-        let mut attempt = Attempt { replica: endpoint.replica.as_deref(), ip, begun };
+        let mut attempt = ConnectAttempt { replica: endpoint.replica.as_deref(), ip, begun };
         if let Some(delay) = distance {
             // The TCP handshake takes a round trip.
             tokio::time::sleep(delay * 2).await;
@@ -258,13 +263,18 @@ impl Dialer {
     ///
     /// Connecting is also slow on a busy node, so the kernel's round-trip time must confirm the
     /// distance. On a detour, the kernel measures only the first leg.
-    fn is_distant(&self, endpoint: &Endpoint, stream: &dyn Stream, connecting: Duration) -> bool {
-        if connecting < DISTANT {
+    fn is_distant(
+        &self,
+        endpoint: &Endpoint,
+        stream: &dyn TargetStream,
+        connecting: Duration,
+    ) -> bool {
+        if connecting < MIN_DISTANT_RTT {
             return false;
         }
 
         let by_kernel = stream.carrier().and_then(tcp::round_trip);
-        self.distance_of(endpoint).is_some() || by_kernel.is_none_or(|it| it >= DISTANT / 4)
+        self.distance_of(endpoint).is_some() || by_kernel.is_none_or(|it| it >= MIN_DISTANT_RTT / 4)
     }
 
     fn distance_of(&self, endpoint: &Endpoint) -> Option<Duration> {
@@ -278,11 +288,11 @@ impl Dialer {
         endpoint: &Endpoint,
         connected: Connected,
         for_tunnel: bool,
-    ) -> Result<(Opened, Duration), Failure> {
+    ) -> Result<(OpenedConnection, Duration), RequestFailure> {
         let address = connected.address;
         let is_other = endpoint.ip().is_some_and(|own| own != address.ip());
         let stands_in = endpoint.replica.clone().zip(is_other.then_some(address.ip()));
-        let path = Path::new(endpoint.learned.clone());
+        let path = NetworkPath::new(endpoint.learned.clone());
         let watch = Rc::new(ConnectionWatch::of(&connected.stream));
         let mut remote = Remote {
             stands_in,
@@ -295,7 +305,7 @@ impl Dialer {
             watch,
         };
 
-        let (stream, rtt) = self.whole_path(endpoint, connected).await?;
+        let (stream, rtt) = self.prepare_stream(endpoint, connected).await?;
         let (stream, http2) = match endpoint.address.scheme {
             Scheme::Http => (stream, false),
             Scheme::H2c => (stream, true),
@@ -318,31 +328,36 @@ impl Dialer {
                 let (stream, http2) =
                     Box::pin(handshake).await.map_err(|failure| match failure {
                         // The rule demands HTTP/1.1 of this target.
-                        Failure::NoUpgrade if endpoint.http1_only => Failure::TlsFailed,
+                        RequestFailure::NoUpgrade if endpoint.http1_only => {
+                            RequestFailure::TlsFailed
+                        }
                         failure => failure,
                     })?;
-                (Box::new(ClosingTls::new(stream)) as Box<dyn Stream>, http2)
+                (Box::new(ClosingTls::new(stream)) as Box<dyn TargetStream>, http2)
             }
         };
 
         if http2 {
             remote.is_distant = self.is_distant(endpoint, &*stream, rtt);
-            return Ok((Opened::Http2(Box::new(Multiplexed::open(stream, remote).await?)), rtt));
+            return Ok((
+                OpenedConnection::Http2(Box::new(Multiplexed::open(stream, remote).await?)),
+                rtt,
+            ));
         }
-        Ok((Opened::Http1(Box::new(Connection::to(stream, remote, rtt))), rtt))
+        Ok((OpenedConnection::Http1(Box::new(Http1Connection::to(stream, remote, rtt))), rtt))
     }
 }
 
 /// Classifies a `connect` error. A lack of local resources is not the target's fault.
-fn connect_failure(error: &io::Error) -> Failure {
+fn connect_failure(error: &io::Error) -> RequestFailure {
     const LOCAL: [Errno; 5] =
         [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM, Errno::ADDRNOTAVAIL];
     let local = Errno::from_io_error(error).is_some_and(|errno| LOCAL.contains(&errno));
-    if local { Failure::Overloaded } else { Failure::ConnectRefused }
+    if local { RequestFailure::Overloaded } else { RequestFailure::ConnectRefused }
 }
 
 /// The minimum round trip at which large transfers deserve their own connections.
-const DISTANT: Duration = Duration::from_millis(10);
+const MIN_DISTANT_RTT: Duration = Duration::from_millis(10);
 /// A connection attempt that is dropped after this time is treated as failed, because a round trip
 /// is usually shorter.
-const SLOW: Duration = Duration::from_millis(100);
+const SLOW_CONNECT_TIME: Duration = Duration::from_millis(100);

@@ -15,15 +15,15 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep};
 
-use crate::upstream::stream::Stream;
+use crate::upstream::stream::TargetStream;
 
 /// A connection with a simulated distance.
 pub struct Delayed<T> {
     inner: T,
     delay: Box<dyn Fn() -> Duration + Send + Sync>,
-    incoming: Line,
+    incoming: DelayLine,
     ended: bool,
-    outgoing: Line,
+    outgoing: DelayLine,
     closing: bool,
     read_timer: Pin<Box<Sleep>>,
     write_timer: Pin<Box<Sleep>>,
@@ -31,7 +31,7 @@ pub struct Delayed<T> {
 
 /// Bytes in flight in one direction.
 #[derive(Default)]
-struct Line {
+struct DelayLine {
     chunks: VecDeque<(Instant, Bytes)>,
     bytes: usize,
 }
@@ -51,9 +51,9 @@ impl<T> Delayed<T> {
         Delayed {
             inner,
             delay: Box::new(delay),
-            incoming: Line::default(),
+            incoming: DelayLine::default(),
             ended: false,
-            outgoing: Line::default(),
+            outgoing: DelayLine::default(),
             closing: false,
             read_timer: Box::pin(tokio::time::sleep(Duration::ZERO)),
             write_timer: Box::pin(tokio::time::sleep(Duration::ZERO)),
@@ -61,7 +61,7 @@ impl<T> Delayed<T> {
     }
 }
 
-impl<T: Stream> Stream for Delayed<T> {
+impl<T: TargetStream> TargetStream for Delayed<T> {
     fn carrier(&self) -> Option<&TcpStream> {
         self.inner.carrier()
     }
@@ -75,7 +75,7 @@ impl<T: Stream> Stream for Delayed<T> {
     }
 }
 
-impl Line {
+impl DelayLine {
     fn push(&mut self, due: Instant, bytes: Bytes) {
         self.bytes += bytes.len();
         self.chunks.push_back((due, bytes));

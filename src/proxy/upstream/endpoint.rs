@@ -11,7 +11,7 @@ use rustls::pki_types::DnsName;
 use tradewind_model::rule::target_trust::TargetTrust;
 use tradewind_model::rule::{NAME_OF_HOST, Scheme, TargetAddress};
 
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::upstream::idle_limit::IdleLimit;
 use crate::upstream::names::Replica;
 use crate::upstream::path::PathState;
@@ -40,7 +40,7 @@ pub struct Endpoint {
     /// How the target's certificate is verified. `None` uses the node's CAs.
     pub(crate) trust: Option<TargetTrust>,
     /// The fallback path of a target with `via: fallback`. It does not affect connections.
-    pub(crate) fallback: Option<Arc<Fallback>>,
+    pub(crate) fallback: Option<Arc<RelayFallback>>,
     /// Whether the endpoint is a relay, which forwards requests to the targets in its region.
     pub(crate) is_relay: bool,
     /// Whether connections begin with a PROXY header. Only health checks set this, and their
@@ -57,7 +57,7 @@ pub struct Endpoint {
 /// The struct lets `Endpoint` hold a thin pointer, because each request moves its endpoint several
 /// times.
 #[derive(Debug)]
-pub(crate) struct Fallback {
+pub(crate) struct RelayFallback {
     /// The region of the relays.
     pub(crate) region: Arc<str>,
 }
@@ -147,11 +147,11 @@ impl Endpoint {
         }
     }
 
-    /// Creates a test endpoint, with its own unshared `Name` unless the host is an IP address.
+    /// Creates a test endpoint, with its own unshared `TargetName` unless the host is an IP address.
     #[cfg(test)]
     pub(crate) fn for_test(scheme: Scheme, host: &str, port: u16) -> Endpoint {
         let address = Arc::new(TargetAddress { scheme, host: host.to_owned(), port, via: None });
-        let name = crate::upstream::names::Name::new((host.into(), port), Arc::default());
+        let name = crate::upstream::names::TargetName::new((host.into(), port), Arc::default());
         let replica = address.literal().is_none().then(|| Replica::new(name, None));
         Endpoint::new(address, None, false).at(replica)
     }
@@ -201,12 +201,12 @@ impl Endpoint {
 
     /// Returns the endpoint to try after a failed handshake, without a setting that `for_request`
     /// added and that the target may have refused.
-    pub(super) fn after_refusal(&self, failure: Failure) -> Option<Endpoint> {
+    pub(super) fn after_refusal(&self, failure: RequestFailure) -> Option<Endpoint> {
         match failure {
-            Failure::TlsFailed | Failure::TlsCertificate if self.is_named_by_host => {
+            RequestFailure::TlsFailed | RequestFailure::TlsCertificate if self.is_named_by_host => {
                 Some(Endpoint { server_name: None, is_named_by_host: false, ..self.clone() })
             }
-            Failure::TlsFailed | Failure::NoUpgrade if self.http2_only => {
+            RequestFailure::TlsFailed | RequestFailure::NoUpgrade if self.http2_only => {
                 Some(Endpoint { http2_only: false, ..self.clone() })
             }
             _ => None,

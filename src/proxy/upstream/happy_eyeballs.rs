@@ -119,7 +119,7 @@ mod tests {
     use std::net::SocketAddr;
 
     use super::*;
-    use crate::transport::failure::Failure;
+    use crate::transport::failure::RequestFailure;
 
     #[test]
     fn connections_are_spread_over_the_addresses_of_a_family() {
@@ -134,13 +134,13 @@ mod tests {
     }
 
     /// The result of an attempt after so many milliseconds; `None`: no result.
-    type Course = Option<(u64, Result<(), Failure>)>;
+    type Course = Option<(u64, Result<(), RequestFailure>)>;
 
-    const REFUSED: Result<(), Failure> = Err(Failure::ConnectRefused);
+    const REFUSED: Result<(), RequestFailure> = Err(RequestFailure::ConnectRefused);
 
     /// Connects to addresses with these results; returns the first connection and its time, the
     /// start of each attempt, and the addresses that are left.
-    async fn race(courses: &[Course]) -> (Result<u16, Failure>, u128, Vec<u128>, Vec<u16>) {
+    async fn race(courses: &[Course]) -> (Result<u16, RequestFailure>, u128, Vec<u128>, Vec<u16>) {
         race_with(courses, courses.len(), &mut None::<Pin<Box<Ready<_>>>>).await
     }
 
@@ -149,7 +149,7 @@ mod tests {
         courses: &[Course],
         known: usize,
         more: &mut Option<Pin<Box<impl Future<Output = Vec<SocketAddr>>>>>,
-    ) -> (Result<u16, Failure>, u128, Vec<u128>, Vec<u16>) {
+    ) -> (Result<u16, RequestFailure>, u128, Vec<u128>, Vec<u16>) {
         let all = 0..u16::try_from(known).unwrap();
         let mut addresses: Vec<_> = all.map(|port| ([192, 0, 2, 1], port).into()).collect();
         let (begun, asked) = (Instant::now(), RefCell::new(Vec::new()));
@@ -192,11 +192,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn without_a_connection_the_last_error_is_returned() {
-        let unknown = Err(Failure::NameUnknown);
+        let unknown = Err(RequestFailure::NameUnknown);
         let raced = race(&[Some((300, REFUSED)), Some((10, unknown))]).await;
-        assert_eq!(raced, (Err(Failure::ConnectRefused), 300, vec![0, 250], vec![]));
+        assert_eq!(raced, (Err(RequestFailure::ConnectRefused), 300, vec![0, 250], vec![]));
         let raced = race(&[Some((9, unknown))]).await;
-        assert_eq!(raced, (Err(Failure::NameUnknown), 9, vec![0], vec![]), "the only one");
+        assert_eq!(raced, (Err(RequestFailure::NameUnknown), 9, vec![0], vec![]), "the only one");
     }
 
     #[tokio::test(start_paused = true)]
@@ -216,7 +216,7 @@ mod tests {
         let raced = race_with(&[Some((270, Ok(())))], 1, &mut found(&[])).await;
         assert_eq!(raced, (Ok(0), 270, vec![0], vec![]), "a slow attempt is not cancelled");
         let raced = race_with(&[Some((1, REFUSED))], 1, &mut found(&[])).await;
-        assert_eq!(raced, (Err(Failure::ConnectRefused), 31, vec![0], vec![]));
+        assert_eq!(raced, (Err(RequestFailure::ConnectRefused), 31, vec![0], vec![]));
         let mut unused = found(&[1]);
         let raced = race_with(&[good], 1, &mut unused).await;
         assert_eq!((raced.0, raced.1, unused.is_some()), (Ok(0), 5, true), "without need");

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tradewind_platform::telemetry::request_metrics::Tally;
+use tradewind_platform::telemetry::request_metrics::ThreadMetrics;
 
 /// The maximum number of extra connections that an eviction closes, so that the next scan is not
 /// needed at once. Closing them delays the thread's requests by less than a millisecond.
@@ -30,7 +30,7 @@ pub enum MaxIdle {
 pub(crate) struct IdleBudget {
     max: MaxIdle,
     /// The thread's metrics, which hold the number of idle connections.
-    tally: Arc<Tally>,
+    tally: Arc<ThreadMetrics>,
     exchanges: Cell<usize>,
     /// The peak of concurrent exchanges in the current period.
     period_peak: Cell<usize>,
@@ -42,14 +42,14 @@ pub(crate) struct IdleBudget {
 pub(super) struct IdleGuard(Rc<IdleBudget>);
 
 /// An idle connection that could be closed.
-pub(super) struct Candidate {
+pub(super) struct EvictionCandidate {
     /// The hashed id of the rule that uses the connection's target.
     pub(super) rule: u64,
     pub(super) idle: Duration,
 }
 
 impl IdleBudget {
-    pub(crate) fn new(max: MaxIdle, tally: Arc<Tally>) -> Rc<IdleBudget> {
+    pub(crate) fn new(max: MaxIdle, tally: Arc<ThreadMetrics>) -> Rc<IdleBudget> {
         let zero = Cell::default;
         Rc::new(IdleBudget { max, tally, exchanges: zero(), period_peak: zero(), peak: zero() })
     }
@@ -93,7 +93,7 @@ impl IdleBudget {
     /// connections, and the highest are closed. By idle time alone, a rule with very many targets
     /// would displace all other rules. By number alone, unused connections would displace the
     /// connections of a busy rule.
-    pub(super) fn choose_evicted(&self, candidates: &[Candidate]) -> Vec<bool> {
+    pub(super) fn choose_evicted(&self, candidates: &[EvictionCandidate]) -> Vec<bool> {
         let mut evicted = vec![false; candidates.len()];
         let limit = self.limit();
         if candidates.len() <= limit {
@@ -104,7 +104,8 @@ impl IdleBudget {
         for candidate in candidates {
             *of_rule.entry(candidate.rule).or_default() += 1;
         }
-        let cost = |candidate: &Candidate| candidate.idle.as_nanos() * of_rule[&candidate.rule];
+        let cost =
+            |candidate: &EvictionCandidate| candidate.idle.as_nanos() * of_rule[&candidate.rule];
         let mut costs: Vec<(u128, usize)> = candidates.iter().map(cost).zip(0..).collect();
 
         let kept = limit - (limit / 8).min(MAX_BATCH);
@@ -141,7 +142,7 @@ mod tests {
         let mut candidates = Vec::new();
         for (rule, &(count, step)) in (0..).zip(rules) {
             let idle = |rank| Duration::from_millis(rank * step);
-            candidates.extend((1..=count).map(|rank| Candidate { rule, idle: idle(rank) }));
+            candidates.extend((1..=count).map(|rank| EvictionCandidate { rule, idle: idle(rank) }));
         }
         let budget = IdleBudget::new(MaxIdle::Fixed(100), Arc::default());
         let mut kept = vec![0; rules.len()];

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::upstream::http1::connection::Connection;
+use crate::upstream::http1::connection::Http1Connection;
 use crate::upstream::idle_budget::IdleGuard;
 use crate::upstream::idle_limit::IdleLimit;
 
@@ -10,13 +10,13 @@ use crate::upstream::idle_limit::IdleLimit;
 pub(super) const IDLE_AGE: Duration = Duration::from_secs(55);
 
 pub(super) struct IdleConnection {
-    pub(super) connection: Box<Connection>,
+    pub(super) connection: Box<Http1Connection>,
     since: Instant,
     _counted: IdleGuard,
 }
 
 impl IdleConnection {
-    pub(super) fn new(connection: Box<Connection>, counted: IdleGuard) -> IdleConnection {
+    pub(super) fn new(connection: Box<Http1Connection>, counted: IdleGuard) -> IdleConnection {
         IdleConnection { connection, since: Instant::now(), _counted: counted }
     }
 

@@ -34,7 +34,7 @@ pub(crate) struct RoundTrip {
 
 impl IdleLimit {
     /// Sets or clears the idle timeout that a rule configures for the target.
-    pub(crate) fn state(&self, limit: Option<Duration>) {
+    pub(crate) fn set_configured(&self, limit: Option<Duration>) {
         self.stated.store(limit.map_or(0, millis), Relaxed);
     }
 
@@ -43,7 +43,7 @@ impl IdleLimit {
     pub(crate) fn allows(&self, idle: Duration, round_trip: RoundTrip, repeatable: bool) -> bool {
         let stated = self.stated.load(Relaxed);
         if stated > 0 {
-            return millis(idle + round_trip.connect) + MARGIN.min(stated / 2) < stated;
+            return millis(idle + round_trip.connect) + MARGIN_MS.min(stated / 2) < stated;
         }
 
         if repeatable {
@@ -51,7 +51,7 @@ impl IdleLimit {
         }
 
         let arrives = millis(idle + round_trip.longest());
-        let is_expected_open = millis(idle) <= BUSY_IDLE || arrives <= UNPROVEN;
+        let is_expected_open = millis(idle) <= BUSY_IDLE_MS || arrives <= ASSUMED_SAFE_IDLE_MS;
         is_expected_open && !self.closes_early.load(Relaxed)
             || arrives <= self.survived.load(Relaxed) / 10 * 9
     }
@@ -72,7 +72,7 @@ impl IdleLimit {
             self.survived.fetch_min(idle / 2, Relaxed);
         }
 
-        if idle <= UNPROVEN {
+        if idle <= ASSUMED_SAFE_IDLE_MS {
             self.closes_early.store(true, Relaxed);
         }
     }
@@ -100,13 +100,13 @@ fn millis(time: Duration) -> u32 {
 
 /// The idle time that is assumed safe for every target, in milliseconds. It is a quarter of the
 /// shortest common timeout.
-const UNPROVEN: u32 = 250;
+const ASSUMED_SAFE_IDLE_MS: u32 = 250;
 /// The idle time that is assumed safe at any distance, in milliseconds. It lets a busy client of a
 /// distant or slow target reuse its connections.
-const BUSY_IDLE: u32 = 100;
+const BUSY_IDLE_MS: u32 = 100;
 /// How long before a configured timeout a request must arrive, in milliseconds. The margin is
 /// capped at half of the timeout.
-const MARGIN: u32 = 1_000;
+const MARGIN_MS: u32 = 1_000;
 /// A response that takes longer than this shows a slow target, not a distant one.
 const MAX_HIDDEN_ROUND_TRIP: Duration = Duration::from_millis(500);
 
@@ -167,11 +167,11 @@ mod tests {
     #[test]
     fn a_stated_limit_holds_for_all_requests() {
         let (limit, near) = (IdleLimit::default(), round_trip(1, 20_000));
-        limit.state(Some(5_000 * MS));
+        limit.set_configured(Some(5_000 * MS));
         assert!(limit.allows(3_900 * MS, near, false) && !limit.allows(4_000 * MS, near, true));
-        limit.state(Some(1_000 * MS));
+        limit.set_configured(Some(1_000 * MS));
         assert!(limit.allows(400 * MS, near, false) && !limit.allows(500 * MS, near, true));
-        limit.state(None);
+        limit.set_configured(None);
         assert!(limit.allows(9_000 * MS, near, true));
     }
 }

@@ -26,13 +26,13 @@ pub(crate) type NameKey = (Arc<str>, u16);
 
 /// A target's host name with its DNS state.
 #[derive(Debug)]
-pub(crate) struct Name {
+pub(crate) struct TargetName {
     pub(crate) key: NameKey,
     state: watch::Sender<State>,
     /// Whether the resolver reports that the name no longer has an address.
     is_gone: AtomicBool,
     changes: Arc<NameChanges>,
-    /// A random start for the name's refresh schedule, which repeats every `REFRESH`. It spreads
+    /// A random start for the name's refresh schedule, which repeats every `REFRESH_INTERVAL`. It spreads
     /// the queries of many names over time.
     phase: Instant,
     /// Whether a task is waiting for the name's next refresh.
@@ -67,7 +67,7 @@ pub(crate) struct NameChanges {
 /// One server behind a name.
 #[derive(Debug)]
 pub(crate) struct Replica {
-    pub(crate) name: Arc<Name>,
+    pub(crate) name: Arc<TargetName>,
     /// The replica's address. `None` represents any replica until the name has been resolved.
     pub(crate) ip: Option<IpAddr>,
     /// The address of the last failed connection, and until when that address is tried last.
@@ -80,18 +80,18 @@ impl NameChanges {
     }
 }
 
-impl Name {
+impl TargetName {
     pub(crate) fn key_of(address: &TargetAddress) -> NameKey {
         (address.host().into(), address.port)
     }
 
-    pub(crate) fn new(key: NameKey, changes: Arc<NameChanges>) -> Arc<Name> {
-        Arc::new(Name {
+    pub(crate) fn new(key: NameKey, changes: Arc<NameChanges>) -> Arc<TargetName> {
+        Arc::new(TargetName {
             key,
             state: watch::Sender::default(),
             is_gone: false.into(),
             changes,
-            phase: Instant::now() + REFRESH.mul_f64(rand::random()),
+            phase: Instant::now() + REFRESH_INTERVAL.mul_f64(rand::random()),
             is_scheduled: false.into(),
         })
     }
@@ -121,16 +121,16 @@ impl Name {
     /// Returns the time of the name's next refresh, or `None` if no query has ended yet.
     fn next_query(&self) -> Option<Instant> {
         let earliest = self.state.borrow().due?.max(Instant::now());
-        let periods = (earliest - self.phase).div_duration_f64(REFRESH).ceil();
-        Some(self.phase + REFRESH.mul_f64(periods))
+        let periods = (earliest - self.phase).div_duration_f64(REFRESH_INTERVAL).ceil();
+        Some(self.phase + REFRESH_INTERVAL.mul_f64(periods))
     }
 
     /// Returns a future that waits until the next query is due, which is at `first` for a new name.
     /// Returns `None` if another task is already waiting.
     pub(super) fn schedule(
-        self: &Arc<Name>,
+        self: &Arc<TargetName>,
         first: Instant,
-    ) -> Option<impl Future<Output = Option<Arc<Name>>> + use<>> {
+    ) -> Option<impl Future<Output = Option<Arc<TargetName>>> + use<>> {
         if self.is_scheduled.swap(true, Relaxed) {
             return None;
         }
@@ -175,7 +175,7 @@ impl Name {
     ///
     /// A slow failure is likely to repeat. The next query is therefore delayed, so that the name
     /// occupies a resolver thread for at most a fifth of the time.
-    pub(crate) fn answer(
+    pub(crate) fn finish_query(
         &self,
         found: io::Result<Vec<IpAddr>>,
         is_allowed: impl Fn(IpAddr) -> bool,
@@ -235,7 +235,7 @@ impl State {
 }
 
 impl Replica {
-    pub(crate) fn new(name: Arc<Name>, ip: Option<IpAddr>) -> Arc<Replica> {
+    pub(crate) fn new(name: Arc<TargetName>, ip: Option<IpAddr>) -> Arc<Replica> {
         Arc::new(Replica { name, ip, avoided: Mutex::default() })
     }
 
@@ -276,7 +276,7 @@ impl Replica {
     /// address last.
     pub(super) fn connected(&self, ip: IpAddr, is_accepted: bool) {
         if !is_accepted {
-            *self.avoided.locked() = Some((ip, Instant::now() + AVOIDED));
+            *self.avoided.locked() = Some((ip, Instant::now() + AVOID_DURATION));
         }
 
         self.name.state.send_if_modified(|state| {
@@ -291,11 +291,11 @@ impl Replica {
 }
 
 /// The time between the queries for a name that is in use.
-const REFRESH: Duration = Duration::from_secs(5);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// The minimum time between any query for a name and its next periodic refresh.
 const MIN_PAUSE: Duration = Duration::from_millis(500);
 /// How long an address is tried last after connecting to it has failed.
-const AVOIDED: Duration = Duration::from_secs(30);
+const AVOID_DURATION: Duration = Duration::from_secs(30);
 
 #[cfg(test)]
 mod tests {
@@ -305,13 +305,13 @@ mod tests {
         text.split_whitespace().map(|ip| ip.parse().unwrap()).collect()
     }
 
-    fn resolved(found: &str) -> Arc<Name> {
-        let name = Name::new(("shop.test".into(), 80), Arc::default());
-        name.answer(Ok(ips(found)), |ip| !ip.is_loopback());
+    fn resolved(found: &str) -> Arc<TargetName> {
+        let name = TargetName::new(("shop.test".into(), 80), Arc::default());
+        name.finish_query(Ok(ips(found)), |ip| !ip.is_loopback());
         name
     }
 
-    fn replica(name: &Arc<Name>, ip: &str) -> Arc<Replica> {
+    fn replica(name: &Arc<TargetName>, ip: &str) -> Arc<Replica> {
         Replica::new(name.clone(), ip.parse().ok())
     }
 
@@ -337,7 +337,7 @@ mod tests {
         host.connected(ips("fd00::1")[0], false);
         host.connected(ips("192.0.2.1")[0], true);
         assert_eq!(host.addresses(), ips("192.0.2.1 fd00::1"));
-        tokio::time::advance(AVOIDED).await;
+        tokio::time::advance(AVOID_DURATION).await;
         assert_eq!(host.addresses(), ips("fd00::1 192.0.2.1"));
     }
 
@@ -350,7 +350,7 @@ mod tests {
         assert_eq!(second.addresses(), ips("192.0.2.2"), "fd00::2 may be the first host");
         first.connected(ips("192.0.2.1")[0], false);
         assert!(second.falls_back_to(ips("fd00::2")[0]));
-        name.answer(Ok(ips("fd00::3 fd00::1 192.0.2.2 192.0.2.1")), |_| true);
+        name.finish_query(Ok(ips("fd00::3 fd00::1 192.0.2.2 192.0.2.1")), |_| true);
         assert!(!second.falls_back_to(ips("fd00::2")[0]));
     }
 
@@ -359,7 +359,7 @@ mod tests {
         let name = resolved("192.0.2.1 192.0.2.2");
         let first = replica(&name, "192.0.2.1");
         assert!(first.is_current() && first.addresses() == ips("192.0.2.1"));
-        name.answer(Ok(ips("192.0.2.2")), |_| true);
+        name.finish_query(Ok(ips("192.0.2.2")), |_| true);
         assert!(!first.is_current() && first.addresses() == ips("192.0.2.2"));
     }
 
@@ -367,15 +367,15 @@ mod tests {
     async fn only_other_replicas_are_a_change_and_a_slow_failure_delays_the_next_query() {
         let name = resolved("192.0.2.1 192.0.2.2");
         assert_eq!(name.changes.take().len(), 1);
-        name.answer(Ok(ips("192.0.2.2 192.0.2.1")), |_| true);
+        name.finish_query(Ok(ips("192.0.2.2 192.0.2.1")), |_| true);
         assert_eq!(name.claim_query(Instant::now()), None);
         tokio::time::advance(Duration::from_secs(10)).await;
-        name.answer(Err(io::ErrorKind::TimedOut.into()), |_| true);
+        name.finish_query(Err(io::ErrorKind::TimedOut.into()), |_| true);
         assert!(name.changes.take().is_empty() && name.replicas().len() == 2 && !name.is_gone());
         assert!(!name.is_lost(), "one failure may be a lost packet");
         let pause = name.next_query().unwrap() - Instant::now();
         assert!((40..45).contains(&pause.as_secs()), "{pause:?}");
-        name.answer(Err(io::ErrorKind::TimedOut.into()), |_| true);
+        name.finish_query(Err(io::ErrorKind::TimedOut.into()), |_| true);
         assert!(name.is_lost() && !name.is_gone());
     }
 }

@@ -15,7 +15,7 @@ use tradewind_model::ids::NodeId;
 use tradewind_model::moment::Moment;
 use tradewind_routing::balance::hash;
 use tradewind_routing::cache::parents;
-use tradewind_routing::path_health::Path;
+use tradewind_routing::path_health::ForwardingPath;
 
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::relays::Relay;
@@ -63,7 +63,7 @@ impl Parents {
     }
 
     /// Returns the parent with this path, if it is in service.
-    pub(crate) fn in_service(&self, path: Path) -> Option<&Arc<Parent>> {
+    pub(crate) fn in_service(&self, path: ForwardingPath) -> Option<&Arc<Parent>> {
         self.0.values().flatten().find(|parent| parent.relay.path == path && parent.is_in_service())
     }
 
@@ -88,7 +88,7 @@ impl Parent {
         let endpoint = Endpoint::of_parent(address, &region, certificates.clone());
         let identity = hash::identity(node.as_str().as_bytes());
         let mut relay = Relay::new(node.as_str().into(), endpoint, address);
-        relay.path = Path::Parent(identity);
+        relay.path = ForwardingPath::Parent(identity);
 
         Parent {
             relay: Arc::new(relay),

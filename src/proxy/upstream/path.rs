@@ -25,7 +25,7 @@ pub(crate) struct PathState {
 
 /// One connection's view of the network path to its endpoint.
 #[derive(Clone, Default)]
-pub(crate) struct Path {
+pub(crate) struct NetworkPath {
     learned: Arc<Learned>,
     /// The path's loss count when the connection last received data.
     survived: Cell<u32>,
@@ -40,10 +40,10 @@ impl PathState {
     }
 }
 
-impl Path {
+impl NetworkPath {
     /// The path of a connection that has just been opened.
-    pub(crate) fn new(learned: Arc<Learned>) -> Path {
-        Path { survived: Cell::new(learned.path.losses.load(Relaxed)), learned }
+    pub(crate) fn new(learned: Arc<Learned>) -> NetworkPath {
+        NetworkPath { survived: Cell::new(learned.path.losses.load(Relaxed)), learned }
     }
 
     /// Records that the connection has received something.
@@ -89,14 +89,14 @@ mod tests {
     #[test]
     fn a_loss_applies_to_the_connections_that_have_received_nothing_since() {
         let learned = Arc::<Learned>::default();
-        let [silent, working] = [(); 2].map(|()| Path::new(learned.clone()));
+        let [silent, working] = [(); 2].map(|()| NetworkPath::new(learned.clone()));
         learned.path.set_down(true);
         working.confirm();
         learned.path.set_down(true);
         learned.path.set_down(false);
-        let new = Path::new(learned);
+        let new = NetworkPath::new(learned);
         silent.report_loss();
-        assert_eq!([&silent, &working, &new].map(Path::is_lost), [true, false, false]);
+        assert_eq!([&silent, &working, &new].map(NetworkPath::is_lost), [true, false, false]);
         working.report_loss();
         assert!(new.is_lost());
     }

@@ -3,7 +3,7 @@
 use tracing::field::display;
 use tracing::{info, warn};
 use tradewind_model::moment::Moment;
-use tradewind_routing::path_health::{Evidence, Path, Subject};
+use tradewind_routing::path_health::{AffectedRequests, ForwardingPath, PathFailure};
 
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::relays::Relay;
@@ -13,7 +13,7 @@ pub(crate) struct PathToTarget<'a> {
     pub(crate) target: &'a Endpoint,
     /// The relay, detour or parent; `None` for the direct path.
     pub(crate) via: Option<&'a Relay>,
-    pub(crate) subject: Subject,
+    pub(crate) subject: AffectedRequests,
 }
 
 impl PathToTarget<'_> {
@@ -21,7 +21,7 @@ impl PathToTarget<'_> {
         self.target.learned.paths.standing(self.subject, self.path(), now).is_avoided()
     }
 
-    pub(crate) fn failed(&self, evidence: Evidence, now: Moment) {
+    pub(crate) fn failed(&self, evidence: PathFailure, now: Moment) {
         self.target.learned.paths.update(|it| it.failed(self.subject, self.path(), evidence, now));
     }
 
@@ -64,7 +64,7 @@ impl PathToTarget<'_> {
         }
     }
 
-    fn path(&self) -> Path {
+    fn path(&self) -> ForwardingPath {
         Relay::path_of(self.via)
     }
 }

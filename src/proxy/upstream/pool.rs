@@ -34,29 +34,29 @@ use tradewind_model::rule::Scheme;
 
 use crate::transport::body::{BodyTimeouts, RequestBody};
 use crate::transport::exchange_error::ExchangeError;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::header_presence::HeaderPresence;
 use crate::upstream::connection_auth::BoundConnections;
-use crate::upstream::dial::{Dialer, Opened};
+use crate::upstream::dial::{OpenedConnection, TargetDialer};
 use crate::upstream::endpoint::ByEndpoint;
 pub(crate) use crate::upstream::endpoint::Endpoint;
-use crate::upstream::http1::connection::Connection;
+use crate::upstream::http1::connection::Http1Connection;
 use crate::upstream::http1::request::BodyFraming;
-use crate::upstream::http1::upload::Upload;
+use crate::upstream::http1::upload::Http1Upload;
 use crate::upstream::http2::connection::Multiplexed;
-use crate::upstream::http2::exchange::Exchange;
+use crate::upstream::http2::exchange::Http2Exchange;
 use crate::upstream::idle_budget::IdleBudget;
 use crate::upstream::idle_connection::IdleConnection;
-use crate::upstream::silence::{Watched, Watcher};
+use crate::upstream::silence::{SilenceWatcher, Watched};
 
 /// The connections of a traffic thread to its targets.
-pub(crate) struct Pool {
+pub(crate) struct ConnectionPool {
     idle: RefCell<ByEndpoint<Vec<IdleConnection>>>,
     /// Connections of targets that may speak HTTP/2.
     shared: RefCell<ByEndpoint<SharedState>>,
-    dialer: Dialer,
+    dialer: TargetDialer,
     budget: Rc<IdleBudget>,
-    pub(crate) watcher: Watcher,
+    pub(crate) watcher: SilenceWatcher,
 }
 
 /// The state of a target that may speak HTTP/2.
@@ -82,29 +82,29 @@ pub(crate) struct Lease {
     /// Whether the connection must not be reused.
     spoilt: bool,
     endpoint: Endpoint,
-    pool: Rc<Pool>,
+    pool: Rc<ConnectionPool>,
     /// Where the connection is kept instead of the pool, if it belongs to one client.
     owner: Option<Rc<BoundConnections>>,
 }
 
 /// The protocol that an exchange uses, and its state.
 pub(crate) enum Carrier {
-    Http1(Box<Connection>),
+    Http1(Box<Http1Connection>),
     /// HTTP/1.1 while a task sends the rest of the request.
-    Uploading(Upload),
-    Http2(Box<Exchange>),
+    Uploading(Http1Upload),
+    Http2(Box<Http2Exchange>),
     /// The exchange has ended.
     Over,
 }
 
-impl Pool {
-    pub(crate) fn new(dialer: Dialer, budget: Rc<IdleBudget>) -> Rc<Pool> {
-        Rc::new(Pool {
+impl ConnectionPool {
+    pub(crate) fn new(dialer: TargetDialer, budget: Rc<IdleBudget>) -> Rc<ConnectionPool> {
+        Rc::new(ConnectionPool {
             idle: RefCell::default(),
             shared: RefCell::default(),
             dialer,
             budget,
-            watcher: Watcher::default(),
+            watcher: SilenceWatcher::default(),
         })
     }
 
@@ -162,7 +162,7 @@ impl Pool {
         now: Instant,
     ) -> Option<Lease> {
         let mut lease = self.lease(Carrier::Http1(client.take(to, now)?), true, to);
-        lease.belongs_to(client);
+        lease.bind_to(client);
         Some(lease)
     }
 
@@ -172,9 +172,9 @@ impl Pool {
         self: &Rc<Self>,
         to: &Endpoint,
         for_tunnel: bool,
-    ) -> Result<(Lease, Option<Duration>), Failure> {
+    ) -> Result<(Lease, Option<Duration>), RequestFailure> {
         let mut opened = self.dial(to, true).await;
-        if !for_tunnel && matches!(opened, Err(Failure::NoUpgrade)) {
+        if !for_tunnel && matches!(opened, Err(RequestFailure::NoUpgrade)) {
             opened = self.dial(to, false).await;
         }
 
@@ -188,7 +188,7 @@ impl Pool {
         self: &Rc<Self>,
         to: &Endpoint,
         for_tunnel: bool,
-    ) -> Result<(Lease, Option<Duration>), Failure> {
+    ) -> Result<(Lease, Option<Duration>), RequestFailure> {
         let may_be_shared = to.may_be_shared(for_tunnel);
         let opening = if may_be_shared { self.wait_to_open(to).await } else { None };
         if opening.is_some()
@@ -211,20 +211,20 @@ impl Pool {
         self: &Rc<Self>,
         to: &Endpoint,
         for_tunnel: bool,
-    ) -> Result<(Lease, Option<Duration>), Failure> {
+    ) -> Result<(Lease, Option<Duration>), RequestFailure> {
         let (opened, rtt) = self.dial(to, for_tunnel).await?;
         if to.is_named_by_host {
             self.make_room_for_name(to);
         }
 
         let carrier = match opened {
-            Opened::Http1(connection) => {
+            OpenedConnection::Http1(connection) => {
                 if to.may_be_shared(for_tunnel) {
                     self.shared.borrow_mut().entry(to.clone()).or_default().http1 = true;
                 }
                 Carrier::Http1(connection)
             }
-            Opened::Http2(connection) => Carrier::http2(self.share(to, *connection)),
+            OpenedConnection::Http2(connection) => Carrier::http2(self.share(to, *connection)),
         };
 
         let mut lease = self.lease(carrier, false, to);
@@ -239,7 +239,7 @@ impl Pool {
         self: &Rc<Self>,
         to: &Endpoint,
         for_tunnel: bool,
-    ) -> Result<(Lease, Option<Duration>), Failure> {
+    ) -> Result<(Lease, Option<Duration>), RequestFailure> {
         let (opened, rtt) = self.dial(to, for_tunnel).await?;
         let mut lease = self.lease(Carrier::apart(opened), false, to);
         lease.spoilt = true;
@@ -248,21 +248,28 @@ impl Pool {
 
     /// Opens a fresh connection for a health check, because the failure of a pooled connection
     /// proves nothing about the target.
-    pub(crate) async fn open_apart(self: &Rc<Self>, to: &Endpoint) -> Result<Lease, Failure> {
+    pub(crate) async fn open_apart(
+        self: &Rc<Self>,
+        to: &Endpoint,
+    ) -> Result<Lease, RequestFailure> {
         let (opened, _) = self.dialer.open(to, false).await?;
         Ok(self.lease(Carrier::apart(opened), false, to))
     }
 
     /// The addresses of a target, for its health checks.
-    pub(crate) async fn addresses(&self, to: &Endpoint) -> Result<Vec<SocketAddr>, Failure> {
+    pub(crate) async fn addresses(&self, to: &Endpoint) -> Result<Vec<SocketAddr>, RequestFailure> {
         self.dialer.addresses(to).await
     }
 
     /// Opens a connection. If file descriptors have run out, closes the idle connections and tries
     /// again.
-    async fn dial(&self, to: &Endpoint, for_tunnel: bool) -> Result<(Opened, Duration), Failure> {
+    async fn dial(
+        &self,
+        to: &Endpoint,
+        for_tunnel: bool,
+    ) -> Result<(OpenedConnection, Duration), RequestFailure> {
         let mut opened = self.dialer.open(to, for_tunnel).await;
-        if matches!(opened, Err(Failure::Overloaded)) {
+        if matches!(opened, Err(RequestFailure::Overloaded)) {
             if !self.close_idle() {
                 tokio::time::sleep(CLOSE_WAIT).await;
             }
@@ -282,7 +289,7 @@ impl Pool {
     }
 
     /// Measures the round trip to the target with a connection that its application does not see.
-    pub(crate) async fn reach(&self, to: &Endpoint) -> Result<Duration, Failure> {
+    pub(crate) async fn reach(&self, to: &Endpoint) -> Result<Duration, RequestFailure> {
         self.dialer.reach(to).await
     }
 
@@ -373,7 +380,7 @@ impl Pool {
         Lease { carrier, reused, idle: Duration::ZERO, spoilt: false, endpoint, pool, owner: None }
     }
 
-    fn put(&self, to: &Endpoint, connection: Box<Connection>) {
+    fn put(&self, to: &Endpoint, connection: Box<Http1Connection>) {
         let mut idle = self.idle.borrow_mut();
         let new = IdleConnection::new(connection, self.budget.guard());
         match idle.get_mut(to) {
@@ -386,14 +393,14 @@ impl Pool {
 impl Carrier {
     /// Begins an exchange over this connection.
     fn http2(connection: Rc<Multiplexed>) -> Carrier {
-        Carrier::Http2(Box::new(Exchange::begin(connection)))
+        Carrier::Http2(Box::new(Http2Exchange::begin(connection)))
     }
 
     /// Begins an exchange over a connection that no other exchange uses at the same time.
-    fn apart(opened: Opened) -> Carrier {
+    fn apart(opened: OpenedConnection) -> Carrier {
         match opened {
-            Opened::Http1(connection) => Carrier::Http1(connection),
-            Opened::Http2(connection) => Carrier::http2(connection.into()),
+            OpenedConnection::Http1(connection) => Carrier::Http1(connection),
+            OpenedConnection::Http2(connection) => Carrier::http2(connection.into()),
         }
     }
 
@@ -433,7 +440,7 @@ impl Lease {
 
     pub(crate) fn begin_http2(&mut self, request: Request<RequestBody>) {
         if let Carrier::Http2(exchange) = &mut self.carrier {
-            exchange.ask(request);
+            exchange.send(request);
         }
     }
 
@@ -467,7 +474,7 @@ impl Lease {
         }
     }
 
-    pub(crate) fn http2(&mut self) -> Option<&mut Exchange> {
+    pub(crate) fn http2(&mut self) -> Option<&mut Http2Exchange> {
         if let Carrier::Http2(exchange) = &mut self.carrier { Some(exchange) } else { None }
     }
 
@@ -505,13 +512,13 @@ impl Lease {
     pub(crate) fn send_in_background(&mut self) {
         let sending = matches!(&self.carrier, Carrier::Http1(connection) if !connection.is_sent());
         if sending && let Carrier::Http1(connection) = self.take() {
-            self.carrier = Carrier::Uploading(Upload::begin(connection));
+            self.carrier = Carrier::Uploading(Http1Upload::begin(connection));
         }
     }
 
     /// Binds the connection to `client`, because either side has used connection-bound
     /// authentication.
-    pub(crate) fn belongs_to(&mut self, client: &Rc<BoundConnections>) {
+    pub(crate) fn bind_to(&mut self, client: &Rc<BoundConnections>) {
         self.owner = Some(client.clone());
     }
 

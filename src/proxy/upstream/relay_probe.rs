@@ -15,15 +15,15 @@ use tokio_rustls::client::TlsStream;
 use tradewind_model::ids::NodeId;
 use tradewind_model::protocol::relay::{ProbeAnswer, ProbeSize};
 
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::node_identity::{
     NodePeer, PROBE_DRAINING, RELAY_ALPN, RELAY_PADDED_PROBE_ALPN, RELAY_PROBE_ALPN,
     TUNNEL_FOR_PROBES,
 };
-use crate::upstream::relays::{Link, Relaying};
+use crate::upstream::relays::{RelayLink, Relaying};
 
 /// A probe's answer and the connection to reuse for the next probe, or the failure.
-pub type ProbeResult = Result<(ProbeAnswer, ProbeConnection), Failure>;
+pub type ProbeResult = Result<(ProbeAnswer, ProbeConnection), RequestFailure>;
 
 /// A connection that carries only probes.
 pub struct ProbeConnection {
@@ -37,10 +37,10 @@ pub struct ProbeConnection {
 }
 
 enum Protocol {
-    Padded(Box<TlsStream<Box<dyn Link>>>),
-    SingleBytes(Box<TlsStream<Box<dyn Link>>>),
+    Padded(Box<TlsStream<Box<dyn RelayLink>>>),
+    SingleBytes(Box<TlsStream<Box<dyn RelayLink>>>),
     Http2 {
-        connection: Box<Connection<TlsStream<Box<dyn Link>>>>,
+        connection: Box<Connection<TlsStream<Box<dyn RelayLink>>>>,
         pings: PingPong,
         /// The connection closes when this is dropped.
         _sender: SendRequest<bytes::Bytes>,
@@ -70,7 +70,7 @@ pub async fn probe_detour(
         let link = relaying.link_to(transit_region, address).await?;
         let (tunnel, ..) =
             relaying.open_tunnel(link, (transit_region, region), TUNNEL_FOR_PROBES).await?;
-        Ok(Box::new(tunnel) as Box<dyn Link>)
+        Ok(Box::new(tunnel) as Box<dyn RelayLink>)
     };
     probe_over(relaying, region, size, kept, tunnel).await
 }
@@ -80,7 +80,7 @@ async fn probe_over(
     region: &str,
     size: ProbeSize,
     kept: Option<ProbeConnection>,
-    new_link: impl Future<Output = Result<Box<dyn Link>, Failure>>,
+    new_link: impl Future<Output = Result<Box<dyn RelayLink>, RequestFailure>>,
 ) -> ProbeResult {
     let is_replacement = kept.is_some();
 
@@ -89,13 +89,14 @@ async fn probe_over(
     if let Some(kept) = kept.filter(|kept| (kept.relay.counts)()) {
         match (ProbeConnection { is_replacement: false, ..kept }).ask(size).await {
             // The relay may have closed the connection, for example in a hand-over.
-            Err(Failure::ConnectionEnded) => {}
+            Err(RequestFailure::ConnectionEnded) => {}
             result => return result,
         }
     }
 
     let opening = async { ProbeConnection::open(relaying, region, new_link.await?).await };
-    let opened = timeout(CONNECT_TIMEOUT, opening).await.map_err(|_| Failure::ConnectTimeout)??;
+    let opened =
+        timeout(CONNECT_TIMEOUT, opening).await.map_err(|_| RequestFailure::ConnectTimeout)??;
     ProbeConnection { is_replacement, ..opened }.ask(size).await
 }
 
@@ -107,8 +108,8 @@ impl ProbeConnection {
     async fn open(
         relaying: &Relaying,
         region: &str,
-        stream: Box<dyn Link>,
-    ) -> Result<ProbeConnection, Failure> {
+        stream: Box<dyn RelayLink>,
+    ) -> Result<ProbeConnection, RequestFailure> {
         let protocols = [RELAY_PADDED_PROBE_ALPN, RELAY_PROBE_ALPN, RELAY_ALPN];
         let (stream, relay) = relaying.handshake(stream, Some(region), &protocols).await?;
 
@@ -117,8 +118,9 @@ impl ProbeConnection {
             Some(RELAY_PROBE_ALPN) => Protocol::SingleBytes(Box::new(stream)),
             _ => {
                 let opened = h2::client::handshake(stream).await;
-                let (_sender, mut connection) = opened.map_err(|_| Failure::ConnectionEnded)?;
-                let pings = connection.ping_pong().ok_or(Failure::Internal)?;
+                let (_sender, mut connection) =
+                    opened.map_err(|_| RequestFailure::ConnectionEnded)?;
+                let pings = connection.ping_pong().ok_or(RequestFailure::Internal)?;
                 Protocol::Http2 { connection: Box::new(connection), pings, _sender }
             }
         };
@@ -126,11 +128,11 @@ impl ProbeConnection {
     }
 
     async fn ask(mut self, size: ProbeSize) -> ProbeResult {
-        let node = NodeId::parse(&self.relay.name).ok_or(Failure::TlsCertificate)?;
+        let node = NodeId::parse(&self.relay.name).ok_or(RequestFailure::TlsCertificate)?;
 
         let begun = Instant::now();
         let answered = timeout(ANSWER_TIMEOUT, self.protocol.exchange(size)).await;
-        let is_draining = answered.map_err(|_| Failure::ResponseTimeout)??;
+        let is_draining = answered.map_err(|_| RequestFailure::ResponseTimeout)??;
         self.round_trip = begun.elapsed();
 
         Ok((ProbeAnswer { node, is_draining }, self))
@@ -140,7 +142,7 @@ impl ProbeConnection {
 impl Protocol {
     /// Sends a probe and waits for the answer. Returns whether the relay is draining, or `None` if
     /// the protocol cannot report that.
-    async fn exchange(&mut self, size: ProbeSize) -> Result<Option<bool>, Failure> {
+    async fn exchange(&mut self, size: ProbeSize) -> Result<Option<bool>, RequestFailure> {
         match self {
             Protocol::Padded(stream) => {
                 let padding = if size == ProbeSize::Large { LARGE_PADDING } else { 0 };
@@ -151,9 +153,9 @@ impl Protocol {
             Protocol::SingleBytes(stream) => send(stream, &[PROBE], 0).await.map(Some),
             Protocol::Http2 { connection, pings, .. } => tokio::select! {
                 pong = pings.ping(Ping::opaque()) => {
-                    pong.map(|_| None).map_err(|_| Failure::ConnectionEnded)
+                    pong.map(|_| None).map_err(|_| RequestFailure::ConnectionEnded)
                 }
-                _ = &mut **connection => Err(Failure::ConnectionEnded),
+                _ = &mut **connection => Err(RequestFailure::ConnectionEnded),
             },
         }
     }
@@ -162,17 +164,17 @@ impl Protocol {
 /// Sends a probe and reads an answer with `padding` extra bytes. Returns whether the relay is
 /// draining.
 async fn send(
-    stream: &mut TlsStream<Box<dyn Link>>,
+    stream: &mut TlsStream<Box<dyn RelayLink>>,
     probe: &[u8],
     padding: u16,
-) -> Result<bool, Failure> {
+) -> Result<bool, RequestFailure> {
     let mut answer = vec![0; 1 + usize::from(padding)];
     let exchange = async {
         stream.write_all(probe).await?;
         stream.flush().await?;
         stream.read_exact(&mut answer).await
     };
-    exchange.await.map_err(|_| Failure::ConnectionEnded)?;
+    exchange.await.map_err(|_| RequestFailure::ConnectionEnded)?;
     Ok(answer[0] == PROBE_DRAINING)
 }
 

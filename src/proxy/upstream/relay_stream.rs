@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 use crate::transport::node_identity::NodePeer;
-use crate::upstream::stream::Stream;
+use crate::upstream::stream::TargetStream;
 
 pub(super) struct RelayStream<T> {
     inner: T,
@@ -41,7 +41,7 @@ impl<T: Unpin> RelayStream<T> {
     }
 }
 
-impl<T: Stream> Stream for RelayStream<T> {
+impl<T: TargetStream> TargetStream for RelayStream<T> {
     fn carrier(&self) -> Option<&TcpStream> {
         self.inner.carrier()
     }
@@ -55,7 +55,7 @@ impl<T: Stream> Stream for RelayStream<T> {
     }
 }
 
-impl<T: Stream> AsyncRead for RelayStream<T> {
+impl<T: TargetStream> AsyncRead for RelayStream<T> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -65,7 +65,7 @@ impl<T: Stream> AsyncRead for RelayStream<T> {
     }
 }
 
-impl<T: Stream> AsyncWrite for RelayStream<T> {
+impl<T: TargetStream> AsyncWrite for RelayStream<T> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

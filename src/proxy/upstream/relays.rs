@@ -22,11 +22,11 @@ use tokio_rustls::client::TlsStream;
 use tradewind_model::protocol::relay::RelayState;
 use tradewind_model::rule::TargetAddress;
 use tradewind_platform::net::tcp;
-use tradewind_routing::path_health::Path;
+use tradewind_routing::path_health::ForwardingPath;
 
 use crate::applied_purges::PurgeProgress;
 use crate::client_purges::PurgeQueue;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::node_identity::{
     NodeIdentity, NodePeer, RELAY_ALPN, RELAY_HTTP1_ALPN, client_config,
 };
@@ -35,7 +35,7 @@ use crate::upstream::distance::Delayed;
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::parents::Parents;
 use crate::upstream::relay_stream::RelayStream;
-use crate::upstream::stream::Stream;
+use crate::upstream::stream::TargetStream;
 use crate::upstream::tls::ClosingTls;
 
 /// What traffic threads need to relay requests.
@@ -43,7 +43,7 @@ use crate::upstream::tls::ClosingTls;
 pub struct Relaying {
     /// This node's region.
     pub region: Arc<str>,
-    pub relays: Arc<ArcSwap<Relays>>,
+    pub relays: Arc<ArcSwap<RelayTable>>,
     /// The parents that serve this node's cache misses.
     pub parents: Arc<ArcSwap<Parents>>,
     /// The purges that this node has applied, which it compares with those of parents and children.
@@ -64,13 +64,13 @@ pub struct Relaying {
 }
 
 /// A connection that a probe or a tunnel opens to a relay.
-pub(crate) trait Link: Stream + Send {}
+pub(crate) trait RelayLink: TargetStream + Send {}
 
-impl<T: Stream + Send> Link for T {}
+impl<T: TargetStream + Send> RelayLink for T {}
 
 /// The relays that this node knows, by region. Each list has the relays first, then the detours.
 #[derive(Default)]
-pub struct Relays(BTreeMap<Arc<str>, Vec<Arc<Relay>>>);
+pub struct RelayTable(BTreeMap<Arc<str>, Vec<Arc<Relay>>>);
 
 /// One relay, or a detour that leads to one.
 pub struct Relay {
@@ -80,9 +80,9 @@ pub struct Relay {
     /// The address to connect to. For a detour, this is the transit relay's address.
     pub address: SocketAddr,
     /// The transit relay, if this is a detour.
-    pub through: Option<Middle>,
+    pub through: Option<TransitRelay>,
     /// The relay's identity in plans and in the `PathHealth` of targets.
-    pub path: Path,
+    pub path: ForwardingPath,
     /// Whether the relay is known to obey the `Expiry` of writes. Relays up to 0.5.0 do not.
     pub(crate) drops_late_writes: AtomicBool,
     /// Whether this is a detour that requests try first.
@@ -102,7 +102,7 @@ pub struct Relay {
 
 /// The transit relay of a detour.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Middle {
+pub struct TransitRelay {
     pub node: String,
     pub region: String,
     pub address: SocketAddr,
@@ -112,7 +112,7 @@ pub struct Middle {
 
 impl Relaying {
     /// Returns the target's region if this node can reach the target only through relays.
-    pub(crate) fn elsewhere<'a>(&self, target: &'a TargetAddress) -> Option<&'a str> {
+    pub(crate) fn remote_region<'a>(&self, target: &'a TargetAddress) -> Option<&'a str> {
         let region = target.via.as_deref()?;
         if target.is_reached_from(&self.region) { None } else { Some(region) }
     }
@@ -127,7 +127,7 @@ impl Relaying {
         &self,
         region: &str,
         at: SocketAddr,
-    ) -> Result<Box<dyn Link>, Failure> {
+    ) -> Result<Box<dyn RelayLink>, RequestFailure> {
         let delay = self.distance.clone().map(|distance| {
             let address = Endpoint::of_relay(at, region.into()).address;
             move || distance(&address)
@@ -136,7 +136,7 @@ impl Relaying {
             tokio::time::sleep(delay() * 2).await;
         }
 
-        let stream = TcpStream::connect(at).await.map_err(|_| Failure::ConnectRefused)?;
+        let stream = TcpStream::connect(at).await.map_err(|_| RequestFailure::ConnectRefused)?;
         // An error is ignored, because it only makes the connection slower.
         let _ = stream.set_nodelay(true);
         tcp::enable_quick_keep_alive(&stream);
@@ -150,10 +150,10 @@ impl Relaying {
     /// Sets up TLS with a relay. The connection fails once the relay is revoked.
     pub(super) async fn connect(
         &self,
-        stream: Box<dyn Stream>,
+        stream: Box<dyn TargetStream>,
         endpoint: &Endpoint,
         for_tunnel: bool,
-    ) -> Result<Box<dyn Stream>, Failure> {
+    ) -> Result<Box<dyn TargetStream>, RequestFailure> {
         let alpn = if for_tunnel { RELAY_HTTP1_ALPN } else { RELAY_ALPN };
         let region = endpoint.address.via.as_deref();
         let (stream, relay) = self.handshake(stream, region, &[alpn]).await?;
@@ -172,39 +172,39 @@ impl Relaying {
         stream: S,
         region: Option<&str>,
         protocols: &[&[u8]],
-    ) -> Result<(TlsStream<S>, NodePeer), Failure> {
+    ) -> Result<(TlsStream<S>, NodePeer), RequestFailure> {
         // A provisional node has no certificate yet.
         let identity = self.identity.as_deref().filter(|identity| identity.has_certificate());
-        let identity = identity.ok_or(Failure::TlsCertificate)?;
+        let identity = identity.ok_or(RequestFailure::TlsCertificate)?;
 
         let connector = TlsConnector::from(Arc::new(client_config(identity, protocols)));
         // The certificate itself identifies the node, so the server name is not verified.
-        let name = ServerName::try_from("tradewind").map_err(|_| Failure::Internal)?;
+        let name = ServerName::try_from("tradewind").map_err(|_| RequestFailure::Internal)?;
         let stream = connector.connect(name, stream).await.map_err(|why| {
             tracing::debug!(%why, "no TLS with a relay");
-            Failure::TlsFailed
+            RequestFailure::TlsFailed
         })?;
 
         let session = stream.get_ref().1;
         let peer = identity.peer(session.peer_certificates().unwrap_or_default());
         let relay = peer.filter(|peer| Some(&*peer.region) == region);
-        let relay = relay.ok_or(Failure::TlsCertificate)?;
+        let relay = relay.ok_or(RequestFailure::TlsCertificate)?;
 
         if !session.alpn_protocol().is_some_and(|alpn| protocols.contains(&alpn)) {
-            return Err(Failure::TlsFailed);
+            return Err(RequestFailure::TlsFailed);
         }
         Ok((stream, relay))
     }
 }
 
-impl Relays {
+impl RelayTable {
     /// Builds the table from tuples of region, node name and address. Relays that are also in
     /// `before` keep their state.
     pub fn new(
         nodes: impl IntoIterator<Item = (String, String, SocketAddr)>,
-        before: &Relays,
-    ) -> Relays {
-        let mut relays = Relays::default();
+        before: &RelayTable,
+    ) -> RelayTable {
+        let mut relays = RelayTable::default();
         for (region, node, address) in nodes {
             let region: Arc<str> = region.into();
             let endpoint = Endpoint::of_relay(address, region.clone());
@@ -227,15 +227,15 @@ impl Relays {
         &mut self,
         region: &str,
         node: &str,
-        through: Middle,
-        before: &Relays,
+        through: TransitRelay,
+        before: &RelayTable,
     ) -> &Relay {
         let same =
             |held: &&Arc<Relay>| held.through.as_ref() == Some(&through) && *held.node == *node;
         let detour = before.of_region(region).iter().find(same).cloned().unwrap_or_else(|| {
             let endpoint = Endpoint::of_detour(through.address, &through.region, region);
             let relay = Relay::new(node.into(), endpoint, through.address);
-            let path = Path::Detour(through.address, through.generation);
+            let path = ForwardingPath::Detour(through.address, through.generation);
             Arc::new(Relay { path, through: Some(through), ..relay })
         });
 
@@ -281,8 +281,8 @@ impl Relays {
 
 impl Relay {
     /// Returns the path through `via`, or the direct path for `None`.
-    pub(crate) fn path_of(via: Option<&Relay>) -> Path {
-        via.map_or(Path::Direct, |relay| relay.path)
+    pub(crate) fn path_of(via: Option<&Relay>) -> ForwardingPath {
+        via.map_or(ForwardingPath::Direct, |relay| relay.path)
     }
 
     pub(crate) fn new(node: Box<str>, endpoint: Endpoint, address: SocketAddr) -> Relay {
@@ -291,7 +291,7 @@ impl Relay {
             endpoint,
             address,
             through: None,
-            path: Path::Relay(address),
+            path: ForwardingPath::Relay(address),
             drops_late_writes: AtomicBool::new(false),
             is_taken: AtomicBool::new(false),
             seed: rand::random(),
@@ -383,7 +383,7 @@ impl Relay {
 impl fmt::Display for Relay {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.path, &self.through) {
-            (Path::Parent(_), _) => write!(f, "parent {}", self.node),
+            (ForwardingPath::Parent(_), _) => write!(f, "parent {}", self.node),
             (_, Some(transit)) => write!(f, "relay {} through {}", self.node, transit.node),
             (_, None) => write!(f, "relay {}", self.node),
         }
@@ -405,21 +405,21 @@ mod tests {
 
     use super::*;
 
-    fn relays(numbers: &[u8], before: &Relays) -> Relays {
+    fn relays(numbers: &[u8], before: &RelayTable) -> RelayTable {
         let relay = |last: &u8| {
             let address = SocketAddr::from(([127, 0, 0, *last], 7600));
             ("sin".to_owned(), format!("sin{last}"), address)
         };
-        Relays::new(numbers.iter().map(relay), before)
+        RelayTable::new(numbers.iter().map(relay), before)
     }
 
-    fn names(relays: &Relays, turn: usize) -> Vec<String> {
+    fn names(relays: &RelayTable, turn: usize) -> Vec<String> {
         relays.in_order("sin", turn).iter().map(|relay| relay.node.to_string()).collect()
     }
 
     #[test]
     fn draining_relays_come_after_those_in_service_and_failed_ones_last() {
-        let relays = relays(&[1, 2, 3, 4, 4], &Relays::default());
+        let relays = relays(&[1, 2, 3, 4, 4], &RelayTable::default());
         let [failed, draining, _unprobed, serving] = relays.of_region("sin") else { panic!() };
         failed.replace_state(RelayState::Serving);
         failed.note_failure();
@@ -435,7 +435,7 @@ mod tests {
 
     #[test]
     fn threads_spread_over_the_relays_and_keep_theirs_when_another_one_goes() {
-        let all = relays(&[1, 2, 3], &Relays::default());
+        let all = relays(&[1, 2, 3], &RelayTable::default());
         let fewer = relays(&[2, 1], &all);
         let mut used = BTreeSet::new();
         for turn in 0..1 << 16 {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::transport::node_identity::OwnCertificate;
 use crate::upstream::names::Replica;
-use crate::upstream::path::Path;
+use crate::upstream::path::NetworkPath;
 use crate::upstream::silence::ConnectionWatch;
 
 /// The other end of a connection.
@@ -24,7 +24,7 @@ pub(crate) struct Remote {
     pub(crate) is_end_to_end: bool,
     /// The certificate that this node has shown, if the connection leads to a relay.
     pub(crate) own_certificate: Option<OwnCertificate>,
-    pub(crate) path: Path,
+    pub(crate) path: NetworkPath,
     pub(crate) watch: Rc<ConnectionWatch>,
 }
 

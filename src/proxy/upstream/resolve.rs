@@ -19,9 +19,9 @@ use tradewind_platform::dns;
 use tradewind_platform::http_client::dialer::AddressFilter;
 use tradewind_rules::wire::schema::target_url::never_a_target;
 
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::upstream::endpoint::Endpoint;
-use crate::upstream::names::Name;
+use crate::upstream::names::TargetName;
 
 /// The addresses to which a node may connect.
 #[derive(Clone, Debug, Default)]
@@ -148,18 +148,18 @@ impl Resolver {
     }
 
     /// The allowed addresses of an endpoint, in the order in which to try them.
-    pub(crate) async fn resolve(&self, to: &Endpoint) -> Result<Vec<SocketAddr>, Failure> {
+    pub(crate) async fn resolve(&self, to: &Endpoint) -> Result<Vec<SocketAddr>, RequestFailure> {
         let addresses = match &to.replica {
-            None => vec![to.address.literal().ok_or(Failure::NameUnknown)?],
+            None => vec![to.address.literal().ok_or(RequestFailure::NameUnknown)?],
             Some(replica) => {
-                self.look_up(&replica.name, FRESH).await?;
+                self.look_up(&replica.name, MAX_FRESH_AGE).await?;
                 self.refresh([&replica.name]);
                 replica.addresses()
             }
         };
 
         let allowed = self.allowed(addresses, to.address.port);
-        if allowed.is_empty() { Err(Failure::AddressRefused) } else { Ok(allowed) }
+        if allowed.is_empty() { Err(RequestFailure::AddressRefused) } else { Ok(allowed) }
     }
 
     fn allowed(&self, addresses: Vec<IpAddr>, port: u16) -> Vec<SocketAddr> {
@@ -178,7 +178,8 @@ impl Resolver {
         let known = known.to_vec();
 
         Some(Box::pin(async move {
-            let found = self.look_up(&replica.name, RECENT).await.map(|()| replica.addresses());
+            let found =
+                self.look_up(&replica.name, MIN_REQUERY_AGE).await.map(|()| replica.addresses());
             let mut found = self.allowed(found.unwrap_or_default(), to.address.port);
             found.retain(|address| !known.contains(address));
             found
@@ -187,7 +188,7 @@ impl Resolver {
 
     /// Schedules the next query for each name. The first queries of new names are a millisecond
     /// apart.
-    pub(crate) fn refresh<'n>(&self, names: impl IntoIterator<Item = &'n Arc<Name>>) {
+    pub(crate) fn refresh<'n>(&self, names: impl IntoIterator<Item = &'n Arc<TargetName>>) {
         let now = Instant::now();
         let mut scheduled = 0;
         for name in names {
@@ -203,24 +204,28 @@ impl Resolver {
     }
 
     /// Resolves a name unless its last response is younger than `max_age`.
-    async fn look_up(&self, name: &Arc<Name>, max_age: Duration) -> Result<(), Failure> {
+    async fn look_up(
+        &self,
+        name: &Arc<TargetName>,
+        max_age: Duration,
+    ) -> Result<(), RequestFailure> {
         if name.is_younger(max_age) {
             return Ok(());
         }
 
         let begun = self.start_query(name);
-        if name.is_younger(STALE) {
+        if name.is_younger(MAX_STALE_AGE) {
             // Without a response in time the previous addresses are used.
             let _ = timeout_at(begun + STALE_WAIT, name.settled()).await;
         } else {
             name.settled().await;
         }
 
-        if name.is_younger(STALE) { Ok(()) } else { Err(Failure::NameUnknown) }
+        if name.is_younger(MAX_STALE_AGE) { Ok(()) } else { Err(RequestFailure::NameUnknown) }
     }
 
     /// Starts a query unless one is in progress, and returns the query's start time.
-    fn start_query(&self, name: &Arc<Name>) -> Instant {
+    fn start_query(&self, name: &Arc<TargetName>) -> Instant {
         let now = Instant::now();
         if let Some(begun) = name.claim_query(now) {
             return begun;
@@ -232,7 +237,7 @@ impl Resolver {
         let port = name.key.1;
         // A separate task completes the query for later requests, even if this one times out.
         tokio::task::spawn_local(async move {
-            name.answer(response.await, |ip| policy.allows(SocketAddr::new(ip, port)));
+            name.finish_query(response.await, |ip| policy.allows(SocketAddr::new(ip, port)));
         });
         now
     }
@@ -249,9 +254,9 @@ async fn system_query(name: String) -> io::Result<Vec<IpAddr>> {
 }
 
 /// How long a response is used without a new query.
-const FRESH: Duration = Duration::from_secs(10);
+const MAX_FRESH_AGE: Duration = Duration::from_secs(10);
 /// How long a response is used while new queries fail.
-const STALE: Duration = Duration::from_secs(600);
+const MAX_STALE_AGE: Duration = Duration::from_secs(600);
 /// How long a request waits for a new response if there is an old one.
 const STALE_WAIT: Duration = Duration::from_millis(250);
 /// The period over which the first queries of new names are spread. A starting node waits twice as
@@ -262,7 +267,7 @@ const ADDRESSES_MAX: usize = 256;
 /// The maximum number of addresses that one connection tries.
 const ATTEMPTS_MAX: usize = 16;
 /// A name that was resolved within this time is not resolved again after a failed connection.
-const RECENT: Duration = Duration::from_secs(1);
+const MIN_REQUERY_AGE: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
@@ -276,8 +281,8 @@ mod tests {
         Endpoint::for_test(Scheme::Http, host, port)
     }
 
-    fn name(host: &str) -> Arc<Name> {
-        Name::new((host.into(), 80), Arc::default())
+    fn name(host: &str) -> Arc<TargetName> {
+        TargetName::new((host.into(), 80), Arc::default())
     }
 
     async fn on_one_thread<T>(future: impl Future<Output = T>) -> T {
@@ -289,7 +294,7 @@ mod tests {
         let strict = Resolver::new(Arc::default());
         for host in ["127.0.0.1", "::1", "localhost", "169.254.169.254", "::ffff:127.0.0.1"] {
             let found = on_one_thread(strict.resolve(&target(host, 80))).await;
-            assert_eq!(found, Err(Failure::AddressRefused), "{host}");
+            assert_eq!(found, Err(RequestFailure::AddressRefused), "{host}");
         }
         assert!(strict.resolve(&target("192.0.2.1", 80)).await.is_ok());
     }
@@ -314,22 +319,24 @@ mod tests {
     async fn old_addresses_are_used_while_the_resolver_does_not_respond() {
         let old = [IpAddr::from([192, 0, 2, 1])];
         let (resolver, name) = (slow(), name("3600"));
-        name.answer(Ok(old.to_vec()), |_| true);
+        name.finish_query(Ok(old.to_vec()), |_| true);
         let took = async || {
             let begun = Instant::now();
-            assert_eq!(resolver.look_up(&name, FRESH).await, Ok(()));
+            assert_eq!(resolver.look_up(&name, MAX_FRESH_AGE).await, Ok(()));
             assert_eq!(*name.replicas(), old);
             begun.elapsed()
         };
         on_one_thread(async {
             assert_eq!(took().await, Duration::ZERO, "it is fresh");
-            tokio::time::advance(FRESH).await;
+            tokio::time::advance(MAX_FRESH_AGE).await;
             assert_eq!(took().await, STALE_WAIT);
             assert_eq!(took().await, Duration::ZERO, "the query had its time");
             assert_eq!(ASKED.take(), ["3600"], "one query for all requests");
-            tokio::time::advance(STALE).await;
-            let waiting =
-                tokio::time::timeout(Duration::from_secs(60), resolver.look_up(&name, FRESH));
+            tokio::time::advance(MAX_STALE_AGE).await;
+            let waiting = tokio::time::timeout(
+                Duration::from_secs(60),
+                resolver.look_up(&name, MAX_FRESH_AGE),
+            );
             assert!(waiting.await.is_err(), "too old");
         })
         .await;
@@ -341,11 +348,13 @@ mod tests {
         on_one_thread(async {
             let begun = Instant::now();
             for _ in 0..3 {
-                let impatient =
-                    tokio::time::timeout(Duration::from_secs(1), resolver.look_up(&name, FRESH));
+                let impatient = tokio::time::timeout(
+                    Duration::from_secs(1),
+                    resolver.look_up(&name, MAX_FRESH_AGE),
+                );
                 assert!(impatient.await.is_err());
             }
-            assert_eq!(resolver.look_up(&name, FRESH).await, Ok(()));
+            assert_eq!(resolver.look_up(&name, MAX_FRESH_AGE).await, Ok(()));
             assert_eq!(*name.replicas(), [IpAddr::from([192, 0, 2, 2])]);
             assert_eq!(begun.elapsed(), Duration::from_secs(4));
             assert_eq!(ASKED.take(), ["4"]);

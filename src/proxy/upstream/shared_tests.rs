@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tradewind_model::lock::Locked;
-use tradewind_routing::path_health::Path;
+use tradewind_routing::path_health::ForwardingPath;
 
 /// The least time between two equal tests.
 const MIN_INTERVAL: Duration = Duration::from_millis(500);
@@ -24,7 +24,7 @@ pub(crate) struct SharedTests(Mutex<Vec<(TestKey, Test)>>);
 /// What makes tests equal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TestKey {
-    pub(crate) path: Path,
+    pub(crate) path: ForwardingPath,
     pub(crate) question: &'static str,
     /// A hash of the host, or the id of the health check.
     pub(crate) detail: u64,
@@ -33,7 +33,7 @@ pub(crate) struct TestKey {
 /// A test that runs in a task of its own.
 #[derive(Clone, Debug)]
 pub(crate) struct Test {
-    pub(crate) path: Path,
+    pub(crate) path: ForwardingPath,
     pub(crate) begins: Instant,
     result: watch::Receiver<Option<TestResult>>,
 }
@@ -109,7 +109,7 @@ impl Test {
     }
 
     /// The path of the first test that ends without failing.
-    pub(crate) async fn first_answer(tests: &[Test]) -> Option<Path> {
+    pub(crate) async fn first_answer(tests: &[Test]) -> Option<ForwardingPath> {
         let mut running: Vec<_> = tests.iter().map(|test| Box::pin(test.result())).collect();
         poll_fn(|cx| {
             running.retain_mut(|result| result.as_mut().poll(cx).is_pending());
@@ -135,7 +135,11 @@ mod tests {
                 let shared = SharedTests::default();
                 let mut begun = BTreeSet::new();
                 for request in 0..2_000 {
-                    let key = TestKey { path: Path::Direct, question: "", detail: request % hosts };
+                    let key = TestKey {
+                        path: ForwardingPath::Direct,
+                        question: "",
+                        detail: request % hosts,
+                    };
                     let test = shared.join(key, Duration::ZERO, || async { TestResult::Passed });
                     assert!(test.begins >= Instant::now());
                     begun.insert(test.begins);

@@ -6,7 +6,7 @@ use tokio_rustls::client::TlsStream;
 use tradewind_platform::net::tcp;
 
 /// The byte stream of a connection to a target.
-pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin {
+pub(crate) trait TargetStream: AsyncRead + AsyncWrite + Unpin {
     /// Makes dropping the stream reset the connection instead of closing it (RFC 9293, section
     /// 3.5.2).
     fn reset_on_drop(&mut self) {}
@@ -28,7 +28,7 @@ pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin {
     }
 }
 
-impl Stream for TcpStream {
+impl TargetStream for TcpStream {
     fn carrier(&self) -> Option<&TcpStream> {
         Some(self)
     }
@@ -47,7 +47,7 @@ impl Stream for TcpStream {
     }
 }
 
-impl<T: Stream> Stream for TlsStream<T> {
+impl<T: TargetStream> TargetStream for TlsStream<T> {
     fn carrier(&self) -> Option<&TcpStream> {
         self.get_ref().0.carrier()
     }
@@ -61,7 +61,7 @@ impl<T: Stream> Stream for TlsStream<T> {
     }
 }
 
-impl<T: Stream + ?Sized> Stream for Box<T> {
+impl<T: TargetStream + ?Sized> TargetStream for Box<T> {
     fn carrier(&self) -> Option<&TcpStream> {
         (**self).carrier()
     }

@@ -7,7 +7,9 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
-use tradewind_routing::path_health::{Blockage, Evidence, Path, PathHealth, PathStanding, Subject};
+use tradewind_routing::path_health::{
+    AffectedRequests, Blockage, ForwardingPath, PathFailure, PathHealth, PathStanding,
+};
 
 /// Which paths reach one target.
 #[derive(Debug, Default)]
@@ -30,7 +32,7 @@ impl TargetPaths {
     }
 
     /// Whether this path has lately failed to reach the target.
-    pub fn fails(&self, path: Path, now: Moment) -> bool {
+    pub fn fails(&self, path: ForwardingPath, now: Moment) -> bool {
         self.has_failures() && self.health.locked().fails(path, now)
     }
 
@@ -40,14 +42,19 @@ impl TargetPaths {
         self.avoids_direct.load(Relaxed)
     }
 
-    pub(crate) fn standing(&self, subject: Subject, path: Path, now: Moment) -> PathStanding {
+    pub(crate) fn standing(
+        &self,
+        subject: AffectedRequests,
+        path: ForwardingPath,
+        now: Moment,
+    ) -> PathStanding {
         if !self.has_failures() {
             return PathStanding::Clear;
         }
         self.health.locked().standing(subject, path, now)
     }
 
-    pub(crate) fn avoided(&self, subject: Subject, now: Moment) -> Vec<Path> {
+    pub(crate) fn avoided(&self, subject: AffectedRequests, now: Moment) -> Vec<ForwardingPath> {
         self.health.locked().avoided(subject, now)
     }
 
@@ -56,13 +63,18 @@ impl TargetPaths {
     pub(crate) fn suspect_direct(&self, now: Moment) -> bool {
         self.update(|health| {
             let is_new = !health.avoids_direct();
-            health.failed(Subject::Target, Path::Direct, Evidence::NoAnswer, now);
+            health.failed(
+                AffectedRequests::Target,
+                ForwardingPath::Direct,
+                PathFailure::NoAnswer,
+                now,
+            );
             is_new
         })
     }
 
     /// Records that a request is using `relay`, which may be that relay's trial.
-    pub(crate) fn begin_request(&self, relay: Path, now: Moment) {
+    pub(crate) fn begin_request(&self, relay: ForwardingPath, now: Moment) {
         if self.has_failures() {
             self.update(|health| health.begin_request(relay, now));
         }

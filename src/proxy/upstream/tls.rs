@@ -23,9 +23,9 @@ use tradewind_platform::tls::certified_key::UnusableFile;
 use tradewind_platform::tls::client_files::{Alpn, ClientFiles};
 use tradewind_platform::tls::verifier::reason;
 
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::upstream::endpoint::Endpoint;
-use crate::upstream::stream::Stream;
+use crate::upstream::stream::TargetStream;
 
 /// The TLS configuration for targets, which can be reloaded from its files.
 pub struct TargetTls {
@@ -64,15 +64,16 @@ impl TargetTls {
         stream: T,
         endpoint: &Endpoint,
         alpn: Alpn,
-    ) -> Result<(TlsStream<T>, bool), Failure>
+    ) -> Result<(TlsStream<T>, bool), RequestFailure>
     where
         T: AsyncRead + AsyncWrite + Unpin,
     {
         let name = endpoint.name();
-        let server = ServerName::try_from(name.to_string()).map_err(|_| Failure::TlsCertificate)?;
+        let server =
+            ServerName::try_from(name.to_string()).map_err(|_| RequestFailure::TlsCertificate)?;
         let config = self.files.for_target(endpoint.trust.as_ref(), alpn).map_err(|why| {
             self.log_refusal(name, &why.to_string());
-            Failure::TlsCertificate
+            RequestFailure::TlsCertificate
         })?;
 
         let handshake = TlsConnector::from(config).connect(server, stream);
@@ -84,34 +85,41 @@ impl TargetTls {
     }
 
     /// Classifies and logs a handshake error.
-    fn handshake_failure(&self, error: &io::Error, endpoint: &Endpoint, alpn: Alpn) -> Failure {
+    fn handshake_failure(
+        &self,
+        error: &io::Error,
+        endpoint: &Endpoint,
+        alpn: Alpn,
+    ) -> RequestFailure {
         let name = endpoint.name();
         match error.get_ref().and_then(|inner| inner.downcast_ref()) {
             Some(rustls::Error::InvalidCertificate(why)) => {
                 self.log_refusal(name, &reason(why));
-                Failure::TlsCertificate
+                RequestFailure::TlsCertificate
             }
             Some(rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol))
                 if alpn != Alpn::Any =>
             {
-                Failure::NoUpgrade
+                RequestFailure::NoUpgrade
             }
             // The dialer tries again with other settings, so nothing is logged yet.
-            _ if endpoint.after_refusal(Failure::TlsFailed).is_some() => Failure::TlsFailed,
+            _ if endpoint.after_refusal(RequestFailure::TlsFailed).is_some() => {
+                RequestFailure::TlsFailed
+            }
             _ => {
                 self.log_failure(name, error);
-                Failure::TlsFailed
+                RequestFailure::TlsFailed
             }
         }
     }
 
     /// Returns whether a problem with `name` may be logged now, which is at most once a minute per
     /// name.
-    fn is_news(&self, name: &str) -> bool {
+    fn claim_log(&self, name: &str) -> bool {
         let mut logged = self.logged.locked();
         logged.retain(|_, at| at.elapsed() < LOG_INTERVAL);
 
-        let is_news = logged.len() < LOGGED_NAMES && !logged.contains_key(name);
+        let is_news = logged.len() < MAX_LOGGED_NAMES && !logged.contains_key(name);
         if is_news {
             logged.insert(name.to_string(), Instant::now());
         }
@@ -119,7 +127,7 @@ impl TargetTls {
     }
 
     fn log_failure(&self, name: &str, why: &io::Error) {
-        if self.is_news(name) {
+        if self.claim_log(name) {
             tracing::warn!(
                 %name,
                 %why,
@@ -130,7 +138,7 @@ impl TargetTls {
     }
 
     fn log_refusal(&self, name: &str, why: &str) {
-        if self.is_news(name) {
+        if self.claim_log(name) {
             tracing::warn!(
                 %name,
                 %why,
@@ -144,18 +152,18 @@ impl TargetTls {
 
 /// A TLS connection that sends a closure alert when it is dropped (RFC 9112, section 9.8), as far
 /// as that is possible without waiting.
-pub(crate) struct ClosingTls<T: Stream> {
+pub(crate) struct ClosingTls<T: TargetStream> {
     stream: TlsStream<T>,
     is_reset: bool,
 }
 
-impl<T: Stream> ClosingTls<T> {
+impl<T: TargetStream> ClosingTls<T> {
     pub(crate) fn new(stream: TlsStream<T>) -> ClosingTls<T> {
         ClosingTls { stream, is_reset: false }
     }
 }
 
-impl<T: Stream> Stream for ClosingTls<T> {
+impl<T: TargetStream> TargetStream for ClosingTls<T> {
     fn carrier(&self) -> Option<&TcpStream> {
         self.stream.carrier()
     }
@@ -170,7 +178,7 @@ impl<T: Stream> Stream for ClosingTls<T> {
     }
 }
 
-impl<T: Stream> Drop for ClosingTls<T> {
+impl<T: TargetStream> Drop for ClosingTls<T> {
     fn drop(&mut self) {
         if !self.is_reset {
             let mut cx = Context::from_waker(Waker::noop());
@@ -180,7 +188,7 @@ impl<T: Stream> Drop for ClosingTls<T> {
     }
 }
 
-impl<T: Stream> AsyncRead for ClosingTls<T> {
+impl<T: TargetStream> AsyncRead for ClosingTls<T> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -190,7 +198,7 @@ impl<T: Stream> AsyncRead for ClosingTls<T> {
     }
 }
 
-delegate_writes!([T: Stream] ClosingTls<T>, stream);
+delegate_writes!([T: TargetStream] ClosingTls<T>, stream);
 
 impl std::fmt::Debug for TargetTls {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -201,4 +209,4 @@ impl std::fmt::Debug for TargetTls {
 /// The minimum time between two log messages about the same target.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// The maximum number of targets that are logged per `LOG_INTERVAL`.
-const LOGGED_NAMES: usize = 64;
+const MAX_LOGGED_NAMES: usize = 64;

@@ -11,18 +11,18 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tradewind_model::moment::Moment;
-use tradewind_model::reports::outcome::{Fault, RequestOutcome};
+use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
 use tradewind_model::rule::Outlier;
 
 pub use self::hangs::HangStep;
 use super::estimate::durations::{MIN_SERVICE_MS, Profile, sample_interval_ms};
-use super::estimate::history::{Entry, Time};
+use super::estimate::history::{SampleIndex, Time};
 use super::estimate::path_times::PathKeys;
-use super::estimate::place::{Location, Place};
+use super::estimate::place::{Place, PlaceLocation};
 use super::estimate::shared::{millis, ms_between};
 use super::estimate::{MAX_MS, MIN_MS};
 use super::state::cell::TargetCell;
-use super::state::ejection::{Ejected, State};
+use super::state::ejection::{Ejected, EjectionState};
 use super::state::selector::{Selector, SetNumber};
 use super::state::witnesses::Witness;
 
@@ -43,13 +43,13 @@ pub struct Attempt {
     begun: Moment,
     /// When the request was sent. Latency is measured from this moment.
     sent: Moment,
-    stage: Stage,
+    stage: AttemptStage,
     /// The rule's usual response times when the attempt began.
     profile: Profile,
     /// The place of the target, if the rule chooses by latency.
-    place: Option<Location>,
+    place: Option<PlaceLocation>,
     /// The attempt's entry in the history of its place, if it was sampled.
-    entry: Option<Entry>,
+    entry: Option<SampleIndex>,
     /// The service time so far. It is 0 until the response head arrives.
     service_ms: f32,
     /// The hashes of the request path. They are computed only for measured attempts and during a
@@ -71,7 +71,7 @@ pub struct Attempt {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Stage {
+enum AttemptStage {
     /// The client is still sending the request.
     Sending,
     #[default]
@@ -94,7 +94,7 @@ impl Attempt {
 
     /// Whether the attempt is waiting for the target's response head.
     pub fn is_due(&self) -> bool {
-        self.stage == Stage::Waiting
+        self.stage == AttemptStage::Waiting
     }
 
     /// Records which client receives the response, so that an error can be attributed to that
@@ -163,7 +163,7 @@ impl TargetCell {
             place.requests.add(now);
             self.address.requests.add(now);
             attempt.place = Some(place.location);
-            attempt.entry = self.enter(place, selector, now);
+            attempt.entry = self.add_to_history(place, selector, now);
         }
 
         self.start_waiting(&attempt, place.as_deref());
@@ -183,7 +183,7 @@ impl TargetCell {
             self.stop_waiting(attempt, place.as_deref(), Time::Unknown);
             self.excuse(attempt, place.as_deref());
 
-            attempt.stage = Stage::Sending;
+            attempt.stage = AttemptStage::Sending;
             for health in self.healths() {
                 health.ejection.sending.fetch_add(1, Relaxed);
             }
@@ -193,16 +193,17 @@ impl TargetCell {
     /// Resumes an attempt that was paused for an upload. `since` is when the target received the
     /// whole request, or stopped reading it.
     pub fn resume(&self, attempt: &mut Attempt, selector: &Selector, since: Moment) {
-        if attempt.stage != Stage::Sending {
+        if attempt.stage != AttemptStage::Sending {
             return;
         }
 
         self.stop_waiting(attempt, None, Time::Unknown);
-        attempt.stage = Stage::Waiting;
+        attempt.stage = AttemptStage::Waiting;
         attempt.begun = since.max(attempt.begun);
 
         let place = selector.place_at(attempt.place);
-        attempt.entry = place.as_ref().and_then(|place| self.enter(place, selector, attempt.begun));
+        attempt.entry =
+            place.as_ref().and_then(|place| self.add_to_history(place, selector, attempt.begun));
         self.start_waiting(attempt, place.as_deref());
     }
 
@@ -218,7 +219,7 @@ impl TargetCell {
     }
 
     fn stop_waiting(&self, attempt: &Attempt, place: Option<&Place>, time: Time) {
-        if attempt.stage == Stage::Sending {
+        if attempt.stage == AttemptStage::Sending {
             for health in self.healths() {
                 health.ejection.sending.fetch_sub(1, Relaxed);
             }
@@ -253,7 +254,7 @@ impl TargetCell {
         let streams = attempt.entry.is_some() && selector.streams();
         let time = Time::AtLeast(if streams { 0.0 } else { service_ms });
         self.stop_waiting(attempt, place.as_deref(), time);
-        attempt.stage = Stage::Responding;
+        attempt.stage = AttemptStage::Responding;
         attempt.service_ms = service_ms as f32;
 
         let cells = selector.cells();
@@ -306,13 +307,13 @@ impl TargetCell {
         let place = selector.place_at(attempt.place);
         let hopeless = || selector.profile().hopeless_after(self.net_ms());
         let outcome = match outcome {
-            RequestOutcome::Abandoned | RequestOutcome::Failed(Fault::CutShort)
+            RequestOutcome::Abandoned | RequestOutcome::Failed(AttemptFault::CutShort)
                 if self.confirms_hang(&attempt, selector, now) =>
             {
-                RequestOutcome::Failed(Fault::CutShort)
+                RequestOutcome::Failed(AttemptFault::CutShort)
             }
             // The caller's deadline is a failure only if the response was unusually late.
-            RequestOutcome::Failed(Fault::CutShort)
+            RequestOutcome::Failed(AttemptFault::CutShort)
                 if hopeless().is_none_or(|late| attempt.took_ms(now) <= late) =>
             {
                 RequestOutcome::Abandoned
@@ -322,25 +323,26 @@ impl TargetCell {
 
         let ending = Ending { selector, place: place.as_deref(), outcome, outlier, unit, now };
         match (attempt.stage, outcome) {
-            (Stage::Responding, _) => {}
+            (AttemptStage::Responding, _) => {}
             (_, RequestOutcome::Good) => self.respond(&mut attempt, now, selector),
             _ => self.end_without_good_head(&attempt, &ending),
         }
 
         if let Some(place) = ending.place
-            && attempt.stage == Stage::Responding
+            && attempt.stage == AttemptStage::Responding
         {
             self.learn_from_body(&attempt, place, &ending);
         }
 
-        self.judge(&attempt, &ending)
+        self.record_outcome(&attempt, &ending)
     }
 
     fn end_without_good_head(&self, attempt: &Attempt, at: &Ending<'_>) {
         let service_ms = (attempt.took_ms(at.now) - self.net_ms()).max(MIN_SERVICE_MS);
         let is_given_up = matches!(
             at.outcome,
-            RequestOutcome::Abandoned | RequestOutcome::Failed(Fault::TimedOut | Fault::CutShort)
+            RequestOutcome::Abandoned
+                | RequestOutcome::Failed(AttemptFault::TimedOut | AttemptFault::CutShort)
         );
         let is_late = is_given_up && service_ms > attempt.profile.longest_usual();
         let time = if is_late { Time::AtLeast(service_ms) } else { Time::Unknown };
@@ -371,7 +373,8 @@ impl TargetCell {
         let cells = selector.cells();
         let name = self.name().map(|name| cells.of(name));
         let mut states = self.ejections_in(name, now).map(|ejection| ejection.state(now));
-        let ejected = states.any(|state| matches!(state, State::Ejected | State::HalfOpen));
+        let ejected =
+            states.any(|state| matches!(state, EjectionState::Ejected | EjectionState::HalfOpen));
         if !ejected && !self.address.is_exploration(now) {
             return None;
         }

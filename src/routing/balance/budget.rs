@@ -93,7 +93,7 @@ impl Budget {
     /// Advances the window to `now`, clears the expired slots, and returns the index of the current
     /// slot.
     fn slot(&self, terms: &RetryBudget, now: Moment) -> usize {
-        let number = number(terms, now);
+        let number = period_number(terms, now);
         let found = self.number.load(Relaxed);
         let before = found >> 1;
         let repeated = found & REPEATED;
@@ -141,7 +141,7 @@ fn allowance(terms: &RetryBudget, successes: u32) -> f64 {
         + f64::from(terms.min_per_second) * terms.window.as_secs_f64()
 }
 
-fn number(terms: &RetryBudget, now: Moment) -> u64 {
+fn period_number(terms: &RetryBudget, now: Moment) -> u64 {
     let length = u64::try_from(terms.window.as_nanos()).unwrap_or(u64::MAX) / SLOTS as u64;
     now.as_nanos() / length.max(1) + SLOTS as u64
 }

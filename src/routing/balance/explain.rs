@@ -9,7 +9,7 @@ use tradewind_model::rule::Balance;
 use super::choose::by_latency::Cheapest;
 use super::choose::eligible::{Eligible, answering};
 use super::choose::levels::Levels;
-use super::choose::narrow::Choice;
+use super::choose::narrow::BalanceChoice;
 use super::choose::pick::{Candidate, Criteria};
 use super::choose::places::Places;
 use super::estimate::Cost;
@@ -18,7 +18,7 @@ use super::state::selector::Selector;
 
 /// The current costs and traffic shares of a rule's targets and places.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Explanation {
+pub struct BalanceExplanation {
     /// The targets, in the rule's order.
     pub targets: Vec<Explained>,
     /// The places of the eligible targets. Empty unless the rule chooses among several targets by
@@ -69,7 +69,7 @@ pub fn explain(
     candidates: &[Candidate<'_>],
     selector: &Selector,
     now: Moment,
-) -> Explanation {
+) -> BalanceExplanation {
     let explained = |candidate @ Candidate { cell, .. }: &Candidate<'_>| {
         let standing = candidate.standing(now);
         let net_ms = cell.net_ms();
@@ -77,12 +77,12 @@ pub fn explain(
         Explained { standing, share: 0.0, cost, net_ms, in_flight: cell.in_flight() }
     };
     let targets = candidates.iter().map(explained).collect();
-    let mut explanation = Explanation { targets, places: Vec::new() };
+    let mut explanation = BalanceExplanation { targets, places: Vec::new() };
 
     // A trial is a single request, so its target is left out as if it had already been tried.
     let is_on_trial = |index: &usize| explanation.targets[*index].standing == Standing::HalfOpen;
     let on_trial: Vec<usize> = (0..candidates.len()).filter(is_on_trial).collect();
-    let Ok(choice) = Choice::new(criteria, levels, candidates, &on_trial, now) else {
+    let Ok(choice) = BalanceChoice::new(criteria, levels, candidates, &on_trial, now) else {
         return explanation;
     };
 
@@ -105,7 +105,7 @@ pub fn explain(
     explanation
 }
 
-impl Explanation {
+impl BalanceExplanation {
     /// Adds the places of a set that receives `share` of the traffic.
     ///
     /// The share of each target blends its recent requests with its expected share, which weighs as

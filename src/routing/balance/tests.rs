@@ -7,7 +7,7 @@ use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::latency::{LatencyInfoRow, LatencySource};
-use tradewind_model::reports::outcome::{Fault, RequestOutcome};
+use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
 use tradewind_model::rule::{Balance, HashKey, Outlier};
 
 use super::pick::{Candidate, Criteria, NoneReady, Picked, Steering};
@@ -27,12 +27,14 @@ mod sets;
 mod waiting;
 
 const ABANDONED: RequestOutcome = RequestOutcome::Abandoned;
-const CUT_SHORT: RequestOutcome = RequestOutcome::Failed(Fault::CutShort);
-const TIMED_OUT: RequestOutcome = RequestOutcome::Failed(Fault::TimedOut);
+const CUT_SHORT: RequestOutcome = RequestOutcome::Failed(AttemptFault::CutShort);
+const TIMED_OUT: RequestOutcome = RequestOutcome::Failed(AttemptFault::TimedOut);
 
 /// A 503 that asks for a pause of so many seconds.
 fn retry_after(seconds: u64) -> RequestOutcome {
-    RequestOutcome::Failed(Fault::Unavailable { retry_after: Some(Duration::from_secs(seconds)) })
+    RequestOutcome::Failed(AttemptFault::Unavailable {
+        retry_after: Some(Duration::from_secs(seconds)),
+    })
 }
 
 fn start() -> Moment {

@@ -24,7 +24,7 @@ pub fn scopes(
     let has_tags = |name: &HeaderName| {
         tags::FIELDS.contains(name) || name == XKEY_PURGE || name == XKEY_SOFT_PURGE
     };
-    if headers.keys().any(|name| !has_tags(name) && selects(name.as_str())) {
+    if headers.keys().any(|name| !has_tags(name) && is_selector_header(name.as_str())) {
         return Err(
             "a purge cannot apply this pattern or header: name tags in Surrogate-Key or xkey",
         );
@@ -75,7 +75,7 @@ fn is_pattern(scope: &PurgeScope, path: &str, query: Option<&str>, headers: &Hea
 /// Whether a header name looks like an application's own purge selector, such as
 /// `X-Magento-Tags-Pattern` or Drupal's `Cache-Tags`. `x-datadog-tags` is exempt, because Datadog's
 /// tracer adds it to every request.
-fn selects(name: &str) -> bool {
+fn is_selector_header(name: &str) -> bool {
     let words = ["tag", "tags", "keys", "xkey", "ykey", "ban", "pattern", "regex"];
     let is_selecting = |word| words.contains(&word);
     matches!(name, "key" | "x-url") || name != "x-datadog-tags" && name.split('-').any(is_selecting)

@@ -71,11 +71,11 @@ pub struct Stamps {
 
 /// The rows of one host, keyed by `scope_key`. A scope has one row for each distinct
 /// `rule_prefixes`.
-type HostRows = BTreeMap<Box<str>, Vec<Row>>;
+type HostRows = BTreeMap<Box<str>, Vec<PurgeRow>>;
 
 /// The stamps of the latest hard and soft purge of one scope.
 #[derive(Clone, Debug, Default)]
-struct Row {
+struct PurgeRow {
     rule_prefixes: Vec<String>,
     hard: Stamp,
     soft: Stamp,
@@ -84,7 +84,7 @@ struct Row {
 
 /// A host and a list of rule prefixes. `shrink_to` merges the rows that share both.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Owner {
+struct RowOwner {
     host: Box<str>,
     rule_prefixes: Vec<String>,
 }
@@ -221,25 +221,25 @@ impl Stamps {
     }
 
     /// The bytes of each owner's rows, in descending order.
-    fn largest_owners(&self) -> Vec<(Owner, usize)> {
+    fn largest_owners(&self) -> Vec<(RowOwner, usize)> {
         let mut sizes = BTreeMap::new();
         for (host, scopes) in &self.hosts {
             for (scope, rows) in scopes {
                 for row in rows {
                     let owner =
-                        Owner { host: host.clone(), rule_prefixes: row.rule_prefixes.clone() };
+                        RowOwner { host: host.clone(), rule_prefixes: row.rule_prefixes.clone() };
                     *sizes.entry(owner).or_default() += row.size(scope);
                 }
             }
         }
 
-        let mut sizes: Vec<(Owner, usize)> = sizes.into_iter().collect();
+        let mut sizes: Vec<(RowOwner, usize)> = sizes.into_iter().collect();
         sizes.sort_by_key(|(_, bytes)| Reverse(*bytes));
         sizes
     }
 
     /// Returns the row for a host, scope and rule prefixes, inserting it if necessary.
-    fn row(&mut self, host: &str, key: &str, rule_prefixes: &[String]) -> &mut Row {
+    fn row(&mut self, host: &str, key: &str, rule_prefixes: &[String]) -> &mut PurgeRow {
         let scopes = self.hosts.entry(host.into()).or_default();
         if scopes.is_empty() {
             self.size += HOST_OVERHEAD + host.len();
@@ -250,7 +250,7 @@ impl Stamps {
             return &mut rows[known];
         }
 
-        let row = Row { rule_prefixes: rule_prefixes.to_vec(), ..Row::default() };
+        let row = PurgeRow { rule_prefixes: rule_prefixes.to_vec(), ..PurgeRow::default() };
         self.rows += 1;
         self.size += row.size(key);
 
@@ -273,7 +273,7 @@ impl Verdict {
     }
 }
 
-impl Row {
+impl PurgeRow {
     fn verdict(&self, since: Stamp) -> Verdict {
         if self.hard > since {
             Verdict::Gone
@@ -291,7 +291,7 @@ impl Row {
 }
 
 /// Combines the verdicts of those rows of a matching scope that apply to the resource's rule.
-fn verdict_of(rows: &[Row], resource: &Resource, since: Stamp) -> Verdict {
+fn verdict_of(rows: &[PurgeRow], resource: &Resource, since: Stamp) -> Verdict {
     let rows = rows.iter().filter(|row| may_write(&row.rule_prefixes, resource.rule.as_str()));
     rows.fold(Verdict::Current, |verdict, row| verdict.and(row.verdict(since)))
 }

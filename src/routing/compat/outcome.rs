@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tradewind_model::reports::outcome::{Fault, RequestOutcome};
+use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
 
 /// How an attempt ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,11 +32,11 @@ impl Outcome {
         RequestOutcome::Failed(match self {
             Outcome::Success => return RequestOutcome::Good,
             Outcome::Aborted => return RequestOutcome::Abandoned,
-            Outcome::ServerFailure { .. } if is_witnessed => Fault::Application,
-            Outcome::ServerFailure { retry_after: None } => Fault::NoResponse,
-            Outcome::ServerFailure { retry_after } => Fault::Unavailable { retry_after },
-            Outcome::TimedOut => Fault::TimedOut,
-            Outcome::CutShort => Fault::CutShort,
+            Outcome::ServerFailure { .. } if is_witnessed => AttemptFault::Application,
+            Outcome::ServerFailure { retry_after: None } => AttemptFault::NoResponse,
+            Outcome::ServerFailure { retry_after } => AttemptFault::Unavailable { retry_after },
+            Outcome::TimedOut => AttemptFault::TimedOut,
+            Outcome::CutShort => AttemptFault::CutShort,
         })
     }
 }

@@ -85,7 +85,7 @@ impl Snapshot {
     /// time is known.
     pub fn late(&self, typical: &Typical) -> Option<f64> {
         let usual = typical.svcbar.max(self.sb.unwrap_or(0.0));
-        (usual > 0.0).then(|| MIN_LATE_MS.max(LATE * (self.net + usual)))
+        (usual > 0.0).then(|| MIN_LATE_MS.max(LATE_FACTOR * (self.net + usual)))
     }
 
     /// Whether a latency of `took` milliseconds exceeds `late`.
@@ -109,7 +109,7 @@ impl Snapshot {
 /// What an error share of 1 costs, in milliseconds.
 const ERROR_MS: f64 = 500.0;
 /// A response is late after this multiple of the usual latency, but not before `MIN_LATE_MS`.
-const LATE: f64 = 10.0;
+const LATE_FACTOR: f64 = 10.0;
 const MIN_LATE_MS: f64 = 100.0;
 /// Service times below this many milliseconds are noise.
 const MIN_SVC: f64 = 0.1;

@@ -1,14 +1,14 @@
 //! The result of a comparison.
 
-use crate::path_health::Path;
+use crate::path_health::ForwardingPath;
 
 /// What a comparison has shown about its suspect, which is one path to one target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Finding {
+pub enum ComparisonResult {
     /// The suspect works.
     SuspectPasses,
     /// The suspect fails, and this path reaches the same target.
-    OtherPath(Path),
+    OtherPath(ForwardingPath),
     /// The target fails on all paths, and the target with this index works.
     OtherTarget(usize),
     /// Nothing works, so the node waits.

@@ -17,6 +17,6 @@ mod finding;
 mod patience;
 mod silence;
 
-pub use self::finding::Finding;
+pub use self::finding::ComparisonResult;
 pub use self::patience::Patience;
-pub use self::silence::{MAX_SILENCE, Signs, Silence};
+pub use self::silence::{ConnectionSilence, MAX_SILENCE, Signs};

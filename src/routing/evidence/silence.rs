@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
-use super::Finding;
+use super::ComparisonResult;
 
 /// A silent connection is closed after this time, if another path or target works.
-const LASTING: Duration = Duration::from_secs(20);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Retryable requests leave a silent relay after this time. Connections to relays use PINGs, so
 /// their silence is certain sooner.
-const LASTING_AT_RELAY: Duration = Duration::from_secs(10);
+const RELAY_SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A silent connection is closed after this time, even without an alternative.
 pub const MAX_SILENCE: Duration = Duration::from_secs(120);
 /// How long a connection to a target is silent before the first comparison. An earlier comparison
@@ -33,13 +33,13 @@ pub struct Signs {
 
 /// The silence of one connection.
 #[derive(Clone, Copy, Debug)]
-pub struct Silence {
+pub struct ConnectionSilence {
     age: Duration,
     /// Whether the connection carries the requests of many clients to a relay.
     is_to_relay: bool,
     first_misses: u32,
     signs: Signs,
-    finding: Finding,
+    finding: ComparisonResult,
     /// The age of the silence when new connections to the same peer began to work.
     peer_works_since: Option<Duration>,
 }
@@ -50,24 +50,24 @@ impl Signs {
     }
 }
 
-impl Silence {
+impl ConnectionSilence {
     /// The silence that these signs show, if any.
-    pub fn begin(signs: Signs, age: Duration, is_to_relay: bool) -> Option<Silence> {
-        signs.are_silence().then_some(Silence {
+    pub fn begin(signs: Signs, age: Duration, is_to_relay: bool) -> Option<ConnectionSilence> {
+        signs.are_silence().then_some(ConnectionSilence {
             age,
             is_to_relay,
             first_misses: signs.misses,
             signs,
-            finding: Finding::NothingPasses,
+            finding: ComparisonResult::NothingPasses,
             peer_works_since: None,
         })
     }
 
     /// Advances the silence by `elapsed`. Returns `None` if it is over, such as when an
     /// acknowledgement has reset the misses.
-    pub fn after(self, elapsed: Duration, signs: Signs) -> Option<Silence> {
+    pub fn after(self, elapsed: Duration, signs: Signs) -> Option<ConnectionSilence> {
         let was_acknowledged = signs.misses < self.signs.misses && !signs.owes_answer;
-        (signs.are_silence() && !was_acknowledged).then_some(Silence {
+        (signs.are_silence() && !was_acknowledged).then_some(ConnectionSilence {
             age: self.age + elapsed,
             signs,
             ..self
@@ -81,10 +81,10 @@ impl Silence {
     }
 
     /// Records the result of the latest comparison.
-    pub fn compared(&mut self, finding: Finding) {
+    pub fn compared(&mut self, finding: ComparisonResult) {
         self.finding = finding;
         self.peer_works_since = match finding {
-            Finding::SuspectPasses | Finding::Untestable => {
+            ComparisonResult::SuspectPasses | ComparisonResult::Untestable => {
                 self.peer_works_since.or(Some(self.age))
             }
             _ => None,
@@ -95,8 +95,10 @@ impl Silence {
     /// unconfirmed.
     pub fn is_hopeless(&self, has_failed_probe: bool) -> bool {
         match self.finding {
-            Finding::OtherPath(_) if has_failed_probe => true,
-            Finding::OtherPath(_) | Finding::OtherTarget(_) => self.age >= LASTING_AT_RELAY,
+            ComparisonResult::OtherPath(_) if has_failed_probe => true,
+            ComparisonResult::OtherPath(_) | ComparisonResult::OtherTarget(_) => {
+                self.age >= RELAY_SILENCE_TIMEOUT
+            }
             _ => false,
         }
     }
@@ -110,11 +112,15 @@ impl Silence {
         }
 
         let limit = match (self.finding, self.peer_works_since) {
-            (Finding::OtherPath(_) | Finding::OtherTarget(_), _) => LASTING,
+            (ComparisonResult::OtherPath(_) | ComparisonResult::OtherTarget(_), _) => {
+                SILENCE_TIMEOUT
+            }
             // TCP doubles its retransmission timeout, so both sides have retransmitted by twice the
             // age at which the peer worked again.
-            (_, Some(since)) if self.is_to_relay => LASTING_AT_RELAY.max(2 * since + AGE_MARGIN),
-            (_, Some(since)) => LASTING.max(2 * since + AGE_MARGIN),
+            (_, Some(since)) if self.is_to_relay => {
+                RELAY_SILENCE_TIMEOUT.max(2 * since + AGE_MARGIN)
+            }
+            (_, Some(since)) => SILENCE_TIMEOUT.max(2 * since + AGE_MARGIN),
             (_, None) => MAX_SILENCE,
         };
         self.age >= limit.min(MAX_SILENCE)
@@ -123,20 +129,20 @@ impl Silence {
 
 #[cfg(test)]
 mod tests {
-    use super::Finding::*;
+    use super::ComparisonResult::*;
     use super::*;
-    use crate::path_health::Path;
+    use crate::path_health::ForwardingPath;
 
     const SECOND: Duration = Duration::from_secs(1);
 
     /// The second in which a connection ends, given its misses and the finding of each second.
-    fn end(misses: impl Fn(u32) -> u32, finding: impl Fn(u32) -> Finding) -> Option<u32> {
-        let mut state: Option<Silence> = None;
+    fn end(misses: impl Fn(u32) -> u32, finding: impl Fn(u32) -> ComparisonResult) -> Option<u32> {
+        let mut state: Option<ConnectionSilence> = None;
         (1..200).find(|second| {
             let signs = Signs { misses: misses(*second), owes_answer: false };
             state = match state {
                 Some(silence) => silence.after(SECOND, signs),
-                None => Silence::begin(signs, SECOND, false),
+                None => ConnectionSilence::begin(signs, SECOND, false),
             };
             if let Some(silence) = state.as_mut().filter(|it| it.needs_comparison()) {
                 silence.compared(finding(*second));
@@ -152,7 +158,7 @@ mod tests {
 
     #[test]
     fn a_dead_connection_ends_soon_only_if_its_client_would_get_a_better_one() {
-        for finding in [OtherTarget(1), OtherPath(Path::Direct), SuspectPasses] {
+        for finding in [OtherTarget(1), OtherPath(ForwardingPath::Direct), SuspectPasses] {
             assert_eq!(end(backoff, |_| finding), Some(20), "{finding:?}");
         }
         assert_eq!(end(backoff, |_| NothingPasses), Some(120));
@@ -179,13 +185,13 @@ mod tests {
     fn a_get_leaves_its_relay_only_for_a_way_that_works() {
         let signs = Signs { misses: 0, owes_answer: true };
         for (finding, seconds, is_left) in [
-            (OtherPath(Path::Direct), 2, true),
+            (OtherPath(ForwardingPath::Direct), 2, true),
             (OtherTarget(1), 9, false),
             (OtherTarget(1), 10, true),
             (NothingPasses, 50, false),
             (SuspectPasses, 50, false),
         ] {
-            let mut silence = Silence::begin(signs, seconds * SECOND, true).unwrap();
+            let mut silence = ConnectionSilence::begin(signs, seconds * SECOND, true).unwrap();
             silence.compared(finding);
             assert_eq!(silence.is_hopeless(true), is_left, "{finding:?}");
             assert!(!silence.is_fatal());

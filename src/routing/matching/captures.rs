@@ -17,19 +17,19 @@ pub const SUBDOMAIN: &str = "subdomain";
 
 /// Finds the parts that the alternatives of a rule capture.
 #[derive(Debug)]
-pub struct Capturing(Vec<Groups>);
+pub struct Capturing(Vec<CaptureGroups>);
 
 /// Finds the parts that the `when` of one filter captures.
 #[derive(Debug)]
 pub struct FilterGroups {
     /// The suffix for each capture name: a space and the filter's scope.
     suffix: String,
-    alternatives: Vec<(Conditions, Groups)>,
+    alternatives: Vec<(Conditions, CaptureGroups)>,
 }
 
 /// The capturing expressions of one alternative.
 #[derive(Debug, Default)]
-struct Groups {
+struct CaptureGroups {
     path: Option<Regex>,
     host: Option<Regex>,
 }
@@ -77,8 +77,9 @@ impl FilterGroups {
     /// # Errors
     /// Fails if an expression cannot be compiled.
     pub fn compile(when: &[Alternative], scope: &str) -> Result<FilterGroups, RegexRefused> {
-        let compile =
-            |one| Ok((Conditions::compile(std::slice::from_ref(one))?, Groups::compile(one)?));
+        let compile = |one| {
+            Ok((Conditions::compile(std::slice::from_ref(one))?, CaptureGroups::compile(one)?))
+        };
         let alternatives = when.iter().map(compile).collect::<Result<_, _>>()?;
         Ok(FilterGroups { suffix: format!(" {scope}"), alternatives })
     }
@@ -97,7 +98,11 @@ impl Capturing {
     /// # Errors
     /// Fails if an expression cannot be compiled.
     pub fn compile(rule: &Rule) -> Result<Capturing, RegexRefused> {
-        rule.alternatives.iter().map(Groups::compile).collect::<Result<_, _>>().map(Capturing)
+        rule.alternatives
+            .iter()
+            .map(CaptureGroups::compile)
+            .collect::<Result<_, _>>()
+            .map(Capturing)
     }
 
     /// Extracts the captures from a request that matched this alternative of the rule.
@@ -118,10 +123,10 @@ fn groups_of(regex: &Regex) -> impl Iterator<Item = &str> {
     regex.group_info().pattern_names(PatternID::ZERO).flatten()
 }
 
-impl Groups {
-    fn compile(alternative: &Alternative) -> Result<Groups, RegexRefused> {
+impl CaptureGroups {
+    fn compile(alternative: &Alternative) -> Result<CaptureGroups, RegexRefused> {
         let [path, host] = expressions(alternative).map(|it| it.map(expression::compile_capturing));
-        Ok(Groups { path: path.transpose()?, host: host.transpose()? })
+        Ok(CaptureGroups { path: path.transpose()?, host: host.transpose()? })
     }
 
     /// Adds the value of each group under its name and `suffix`.

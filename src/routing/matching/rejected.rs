@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::condition::Party;
 use tradewind_model::rule::passthrough::Passthrough;
-use tradewind_model::rule::ports::Ports;
+use tradewind_model::rule::ports::RulePorts;
 use tradewind_model::rule::{Action, Alternative, HostPattern, PathMatch, Rule};
 
 use super::condition::{FurtherMatcher, Unmet};
@@ -76,7 +76,7 @@ fn nearest_mismatch<'h, T>(
     request: &MatchInput<'_>,
     header: &impl Fn(&str) -> Option<&'h str>,
 ) -> Option<Mismatch> {
-    let ports = Ports::of(&route.rule);
+    let ports = RulePorts::of(&route.rule);
     if !ports.has(request.port) {
         // A TCP rule without hosts would be listed for every request.
         if Passthrough::takes_whole_ports(&route.rule) || request.host.is_empty() {

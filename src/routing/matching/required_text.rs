@@ -14,9 +14,9 @@ pub(super) type Text = Arc<[u8]>;
 
 /// Every matching path contains at least one of these texts.
 #[derive(Debug)]
-pub(super) struct Requirement(Vec<Text>);
+pub(super) struct RequiredText(Vec<Text>);
 
-impl Requirement {
+impl RequiredText {
     pub(super) fn texts(&self) -> &[Text] {
         &self.0
     }
@@ -28,31 +28,31 @@ impl Requirement {
 
 /// Returns the requirements of a path expression, longest texts first. The list is never empty: an
 /// expression without literal text requires the empty text.
-pub(super) fn requirements(pattern: &str) -> Vec<Requirement> {
+pub(super) fn requirements(pattern: &str) -> Vec<RequiredText> {
     of(&expression::parse(pattern).unwrap_or_else(Hir::empty))
 }
 
-fn of(expression: &Hir) -> Vec<Requirement> {
-    let mut reading = Reading::default();
+fn of(expression: &Hir) -> Vec<RequiredText> {
+    let mut reading = TextCollector::default();
     reading.add(expression);
     reading.end_text();
 
     let mut found = reading.found;
     if found.is_empty() {
-        found.push(Requirement(vec![Text::default()]));
+        found.push(RequiredText(vec![Text::default()]));
     }
     found.sort_by_key(|requirement| Reverse(requirement.shortest()));
     found
 }
 
 #[derive(Default)]
-struct Reading {
+struct TextCollector {
     /// The text that the next literal continues.
     text: Vec<u8>,
-    found: Vec<Requirement>,
+    found: Vec<RequiredText>,
 }
 
-impl Reading {
+impl TextCollector {
     fn add(&mut self, expression: &Hir) {
         match expression.kind() {
             HirKind::Empty | HirKind::Look(_) => {}
@@ -78,7 +78,7 @@ impl Reading {
                 self.end_text();
 
                 let best = branches.iter().flat_map(|branch| of(branch).into_iter().take(1));
-                let either = Requirement(best.flat_map(|requirement| requirement.0).collect());
+                let either = RequiredText(best.flat_map(|requirement| requirement.0).collect());
                 if either.shortest() > 0 {
                     self.found.push(either);
                 }
@@ -88,7 +88,7 @@ impl Reading {
 
     fn end_text(&mut self) {
         if !self.text.is_empty() {
-            self.found.push(Requirement(vec![std::mem::take(&mut self.text).into()]));
+            self.found.push(RequiredText(vec![std::mem::take(&mut self.text).into()]));
         }
     }
 }
@@ -119,7 +119,7 @@ mod tests {
             ("/(old|former)/[0-9]+", &["old|former", "/", "/"]),
             ("/a|.*", &[""]),
         ] {
-            let written = |requirement: &Requirement| {
+            let written = |requirement: &RequiredText| {
                 String::from_utf8(requirement.texts().join(&b'|')).unwrap()
             };
             assert_eq!(requirements(pattern).iter().map(written).collect::<Vec<_>>(), expected);

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::passthrough::Passthrough;
-use tradewind_model::rule::ports::Ports;
+use tradewind_model::rule::ports::RulePorts;
 use tradewind_model::rule::{Action, Alternative, HostPattern, NodeSelector, PathMatch, Rule};
 
 /// An index of the conditions of all rules, for finding shadowed rules.
@@ -22,20 +22,20 @@ use tradewind_model::rule::{Action, Alternative, HostPattern, NodeSelector, Path
 pub struct Shadowing {
     rules: BTreeMap<RuleId, Entry>,
     /// The rules that have the same host, path and further conditions, in the order of precedence.
-    same: BTreeMap<ConditionHash, BTreeSet<Holder>>,
+    same: BTreeMap<ConditionHash, BTreeSet<ConditionHolder>>,
     /// The rules with path expressions, which rules with different conditions can also shadow.
     with_expressions: BTreeSet<RuleId>,
 }
 
 #[derive(Clone, Debug)]
 struct Entry {
-    holder: Holder,
-    conditions: Vec<Condition>,
+    holder: ConditionHolder,
+    conditions: Vec<HashedCondition>,
 }
 
 /// One of the rules that share a condition.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Holder {
+struct ConditionHolder {
     /// Whether the rule applies only at some nodes, and so shadows no other rule.
     partial: bool,
     created: WallTime,
@@ -46,7 +46,7 @@ struct Holder {
 
 /// One port, one host pattern and one alternative of a rule.
 #[derive(Clone, Debug)]
-struct Condition {
+struct HashedCondition {
     hash: ConditionHash,
     /// The conditions of higher precedence that would match all requests of this condition.
     before: Vec<ConditionHash>,
@@ -80,15 +80,16 @@ impl Shadowing {
             hosts => hosts.iter().map(Some).collect(),
         };
         let mut conditions = Vec::new();
-        for port in Ports::of(rule).names() {
+        for port in RulePorts::of(rule).names() {
             for alternative in &rule.alternatives {
-                conditions.extend(hosts.iter().map(|host| Condition::of(port, *host, alternative)));
+                conditions
+                    .extend(hosts.iter().map(|host| HashedCondition::of(port, *host, alternative)));
             }
         }
 
         let partial = rule.nodes != NodeSelector::default();
         let home = rule.home.as_ref().map(|home| home.region.clone());
-        let holder = Holder { partial, created, id: id.clone(), home };
+        let holder = ConditionHolder { partial, created, id: id.clone(), home };
         for condition in &conditions {
             self.same.entry(condition.hash).or_default().insert(holder.clone());
         }
@@ -120,7 +121,7 @@ impl Shadowing {
     /// its requests, the first is returned.
     pub fn shadowed_by(&self, id: &RuleId) -> Option<&RuleId> {
         let Entry { holder, conditions } = self.rules.get(id)?;
-        let is_older = |by: &&Holder| (by.created, &by.id) < (holder.created, id);
+        let is_older = |by: &&ConditionHolder| (by.created, &by.id) < (holder.created, id);
 
         let mut first = None;
         for condition in conditions {
@@ -134,7 +135,7 @@ impl Shadowing {
 
     /// Returns every rule that can never match, paired with the rule that shadows it, sorted by id.
     pub fn all(&self) -> Vec<(RuleId, RuleId)> {
-        let hides = |holders: &&BTreeSet<Holder>| {
+        let hides = |holders: &&BTreeSet<ConditionHolder>| {
             holders.len() > 1 && holders.first().is_some_and(|first| !first.partial)
         };
 
@@ -146,16 +147,21 @@ impl Shadowing {
 
     /// Returns the first rule other than `id` that has this condition and applies at all nodes. If
     /// `home` is given, rules with a different home are skipped.
-    fn first(&self, hash: ConditionHash, id: &RuleId, home: Option<&Arc<str>>) -> Option<&Holder> {
-        let is_wanted = |other: &&Holder| {
+    fn first(
+        &self,
+        hash: ConditionHash,
+        id: &RuleId,
+        home: Option<&Arc<str>>,
+    ) -> Option<&ConditionHolder> {
+        let is_wanted = |other: &&ConditionHolder| {
             other.id != *id && home.zip(other.home.as_ref()).is_none_or(|(own, other)| own == other)
         };
         self.same.get(&hash)?.iter().find(is_wanted).filter(|other| !other.partial)
     }
 }
 
-impl Condition {
-    fn of(port: &str, host: Option<&HostPattern>, alternative: &Alternative) -> Condition {
+impl HashedCondition {
+    fn of(port: &str, host: Option<&HostPattern>, alternative: &Alternative) -> HashedCondition {
         let path = alternative.path.as_ref();
         let before = match path {
             Some(PathMatch::Regex(pattern)) => {
@@ -167,7 +173,7 @@ impl Condition {
             }
             _ => Vec::new(),
         };
-        Condition { hash: ConditionHash::of(port, host, path, alternative), before }
+        HashedCondition { hash: ConditionHash::of(port, host, path, alternative), before }
     }
 }
 
@@ -241,7 +247,8 @@ fn covering(pattern: &str) -> Vec<PathMatch> {
     }
 
     let ends = beginning.match_indices('/').map(|(at, _)| at).filter(|at| *at > 0);
-    covering.extend(ends.take(PREFIXES).map(|at| PathMatch::Prefix(beginning[..at].to_owned())));
+    covering
+        .extend(ends.take(MAX_PREFIXES).map(|at| PathMatch::Prefix(beginning[..at].to_owned())));
     covering
 }
 
@@ -273,7 +280,7 @@ fn beginning(pattern: &str) -> (String, bool) {
 }
 
 /// The most prefixes of one expression that are checked for shadowing rules.
-const PREFIXES: usize = 8;
+const MAX_PREFIXES: usize = 8;
 
 #[cfg(test)]
 mod tests;

@@ -46,9 +46,9 @@ use imbl::OrdMap;
 use tradewind_model::ids::RuleId;
 use tradewind_model::limits::REGEX_NODE_BYTES;
 use tradewind_model::rule::passthrough::{Carried, Passthrough};
-use tradewind_model::rule::ports::{DEFAULT_PORT, Ports};
+use tradewind_model::rule::ports::{DEFAULT_PORT, RulePorts};
 
-use self::hosts::Hosts;
+use self::hosts::HostBranches;
 use self::port_rules::PortRules;
 use self::readiness::ReadinessRules;
 pub use self::route::{Matched, Route};
@@ -108,7 +108,7 @@ impl<T> Table<T> {
     pub fn insert(&mut self, route: Arc<Route<T>>) {
         self.remove(&route.id);
         self.regex_sizes.set(&route.id, route.regex_bytes());
-        self.change_hosts(&route, Hosts::insert);
+        self.change_hosts(&route, HostBranches::insert);
         self.readiness.insert(&route);
         self.routes.insert(route.id.clone(), route);
     }
@@ -117,7 +117,7 @@ impl<T> Table<T> {
     pub fn remove(&mut self, id: &RuleId) -> Option<Arc<Route<T>>> {
         let route = self.routes.remove(id)?;
         self.regex_sizes.set(id, 0);
-        self.change_hosts(&route, Hosts::remove);
+        self.change_hosts(&route, HostBranches::remove);
         self.readiness.remove(id);
         Some(route)
     }
@@ -188,7 +188,7 @@ impl<T> Table<T> {
         meets: &impl Fn(&Route<T>, usize) -> bool,
         wanted: &impl Fn(&Matched<'t, T>) -> bool,
     ) -> Option<Matched<'t, T>> {
-        let find = |rules: &'t Hosts<T>| {
+        let find = |rules: &'t HostBranches<T>| {
             if rules.is_empty() { None } else { rules.find(self.seed, request, meets, wanted) }
         };
         let Some(rules) = self.at(request.port) else { return find(&self.everywhere.maintenance) };
@@ -298,7 +298,7 @@ impl<T> Table<T> {
     fn change_hosts(
         &mut self,
         route: &Arc<Route<T>>,
-        change: impl Fn(&mut Hosts<T>, Seed, &Arc<Route<T>>),
+        change: impl Fn(&mut HostBranches<T>, Seed, &Arc<Route<T>>),
     ) {
         let change_port = |rules: &mut PortRules<T>| {
             if let Some(hosts) = rules.part_for(&route.rule) {
@@ -309,8 +309,8 @@ impl<T> Table<T> {
             }
         };
 
-        let ports = Ports::of(&route.rule);
-        if ports == Ports::Every {
+        let ports = RulePorts::of(&route.rule);
+        if ports == RulePorts::Every {
             change_port(&mut self.everywhere);
         }
 

@@ -8,7 +8,7 @@ use tradewind_model::moment::Moment;
 
 use super::failure::SendFailure;
 use crate::balance::levels::Level;
-use crate::path_health::{Path, PathStanding};
+use crate::path_health::{ForwardingPath, PathStanding};
 
 /// The state of a node as one request sees it. Targets are indexes in the rule's list, which has an entry
 /// for each replica. No method blocks.
@@ -33,16 +33,16 @@ pub trait Environment {
     fn pick_replica(&self, target: usize, tried: &[usize]) -> Option<usize>;
 
     /// Which paths lead to a target, apart from parents.
-    fn reach(&self, target: usize) -> Reach;
+    fn reach(&self, target: usize) -> TargetReach;
 
     /// The relays and detours of the target's region, in the order in which this thread prefers them.
     fn relays(&self, target: usize) -> Vec<RelayCandidate>;
 
     /// Another path that passed a test which the path of the last send failed.
-    fn proven_path(&self) -> Option<Path>;
+    fn proven_path(&self) -> Option<ForwardingPath>;
 
     /// The usable parents for a fetch of the cache, the best first. Other requests have none.
-    fn parents(&self, target: usize) -> Vec<Path>;
+    fn parents(&self, target: usize) -> Vec<ForwardingPath>;
 
     /// Whether the node's rules have changed so recently that relays may still lack the change.
     fn has_new_rules(&self) -> bool;
@@ -51,12 +51,12 @@ pub trait Environment {
     fn random(&self) -> f64;
 
     /// Applies a verdict at once, because the plan's next choice depends on it.
-    fn record(&mut self, verdict: Verdict);
+    fn record(&mut self, verdict: PlanVerdict);
 }
 
 /// A conclusion that a plan draws from failures, and that also affects other requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum PlanVerdict {
     /// The relay or parent of the last send is unreachable until it passes a probe.
     RelayUnreachable,
     /// No relay is left at which the target may pass its health check.
@@ -67,7 +67,7 @@ pub enum Verdict {
 
 /// The current time and the time budget of a request, when its plan makes a decision.
 #[derive(Clone, Copy, Debug)]
-pub struct Timing {
+pub struct PlanTiming {
     /// The current time.
     pub now: Moment,
     /// How long the request has waited for targets and relays so far.
@@ -89,7 +89,7 @@ pub enum Binding {
 
 /// The paths from a node to a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reach {
+pub enum TargetReach {
     /// The node connects to the target itself.
     Direct,
     /// Only relays connect to the target: it has `via: region`, and this node is in another region.
@@ -104,7 +104,7 @@ pub enum Reach {
 #[derive(Clone, Copy, Debug)]
 pub struct RelayCandidate {
     /// Identifies the relay or detour.
-    pub path: Path,
+    pub path: ForwardingPath,
     /// Whether this node reaches the relay, according to probes and requests.
     pub is_reachable: bool,
     /// Whether this is a detour that requests take only if the relays fail.

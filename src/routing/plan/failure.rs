@@ -8,12 +8,12 @@ use http::StatusCode;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SendFailure {
     /// The event that ended the send.
-    pub cause: Cause,
+    pub cause: FailureCause,
     /// The component at fault. It starts as the smallest component that explains the cause, and the
     /// plan widens it if that component has no alternative.
     pub blame: Blame,
     /// How far the request got.
-    pub delivery: Delivery,
+    pub delivery: RequestDelivery,
     /// Whether the node can send the request body again.
     pub body: BodyState,
     /// The status that the client would get, which `retry.on` may name.
@@ -45,7 +45,7 @@ pub enum Blame {
 
 /// How far a request got in one send. An earlier send of a retryable request may have got further.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Delivery {
+pub enum RequestDelivery {
     /// The target has certainly not processed the request.
     Unsent,
     /// The target may have processed the request.
@@ -68,7 +68,7 @@ pub enum BodyState {
 
 /// What has ended a send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cause {
+pub enum FailureCause {
     /// The request body broke off, or was too slow or too large.
     BadUpload,
     /// This node lacks memory or file descriptors.
@@ -130,7 +130,7 @@ pub enum Pushback {
 
 impl SendFailure {
     /// A failure after which the node still has the request body.
-    pub fn new(cause: Cause, delivery: Delivery, status: StatusCode) -> SendFailure {
+    pub fn new(cause: FailureCause, delivery: RequestDelivery, status: StatusCode) -> SendFailure {
         SendFailure {
             cause,
             blame: cause.first_blame(),
@@ -145,23 +145,30 @@ impl SendFailure {
     /// The failure of an attempt that has no path to its target.
     pub fn no_path() -> SendFailure {
         const UNAVAILABLE: u16 = 14;
-        let failure = SendFailure::new(Cause::NoPath, Delivery::Unsent, StatusCode::BAD_GATEWAY);
+        let failure = SendFailure::new(
+            FailureCause::NoPath,
+            RequestDelivery::Unsent,
+            StatusCode::BAD_GATEWAY,
+        );
         SendFailure { grpc_status: Some(UNAVAILABLE), ..failure }
     }
 
     /// Whether the request is unsent and complete, so that it can go elsewhere whatever its method.
     pub fn is_intact(&self) -> bool {
-        self.delivery == Delivery::Unsent && self.body == BodyState::Kept
+        self.delivery == RequestDelivery::Unsent && self.body == BodyState::Kept
     }
 
     /// Whether connecting to the target failed. Another node might still be able to connect.
     pub fn is_unreached(&self) -> bool {
-        matches!(self.cause, Cause::ConnectRefused | Cause::ConnectTimeout | Cause::NameUnknown)
+        matches!(
+            self.cause,
+            FailureCause::ConnectRefused | FailureCause::ConnectTimeout | FailureCause::NameUnknown
+        )
     }
 
     /// Whether the target may still work on the request, so that a retry adds to its load.
     pub(super) fn is_timeout_under_load(&self) -> bool {
-        self.status == StatusCode::GATEWAY_TIMEOUT && self.delivery != Delivery::Unsent
+        self.status == StatusCode::GATEWAY_TIMEOUT && self.delivery != RequestDelivery::Unsent
     }
 
     pub(super) fn blaming(self, blame: Blame) -> SendFailure {
@@ -169,28 +176,28 @@ impl SendFailure {
     }
 }
 
-impl Cause {
+impl FailureCause {
     fn first_blame(self) -> Blame {
         match self {
-            Cause::BadUpload => Blame::Client,
-            Cause::Overloaded => Blame::Node,
-            Cause::StaleConnection | Cause::RefusedStream => Blame::Connection,
-            Cause::RelayBroken
-            | Cause::RelaySilent
-            | Cause::RelayRefused
-            | Cause::DetourFull
-            | Cause::ParentUnusable
-            | Cause::CheckFails
-            | Cause::ConnectRefused
-            | Cause::ConnectTimeout
-            | Cause::NameUnknown => Blame::Path,
-            Cause::LostRace(_) | Cause::AddressUnusable => Blame::Replica,
-            Cause::NoPath
-            | Cause::Closed
-            | Cause::BadResponse
-            | Cause::ResponseTimeout
-            | Cause::Status(_)
-            | Cause::StaleResponse => Blame::Target,
+            FailureCause::BadUpload => Blame::Client,
+            FailureCause::Overloaded => Blame::Node,
+            FailureCause::StaleConnection | FailureCause::RefusedStream => Blame::Connection,
+            FailureCause::RelayBroken
+            | FailureCause::RelaySilent
+            | FailureCause::RelayRefused
+            | FailureCause::DetourFull
+            | FailureCause::ParentUnusable
+            | FailureCause::CheckFails
+            | FailureCause::ConnectRefused
+            | FailureCause::ConnectTimeout
+            | FailureCause::NameUnknown => Blame::Path,
+            FailureCause::LostRace(_) | FailureCause::AddressUnusable => Blame::Replica,
+            FailureCause::NoPath
+            | FailureCause::Closed
+            | FailureCause::BadResponse
+            | FailureCause::ResponseTimeout
+            | FailureCause::Status(_)
+            | FailureCause::StaleResponse => Blame::Target,
         }
     }
 }

@@ -2,7 +2,7 @@
 //! stops.
 //!
 //! Each request has a [`Plan`]. The proxy sends the request as the plan says, and gives it each
-//! [`SendFailure`]. The plan answers with a [`Step`]: send, wait or stop. It reads the node's state through
+//! [`SendFailure`]. The plan answers with a [`PlanStep`]: send, wait or stop. It reads the node's state through
 //! an [`Environment`], so tests run it without sockets or clocks.
 //!
 //! A **send** uses one connection. An **attempt** consists of consecutive sends to one address of a
@@ -38,10 +38,12 @@ mod targets;
 #[cfg(test)]
 mod tests;
 
-pub use self::environment::{Binding, Environment, Reach, RelayCandidate, Timing, Verdict};
-pub use self::failure::{Blame, BodyState, Cause, Delivery, Pushback, SendFailure};
+pub use self::environment::{
+    Binding, Environment, PlanTiming, PlanVerdict, RelayCandidate, TargetReach,
+};
+pub use self::failure::{Blame, BodyState, FailureCause, Pushback, RequestDelivery, SendFailure};
 pub use self::relays::MAX_FAILED_RELAYS;
 pub use self::request_plan::Plan;
 pub use self::retries::{MAX_FREE_SENDS, RequestKind, Retries, RetryRule};
-pub use self::step::{Connection, NextSend, Purpose, Step, StopReason};
-pub use self::targets::Scope;
+pub use self::step::{ConnectionReuse, NextSend, PlanStep, Purpose, StopReason};
+pub use self::targets::PlanScope;

@@ -6,13 +6,13 @@
 
 use std::ops::ControlFlow::Break;
 
-use super::environment::{Environment, Reach, Timing, Verdict};
-use super::failure::{Blame, Cause, SendFailure};
+use super::environment::{Environment, PlanTiming, PlanVerdict, TargetReach};
+use super::failure::{Blame, FailureCause, SendFailure};
 use super::relays::RelayChoice;
 use super::retries::Retries;
-use super::step::{Connection, PathStep};
+use super::step::{ConnectionReuse, PathStep};
 use crate::cache::parents::TRIED_PARENTS;
-use crate::path_health::Path;
+use crate::path_health::ForwardingPath;
 
 /// How often a stream may be refused on one path. A connection that closes costs one refusal, and the next
 /// connection may be as old as that one.
@@ -25,8 +25,8 @@ const MAX_REDIALS: u8 = 16;
 pub(super) struct AttemptPaths {
     pub(super) target: usize,
     /// The path of the last send.
-    pub(super) path: Option<Path>,
-    pub(super) connection: Connection,
+    pub(super) path: Option<ForwardingPath>,
+    pub(super) connection: ConnectionReuse,
     refused_streams: u8,
     redials: u8,
     /// The paths that have failed. They are boxed because most attempts need only one send.
@@ -35,14 +35,14 @@ pub(super) struct AttemptPaths {
 
 #[derive(Clone, Debug, Default)]
 struct FailedPaths {
-    parents: Vec<Path>,
+    parents: Vec<ForwardingPath>,
     relays: RelayChoice,
     direct: Option<SendFailure>,
 }
 
 impl AttemptPaths {
     #[inline]
-    pub(super) fn new(target: usize, connection: Connection) -> AttemptPaths {
+    pub(super) fn new(target: usize, connection: ConnectionReuse) -> AttemptPaths {
         AttemptPaths {
             target,
             path: None,
@@ -61,7 +61,7 @@ impl AttemptPaths {
         };
     }
 
-    pub(super) fn change_path(&mut self, path: Path, connection: Connection) {
+    pub(super) fn change_path(&mut self, path: ForwardingPath, connection: ConnectionReuse) {
         self.path = Some(path);
         self.connection = connection;
         self.refused_streams = 0;
@@ -71,7 +71,7 @@ impl AttemptPaths {
         &mut self,
         mut failure: SendFailure,
         retries: &Retries<'_>,
-        time: Timing,
+        time: PlanTiming,
         env: &mut impl Environment,
     ) -> PathStep {
         let Some(path) = self.path else { return PathStep::Failed(failure) };
@@ -96,9 +96,9 @@ impl AttemptPaths {
         }
 
         match path {
-            Path::Parent(_) => self.after_parent(path, failure, retries, env),
-            Path::Direct => self.after_direct(failure, retries, time, env),
-            Path::Relay(_) | Path::Detour(..) => {
+            ForwardingPath::Parent(_) => self.after_parent(path, failure, retries, env),
+            ForwardingPath::Direct => self.after_direct(failure, retries, time, env),
+            ForwardingPath::Relay(_) | ForwardingPath::Detour(..) => {
                 self.after_relay(path, failure, retries, time, env)
             }
         }
@@ -115,57 +115,64 @@ impl AttemptPaths {
 
         match failed.direct {
             Some(failure) => PathStep::Failed(failure.blaming(Blame::Replica)),
-            None if env.reach(target) == Reach::Relays => PathStep::Failed(SendFailure::no_path()),
-            None => PathStep::NextPath(Path::Direct),
+            None if env.reach(target) == TargetReach::Relays => {
+                PathStep::Failed(SendFailure::no_path())
+            }
+            None => PathStep::NextPath(ForwardingPath::Direct),
         }
     }
 
     #[inline]
-    fn path_without_parents(&self, env: &impl Environment) -> Option<Path> {
+    fn path_without_parents(&self, env: &impl Environment) -> Option<ForwardingPath> {
         let reach = env.reach(self.target);
-        if matches!(reach, Reach::Direct | Reach::DirectFirst) {
-            return Some(Path::Direct);
+        if matches!(reach, TargetReach::Direct | TargetReach::DirectFirst) {
+            return Some(ForwardingPath::Direct);
         }
 
         match RelayChoice::default().best(&env.relays(self.target)) {
             Some(relay) if relay.is_reachable => Some(relay.path),
-            _ if reach == Reach::RelaysFirst => Some(Path::Direct),
+            _ if reach == TargetReach::RelaysFirst => Some(ForwardingPath::Direct),
             unreachable => unreachable.map(|relay| relay.path),
         }
     }
 
     /// Prepares another send on the same path. Returns `false` if the send would need a retry, or
     /// the connection has been replaced too often.
-    fn replace_connection(&mut self, path: Path, failure: &SendFailure) -> bool {
-        if failure.cause == Cause::RefusedStream {
+    fn replace_connection(&mut self, path: ForwardingPath, failure: &SendFailure) -> bool {
+        if failure.cause == FailureCause::RefusedStream {
             self.refused_streams += 1;
             return self.refused_streams <= MAX_REFUSED_STREAMS;
         }
 
-        if failure.cause != Cause::StaleConnection {
+        if failure.cause != FailureCause::StaleConnection {
             self.redials = self.redials.saturating_add(1);
             return self.redials <= MAX_REDIALS;
         }
 
         // The request itself may have made the target close, so repeating it needs the budget.
-        if path == Path::Direct && !failure.is_intact() {
+        if path == ForwardingPath::Direct && !failure.is_intact() {
             return false;
         }
-        if self.connection == Connection::New {
+        if self.connection == ConnectionReuse::New {
             return false;
         }
 
-        self.connection = Connection::New;
+        self.connection = ConnectionReuse::New;
         true
     }
 
-    fn give_up_path(&mut self, path: Path, failure: SendFailure, env: &mut impl Environment) {
-        if failure.cause == Cause::RelaySilent {
-            env.record(Verdict::RelayUnreachable);
+    fn give_up_path(
+        &mut self,
+        path: ForwardingPath,
+        failure: SendFailure,
+        env: &mut impl Environment,
+    ) {
+        if failure.cause == FailureCause::RelaySilent {
+            env.record(PlanVerdict::RelayUnreachable);
         }
 
         match path {
-            Path::Direct => self.failed().direct = Some(failure),
+            ForwardingPath::Direct => self.failed().direct = Some(failure),
             relay => self.failed().relays.give_up(relay, failure),
         }
     }
@@ -174,13 +181,13 @@ impl AttemptPaths {
     /// method, so it can always be sent again.
     fn after_parent(
         &mut self,
-        parent: Path,
+        parent: ForwardingPath,
         failure: SendFailure,
         retries: &Retries<'_>,
         env: &mut impl Environment,
     ) -> PathStep {
-        if matches!(failure.cause, Cause::RelayBroken | Cause::RelaySilent) {
-            env.record(Verdict::RelayUnreachable);
+        if matches!(failure.cause, FailureCause::RelayBroken | FailureCause::RelaySilent) {
+            env.record(PlanVerdict::RelayUnreachable);
         }
         if !retries.has_free_send() {
             return PathStep::Failed(failure);
@@ -189,7 +196,7 @@ impl AttemptPaths {
         let usable = env.parents(self.target);
         let asked = &mut self.failed().parents;
         asked.push(parent);
-        if failure.cause != Cause::ParentUnusable
+        if failure.cause != FailureCause::ParentUnusable
             && asked.len() < TRIED_PARENTS
             && let Some(other) = usable.iter().find(|other| !asked.contains(other))
         {
@@ -207,11 +214,11 @@ impl AttemptPaths {
         &mut self,
         failure: SendFailure,
         retries: &Retries<'_>,
-        time: Timing,
+        time: PlanTiming,
         env: &mut impl Environment,
     ) -> PathStep {
         let target = self.target;
-        if env.reach(target) == Reach::Direct
+        if env.reach(target) == TargetReach::Direct
             || !self.failed().relays.can_replace_direct_path(&env.relays(target))
         {
             return PathStep::Failed(failure.blaming(Blame::Replica));
@@ -226,10 +233,10 @@ impl AttemptPaths {
 
     fn after_relay(
         &mut self,
-        relay: Path,
+        relay: ForwardingPath,
         failure: SendFailure,
         retries: &Retries<'_>,
-        time: Timing,
+        time: PlanTiming,
         env: &mut impl Environment,
     ) -> PathStep {
         let candidates = env.relays(self.target);
@@ -249,19 +256,19 @@ impl AttemptPaths {
         &self,
         failure: &SendFailure,
         retries: &Retries<'_>,
-        time: Timing,
+        time: PlanTiming,
         env: &impl Environment,
     ) -> bool {
         if !retries.allows_free_send(failure) {
             return false;
         }
-        if !failure.is_unreached() && failure.cause != Cause::CheckFails {
+        if !failure.is_unreached() && failure.cause != FailureCause::CheckFails {
             return !time.left.is_zero();
         }
 
         // A target that accepts no connection may simply be dead, and another target then needs time too.
         let has_other_target = env.replicas_of(self.target).len() < env.target_count();
-        if failure.cause == Cause::ConnectTimeout && has_other_target {
+        if failure.cause == FailureCause::ConnectTimeout && has_other_target {
             let two_timeouts = retries.rule.connect_timeout.saturating_mul(2);
             return time.waited < two_timeouts && time.left > two_timeouts;
         }
@@ -274,19 +281,25 @@ impl AttemptPaths {
 }
 
 /// Assigns the blame for a failed connection that is not replaced within the attempt.
-fn blame_beyond_connection(path: Path, failure: SendFailure, retries: &Retries<'_>) -> SendFailure {
+fn blame_beyond_connection(
+    path: ForwardingPath,
+    failure: SendFailure,
+    retries: &Retries<'_>,
+) -> SendFailure {
     match failure.cause {
-        Cause::ConnectTimeout | Cause::RelaySilent => return failure.blaming(Blame::Path),
-        Cause::ResponseTimeout => return failure.blaming(Blame::Target),
+        FailureCause::ConnectTimeout | FailureCause::RelaySilent => {
+            return failure.blaming(Blame::Path);
+        }
+        FailureCause::ResponseTimeout => return failure.blaming(Blame::Target),
         _ => {}
     }
-    if path != Path::Direct {
-        return SendFailure { cause: Cause::RelayBroken, blame: Blame::Path, ..failure };
+    if path != ForwardingPath::Direct {
+        return SendFailure { cause: FailureCause::RelayBroken, blame: Blame::Path, ..failure };
     }
 
     // A target may close an idle connection, so it is not blamed if the request can safely be sent
     // again.
-    if failure.cause == Cause::StaleConnection && retries.is_safe_after(&failure) {
+    if failure.cause == FailureCause::StaleConnection && retries.is_safe_after(&failure) {
         return failure;
     }
     failure.blaming(Blame::Replica)

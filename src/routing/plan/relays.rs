@@ -6,10 +6,10 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::time::Duration;
 
-use super::environment::{Environment, RelayCandidate, Verdict};
-use super::failure::{Blame, Cause, SendFailure};
+use super::environment::{Environment, PlanVerdict, RelayCandidate};
+use super::failure::{Blame, FailureCause, SendFailure};
 use super::step::PathStep;
-use crate::path_health::{Path, PathStanding};
+use crate::path_health::{ForwardingPath, PathStanding};
 
 /// After this many relays have failed or refused, only detours are tried. This bounds how long a
 /// request waits for a region that is down.
@@ -25,7 +25,7 @@ const PAUSES_AFTER_CHANGE: [Duration; 6] = [Duration::from_millis(500); 6];
 /// The relays and detours that one attempt has tried.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RelayChoice {
-    failed: Vec<(Path, SendFailure)>,
+    failed: Vec<(ForwardingPath, SendFailure)>,
     /// The failure of the target that relays have reported.
     report: Option<SendFailure>,
     reconnects: u8,
@@ -36,7 +36,7 @@ impl RelayChoice {
     /// Records a failure. Breaks with the failure of the whole attempt if no other path is worth trying.
     pub(super) fn add_failure(
         &mut self,
-        relay: Path,
+        relay: ForwardingPath,
         failure: SendFailure,
         candidates: &[RelayCandidate],
         env: &mut impl Environment,
@@ -44,20 +44,20 @@ impl RelayChoice {
         self.failed.push((relay, failure));
 
         match failure.cause {
-            Cause::RelayRefused => Continue(()),
+            FailureCause::RelayRefused => Continue(()),
             // A request that had little time left says nothing about the relay.
-            Cause::RelaySilent if failure.is_cut_short => Continue(()),
-            Cause::RelayBroken | Cause::RelaySilent => {
+            FailureCause::RelaySilent if failure.is_cut_short => Continue(()),
+            FailureCause::RelayBroken | FailureCause::RelaySilent => {
                 if self.is_worth_reconnecting(relay, failure.cause, candidates) {
                     self.reconnects += 1;
                     self.failed.pop();
                 } else {
-                    env.record(Verdict::RelayUnreachable);
+                    env.record(PlanVerdict::RelayUnreachable);
                 }
                 Continue(())
             }
             // The tunnels that are open work, so the target stays in service.
-            Cause::DetourFull => match self.best(candidates) {
+            FailureCause::DetourFull => match self.best(candidates) {
                 Some(other) if other.is_reachable => Continue(()),
                 _ => Break(failure),
             },
@@ -83,11 +83,11 @@ impl RelayChoice {
         }
 
         // The rule may be new here, and on its way to the relays that have refused the request.
-        if self.failed.iter().any(|(_, failure)| failure.cause == Cause::RelayRefused)
+        if self.failed.iter().any(|(_, failure)| failure.cause == FailureCause::RelayRefused)
             && let Some(pause) = self.next_pause(env)
         {
             self.pauses += 1;
-            self.failed.retain(|(_, failure)| failure.cause != Cause::RelayRefused);
+            self.failed.retain(|(_, failure)| failure.cause != FailureCause::RelayRefused);
             return Some(PathStep::Wait(pause));
         }
 
@@ -115,11 +115,11 @@ impl RelayChoice {
     }
 
     /// Records a failure that a comparison has already attributed to this relay.
-    pub(super) fn give_up(&mut self, relay: Path, failure: SendFailure) {
+    pub(super) fn give_up(&mut self, relay: ForwardingPath, failure: SendFailure) {
         self.failed.push((relay, failure));
     }
 
-    fn has_failed(&self, relay: Path) -> bool {
+    fn has_failed(&self, relay: ForwardingPath) -> bool {
         self.failed.iter().any(|(path, _)| *path == relay)
     }
 
@@ -127,7 +127,7 @@ impl RelayChoice {
     /// health check.
     fn add_report(
         &mut self,
-        relay: Path,
+        relay: ForwardingPath,
         failure: SendFailure,
         candidates: &[RelayCandidate],
         env: &mut impl Environment,
@@ -173,8 +173,8 @@ impl RelayChoice {
 
     fn is_worth_reconnecting(
         &self,
-        relay: Path,
-        cause: Cause,
+        relay: ForwardingPath,
+        cause: FailureCause,
         candidates: &[RelayCandidate],
     ) -> bool {
         if relay.is_detour() || self.report.is_some() || self.reconnects >= MAX_RECONNECTS {
@@ -182,7 +182,7 @@ impl RelayChoice {
         }
 
         let mut others = candidates.iter().filter(|it| it.is_reachable && self.may_try(it));
-        if cause == Cause::RelayBroken {
+        if cause == FailureCause::RelayBroken {
             // Another node behind the same address is better than a detour.
             return others.all(|other| other.path.is_detour());
         }
@@ -211,8 +211,8 @@ fn may_connect(relay: &RelayCandidate) -> bool {
 
 /// Blames the target for what relays have reported, because no relay is left that might disagree.
 fn confirm(report: SendFailure, env: &mut impl Environment) -> SendFailure {
-    if report.cause == Cause::CheckFails {
-        env.record(Verdict::TargetDown);
+    if report.cause == FailureCause::CheckFails {
+        env.record(PlanVerdict::TargetDown);
     }
     report.blaming(Blame::Target)
 }

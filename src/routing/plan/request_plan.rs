@@ -1,13 +1,13 @@
 //! The plan of one request. It asks `paths` whether the attempt can go on, and otherwise `targets` whether
 //! another attempt follows.
 
-use super::environment::{Environment, Timing, Verdict};
+use super::environment::{Environment, PlanTiming, PlanVerdict};
 use super::failure::SendFailure;
 use super::paths::AttemptPaths;
 use super::retries::Retries;
-use super::step::{NextSend, PathStep, Purpose, Step, StopReason};
-use super::targets::{FailedAttempt, Scope, TargetChoice};
-use crate::path_health::Path;
+use super::step::{NextSend, PathStep, PlanStep, Purpose, StopReason};
+use super::targets::{FailedAttempt, PlanScope, TargetChoice};
+use crate::path_health::ForwardingPath;
 
 /// Decides where a request goes next, and counts its sends and retries.
 #[derive(Clone, Debug)]
@@ -22,7 +22,7 @@ pub struct Plan<'r> {
 impl<'r> Plan<'r> {
     /// The plan of a request whose first attempt goes to this target.
     #[inline]
-    pub fn new(retries: Retries<'r>, scope: Scope, target: usize) -> Plan<'r> {
+    pub fn new(retries: Retries<'r>, scope: PlanScope, target: usize) -> Plan<'r> {
         let targets = TargetChoice::new(scope);
         let attempt = AttemptPaths::new(target, targets.connection);
         Plan { retries, targets, attempt, after_backoff: None }
@@ -30,19 +30,24 @@ impl<'r> Plan<'r> {
 
     /// The first step, which is always a send.
     #[inline]
-    pub fn first(&mut self, env: &impl Environment) -> Step {
+    pub fn first(&mut self, env: &impl Environment) -> PlanStep {
         self.attempt.choose_first_path(env);
         self.send(Purpose::First)
     }
 
     /// The step after a failed send.
-    pub fn next(&mut self, failure: SendFailure, time: Timing, env: &mut impl Environment) -> Step {
+    pub fn next(
+        &mut self,
+        failure: SendFailure,
+        time: PlanTiming,
+        env: &mut impl Environment,
+    ) -> PlanStep {
         let step = self.attempt.after_failure(failure, &self.retries, time, env);
         self.continue_attempt(step, time, env)
     }
 
     /// The step after a wait.
-    pub fn resume(&mut self, time: Timing, env: &mut impl Environment) -> Step {
+    pub fn resume(&mut self, time: PlanTiming, env: &mut impl Environment) -> PlanStep {
         if let Some(target) = self.after_backoff.take() {
             return self.begin_attempt(target, env);
         }
@@ -54,11 +59,11 @@ impl<'r> Plan<'r> {
     /// The step after a hedged attempt has failed on `path`. The hedged attempt had its own plan.
     pub fn after_hedge(
         &mut self,
-        path: Path,
+        path: ForwardingPath,
         failure: SendFailure,
-        time: Timing,
+        time: PlanTiming,
         env: &mut impl Environment,
-    ) -> Step {
+    ) -> PlanStep {
         self.attempt.path = Some(path);
         self.after_attempt(failure, time, env)
     }
@@ -67,13 +72,13 @@ impl<'r> Plan<'r> {
     fn after_attempt(
         &mut self,
         failure: SendFailure,
-        time: Timing,
+        time: PlanTiming,
         env: &mut impl Environment,
-    ) -> Step {
-        if self.scope() == Scope::Attempt {
-            return Step::Stop(StopReason::LeftToSender, failure);
+    ) -> PlanStep {
+        if self.scope() == PlanScope::Attempt {
+            return PlanStep::Stop(StopReason::LeftToSender, failure);
         }
-        env.record(Verdict::AttemptFailed(failure));
+        env.record(PlanVerdict::AttemptFailed(failure));
 
         let failed =
             FailedAttempt { target: self.attempt.target, path: self.attempt.path, failure };
@@ -81,10 +86,10 @@ impl<'r> Plan<'r> {
             Ok(next) if next.pause.is_zero() => self.begin_attempt(next.target, env),
             Ok(next) => {
                 self.after_backoff = Some(next.target);
-                Step::Wait(next.pause)
+                PlanStep::Wait(next.pause)
             }
-            Err(_) if self.scope() == Scope::Rule && self.retries.waits_after(&failure) => {
-                Step::AwaitTarget(failure)
+            Err(_) if self.scope() == PlanScope::Rule && self.retries.waits_after(&failure) => {
+                PlanStep::AwaitTarget(failure)
             }
             Err(reason) => {
                 // Only a request that asked for a retry shows whether retries help.
@@ -92,7 +97,7 @@ impl<'r> Plan<'r> {
                     let rule = self.retries.rule;
                     rule.budget.timed_out(&rule.retry.budget, time.now);
                 }
-                Step::Stop(reason, failure)
+                PlanStep::Stop(reason, failure)
             }
         }
     }
@@ -113,7 +118,7 @@ impl<'r> Plan<'r> {
 
     /// How far the plan may move the request.
     #[inline]
-    pub fn scope(&self) -> Scope {
+    pub fn scope(&self) -> PlanScope {
         self.targets.scope
     }
 
@@ -125,30 +130,30 @@ impl<'r> Plan<'r> {
     fn continue_attempt(
         &mut self,
         step: PathStep,
-        time: Timing,
+        time: PlanTiming,
         env: &mut impl Environment,
-    ) -> Step {
+    ) -> PlanStep {
         match step {
             PathStep::SamePath => self.send(Purpose::SamePath),
             PathStep::NextPath(path) => {
                 self.attempt.change_path(path, self.targets.connection);
                 self.send(Purpose::NextPath)
             }
-            PathStep::Wait(pause) => Step::Wait(pause),
+            PathStep::Wait(pause) => PlanStep::Wait(pause),
             PathStep::Failed(failure) => self.after_attempt(failure, time, env),
         }
     }
 
-    fn begin_attempt(&mut self, target: usize, env: &impl Environment) -> Step {
+    fn begin_attempt(&mut self, target: usize, env: &impl Environment) -> PlanStep {
         self.attempt = AttemptPaths::new(target, self.targets.connection);
         self.attempt.choose_first_path(env);
         self.send(Purpose::NextAttempt)
     }
 
     #[inline]
-    fn send(&mut self, purpose: Purpose) -> Step {
+    fn send(&mut self, purpose: Purpose) -> PlanStep {
         self.retries.count_send();
         let AttemptPaths { target, path, connection, .. } = self.attempt;
-        Step::Send(NextSend { target, path, connection, purpose })
+        PlanStep::Send(NextSend { target, path, connection, purpose })
     }
 }

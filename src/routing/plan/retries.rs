@@ -6,10 +6,10 @@ use http::StatusCode;
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::{Retry, RetryOn};
 
-use super::failure::{BodyState, Cause, Delivery, Pushback, SendFailure};
+use super::failure::{BodyState, FailureCause, Pushback, RequestDelivery, SendFailure};
 use super::step::StopReason;
 use crate::balance::budget::Budget;
-use crate::path_health::Path;
+use crate::path_health::ForwardingPath;
 
 /// After this many sends, each further send uses a retry.
 ///
@@ -115,8 +115,8 @@ impl<'r> Retries<'r> {
     /// harm.
     pub(super) fn is_safe_after(&self, failure: &SendFailure) -> bool {
         failure.body == BodyState::Kept
-            && failure.delivery != Delivery::InTransit
-            && (failure.delivery == Delivery::Unsent || self.may_repeat())
+            && failure.delivery != RequestDelivery::InTransit
+            && (failure.delivery == RequestDelivery::Unsent || self.may_repeat())
     }
 
     /// Whether the request waits for a target after this failure, if it has no further attempt.
@@ -124,7 +124,9 @@ impl<'r> Retries<'r> {
         let is_unavailable = failure.is_unreached()
             || matches!(
                 failure.cause,
-                Cause::CheckFails | Cause::RefusedStream | Cause::StaleConnection
+                FailureCause::CheckFails
+                    | FailureCause::RefusedStream
+                    | FailureCause::StaleConnection
             );
         self.rule.waits_for_target && is_unavailable && failure.is_intact()
     }
@@ -138,22 +140,22 @@ impl<'r> Retries<'r> {
     pub(super) fn check(
         &self,
         failure: &SendFailure,
-        path: Option<Path>,
+        path: Option<ForwardingPath>,
     ) -> Result<(), StopReason> {
-        if matches!(failure.cause, Cause::Status(_))
+        if matches!(failure.cause, FailureCause::Status(_))
             && !self.names(failure.status, failure.grpc_status)
         {
             return Err(StopReason::NotInRetryOn);
         }
 
-        if failure.delivery != Delivery::Unsent && self.kind == RequestKind::Write {
+        if failure.delivery != RequestDelivery::Unsent && self.kind == RequestKind::Write {
             return Err(StopReason::NotIdempotent);
         }
-        if failure.delivery == Delivery::InTransit {
+        if failure.delivery == RequestDelivery::InTransit {
             return Err(StopReason::InTransit);
         }
 
-        if failure.cause == Cause::Status(Pushback::Forbidden) {
+        if failure.cause == FailureCause::Status(Pushback::Forbidden) {
             return Err(StopReason::Pushback);
         }
         if !self.has_any() {
@@ -172,12 +174,16 @@ impl<'r> Retries<'r> {
     }
 
     /// Whether the rule asks for a retry after this failure on this path.
-    pub(super) fn is_retried_by_rule(&self, failure: &SendFailure, path: Option<Path>) -> bool {
+    pub(super) fn is_retried_by_rule(
+        &self,
+        failure: &SendFailure,
+        path: Option<ForwardingPath>,
+    ) -> bool {
         let on = &self.rule.retry.on;
-        if failure.delivery == Delivery::Unsent {
+        if failure.delivery == RequestDelivery::Unsent {
             // A relay does not report whether a connection or a stream was refused.
-            let may_be_refused_stream =
-                failure.cause == Cause::RefusedStream || path.is_some_and(|it| it != Path::Direct);
+            let may_be_refused_stream = failure.cause == FailureCause::RefusedStream
+                || path.is_some_and(|it| it != ForwardingPath::Direct);
             if on.contains(&RetryOn::ConnectFailure)
                 || may_be_refused_stream && on.contains(&RetryOn::RefusedStream)
             {
@@ -188,13 +194,16 @@ impl<'r> Retries<'r> {
         // A status in `retry.on` also covers the failures for which this node would respond with
         // that status.
         let has_status = self.names(failure.status, failure.grpc_status);
-        self.kind != RequestKind::Write && (has_status || failure.cause == Cause::StaleResponse)
+        self.kind != RequestKind::Write
+            && (has_status || failure.cause == FailureCause::StaleResponse)
     }
 
     /// Whether a rule without `retry.on` repeats the request at another target, as nginx does.
     pub(super) fn is_retried_by_default(&self, failure: &SendFailure) -> bool {
-        matches!(failure.cause, Cause::Closed | Cause::StaleConnection | Cause::RelayBroken)
-            && self.kind == RequestKind::Read
+        matches!(
+            failure.cause,
+            FailureCause::Closed | FailureCause::StaleConnection | FailureCause::RelayBroken
+        ) && self.kind == RequestKind::Read
             && self.rule.has_default_on
     }
 

@@ -5,11 +5,11 @@ use std::time::Duration;
 use tradewind_model::words;
 
 use super::failure::SendFailure;
-use crate::path_health::Path;
+use crate::path_health::ForwardingPath;
 
 /// What the proxy does next with a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum PlanStep {
     /// Send the request.
     Send(NextSend),
     /// Wait this long, and then resume the plan.
@@ -28,16 +28,16 @@ pub struct NextSend {
     pub target: usize,
     /// The path to the target, or `None` if the target needs a relay and has none. The send then
     /// fails at once.
-    pub path: Option<Path>,
+    pub path: Option<ForwardingPath>,
     /// Whether a pooled connection may be used.
-    pub connection: Connection,
+    pub connection: ConnectionReuse,
     /// How this send relates to the previous send.
     pub purpose: Purpose,
 }
 
 /// Which connection a send may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Connection {
+pub enum ConnectionReuse {
     /// A pooled connection, if there is one.
     Any,
     /// A new connection, because a pooled connection has broken and the others may be stale too.
@@ -91,7 +91,7 @@ words! {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum PathStep {
     SamePath,
-    NextPath(Path),
+    NextPath(ForwardingPath),
     Wait(Duration),
     /// The attempt is over, and this failure has its final blame.
     Failed(SendFailure),

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use super::environment::{Binding, Environment, Timing};
-use super::failure::{Blame, Cause, Pushback, SendFailure};
+use super::environment::{Binding, Environment, PlanTiming};
+use super::failure::{Blame, FailureCause, Pushback, SendFailure};
 use super::retries::Retries;
-use super::step::{Connection, StopReason};
-use crate::path_health::Path;
+use super::step::{ConnectionReuse, StopReason};
+use crate::path_health::ForwardingPath;
 
 /// A host name has failed once this many of its replicas refuse a connection. A replica that times
 /// out uses half of this limit.
@@ -14,7 +14,7 @@ const MAX_REPLICA_FAILURES: u8 = 16;
 
 /// How far a plan may move its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scope {
+pub enum PlanScope {
     /// The request may go to any target of the rule.
     Rule,
     /// The request stays among the replicas of its target, which another node has chosen.
@@ -26,13 +26,13 @@ pub enum Scope {
 /// The targets that one request has tried.
 #[derive(Clone, Debug)]
 pub(super) struct TargetChoice {
-    pub(super) scope: Scope,
+    pub(super) scope: PlanScope,
     pub(super) tried: Vec<usize>,
     /// Which connections further sends may use. It becomes `New` after a retry for a broken
     /// connection.
-    pub(super) connection: Connection,
+    pub(super) connection: ConnectionReuse,
     /// Whether the current attempt has used a retry.
-    cost: Cost,
+    cost: AttemptCost,
     /// The failures among the replicas of the current host name, as counted towards
     /// `MAX_REPLICA_FAILURES`.
     replica_failures: u8,
@@ -42,20 +42,20 @@ pub(super) struct TargetChoice {
 
 pub(super) struct FailedAttempt {
     pub(super) target: usize,
-    pub(super) path: Option<Path>,
+    pub(super) path: Option<ForwardingPath>,
     pub(super) failure: SendFailure,
 }
 
 pub(super) struct NextAttempt {
     pub(super) target: usize,
     pub(super) pause: Duration,
-    cost: Cost,
+    cost: AttemptCost,
 }
 
 /// Whether an attempt uses one of `retry.attempts`. Independently of this, every further attempt
 /// except a `replacement` is charged to the retry budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Cost {
+enum AttemptCost {
     Free,
     /// The attempt uses a retry, which is refunded if its target turns out to be gone, so that
     /// another target can be tried.
@@ -65,12 +65,12 @@ enum Cost {
 
 impl TargetChoice {
     #[inline]
-    pub(super) fn new(scope: Scope) -> TargetChoice {
+    pub(super) fn new(scope: PlanScope) -> TargetChoice {
         TargetChoice {
             scope,
             tried: Vec::new(),
-            connection: Connection::Any,
-            cost: Cost::Free,
+            connection: ConnectionReuse::Any,
+            cost: AttemptCost::Free,
             replica_failures: 0,
             replaced: 0,
         }
@@ -81,7 +81,7 @@ impl TargetChoice {
         &mut self,
         failed: &FailedAttempt,
         retries: &mut Retries<'_>,
-        time: Timing,
+        time: PlanTiming,
         env: &impl Environment,
     ) -> Result<NextAttempt, StopReason> {
         let failure = &failed.failure;
@@ -93,26 +93,26 @@ impl TargetChoice {
         }
 
         if failure.is_intact() {
-            if self.cost == Cost::RefundableRetry {
+            if self.cost == AttemptCost::RefundableRetry {
                 retries.refund();
             }
             if retries.has_free_send()
                 && let Some(target) = self.replacement(failed, env)
             {
-                self.cost = Cost::Free;
-                return Ok(NextAttempt::at_once(target, Cost::Free));
+                self.cost = AttemptCost::Free;
+                return Ok(NextAttempt::at_once(target, AttemptCost::Free));
             }
         }
 
         let next = if self.is_worth_new_connection(failed, retries, env) {
-            self.connection = Connection::New;
+            self.connection = ConnectionReuse::New;
             self.after_broken_connection(failed, retries, env)
         } else {
             self.retry(failed, retries, time, env)?
         };
 
         retries.spend_budget(failure, time.now)?;
-        if next.cost != Cost::Free {
+        if next.cost != AttemptCost::Free {
             retries.take();
         }
         self.cost = next.cost;
@@ -128,12 +128,12 @@ impl TargetChoice {
     /// Finds a target that can take an unsent request without using a retry.
     fn replacement(&mut self, failed: &FailedAttempt, env: &impl Environment) -> Option<usize> {
         // A node in the target's region would not have chosen a target that fails its check.
-        if failed.failure.cause == Cause::CheckFails && self.replaced < env.target_count() {
+        if failed.failure.cause == FailureCause::CheckFails && self.replaced < env.target_count() {
             self.replaced += 1;
             return env.pick_target(&self.tried);
         }
 
-        if let Cause::LostRace(winner) = failed.failure.cause {
+        if let FailureCause::LostRace(winner) = failed.failure.cause {
             self.mark_tried(failed.target);
             return Some(winner);
         }
@@ -150,11 +150,15 @@ impl TargetChoice {
         self.mark_tried(failed.target);
 
         self.replica_failures += match failed.failure.cause {
-            Cause::ConnectTimeout | Cause::RelaySilent if failed.failure.is_cut_short => {
+            FailureCause::ConnectTimeout | FailureCause::RelaySilent
+                if failed.failure.is_cut_short =>
+            {
                 MAX_REPLICA_FAILURES
             }
-            Cause::ConnectTimeout | Cause::RelaySilent => MAX_REPLICA_FAILURES / 2,
-            Cause::NameUnknown | Cause::Overloaded | Cause::DetourFull => MAX_REPLICA_FAILURES,
+            FailureCause::ConnectTimeout | FailureCause::RelaySilent => MAX_REPLICA_FAILURES / 2,
+            FailureCause::NameUnknown | FailureCause::Overloaded | FailureCause::DetourFull => {
+                MAX_REPLICA_FAILURES
+            }
             _ => 1,
         };
         if self.replica_failures < MAX_REPLICA_FAILURES
@@ -184,7 +188,7 @@ impl TargetChoice {
         }
 
         // A second broken connection is the target's fault, and no longer bad luck.
-        if self.connection == Connection::New {
+        if self.connection == ConnectionReuse::New {
             return false;
         }
         if failure.blame == Blame::Connection {
@@ -211,31 +215,34 @@ impl TargetChoice {
         let replicas = env.replicas_of(own);
 
         // A request that stays although the rule has other targets keeps its retry for them.
-        let cost_of_staying =
-            if replicas.len() < env.target_count() { Cost::Free } else { Cost::RefundableRetry };
+        let cost_of_staying = if replicas.len() < env.target_count() {
+            AttemptCost::Free
+        } else {
+            AttemptCost::RefundableRetry
+        };
 
         if is_stale && binding != Binding::Free {
             return NextAttempt::at_once(own, cost_of_staying);
         }
         if binding == Binding::Cookie || retries.check(&failure, path).is_err() {
-            return NextAttempt::at_once(own, Cost::RefundableRetry);
+            return NextAttempt::at_once(own, AttemptCost::RefundableRetry);
         }
 
         self.mark_tried(own);
         let other = match env.pick_replica(own, &self.tried) {
             Some(sibling) if sibling != own => sibling,
-            _ if self.scope == Scope::Rule => env.pick_target(&self.tried).unwrap_or(own),
+            _ if self.scope == PlanScope::Rule => env.pick_target(&self.tried).unwrap_or(own),
             _ => own,
         };
 
         if other == own {
-            NextAttempt::at_once(own, Cost::RefundableRetry)
+            NextAttempt::at_once(own, AttemptCost::RefundableRetry)
         } else if replicas.contains(&other) {
             NextAttempt::at_once(other, cost_of_staying)
         } else if is_stale && env.level(other) > env.level(own) {
             NextAttempt::at_once(own, cost_of_staying)
         } else {
-            NextAttempt::at_once(other, Cost::Retry)
+            NextAttempt::at_once(other, AttemptCost::Retry)
         }
     }
 
@@ -245,10 +252,10 @@ impl TargetChoice {
         &mut self,
         failed: &FailedAttempt,
         retries: &Retries<'_>,
-        time: Timing,
+        time: PlanTiming,
         env: &impl Environment,
     ) -> Result<NextAttempt, StopReason> {
-        if self.scope != Scope::Rule {
+        if self.scope != PlanScope::Rule {
             return Err(StopReason::LeftToSender);
         }
         retries.check(&failed.failure, failed.path)?;
@@ -261,7 +268,7 @@ impl TargetChoice {
         }
 
         let pause = match failed.failure.cause {
-            Cause::Status(Pushback::Pause(pause)) => pause,
+            FailureCause::Status(Pushback::Pause(pause)) => pause,
             _ if has_failed => retries.backoff(env.random()),
             _ => Duration::ZERO,
         };
@@ -270,12 +277,12 @@ impl TargetChoice {
         if pause >= time.left {
             return Err(StopReason::NoTimeLeft);
         }
-        Ok(NextAttempt { target, pause, cost: Cost::Retry })
+        Ok(NextAttempt { target, pause, cost: AttemptCost::Retry })
     }
 }
 
 impl NextAttempt {
-    fn at_once(target: usize, cost: Cost) -> NextAttempt {
+    fn at_once(target: usize, cost: AttemptCost) -> NextAttempt {
         NextAttempt { target, pause: Duration::ZERO, cost }
     }
 }

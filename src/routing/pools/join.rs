@@ -26,7 +26,7 @@ use crate::balance::sets::SetName;
 const JOINED_INDEX: u32 = 1 << 31;
 
 /// A target of a pool, as one rule uses it.
-struct Member<'p> {
+struct PoolMember<'p> {
     /// The index of the pool's entry in the rule.
     entry: usize,
     added_by: &'p RuleId,
@@ -59,7 +59,7 @@ impl Pools {
         members.sort_by_key(|it| (it.entry, it.added_by, it.index));
 
         // An address that occurs in several pools also gets its weight from the other pools.
-        keep_those_with_a_share(&mut repeated, &members, own);
+        retain_weighted_repeats(&mut repeated, &members, own);
         let totals = totals(members.iter().chain(&repeated));
         let factor = scale_factor(entries, own, &totals);
         let mut further_weights: BTreeMap<&TargetAddress, u32> = BTreeMap::new();
@@ -115,11 +115,11 @@ impl Pools {
         entries: &[PoolEntry],
         own: &[Target],
         region: &str,
-    ) -> (Vec<Member<'_>>, Vec<Member<'_>>) {
+    ) -> (Vec<PoolMember<'_>>, Vec<PoolMember<'_>>) {
         let mut members = Vec::new();
         for (at, entry) in entries.iter().enumerate() {
             for (added_by, targets) in self.sources(&entry.name) {
-                members.extend(targets.iter().enumerate().map(|(index, target)| Member {
+                members.extend(targets.iter().enumerate().map(|(index, target)| PoolMember {
                     entry: at,
                     added_by,
                     index,
@@ -146,7 +146,11 @@ impl Pools {
 
 /// Keeps a repeated occurrence only if both it and the preferred occurrence of its address get
 /// requests, at the same priority.
-fn keep_those_with_a_share(repeated: &mut Vec<Member<'_>>, members: &[Member<'_>], own: &[Target]) {
+fn retain_weighted_repeats(
+    repeated: &mut Vec<PoolMember<'_>>,
+    members: &[PoolMember<'_>],
+    own: &[Target],
+) {
     if repeated.is_empty() {
         return;
     }
@@ -158,7 +162,7 @@ fn keep_those_with_a_share(repeated: &mut Vec<Member<'_>>, members: &[Member<'_>
     repeated.retain(|it| it.is_used && used.contains(&(&it.target.address, it.priority)));
 }
 
-impl Member<'_> {
+impl PoolMember<'_> {
     fn is_remote(&self, region: &str) -> bool {
         !self.target.region.eq_ignore_ascii_case(region)
     }
@@ -175,7 +179,7 @@ impl Member<'_> {
     }
 }
 
-fn totals<'m>(members: impl Iterator<Item = &'m Member<'m>>) -> Totals {
+fn totals<'m>(members: impl Iterator<Item = &'m PoolMember<'m>>) -> Totals {
     let mut totals = Totals::new();
     for member in members.filter(|member| member.is_used) {
         *totals.entry((member.entry, member.priority)).or_default() +=

@@ -16,9 +16,7 @@ use tradewind_routing::matching::captures::{Captured, FilterGroups};
 use tradewind_routing::matching::condition::Conditions;
 use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_routing::matching::preflight::Preflight;
-use tradewind_routing::matching::protection::conditions::{
-    Expressions, ProtectingConditions, Sense,
-};
+use tradewind_routing::matching::protection::conditions::{ProtectingConditions, RegexMode, Sense};
 
 use super::active_limit::{self, ActiveLimit};
 use super::auth::AuthMethod;
@@ -34,36 +32,36 @@ use super::vary::{headers_in, vary_by};
 /// The compiled filters of an active rule, grouped by stage.
 #[derive(Debug, Default)]
 pub struct ActiveFilters {
-    /// The `when` of each conditional filter. `Step::when` is an index into this list.
+    /// The `when` of each conditional filter. `FilterStep::when` is an index into this list.
     pub(super) conditions: Vec<Arc<When>>,
     /// Filters that may respond before a target is chosen.
-    pub answer: Stage<dyn AnswerRequest>,
-    pub limits: Stage<ActiveLimit>,
-    pub auth: Stage<AuthMethod>,
+    pub answer: FilterStage<dyn AnswerRequest>,
+    pub limits: FilterStage<ActiveLimit>,
+    pub auth: FilterStage<AuthMethod>,
     /// Rewrites of the URL and `Host`. The first that applies runs when the rule is chosen.
-    pub rewrite: Stage<Rewrite>,
+    pub rewrite: FilterStage<Rewrite>,
     /// The share of requests that each `abort` filter fails. The first that applies is used.
-    pub abort: Stage<f64>,
-    pub mirrors: Stage<Mirror>,
+    pub abort: FilterStage<f64>,
+    pub mirrors: FilterStage<Mirror>,
     /// Header edits for the request to the target, which run once its head is complete.
-    pub request: Stage<dyn EditHead>,
+    pub request: FilterStage<dyn EditHead>,
     /// The `cache` filters. The first that applies is used.
-    pub cache: Stage<CacheFilter>,
+    pub cache: FilterStage<CacheFilter>,
     /// Header edits for responses that come from a target or from the rule itself.
-    pub response: Stage<dyn EditHead>,
+    pub response: FilterStage<dyn EditHead>,
     /// Header edits for the proxy's own error responses. Only sites contribute these edits.
-    pub own_errors: Stage<dyn EditHead>,
+    pub own_errors: FilterStage<dyn EditHead>,
     /// The `cors` filters. The first that applies edits every response, including the proxy's own
     /// errors.
-    pub cors: Stage<dyn CrossOrigin>,
+    pub cors: FilterStage<dyn CrossOrigin>,
     /// Whether the `when` of a `cors` filter reads `Origin`, so that all responses vary by it.
     pub cors_depends_on_origin: bool,
     /// The error page filters. The first that applies and has a page for the error is used.
-    pub errors: Stage<dyn ReplaceError>,
+    pub errors: FilterStage<dyn ReplaceError>,
     /// The `compression` filters. The first that applies is used.
-    pub compression: Stage<dyn CompressResponse>,
+    pub compression: FilterStage<dyn CompressResponse>,
     /// Whether requests are written to the access log. The first filter that applies decides.
-    pub access_log: Stage<bool>,
+    pub access_log: FilterStage<bool>,
 }
 
 /// The conditions of one filter.
@@ -79,10 +77,10 @@ pub(super) enum When {
 
 /// The filters that run at one stage of a request, in order.
 #[derive(Debug)]
-pub struct Stage<T: ?Sized>(pub(super) Vec<Step<T>>);
+pub struct FilterStage<T: ?Sized>(pub(super) Vec<FilterStep<T>>);
 
 #[derive(Debug)]
-pub(super) struct Step<T: ?Sized> {
+pub(super) struct FilterStep<T: ?Sized> {
     /// An index into `ActiveFilters::conditions`, or `None` if the step always applies.
     pub(super) when: Option<usize>,
     /// The index of the filter's kind in `KINDS`.
@@ -129,7 +127,7 @@ pub trait EditHead: Debug + Send + Sync {
 /// A filter that may respond to a request before a target receives it.
 pub trait AnswerRequest: Debug + Send + Sync {
     /// Returns a response, or `None` to let the request pass.
-    fn answer(&self, request: &MatchInput<'_>) -> Option<Answer<'_>>;
+    fn answer(&self, request: &MatchInput<'_>) -> Option<FilterAnswer<'_>>;
 
     /// Whether the filter may respond to this method. If not, `answer` need not be called.
     fn may_answer(&self, _method: &Method) -> bool {
@@ -156,7 +154,7 @@ pub trait CrossOrigin: Debug + Send + Sync {
 }
 
 #[derive(Debug)]
-pub enum Answer<'f> {
+pub enum FilterAnswer<'f> {
     /// Responds with this error status.
     Refuse(StatusCode),
     /// Closes the connection without a response.
@@ -275,7 +273,7 @@ impl When {
         };
 
         if let Some(sense) = sense {
-            return When::Protecting(ProtectingConditions::new(when, sense, Expressions::Compiled));
+            return When::Protecting(ProtectingConditions::new(when, sense, RegexMode::Compiled));
         }
 
         // `Route::compile` has already checked the size of every expression in the rule.
@@ -292,8 +290,8 @@ impl When {
 }
 
 impl Activation<'_> {
-    fn step<T: ?Sized>(&self, does: Arc<T>) -> Step<T> {
-        Step { when: self.when, order: self.order, source: self.source, does }
+    fn step<T: ?Sized>(&self, does: Arc<T>) -> FilterStep<T> {
+        FilterStep { when: self.when, order: self.order, source: self.source, does }
     }
 
     pub(super) fn answer(&mut self, does: Arc<impl AnswerRequest + 'static>) {
@@ -382,7 +380,7 @@ fn reads_origin(alternative: &Alternative) -> bool {
     in_further || alternative.headers.iter().any(|(name, _)| name == "origin")
 }
 
-impl<T: ?Sized> Stage<T> {
+impl<T: ?Sized> FilterStage<T> {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -398,7 +396,7 @@ impl<T: ?Sized> Stage<T> {
     }
 }
 
-impl Stage<dyn EditHead> {
+impl FilterStage<dyn EditHead> {
     /// Visits the edited headers that belong in the cache key of this request.
     pub fn keyed_fields(
         &self,
@@ -411,14 +409,14 @@ impl Stage<dyn EditHead> {
     }
 }
 
-impl Stage<ActiveLimit> {
+impl FilterStage<ActiveLimit> {
     /// Carries the clients' usage over from the limits of an `earlier` version of the rule.
-    pub fn succeed(&self, earlier: &Stage<ActiveLimit>) {
+    pub fn succeed(&self, earlier: &FilterStage<ActiveLimit>) {
         active_limit::succeed(self.all().collect(), earlier.all().collect());
     }
 }
 
-impl Stage<AuthMethod> {
+impl FilterStage<AuthMethod> {
     /// Whether an authentication method can set this header in any spelling, so that the client's
     /// own value must not be used. `Authorization` is not reserved, because it carries the client's
     /// credentials.
@@ -428,8 +426,8 @@ impl Stage<AuthMethod> {
     }
 }
 
-impl<T: ?Sized> Default for Stage<T> {
+impl<T: ?Sized> Default for FilterStage<T> {
     fn default() -> Self {
-        Stage(Vec::new())
+        FilterStage(Vec::new())
     }
 }

@@ -7,7 +7,7 @@ use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::{Action, Filter, Rule};
 
 use super::kinds::client_headers::{self, ClientHeaders};
-use super::{AllowedIn, Effect, Inheritance, Kind, WithPassthrough, kind_of};
+use super::{AllowedIn, FilterEffect, FilterKind, Inheritance, WithPassthrough, kind_of};
 
 /// How much of a rule or a site applies to the requests in question.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -20,8 +20,8 @@ pub enum Extent {
 }
 
 /// A filter of a rule or site that can apply to a request.
-pub struct Applied<'r> {
-    pub kind: &'static Kind,
+pub struct AppliedFilter<'r> {
+    pub kind: &'static FilterKind,
     pub filter: &'r Filter,
     /// The index in `levels` of the rule or site that has the filter.
     pub level: usize,
@@ -34,7 +34,9 @@ pub struct Applied<'r> {
 
 /// Returns the filters that can apply, in the order of `levels`. `levels` has the rule first, if
 /// there is one, and then the sites from the most to the least specific.
-pub fn applied_filters<'r>(levels: &[(&'r Rule, Extent)]) -> impl Iterator<Item = Applied<'r>> {
+pub fn applied_filters<'r>(
+    levels: &[(&'r Rule, Extent)],
+) -> impl Iterator<Item = AppliedFilter<'r>> {
     let all = levels.iter().enumerate().flat_map(|(level, (rule, _))| {
         rule.listed_filters().enumerate().map(move |(index, filter)| (level, index, filter))
     });
@@ -65,12 +67,12 @@ pub fn applied_filters<'r>(levels: &[(&'r Rule, Extent)]) -> impl Iterator<Item 
             edited.iter().any(|(by, header)| *by < level && *header == (kind.inheritance, name))
         };
         let replaced_headers: Vec<&str> = headers.iter().copied().filter(is_replaced).collect();
-        Some(Applied { kind, filter, level, index, replaced_headers })
+        Some(AppliedFilter { kind, filter, level, index, replaced_headers })
     })
 }
 
 /// Whether a site's filters of this kind have an effect on a rule.
-fn inherits(rule: &Rule, kind: &Kind) -> bool {
+fn inherits(rule: &Rule, kind: &FilterKind) -> bool {
     match rule.action {
         // Protection that needs a request also has an effect: it closes the host's connections.
         _ if Passthrough::of(rule).is_some() => {
@@ -78,7 +80,7 @@ fn inherits(rule: &Rule, kind: &Kind) -> bool {
         }
         Action::Forward(_) | Action::Site => true,
         Action::Ready(_) => kind.allowed_in == AllowedIn::AllRules,
-        Action::Maintenance(_) if kind.effect != Effect::Modifies => false,
+        Action::Maintenance(_) if kind.effect != FilterEffect::Modifies => false,
         _ => kind.allowed_in != AllowedIn::RulesWithTargets,
     }
 }

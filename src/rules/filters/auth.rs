@@ -105,7 +105,7 @@ pub struct RememberBy {
 #[derive(Clone, Debug, PartialEq)]
 pub struct TokenAuth {
     pub keys: KeySource,
-    pub source: TokenSource,
+    pub source: TokenLocation,
     /// The accepted spellings of the issuer. An empty list accepts any issuer.
     pub issuers: Vec<String>,
     /// The token must name one of these audiences. An empty list accepts any audience.
@@ -118,21 +118,21 @@ pub struct TokenAuth {
 
 /// Where requests carry their JWT. Invariant: at least one field is `Some`.
 #[derive(Clone, Debug, PartialEq)]
-pub struct TokenSource {
+pub struct TokenLocation {
     pub header: Option<HeaderName>,
     pub cookie: Option<String>,
 }
 
-impl Default for TokenSource {
-    fn default() -> TokenSource {
-        TokenSource { header: Some(AUTHORIZATION), cookie: None }
+impl Default for TokenLocation {
+    fn default() -> TokenLocation {
+        TokenLocation { header: Some(AUTHORIZATION), cookie: None }
     }
 }
 
-impl TokenSource {
+impl TokenLocation {
     /// Whether the token is only taken from `Authorization`.
     pub fn is_default(&self) -> bool {
-        *self == TokenSource::default()
+        *self == TokenLocation::default()
     }
 }
 
@@ -162,14 +162,14 @@ impl AuthMethod {
 /// Reads the name of a header that authentication sets for the target.
 pub(super) fn header(text: &str) -> Result<String, Flaw> {
     let name = text::header_name(text)?;
-    if RESERVED.contains(&&*name) {
+    if RESERVED_HEADERS.contains(&&*name) {
         return Err(Flaw::new(format!("{} is set by the proxy", quoted(&name))));
     }
     Ok(name)
 }
 
 /// Reads a header value that must not be blank.
-pub(super) fn some_text(text: &str) -> Result<String, Flaw> {
+pub(super) fn non_blank_text(text: &str) -> Result<String, Flaw> {
     match text.trim() {
         "" => Err(Flaw::new("is empty").hint("leave the key out")),
         _ => text::header_value(text),
@@ -189,7 +189,7 @@ pub(super) fn file_name(text: &str) -> Result<String, Flaw> {
         .hint("put the file into the directory `logins` of the node's --data, and name it here"))
 }
 
-const RESERVED: [&str; 9] = [
+const RESERVED_HEADERS: [&str; 9] = [
     "connection",
     "content-length",
     "cookie",

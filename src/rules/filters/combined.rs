@@ -9,12 +9,12 @@
 
 use http::HeaderName;
 
-use super::active::{ActiveFilters, EditHead, Stage, Step};
+use super::active::{ActiveFilters, EditHead, FilterStage, FilterStep};
 use super::auth::AuthMethod;
 use super::source::FilterSource;
 
 /// The filters of one rule or site.
-struct Level<'l> {
+struct FilterLevel<'l> {
     filters: &'l ActiveFilters,
     /// The offset of this level's conditions in the combined list of conditions.
     moved: usize,
@@ -37,9 +37,9 @@ impl ActiveFilters {
         let protecting: Vec<ActiveFilters> = protecting.iter().map(|it| it.protection()).collect();
 
         let mut conditions = Vec::new();
-        let mut levels: Vec<Level<'_>> = Vec::new();
+        let mut levels: Vec<FilterLevel<'_>> = Vec::new();
         for filters in rule.into_iter().chain(sites.iter().copied()).chain(&protecting) {
-            levels.push(Level { filters, moved: conditions.len(), number: levels.len() });
+            levels.push(FilterLevel { filters, moved: conditions.len(), number: levels.len() });
             conditions.extend(filters.conditions.iter().cloned());
         }
 
@@ -60,12 +60,12 @@ impl ActiveFilters {
             rewrite: most_specific_first(&levels, |filters| &filters.rewrite),
             abort: most_specific_first(&levels, |filters| &filters.abort),
             mirrors: most_specific_first(&levels, |filters| &filters.mirrors),
-            request: edits(&levels, |filters| &filters.request),
+            request: merge_edits(&levels, |filters| &filters.request),
             cache: most_specific_first(&levels, |filters| &filters.cache),
-            response: edits(&levels, |filters| &filters.response),
+            response: merge_edits(&levels, |filters| &filters.response),
             cors: most_specific_first(&levels, |filters| &filters.cors),
             cors_depends_on_origin: levels.iter().any(|it| it.filters.cors_depends_on_origin),
-            own_errors: edits(of_sites, |filters| &filters.response),
+            own_errors: merge_edits(of_sites, |filters| &filters.response),
             errors: most_specific_first(&levels, |filters| &filters.errors),
             compression: most_specific_first(&levels, |filters| &filters.compression),
             access_log: most_specific_first(&levels, |filters| &filters.access_log),
@@ -90,7 +90,7 @@ impl ActiveFilters {
 
     /// Returns a copy with only the protecting filters.
     fn protection(&self) -> ActiveFilters {
-        let own = [Level { filters: self, moved: 0, number: 0 }];
+        let own = [FilterLevel { filters: self, moved: 0, number: 0 }];
         let mut answer = most_specific_first(&own, |filters| &filters.answer);
         answer.0.retain(|step| step.does.protects());
 
@@ -105,23 +105,23 @@ impl ActiveFilters {
 }
 
 fn most_specific_first<T: ?Sized>(
-    levels: &[Level<'_>],
-    stage: fn(&ActiveFilters) -> &Stage<T>,
-) -> Stage<T> {
-    let steps = |level: &Level<'_>| -> Vec<Step<T>> {
+    levels: &[FilterLevel<'_>],
+    stage: fn(&ActiveFilters) -> &FilterStage<T>,
+) -> FilterStage<T> {
+    let steps = |level: &FilterLevel<'_>| -> Vec<FilterStep<T>> {
         stage(level.filters).0.iter().map(|step| step.moved(level)).collect()
     };
-    Stage(levels.iter().flat_map(steps).collect())
+    FilterStage(levels.iter().flat_map(steps).collect())
 }
 
 /// Merges the header edits of all levels, with the most specific level last. An edit is dropped if
 /// a more specific level edits the same header unconditionally.
-fn edits(
-    levels: &[Level<'_>],
-    stage: fn(&ActiveFilters) -> &Stage<dyn EditHead>,
-) -> Stage<dyn EditHead> {
+fn merge_edits(
+    levels: &[FilterLevel<'_>],
+    stage: fn(&ActiveFilters) -> &FilterStage<dyn EditHead>,
+) -> FilterStage<dyn EditHead> {
     let mut named: Vec<HeaderName> = Vec::new();
-    let mut kept: Vec<Vec<Step<dyn EditHead>>> = Vec::new();
+    let mut kept: Vec<Vec<FilterStep<dyn EditHead>>> = Vec::new();
     for level in levels {
         let steps = &stage(level.filters).0;
         kept.push(steps.iter().map(|step| step.moved(level).without(&named)).collect());
@@ -130,20 +130,20 @@ fn edits(
         named.extend(unconditional.flat_map(|step| step.does.names()));
     }
 
-    Stage(kept.into_iter().rev().flatten().collect())
+    FilterStage(kept.into_iter().rev().flatten().collect())
 }
 
-impl<T: ?Sized> Step<T> {
-    fn moved(&self, to: &Level<'_>) -> Step<T> {
+impl<T: ?Sized> FilterStep<T> {
+    fn moved(&self, to: &FilterLevel<'_>) -> FilterStep<T> {
         let when = self.when.map(|number| number + to.moved);
         let source = FilterSource { level: to.number, ..self.source };
-        Step { when, order: self.order, source, does: self.does.clone() }
+        FilterStep { when, order: self.order, source, does: self.does.clone() }
     }
 }
 
-impl Step<dyn EditHead> {
-    fn without(self, names: &[HeaderName]) -> Step<dyn EditHead> {
+impl FilterStep<dyn EditHead> {
+    fn without(self, names: &[HeaderName]) -> FilterStep<dyn EditHead> {
         let other = if names.is_empty() { None } else { self.does.without(names) };
-        Step { does: other.unwrap_or(self.does), ..self }
+        FilterStep { does: other.unwrap_or(self.does), ..self }
     }
 }

@@ -16,7 +16,7 @@ use super::header_removal::remove_matching;
 use super::vary::vary_by;
 
 /// The form of a response that a client has stored.
-enum Stored {
+enum StoredForm {
     /// The client has the compressed form, with this entity tag.
     Compressed(HeaderValue),
     Uncompressed,
@@ -48,24 +48,24 @@ pub fn confirm(
 
     let coding = filter.and_then(|filter| AcceptEncoding::of(request).best(filter.codings()));
     match (stored_form(head, request, restored), coding) {
-        (Stored::Compressed(tag), _) => describe_compressed(head, Some(tag)),
+        (StoredForm::Compressed(tag), _) => describe_compressed(head, Some(tag)),
         // The client accepts compression, so the response is evidently never compressed.
-        (Stored::Uncompressed, Some(_)) => return,
-        (Stored::Unknown, Some(coding)) => {
+        (StoredForm::Uncompressed, Some(_)) => return,
+        (StoredForm::Unknown, Some(coding)) => {
             let tag = head.get(ETAG).and_then(|tag| entity_tag::compressed(tag, coding));
             describe_compressed(head, tag);
         }
         // A needless `Vary` only costs cache space, but without it a cache may send the wrong
         // coding.
-        (Stored::Uncompressed | Stored::Unknown, None) => {}
+        (StoredForm::Uncompressed | StoredForm::Unknown, None) => {}
     }
 
     vary_by(head, &ACCEPT_ENCODING);
 }
 
-fn stored_form(head: &HeaderMap, request: &HeaderMap, restored: &[CompressedTag]) -> Stored {
+fn stored_form(head: &HeaderMap, request: &HeaderMap, restored: &[CompressedTag]) -> StoredForm {
     let Some(tag) = head.get(ETAG).filter(|tag| tag.as_bytes().starts_with(b"\"")) else {
-        return Stored::Unknown;
+        return StoredForm::Unknown;
     };
 
     let is_sent = |tag: &HeaderValue| {
@@ -75,14 +75,14 @@ fn stored_form(head: &HeaderMap, request: &HeaderMap, restored: &[CompressedTag]
     let compressed = sent.and_then(|sent| entity_tag::compressed(tag, sent.coding));
 
     match compressed.or_else(|| entity_tag::weakened(tag).filter(is_sent)) {
-        Some(compressed) => Stored::Compressed(compressed),
-        None if is_sent(tag) => Stored::Uncompressed,
-        None => Stored::Unknown,
+        Some(compressed) => StoredForm::Compressed(compressed),
+        None if is_sent(tag) => StoredForm::Uncompressed,
+        None => StoredForm::Unknown,
     }
 }
 
 /// Whether a header describes the uncompressed body, so that compression invalidates it.
-fn is_about_the_bytes(name: &HeaderName) -> bool {
+fn describes_uncompressed_body(name: &HeaderName) -> bool {
     matches!(
         name.as_str(),
         "accept-ranges"
@@ -95,7 +95,7 @@ fn is_about_the_bytes(name: &HeaderName) -> bool {
 }
 
 fn describe_compressed(head: &mut HeaderMap, tag: Option<HeaderValue>) {
-    remove_matching(head, is_about_the_bytes);
+    remove_matching(head, describes_uncompressed_body);
     if let Some(tag) = tag {
         head.insert(ETAG, tag);
     }

@@ -6,9 +6,7 @@ use tradewind_model::rule::condition::{FurtherConditions, Party};
 use tradewind_model::rule::passthrough::Carried;
 use tradewind_model::rule::{Alternative, Filter, PathMatch};
 use tradewind_routing::matching::matcher::MatchInput;
-use tradewind_routing::matching::protection::conditions::{
-    Expressions, ProtectingConditions, Sense,
-};
+use tradewind_routing::matching::protection::conditions::{ProtectingConditions, RegexMode, Sense};
 
 use super::kinds::{access, rate_limit};
 use super::{CertificateAuth, describe};
@@ -79,7 +77,7 @@ impl ConnectionCheck {
 /// `conditions`.
 fn possibly(conditions: &[Alternative]) -> ProtectingConditions {
     let widened: Vec<Alternative> = conditions.iter().map(widen_to_connection).collect();
-    ProtectingConditions::new(&widened, Sense::Possibly, Expressions::Compiled)
+    ProtectingConditions::new(&widened, Sense::Possibly, RegexMode::Compiled)
 }
 
 /// Drops the parts of a condition that need a request.
@@ -101,11 +99,7 @@ fn widen_to_connection(condition: &Alternative) -> Alternative {
 
 /// Compiles conditions that hold for a connection if all its requests meet one of `conditions`.
 fn certainly(conditions: &[Alternative]) -> ProtectingConditions {
-    ProtectingConditions::new(
-        &about_connections(conditions),
-        Sense::Certainly,
-        Expressions::Compiled,
-    )
+    ProtectingConditions::new(&about_connections(conditions), Sense::Certainly, RegexMode::Compiled)
 }
 
 fn about_connections(conditions: &[Alternative]) -> Vec<Alternative> {

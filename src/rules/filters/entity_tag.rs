@@ -16,7 +16,7 @@ use super::coding::Coding;
 
 const WEAK: &[u8] = b"W/";
 /// The separator between the target's tag and the name of the coding.
-const MARK: &[u8] = b"-tw-";
+const CODING_SEPARATOR: &[u8] = b"-tw-";
 
 /// A tag of a compressed response that a client has sent back.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub struct CompressedTag {
 /// weak or malformed, and therefore stays unchanged.
 pub(super) fn compressed(tag: &HeaderValue, coding: Coding) -> Option<HeaderValue> {
     let opaque = tag.as_bytes().strip_prefix(b"\"")?.strip_suffix(b"\"")?;
-    let parts = [WEAK, b"\"", opaque, MARK, coding.name().as_bytes(), b"\""];
+    let parts = [WEAK, b"\"", opaque, CODING_SEPARATOR, coding.name().as_bytes(), b"\""];
     HeaderValue::from_bytes(&parts.concat()).ok()
 }
 
@@ -80,7 +80,8 @@ pub fn restore(
 fn parse(tag: &[u8]) -> Option<CompressedTag> {
     let unclosed = tag.strip_prefix(WEAK).unwrap_or(tag).strip_suffix(b"\"")?;
     Coding::ALL.into_iter().find_map(|coding| {
-        let original = unclosed.strip_suffix(coding.name().as_bytes())?.strip_suffix(MARK)?;
+        let original =
+            unclosed.strip_suffix(coding.name().as_bytes())?.strip_suffix(CODING_SEPARATOR)?;
         Some(CompressedTag { original: [original, b"\""].concat(), coding })
     })
 }

@@ -8,7 +8,7 @@ use http::StatusCode;
 /// A filter that replaces the body of an error response.
 pub trait ReplaceError: Debug + Send + Sync {
     /// Returns the filter's page for this error, if it has one.
-    fn page(&self, error: &ErrorResponse<'_>) -> Option<Page>;
+    fn page(&self, error: &ErrorResponse<'_>) -> Option<RenderedErrorPage>;
 }
 
 /// An error that a client is about to get.
@@ -24,7 +24,7 @@ pub struct ErrorResponse<'e> {
 }
 
 /// The body that replaces the body of an error response.
-pub struct Page {
+pub struct RenderedErrorPage {
     pub content_type: &'static str,
     pub body: String,
 }
@@ -34,7 +34,7 @@ impl ErrorResponse<'_> {
         self.status.canonical_reason().unwrap_or("Error")
     }
 
-    pub(super) fn json(&self) -> Page {
+    pub(super) fn json(&self) -> RenderedErrorPage {
         // The format is that of Problem Details (RFC 9457).
         let body = serde_json::json!({
             "type": "about:blank",
@@ -43,12 +43,12 @@ impl ErrorResponse<'_> {
             "detail": self.detail,
             "requestId": self.request_id,
         });
-        Page { content_type: "application/problem+json", body: body.to_string() }
+        RenderedErrorPage { content_type: "application/problem+json", body: body.to_string() }
     }
 
     /// Fills in the placeholders of an HTML page. Other text in braces is left alone, because style
     /// sheets use braces too.
-    pub(super) fn filled(&self, html: &str) -> Page {
+    pub(super) fn filled(&self, html: &str) -> RenderedErrorPage {
         let status = self.status.as_str();
         let values = [
             ("{status}", status),
@@ -73,7 +73,7 @@ impl ErrorResponse<'_> {
         }
 
         body.push_str(rest);
-        Page { content_type: "text/html; charset=utf-8", body }
+        RenderedErrorPage { content_type: "text/html; charset=utf-8", body }
     }
 }
 

@@ -12,12 +12,12 @@ use crate::schema::read_state::ReadState;
 use crate::schema::section::Section;
 
 /// A kind of filter.
-pub struct Kind {
+pub struct FilterKind {
     /// The filter's key in rule documents, which is a field of the message `Filter`.
     pub name: &'static str,
     /// The rule format that introduced the filter. Later fields are listed in `wire/fields.rs`.
     pub format: u32,
-    pub effect: Effect,
+    pub effect: FilterEffect,
     pub(crate) inheritance: Inheritance,
     pub(crate) allowed_in: AllowedIn,
     pub(crate) with_passthrough: WithPassthrough,
@@ -28,7 +28,7 @@ pub struct Kind {
     /// Whether a rule may have several filters of this kind without `when`.
     pub(super) repeats: bool,
     /// Reads the filter's settings from its section of the document.
-    pub(super) read: fn(&mut Section<'_>, &mut Reading<'_>, &mut Findings) -> Option<Filter>,
+    pub(super) read: fn(&mut Section<'_>, &mut ReadContext<'_>, &mut Findings) -> Option<Filter>,
     /// Adds a filter of this kind to its stages, and ignores other kinds.
     pub(super) activate: Activate,
     /// Summarises a filter's settings, without secrets. Returns `None` for other kinds.
@@ -37,7 +37,7 @@ pub struct Kind {
 
 /// What a filter can do to a request.
 #[derive(Clone, Copy, PartialEq)]
-pub enum Effect {
+pub enum FilterEffect {
     /// The filter refuses requests (see `FilterSettings::protects`). The string is its display
     /// name.
     Protects(ProtectionKind, &'static str),
@@ -97,7 +97,7 @@ pub enum KeptBySync {
     OnItsHost,
 }
 
-impl Kind {
+impl FilterKind {
     /// The position of this kind in the order in which requests pass filters.
     pub fn order(&self) -> usize {
         super::names().take_while(|name| *name != self.name).count()
@@ -105,20 +105,20 @@ impl Kind {
 
     /// Whether filters of this kind can refuse requests.
     pub fn protects(&self) -> bool {
-        matches!(self.effect, Effect::Protects(..))
+        matches!(self.effect, FilterEffect::Protects(..))
     }
 
     /// The protection that a filter of this kind provides. A dry run provides none.
     pub(crate) fn protection(&self, is_dry_run: bool) -> Option<ProtectionKind> {
         match self.effect {
-            Effect::Protects(protection, _) if !is_dry_run => Some(protection),
+            FilterEffect::Protects(protection, _) if !is_dry_run => Some(protection),
             _ => None,
         }
     }
 }
 
 /// The context for reading the settings of a filter.
-pub(crate) struct Reading<'r> {
+pub(crate) struct ReadContext<'r> {
     pub(crate) matching: &'r RuleMatch,
     pub(crate) state: &'r mut ReadState,
 }

@@ -34,17 +34,17 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::limits::ALTERNATIVES_PER_RULE;
 use tradewind_model::rule::{ConditionalFilter, Filter};
 
-pub use self::active::{ActiveFilters, Answer, AnswerRequest, EditHead, Stage};
+pub use self::active::{ActiveFilters, AnswerRequest, EditHead, FilterAnswer, FilterStage};
 pub use self::active_limit::{ActiveLimit, ClientBuckets, LimitClient};
 pub use self::auth::{
     AuthMethod, BasicAuth, CertificateAuth, CertificateField, ForwardAuth, RememberBy, TokenAuth,
-    TokenSource,
+    TokenLocation,
 };
 pub use self::coding::{AcceptEncoding, Coding, CompressResponse};
 pub use self::error_response::ErrorResponse;
 pub use self::filter_input::FilterInput;
-pub(crate) use self::kind::{AllowedIn, Inheritance, Reading, RuleMatch, WithPassthrough};
-pub use self::kind::{Effect, KeptBySync, Kind};
+pub(crate) use self::kind::{AllowedIn, Inheritance, ReadContext, RuleMatch, WithPassthrough};
+pub use self::kind::{FilterEffect, FilterKind, KeptBySync};
 pub use self::kinds::KINDS;
 pub use self::kinds::access::{only_denied, reason as access_reason};
 pub(crate) use self::kinds::header_edits::fixed_headers;
@@ -65,14 +65,14 @@ use crate::schema::tree::Tree;
 /// Reads the `filters` list of a rule.
 pub(crate) fn read(
     data: &mut Section<'_>,
-    reading: &mut Reading<'_>,
+    reading: &mut ReadContext<'_>,
     findings: &mut Findings,
 ) -> Vec<Filter> {
     let mut filters: Vec<Filter> = Vec::new();
     let mut unconditional = Vec::new();
     let is_site = data.has("site");
 
-    for element in data.elements("filters", FILTERS, findings) {
+    for element in data.elements("filters", MAX_FILTERS, findings) {
         let Some(mut section) = element.open(findings) else { continue };
         let kind = findings.take(&section.at, key_of(&section));
 
@@ -90,7 +90,7 @@ pub(crate) fn read(
         let Some(kind) = kind.and_then(named) else { continue };
         let settings = section.section(kind.name, findings);
         let matching = &reading.matching.with_groups_of(&when);
-        let mut reading = Reading { matching, state: reading.state };
+        let mut reading = ReadContext { matching, state: reading.state };
         let filter = settings.and_then(|mut it| (kind.read)(&mut it, &mut reading, findings));
         let Some(filter) = filter else { continue };
 
@@ -141,16 +141,16 @@ pub fn names() -> impl Iterator<Item = &'static str> {
 }
 
 /// Looks up a kind of filter by its key.
-pub fn named(name: &str) -> Option<&'static Kind> {
+pub fn named(name: &str) -> Option<&'static FilterKind> {
     KINDS.iter().find(|kind| kind.name == name)
 }
 
-pub(crate) fn kind_of(filter: &Filter) -> Option<&'static Kind> {
+pub(crate) fn kind_of(filter: &Filter) -> Option<&'static FilterKind> {
     named(describe(filter).0)
 }
 
 /// Returns the JSON pointer of each filter of a `wanted` kind in a document.
-pub(crate) fn pointers(data: &Section<'_>, wanted: fn(&Kind) -> bool) -> Vec<String> {
+pub(crate) fn pointers(data: &Section<'_>, wanted: fn(&FilterKind) -> bool) -> Vec<String> {
     let Some(Tree::List(filters)) = data.tree("filters") else { return Vec::new() };
 
     let mut pointers = Vec::new();
@@ -163,7 +163,7 @@ pub(crate) fn pointers(data: &Section<'_>, wanted: fn(&Kind) -> bool) -> Vec<Str
 }
 
 /// The most filters in a rule. At each stage, a request checks all filters of that stage.
-const FILTERS: usize = 64;
+const MAX_FILTERS: usize = 64;
 
 #[cfg(test)]
 mod tests {

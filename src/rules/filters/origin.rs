@@ -13,7 +13,7 @@ const SCHEMES_WITHOUT_PAGES: [&str; 4] = ["file", "ftp", "ws", "wss"];
 
 /// An allowed origin, or a wildcard pattern of origins.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Origin {
+pub(super) enum OriginPattern {
     Any,
     /// An origin as browsers send it: in lower case and without the default port.
     Exact(String),
@@ -29,18 +29,18 @@ pub(crate) fn is_app_origin(text: &str) -> bool {
     text.split_once("://").is_some_and(|(scheme, _)| text::client_scheme(scheme).is_err())
 }
 
-impl Origin {
+impl OriginPattern {
     /// Parses an origin such as `https://shop.example`, or a wildcard. A default port is dropped.
-    pub(super) fn parse(text: &str) -> Result<Origin, Flaw> {
+    pub(super) fn parse(text: &str) -> Result<OriginPattern, Flaw> {
         if text == "*" {
-            return Ok(Origin::Any);
+            return Ok(OriginPattern::Any);
         }
 
         let wrong = |why: &str| Flaw::new(format!("{} is not an origin: {why}", quoted(text)));
         let Some((scheme, authority)) = text.split_once("://") else {
             let flaw = wrong("it has no scheme");
             let meant = format!("https://{text}");
-            let is_valid = Origin::parse(&meant).is_ok();
+            let is_valid = OriginPattern::parse(&meant).is_ok();
             return Err(if is_valid { flaw.did_you_mean(&meant) } else { flaw });
         };
         let scheme = read_scheme(scheme)?;
@@ -67,18 +67,18 @@ impl Origin {
         };
 
         if is_pattern {
-            return Ok(Origin::Below { scheme, suffix: format!(".{host}") });
+            return Ok(OriginPattern::Below { scheme, suffix: format!(".{host}") });
         }
-        Ok(Origin::Exact(format!("{scheme}://{host}")))
+        Ok(OriginPattern::Exact(format!("{scheme}://{host}")))
     }
 
     /// Whether this pattern matches the value of an `Origin` header.
     pub(super) fn includes(&self, origin: &str) -> bool {
         match self {
-            Origin::Any => true,
+            OriginPattern::Any => true,
             // Browsers do not have to convert an app's host to lower case.
-            Origin::Exact(allowed) => allowed.eq_ignore_ascii_case(origin),
-            Origin::Below { scheme, suffix } => {
+            OriginPattern::Exact(allowed) => allowed.eq_ignore_ascii_case(origin),
+            OriginPattern::Below { scheme, suffix } => {
                 let rest = origin.strip_prefix(scheme.as_str());
                 let host = rest.and_then(|rest| rest.strip_prefix("://"));
                 let labels = host.and_then(|host| host.strip_suffix(suffix.as_str()));
@@ -88,12 +88,12 @@ impl Origin {
     }
 }
 
-impl Normal for Origin {
+impl Normal for OriginPattern {
     fn normal(&self) -> Cow<'_, str> {
         match self {
-            Origin::Any => Cow::Borrowed("*"),
-            Origin::Exact(origin) => Cow::Borrowed(origin),
-            Origin::Below { scheme, suffix } => Cow::Owned(format!("{scheme}://*{suffix}")),
+            OriginPattern::Any => Cow::Borrowed("*"),
+            OriginPattern::Exact(origin) => Cow::Borrowed(origin),
+            OriginPattern::Below { scheme, suffix } => Cow::Owned(format!("{scheme}://*{suffix}")),
         }
     }
 }
@@ -148,9 +148,9 @@ mod tests {
             ("app://.", "app://.", true),
             ("app://*.shop", "app://a.shop", true),
         ] {
-            let origin = Origin::parse(pattern).unwrap();
+            let origin = OriginPattern::parse(pattern).unwrap();
             assert_eq!(origin.includes(sent), expected, "{pattern} {sent}");
-            assert_eq!(Origin::parse(&origin.normal()).unwrap(), origin);
+            assert_eq!(OriginPattern::parse(&origin.normal()).unwrap(), origin);
         }
     }
 
@@ -159,7 +159,7 @@ mod tests {
         let hosts = ["shop.example", "https://", "https://a/b", "https://a.*.b", "app://", "null"];
         let schemes = ["ftp://a", "file://a", "wss://a", "htps://a", "://a", "a b://c", "*://a"];
         for bad in hosts.into_iter().chain(schemes).chain(["app://*", "app://a@b"]) {
-            assert!(Origin::parse(bad).is_err(), "{bad}");
+            assert!(OriginPattern::parse(bad).is_err(), "{bad}");
         }
     }
 }

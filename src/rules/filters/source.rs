@@ -1,6 +1,6 @@
 //! Traces each step of a stage back to its filter in a rule or site, for `explain`.
 
-use super::active::Stage;
+use super::active::FilterStage;
 use super::filter_input::FilterInput;
 
 /// The filter that a step was made from.
@@ -21,7 +21,7 @@ pub struct SourcedStep<'s, T: ?Sized> {
     pub applies: bool,
 }
 
-impl<T: ?Sized> Stage<T> {
+impl<T: ?Sized> FilterStage<T> {
     /// All steps in the order of `applying`, including those that do not apply.
     pub fn sourced<'s>(
         &'s self,

@@ -43,7 +43,7 @@ pub(super) fn parse(template: &str, matching: &RuleMatch) -> Result<Vec<Template
         if !text.is_empty() {
             parts.push(TemplatePart::Text(std::mem::take(&mut text)));
         }
-        parts.push(named(name, matching)?);
+        parts.push(parse_placeholder(name, matching)?);
         rest = after;
     }
 
@@ -70,8 +70,8 @@ pub fn show(parts: &[TemplatePart]) -> String {
             format!("{{{}}}", name.unwrap_or_default())
         }
         TemplatePart::Captured(name) => format!("{{{}}}", unscoped(name)),
-        TemplatePart::Header(name) => format!("{{{HEADER}{name}}}"),
-        TemplatePart::Parameter(name) => format!("{{{PARAMETER}{name}}}"),
+        TemplatePart::Header(name) => format!("{{{HEADER_PREFIX}{name}}}"),
+        TemplatePart::Parameter(name) => format!("{{{PARAMETER_PREFIX}{name}}}"),
     };
     parts.iter().map(show).collect()
 }
@@ -115,7 +115,7 @@ pub(super) fn filled(parts: &[TemplatePart], request: &ReceivedRequest<'_>) -> V
     text.trim_ascii().to_vec()
 }
 
-fn named(name: &str, matching: &RuleMatch) -> Result<TemplatePart, Flaw> {
+fn parse_placeholder(name: &str, matching: &RuleMatch) -> Result<TemplatePart, Flaw> {
     let captures = &matching.captures;
     if let Some((_, value)) = VALUES.iter().find(|(known, _)| *known == name) {
         return Ok(TemplatePart::Value(*value));
@@ -125,10 +125,10 @@ fn named(name: &str, matching: &RuleMatch) -> Result<TemplatePart, Flaw> {
     if let Some(known) = captures.iter().find(|known| unscoped(known) == name) {
         return Ok(TemplatePart::Captured(known.clone()));
     }
-    if let Some(header) = name.strip_prefix(HEADER) {
+    if let Some(header) = name.strip_prefix(HEADER_PREFIX) {
         return header_part(header);
     }
-    if let Some(parameter) = name.strip_prefix(PARAMETER) {
+    if let Some(parameter) = name.strip_prefix(PARAMETER_PREFIX) {
         return parameter_part(parameter);
     }
     if matching.has_problems {
@@ -167,8 +167,8 @@ fn parameter_part(name: &str) -> Result<TemplatePart, Flaw> {
     Ok(TemplatePart::Parameter(name.to_owned()))
 }
 
-const HEADER: &str = "header.";
-const PARAMETER: &str = "query.";
+const HEADER_PREFIX: &str = "header.";
+const PARAMETER_PREFIX: &str = "query.";
 const VALUES: [(&str, RequestValue); 6] = [
     ("clientAddress", RequestValue::ClientAddress),
     ("host", RequestValue::Host),

@@ -10,7 +10,7 @@ use prost::Message;
 use prost_types::FileDescriptorSet;
 use tradewind_proto::v1::DESCRIPTORS;
 
-use crate::schema::descriptor::{Field, Kind, MessageType};
+use crate::schema::descriptor::{FieldDescriptor, FieldKind, MessageType};
 use crate::schema::tree::Tree;
 
 /// The comment above a message or a field.
@@ -26,7 +26,10 @@ type Comments = BTreeMap<(String, Option<usize>), Comment>;
 static COMMENTS: LazyLock<Comments> = LazyLock::new(read);
 
 /// The description of a message, or of one of its fields.
-pub(crate) fn description(message: &MessageType, field: Option<&Field>) -> Option<&'static str> {
+pub(crate) fn description(
+    message: &MessageType,
+    field: Option<&FieldDescriptor>,
+) -> Option<&'static str> {
     comment(message, field).map(|comment| comment.description.as_str())
 }
 
@@ -35,19 +38,19 @@ pub(crate) fn message_example(message: &MessageType) -> Option<Tree> {
 }
 
 /// An example value for a field: the field's own example, or else an example of its type.
-pub(crate) fn field_example(message: &MessageType, field: &Field) -> Option<Tree> {
+pub(crate) fn field_example(message: &MessageType, field: &FieldDescriptor) -> Option<Tree> {
     if let Some(example) = comment(message, Some(field)).and_then(|it| it.example.as_ref()) {
         return Some(example.clone());
     }
 
     let one = match field.kind {
-        Kind::Flag => Tree::Flag(true),
+        FieldKind::Flag => Tree::Flag(true),
         _ => message_example(field.message()?)?,
     };
     Some(if field.repeated { Tree::List(vec![one]) } else { one })
 }
 
-fn comment(message: &MessageType, field: Option<&Field>) -> Option<&'static Comment> {
+fn comment(message: &MessageType, field: Option<&FieldDescriptor>) -> Option<&'static Comment> {
     COMMENTS.get(&(message.name.clone(), field.map(|field| field.position)))
 }
 

@@ -19,11 +19,11 @@ pub struct MessageType {
     /// The message's name without its package.
     pub(crate) name: String,
     /// The fields by their protobuf number.
-    fields: BTreeMap<u64, Field>,
+    fields: BTreeMap<u64, FieldDescriptor>,
 }
 
 /// A field as its message declares it.
-pub struct Field {
+pub struct FieldDescriptor {
     pub(crate) number: u32,
     /// The field's key in JSON and YAML.
     pub name: String,
@@ -33,11 +33,11 @@ pub struct Field {
     pub(crate) repeated: bool,
     /// Whether the field is declared `optional`, so that an empty value differs from a missing one.
     pub(crate) optional: bool,
-    pub(crate) kind: Kind,
+    pub(crate) kind: FieldKind,
 }
 
 /// The type of a field's value.
-pub(crate) enum Kind {
+pub(crate) enum FieldKind {
     Text,
     Number,
     Flag,
@@ -50,7 +50,7 @@ pub(crate) enum Kind {
 }
 
 /// The value of one field in an encoded message.
-pub enum Content<'b> {
+pub enum WireValue<'b> {
     Number(u64),
     /// A text or a message.
     Bytes(&'b [u8]),
@@ -96,7 +96,7 @@ impl Messages {
         let types = found.iter().map(|(_, message)| {
             let fields = message.field.iter().enumerate().filter_map(|(position, field)| {
                 let number = u32::try_from(field.number()).ok()?;
-                let declared = Field::of(field, number, position, &indexes, &is_map);
+                let declared = FieldDescriptor::of(field, number, position, &indexes, &is_map);
                 Some((u64::from(number), declared))
             });
             MessageType { name: message.name().to_owned(), fields: fields.collect() }
@@ -117,23 +117,23 @@ impl Messages {
 
 impl MessageType {
     /// The message's fields, ordered by number.
-    pub(crate) fn declared(&self) -> impl Iterator<Item = &Field> {
+    pub(crate) fn declared(&self) -> impl Iterator<Item = &FieldDescriptor> {
         self.fields.values()
     }
 
-    pub fn field(&self, name: &str) -> Option<&Field> {
+    pub fn field(&self, name: &str) -> Option<&FieldDescriptor> {
         self.declared().find(|field| field.name == name)
     }
 
     /// Returns the only field of a message that just wraps a list. Protobuf needs such a wrapper
     /// for a list of lists, whereas documents have the plain list.
-    pub(crate) fn plain_list(&self) -> Option<&Field> {
+    pub(crate) fn plain_list(&self) -> Option<&FieldDescriptor> {
         if self.name == "RegionStep" { self.declared().next() } else { None }
     }
 
     /// The message's fields in declaration order.
-    pub(crate) fn in_order(&self) -> Vec<&Field> {
-        let mut fields: Vec<&Field> = self.declared().collect();
+    pub(crate) fn in_order(&self) -> Vec<&FieldDescriptor> {
+        let mut fields: Vec<&FieldDescriptor> = self.declared().collect();
         fields.sort_unstable_by_key(|field| field.position);
         fields
     }
@@ -145,18 +145,18 @@ impl MessageType {
 
     /// Iterates over the fields of an encoded message in wire order. A field that this release does
     /// not know is yielded as `Err` with its number.
-    pub fn fields<'b>(&self, bytes: &'b [u8]) -> Fields<'_, 'b> {
-        Fields { message: self, rest: bytes }
+    pub fn fields<'b>(&self, bytes: &'b [u8]) -> EncodedFields<'_, 'b> {
+        EncodedFields { message: self, rest: bytes }
     }
 }
 
 /// An iterator over the fields of an encoded message.
-pub struct Fields<'m, 'b> {
+pub struct EncodedFields<'m, 'b> {
     message: &'m MessageType,
     rest: &'b [u8],
 }
 
-impl Fields<'_, '_> {
+impl EncodedFields<'_, '_> {
     /// Whether all bytes were consumed. After the iteration, `false` means that the message is
     /// malformed.
     pub(crate) fn is_complete(&self) -> bool {
@@ -164,8 +164,8 @@ impl Fields<'_, '_> {
     }
 }
 
-impl<'m, 'b> Iterator for Fields<'m, 'b> {
-    type Item = (Result<&'m Field, u64>, Content<'b>);
+impl<'m, 'b> Iterator for EncodedFields<'m, 'b> {
+    type Item = (Result<&'m FieldDescriptor, u64>, WireValue<'b>);
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.rest.is_empty() {
@@ -183,18 +183,18 @@ impl<'m, 'b> Iterator for Fields<'m, 'b> {
     }
 }
 
-impl Field {
+impl FieldDescriptor {
     /// The message type of the field, or of its items if it is a list.
     pub fn message(&self) -> Option<&'static MessageType> {
         match self.kind {
-            Kind::Message(inner) => Some(MESSAGES.at(inner)),
+            FieldKind::Message(inner) => Some(MESSAGES.at(inner)),
             _ => None,
         }
     }
 
     /// Whether the field is a list in documents. Maps are repeated too, but are not lists.
     pub(crate) fn is_list(&self) -> bool {
-        self.repeated && !matches!(self.kind, Kind::Map(_))
+        self.repeated && !matches!(self.kind, FieldKind::Map(_))
     }
 
     fn of(
@@ -203,20 +203,20 @@ impl Field {
         position: usize,
         indexes: &BTreeMap<String, usize>,
         is_map: &impl Fn(&str) -> bool,
-    ) -> Field {
+    ) -> FieldDescriptor {
         let kind = match field.r#type() {
-            Type::String => Kind::Text,
-            Type::Uint32 => Kind::Number,
-            Type::Bool => Kind::Flag,
+            Type::String => FieldKind::Text,
+            Type::Uint32 => FieldKind::Number,
+            Type::Bool => FieldKind::Flag,
             Type::Message => match indexes.get(field.type_name()) {
-                Some(entry) if is_map(field.type_name()) => Kind::Map(*entry),
-                Some(message) => Kind::Message(*message),
-                None => Kind::Other,
+                Some(entry) if is_map(field.type_name()) => FieldKind::Map(*entry),
+                Some(message) => FieldKind::Message(*message),
+                None => FieldKind::Other,
             },
-            _ => Kind::Other,
+            _ => FieldKind::Other,
         };
 
-        Field {
+        FieldDescriptor {
             number,
             name: field.json_name.as_deref().unwrap_or(field.name()).to_owned(),
             position,
@@ -239,9 +239,9 @@ fn collect<'d>(
     found.push((name, message));
 }
 
-fn content<'b>(wire_type: u64, bytes: &mut &'b [u8]) -> Option<Content<'b>> {
+fn content<'b>(wire_type: u64, bytes: &mut &'b [u8]) -> Option<WireValue<'b>> {
     let length = match wire_type {
-        0 => return varint(bytes).map(Content::Number),
+        0 => return varint(bytes).map(WireValue::Number),
         1 => 8,
         2 => usize::try_from(varint(bytes)?).ok()?,
         5 => 4,
@@ -250,7 +250,7 @@ fn content<'b>(wire_type: u64, bytes: &mut &'b [u8]) -> Option<Content<'b>> {
 
     let (content, rest) = bytes.split_at_checked(length)?;
     *bytes = rest;
-    Some(Content::Bytes(content))
+    Some(WireValue::Bytes(content))
 }
 
 fn varint(bytes: &mut &[u8]) -> Option<u64> {

@@ -15,24 +15,24 @@ use crate::schema::tree::Tree;
 #[derive(Debug)]
 pub struct EmptyList {
     pub rule: RuleId,
-    field: &'static Field,
+    field: &'static InheritedList,
 }
 
 #[derive(Debug)]
-struct Field {
+struct InheritedList {
     key: &'static str,
     is_set: fn(&RuleExtensions) -> bool,
     remedy: &'static str,
 }
 
 /// The inherited lists under `retry`. `retry.on` is missing, because it must never be empty.
-static FIELDS: [Field; 2] = [
-    Field {
+static FIELDS: [InheritedList; 2] = [
+    InheritedList {
         key: "methods",
         is_set: |it| !it.retry_methods.is_empty(),
         remedy: "write `methods: [GET]` to repeat only the default methods",
     },
-    Field {
+    InheritedList {
         key: "grpcStatuses",
         is_set: |it| !it.grpc_statuses.is_empty(),
         remedy: "write `attempts: 1` in its place to repeat no call",
@@ -43,7 +43,7 @@ impl EmptyList {
     /// Finds the empty lists in the data of a rule.
     pub(crate) fn all(rule: &RuleId, data: &Tree) -> impl Iterator<Item = EmptyList> {
         let retry = data.get("retry");
-        let is_empty = move |field: &&Field| {
+        let is_empty = move |field: &&InheritedList| {
             let list = retry.and_then(|retry| retry.get(field.key));
             matches!(list, Some(Tree::List(items)) if items.is_empty())
         };
@@ -57,7 +57,7 @@ impl EmptyList {
 
     /// The problem and its remedy. `site` describes the site whose list applies.
     pub fn message(&self, site: &str) -> String {
-        let EmptyList { rule, field: Field { key, remedy, .. } } = self;
+        let EmptyList { rule, field: InheritedList { key, remedy, .. } } = self;
         format!("{rule}: the empty list in retry.{key} does not replace that of {site}; {remedy}")
     }
 }

@@ -13,14 +13,14 @@ use std::collections::BTreeMap;
 use prost::encoding::{encode_varint, encoded_len_varint};
 use serde_json::Number;
 
-use crate::schema::descriptor::{Content, Field, Kind, MESSAGES, MessageType};
+use crate::schema::descriptor::{FieldDescriptor, FieldKind, MESSAGES, MessageType, WireValue};
 use crate::schema::tree::Tree;
 
 /// Why bytes are not a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Malformed(&'static str);
+pub(crate) struct MalformedMessage(&'static str);
 
-impl std::fmt::Display for Malformed {
+impl std::fmt::Display for MalformedMessage {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(self.0)
     }
@@ -37,15 +37,15 @@ enum Value<'b> {
 
 /// Decodes a message into a document with the fields that are present, in declaration order.
 /// Unknown fields are ignored.
-pub(crate) fn decode(message: &MessageType, bytes: &[u8]) -> Result<Tree, Malformed> {
-    let mut given: BTreeMap<usize, (&Field, Value<'_>)> = BTreeMap::new();
+pub(crate) fn decode(message: &MessageType, bytes: &[u8]) -> Result<Tree, MalformedMessage> {
+    let mut given: BTreeMap<usize, (&FieldDescriptor, Value<'_>)> = BTreeMap::new();
     let mut fields = message.fields(bytes);
     for (field, content) in fields.by_ref() {
         let Ok(field) = field else { continue };
         let held = given.entry(field.position);
 
         match (&field.kind, content) {
-            (Kind::Map(entry), Content::Bytes(bytes)) => {
+            (FieldKind::Map(entry), WireValue::Bytes(bytes)) => {
                 let (key, value) = map_entry(decode(MESSAGES.at(*entry), bytes)?);
                 let held = held.or_insert_with(|| (field, Value::Map(BTreeMap::new())));
                 if let Value::Map(entries) = &mut held.1 {
@@ -53,7 +53,7 @@ pub(crate) fn decode(message: &MessageType, bytes: &[u8]) -> Result<Tree, Malfor
                 }
             }
 
-            (Kind::Message(inner), Content::Bytes(bytes)) if !field.repeated => {
+            (FieldKind::Message(inner), WireValue::Bytes(bytes)) if !field.repeated => {
                 let inner = MESSAGES.at(*inner);
                 let nothing = || (field, Value::Inner(inner, Cow::Borrowed(&[])));
                 if let Value::Inner(_, before) = &mut held.or_insert_with(nothing).1 {
@@ -82,7 +82,7 @@ pub(crate) fn decode(message: &MessageType, bytes: &[u8]) -> Result<Tree, Malfor
     }
 
     if !fields.is_complete() {
-        return Err(Malformed("it ends within a field, or is no message"));
+        return Err(MalformedMessage("it ends within a field, or is no message"));
     }
 
     let mut entries = Vec::with_capacity(given.len());
@@ -113,8 +113,8 @@ pub(crate) fn has_text(
     is_wanted: &dyn Fn(&str) -> bool,
 ) -> bool {
     message.fields(bytes).any(|(field, content)| match (field.map(|it| (&it.kind, it)), content) {
-        (Ok((Kind::Text, field)), _) => is_wanted(&field.name),
-        (Ok((Kind::Message(inner), _)), Content::Bytes(bytes)) => {
+        (Ok((FieldKind::Text, field)), _) => is_wanted(&field.name),
+        (Ok((FieldKind::Message(inner), _)), WireValue::Bytes(bytes)) => {
             has_text(MESSAGES.at(*inner), bytes, is_wanted)
         }
         _ => false,
@@ -135,7 +135,7 @@ pub(crate) fn encode(message: &MessageType, document: &Tree) -> Vec<u8> {
     for field in message.declared() {
         let Some((_, tree)) = entries.iter().find(|(key, _)| *key == field.name) else { continue };
         match tree {
-            Tree::Map(entries) if matches!(field.kind, Kind::Map(_)) => {
+            Tree::Map(entries) if matches!(field.kind, FieldKind::Map(_)) => {
                 put_map(field.number, entries, &mut bytes);
             }
             Tree::List(items) if field.repeated => {
@@ -168,23 +168,23 @@ fn put_map(field_number: u32, entries: &[(String, Tree)], out: &mut Vec<u8>) {
 }
 
 /// Encodes one value. An empty or zero value is written only with `keep_empty`.
-fn put(field: &Field, value: &Tree, keep_empty: bool, out: &mut Vec<u8>) {
+fn put(field: &FieldDescriptor, value: &Tree, keep_empty: bool, out: &mut Vec<u8>) {
     let number = match (&field.kind, value) {
-        (Kind::Text, Tree::Text(text)) => {
+        (FieldKind::Text, Tree::Text(text)) => {
             if keep_empty || !text.is_empty() {
                 put_bytes(field.number, text.as_bytes(), out);
             }
             return;
         }
-        (Kind::Message(inner), Tree::Map(_) | Tree::List(_)) => {
+        (FieldKind::Message(inner), Tree::Map(_) | Tree::List(_)) => {
             let inner = encode(MESSAGES.at(*inner), value);
             if keep_empty || !inner.is_empty() {
                 put_bytes(field.number, &inner, out);
             }
             return;
         }
-        (Kind::Number, Tree::Number(number)) => number.as_u64().unwrap_or_default(),
-        (Kind::Flag, Tree::Flag(flag)) => u64::from(*flag),
+        (FieldKind::Number, Tree::Number(number)) => number.as_u64().unwrap_or_default(),
+        (FieldKind::Flag, Tree::Flag(flag)) => u64::from(*flag),
         _ => return,
     };
 
@@ -202,17 +202,19 @@ fn put_bytes(number: u32, content: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(content);
 }
 
-fn single(kind: &Kind, content: Content<'_>) -> Result<Tree, Malformed> {
+fn single(kind: &FieldKind, content: WireValue<'_>) -> Result<Tree, MalformedMessage> {
     match (kind, content) {
-        (Kind::Text, Content::Bytes(text)) => match std::str::from_utf8(text) {
+        (FieldKind::Text, WireValue::Bytes(text)) => match std::str::from_utf8(text) {
             Ok(text) => Ok(Tree::text(text)),
-            Err(_) => Err(Malformed("a text is not UTF-8")),
+            Err(_) => Err(MalformedMessage("a text is not UTF-8")),
         },
         // As in protobuf, a number is cut to its lower 32 bits, and any flag other than 0 is true.
-        (Kind::Number, Content::Number(number)) => Ok(Tree::Number(Number::from(number as u32))),
-        (Kind::Flag, Content::Number(flag)) => Ok(Tree::Flag(flag != 0)),
-        (Kind::Message(inner), Content::Bytes(bytes)) => decode(MESSAGES.at(*inner), bytes),
-        _ => Err(Malformed("a field has another type")),
+        (FieldKind::Number, WireValue::Number(number)) => {
+            Ok(Tree::Number(Number::from(number as u32)))
+        }
+        (FieldKind::Flag, WireValue::Number(flag)) => Ok(Tree::Flag(flag != 0)),
+        (FieldKind::Message(inner), WireValue::Bytes(bytes)) => decode(MESSAGES.at(*inner), bytes),
+        _ => Err(MalformedMessage("a field has another type")),
     }
 }
 

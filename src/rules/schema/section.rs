@@ -59,7 +59,7 @@ impl<'a> Section<'a> {
         findings: &mut Findings,
     ) -> Option<Section<'a>> {
         let known = |key: &str| message.field(key).is_some();
-        let entries = look_over(tree, &at, &known, &|| message.keys(), findings)?;
+        let entries = checked_entries(tree, &at, &known, &|| message.keys(), findings)?;
         Some(Section { entries, message: Some(message), at })
     }
 
@@ -73,7 +73,7 @@ impl<'a> Section<'a> {
         findings: &mut Findings,
     ) -> Option<Section<'a>> {
         let known = |key: &str| keys.contains(&key) || beside.contains(&key);
-        let entries = look_over(tree, &at, &known, &|| keys.to_vec(), findings)?;
+        let entries = checked_entries(tree, &at, &known, &|| keys.to_vec(), findings)?;
         Some(Section { entries, message: None, at })
     }
 
@@ -460,7 +460,7 @@ fn read_items<T: PartialEq + Normal>(
 }
 
 /// Returns the entries of a mapping, and reports unknown and duplicate keys.
-fn look_over<'a>(
+fn checked_entries<'a>(
     tree: &'a mut Tree,
     at: &str,
     is_known: &dyn Fn(&str) -> bool,

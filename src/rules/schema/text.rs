@@ -21,25 +21,25 @@ use crate::schema::variable;
 
 /// A host in a URL or a Host header.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Host {
+pub(crate) enum UrlHost {
     /// A DNS name in lower case, without a trailing dot.
     Name(String),
     V4(Ipv4Addr),
     V6(Ipv6Addr),
 }
 
-impl Host {
+impl UrlHost {
     /// Parses a DNS name, an IPv4 address, or an IPv6 address in brackets.
-    pub(crate) fn parse(text: &str) -> Result<Host, Flaw> {
+    pub(crate) fn parse(text: &str) -> Result<UrlHost, Flaw> {
         let wrong = |why: &str| Flaw::new(format!("{} is not a host: {why}", quoted(text)));
         if text.contains('/') {
-            return Err(host_of_url(text, |host| Host::parse(host).is_ok()));
+            return Err(host_of_url(text, |host| UrlHost::parse(host).is_ok()));
         }
 
         if let Some(inner) = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
             return inner
                 .parse()
-                .map(Host::V6)
+                .map(UrlHost::V6)
                 .map_err(|_| wrong("the brackets hold no IPv6 address"));
         }
         if text.matches(':').count() > 1 {
@@ -50,7 +50,7 @@ impl Host {
             return Err(wrong("only ASCII is allowed").hint("write the name in its xn-- form"));
         }
         if let Ok(address) = text.parse() {
-            return Ok(Host::V4(address));
+            return Ok(UrlHost::V4(address));
         }
 
         let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
@@ -68,22 +68,22 @@ impl Host {
             return Err(wrong("neither a name nor an IPv4 address"));
         }
 
-        Ok(Host::Name(name))
+        Ok(UrlHost::Name(name))
     }
 
     /// Formats the host for a `Host` header, with brackets around an IPv6 address.
     pub(crate) fn in_authority(&self) -> String {
         match self {
-            Host::Name(name) => name.clone(),
-            Host::V4(address) => address.to_string(),
-            Host::V6(address) => format!("[{address}]"),
+            UrlHost::Name(name) => name.clone(),
+            UrlHost::V4(address) => address.to_string(),
+            UrlHost::V6(address) => format!("[{address}]"),
         }
     }
 
     /// Formats the host for a target address, without brackets around an IPv6 address.
     pub(crate) fn plain(&self) -> String {
         match self {
-            Host::V6(address) => address.to_string(),
+            UrlHost::V6(address) => address.to_string(),
             other => other.in_authority(),
         }
     }
@@ -130,8 +130,8 @@ pub fn host_pattern(text: &str) -> Result<HostPattern, Flaw> {
         return Err(if is_one { flaw.did_you_mean(&meant) } else { flaw });
     }
 
-    match (Host::parse(rest)?, suffix) {
-        (Host::Name(name), Some(_)) => Ok(HostPattern::Suffix(name)),
+    match (UrlHost::parse(rest)?, suffix) {
+        (UrlHost::Name(name), Some(_)) => Ok(HostPattern::Suffix(name)),
         (_, Some(_)) => Err(Flaw::new(format!("{}: a wildcard needs a name", quoted(text)))),
         (host, None) => Ok(HostPattern::Exact(host.in_authority())),
     }
@@ -183,9 +183,9 @@ pub(crate) fn authority(text: &str) -> Result<String, Flaw> {
     }
 
     let Some((host, port)) = split_port(text) else {
-        return Ok(Host::parse(text)?.in_authority());
+        return Ok(UrlHost::parse(text)?.in_authority());
     };
-    Ok(format!("{}:{}", Host::parse(host)?.in_authority(), parse_port(port)?))
+    Ok(format!("{}:{}", UrlHost::parse(host)?.in_authority(), parse_port(port)?))
 }
 
 /// Splits a port off, minding the colons of an IPv6 address in brackets.

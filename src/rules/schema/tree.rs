@@ -187,23 +187,23 @@ impl Serialize for Tree {
 
 impl<'de> Deserialize<'de> for Tree {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Tree, D::Error> {
-        Levels(DOCUMENT_DEPTH).deserialize(deserializer)
+        TreeVisitor(DOCUMENT_DEPTH).deserialize(deserializer)
     }
 }
 
 /// Deserialises a `Tree` with at most this many levels of nesting.
 #[derive(Clone, Copy)]
-struct Levels(usize);
+struct TreeVisitor(usize);
 
-impl Levels {
-    fn below<E: Error>(self) -> Result<Levels, E> {
-        let deeper = self.0.checked_sub(1).map(Levels);
+impl TreeVisitor {
+    fn below<E: Error>(self) -> Result<TreeVisitor, E> {
+        let deeper = self.0.checked_sub(1).map(TreeVisitor);
         let limit = DOCUMENT_DEPTH;
         deeper.ok_or_else(|| E::custom(format_args!("nested more than {limit} levels deep")))
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Levels {
+impl<'de> DeserializeSeed<'de> for TreeVisitor {
     type Value = Tree;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Tree, D::Error> {
@@ -211,7 +211,7 @@ impl<'de> DeserializeSeed<'de> for Levels {
     }
 }
 
-impl<'de> Visitor<'de> for Levels {
+impl<'de> Visitor<'de> for TreeVisitor {
     type Value = Tree;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -6,7 +6,7 @@
 
 /// A variable in a text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Variable<'t> {
+pub(crate) struct ProxyVariable<'t> {
     /// The variable as it is written, such as `$remote_addr`.
     pub(crate) written: &'t str,
     /// The equivalent template placeholder, such as `clientAddress`.
@@ -23,12 +23,12 @@ pub(crate) enum Braces {
 }
 
 /// The first variable in a fixed text.
-pub(crate) fn find(text: &str) -> Option<Variable<'_>> {
+pub(crate) fn find(text: &str) -> Option<ProxyVariable<'_>> {
     find_in(text, Braces::Text)
 }
 
 /// Finds the first variable in a text. A template's own placeholders are skipped.
-pub(crate) fn find_in(text: &str, braces: Braces) -> Option<Variable<'_>> {
+pub(crate) fn find_in(text: &str, braces: Braces) -> Option<ProxyVariable<'_>> {
     next(text, braces).map(|(_, variable)| variable)
 }
 
@@ -73,15 +73,15 @@ fn name_of(written: &str) -> &str {
 /// The equivalent of a variable among the placeholders that take no argument, such as `host`.
 fn same_value(name: &str) -> Option<&'static str> {
     let has = |names: &[&str]| names.iter().any(|known| known.eq_ignore_ascii_case(name));
-    SAME.iter().find(|(names, _)| has(names)).map(|(_, value)| *value)
+    EQUIVALENTS.iter().find(|(names, _)| has(names)).map(|(_, value)| *value)
 }
 
 /// The first variable, and where it begins.
-fn next(text: &str, braces: Braces) -> Option<(usize, Variable<'_>)> {
+fn next(text: &str, braces: Braces) -> Option<(usize, ProxyVariable<'_>)> {
     let marks: &[char] = if braces == Braces::Text { &['$', '%', '{'] } else { &['$', '%'] };
     text.match_indices(marks).find_map(|(at, _)| {
         let written = &text[at..at + length(&text[at..])?];
-        Some((at, Variable { written, same: same_value(name_of(written)) }))
+        Some((at, ProxyVariable { written, same: same_value(name_of(written)) }))
     })
 }
 
@@ -131,7 +131,7 @@ const PARAMETER_FORMS: [(&str, &str); 4] =
     [("query.", ""), ("arg_", ""), ("http.request.uri.query.", ""), ("url_param(", ")")];
 
 /// Names of variables, with the equivalent template placeholder.
-const SAME: [(&[&str], &str); 6] = [
+const EQUIVALENTS: [(&[&str], &str); 6] = [
     (
         &[
             "clientAddress",
@@ -183,7 +183,7 @@ mod tests {
             ("%{REMOTE_ADDR}", "%{REMOTE_ADDR}", Some("clientAddress")),
             ("/items/{id}", "{id}", None),
         ] {
-            assert_eq!(find(text), Some(Variable { written, same }), "{text}");
+            assert_eq!(find(text), Some(ProxyVariable { written, same }), "{text}");
         }
         for plain in ["100 %", "/a%20b%20c", "{\"group\":\"a\"}", "a$", "${}", "{}", "max-age=60"] {
             assert_eq!(find(plain), None, "{plain}");

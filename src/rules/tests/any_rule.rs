@@ -16,7 +16,7 @@ use proptest::test_runner::TestRunner;
 use serde_json::{Map, Value, json};
 use tradewind_test_support::repository_path;
 
-use crate::schema::descriptor::{Field, Kind, MESSAGES, MessageType, rule_data};
+use crate::schema::descriptor::{FieldDescriptor, FieldKind, MESSAGES, MessageType, rule_data};
 use crate::schema::problems::{Findings, Problem};
 use crate::schema::read_state::ReadState;
 use crate::schema::section::pointer_to;
@@ -117,28 +117,28 @@ fn any_message(message: &'static MessageType, above: &str, share: f64) -> BoxedS
     fields.prop_map(|given| Value::Object(given.into_iter().flatten().collect())).boxed()
 }
 
-fn any_field(field: &Field, path: &str) -> BoxedStrategy<Value> {
+fn any_field(field: &FieldDescriptor, path: &str) -> BoxedStrategy<Value> {
     let below = format!("{path}{}", if field.repeated { "[]" } else { "" });
     let one = match field.kind {
-        Kind::Message(inner) => {
+        FieldKind::Message(inner) => {
             let inner = MESSAGES.at(inner);
             let above = shared_path(inner).map_or(format!("{below}."), str::to_owned);
             // There are conditions in many places: few of them in each keep rules small.
             let share = if above == "match.any[]." { 0.3 } else { 0.7 };
             any_message(inner, &above, share)
         }
-        Kind::Flag => any::<bool>().prop_map(Value::from).boxed(),
-        Kind::Number => {
+        FieldKind::Flag => any::<bool>().prop_map(Value::from).boxed(),
+        FieldKind::Number => {
             let any = prop_oneof![0..10u32, select(vec![204, 302, 308, 503]), any::<u32>()];
             any.prop_map(Value::from).boxed()
         }
-        Kind::Map(_) => {
+        FieldKind::Map(_) => {
             // The keys of `copyFields` are words of the schema.
             let name = "[a-z][a-z0-9-]{0,8}|subject";
             let any = proptest::collection::btree_map(name, any_text(&format!("{path}.*")), 0..3);
             return any.prop_map(|entries| json!(entries)).boxed();
         }
-        Kind::Text | Kind::Other => any_text(&below),
+        FieldKind::Text | FieldKind::Other => any_text(&below),
     };
     if field.repeated { vec(one, 0..4).prop_map(Value::from).boxed() } else { one }
 }

@@ -12,7 +12,7 @@ use proptest::test_runner::TestRunner;
 use serde_json::json;
 
 use super::*;
-use crate::schema::descriptor::{Kind, MESSAGES, MessageType};
+use crate::schema::descriptor::{FieldKind, MESSAGES, MessageType};
 use crate::tests::any_rule::{any_rule, pointers};
 
 /// The fields of a message and of those inside it, as far as the document has them.
@@ -22,7 +22,7 @@ fn given_fields(message: &MessageType, tree: &Tree, found: &mut BTreeSet<String>
     for (key, value) in entries {
         let Some(field) = message.declared().find(|field| field.name == *key) else { continue };
         found.insert(format!("{}.{key}", message.name));
-        let Kind::Message(inner) = field.kind else { continue };
+        let FieldKind::Message(inner) = field.kind else { continue };
         match value {
             Tree::List(items) => {
                 items.iter().for_each(|item| given_fields(MESSAGES.at(inner), item, found));
@@ -35,7 +35,7 @@ fn given_fields(message: &MessageType, tree: &Tree, found: &mut BTreeSet<String>
 fn declared_fields(message: &MessageType, all: &mut BTreeSet<String>) {
     for field in message.declared() {
         all.insert(format!("{}.{}", message.name, field.name));
-        if let Kind::Message(inner) = field.kind {
+        if let FieldKind::Message(inner) = field.kind {
             declared_fields(MESSAGES.at(inner), all);
         }
     }

@@ -12,7 +12,7 @@ use tradewind_model::rule::Rule;
 use tradewind_test_support::repository_path;
 
 use super::manual_examples::{EXAMPLES, Example};
-use crate::schema::descriptor::{Kind, MESSAGES, MessageType, rule_data};
+use crate::schema::descriptor::{FieldKind, MESSAGES, MessageType, rule_data};
 use crate::wire::document::{ParsedRule, rules_from_yaml_or_json};
 use crate::wire::text::parse_text;
 use crate::wire::warnings::warnings;
@@ -76,7 +76,7 @@ fn rules_of(example: &Example) -> Vec<ParsedRule> {
 fn collect_fields(message: &MessageType, above: &str, fields: &mut BTreeSet<String>) {
     for field in message.declared() {
         let path = format!("{above}{}", field.name);
-        if let Kind::Message(inner) = field.kind {
+        if let FieldKind::Message(inner) = field.kind {
             let below = format!("{path}{}", if field.repeated { "[]." } else { "." });
             let inner = MESSAGES.at(inner);
             if shared_path(inner).is_none_or(|pointer| pointer == below) {

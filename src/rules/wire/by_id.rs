@@ -13,7 +13,7 @@ use tradewind_model::limits::COMMIT_RULES;
 use crate::schema::problems::{Findings, ProblemCode, Problems};
 use crate::schema::read_state::ReadState;
 use crate::schema::section::pointer_to;
-pub use crate::wire::counted::ReadError;
+pub use crate::wire::counted::JsonRulesError;
 use crate::wire::counted::{RULE_VALUES, count_json};
 use crate::wire::document::{ParsedRule, read_text, rules_under};
 
@@ -23,13 +23,13 @@ pub fn read_rules<T>(
     text: &str,
     state: &mut ReadState,
     keep: impl Fn(ParsedRule) -> T,
-) -> Result<Vec<T>, ReadError> {
+) -> Result<Vec<T>, JsonRulesError> {
     let values = count_json(text)?;
     if !text.trim_start().starts_with('{') {
-        return Err(ReadError::NotAnObject);
+        return Err(JsonRulesError::NotAnObject);
     }
 
-    let entries = serde_json::from_str::<Entries<'_>>(text).map_err(ReadError::Syntax)?.0;
+    let entries = serde_json::from_str::<RawEntries<'_>>(text).map_err(JsonRulesError::Syntax)?.0;
     if entries.len() > COMMIT_RULES {
         return Err(too_large(format!("one write has at most {COMMIT_RULES} rules")));
     }
@@ -38,7 +38,7 @@ pub fn read_rules<T>(
         if values > 2 * RULE_VALUES {
             return Err(too_large(format!("a rule has at most {RULE_VALUES} values")));
         }
-        let rules = read_text(text, state).map_err(ReadError::Rules)?;
+        let rules = read_text(text, state).map_err(JsonRulesError::Rules)?;
         return Ok(rules.into_iter().map(keep).collect());
     }
 
@@ -57,7 +57,7 @@ pub fn read_rules<T>(
         }
     }
 
-    findings.finish(Some(kept)).map_err(ReadError::Rules)
+    findings.finish(Some(kept)).map_err(JsonRulesError::Rules)
 }
 
 /// Reads one rule in the form that `GET /v1/configuration` has under the rule's id.
@@ -65,22 +65,22 @@ pub fn read_rule(
     id: &str,
     text: &str,
     state: &mut ReadState,
-) -> Result<Vec<ParsedRule>, ReadError> {
+) -> Result<Vec<ParsedRule>, JsonRulesError> {
     let values = count_json(text)?;
     if values > 2 * RULE_VALUES {
         return Err(too_large(format!("a rule has at most {RULE_VALUES} values")));
     }
-    rules_under(id, text, state).map_err(ReadError::Rules)
+    rules_under(id, text, state).map_err(JsonRulesError::Rules)
 }
 
-fn too_large(detail: String) -> ReadError {
-    ReadError::Rules(Problems::whole(ProblemCode::TooLarge, detail))
+fn too_large(detail: String) -> JsonRulesError {
+    JsonRulesError::Rules(Problems::whole(ProblemCode::TooLarge, detail))
 }
 
 /// Whether the entries map ids to rules: all values are objects, and at least one has `data`.
 fn is_by_id(entries: &[(String, &RawValue)]) -> bool {
     let has_data = |rule: &RawValue| {
-        serde_json::from_str::<Entries<'_>>(rule.get())
+        serde_json::from_str::<RawEntries<'_>>(rule.get())
             .is_ok_and(|entries| entries.0.iter().any(|(key, _)| key == "data"))
     };
     entries.iter().all(|(_, rule)| rule.get().starts_with('{'))
@@ -89,12 +89,12 @@ fn is_by_id(entries: &[(String, &RawValue)]) -> bool {
 
 /// The unparsed entries of a JSON object, in order and including duplicates. At most `COMMIT_RULES
 /// + 1` entries are kept, which is enough to detect that there are too many.
-struct Entries<'a>(Vec<(String, &'a RawValue)>);
+struct RawEntries<'a>(Vec<(String, &'a RawValue)>);
 
-impl<'de: 'a, 'a> Deserialize<'de> for Entries<'a> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Entries<'a>, D::Error> {
-        struct Object;
-        impl<'de> Visitor<'de> for Object {
+impl<'de: 'a, 'a> Deserialize<'de> for RawEntries<'a> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<RawEntries<'a>, D::Error> {
+        struct EntriesVisitor;
+        impl<'de> Visitor<'de> for EntriesVisitor {
             type Value = Vec<(String, &'de RawValue)>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -113,7 +113,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Entries<'a> {
             }
         }
 
-        deserializer.deserialize_map(Object).map(Entries)
+        deserializer.deserialize_map(EntriesVisitor).map(RawEntries)
     }
 }
 
@@ -122,13 +122,13 @@ mod tests {
     use super::*;
     use crate::wire::document::rules_from_yaml_or_json;
 
-    fn ids(text: &str) -> Result<Vec<String>, ReadError> {
+    fn ids(text: &str) -> Result<Vec<String>, JsonRulesError> {
         read_rules(text, &mut ReadState::of_new_rules(), |rule| rule.id.to_string())
     }
 
     fn problems(text: &str) -> String {
         match ids(text) {
-            Err(ReadError::Rules(problems)) => problems.to_string(),
+            Err(JsonRulesError::Rules(problems)) => problems.to_string(),
             other => panic!("{other:?}"),
         }
     }
@@ -148,7 +148,7 @@ mod tests {
             let whole = rules_from_yaml_or_json(text).map_err(|problems| problems.to_string());
             let whole = whole.map(|rules| rules.iter().map(|rule| rule.id.to_string()).collect());
             let one_by_one = match ids(text) {
-                Err(ReadError::Rules(problems)) => Err(problems.to_string()),
+                Err(JsonRulesError::Rules(problems)) => Err(problems.to_string()),
                 read => Ok(read.unwrap()),
             };
             assert_eq!(one_by_one, whole, "{text}");
@@ -157,8 +157,8 @@ mod tests {
 
     #[test]
     fn what_is_no_object_or_too_large_is_refused() {
-        assert!(matches!(ids("[1, 2]"), Err(ReadError::NotAnObject)));
-        assert!(matches!(ids("{"), Err(ReadError::Syntax(_))));
+        assert!(matches!(ids("[1, 2]"), Err(JsonRulesError::NotAnObject)));
+        assert!(matches!(ids("{"), Err(JsonRulesError::Syntax(_))));
         let many = (0..=COMMIT_RULES).map(|id| format!("\"{id}\":{{}}")).collect::<Vec<_>>();
         assert!(problems(&format!("{{{}}}", many.join(","))).contains("at most 200000 rules"));
         let lists = "[],".repeat(RULE_VALUES);

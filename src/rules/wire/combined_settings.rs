@@ -21,7 +21,7 @@ use crate::filters::applied::{Extent, applied_filters};
 
 /// A rule or a site, and its data.
 #[derive(Clone, Debug)]
-pub struct Level {
+pub struct SettingsLevel {
     pub id: String,
     pub rule: Arc<Rule>,
     /// The rule's data as a JSON document.
@@ -29,17 +29,17 @@ pub struct Level {
     pub extent: Extent,
 }
 
-impl Level {
+impl SettingsLevel {
     /// Decodes a stored rule. Returns `None` if this release cannot read it.
-    pub fn with_secrets(id: &str, data: &[u8]) -> Option<Level> {
+    pub fn with_secrets(id: &str, data: &[u8]) -> Option<SettingsLevel> {
         let rule = Arc::new(decode_rule_data(data).ok()?);
         let data = rule_data_to_json(data).ok()?;
-        Some(Level { id: id.to_owned(), rule, data, extent: Extent::Whole })
+        Some(SettingsLevel { id: id.to_owned(), rule, data, extent: Extent::Whole })
     }
 
     /// Decodes a stored rule, and hides the password hashes in `data`.
-    pub fn of(id: &RuleId, data: &[u8]) -> Option<Level> {
-        let mut level = Level::with_secrets(id.as_str(), data)?;
+    pub fn of(id: &RuleId, data: &[u8]) -> Option<SettingsLevel> {
+        let mut level = SettingsLevel::with_secrets(id.as_str(), data)?;
         hide_json(&mut level.data);
         Some(level)
     }
@@ -58,9 +58,9 @@ pub struct Setting {
 }
 
 /// Returns the effective settings of these levels, which are ordered most specific first.
-pub fn combined(levels: &[Level]) -> Vec<Setting> {
+pub fn combined(levels: &[SettingsLevel]) -> Vec<Setting> {
     let mut settings = Vec::new();
-    let mut with_fields: Vec<&Level> =
+    let mut with_fields: Vec<&SettingsLevel> =
         levels.iter().filter(|it| it.extent != Extent::Protection).collect();
     // A site's timeouts, retries and limits are for requests, so passthrough ignores them.
     if levels.first().is_some_and(|level| Passthrough::of(&level.rule).is_some()) {
@@ -92,7 +92,7 @@ pub fn combined(levels: &[Level]) -> Vec<Setting> {
     settings
 }
 
-fn setting(name: &str, value: Value, level: &Level) -> Setting {
+fn setting(name: &str, value: Value, level: &SettingsLevel) -> Setting {
     Setting { name: name.to_owned(), value, from: level.id.clone() }
 }
 
@@ -120,8 +120,8 @@ mod tests {
     use super::*;
     use crate::wire::document::rule_data_from_json;
 
-    fn level(id: &str, data: Value) -> Level {
-        Level::with_secrets(id, &rule_data_from_json(id, &data).unwrap().data).unwrap()
+    fn level(id: &str, data: Value) -> SettingsLevel {
+        SettingsLevel::with_secrets(id, &rule_data_from_json(id, &data).unwrap().data).unwrap()
     }
 
     #[test]

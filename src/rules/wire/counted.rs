@@ -12,7 +12,7 @@ use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, Seq
 use tradewind_model::limits::{DOCUMENT_DEPTH, DOCUMENT_NODES};
 use tradewind_proto::v1 as proto;
 
-use crate::schema::descriptor::{Content, Field, Kind, MESSAGES, MessageType};
+use crate::schema::descriptor::{FieldDescriptor, FieldKind, MESSAGES, MessageType, WireValue};
 use crate::schema::problems::{ProblemCode, Problems};
 
 /// The most values in one rule. A rule of 1 MiB, the largest that is stored, has fewer.
@@ -23,7 +23,7 @@ pub(crate) const DECODED_BYTES: usize = 512 << 20;
 
 /// Why rules could not be read from a JSON text.
 #[derive(Debug)]
-pub enum ReadError {
+pub enum JsonRulesError {
     /// The text is not JSON, or is nested too deeply.
     Syntax(serde_json::Error),
     /// The text is JSON, but not an object.
@@ -37,17 +37,17 @@ pub enum ReadError {
 /// # Errors
 /// Fails if the text has more than `DOCUMENT_NODES` values, or if one top-level element (a rule)
 /// has more than `RULE_VALUES`.
-pub(crate) fn count_json(text: &str) -> Result<usize, ReadError> {
-    let count = Count { all: Cell::new(0), element: Cell::new(0), exceeded: Cell::new(None) };
+pub(crate) fn count_json(text: &str) -> Result<usize, JsonRulesError> {
+    let count = ValueCount { all: Cell::new(0), element: Cell::new(0), exceeded: Cell::new(None) };
     let mut reader = serde_json::Deserializer::from_str(text);
-    let read = Level { count: &count, below: DOCUMENT_DEPTH }.deserialize(&mut reader);
+    let read = CountingVisitor { count: &count, below: DOCUMENT_DEPTH }.deserialize(&mut reader);
 
     match (count.exceeded.get(), read.and_then(|()| reader.end())) {
         (Some(detail), Err(error)) => {
             let detail = format!("{detail}, counted up to line {}", error.line());
-            Err(ReadError::Rules(Problems::whole(ProblemCode::TooLarge, detail)))
+            Err(JsonRulesError::Rules(Problems::whole(ProblemCode::TooLarge, detail)))
         }
-        (_, Err(error)) => Err(ReadError::Syntax(error)),
+        (_, Err(error)) => Err(JsonRulesError::Syntax(error)),
         (_, Ok(())) => Ok(count.all.get()),
     }
 }
@@ -74,14 +74,14 @@ fn check_request_within(limit: usize, request: &str, bytes: &[u8]) -> Result<(),
 }
 
 /// The number of JSON values seen so far.
-struct Count {
+struct ValueCount {
     all: Cell<usize>,
     /// The number of values in the current top-level element.
     element: Cell<usize>,
     exceeded: Cell<Option<&'static str>>,
 }
 
-impl Count {
+impl ValueCount {
     fn add<E: Error>(&self) -> Result<(), E> {
         let all = self.all.get() + 1;
         let element = self.element.get() + 1;
@@ -102,18 +102,18 @@ impl Count {
 
 /// A visitor that counts values, and allows `below` more levels of nesting.
 #[derive(Clone, Copy)]
-struct Level<'c> {
-    count: &'c Count,
+struct CountingVisitor<'c> {
+    count: &'c ValueCount,
     below: usize,
 }
 
-impl<'c> Level<'c> {
+impl<'c> CountingVisitor<'c> {
     /// Returns the visitor for the contents of a list or mapping, one level deeper.
-    fn inside<E: Error>(self) -> Result<Level<'c>, E> {
+    fn inside<E: Error>(self) -> Result<CountingVisitor<'c>, E> {
         let below = self.below.checked_sub(1).ok_or_else(|| {
             E::custom(format_args!("nested more than {DOCUMENT_DEPTH} levels deep"))
         })?;
-        Ok(Level { below, ..self })
+        Ok(CountingVisitor { below, ..self })
     }
 
     fn next_element(self) {
@@ -123,7 +123,7 @@ impl<'c> Level<'c> {
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Level<'_> {
+impl<'de> DeserializeSeed<'de> for CountingVisitor<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
@@ -141,7 +141,7 @@ macro_rules! scalars {
     )*};
 }
 
-impl<'de> Visitor<'de> for Level<'_> {
+impl<'de> Visitor<'de> for CountingVisitor<'_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -190,7 +190,7 @@ fn take_decoded(
         if field.repeated {
             *left = left.checked_sub(element_bytes(field))?;
         }
-        if let (Kind::Message(inner), Content::Bytes(bytes)) = (&field.kind, content) {
+        if let (FieldKind::Message(inner), WireValue::Bytes(bytes)) = (&field.kind, content) {
             take_decoded(MESSAGES.at(*inner), bytes, levels, left)?;
         }
     }
@@ -198,10 +198,10 @@ fn take_decoded(
 }
 
 /// The memory that one element of a list or map takes, without the contents of its strings.
-fn element_bytes(field: &Field) -> usize {
-    let Kind::Message(inner) = &field.kind else {
+fn element_bytes(field: &FieldDescriptor) -> usize {
+    let FieldKind::Message(inner) = &field.kind else {
         // A map entry has two strings, and its hash map may be half empty.
-        return if matches!(field.kind, Kind::Map(_)) { 128 } else { size_of::<String>() };
+        return if matches!(field.kind, FieldKind::Map(_)) { 128 } else { size_of::<String>() };
     };
 
     match MESSAGES.at(*inner).name.as_str() {
@@ -222,7 +222,7 @@ mod tests {
 
     fn refused(text: &str) -> String {
         match count_json(text) {
-            Err(ReadError::Rules(problems)) => problems.to_string(),
+            Err(JsonRulesError::Rules(problems)) => problems.to_string(),
             other => panic!("{other:?}"),
         }
     }
@@ -243,11 +243,11 @@ mod tests {
     #[test]
     fn what_is_not_json_is_told_with_its_line() {
         for text in ["", "{\n\"a\": }", "{} {}", "[1 2]"] {
-            assert!(matches!(count_json(text), Err(ReadError::Syntax(_))), "{text}");
+            assert!(matches!(count_json(text), Err(JsonRulesError::Syntax(_))), "{text}");
         }
         let nested = |levels: usize| format!("{}{}", "[".repeat(levels), "]".repeat(levels));
         assert_eq!(count_json(&nested(DOCUMENT_DEPTH)).unwrap(), DOCUMENT_DEPTH);
-        assert!(matches!(count_json(&nested(DOCUMENT_DEPTH + 1)), Err(ReadError::Syntax(_))));
+        assert!(matches!(count_json(&nested(DOCUMENT_DEPTH + 1)), Err(JsonRulesError::Syntax(_))));
     }
 
     #[test]

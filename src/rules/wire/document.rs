@@ -65,7 +65,7 @@ pub fn read_file(
     let mut entries = entries_of(&mut documents);
 
     let mut findings = Findings::default();
-    for Entry { at, tree, .. } in &mut entries {
+    for RawRule { at, tree, .. } in &mut entries {
         let Tree::Map(keys) = &mut **tree else { continue };
         for (_, data) in keys.iter_mut().filter(|(key, _)| key == "data") {
             include(data, &pointer_to(at, "data"), files, &mut findings);
@@ -83,11 +83,11 @@ pub(crate) fn rules_under(
     state: &mut ReadState,
 ) -> Result<Vec<ParsedRule>, Problems> {
     let mut documents = parse_text(text)?;
-    read_entries(documents.iter_mut().map(|tree| Entry::under(id, tree)).collect(), state)
+    read_entries(documents.iter_mut().map(|tree| RawRule::under(id, tree)).collect(), state)
 }
 
 fn read_entries(
-    entries: Vec<Entry<'_>>,
+    entries: Vec<RawRule<'_>>,
     state: &mut ReadState,
 ) -> Result<Vec<ParsedRule>, Problems> {
     let mut findings = Findings::default();
@@ -121,7 +121,7 @@ fn read_entries(
 }
 
 /// Adds hints to a rule's problems, and drops the problems that only follow from others.
-fn explained(entry: &Entry<'_>, problems: Problems, state: &mut ReadState) -> Problems {
+fn explained(entry: &RawRule<'_>, problems: Problems, state: &mut ReadState) -> Problems {
     // An oversized rule may be slow to read again, and a truncated list of problems cannot be
     // compared.
     let is_excessive = |problems: &Problems| {
@@ -134,7 +134,7 @@ fn explained(entry: &Entry<'_>, problems: Problems, state: &mut ReadState) -> Pr
     let mut read = |mut tree: Tree| {
         let found = state.trial(tree.size(), |state| {
             let mut findings = Findings::default();
-            let mut entry = Entry { at: entry.at.clone(), id: entry.id, tree: &mut tree };
+            let mut entry = RawRule { at: entry.at.clone(), id: entry.id, tree: &mut tree };
             read_entry(&mut entry, state, &mut findings);
             findings.finish(Some(())).err()
         })?;
@@ -147,7 +147,7 @@ fn explained(entry: &Entry<'_>, problems: Problems, state: &mut ReadState) -> Pr
 
     let tree = entry.tree.clone();
     let message = descriptor::rule();
-    hints::Document { tree, at: &entry.at, message, read: &mut read }.explain(problems)
+    hints::InvalidDocument { tree, at: &entry.at, message, read: &mut read }.explain(problems)
 }
 
 /// Reads the `data` of an already accepted rule, as a node or an orchestrator shows it. The
@@ -212,7 +212,7 @@ pub fn has_expressions(bytes: &Bytes) -> bool {
     [Some(bytes), next.as_ref()]
         .into_iter()
         .flatten()
-        .any(|bytes| message::has_text(rule_data(), bytes, &|field| EXPRESSIONS.contains(&field)))
+        .any(|bytes| message::has_text(rule_data(), bytes, &|field| REGEX_FIELDS.contains(&field)))
 }
 
 /// The hosts of a maintenance rule, with `*` for all hosts. Returns `None` for other rules.
@@ -263,16 +263,16 @@ pub fn rule_to_yaml(id: &RuleId, bytes: &[u8]) -> Result<String, Problems> {
 }
 
 /// An unvalidated rule in a text, with its JSON pointer.
-struct Entry<'a> {
+struct RawRule<'a> {
     at: String,
     /// The rule's key, if the document maps ids to rules.
     id: Option<&'a str>,
     tree: &'a mut Tree,
 }
 
-impl<'a> Entry<'a> {
-    fn under(id: &'a str, tree: &'a mut Tree) -> Entry<'a> {
-        Entry { at: pointer_to("", id), id: Some(id), tree }
+impl<'a> RawRule<'a> {
+    fn under(id: &'a str, tree: &'a mut Tree) -> RawRule<'a> {
+        RawRule { at: pointer_to("", id), id: Some(id), tree }
     }
 
     fn id_pointer(&self) -> String {
@@ -282,7 +282,7 @@ impl<'a> Entry<'a> {
 
 /// Splits documents into rules. A single rule gets the root as its pointer, and other rules get
 /// their index or key.
-fn entries_of(documents: &mut [Tree]) -> Vec<Entry<'_>> {
+fn entries_of(documents: &mut [Tree]) -> Vec<RawRule<'_>> {
     let mut entries = Vec::new();
     let mut index = 0;
     let is_lone = documents.len() == 1;
@@ -292,17 +292,17 @@ fn entries_of(documents: &mut [Tree]) -> Vec<Entry<'_>> {
         match document {
             Tree::List(items) => {
                 for tree in items {
-                    entries.push(Entry { at: format!("/{index}"), id: None, tree });
+                    entries.push(RawRule { at: format!("/{index}"), id: None, tree });
                     index += 1;
                 }
             }
             tree if !by_id => {
                 let at = if is_lone { String::new() } else { format!("/{index}") };
-                entries.push(Entry { at, id: None, tree });
+                entries.push(RawRule { at, id: None, tree });
                 index += 1;
             }
             Tree::Map(rules) => {
-                entries.extend(rules.iter_mut().map(|(id, tree)| Entry::under(id, tree)));
+                entries.extend(rules.iter_mut().map(|(id, tree)| RawRule::under(id, tree)));
             }
             _ => {}
         }
@@ -321,7 +321,7 @@ fn is_configuration(entries: &[(String, Tree)]) -> bool {
 }
 
 fn read_entry(
-    entry: &mut Entry<'_>,
+    entry: &mut RawRule<'_>,
     state: &mut ReadState,
     findings: &mut Findings,
 ) -> Option<ParsedRule> {
@@ -331,7 +331,7 @@ fn read_entry(
         &["id", "data"]
     };
     let at = entry.at.clone();
-    let mut section = Section::open_beside(entry.tree, at, keys, &SHOWN_BESIDE, findings)?;
+    let mut section = Section::open_beside(entry.tree, at, keys, &METADATA_KEYS, findings)?;
     if section.has("overlay") && !section.has("data") {
         // A node also shows its temporary rules, which must not be written elsewhere.
         return None;
@@ -457,10 +457,10 @@ fn no_rule(error: impl std::fmt::Display) -> Problems {
 }
 
 /// The fields that hold regular expressions.
-const EXPRESSIONS: [&str; 2] = ["regex", "hostRegex"];
+const REGEX_FIELDS: [&str; 2] = ["regex", "hostRegex"];
 
 /// The metadata keys that commands and nodes print beside a rule's data.
-pub(crate) const SHOWN_BESIDE: [&str; 11] = [
+pub(crate) const METADATA_KEYS: [&str; 11] = [
     "version",
     "revision",
     "changedMs",

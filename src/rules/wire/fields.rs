@@ -1,7 +1,7 @@
 //! The properties of each rule field: the rule format that introduced it, its inheritance from
 //! sites, and its effect with `passthrough`.
 //!
-//! A filter declares these properties in its `Kind`. Any other field without a row in `TABLE` has
+//! A filter declares these properties in its `FilterKind`. Any other field without a row in `TABLE` has
 //! the format of its parent field. A new field needs a newer format, so a test fails until it has a
 //! row.
 
@@ -54,8 +54,8 @@ const TABLE: &[(u32, &str, &str, Inheritance, WithPassthrough)] = &[
 ];
 
 /// Fields that were added to an existing filter: the format, the path and the names. The filter's
-/// `Kind` has their other properties.
-const OF_FILTERS: &[(u32, &str, &str)] = &[
+/// `FilterKind` has their other properties.
+const LATER_FILTER_FIELDS: &[(u32, &str, &str)] = &[
     (1, "filters[].", "when"),
     (1, "filters[].responseHeaders.", "security"),
     (1, "filters[].rewrite.", "mapPaths hostTemplate pathTemplate"),
@@ -87,7 +87,8 @@ pub static FEATURES: LazyLock<BTreeMap<(&str, &str), Feature>> = LazyLock::new(|
     let fields = TABLE.iter().map(|&(format, parent, names, ..)| (format, parent, names));
 
     let mut features = BTreeMap::new();
-    for (format, parent, names) in filters.chain(fields).chain(OF_FILTERS.iter().copied()) {
+    for (format, parent, names) in filters.chain(fields).chain(LATER_FILTER_FIELDS.iter().copied())
+    {
         let mut keys = parent.split_terminator('.').map(|key| key.trim_end_matches("[]"));
         let message = keys.try_fold(rule_data(), |message, key| message.field(key)?.message());
         let message = message.expect("the tables above name fields of rule.proto");

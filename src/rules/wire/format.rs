@@ -11,17 +11,18 @@ use tradewind_model::rule::{NAME_OF_HOST, RULE_FORMAT};
 use super::document::decode_rule_data;
 use super::fields::{FEATURES, Feature};
 use crate::filters;
-use crate::schema::descriptor::{Content, MessageType, rule_data};
+use crate::schema::descriptor::{MessageType, WireValue, rule_data};
 
 /// The first rule format in which templates can use the groups of their filter's `when`.
-const GROUPS_OF_WHEN: u32 = 11;
+const WHEN_GROUPS_FORMAT: u32 = 11;
 
 /// The feature with the highest format in one version of a rule.
 pub fn newest_feature(data: &[u8]) -> Feature {
     // The byte search avoids decoding rules that have no named group.
     let uses_groups = data.windows(3).any(|it| it == b"(?<" || it == b"(?P")
         && decode_rule_data(data).is_ok_and(|rule| rule.uses_groups_of_when());
-    let of_groups = uses_groups.then(|| feature(GROUPS_OF_WHEN, "a template with a group of when"));
+    let of_groups =
+        uses_groups.then(|| feature(WHEN_GROUPS_FORMAT, "a template with a group of when"));
 
     of_message(rule_data(), data, DOCUMENT_DEPTH).max(of_groups).unwrap_or_default()
 }
@@ -31,10 +32,10 @@ fn of_message(message: &'static MessageType, bytes: &[u8], levels: usize) -> Opt
         let Ok(field) = field else { return Some(feature(RULE_FORMAT + 1, "an unknown field")) };
         let own = FEATURES.get(&(&message.name, &field.name)).copied();
         match (field.message(), content) {
-            (Some(inner), Content::Bytes(bytes)) if levels > 0 => {
+            (Some(inner), WireValue::Bytes(bytes)) if levels > 0 => {
                 own.max(of_message(inner, bytes, levels - 1))
             }
-            (None, Content::Bytes(bytes)) => {
+            (None, WireValue::Bytes(bytes)) => {
                 let text = str::from_utf8(bytes).unwrap_or_default();
                 own.max(of_value(&message.name, &field.name, text))
             }

@@ -15,7 +15,8 @@ use crate::schema::tree::pointer_keys;
 
 /// Formats each problem of a file as a line such as `rules.yaml:7: /data/match: …`.
 pub fn problems_of_file(name: &str, text: &str, problems: &Problems) -> Vec<String> {
-    let documents: Vec<Spanned<Part>> = serde_saphyr::from_multiple(text).unwrap_or_default();
+    let documents: Vec<Spanned<SpannedTree>> =
+        serde_saphyr::from_multiple(text).unwrap_or_default();
     let listed = problems.list().iter().map(|problem| {
         // A problem with the whole text, such as a syntax error, states its own position.
         let line = Some(&problem.pointer).filter(|pointer| !pointer.is_empty());
@@ -37,14 +38,14 @@ pub fn problems_of_file(name: &str, text: &str, problems: &Problems) -> Vec<Stri
 }
 
 /// The structure of a document, with the source position of each key and list item.
-enum Part {
+enum SpannedTree {
     Leaf,
-    List(Vec<Spanned<Part>>),
-    Map(Vec<(Spanned<String>, Part)>),
+    List(Vec<Spanned<SpannedTree>>),
+    Map(Vec<(Spanned<String>, SpannedTree)>),
 }
 
 /// The line of the innermost part that a JSON pointer leads to.
-fn line_of(documents: &[Spanned<Part>], pointer: &str) -> Option<u64> {
+fn line_of(documents: &[Spanned<SpannedTree>], pointer: &str) -> Option<u64> {
     let mut keys = pointer_keys(pointer);
     let first = match documents {
         [lone] => lone,
@@ -52,7 +53,7 @@ fn line_of(documents: &[Spanned<Part>], pointer: &str) -> Option<u64> {
         _ => {
             let rules = documents.iter().filter(|document| !document.value.has_rules_by_id());
             let mut rules = rules.flat_map(|document| match &document.value {
-                Part::List(items) => items.iter().collect(),
+                SpannedTree::List(items) => items.iter().collect(),
                 _ => vec![document],
             });
             rules.nth(keys.next()?.parse().ok()?)?
@@ -63,15 +64,15 @@ fn line_of(documents: &[Spanned<Part>], pointer: &str) -> Option<u64> {
     let mut part = &first.value;
     for key in keys {
         match part {
-            Part::Leaf => break,
-            Part::List(items) => {
+            SpannedTree::Leaf => break,
+            SpannedTree::List(items) => {
                 let Some(item) = key.parse().ok().and_then(|at: usize| items.get(at)) else {
                     break;
                 };
                 line = item.referenced.line();
                 part = &item.value;
             }
-            Part::Map(entries) => {
+            SpannedTree::Map(entries) => {
                 // For a duplicate key, the problem is at its last occurrence.
                 let found = entries.iter().rev().find(|(name, _)| name.value == key);
                 let Some((name, value)) = found else { break };
@@ -84,20 +85,20 @@ fn line_of(documents: &[Spanned<Part>], pointer: &str) -> Option<u64> {
     (line > 0).then_some(line)
 }
 
-impl Part {
+impl SpannedTree {
     fn has_rules_by_id(&self) -> bool {
-        let Part::Map(entries) = self else { return false };
-        let has_data = |part: &Part| match part {
-            Part::Map(inner) => inner.iter().any(|(key, _)| key.value == "data"),
+        let SpannedTree::Map(entries) = self else { return false };
+        let has_data = |part: &SpannedTree| match part {
+            SpannedTree::Map(inner) => inner.iter().any(|(key, _)| key.value == "data"),
             _ => false,
         };
-        entries.iter().all(|(_, part)| matches!(part, Part::Map(_)))
+        entries.iter().all(|(_, part)| matches!(part, SpannedTree::Map(_)))
             && entries.iter().any(|(_, part)| has_data(part))
     }
 }
 
-impl<'de> Deserialize<'de> for Part {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Part, D::Error> {
+impl<'de> Deserialize<'de> for SpannedTree {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<SpannedTree, D::Error> {
         deserializer.deserialize_any(PartVisitor)
     }
 }
@@ -105,50 +106,50 @@ impl<'de> Deserialize<'de> for Part {
 struct PartVisitor;
 
 impl<'de> Visitor<'de> for PartVisitor {
-    type Value = Part;
+    type Value = SpannedTree;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a value")
     }
 
-    fn visit_unit<E: de::Error>(self) -> Result<Part, E> {
-        Ok(Part::Leaf)
+    fn visit_unit<E: de::Error>(self) -> Result<SpannedTree, E> {
+        Ok(SpannedTree::Leaf)
     }
 
-    fn visit_bool<E: de::Error>(self, _: bool) -> Result<Part, E> {
-        Ok(Part::Leaf)
+    fn visit_bool<E: de::Error>(self, _: bool) -> Result<SpannedTree, E> {
+        Ok(SpannedTree::Leaf)
     }
 
-    fn visit_i64<E: de::Error>(self, _: i64) -> Result<Part, E> {
-        Ok(Part::Leaf)
+    fn visit_i64<E: de::Error>(self, _: i64) -> Result<SpannedTree, E> {
+        Ok(SpannedTree::Leaf)
     }
 
-    fn visit_u64<E: de::Error>(self, _: u64) -> Result<Part, E> {
-        Ok(Part::Leaf)
+    fn visit_u64<E: de::Error>(self, _: u64) -> Result<SpannedTree, E> {
+        Ok(SpannedTree::Leaf)
     }
 
-    fn visit_f64<E: de::Error>(self, _: f64) -> Result<Part, E> {
-        Ok(Part::Leaf)
+    fn visit_f64<E: de::Error>(self, _: f64) -> Result<SpannedTree, E> {
+        Ok(SpannedTree::Leaf)
     }
 
-    fn visit_str<E: de::Error>(self, _: &str) -> Result<Part, E> {
-        Ok(Part::Leaf)
+    fn visit_str<E: de::Error>(self, _: &str) -> Result<SpannedTree, E> {
+        Ok(SpannedTree::Leaf)
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Part, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<SpannedTree, A::Error> {
         let mut list = Vec::new();
         while let Some(item) = items.next_element()? {
             list.push(item);
         }
-        Ok(Part::List(list))
+        Ok(SpannedTree::List(list))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Part, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<SpannedTree, A::Error> {
         let mut map = Vec::new();
         while let Some(entry) = entries.next_entry()? {
             map.push(entry);
         }
-        Ok(Part::Map(map))
+        Ok(SpannedTree::Map(map))
     }
 }
 

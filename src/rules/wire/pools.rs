@@ -14,7 +14,7 @@ use tradewind_proto::v1 as proto;
 use super::document::decode_rule_data;
 use super::protection::newest;
 use super::rollout_proto::{shown, versions};
-use crate::schema::descriptor::{Content, rule_data};
+use crate::schema::descriptor::{WireValue, rule_data};
 
 /// A summary of the targets of a rule that uses pools, or that represents a service without
 /// endpoints.
@@ -196,9 +196,9 @@ fn has_field(version: &[u8], name: &str) -> bool {
 fn has_target_with(version: &[u8], name: &str, wanted: impl Fn(&str) -> bool) -> bool {
     rule_data().fields(version).any(|(field, content)| {
         let target = field.ok().filter(|field| field.name == "targets").and_then(|it| it.message());
-        let (Some(target), Content::Bytes(bytes)) = (target, content) else { return false };
+        let (Some(target), WireValue::Bytes(bytes)) = (target, content) else { return false };
         target.fields(bytes).any(|(field, content)| {
-            let Content::Bytes(text) = content else { return false };
+            let WireValue::Bytes(text) = content else { return false };
             field.is_ok_and(|field| field.name == name) && str::from_utf8(text).is_ok_and(&wanted)
         })
     })

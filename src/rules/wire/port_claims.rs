@@ -7,7 +7,7 @@ use bytes::Bytes;
 use prost::Message;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::NodeSelector;
-use tradewind_model::rule::ports::{DEFAULT_PORT, Ports};
+use tradewind_model::rule::ports::{DEFAULT_PORT, RulePorts};
 use tradewind_proto::v1 as proto;
 
 use super::pools::is_same_route;
@@ -47,7 +47,7 @@ pub struct PortConflict {
 impl PortClaim {
     /// Reads the claim of one version of a rule. Returns `None` if it names no port.
     pub fn of(id: &RuleId, version: &Bytes) -> Option<PortClaim> {
-        let Ports::Named(mut ports) = ports_of(version) else { return None };
+        let RulePorts::Named(mut ports) = ports_of(version) else { return None };
         ports.retain(|name| name != DEFAULT_PORT);
 
         let rule = proto::RuleData::decode(&version[..]).ok()?;

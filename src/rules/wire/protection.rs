@@ -10,7 +10,7 @@ use tradewind_model::rule::NodeSelector;
 use tradewind_model::rule::outline::{
     Outline, OutlineReader, Protection, ProtectionKind, RuleChange, is_compared_differently,
 };
-use tradewind_model::rule::ports::Ports;
+use tradewind_model::rule::ports::RulePorts;
 use tradewind_proto::v1 as proto;
 
 use super::format::newest_feature;
@@ -18,7 +18,7 @@ use super::pools::{is_pool, pool};
 use super::rollout_proto::{rollout_of, shown};
 use crate::filters;
 use crate::filters::kinds::authorities::certificates;
-use crate::schema::descriptor::{Content, Field, MessageType, rule_data};
+use crate::schema::descriptor::{FieldDescriptor, MessageType, WireValue, rule_data};
 use crate::schema::quantity::parse_duration;
 use crate::schema::text;
 
@@ -105,13 +105,13 @@ pub fn has_tcp(data: &[u8]) -> bool {
 }
 
 /// The ports at which one version of a rule applies.
-pub fn ports_of(data: &[u8]) -> Ports {
+pub fn ports_of(data: &[u8]) -> RulePorts {
     let data = shown(data);
     let rule = Encoded::rule(&data);
     let matching = rule.all("match").find(|matching| matching.has("ports"));
     let names =
         matching.and_then(|it| proto::Match::decode(it.bytes).ok()).unwrap_or_default().ports;
-    Ports::new(names, rule.has("site") || rule.has("maintenance"))
+    RulePorts::new(names, rule.has("site") || rule.has("maintenance"))
 }
 
 /// Whether one version of a rule has a condition `peerAddress`.
@@ -248,10 +248,10 @@ impl<'b> Encoded<'b> {
     }
 
     /// Iterates over the fields that hold nested messages.
-    fn messages(self) -> impl Iterator<Item = (&'static Field, Encoded<'b>)> {
+    fn messages(self) -> impl Iterator<Item = (&'static FieldDescriptor, Encoded<'b>)> {
         self.message.fields(self.bytes).filter_map(|(field, content)| {
             let field = field.ok()?;
-            let Content::Bytes(bytes) = content else { return None };
+            let WireValue::Bytes(bytes) = content else { return None };
             Some((field, Encoded { message: field.message()?, bytes }))
         })
     }
@@ -286,7 +286,7 @@ mod tests {
     use crate::wire::document::{rule_data_from_json, rules_from_yaml_or_json};
 
     proptest! {
-            /// Fails when a filter's `Effect` and its `FilterSettings::protects` disagree.
+            /// Fails when a filter's `FilterEffect` and its `FilterSettings::protects` disagree.
             #[test]
             fn an_outline_agrees_with_its_rule(document in any_rule()) {
                 let parsed = rule_data_from_json("a", &document).unwrap();
@@ -298,7 +298,7 @@ mod tests {
                 prop_assert_eq!(StoredRules.protects(&parsed.data), rule.protects());
                 prop_assert_eq!(outline.is_site, rule.action == Action::Site);
                 prop_assert_eq!(is_site(&parsed.data), outline.is_site);
-                prop_assert_eq!(ports_of(&parsed.data), Ports::of(&rule));
+                prop_assert_eq!(ports_of(&parsed.data), RulePorts::of(&rule));
     prop_assert_eq!(outline.hosts, rule.hosts);
             }
         }

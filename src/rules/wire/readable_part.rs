@@ -8,13 +8,13 @@
 use std::collections::BTreeSet;
 
 use tradewind_model::rule::extensions::RuleExtensions;
-use tradewind_model::rule::ports::Ports;
+use tradewind_model::rule::ports::RulePorts;
 use tradewind_model::rule::{Action, Alternative, Filter, HostPattern, NodeSelector, Rule};
 
 use super::protection::{UNPROTECTING_FILTERS, ports_of};
 use super::schema::read_data;
 use super::unknown_fields::later_fields;
-use crate::filters::{KINDS, Kind};
+use crate::filters::{FilterKind, KINDS};
 use crate::schema::descriptor::rule_data;
 use crate::schema::problems::Findings;
 use crate::schema::read_state::ReadState;
@@ -37,7 +37,7 @@ pub struct ReadablePart {
 }
 
 /// A decoded rule, and the pointer and number of each unknown field that decoding skipped.
-struct Stored {
+struct PartlyKnownRule {
     tree: Tree,
     unknown: BTreeSet<(String, u64)>,
 }
@@ -47,7 +47,7 @@ impl ReadablePart {
     /// message.
     pub fn read(bytes: &[u8]) -> Option<ReadablePart> {
         let tree = message::decode(rule_data(), bytes).ok()?;
-        let stored = Stored { tree, unknown: later_fields(bytes).into_iter().collect() };
+        let stored = PartlyKnownRule { tree, unknown: later_fields(bytes).into_iter().collect() };
 
         let mut kinds = ["site", "maintenance"].into_iter();
         let kind = kinds.find(|kind| stored.tree.get(kind).is_some()).unwrap_or("respond");
@@ -63,7 +63,7 @@ impl ReadablePart {
             rule.alternatives = stored.alternatives("/match/any");
         }
 
-        if let Ports::Named(ports) = ports_of(bytes) {
+        if let RulePorts::Named(ports) = ports_of(bytes) {
             rule.filters.extend(RuleExtensions { ports, ..RuleExtensions::NONE }.into_entry());
         }
         let nodes = stored.part(&["nodes"]).and_then(read_part);
@@ -85,7 +85,7 @@ impl ReadablePart {
         };
 
         self.is_exact
-            && Ports::of(&self.rule) == Ports::of(other)
+            && RulePorts::of(&self.rule) == RulePorts::of(other)
             && self.rule.hosts == other.hosts
             && self.rule.alternatives == other.alternatives
             && kind(&self.rule) == kind(other)
@@ -98,7 +98,7 @@ impl ReadablePart {
     }
 }
 
-impl Stored {
+impl PartlyKnownRule {
     /// Returns these top-level fields, or `None` if any of them contains an unknown field.
     fn part<'k>(&self, keys: &[&'k str]) -> Option<Vec<(&'k str, Tree)>> {
         let given = keys.iter().filter_map(|key| Some((*key, self.tree.get(key)?.clone())));
@@ -145,10 +145,10 @@ impl Stored {
     /// Whether an entry of `filters` may protect. An unknown filter is assumed to, unless its field
     /// number is in `UNPROTECTING_FILTERS`.
     fn may_protect(&self, at: &str) -> bool {
-        let settings = |kind: &'static Kind| Some((kind, self.tree.at(at)?.get(kind.name)?));
+        let settings = |kind: &'static FilterKind| Some((kind, self.tree.at(at)?.get(kind.name)?));
         match KINDS.iter().find_map(settings) {
             // The hosts of a passthrough rule must not fall through to a wildcard rule.
-            Some((Kind { name: "passthrough", .. }, _)) => true,
+            Some((FilterKind { name: "passthrough", .. }, _)) => true,
             Some((kind, settings)) => kind.protection(settings.get("dryRun").is_some()).is_some(),
             None => self.unknown_in(at).any(|number| !UNPROTECTING_FILTERS.contains(&number)),
         }

@@ -33,7 +33,7 @@ pub struct StagedData {
 
 /// The rollout's fields, which are appended to the encoded `RuleData`.
 #[derive(Clone, PartialEq, Message)]
-struct Behind {
+struct RolloutTrailer {
     #[prost(message, optional, tag = "13")]
     rollout: Option<proto::Rollout>,
     // These fields are outside `Rollout`, because earlier releases refuse unknown fields inside it.
@@ -43,7 +43,7 @@ struct Behind {
     unclear_ms: u64,
 }
 
-const FIELD: u32 = 13;
+const ROLLOUT_FIELD_NUMBER: u32 = 13;
 const CONTINUE: &str = "continue";
 const REVERT: &str = "revert";
 
@@ -60,7 +60,7 @@ pub fn encode(staged: &StagedData) -> Bytes {
 
     let rollout = Some(staged.rollout.to_wire());
     let unclear = unclear.to_owned();
-    bytes.extend(Behind { rollout, unclear, unclear_ms }.encode_to_vec());
+    bytes.extend(RolloutTrailer { rollout, unclear, unclear_ms }.encode_to_vec());
     Bytes::from(bytes)
 }
 
@@ -71,7 +71,8 @@ pub fn encode(staged: &StagedData) -> Bytes {
 pub fn decode(bytes: &Bytes) -> Result<Option<StagedData>, WireError> {
     let Some(end) = end_of_old(bytes) else { return Ok(None) };
 
-    let behind = Behind::decode(&bytes[end..]).map_err(|_| WireError::Undecodable("rollout"))?;
+    let behind =
+        RolloutTrailer::decode(&bytes[end..]).map_err(|_| WireError::Undecodable("rollout"))?;
     let message = field::required(behind.rollout, "rollout")?;
     if has_later_fields("Rollout", &message_bytes(&bytes[end..])) {
         return Err(WireError::Invalid("rollout"));
@@ -107,7 +108,7 @@ fn unclear_after(word: &str, after: Duration) -> Option<Unclear> {
 /// Returns each version of a rule, newest last. This also works for a rollout of a later release.
 pub fn versions(bytes: &Bytes) -> Vec<Bytes> {
     let Some(end) = end_of_old(bytes) else { return vec![bytes.clone()] };
-    let rollout = Behind::decode(&bytes[end..]).ok().and_then(|behind| behind.rollout);
+    let rollout = RolloutTrailer::decode(&bytes[end..]).ok().and_then(|behind| behind.rollout);
     old_version(bytes).into_iter().chain(rollout.map(|rollout| rollout.next)).collect()
 }
 
@@ -122,7 +123,7 @@ pub fn shown(bytes: &[u8]) -> Cow<'_, [u8]> {
     match end_of_old(bytes) {
         None => Cow::Borrowed(bytes),
         Some(0) => {
-            let next = Behind::decode(bytes).ok().and_then(|behind| behind.rollout);
+            let next = RolloutTrailer::decode(bytes).ok().and_then(|behind| behind.rollout);
             Cow::Owned(next.map_or_else(Vec::new, |rollout| rollout.next.to_vec()))
         }
         Some(end) => Cow::Borrowed(&bytes[..end]),
@@ -165,7 +166,7 @@ fn end_of_old(bytes: &[u8]) -> Option<usize> {
     while !rest.is_empty() {
         let at = bytes.len() - rest.len();
         let (tag, wire_type) = decode_key(&mut rest).ok()?;
-        if tag == FIELD {
+        if tag == ROLLOUT_FIELD_NUMBER {
             return Some(at);
         }
         skip_field(wire_type, tag, &mut rest, DecodeContext::default()).ok()?;
@@ -254,7 +255,11 @@ mod tests {
         let end = end_of_old(&bytes).unwrap();
         let content = [&message_bytes(&bytes[end..])[..], &[0xa0, 0x38, 0x01]].concat();
         let mut later = bytes[..end].to_vec();
-        prost::encoding::encode_key(FIELD, prost::encoding::WireType::LengthDelimited, &mut later);
+        prost::encoding::encode_key(
+            ROLLOUT_FIELD_NUMBER,
+            prost::encoding::WireType::LengthDelimited,
+            &mut later,
+        );
         prost::encoding::encode_varint(content.len() as u64, &mut later);
         later.extend(content);
         assert_eq!(decode(&later.into()), Err(WireError::Invalid("rollout")));

@@ -10,7 +10,7 @@ use tradewind_model::text::file_text::copied;
 
 use crate::schema::problems::{ProblemCode, Problems};
 use crate::schema::tree::Tree;
-use crate::wire::counted::{ReadError, count_json};
+use crate::wire::counted::{JsonRulesError, count_json};
 
 /// Parses a text into its documents, of which there is at least one.
 pub fn parse_text(text: &str) -> Result<Vec<Tree>, Problems> {
@@ -26,7 +26,7 @@ pub fn parse_text(text: &str) -> Result<Vec<Tree>, Problems> {
 
     // Values are counted before the tree is built, because they take many times the memory of their
     // text.
-    if let Err(ReadError::Rules(problems)) = count_json(text) {
+    if let Err(JsonRulesError::Rules(problems)) = count_json(text) {
         return Err(problems);
     }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use tradewind_model::limits::{DOCUMENT_DEPTH, PROBLEMS};
 
-use crate::schema::descriptor::{Content, Kind, MESSAGES, MessageType, rule_data};
+use crate::schema::descriptor::{FieldKind, MESSAGES, MessageType, WireValue, rule_data};
 use crate::schema::problems::{Findings, Flaw, ProblemCode, Problems};
 use crate::schema::section::pointer_to;
 
@@ -79,7 +79,7 @@ fn walk(
         };
 
         let index = seen.entry(field.position).or_default();
-        if let (Kind::Message(inner) | Kind::Map(inner), Content::Bytes(bytes)) =
+        if let (FieldKind::Message(inner) | FieldKind::Map(inner), WireValue::Bytes(bytes)) =
             (&field.kind, content)
         {
             let mut at = pointer_to(at, &field.name);

@@ -8,7 +8,7 @@ use crate::schema::message;
 use crate::schema::problems::{Problem, ProblemCode, quoted};
 use crate::schema::section::pointer_to;
 use crate::schema::tree::Tree;
-use crate::schema::variable::{self, Braces, Variable};
+use crate::schema::variable::{self, Braces, ProxyVariable};
 
 const TEMPLATE_VALUES: &str = "a template knows {clientAddress}, {host}, {scheme}, {method}, \
     {path}, {query}, {header.NAME} and {query.NAME}, and {name} for a named group (?<name>…) of \
@@ -16,7 +16,7 @@ const TEMPLATE_VALUES: &str = "a template knows {clientAddress}, {host}, {scheme
 
 /// What a text is used for.
 #[derive(Clone, Copy, PartialEq)]
-enum Role {
+enum TextRole {
     /// A header value in a filter, where `template` is available instead.
     EditedHeader,
     /// The value of a header of a fixed response.
@@ -62,45 +62,49 @@ fn check_mapping(message: &MessageType, tree: &Tree, at: &str, warnings: &mut Ve
     }
 }
 
-fn role(message: &MessageType, key: &str, at: &str) -> Option<Role> {
+fn role(message: &MessageType, key: &str, at: &str) -> Option<TextRole> {
     Some(match (message.name.as_str(), key) {
-        ("Header", "value") if at.starts_with("/data/filters/") => Role::EditedHeader,
-        ("Header", "value") => Role::FixedHeader,
-        ("Rewrite" | "Redirect", "path" | "prefix") => Role::Path,
-        ("ForwardAuth", "path") => Role::AuthPath,
-        ("RateLimitKey" | "HashKey", "header" | "cookie") => Role::KeyName,
-        ("RateLimitKey", "template") => Role::KeyTemplate,
-        _ if key == "template" || key.ends_with("Template") => Role::Template,
+        ("Header", "value") if at.starts_with("/data/filters/") => TextRole::EditedHeader,
+        ("Header", "value") => TextRole::FixedHeader,
+        ("Rewrite" | "Redirect", "path" | "prefix") => TextRole::Path,
+        ("ForwardAuth", "path") => TextRole::AuthPath,
+        ("RateLimitKey" | "HashKey", "header" | "cookie") => TextRole::KeyName,
+        ("RateLimitKey", "template") => TextRole::KeyTemplate,
+        _ if key == "template" || key.ends_with("Template") => TextRole::Template,
         _ => return None,
     })
 }
 
-fn warning(role: Role, text: &str, pointer: String) -> Option<Problem> {
-    let is_template = matches!(role, Role::Template | Role::KeyTemplate);
+fn warning(role: TextRole, text: &str, pointer: String) -> Option<Problem> {
+    let is_template = matches!(role, TextRole::Template | TextRole::KeyTemplate);
     let braces = if is_template { Braces::Values } else { Braces::Text };
     let found = variable::find_in(text, braces)?;
 
     let effect = match role {
-        Role::KeyTemplate if !text.contains('{') => "is fixed text, so all clients share one limit",
-        Role::KeyTemplate => "is fixed text, the same for all clients",
-        Role::KeyName => "is taken as the name, not as a variable",
+        TextRole::KeyTemplate if !text.contains('{') => {
+            "is fixed text, so all clients share one limit"
+        }
+        TextRole::KeyTemplate => "is fixed text, the same for all clients",
+        TextRole::KeyName => "is taken as the name, not as a variable",
         _ => "is sent as it is written",
     };
 
     let hint = match (role, variable::translate(text, braces)) {
-        (Role::FixedHeader, _) => "a fixed response is the same for every request".to_owned(),
-        (Role::Path, _) => {
+        (TextRole::FixedHeader, _) => "a fixed response is the same for every request".to_owned(),
+        (TextRole::Path, _) => {
             "pathTemplate makes a path for each request; without any the requested one stays".into()
         }
-        (Role::AuthPath, _) => {
+        (TextRole::AuthPath, _) => {
             "the auth service receives the requested URL in the X-Forwarded headers".to_owned()
         }
-        (Role::KeyName, _) => key_of(found).unwrap_or_else(|| "write only the name".to_owned()),
-        (Role::EditedHeader, Some(template)) => {
+        (TextRole::KeyName, _) => key_of(found).unwrap_or_else(|| "write only the name".to_owned()),
+        (TextRole::EditedHeader, Some(template)) => {
             format!("write template: {} instead of value", quoted(&template))
         }
         (_, Some(template)) => format!("write {}", quoted(&template)),
-        (Role::KeyTemplate, None) => key_of(found).unwrap_or_else(|| TEMPLATE_VALUES.to_owned()),
+        (TextRole::KeyTemplate, None) => {
+            key_of(found).unwrap_or_else(|| TEMPLATE_VALUES.to_owned())
+        }
         (_, None) => TEMPLATE_VALUES.to_owned(),
     };
 
@@ -114,7 +118,7 @@ fn warning(role: Role, text: &str, pointer: String) -> Option<Problem> {
 }
 
 /// The hint for nginx's variables `$http_NAME` and `$cookie_NAME`.
-fn key_of(variable: Variable<'_>) -> Option<String> {
+fn key_of(variable: ProxyVariable<'_>) -> Option<String> {
     let (kind, name) = match variable.written.split_once('_')? {
         ("$http", name) => ("header", name.replace('_', "-")),
         ("$cookie", name) => ("cookie", name.to_owned()),

@@ -3,11 +3,11 @@
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use tradewind_model::moment::Moment;
-use tradewind_model::reports::outcome::{Fault, RequestOutcome};
+use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
 
 use super::traffic::Request;
 
-pub const SERVER_ERROR: RequestOutcome = RequestOutcome::Failed(Fault::Application);
+pub const SERVER_ERROR: RequestOutcome = RequestOutcome::Failed(AttemptFault::Application);
 
 #[derive(Clone, Debug, Default)]
 pub struct Target {

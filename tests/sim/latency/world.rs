@@ -9,7 +9,7 @@ use std::time::Duration;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tradewind_model::moment::Moment;
-use tradewind_model::reports::outcome::{Fault, RequestOutcome};
+use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
 use tradewind_model::rule::Outlier;
 use tradewind_routing::balance::pick::unmeasured;
 use tradewind_routing::balance::prior::{PeerReport, triangulate};
@@ -472,7 +472,7 @@ pub fn percentile(done: &[Done], percent: usize) -> f64 {
     times[times.len() * percent / 100]
 }
 
-const TIMED_OUT: RequestOutcome = RequestOutcome::Failed(Fault::TimedOut);
+const TIMED_OUT: RequestOutcome = RequestOutcome::Failed(AttemptFault::TimedOut);
 /// Between two nodes in the same house.
 const NEXT_DOOR_MS: f64 = 0.5;
 

@@ -4,7 +4,7 @@ use axum::response::{IntoResponse, Response};
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, ETAG, HeaderMap, IF_NONE_MATCH};
 use http::{StatusCode, Uri};
 use serde_json::Value;
-use tradewind_rules::filters::{Effect, KINDS};
+use tradewind_rules::filters::{FilterEffect, KINDS};
 
 use crate::port::problem;
 
@@ -48,8 +48,8 @@ pub(super) fn index() -> String {
         modules.map(|(name, _)| format!("<link rel=\"modulepreload\" href=\"page/{name}\">"));
 
     let kinds = KINDS.iter().filter_map(|kind| match kind.effect {
-        Effect::Protects(_, label) => Some([kind.name, label]),
-        Effect::Responds | Effect::Modifies => None,
+        FilterEffect::Protects(_, label) => Some([kind.name, label]),
+        FilterEffect::Responds | FilterEffect::Modifies => None,
     });
 
     INDEX

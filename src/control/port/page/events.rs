@@ -15,19 +15,19 @@ use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{FleetDocument, Site};
+use super::{Dashboard, FleetDocument};
 use crate::port::{background, event_stream, problem};
-use crate::wire::fleet::selection::Selection;
+use crate::wire::fleet::selection::FleetSelection;
 
 /// Builds the fleet document as JSON on a blocking thread.
-pub(super) async fn document(make: &FleetDocument, selection: Selection) -> Bytes {
+pub(super) async fn document(make: &FleetDocument, selection: FleetSelection) -> Bytes {
     let make = make.clone();
     tokio::task::spawn_blocking(move || make(&selection)).await.unwrap_or_default()
 }
 
 pub(super) async fn fleet(
-    State(site): State<Site>,
-    query: Result<Query<Selection>, QueryRejection>,
+    State(site): State<Dashboard>,
+    query: Result<Query<FleetSelection>, QueryRejection>,
 ) -> Response {
     let selection = match query.map(|Query(selection)| selection.checked()) {
         Ok(Ok(selection)) => selection,
@@ -44,10 +44,10 @@ pub(super) async fn fleet(
     (headers, document(&site.document, selection).await).into_response()
 }
 
-pub(super) async fn events(State(site): State<Site>) -> Response {
+pub(super) async fn events(State(site): State<Dashboard>) -> Response {
     let (sender, receiver) = mpsc::channel::<Result<Bytes, Infallible>>(1);
     background::spawn(async move {
-        let mut ticks = interval(INTERVAL);
+        let mut ticks = interval(EVENT_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
         loop {
@@ -56,7 +56,7 @@ pub(super) async fn events(State(site): State<Site>) -> Response {
                 () = sender.closed() => return,
             }
 
-            let text = document(&site.document, Selection::default()).await;
+            let text = document(&site.document, FleetSelection::default()).await;
             for part in [Bytes::from_static(b"event: fleet\ndata: "), text, END] {
                 if sender.send(Ok(part)).await.is_err() {
                     return;
@@ -70,4 +70,4 @@ pub(super) async fn events(State(site): State<Site>) -> Response {
 
 const END: Bytes = Bytes::from_static(b"\n\n");
 /// The time between two events.
-const INTERVAL: Duration = Duration::from_secs(1);
+const EVENT_INTERVAL: Duration = Duration::from_secs(1);

@@ -12,7 +12,7 @@ use percent_encoding::percent_decode_str;
 use tokio::time::timeout;
 
 use super::markup::Markup;
-use super::{Site, assets, page};
+use super::{Dashboard, assets, page};
 use crate::port::caller::Caller;
 use crate::port::problem;
 
@@ -23,9 +23,9 @@ pub(super) fn form(refusal: Option<&str>) -> Response {
 }
 
 /// `POST /login` with `token=…`, as the form sends it.
-pub(super) async fn log_in(State(site): State<Site>, request: Request) -> Response {
+pub(super) async fn log_in(State(site): State<Dashboard>, request: Request) -> Response {
     let (head, body) = request.into_parts();
-    let Ok(body) = timeout(PATIENCE, axum::body::to_bytes(body, FORM_BYTES)).await else {
+    let Ok(body) = timeout(FORM_TIMEOUT, axum::body::to_bytes(body, FORM_BYTES)).await else {
         let detail = "the form was not received in time";
         return problem::response(StatusCode::REQUEST_TIMEOUT, "too_slow", detail);
     };
@@ -56,7 +56,7 @@ pub(super) async fn log_in(State(site): State<Site>, request: Request) -> Respon
 }
 
 /// `POST /logout`.
-pub(super) async fn log_out(State(site): State<Site>) -> Response {
+pub(super) async fn log_out(State(site): State<Dashboard>) -> Response {
     let headers = [(LOCATION, "./".to_owned()), (SET_COOKIE, site.access.log_out())];
     (StatusCode::SEE_OTHER, headers).into_response()
 }
@@ -79,4 +79,4 @@ fn token(form: &[u8]) -> String {
 /// The largest form: tokens are short.
 const FORM_BYTES: usize = 8 * 1_024;
 /// The timeout for receiving the whole form.
-const PATIENCE: Duration = Duration::from_secs(10);
+const FORM_TIMEOUT: Duration = Duration::from_secs(10);

@@ -26,24 +26,24 @@ use http::header::{
     X_FRAME_OPTIONS,
 };
 
-use super::access::{Access, head_of, refused};
+use super::access::{PortAccess, head_of, refused};
 use super::caller::{Caller, Right};
 use super::problem;
-use crate::wire::fleet::selection::Selection;
+use crate::wire::fleet::selection::FleetSelection;
 
 /// Builds the document of `GET /v1/fleet` as JSON.
-pub(crate) type FleetDocument = Arc<dyn Fn(&Selection) -> Bytes + Send + Sync>;
+pub(crate) type FleetDocument = Arc<dyn Fn(&FleetSelection) -> Bytes + Send + Sync>;
 
 #[derive(Clone)]
-struct Site {
-    access: Access,
+struct Dashboard {
+    access: PortAccess,
     document: FleetDocument,
 }
 
 /// Returns the dashboard's routes. They check `Host` themselves, and only the fleet's data requires
 /// a token.
-pub fn router(access: Access, document: FleetDocument) -> Router {
-    let site = Site { access, document };
+pub fn router(access: PortAccess, document: FleetDocument) -> Router {
+    let site = Dashboard { access, document };
     let guarded = Router::new()
         .route("/v1/fleet", get(events::fleet))
         .route("/v1/fleet/events", get(events::events))
@@ -63,7 +63,7 @@ pub fn router(access: Access, document: FleetDocument) -> Router {
 }
 
 /// Checks the request's host, and adds security headers to the response.
-async fn guard(State(site): State<Site>, request: Request, next: Next) -> Response {
+async fn guard(State(site): State<Dashboard>, request: Request, next: Next) -> Response {
     let mut response = match site.access.check_host(&request) {
         Ok(()) => next.run(request).await,
         Err(problem) => refused(&problem),
@@ -81,7 +81,7 @@ async fn guard(State(site): State<Site>, request: Request, next: Next) -> Respon
     response
 }
 
-async fn require_token(State(site): State<Site>, request: Request, next: Next) -> Response {
+async fn require_token(State(site): State<Dashboard>, request: Request, next: Next) -> Response {
     match site.access.require_token(&request) {
         Ok(_) => {
             let head = head_of(&request);
@@ -91,13 +91,13 @@ async fn require_token(State(site): State<Site>, request: Request, next: Next) -
     }
 }
 
-async fn index(State(site): State<Site>, request: Request) -> Response {
+async fn index(State(site): State<Dashboard>, request: Request) -> Response {
     if let Some(page) = site.access.page_with_tls(&request) {
         return Redirect::temporary(&page).into_response();
     }
     let Some(reader) = site.access.reader(&request) else { return login::form(None) };
 
-    let document = events::document(&site.document, Selection::default()).await;
+    let document = events::document(&site.document, FleetSelection::default()).await;
     let tables = plain::tables(&serde_json::from_slice(&document).unwrap_or_default());
 
     let index = assets::index().replace("data-rights", &rights(&reader));

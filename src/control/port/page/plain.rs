@@ -44,7 +44,7 @@ pub(super) fn tables(document: &FleetDocument) -> String {
 fn health(out: &mut Markup, document: &FleetDocument) {
     let is_bad = document.healthy == Some(false);
     let figures = figures(&document.traffic);
-    let problems = list(&document.problems);
+    let problems = first_rows(&document.problems);
     let worst = if is_bad { problems.first().map(|problem| &problem.text) } else { None };
 
     let _ = write!(out.0, "<p class=\"verdict {}\">", tone(document));
@@ -73,7 +73,7 @@ fn tone(document: &FleetDocument) -> &'static str {
 }
 
 fn refusals(out: &mut Markup, document: &FleetDocument) {
-    let rows = list(&document.refusals).iter().map(|refusal| {
+    let rows = first_rows(&document.refusals).iter().map(|refusal| {
         let cause = refusal.cause.replace('_', " ");
         vec![cause, cell(&refusal.rule), rate(refusal.requests_per_second)]
     });
@@ -81,7 +81,7 @@ fn refusals(out: &mut Markup, document: &FleetDocument) {
 }
 
 fn regions_out_of_service(out: &mut Markup, document: &FleetDocument) {
-    let rows = list(&document.regions).iter().filter_map(|region| {
+    let rows = first_rows(&document.regions).iter().filter_map(|region| {
         let state = if let Some(drain) = &region.drained {
             format!("drained by {} at {} UTC. {}", drain.author, date(drain.since), drain.message)
         } else if let Some(not_ready) = &region.not_ready {
@@ -97,7 +97,7 @@ fn regions_out_of_service(out: &mut Markup, document: &FleetDocument) {
 }
 
 fn rollouts(out: &mut Markup, document: &FleetDocument) {
-    let rows = document.rollouts.iter().flatten().take(ROWS).map(|rollout| {
+    let rows = document.rollouts.iter().flatten().take(MAX_ROWS).map(|rollout| {
         let nodes = format!("{} of {}", rollout.nodes_new, rollout.nodes);
         let stage = cell(&rollout.stage);
         vec![rollout.rules.join(", "), stage, nodes, rollout.detail.clone()]
@@ -131,8 +131,8 @@ fn figures(traffic: &Figures) -> String {
 }
 
 fn traffic(out: &mut Markup, document: &FleetDocument) {
-    let targets = list(&document.targets);
-    let rows = list(&document.flows).iter().filter_map(|flow| {
+    let targets = first_rows(&document.targets);
+    let rows = first_rows(&document.flows).iter().filter_map(|flow| {
         let target = targets.get(flow.target)?;
         let state = Some(target.state.as_str()).filter(|state| *state != "ok");
         Some(vec![
@@ -147,15 +147,15 @@ fn traffic(out: &mut Markup, document: &FleetDocument) {
     let heads = ["from", "to target", "share", "latency", "failed", "state"];
     out.table("Where traffic goes", &heads, rows);
 
-    let rows = list(&document.distances).iter().map(|distance| {
+    let rows = first_rows(&document.distances).iter().map(|distance| {
         vec![distance.from.clone(), distance.to.clone(), milliseconds(distance.rtt_ms)]
     });
     out.table("Round trips between regions", &["from", "to", "time"], rows);
 }
 
 fn changes(out: &mut Markup, document: &FleetDocument) {
-    let rows = list(&document.changes).iter().map(|change| {
-        let rules = list(&change.commit.rules).iter().map(|rule| {
+    let rows = first_rows(&document.changes).iter().map(|change| {
+        let rules = first_rows(&change.commit.rules).iter().map(|rule| {
             let to = rule.to.map_or("deleted".to_owned(), |to| to.to_string());
             format!("{} {} → {to}", rule.id, rule.from)
         });
@@ -188,7 +188,8 @@ fn nodes(out: &mut Markup, document: &FleetDocument) {
     }
 
     // The live nodes of a group are left out, because the group has its own row.
-    let listed = list(&document.nodes).iter().filter(|it| it.group.is_none() || it.state != "live");
+    let listed =
+        first_rows(&document.nodes).iter().filter(|it| it.group.is_none() || it.state != "live");
     let rows = listed.map(|it| {
         cells(&[&it.region, &it.name, &it.state, &it.detail, &it.next, &it.program_version])
     });
@@ -212,7 +213,7 @@ fn first_node(source: &Source) -> String {
 }
 
 fn groups(out: &mut Markup, document: &FleetDocument) {
-    let rows = document.groups.iter().flatten().take(ROWS).map(|group| {
+    let rows = document.groups.iter().flatten().take(MAX_ROWS).map(|group| {
         let expires = date(group.token_expires_at);
         cells(&[&group.name, &group.region, &group.nodes, &group.lost, &group.attention, &expires])
     });
@@ -221,8 +222,8 @@ fn groups(out: &mut Markup, document: &FleetDocument) {
 }
 
 fn rules(out: &mut Markup, document: &FleetDocument) {
-    let targets = list(&document.targets);
-    let rows = list(&document.rules).iter().map(|rule| {
+    let targets = first_rows(&document.targets);
+    let rows = first_rows(&document.rules).iter().map(|rule| {
         let named = rule.targets.iter().filter_map(|index| targets.get(*index));
         let named: Vec<&str> = named.map(|target| target.url.as_str()).collect();
         let does = match (&rule.redirect, rule.rules_affected) {
@@ -237,13 +238,13 @@ fn rules(out: &mut Markup, document: &FleetDocument) {
             format!("{} {}", rule.hosts.join(", "), rule.paths.join(", ")),
             does,
             rule.sites.join(", "),
-            list(&rule.protection).iter().map(protection).collect::<Vec<_>>().join(", "),
+            first_rows(&rule.protection).iter().map(protection).collect::<Vec<_>>().join(", "),
             rule.tls.as_ref().map(|tls| tls.state.clone()).unwrap_or_default(),
             rate(rule.figures.requests_per_second),
             percent(rule.figures.failed_share),
             percent(rule.figures.refused_share),
             milliseconds(rule.figures.p99_ms),
-            list(&rule.labels).iter().map(label).collect::<Vec<_>>().join(", "),
+            first_rows(&rule.labels).iter().map(label).collect::<Vec<_>>().join(", "),
         ]
     });
 
@@ -268,22 +269,22 @@ fn protection(filter: &FilterEntry) -> String {
 }
 
 fn cache(out: &mut Markup, document: &FleetDocument) {
-    let rows = document.cache.iter().flat_map(|cache| list(&cache.rules)).map(|rule| {
+    let rows = document.cache.iter().flat_map(|cache| first_rows(&cache.rules)).map(|rule| {
         let reason = rule.unstored.as_ref().map(|unstored| unstored.reason.replace('_', " "));
         let rate = rate(rule.figures.requests_per_second);
         vec![rule.id.clone(), rate, percent(rule.figures.hit_share), cell(&reason)]
     });
     out.table("Cache", &["rule", "requests/s", "from cache", "not stored"], rows);
 
-    let rows = list(&document.purges).iter().map(|purge| {
-        let hosts = list(&purge.hosts).join(", ");
+    let rows = first_rows(&document.purges).iter().map(|purge| {
+        let hosts = first_rows(&purge.hosts).join(", ");
         cells(&[&date(purge.at), &hosts, &purge.kind, &purge.value, &purge.author])
     });
     out.table("Recent purges", &["time (UTC)", "hosts", "kind", "value", "author"], rows);
 }
 
 fn certificates(out: &mut Markup, document: &FleetDocument) {
-    let rows = document.certificates.iter().flatten().take(ROWS).map(|it| {
+    let rows = document.certificates.iter().flatten().take(MAX_ROWS).map(|it| {
         let mut row = cells(&[&it.name, &cell(&it.node), &it.state, &cell(&it.last_error)]);
         row.extend([date(it.expires_at), date(it.next_attempt_at)]);
         row
@@ -295,13 +296,13 @@ fn certificates(out: &mut Markup, document: &FleetDocument) {
 }
 
 fn relays(out: &mut Markup, document: &FleetDocument) {
-    let relays = document.relays.iter().flatten().take(ROWS);
+    let relays = document.relays.iter().flatten().take(MAX_ROWS);
     let rows = relays.map(|it| cells(&[&it.node, &it.region, &it.address, &it.state, &it.detail]));
     out.table("Relays", &["node", "region", "address", "state", "detail"], rows);
 }
 
 fn sources(out: &mut Markup, document: &FleetDocument) {
-    let rows = document.sources.iter().flatten().take(ROWS).map(|it| {
+    let rows = document.sources.iter().flatten().take(MAX_ROWS).map(|it| {
         let reported = date(it.last_heard_at);
         cells(&[&it.name, &it.kind, &it.prefix, &it.rules, &it.state, &it.detail, &reported])
     });
@@ -322,8 +323,8 @@ fn label(label: &Label) -> String {
     }
 }
 
-fn list<T>(all: &[T]) -> &[T] {
-    &all[..all.len().min(ROWS)]
+fn first_rows<T>(all: &[T]) -> &[T] {
+    &all[..all.len().min(MAX_ROWS)]
 }
 
 /// Formats an optional value as a table cell, which is empty for `None`.
@@ -362,7 +363,7 @@ fn date(at: impl Into<Option<u64>>) -> String {
 }
 
 /// The maximum number of rows in a table.
-const ROWS: usize = 200;
+const MAX_ROWS: usize = 200;
 
 #[cfg(test)]
 mod tests {

@@ -22,9 +22,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use tradewind_model::words;
 
-pub use self::signer::{Credentials, Signer};
+pub use self::signer::{PeerCredentials, Signer};
 pub use self::verifier::ContentDigest;
-pub(crate) use self::verifier::{Verifier, names_own};
+pub(crate) use self::verifier::{SignatureVerifier, names_own};
 
 words! {
     /// How nodes prove to each other that they have the cluster's token.

@@ -22,12 +22,12 @@ use super::{
 #[derive(Clone)]
 pub struct Signer {
     /// The cluster token's secrets. `None` if there is no token, so requests carry no credentials.
-    secret: Option<Arc<Secret>>,
+    secret: Option<Arc<SigningSecret>>,
     mode: PeerAuth,
-    peers: Arc<Mutex<HashMap<PeerAddr, (Credentials, Instant)>>>,
+    peers: Arc<Mutex<HashMap<PeerAddr, (PeerCredentials, Instant)>>>,
 }
 
-struct Secret {
+struct SigningSecret {
     key: hmac::Key,
     /// The token itself, for peers that do not support signatures.
     bearer: HeaderValue,
@@ -35,7 +35,7 @@ struct Secret {
 
 /// The credentials that a peer requires.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Credentials {
+pub enum PeerCredentials {
     /// The peer's requirement is not known yet. The request is sent without its body, to obtain a
     /// challenge.
     Unknown,
@@ -53,46 +53,46 @@ impl Signer {
     pub fn new(bearer: Option<HeaderValue>, mode: PeerAuth) -> Signer {
         let secret = bearer.map(|bearer| {
             let token = bearer.as_bytes().strip_prefix(b"Bearer ").unwrap_or_default();
-            Arc::new(Secret { key: hmac::Key::new(hmac::HMAC_SHA256, token), bearer })
+            Arc::new(SigningSecret { key: hmac::Key::new(hmac::HMAC_SHA256, token), bearer })
         });
         Signer { secret, mode, peers: Arc::default() }
     }
 
     /// Returns the credentials to use for the next request to `peer`.
-    pub fn credentials(&self, peer: PeerAddr) -> Credentials {
+    pub fn credentials(&self, peer: PeerAddr) -> PeerCredentials {
         if self.secret.is_none() {
-            return Credentials::Nothing;
+            return PeerCredentials::Nothing;
         }
 
         let peers = self.peers.locked();
         match peers.get(&peer) {
             // A peer that wanted the token itself may have been upgraded since.
-            Some((Credentials::Token | Credentials::Nothing, since))
-                if since.elapsed() > RECHECK =>
+            Some((PeerCredentials::Token | PeerCredentials::Nothing, since))
+                if since.elapsed() > RECHECK_INTERVAL =>
             {
-                Credentials::Unknown
+                PeerCredentials::Unknown
             }
             Some((credentials, _)) => credentials.clone(),
-            None => Credentials::Unknown,
+            None => PeerCredentials::Unknown,
         }
     }
 
     /// Adds `credentials` to the headers of a request.
     pub fn apply(
         &self,
-        credentials: &Credentials,
+        credentials: &PeerCredentials,
         (method, peer, target): (&Method, PeerAddr, &str),
         body: &Bytes,
         headers: &mut HeaderMap,
     ) {
         let Some(secret) = &self.secret else { return };
         let challenge = match credentials {
-            Credentials::Unknown | Credentials::Nothing => return,
-            Credentials::Token => {
+            PeerCredentials::Unknown | PeerCredentials::Nothing => return,
+            PeerCredentials::Token => {
                 headers.insert(AUTHORIZATION, secret.bearer.clone());
                 return;
             }
-            Credentials::Signature(challenge) => challenge,
+            PeerCredentials::Signature(challenge) => challenge,
         };
 
         let parameters = parameters(challenge, Some(&random_word()));
@@ -126,7 +126,7 @@ impl Signer {
     pub fn learn(
         &self,
         peer: PeerAddr,
-        used: &Credentials,
+        used: &PeerCredentials,
         status: StatusCode,
         headers: &HeaderMap,
     ) -> bool {
@@ -136,16 +136,16 @@ impl Signer {
 
         let challenge = headers.get(ACCEPT_SIGNATURE).and_then(|value| {
             let (challenge, _) = parse_parameters(value.to_str().ok()?.strip_prefix(LABEL)?)?;
-            Some(Credentials::Signature(challenge.to_owned()))
+            Some(PeerCredentials::Signature(challenge.to_owned()))
         });
         let refused = status == StatusCode::UNAUTHORIZED;
         let next = match (challenge, self.mode) {
             (Some(challenge), _) => challenge,
-            (None, _) if !refused && *used == Credentials::Unknown => Credentials::Nothing,
+            (None, _) if !refused && *used == PeerCredentials::Unknown => PeerCredentials::Nothing,
             (None, _) if !refused => return false,
-            (None, PeerAuth::Compatible) => Credentials::Token,
+            (None, PeerAuth::Compatible) => PeerCredentials::Token,
             (None, PeerAuth::Signed) => {
-                let is_new = self.remember(peer, Credentials::Unknown);
+                let is_new = self.remember(peer, PeerCredentials::Unknown);
                 if is_new {
                     tracing::warn!(
                         %peer,
@@ -161,7 +161,7 @@ impl Signer {
             return false;
         }
 
-        let sends_token = next == Credentials::Token;
+        let sends_token = next == PeerCredentials::Token;
         let is_new = self.remember(peer, next);
         if is_new && sends_token {
             tracing::warn!(
@@ -171,19 +171,21 @@ impl Signer {
             );
         }
 
-        refused || *used == Credentials::Unknown
+        refused || *used == PeerCredentials::Unknown
     }
 
     /// Stores the credentials that `peer` requires. Returns whether they have changed, or the old
     /// entry had expired.
-    fn remember(&self, peer: PeerAddr, credentials: Credentials) -> bool {
+    fn remember(&self, peer: PeerAddr, credentials: PeerCredentials) -> bool {
         let mut peers = self.peers.locked();
         let known = peers.get(&peer);
-        if known.is_some_and(|(known, since)| *known == credentials && since.elapsed() <= RECHECK) {
+        if known.is_some_and(|(known, since)| {
+            *known == credentials && since.elapsed() <= RECHECK_INTERVAL
+        }) {
             return false;
         }
 
-        if peers.len() >= PEERS && known.is_none() {
+        if peers.len() >= MAX_PEERS && known.is_none() {
             peers.clear();
         }
         peers.insert(peer, (credentials, Instant::now()));
@@ -200,6 +202,6 @@ fn authority(peer: PeerAddr) -> String {
 }
 
 /// The time after which a peer that required the plain token, or no credentials, is probed again.
-const RECHECK: Duration = Duration::from_secs(600);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(600);
 /// The maximum number of remembered peers. At this limit, all peers are forgotten and probed again.
-const PEERS: usize = 1_024;
+const MAX_PEERS: usize = 1_024;

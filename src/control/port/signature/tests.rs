@@ -19,7 +19,7 @@ fn peer() -> PeerAddr {
 }
 
 /// What a peer answers that wants signatures.
-fn challenge(verifier: &Verifier) -> HeaderMap {
+fn challenge(verifier: &SignatureVerifier) -> HeaderMap {
     HeaderMap::from_iter([(
         "accept-signature".parse().unwrap(),
         verifier.accept_signature().unwrap(),
@@ -27,11 +27,11 @@ fn challenge(verifier: &Verifier) -> HeaderMap {
 }
 
 /// A request that is signed for `peer()`, after its challenge.
-fn signed(signer: &Signer, verifier: &Verifier, body: &'static str) -> Request<()> {
-    let unknown = Credentials::Unknown;
+fn signed(signer: &Signer, verifier: &SignatureVerifier, body: &'static str) -> Request<()> {
+    let unknown = PeerCredentials::Unknown;
     signer.learn(peer(), &unknown, StatusCode::UNAUTHORIZED, &challenge(verifier));
     let credentials = signer.credentials(peer());
-    assert!(matches!(credentials, Credentials::Signature(_)));
+    assert!(matches!(credentials, PeerCredentials::Signature(_)));
     let mut request = Request::post(PATH).header(HOST, "10.0.0.2:7500").body(()).unwrap();
     let covered = (&Method::POST, peer(), PATH);
     signer.apply(&credentials, covered, &Bytes::from(body), request.headers_mut());
@@ -44,8 +44,8 @@ fn set(request: &mut Request<()>, name: &'static str, value: &str) {
 
 #[test]
 fn the_token_is_proved_and_not_sent() {
-    let (signer, verifier) = (signer(PeerAuth::Signed), Verifier::new(TOKEN));
-    assert_eq!(signer.credentials(peer()), Credentials::Unknown);
+    let (signer, verifier) = (signer(PeerAuth::Signed), SignatureVerifier::new(TOKEN));
+    assert_eq!(signer.credentials(peer()), PeerCredentials::Unknown);
     let request = signed(&signer, &verifier, "digest");
     let all = format!("{:?}", request.headers());
     assert!(!all.contains(TOKEN) && !all.contains("authorization"), "{all}");
@@ -56,7 +56,7 @@ fn the_token_is_proved_and_not_sent() {
 
 #[test]
 fn a_signature_counts_for_nothing_else() {
-    let (signer, verifier) = (signer(PeerAuth::Signed), Verifier::new(TOKEN));
+    let (signer, verifier) = (signer(PeerAuth::Signed), SignatureVerifier::new(TOKEN));
     let fresh = || signed(&signer, &verifier, "digest");
     let own = [peer().0];
     assert!(verifier.verify(&fresh(), &["10.0.0.3:7500".parse().unwrap()]).is_none(), "relayed");
@@ -80,9 +80,9 @@ fn a_signature_counts_for_nothing_else() {
         let wildcard = ["10.0.0.2:7500".parse().unwrap(), "10.0.0.3:7500".parse().unwrap()];
         assert!(verifier.verify(&request, &wildcard).is_none(), "change {index}, other address");
     }
-    let other = Verifier::new("another token 16");
+    let other = SignatureVerifier::new("another token 16");
     assert!(other.verify(&signed(&signer, &other, ""), &own).is_none(), "another cluster");
-    assert!(Verifier::new(TOKEN).verify(&fresh(), &own).is_none(), "another process");
+    assert!(SignatureVerifier::new(TOKEN).verify(&fresh(), &own).is_none(), "another process");
     assert!(verifier.verify(&fresh(), &own).is_some());
 }
 
@@ -91,21 +91,21 @@ fn only_the_compatible_mode_sends_the_token() {
     let old = HeaderMap::new();
     let refused = StatusCode::UNAUTHORIZED;
     let compatible = signer(PeerAuth::Compatible);
-    assert!(compatible.learn(peer(), &Credentials::Unknown, refused, &old));
-    assert_eq!(compatible.credentials(peer()), Credentials::Token);
-    assert!(!compatible.learn(peer(), &Credentials::Token, refused, &old), "a wrong token");
+    assert!(compatible.learn(peer(), &PeerCredentials::Unknown, refused, &old));
+    assert_eq!(compatible.credentials(peer()), PeerCredentials::Token);
+    assert!(!compatible.learn(peer(), &PeerCredentials::Token, refused, &old), "a wrong token");
     let mut headers = HeaderMap::new();
     let get = (&Method::GET, peer(), "/");
-    compatible.apply(&Credentials::Token, get, &Bytes::new(), &mut headers);
+    compatible.apply(&PeerCredentials::Token, get, &Bytes::new(), &mut headers);
     assert_eq!(headers["authorization"], "Bearer 0123456789abcdef");
     // The peer was upgraded.
-    let verifier = Verifier::new(TOKEN);
-    assert!(compatible.learn(peer(), &Credentials::Token, refused, &challenge(&verifier)));
-    assert!(matches!(compatible.credentials(peer()), Credentials::Signature(_)));
+    let verifier = SignatureVerifier::new(TOKEN);
+    assert!(compatible.learn(peer(), &PeerCredentials::Token, refused, &challenge(&verifier)));
+    assert!(matches!(compatible.credentials(peer()), PeerCredentials::Signature(_)));
 
     let strict = signer(PeerAuth::Signed);
-    assert!(!strict.learn(peer(), &Credentials::Unknown, refused, &old));
-    assert_eq!(strict.credentials(peer()), Credentials::Unknown);
+    assert!(!strict.learn(peer(), &PeerCredentials::Unknown, refused, &old));
+    assert_eq!(strict.credentials(peer()), PeerCredentials::Unknown);
 }
 
 #[test]
@@ -113,13 +113,13 @@ fn peers_without_a_token_are_asked_plainly() {
     let signer = signer(PeerAuth::Signed);
     assert!(signer.learn(
         peer(),
-        &Credentials::Unknown,
+        &PeerCredentials::Unknown,
         StatusCode::BAD_REQUEST,
         &HeaderMap::new()
     ));
-    assert_eq!(signer.credentials(peer()), Credentials::Nothing);
+    assert_eq!(signer.credentials(peer()), PeerCredentials::Nothing);
     let open = Signer::new(None, PeerAuth::Signed);
-    assert_eq!(open.credentials(peer()), Credentials::Nothing);
+    assert_eq!(open.credentials(peer()), PeerCredentials::Nothing);
 }
 
 #[test]

@@ -18,14 +18,14 @@ use super::{
 };
 
 /// Checks signatures with the cluster's token.
-pub(crate) struct Verifier {
+pub(crate) struct SignatureVerifier {
     token: hmac::Key,
     /// The current challenge, and the one before it.
-    challenges: Mutex<[Challenge; 2]>,
+    challenges: Mutex<[SignatureChallenge; 2]>,
 }
 
 /// A challenge, and the nonces that were used for it.
-struct Challenge {
+struct SignatureChallenge {
     word: String,
     key: hmac::Key,
     since: Instant,
@@ -43,20 +43,21 @@ impl ContentDigest {
     }
 }
 
-impl Verifier {
-    pub(crate) fn new(token: &str) -> Verifier {
+impl SignatureVerifier {
+    pub(crate) fn new(token: &str) -> SignatureVerifier {
         let token = hmac::Key::new(hmac::HMAC_SHA256, token.as_bytes());
-        let challenges = Mutex::new([Challenge::new(&token), Challenge::new(&token)]);
-        Verifier { token, challenges }
+        let challenges =
+            Mutex::new([SignatureChallenge::new(&token), SignatureChallenge::new(&token)]);
+        SignatureVerifier { token, challenges }
     }
 
     /// The value of `Accept-Signature` for a response.
     pub(crate) fn accept_signature(&self) -> Option<HeaderValue> {
         let mut challenges = self.challenges.locked();
         let [current, _] = &*challenges;
-        if current.since.elapsed() > LIFETIME || current.used.len() >= NONCES {
+        if current.since.elapsed() > LIFETIME || current.used.len() >= NONCES_PER_CHALLENGE {
             challenges.swap(0, 1);
-            challenges[0] = Challenge::new(&self.token);
+            challenges[0] = SignatureChallenge::new(&self.token);
         }
 
         let value = format!("{LABEL}{}", parameters(&challenges[0].word, None));
@@ -65,7 +66,7 @@ impl Verifier {
 
     /// Returns the value of `Accept-Signature` if the request was signed for an older challenge.
     pub(crate) fn next_challenge(&self, request: &HeaderMap) -> Option<HeaderValue> {
-        let input = only(request, SIGNATURE_INPUT)?.strip_prefix(LABEL)?;
+        let input = single_header(request, SIGNATURE_INPUT)?.strip_prefix(LABEL)?;
         let (used, _) = parse_parameters(input)?;
 
         let next = self.accept_signature()?;
@@ -81,14 +82,14 @@ impl Verifier {
         own: &[SocketAddr],
     ) -> Option<ContentDigest> {
         let headers = request.headers();
-        let parameters = only(headers, SIGNATURE_INPUT)?.strip_prefix(LABEL)?;
+        let parameters = single_header(headers, SIGNATURE_INPUT)?.strip_prefix(LABEL)?;
         let (challenge, nonce) = parse_parameters(parameters)?;
         let nonce = nonce?;
-        let signature = only(headers, SIGNATURE)?.strip_prefix(LABEL)?;
+        let signature = single_header(headers, SIGNATURE)?.strip_prefix(LABEL)?;
         let signature = BASE64.decode(signature.strip_prefix(':')?.strip_suffix(':')?).ok()?;
-        let digest = only(headers, CONTENT_DIGEST)?;
+        let digest = single_header(headers, CONTENT_DIGEST)?;
 
-        let authority = only(headers, HOST.as_str())?;
+        let authority = single_header(headers, HOST.as_str())?;
         if !names_own(authority, own) {
             return None;
         }
@@ -106,21 +107,22 @@ impl Verifier {
         hmac::verify(&challenge.key, covered.base().as_bytes(), &signature).ok()?;
 
         // Only senders with the token get here, so others can't fill the set.
-        let is_new = challenge.used.len() < 2 * NONCES && challenge.used.insert(nonce.to_owned());
+        let is_new = challenge.used.len() < 2 * NONCES_PER_CHALLENGE
+            && challenge.used.insert(nonce.to_owned());
         is_new.then(|| ContentDigest(digest.to_owned()))
     }
 }
 
-impl Challenge {
-    fn new(token: &hmac::Key) -> Challenge {
+impl SignatureChallenge {
+    fn new(token: &hmac::Key) -> SignatureChallenge {
         let word = random_word();
         let key = derive_key(token, &word);
-        Challenge { word, key, since: Instant::now(), used: HashSet::new() }
+        SignatureChallenge { word, key, since: Instant::now(), used: HashSet::new() }
     }
 }
 
 /// Returns the value of a header if the header occurs exactly once.
-fn only<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
+fn single_header<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
     let mut values = headers.get_all(name).iter();
     match (values.next(), values.next()) {
         (Some(value), None) => value.to_str().ok(),
@@ -138,4 +140,4 @@ pub(crate) fn names_own(authority: &str, own: &[SocketAddr]) -> bool {
 /// The time after which a challenge is replaced. The previous challenge stays valid.
 const LIFETIME: Duration = Duration::from_secs(600);
 /// The number of signatures after which a challenge is replaced early. It allows for 100 a second.
-const NONCES: usize = 60_000;
+const NONCES_PER_CHALLENGE: usize = 60_000;

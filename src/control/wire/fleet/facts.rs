@@ -11,14 +11,14 @@ use tradewind_model::words;
 use super::document::Source;
 use super::document::changes::Change;
 use super::document::nodes::NodeEntry;
-use super::selection::Selection;
+use super::selection::FleetSelection;
 
 /// The inputs of a fleet document.
 pub struct FleetFacts<'a> {
     pub source: Source,
     /// The reader's selection. The writer applies it to `nodes`, whereas `rules` is already
     /// filtered.
-    pub selection: &'a Selection,
+    pub selection: &'a FleetSelection,
     pub cluster: String,
     pub position: Position,
     pub now: Moment,
@@ -40,7 +40,7 @@ pub struct FleetFacts<'a> {
 
 words! {
     /// The source from which a node receives new rules.
-    pub enum Feed {
+    pub enum FeedSource {
         /// The node follows an orchestrator's stream.
         Stream = "stream",
         /// The node receives rules from other nodes, because its stream lags or has failed.

@@ -1,6 +1,6 @@
 //! The key `history`: the last hour of the fleet, or a period of one rule or node.
 
-use tradewind_engine::traffic::timelines::{ChartOutcome, Interval, Subject};
+use tradewind_engine::traffic::timelines::{ChartOutcome, Interval, TimelineSubject};
 use tradewind_engine::traffic::window::STEP;
 use tradewind_model::moment::{Moment, millis};
 use tradewind_model::reports::latencies::Latencies;
@@ -53,7 +53,7 @@ fn of_fleet(facts: &FleetFacts<'_>) -> History {
 }
 
 /// Builds the history of a rule or node for the `steps` steps before the step `end`.
-fn of_subject(facts: &FleetFacts<'_>, subject: &Subject, steps: u32, end: u64) -> History {
+fn of_subject(facts: &FleetFacts<'_>, subject: &TimelineSubject, steps: u32, end: u64) -> History {
     let length = steps.div_ceil(MAX_POINTS);
     let end = u32::try_from(end).unwrap_or(u32::MAX);
     let intervals = facts.traffic.series(subject, end, length, steps / length);

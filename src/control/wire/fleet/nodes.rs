@@ -11,7 +11,7 @@ use tradewind_model::protocol::report_details::{DetourLink, NeighbourLink};
 use super::document::nodes::{
     Detour, Distance, LatencyEntry, Links, NeighbourEntry, NodeEntry, ProcessEntry, RegionEntry,
 };
-use super::facts::{Feed, FleetFacts};
+use super::facts::{FeedSource, FleetFacts};
 use super::figures::{figures, is_failing, rate, rounded, rounded_ms};
 use super::refusals;
 
@@ -57,7 +57,7 @@ pub(super) fn nodes(facts: &FleetFacts<'_>, regions: &[RegionEntry]) -> (Vec<Nod
 }
 
 fn condition(row: &NodeEntry) -> &str {
-    let is_fed = row.feed.as_deref() == Some(Feed::Neighbour.as_str());
+    let is_fed = row.feed.as_deref() == Some(FeedSource::Neighbour.as_str());
     match row.state.as_str() {
         "live" | "behind" | "silent" | "gone" if is_fed => "fed",
         "silent" | "gone" if row.group.is_some() => "lost",
@@ -77,7 +77,9 @@ fn search_text(row: &NodeEntry) -> String {
 /// report is kept.
 fn neighbours(row: &NodeEntry) -> &[NeighbourLink] {
     match &row.reported_links {
-        Some((_, links)) if row.feed.as_deref() != Some(Feed::None.as_str()) => &links.neighbours,
+        Some((_, links)) if row.feed.as_deref() != Some(FeedSource::None.as_str()) => {
+            &links.neighbours
+        }
         _ => &[],
     }
 }

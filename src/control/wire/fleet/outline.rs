@@ -17,7 +17,7 @@ const OUTLINE: &str = "tradewind-outline";
 
 /// What a caller of `GetFleet` wants in place of a new document.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Wanted {
+pub enum WantedDocument {
     /// The document that dashboards share.
     Cached,
     /// The parts of the outline whose hashes differ from these.
@@ -30,7 +30,7 @@ pub type Hashes = [u32; 2];
 /// The changes and nodes of the fleet document. A part is `None` if the receiver already has it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Outline {
+pub struct FleetOutline {
     pub changes: Option<Value>,
     pub nodes: Option<Vec<OutlinedNode>>,
     pub hashes: Hashes,
@@ -46,20 +46,20 @@ pub struct OutlinedNode {
     pub relay_address: Option<String>,
 }
 
-impl Wanted {
-    pub fn read(metadata: &MetadataMap) -> Option<Wanted> {
+impl WantedDocument {
+    pub fn read(metadata: &MetadataMap) -> Option<WantedDocument> {
         match metadata.get(OUTLINE) {
-            Some(known) => {
-                Some(Wanted::Outline(serde_json::from_slice(known.as_bytes()).unwrap_or_default()))
-            }
-            None => metadata.contains_key(CACHED).then_some(Wanted::Cached),
+            Some(known) => Some(WantedDocument::Outline(
+                serde_json::from_slice(known.as_bytes()).unwrap_or_default(),
+            )),
+            None => metadata.contains_key(CACHED).then_some(WantedDocument::Cached),
         }
     }
 
     pub fn write(self, metadata: &mut MetadataMap) {
         let (key, value) = match self {
-            Wanted::Cached => (CACHED, json!(true)),
-            Wanted::Outline(known) => (OUTLINE, json!(known)),
+            WantedDocument::Cached => (CACHED, json!(true)),
+            WantedDocument::Outline(known) => (OUTLINE, json!(known)),
         };
         if let Ok(value) = MetadataValue::try_from(value.to_string()) {
             metadata.insert(key, value);
@@ -67,14 +67,14 @@ impl Wanted {
     }
 }
 
-impl Outline {
-    pub fn new(changes: Value, nodes: Vec<OutlinedNode>) -> Outline {
+impl FleetOutline {
+    pub fn new(changes: Value, nodes: Vec<OutlinedNode>) -> FleetOutline {
         let hash = |part: &Value| {
             let [a, b, c, d, ..] = *blake3::hash(part.to_string().as_bytes()).as_bytes();
             u32::from_le_bytes([a, b, c, d])
         };
 
-        Outline {
+        FleetOutline {
             hashes: [&changes, &json!(nodes)].map(hash),
             changes: Some(changes),
             nodes: Some(nodes),
@@ -82,8 +82,8 @@ impl Outline {
     }
 
     /// Returns the parts of the outline that a node with these hashes lacks.
-    pub fn beyond(&self, [changes, nodes]: Hashes) -> Outline {
-        Outline {
+    pub fn beyond(&self, [changes, nodes]: Hashes) -> FleetOutline {
+        FleetOutline {
             changes: if changes == self.hashes[0] { None } else { self.changes.clone() },
             nodes: if nodes == self.hashes[1] { None } else { self.nodes.clone() },
             hashes: self.hashes,
@@ -92,8 +92,10 @@ impl Outline {
 
     /// Replaces the parts that a `GetFleet` response contains, and keeps the others.
     pub fn update(&mut self, response: &str) {
-        let Ok(Outline { changes, nodes, hashes }) = serde_json::from_str(response) else { return };
-        *self = Outline {
+        let Ok(FleetOutline { changes, nodes, hashes }) = serde_json::from_str(response) else {
+            return;
+        };
+        *self = FleetOutline {
             changes: changes.or(self.changes.take()),
             nodes: nodes.or(self.nodes.take()),
             hashes,
@@ -107,7 +109,7 @@ mod tests {
 
     #[test]
     fn a_node_gets_only_the_parts_that_have_changed() {
-        let mut held = Outline::default();
+        let mut held = FleetOutline::default();
         for (revision, name, sent) in [
             (1, "a", [true, true]),
             (1, "a", [false, false]),
@@ -115,11 +117,11 @@ mod tests {
             (2, "b", [false, true]),
         ] {
             let node = OutlinedNode { name: name.to_owned(), ..OutlinedNode::default() };
-            let current = Outline::new(json!([{ "revision": revision }]), vec![node]);
+            let current = FleetOutline::new(json!([{ "revision": revision }]), vec![node]);
             let mut metadata = MetadataMap::new();
-            assert_eq!(Wanted::read(&metadata), None);
-            Wanted::Outline(held.hashes).write(&mut metadata);
-            let Some(Wanted::Outline(known)) = Wanted::read(&metadata) else {
+            assert_eq!(WantedDocument::read(&metadata), None);
+            WantedDocument::Outline(held.hashes).write(&mut metadata);
+            let Some(WantedDocument::Outline(known)) = WantedDocument::read(&metadata) else {
                 panic!("{metadata:?}")
             };
             let response = current.beyond(known);

@@ -10,18 +10,18 @@ use tradewind_engine::protection::scope::{Scope, SiteIndex};
 use tradewind_engine::traffic::overview::Rules;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
-use tradewind_model::rule::ports::Ports;
+use tradewind_model::rule::ports::RulePorts;
 use tradewind_model::rule::{
     Action, Alternative, Filter, HostPattern, NodeSelector, PathMatch, Rule,
 };
 use tradewind_routing::matching::matcher::covers;
 use tradewind_rules::filters;
-use tradewind_rules::filters::applied::{Applied, Extent, applied_filters};
+use tradewind_rules::filters::applied::{AppliedFilter, Extent, applied_filters};
 use tradewind_rules::filters::condition_text;
 
 use super::document::FleetDocument;
 use super::document::rules::FilterEntry;
-use super::selection::Selection;
+use super::selection::FleetSelection;
 
 /// How many sites, and how many protecting filters, the row of a rule lists.
 const MAX_LISTED: usize = 20;
@@ -34,12 +34,12 @@ pub struct SiteSummary {
     index: SiteIndex,
     /// Indexes each site only under the host patterns for which it is the oldest site at some node.
     oldest: SiteIndex,
-    sites: BTreeMap<RuleId, Site>,
+    sites: BTreeMap<RuleId, SummarisedSite>,
 }
 
-struct Site {
+struct SummarisedSite {
     rule: Rule,
-    ports: Ports,
+    ports: RulePorts,
     rules_affected: usize,
 }
 
@@ -48,21 +48,27 @@ impl SiteSummary {
     /// site can affect, and is only read if there is a site.
     pub fn new<'r>(
         sites: impl Iterator<Item = (WallTime, &'r RuleId, &'r Rule)>,
-        rules: impl Iterator<Item = impl Borrow<(Scope, Ports)>>,
+        rules: impl Iterator<Item = impl Borrow<(Scope, RulePorts)>>,
     ) -> SiteSummary {
         let mut listed: Vec<_> = sites.collect();
         if listed.is_empty() {
             return SiteSummary::default();
         }
 
-        listed.sort_by_key(|(created, id, site)| (Ports::of(site) == Ports::Every, *created, *id));
+        listed.sort_by_key(|(created, id, site)| {
+            (RulePorts::of(site) == RulePorts::Every, *created, *id)
+        });
         let scopes = || listed.iter().map(|(_, id, site)| ((*id).clone(), Scope::of(site)));
         let index = SiteIndex::new(scopes());
-        let oldest = oldest_sites(scopes().zip(listed.iter().map(|(.., site)| Ports::of(site))));
+        let oldest =
+            oldest_sites(scopes().zip(listed.iter().map(|(.., site)| RulePorts::of(site))));
 
-        let site =
-            |rule: &Rule| Site { rule: rule.clone(), ports: Ports::of(rule), rules_affected: 0 };
-        let mut sites: BTreeMap<RuleId, Site> =
+        let site = |rule: &Rule| SummarisedSite {
+            rule: rule.clone(),
+            ports: RulePorts::of(rule),
+            rules_affected: 0,
+        };
+        let mut sites: BTreeMap<RuleId, SummarisedSite> =
             listed.into_iter().map(|(_, id, rule)| (id.clone(), site(rule))).collect();
 
         // Count the rules that each site affects.
@@ -79,7 +85,7 @@ impl SiteSummary {
     }
 
     /// The sites that apply to some requests of a scope, the most specific and then the oldest one first.
-    pub fn sites_of(&self, scope: &Scope, ports: &Ports) -> Vec<(&RuleId, Extent)> {
+    pub fn sites_of(&self, scope: &Scope, ports: &RulePorts) -> Vec<(&RuleId, Extent)> {
         let oldest: BTreeSet<&RuleId> =
             self.oldest.sites_of(scope).into_iter().map(|(id, _)| id).collect();
         let extent = |id: &RuleId, site: &Scope| {
@@ -110,7 +116,7 @@ impl SiteSummary {
 
     /// Adds sites, protection and filters to each rule of a fleet document. The document must have
     /// been built from `rules`.
-    pub fn add_to(&self, document: &mut FleetDocument, rules: &Rules, selection: &Selection) {
+    pub fn add_to(&self, document: &mut FleetDocument, rules: &Rules, selection: &FleetSelection) {
         for row in &mut document.rules {
             let id = RuleId::parse(&row.id);
             let Some((id, (_, rule))) = id.and_then(|id| rules.get_key_value(&id)) else {
@@ -125,7 +131,7 @@ impl SiteSummary {
             let sites = match rule.action {
                 // These rules handle no requests, so no site applies to them.
                 Action::Drain(_) | Action::Pool(_) | Action::Site => Vec::new(),
-                _ => self.sites_of(&scope, &Ports::of(rule)),
+                _ => self.sites_of(&scope, &RulePorts::of(rule)),
             };
             // Maintenance responds before the protection of any site.
             if !matches!(rule.action, Action::Maintenance(_)) {
@@ -134,7 +140,7 @@ impl SiteSummary {
 
             let mut levels = vec![(&**rule, Extent::Whole)];
             levels.extend(sites.iter().map(|(id, extent)| (&self.sites[*id].rule, *extent)));
-            let entry = |applied: Applied<'_>| match applied.level.checked_sub(1) {
+            let entry = |applied: AppliedFilter<'_>| match applied.level.checked_sub(1) {
                 None => entry(&applied, id, true),
                 Some(index) => self.site_entry(&applied, sites[index].0, rule, &scope),
             };
@@ -153,13 +159,13 @@ impl SiteSummary {
     /// Describes a filter that `rule` inherits from `site`.
     fn site_entry(
         &self,
-        applied: &Applied<'_>,
+        applied: &AppliedFilter<'_>,
         site: &RuleId,
         rule: &Rule,
         scope: &Scope,
     ) -> FilterEntry {
         let mut entry = entry(applied, site, self.has_all_hosts(site, scope));
-        if !self.sites[site].ports.includes(&Ports::of(rule)) {
+        if !self.sites[site].ports.includes(&RulePorts::of(rule)) {
             entry.text.push_str(", at some of its ports");
         }
         entry
@@ -168,8 +174,8 @@ impl SiteSummary {
 
 /// Indexes `sites`, which must be sorted oldest first. A site's host pattern is left out if an
 /// older site has that pattern at the same ports and at all of the site's nodes.
-fn oldest_sites(sites: impl Iterator<Item = ((RuleId, Scope), Ports)>) -> SiteIndex {
-    let mut taken: BTreeMap<(Option<HostPattern>, Ports), Vec<NodeSelector>> = BTreeMap::new();
+fn oldest_sites(sites: impl Iterator<Item = ((RuleId, Scope), RulePorts)>) -> SiteIndex {
+    let mut taken: BTreeMap<(Option<HostPattern>, RulePorts), Vec<NodeSelector>> = BTreeMap::new();
     SiteIndex::new(sites.filter_map(|((id, site), ports)| {
         let mut own = Vec::new();
         for pattern in site.patterns() {
@@ -196,8 +202,8 @@ fn includes(outer: &NodeSelector, inner: &NodeSelector) -> bool {
 }
 
 /// Describes a filter in the same words as `explain`.
-fn entry(applied: &Applied<'_>, from: &RuleId, has_all_hosts: bool) -> FilterEntry {
-    let Applied { filter, replaced_headers, .. } = applied;
+fn entry(applied: &AppliedFilter<'_>, from: &RuleId, has_all_hosts: bool) -> FilterEntry {
+    let AppliedFilter { filter, replaced_headers, .. } = applied;
     let (kind, mut text) = filters::describe(filter);
     if let when @ [_, ..] = filter.parts().1 {
         text.push_str(&format!(" for {}", condition_text::any_of(when)));
@@ -281,14 +287,14 @@ mod tests {
 ";
         let parsed = rules_from_yaml_or_json(text).unwrap();
         let sites = (0..).zip(&parsed).map(|(created, it)| (WallTime(created), &it.id, &it.rule));
-        let summary = SiteSummary::new(sites, std::iter::empty::<(Scope, Ports)>());
+        let summary = SiteSummary::new(sites, std::iter::empty::<(Scope, RulePorts)>());
         let extents = |hosts: &[&str], region: Option<&str>| {
             let hosts = hosts.iter().map(|host| HostPattern::Exact(host.to_string())).collect();
             let regions = Vec::from_iter(region.map(str::to_owned));
             let scope = Scope { hosts, nodes: NodeSelector { regions, ..NodeSelector::default() } };
             Vec::from_iter(
                 summary
-                    .sites_of(&scope, &Ports::Ordinary)
+                    .sites_of(&scope, &RulePorts::Ordinary)
                     .iter()
                     .map(|(id, extent)| format!("{id} {extent:?}")),
             )
@@ -307,7 +313,7 @@ mod tests {
         let scopes = parsed.iter().filter_map(|it| rule_scope(&it.data));
         let summary = SiteSummary::new(
             sites.map(|it| (WallTime(1), &it.id, &it.rule)),
-            scopes.map(|it| (it, Ports::Ordinary)),
+            scopes.map(|it| (it, RulePorts::Ordinary)),
         );
         let rules: Rules = parsed
             .iter()
@@ -315,7 +321,7 @@ mod tests {
             .collect();
         let rows: Vec<_> = parsed.iter().map(|it| json!({ "id": it.id.as_str() })).collect();
         let mut document = serde_json::from_value(json!({ "rules": rows })).unwrap();
-        summary.add_to(&mut document, &rules, &Selection::default());
+        summary.add_to(&mut document, &rules, &FleetSelection::default());
         let document = json!(document);
 
         let [all, office, typo, shop, both, closed, ready] =

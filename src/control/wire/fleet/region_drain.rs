@@ -14,24 +14,24 @@ pub struct DrainRefused {
 }
 
 /// The regions of a fleet. Nodes without a region are grouped under the empty name.
-pub struct Regions(Vec<Region>);
+pub struct RegionStates(Vec<RegionState>);
 
-struct Region {
+struct RegionState {
     name: String,
     is_drained: bool,
     /// Whether at least one of its nodes runs and is ready.
     has_ready_node: bool,
 }
 
-impl Regions {
+impl RegionStates {
     /// Reads a fleet document. `drained` are the names of the regions that have a drain rule.
-    pub fn new(document: &FleetDocument, drained: &[String]) -> Regions {
-        let regions = document.regions.iter().map(|region| Region {
+    pub fn new(document: &FleetDocument, drained: &[String]) -> RegionStates {
+        let regions = document.regions.iter().map(|region| RegionState {
             name: region.name.clone(),
             is_drained: drained.iter().any(|name| name.eq_ignore_ascii_case(&region.name)),
             has_ready_node: has_ready_node(region, &document.nodes),
         });
-        Regions(regions.collect())
+        RegionStates(regions.collect())
     }
 
     /// The name of a region as its nodes spell it. Fails if no node is in this region.
@@ -50,9 +50,9 @@ impl Regions {
 
     /// Fails if a drain of this region would leave its clients without a region to go to.
     pub fn check_another_serves(&self, name: &str) -> Result<(), DrainRefused> {
-        let (own, others): (Vec<&Region>, Vec<&Region>) =
+        let (own, others): (Vec<&RegionState>, Vec<&RegionState>) =
             self.0.iter().partition(|region| region.name.eq_ignore_ascii_case(name));
-        let serves = |region: &&Region| region.has_ready_node && !region.is_drained;
+        let serves = |region: &&RegionState| region.has_ready_node && !region.is_drained;
         if own.iter().any(|region| region.is_drained) || others.iter().any(serves) {
             return Ok(());
         }
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     /// A fleet with one live node in sin, and two nodes in fra.
-    fn fleet(states: [&str; 2], not_ready: u64, drained: &[&str]) -> Regions {
+    fn fleet(states: [&str; 2], not_ready: u64, drained: &[&str]) -> RegionStates {
         let node =
             |state| json!({ "region": "fra", "state": state, "draining": state == "draining" });
         let document = json!({
@@ -101,7 +101,7 @@ mod tests {
             "nodes": states.map(node),
         });
         let document = serde_json::from_value(document).unwrap();
-        Regions::new(&document, &drained.iter().map(ToString::to_string).collect::<Vec<_>>())
+        RegionStates::new(&document, &drained.iter().map(ToString::to_string).collect::<Vec<_>>())
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::Finding;
-use tradewind_engine::traffic::figures::Unanswered;
+use tradewind_engine::traffic::figures::UnansweredRequests;
 use tradewind_engine::traffic::overview::Overview;
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::reports::hedges::HedgeCounts;
@@ -23,18 +23,18 @@ use super::document::rules::{Hedges, Label, RedirectEntry, RuleEntry};
 use super::document::traffic::Figures;
 use super::facts::FleetFacts;
 use super::figures::{connections, figures, rounded, rounded_share};
-use super::targets::Targets;
+use super::targets::ListedTargets;
 use super::{balance, cache, places, pools, refusals};
 
 /// The maximum number of hosts, paths and targets that are listed for a rule.
-const NAMES: usize = 20;
+const MAX_NAMES: usize = 20;
 /// The minimum number of attempts for a set's actual share to be meaningful.
 const CANARY_REQUESTS: u64 = 50;
 
 pub(super) fn rules(
     facts: &FleetFacts<'_>,
-    targets: &Targets<'_>,
-    unanswered: &Unanswered,
+    targets: &ListedTargets<'_>,
+    unanswered: &UnansweredRequests,
     seconds: f64,
 ) -> Vec<RuleEntry> {
     let sums = &facts.overview.rules;
@@ -118,7 +118,7 @@ fn described(
     id: &RuleId,
     rule: &Rule,
     facts: &FleetFacts<'_>,
-    targets: &Targets<'_>,
+    targets: &ListedTargets<'_>,
     seconds: f64,
 ) -> RuleEntry {
     let used = rule.targets().iter();
@@ -126,12 +126,12 @@ fn described(
     let passes = |it: &Passthrough| if it.carried == Carried::Tls { "tls" } else { "tcp" };
     let mut row = RuleEntry {
         id: id.to_string(),
-        hosts: rule.hosts.iter().take(NAMES).map(HostPattern::text).collect(),
+        hosts: rule.hosts.iter().take(MAX_NAMES).map(HostPattern::text).collect(),
         ports: RuleExtensions::of(rule).ports.clone(),
-        paths: rule.alternatives.iter().filter_map(path).take(NAMES).collect(),
+        paths: rule.alternatives.iter().filter_map(describe_alternative).take(MAX_NAMES).collect(),
         action: action(rule).to_owned(),
         passes: Passthrough::of(rule).map(passes).map(str::to_owned),
-        targets: used.take(NAMES).collect(),
+        targets: used.take(MAX_NAMES).collect(),
         redirect: redirect(rule),
         hedges: hedges(id, rule, facts),
         ..RuleEntry::default()
@@ -151,7 +151,7 @@ pub fn search_text(id: &RuleId, rule: &Rule) -> String {
     let mut parts = vec![id.to_string(), action(rule).to_owned()];
     parts.extend_from_slice(&RuleExtensions::of(rule).ports);
     parts.extend(rule.hosts.iter().map(HostPattern::text));
-    parts.extend(rule.alternatives.iter().filter_map(path));
+    parts.extend(rule.alternatives.iter().filter_map(describe_alternative));
     parts.extend(rule.targets().iter().map(|target| target.address.to_string()));
     parts.extend(rule.pool_names().map(|name| name.as_str().to_owned()));
     parts.extend(rule.listed_filters().map(|filter| filters::describe(filter).0.to_owned()));
@@ -172,7 +172,12 @@ fn hedges(id: &RuleId, rule: &Rule, facts: &FleetFacts<'_>) -> Option<Hedges> {
 
 /// Builds the `canary` label of a rule that splits its traffic. The label shows the intended and
 /// the actual share of the smallest set.
-fn canary(id: &RuleId, rule: &Rule, overview: &Overview, targets: &Targets<'_>) -> Option<Label> {
+fn canary(
+    id: &RuleId,
+    rule: &Rule,
+    overview: &Overview,
+    targets: &ListedTargets<'_>,
+) -> Option<Label> {
     let used = rule.targets();
     let mut sums: BTreeMap<_, (u64, u64, Vec<&TargetAddress>)> = BTreeMap::new();
 
@@ -208,7 +213,7 @@ fn canary(id: &RuleId, rule: &Rule, overview: &Overview, targets: &Targets<'_>) 
 
 /// Describes a match alternative, such as `POST /api`, `= /exact` or `~ regex`, followed by its
 /// other conditions. Returns `None` if it matches every request.
-fn path(alternative: &Alternative) -> Option<String> {
+fn describe_alternative(alternative: &Alternative) -> Option<String> {
     let mut parts = alternative.methods.clone();
     parts.extend(match &alternative.path {
         Some(PathMatch::Prefix(path)) => Some(path.clone()),

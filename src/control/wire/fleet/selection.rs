@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tradewind_engine::traffic::timelines::Subject;
+use tradewind_engine::traffic::timelines::TimelineSubject;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_proto::v1::GetFleetRequest;
 
@@ -34,7 +34,7 @@ const PERIODS: [(&str, u32); 4] = [("15m", 90), ("1h", 360), ("6h", 2_160), ("24
 /// describes the fields.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
 #[serde(default)]
-pub struct Selection {
+pub struct FleetSelection {
     pub list: String,
     pub name: String,
     pub search: String,
@@ -88,11 +88,11 @@ enum SortKey<'a> {
     Text(&'a str),
 }
 
-impl Selection {
+impl FleetSelection {
     /// Validates and normalises the selection.
-    pub fn checked(self) -> Result<Selection, InvalidSelection> {
+    pub fn checked(self) -> Result<FleetSelection, InvalidSelection> {
         let orders = match &*self.list {
-            "" => return Ok(Selection::default()),
+            "" => return Ok(FleetSelection::default()),
             "rules" => RULE_ORDERS,
             "nodes" => NODE_ORDERS,
             "targets" => TARGET_ORDERS,
@@ -117,7 +117,7 @@ impl Selection {
             return Err(InvalidSelection::OnlyForTargets);
         }
 
-        Ok(Selection { search: self.search.trim().to_lowercase(), ..self })
+        Ok(FleetSelection { search: self.search.trim().to_lowercase(), ..self })
     }
 
     pub fn is_whole(&self) -> bool {
@@ -133,10 +133,10 @@ impl Selection {
     }
 
     /// The rule or node whose history is asked for, and the number of steps.
-    pub(super) fn timeline(&self) -> Option<(Subject, u32)> {
+    pub(super) fn timeline(&self) -> Option<(TimelineSubject, u32)> {
         let subject = match &*self.list {
-            "rules" => Subject::Rule(RuleId::parse(&self.name)?),
-            "nodes" => Subject::Node(NodeId::parse(&self.name)?),
+            "rules" => TimelineSubject::Rule(RuleId::parse(&self.name)?),
+            "nodes" => TimelineSubject::Node(NodeId::parse(&self.name)?),
             _ => return None,
         };
         Some((subject, self.period_steps()?))
@@ -209,7 +209,7 @@ impl Selection {
 
     /// Sorts rules in the requested order, and applies the limit.
     pub(super) fn first_rules(&self, all: impl Iterator<Item = RuleEntry>) -> Vec<RuleEntry> {
-        self.first(all, |rule| match self.order() {
+        self.sort_and_limit(all, |rule| match self.order() {
             "requests" => SortKey::Number(rule.figures.requests_per_second),
             "failed" => SortKey::Number(rule.figures.failed_share),
             "rejected" => SortKey::Number(rule.figures.rejected_share),
@@ -221,7 +221,7 @@ impl Selection {
 
     /// Sorts nodes in the requested order, and applies the limit.
     pub(super) fn first_nodes(&self, all: impl Iterator<Item = NodeEntry>) -> Vec<NodeEntry> {
-        self.first(all, |node| match self.order() {
+        self.sort_and_limit(all, |node| match self.order() {
             "region" => SortKey::Text(&node.region),
             "state" => SortKey::Text(&node.condition),
             "revision" => SortKey::Number(node.revision.map(|revision| revision as f64)),
@@ -237,7 +237,7 @@ impl Selection {
         &self,
         all: impl Iterator<Item = (T, TargetEntry)>,
     ) -> Vec<(T, TargetEntry)> {
-        self.first(all, |(_, target)| match self.order() {
+        self.sort_and_limit(all, |(_, target)| match self.order() {
             "region" => SortKey::Text(&target.region),
             "state" => SortKey::Text(&target.state),
             "requests" => SortKey::Number(Some(target.requests_per_second)),
@@ -247,7 +247,11 @@ impl Selection {
         })
     }
 
-    fn first<T>(&self, all: impl Iterator<Item = T>, key: impl Fn(&T) -> SortKey<'_>) -> Vec<T> {
+    fn sort_and_limit<T>(
+        &self,
+        all: impl Iterator<Item = T>,
+        key: impl Fn(&T) -> SortKey<'_>,
+    ) -> Vec<T> {
         let limit = if self.limit == 0 { MAX_LISTED } else { self.limit as usize };
         if self.sort.is_empty() {
             return all.take(limit).collect();
@@ -267,17 +271,18 @@ impl Selection {
     }
 }
 
-impl From<GetFleetRequest> for Selection {
-    fn from(request: GetFleetRequest) -> Selection {
+impl From<GetFleetRequest> for FleetSelection {
+    fn from(request: GetFleetRequest) -> FleetSelection {
         let GetFleetRequest { list, name, search, sort, period, rule, region, state, limit } =
             request;
-        Selection { list, name, search, sort, period, rule, region, state, limit }
+        FleetSelection { list, name, search, sort, period, rule, region, state, limit }
     }
 }
 
-impl From<Selection> for GetFleetRequest {
-    fn from(selection: Selection) -> GetFleetRequest {
-        let Selection { list, name, search, sort, period, rule, region, state, limit } = selection;
+impl From<FleetSelection> for GetFleetRequest {
+    fn from(selection: FleetSelection) -> GetFleetRequest {
+        let FleetSelection { list, name, search, sort, period, rule, region, state, limit } =
+            selection;
         GetFleetRequest { list, name, search, sort, period, rule, region, state, limit }
     }
 }

@@ -19,7 +19,7 @@ use super::facts::FleetFacts;
 use super::figures::{connections, is_failing, quantile_ms, rate, rounded, rounded_ms};
 
 /// The maximum number of targets in the whole document.
-const TARGETS: usize = 300;
+const MAX_TARGETS: usize = 300;
 /// The maximum number of rules that are named for each target of a list.
 const USERS_IN_LIST: usize = 3;
 /// The maximum number of rules that are named for a target that is requested alone.
@@ -30,17 +30,17 @@ type Known<'a> = (&'a TargetAddress, &'a TargetOverview);
 type Reasons<'a> = BTreeMap<&'a TargetAddress, (String, Option<Moment>)>;
 
 /// The targets in the document: flows and rules name them by their index.
-pub(super) struct Targets<'a> {
+pub(super) struct ListedTargets<'a> {
     pub(super) entries: Vec<TargetEntry>,
     /// The total number of targets that match the selection.
     pub(super) total: usize,
     pub(super) indexes: BTreeMap<&'a TargetAddress, usize>,
 }
 
-impl<'a> Targets<'a> {
+impl<'a> ListedTargets<'a> {
     /// Chooses the targets that the selection asks for. Without a selection of targets, chooses the
     /// faulty and the busiest targets, sorted by region.
-    pub(super) fn choose(facts: &FleetFacts<'a>, seconds: f64) -> Targets<'a> {
+    pub(super) fn choose(facts: &FleetFacts<'a>, seconds: f64) -> ListedTargets<'a> {
         let FleetFacts { overview, selection, .. } = *facts;
         let faults = reasons(facts);
 
@@ -54,7 +54,7 @@ impl<'a> Targets<'a> {
 
         let mut total = known.len();
         if !selection.is_of_targets() {
-            known.truncate(TARGETS);
+            known.truncate(MAX_TARGETS);
             known.sort_by_key(|(address, of)| (&of.region, *address));
         }
 
@@ -73,7 +73,11 @@ impl<'a> Targets<'a> {
         }
 
         let indexes = listed.iter().enumerate().map(|(at, (address, _))| (*address, at)).collect();
-        Targets { entries: listed.into_iter().map(|(_, entry)| entry).collect(), total, indexes }
+        ListedTargets {
+            entries: listed.into_iter().map(|(_, entry)| entry).collect(),
+            total,
+            indexes,
+        }
     }
 }
 
@@ -232,7 +236,7 @@ fn failed_share(attempts: Attempts) -> f64 {
     rounded(share(attempts.unsuccessful(), attempts.total()), 1e4)
 }
 
-pub(super) fn flows(overview: &Overview, targets: &Targets<'_>, seconds: f64) -> Vec<Flow> {
+pub(super) fn flows(overview: &Overview, targets: &ListedTargets<'_>, seconds: f64) -> Vec<Flow> {
     let mut totals: BTreeMap<&str, u64> = BTreeMap::new();
     for ((region, _), (attempts, _)) in &overview.flows {
         *totals.entry(region).or_default() += attempts.total();

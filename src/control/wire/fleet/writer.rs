@@ -14,13 +14,13 @@ use super::facts::FleetFacts;
 use super::figures::figures;
 use super::history::history;
 use super::selection::MAX_LISTED;
-use super::targets::{Targets, flows, region_flows, region_targets};
+use super::targets::{ListedTargets, flows, region_flows, region_targets};
 use super::{cache, nodes, refusals, rules};
 
 pub fn fleet_document(facts: FleetFacts<'_>) -> FleetDocument {
     let FleetFacts { overview, traffic, now, problems, position, .. } = facts;
     let seconds = overview.covered.as_secs_f64();
-    let targets = Targets::choose(&facts, seconds);
+    let targets = ListedTargets::choose(&facts, seconds);
     let errors = problems.iter().filter(|problem| problem.severity == Severity::Error);
 
     let unanswered = traffic.recent_unanswered(now);

@@ -54,13 +54,13 @@ pub fn pull_frame_chunks(frame: &PullFrame) -> impl Iterator<Item = BytesMut> + 
 pub struct PullDecoder {
     buffer: BytesMut,
     assembly: DeltaAssembly,
-    given: Given,
+    given: FrameCounts,
     failed: Option<WireError>,
 }
 
 /// The number of frames of each kind that the decoder has returned.
 #[derive(Debug, Default)]
-struct Given {
+struct FrameCounts {
     links: usize,
     deltas: usize,
     beacons: usize,
@@ -141,7 +141,7 @@ impl PullDecoder {
     }
 }
 
-impl Given {
+impl FrameCounts {
     /// Counts a frame. Fails if the response has too many frames of its kind.
     fn count(&mut self, frame: &PullFrame) -> Result<(), WireError> {
         let (given, most, name) = match frame {

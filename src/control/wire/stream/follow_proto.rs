@@ -119,7 +119,7 @@ pub fn read_budget(message: &proto::FollowResponse) -> Option<SummaryBudget> {
 /// Encodes a message as an uncompressed, length-prefixed gRPC frame, which all streams can share.
 fn grpc_frame(message: &proto::FollowResponse) -> Bytes {
     let length = message.encoded_len();
-    let mut frame = Vec::with_capacity(PREFIX + length);
+    let mut frame = Vec::with_capacity(GRPC_PREFIX_BYTES + length);
     frame.push(0);
     frame.extend_from_slice(&u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes());
     message.encode_raw(&mut frame);
@@ -135,7 +135,7 @@ pub fn delta_frames(delta: &Delta) -> impl Iterator<Item = Bytes> + '_ {
 }
 
 /// The size of a gRPC frame's prefix: the compression flag and the length.
-const PREFIX: usize = 5;
+const GRPC_PREFIX_BYTES: usize = 5;
 
 /// Decodes the messages that a node sends on one stream.
 #[derive(Debug, Default)]

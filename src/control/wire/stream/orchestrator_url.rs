@@ -31,7 +31,7 @@ pub fn canonical(url: &str) -> Option<String> {
     let authority = uri.authority().filter(|at| !at.as_str().contains('@'))?;
     let is_bare = uri.path_and_query().is_none_or(|rest| rest.as_str() == "/");
     let port = match authority.as_str().strip_prefix(authority.host())? {
-        "" => HTTP,
+        "" => DEFAULT_PORT,
         port => port.strip_prefix(':')?.parse::<u16>().ok()?,
     };
 
@@ -48,7 +48,7 @@ pub fn canonical(url: &str) -> Option<String> {
     })
 }
 
-const HTTP: u16 = 80;
+const DEFAULT_PORT: u16 = 80;
 
 #[cfg(test)]
 mod tests {

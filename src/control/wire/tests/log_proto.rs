@@ -79,7 +79,7 @@ fn the_end_of_a_newer_log_is_recognised() {
 
 #[test]
 fn values_and_the_base_survive_their_bytes() {
-    for content in [Content::Inline(Bytes::from_static(b"x")), Content::Parts(3)] {
+    for content in [LogContent::Inline(Bytes::from_static(b"x")), LogContent::Parts(3)] {
         for hash in [None, Some(EntryHash([7; 32]))] {
             let value = LogValue { id: [1; 16], content: content.clone(), previous: hash };
             assert_eq!(LogValue::decode(value.encode().into()), Ok(value.clone()));

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use tradewind_model::ids::RuleId;
 
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, Role};
+use crate::fleet::problem::{ClauseRole, Finding};
 use crate::fleet::problem_kind::ProblemKind::{self, *};
 
 /// Pairs of the kinds of causes and the kinds of effects that they can explain. Root causes come
@@ -89,16 +89,16 @@ pub(super) fn include(whole: &mut Finding, part: &Finding) {
         whole.clauses.extend(
             part.clauses
                 .iter()
-                .filter(|(role, _)| *role == Role::Commit)
-                .map(|(_, it)| (Role::Cause, it.clone())),
+                .filter(|(role, _)| *role == ClauseRole::Commit)
+                .map(|(_, it)| (ClauseRole::Cause, it.clone())),
         );
     }
 }
 
 pub(super) fn name_effect(cause: &mut Finding, effect: &str) {
-    let mut named = cause.clauses.iter().filter(|(role, _)| *role == Role::Effect);
+    let mut named = cause.clauses.iter().filter(|(role, _)| *role == ClauseRole::Effect);
     if named.clone().count() < NAMED_EFFECTS && named.all(|(_, known)| known != effect) {
-        cause.clauses.push((Role::Effect, effect.to_owned()));
+        cause.clauses.push((ClauseRole::Effect, effect.to_owned()));
     }
 }
 
@@ -110,7 +110,7 @@ mod tests {
 
     fn error(kind: ProblemKind, rule: &str, target: Option<&str>) -> Finding {
         let found = Finding::new(Severity::Error, kind, format!("{rule}: {}", kind.as_str()), "")
-            .with(Role::Cause, ["why"]);
+            .with(ClauseRole::Cause, ["why"]);
         Finding { target: target.map(str::to_owned), ..found.with_rule(RuleId::parse(rule)) }
     }
 

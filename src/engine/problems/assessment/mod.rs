@@ -14,7 +14,7 @@ use tradewind_model::rule::{HostPattern, Rule};
 use self::causes::link_effects;
 use self::presentation::worst_first;
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, Role};
+use crate::fleet::problem::{ClauseRole, Finding};
 use crate::fleet::problem_kind::ProblemKind;
 use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::overview::Rules;
@@ -35,7 +35,7 @@ pub struct Circumstances<'a> {
 pub fn assess(found: &mut [Finding], circumstances: &Circumstances<'_>) {
     for finding in found.iter_mut().filter(|it| is_under_maintenance(it, circumstances)) {
         finding.severity = Severity::Warning;
-        finding.clauses.push((Role::Evidence, "its hosts are in maintenance".to_owned()));
+        finding.clauses.push((ClauseRole::Evidence, "its hosts are in maintenance".to_owned()));
     }
 
     link_effects(found);

@@ -9,7 +9,7 @@ use tradewind_model::ids::{NodeId, RuleId};
 
 use super::causes::{include, name_effect};
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, Role, Urgency};
+use crate::fleet::problem::{ClauseRole, Finding, Urgency};
 use crate::fleet::problem_kind::{KindFacts, ProblemKind, Topic};
 
 /// The share at which a problem is described as affecting all visitors. The remaining requests date
@@ -19,7 +19,7 @@ const ALL_SHARE: f64 = 0.97;
 const HARMFUL_RATE: f64 = 1.0;
 
 /// One displayed problem, and the findings that it summarises.
-pub struct Line<'a> {
+pub struct ProblemLine<'a> {
     /// The finding to display.
     pub shown: Finding,
     /// The findings that this line summarises. Never empty.
@@ -27,7 +27,7 @@ pub struct Line<'a> {
 }
 
 /// Returns one line for each group or ungrouped finding. Omits findings that are part of others.
-pub fn lines<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Vec<Line<'a>> {
+pub fn lines<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Vec<ProblemLine<'a>> {
     let mut lines: Vec<Vec<&Finding>> = Vec::new();
     let mut line_of_group = BTreeMap::new();
 
@@ -44,7 +44,7 @@ pub fn lines<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Vec<Line<'a
         lines[index].push(finding);
     }
 
-    lines.into_iter().map(|members| Line { shown: together(&members), members }).collect()
+    lines.into_iter().map(|members| ProblemLine { shown: merge_group(&members), members }).collect()
 }
 
 /// Returns the findings to display, with each group merged into one finding.
@@ -52,7 +52,7 @@ pub fn shown(findings: &[Finding]) -> Vec<Finding> {
     lines(findings).into_iter().map(|line| line.shown).collect()
 }
 
-fn together(members: &[&Finding]) -> Finding {
+fn merge_group(members: &[&Finding]) -> Finding {
     let [Finding { group: Some(group), .. }, _, ..] = members else { return members[0].clone() };
 
     let mut line = Finding {
@@ -66,7 +66,7 @@ fn together(members: &[&Finding]) -> Finding {
         line.severity = line.severity.min(member.severity);
         line.urgency = line.urgency.min(member.urgency);
         include(&mut line, member);
-        for (_, effect) in member.clauses.iter().filter(|(role, _)| *role == Role::Effect) {
+        for (_, effect) in member.clauses.iter().filter(|(role, _)| *role == ClauseRole::Effect) {
             name_effect(&mut line, effect);
         }
     }

@@ -16,12 +16,12 @@ use crate::missing::Note;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Checked<T> {
     value: T,
-    pub flaws: Vec<Flaw>,
+    pub flaws: Vec<FieldFlaw>,
 }
 
 /// A field that is unknown, or whose value does not fit.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Flaw {
+pub struct FieldFlaw {
     /// The path of the field, with a dot before each key, such as `.tls.mode`.
     pub path: String,
     pub is_unknown: bool,
@@ -44,7 +44,7 @@ impl<T: DeserializeOwned + Default> Checked<T> {
             if !misfit.as_ref().unwrap_or(&document).is_null() {
                 let keys = path.iter().filter(|it| matches!(it, Segment::Map { .. }));
                 let path = keys.map(|key| format!(".{key}")).collect();
-                flaws.push(Flaw { path, is_unknown: why.starts_with("unknown field") });
+                flaws.push(FieldFlaw { path, is_unknown: why.starts_with("unknown field") });
             }
 
             if misfit.is_none() {
@@ -62,7 +62,7 @@ impl<T> Checked<T> {
     /// Returns a note that closes the route for each flaw. The notes put `location` before the path
     /// of the field.
     pub(crate) fn notes(&self, location: &str) -> Vec<Note> {
-        let note = |Flaw { path, is_unknown }: &Flaw| {
+        let note = |FieldFlaw { path, is_unknown }: &FieldFlaw| {
             if *is_unknown {
                 return Note::unknown(&format!("{location}{path}"));
             }
@@ -118,8 +118,9 @@ mod tests {
             { "name": "b", "jwt": {}, "backendRefs": [{ "name": "web", "weight": "half" }, 7] },
         ]);
         let spec = Checked::<RouteSpec>::read(json!({ "hostnames": "a.test", "rules": rules }));
-        let flaws =
-            |flaws: &[Flaw]| Vec::from_iter(flaws.iter().map(|it| json!([it.path, it.is_unknown])));
+        let flaws = |flaws: &[FieldFlaw]| {
+            Vec::from_iter(flaws.iter().map(|it| json!([it.path, it.is_unknown])))
+        };
         assert_eq!(flaws(&spec.flaws), [json!([".hostnames", false])]);
         assert_eq!(spec.hostnames, ["a.test"]);
         let [first, second] = spec.rules.as_deref().unwrap() else { panic!("{spec:?}") };

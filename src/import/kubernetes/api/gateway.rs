@@ -6,7 +6,7 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use super::checked::Checked;
-use super::references::{ObjectReference, Selector};
+use super::references::{LabelSelector, ObjectReference};
 
 lenient! {
     pub struct GatewayClassSpec {
@@ -112,7 +112,7 @@ strict! {
 
     pub struct RouteNamespaces {
         pub from: Option<FromNamespaces>,
-        pub selector: Option<Checked<Selector>>,
+        pub selector: Option<Checked<LabelSelector>>,
     }
 
     #[derive(Serialize)]

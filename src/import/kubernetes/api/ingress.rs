@@ -4,7 +4,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::checked::Checked;
-use super::service::Port;
+use super::service::PortReference;
 
 lenient! {
     pub struct IngressClassSpec {
@@ -45,7 +45,7 @@ strict! {
         service: ServiceBackend,
         pub resource: Option<IgnoredAny>,
         service_name: Option<String>,
-        service_port: Port,
+        service_port: PortReference,
     }
 
     struct ServiceBackend {
@@ -54,8 +54,8 @@ strict! {
     }
 
     struct BackendPort {
-        number: Option<Port>,
-        name: Option<Port>,
+        number: Option<PortReference>,
+        name: Option<PortReference>,
     }
 }
 
@@ -79,7 +79,7 @@ impl IngressRule {
 
 impl IngressBackend {
     /// Returns the name and port of the Service, or `None` if the backend is not a Service.
-    pub(crate) fn service(&self) -> Option<(String, Port)> {
+    pub(crate) fn service(&self) -> Option<(String, PortReference)> {
         let ServiceBackend { name, port } = self.service.clone();
         let port = port.number.or(port.name).unwrap_or(self.service_port.clone());
         Some((name.or(self.service_name.clone())?, port))

@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 use super::checked::Checked;
 use super::status::Status;
 use super::{gateway, ingress, policy, route, service, traefik};
-use crate::passthrough::HostClaim;
+use crate::passthrough::TlsHostClaim;
 use crate::syntax::fields::text_of;
 
 static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
@@ -25,7 +25,7 @@ pub type Key = (String, String, String);
 #[derive(Clone, Debug)]
 pub struct Object {
     pub key: Key,
-    pub metadata: Metadata,
+    pub metadata: ObjectMeta,
     pub status: Status,
     /// The API group; empty for the core group.
     pub(crate) group: String,
@@ -39,7 +39,7 @@ pub struct Object {
 
 /// An object of a known kind.
 #[derive(Debug)]
-pub struct Resource<S> {
+pub struct KubernetesResource<S> {
     object: Object,
     pub spec: Checked<S>,
 }
@@ -58,7 +58,7 @@ pub trait Kind: Any {
 /// Defines a type alias for each kind, and a function that decodes objects by their kind.
 macro_rules! kinds {
     ($($kind:ident: $spec:ty,)*) => {
-        $(pub type $kind = Resource<$spec>;
+        $(pub type $kind = KubernetesResource<$spec>;
         impl Kind for $kind {
             const NAME: &str = stringify!($kind);
         })*
@@ -94,16 +94,16 @@ kinds! {
 }
 
 /// An HTTPRoute, a GRPCRoute, a TLSRoute or a TCPRoute.
-pub type Route = Resource<route::RouteSpec>;
+pub type Route = KubernetesResource<route::RouteSpec>;
 /// An object of a kind that has no type of its own. It is a policy if it has targets.
-pub type Policy = Resource<policy::PolicySpec>;
+pub type Policy = KubernetesResource<policy::PolicySpec>;
 
 lenient! {
     /// An object before its kind is known.
-    pub struct Document {
+    pub struct RawObject {
         api_version: String,
         kind: String,
-        pub metadata: Metadata,
+        pub metadata: ObjectMeta,
         spec: Value,
         status: Checked<Status>,
         /// The remaining top-level fields, which some kinds have in place of a `spec`.
@@ -112,7 +112,7 @@ lenient! {
     }
 
     /// A list of objects, or a part of one.
-    pub struct Page {
+    pub struct ObjectList {
         pub kind: String,
         pub metadata: PageMetadata,
         pub items: Option<Vec<Value>>,
@@ -125,7 +125,7 @@ lenient! {
 
     /// The `metadata` of an object. Some fields are untyped, because manifests may have numbers and
     /// booleans where the API has strings.
-    pub struct Metadata {
+    pub struct ObjectMeta {
         name: Value,
         namespace: String,
         pub labels: Map<String, Value>,
@@ -163,8 +163,8 @@ impl AnyObject {
     /// Decodes an object. Returns `None` if it has no kind or name. `kind` is given for the items
     /// of a list, which names their kind only once.
     pub fn read(kind: Option<&str>, body: Value, file: &str) -> Option<AnyObject> {
-        let document = Checked::<Document>::read(body).into_inner();
-        let Document { api_version, metadata, spec, status, rest, .. } = document;
+        let document = Checked::<RawObject>::read(body).into_inner();
+        let RawObject { api_version, metadata, spec, status, rest, .. } = document;
         let kind = kind.map_or(document.kind, str::to_owned);
         let namespace = if metadata.namespace.is_empty() { "default" } else { &metadata.namespace };
         let key = (kind, namespace.to_owned(), text_of(&metadata.name)?);
@@ -173,7 +173,7 @@ impl AnyObject {
         let has_spec = !matches!(&*key.0, "ConfigMap" | "Secret" | "EndpointSlice");
         let spec = if has_spec { spec } else { rest.into() };
 
-        let Metadata {
+        let ObjectMeta {
             labels,
             annotations,
             uid,
@@ -221,7 +221,7 @@ impl AnyObject {
     where
         S: Any + Debug + Default + DeserializeOwned + Send + Sync,
     {
-        AnyObject(Arc::new(Resource::<S> { object, spec: Checked::read(spec) }))
+        AnyObject(Arc::new(KubernetesResource::<S> { object, spec: Checked::read(spec) }))
     }
 
     /// Downcasts to the typed object with its `spec`. Returns `None` if the object is not a `T`.
@@ -230,7 +230,7 @@ impl AnyObject {
     }
 }
 
-impl Page {
+impl ObjectList {
     pub fn objects(&self, kind: &str) -> Vec<AnyObject> {
         self.items.iter().flatten().filter_map(|it| AnyObject::of_kind(kind, it.clone())).collect()
     }
@@ -297,8 +297,8 @@ impl Object {
     }
 
     /// The claim with which this object's routes compete for their hosts.
-    pub(crate) fn claim(&self) -> HostClaim {
-        HostClaim { created: self.metadata.creation_timestamp.clone() }
+    pub(crate) fn claim(&self) -> TlsHostClaim {
+        TlsHostClaim { created: self.metadata.creation_timestamp.clone() }
     }
 
     /// The prefix of the ids of this object's rules. It is unambiguous because a namespace cannot
@@ -308,9 +308,9 @@ impl Object {
     }
 }
 
-impl<S: Any + Debug + Send + Sync> AnyResource for Resource<S> {}
+impl<S: Any + Debug + Send + Sync> AnyResource for KubernetesResource<S> {}
 
-impl<S> Deref for Resource<S> {
+impl<S> Deref for KubernetesResource<S> {
     type Target = Object;
 
     fn deref(&self) -> &Object {

@@ -3,7 +3,7 @@
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
-use super::references::{ObjectReference, Selector};
+use super::references::{LabelSelector, ObjectReference};
 use crate::syntax::fields::text_of;
 
 /// The kinds of targets through which a policy can affect a route.
@@ -30,7 +30,7 @@ lenient! {
         pub target_refs: Vec<ObjectReference>,
         pub target_selectors: Vec<TargetSelector>,
         /// The pods that a policy of Istio applies to.
-        pub selector: Option<Selector>,
+        pub selector: Option<LabelSelector>,
         /// The certificate validation of a BackendTLSPolicy.
         pub validation: Option<Validation>,
         #[serde(flatten)]
@@ -41,7 +41,7 @@ lenient! {
         pub group: IgnoredAny,
         pub kind: String,
         pub namespaces: Option<IgnoredAny>,
-        /// The fields of a `Selector`.
+        /// The fields of a `LabelSelector`.
         #[serde(flatten)]
         pub labels: Map<String, Value>,
     }

@@ -13,12 +13,12 @@ lenient! {
 }
 
 strict! {
-    pub struct Selector {
+    pub struct LabelSelector {
         pub match_labels: Map<String, Value>,
-        pub match_expressions: Vec<Requirement>,
+        pub match_expressions: Vec<LabelSelectorRequirement>,
     }
 
-    pub struct Requirement {
+    pub struct LabelSelectorRequirement {
         pub key: Option<String>,
         pub operator: String,
         pub values: Option<Vec<Value>>,

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::checked::Checked;
-use super::service::Port;
+use super::service::PortReference;
 
 strict! {
     pub struct RouteSpec {
@@ -38,13 +38,13 @@ strict! {
         pub backend_refs: Vec<BackendReference>,
         pub timeouts: Timeouts,
         pub retry: Option<Retry>,
-        pub session_persistence: Option<Checked<Session>>,
+        pub session_persistence: Option<Checked<SessionPersistence>>,
     }
 
     pub struct HttpMatch {
         pub path: PathMatch,
-        pub headers: Vec<TextMatch>,
-        pub query_params: Vec<TextMatch>,
+        pub headers: Vec<NamedValueMatch>,
+        pub query_params: Vec<NamedValueMatch>,
         pub method: Option<String>,
     }
 
@@ -55,7 +55,7 @@ strict! {
 
     pub struct GrpcMatch {
         pub method: MethodMatch,
-        pub headers: Vec<TextMatch>,
+        pub headers: Vec<NamedValueMatch>,
     }
 
     pub struct MethodMatch {
@@ -64,7 +64,7 @@ strict! {
         pub method: Option<String>,
     }
 
-    pub struct TextMatch {
+    pub struct NamedValueMatch {
         pub r#type: Option<String>,
         pub name: Option<String>,
         pub value: Option<String>,
@@ -75,7 +75,7 @@ strict! {
         pub kind: Option<String>,
         pub namespace: Option<String>,
         pub name: String,
-        pub port: Port,
+        pub port: PortReference,
         pub weight: Option<u64>,
         pub filters: Vec<RouteFilter>,
     }
@@ -157,7 +157,7 @@ strict! {
 lenient! {
     /// The experimental `sessionPersistence` setting. Both of its forms are accepted: `sessionName`
     /// with `cookieConfig`, and the later `cookie` and `header`.
-    pub struct Session {
+    pub struct SessionPersistence {
         pub r#type: String,
         pub session_name: String,
         pub absolute_timeout: String,

@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 /// How a route refers to a port of a Service.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(untagged)]
-pub enum Port {
+pub enum PortReference {
     #[default]
     Unset,
     Number(u64),
@@ -37,7 +37,7 @@ lenient! {
     pub struct ServicePort {
         pub name: String,
         pub port: Option<u64>,
-        pub target_port: Port,
+        pub target_port: PortReference,
         pub node_port: Option<u64>,
         pub protocol: Option<String>,
         pub app_protocol: Option<String>,
@@ -60,20 +60,20 @@ lenient! {
     }
 }
 
-impl Port {
+impl PortReference {
     pub(crate) fn number(&self) -> Option<u64> {
-        if let Port::Number(number) = self { Some(*number) } else { None }
+        if let PortReference::Number(number) = self { Some(*number) } else { None }
     }
 }
 
 impl ServiceSpec {
     /// Finds the port that a route refers to. TCP is preferred, since a UDP port can have the same
     /// number.
-    pub(crate) fn port(&self, wanted: &Port) -> Option<&ServicePort> {
+    pub(crate) fn port(&self, wanted: &PortReference) -> Option<&ServicePort> {
         let is_meant = |own: &&ServicePort| match wanted {
-            Port::Unset => own.name.is_empty(),
-            Port::Number(number) => own.port == Some(*number),
-            Port::Name(name) => own.name == *name,
+            PortReference::Unset => own.name.is_empty(),
+            PortReference::Number(number) => own.port == Some(*number),
+            PortReference::Name(name) => own.name == *name,
         };
         self.ports.iter().filter(is_meant).min_by_key(|own| !own.is_tcp())
     }

@@ -6,7 +6,7 @@ use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
 use super::checked::Checked;
-use super::service::Port;
+use super::service::PortReference;
 
 lenient! {
     pub struct IngressRouteSpec {
@@ -23,7 +23,7 @@ lenient! {
         pub kind: IgnoredAny,
         pub r#match: Value,
         pub syntax: Value,
-        pub middlewares: Vec<Name>,
+        pub middlewares: Vec<NameReference>,
         pub services: Vec<Backend>,
         #[serde(flatten)]
         pub rest: Map<String, Value>,
@@ -32,13 +32,13 @@ lenient! {
     pub struct RouteTls {
         pub secret_name: IgnoredAny,
         pub store: IgnoredAny,
-        pub options: Name,
+        pub options: NameReference,
         #[serde(flatten)]
         pub rest: Map<String, Value>,
     }
 
     /// A reference to another object.
-    pub struct Name {
+    pub struct NameReference {
         pub name: String,
         pub namespace: Option<String>,
     }
@@ -48,11 +48,11 @@ lenient! {
         pub kind: String,
         pub name: String,
         pub namespace: Option<String>,
-        pub port: Port,
+        pub port: PortReference,
         pub scheme: Option<String>,
         pub weight: Option<Value>,
         pub servers_transport: Option<String>,
-        pub middlewares: Option<Vec<Name>>,
+        pub middlewares: Option<Vec<NameReference>>,
         /// The mirrors, if this is the main service of a `mirroring`.
         pub mirrors: Vec<Backend>,
         #[serde(flatten)]
@@ -91,8 +91,8 @@ lenient! {
 
     /// The settings of a middleware that refers to other objects.
     pub struct Referring {
-        pub middlewares: Option<Vec<Name>>,
-        pub service: Option<Name>,
+        pub middlewares: Option<Vec<NameReference>>,
+        pub service: Option<NameReference>,
         pub secret: Option<String>,
         #[serde(flatten)]
         pub rest: Map<String, Value>,

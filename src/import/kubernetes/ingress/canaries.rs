@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::paths::is_protection;
 use super::routes::{Ingress, backends};
-use super::spec::Entry;
+use super::spec::PathEntry;
 use crate::draft::Draft;
 use crate::kubernetes::cluster::Cluster;
 use crate::kubernetes::nginx::Canary;
@@ -15,8 +15,8 @@ use crate::missing::Note;
 /// targets yet.
 pub(super) fn split(
     mut draft: Draft,
-    (main, main_entry): (&Ingress<'_>, &Entry),
-    (ingress, entry): (&Ingress<'_>, &Entry),
+    (main, main_entry): (&Ingress<'_>, &PathEntry),
+    (ingress, entry): (&Ingress<'_>, &PathEntry),
     canary: &Canary,
     cluster: &Cluster,
 ) -> Vec<Draft> {
@@ -70,7 +70,7 @@ fn with_condition(draft: &Draft, header: &Value, rank: usize) -> Draft {
 }
 
 /// Adds the protection from the canary's own annotations to a draft that leads only to the canary.
-fn add_own_protection(draft: &mut Draft, ingress: &Ingress<'_>, entry: &Entry) {
+fn add_own_protection(draft: &mut Draft, ingress: &Ingress<'_>, entry: &PathEntry) {
     let template = &ingress.annotations.template;
     for note in template.notes.iter().chain(&entry.notes).filter(|note| note.closes) {
         draft.note(note.clone());

@@ -13,7 +13,7 @@ use crate::translation::Translation;
 const TRAEFIK_CLASS: &str = "traefik";
 
 /// The ingress classes of the input. Objects whose class is not known have the empty class name.
-pub(crate) struct Classes<'a> {
+pub(crate) struct IngressClasses<'a> {
     /// The IngressClass objects by name. With an API server, only the classes of this controller
     /// are included.
     declared: BTreeMap<&'a str, &'a IngressClass>,
@@ -28,24 +28,24 @@ pub(crate) struct Classes<'a> {
 }
 
 /// An object that has a class.
-pub(crate) trait Routed: Deref<Target = Object> {
+pub(crate) trait HasIngressClass: Deref<Target = Object> {
     fn class_name(&self) -> Option<&str>;
 }
 
-impl Routed for Ingress {
+impl HasIngressClass for Ingress {
     fn class_name(&self) -> Option<&str> {
         self.spec.ingress_class_name.as_deref()
     }
 }
 
-impl Routed for IngressRoute {
+impl HasIngressClass for IngressRoute {
     fn class_name(&self) -> Option<&str> {
         self.spec.ingress_class_name.as_deref()
     }
 }
 
 /// Whether an object is served, judging by its ingress class.
-pub(crate) enum Admission {
+pub(crate) enum ClassAdmission {
     Served,
     /// The object may be private. Its routes are closed with this note, and have the lowest
     /// priority.
@@ -53,8 +53,8 @@ pub(crate) enum Admission {
     LeftOut,
 }
 
-impl<'a> Classes<'a> {
-    pub(crate) fn read(cluster: &'a Cluster, choices: &Choices) -> Classes<'a> {
+impl<'a> IngressClasses<'a> {
+    pub(crate) fn read(cluster: &'a Cluster, choices: &Choices) -> IngressClasses<'a> {
         let is_ours =
             |it: &&IngressClass| !cluster.is_live() || it.spec.controller == cluster.controller;
         let declared = cluster.all().filter(is_ours);
@@ -72,7 +72,7 @@ impl<'a> Classes<'a> {
             _ => "",
         };
 
-        let mut classes = Classes {
+        let mut classes = IngressClasses {
             names: declared.keys().copied().collect(),
             declared,
             default,
@@ -93,14 +93,14 @@ impl<'a> Classes<'a> {
         } else {
             let used: BTreeSet<&str> = routed(cluster).map(|one| classes.of(one)).collect();
             classes.names.extend(used.iter().copied().filter(|name| !name.is_empty()));
-            classes.of_traefik = classes.find_those_of_traefik(used, cluster);
+            classes.of_traefik = classes.find_traefik_classes(used, cluster);
         }
 
         classes
     }
 
     /// The class of an Ingress or IngressRoute.
-    pub(crate) fn of(&self, object: &'a dyn Routed) -> &'a str {
+    pub(crate) fn of(&self, object: &'a dyn HasIngressClass) -> &'a str {
         let named = object.class_name().or(object.annotation("kubernetes.io/ingress.class"));
         named.unwrap_or(if object.key.0 == "IngressRoute" { TRAEFIK_CLASS } else { self.default })
     }
@@ -118,48 +118,48 @@ impl<'a> Classes<'a> {
     /// Whether an Ingress is translated as routers of Traefik.
     pub(crate) fn is_for_traefik(&self, ingress: &'a Ingress) -> bool {
         self.of_traefik.contains(self.of(ingress))
-            && matches!(self.admit(ingress), Admission::Served)
+            && matches!(self.admit(ingress), ClassAdmission::Served)
     }
 
-    pub(crate) fn admit(&self, object: &'a dyn Routed) -> Admission {
+    pub(crate) fn admit(&self, object: &'a dyn HasIngressClass) -> ClassAdmission {
         let class = self.of(object);
         if self.is_live && !self.names.contains(class) {
-            return Admission::LeftOut;
+            return ClassAdmission::LeftOut;
         }
 
         if self.chosen.is_empty() && !self.is_final {
-            return self.missing_choice().map_or(Admission::Served, |choice| {
-                Admission::Doubtful(Note::closing(choice.to_string(), choice.next_step()))
+            return self.missing_choice().map_or(ClassAdmission::Served, |choice| {
+                ClassAdmission::Doubtful(Note::closing(choice.to_string(), choice.next_step()))
             });
         }
 
         let is_chosen = |class: &str| self.chosen.iter().any(|chosen| chosen == class);
         if is_chosen(class) || class.is_empty() && self.names.iter().all(|name| is_chosen(name)) {
-            return Admission::Served;
+            return ClassAdmission::Served;
         }
         if class.is_empty() {
             let what = "ingressClassName: it is missing, and the default class may be private";
             let instead = "set the field, or import the IngressClass objects too";
-            return Admission::Doubtful(Note::closing(what, instead));
+            return ClassAdmission::Doubtful(Note::closing(what, instead));
         }
-        Admission::LeftOut
+        ClassAdmission::LeftOut
     }
 
     /// Reports a missing choice, the objects that are left out, and flags that name no class.
     pub(crate) fn report(&self, cluster: &'a Cluster, all: &mut Translation) {
         let mut is_needed = false;
-        let is_left_out = |it| matches!(self.admit(it), Admission::LeftOut);
+        let is_left_out = |it| matches!(self.admit(it), ClassAdmission::LeftOut);
         for object in routed(cluster) {
             let class = self.of(object);
             match self.admit(object) {
-                Admission::Doubtful(_) => is_needed = self.chosen.is_empty(),
-                Admission::LeftOut if self.names.contains(class) => {
+                ClassAdmission::Doubtful(_) => is_needed = self.chosen.is_empty(),
+                ClassAdmission::LeftOut if self.names.contains(class) => {
                     let what = format!("it is left out, because it has the ingress class {class}");
                     let instead = format!("add --ingress-class {class} if this fleet serves it");
                     let note = if self.chosen.is_empty() { Note::fault } else { Note::advice };
                     all.note(&object.source(), note(what, instead));
                 }
-                Admission::LeftOut | Admission::Served => {}
+                ClassAdmission::LeftOut | ClassAdmission::Served => {}
             }
         }
 
@@ -195,7 +195,7 @@ impl<'a> Classes<'a> {
 
     /// Returns the classes in `used` that belong to Traefik. This is decided by the controller of a
     /// class, then by its name, and then by the annotations of its objects.
-    fn find_those_of_traefik(
+    fn find_traefik_classes(
         &self,
         mut used: BTreeSet<&'a str>,
         cluster: &'a Cluster,
@@ -226,7 +226,7 @@ impl<'a> Classes<'a> {
 }
 
 /// The objects that have a class.
-fn routed(cluster: &Cluster) -> impl Iterator<Item = &dyn Routed> {
-    let ingresses = cluster.all::<Ingress>().map(|it| it as &dyn Routed);
-    ingresses.chain(cluster.all::<IngressRoute>().map(|it| it as &dyn Routed))
+fn routed(cluster: &Cluster) -> impl Iterator<Item = &dyn HasIngressClass> {
+    let ingresses = cluster.all::<Ingress>().map(|it| it as &dyn HasIngressClass);
+    ingresses.chain(cluster.all::<IngressRoute>().map(|it| it as &dyn HasIngressClass))
 }

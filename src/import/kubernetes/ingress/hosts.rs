@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::paths::{is_protected, uses_expressions};
 use super::routes::Ingress;
-use super::spec::Entry;
+use super::spec::PathEntry;
 use crate::client_check::ClientCheck;
 use crate::draft::Draft;
 use crate::host_patterns::covering;
@@ -18,11 +18,11 @@ use crate::passthrough::left_out_note;
 use crate::translation::Translation;
 
 /// The hosts of the served Ingresses, without canaries. The empty name matches every host.
-pub(super) struct Hosts<'a>(BTreeMap<&'a str, Host<'a>>);
+pub(super) struct IngressHosts<'a>(BTreeMap<&'a str, IngressHost<'a>>);
 
 /// The merged settings and paths of all Ingresses of one host.
 #[derive(Default)]
-pub(super) struct Host<'a> {
+pub(super) struct IngressHost<'a> {
     pub(super) aliases: BTreeSet<&'a str>,
     /// Notes about settings that protect all paths of the host.
     pub(super) notes: BTreeSet<&'a Note>,
@@ -35,12 +35,12 @@ pub(super) struct Host<'a> {
     /// Whether all paths of the host redirect to HTTPS, so that one site rule can do the redirect.
     pub(super) has_redirect_site: bool,
     has_certificate: bool,
-    paths: Vec<(&'a Ingress<'a>, &'a Entry)>,
+    paths: Vec<(&'a Ingress<'a>, &'a PathEntry)>,
 }
 
-impl<'a> Hosts<'a> {
-    pub(super) fn gather(ingresses: impl Iterator<Item = &'a Ingress<'a>>) -> Hosts<'a> {
-        let mut hosts: BTreeMap<&str, Host<'a>> = BTreeMap::new();
+impl<'a> IngressHosts<'a> {
+    pub(super) fn gather(ingresses: impl Iterator<Item = &'a Ingress<'a>>) -> IngressHosts<'a> {
+        let mut hosts: BTreeMap<&str, IngressHost<'a>> = BTreeMap::new();
         // These host patterns serve some paths over plain HTTP, so no site may redirect them.
         let mut with_plain_http = BTreeSet::new();
 
@@ -88,16 +88,16 @@ impl<'a> Hosts<'a> {
                 !name.is_empty() && !names.any(|it| with_plain_http.contains(*it));
         }
 
-        Hosts(hosts)
+        IngressHosts(hosts)
     }
 
-    pub(super) fn get(&self, name: &str) -> Option<&Host<'a>> {
+    pub(super) fn get(&self, name: &str) -> Option<&IngressHost<'a>> {
         self.0.get(name)
     }
 
     /// Finds the Ingress and the entry that forward requests for this host and path without
     /// rewriting the path.
-    pub(super) fn find(&self, host: &str, path: &str) -> Option<(&'a Ingress<'a>, &'a Entry)> {
+    pub(super) fn find(&self, host: &str, path: &str) -> Option<(&'a Ingress<'a>, &'a PathEntry)> {
         let matching = self.get(host)?.paths.iter().filter(|(_, entry)| {
             let rest = path.strip_prefix(entry.path.trim_end_matches('/'));
             rest.is_some_and(|rest| {
@@ -145,10 +145,10 @@ impl<'a> Hosts<'a> {
     }
 }
 
-impl Host<'_> {
+impl IngressHost<'_> {
     /// Whether TLS connections are passed through to the Service of this entry. As in
     /// ingress-nginx, they go to the Service of the path `/`.
-    pub(super) fn passes_to(&self, entry: &Entry) -> bool {
+    pub(super) fn passes_to(&self, entry: &PathEntry) -> bool {
         self.passes_tls && is_root(entry)
     }
 
@@ -196,7 +196,7 @@ impl Host<'_> {
     /// Whether a path redirects to HTTPS. ingress-nginx redirects the paths of a host with a
     /// certificate, unless their Ingress opts out. The paths of ACME challenges are exempt, because
     /// HTTPS needs their certificate first.
-    pub(super) fn redirects_to_https(&self, ingress: &Ingress<'_>, entry: &Entry) -> bool {
+    pub(super) fn redirects_to_https(&self, ingress: &Ingress<'_>, entry: &PathEntry) -> bool {
         if entry.path.starts_with("/.well-known/acme-challenge") {
             return false;
         }
@@ -205,7 +205,7 @@ impl Host<'_> {
     }
 }
 
-fn is_root(entry: &Entry) -> bool {
+fn is_root(entry: &PathEntry) -> bool {
     entry.path == "/" || entry.kind == PathKind::DefaultBackend
 }
 

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::spec::Entry;
+use super::spec::PathEntry;
 use crate::draft::Draft;
 use crate::kubernetes::api::ingress::PathKind;
 use crate::kubernetes::nginx::Annotations;
@@ -17,13 +17,13 @@ const OPERATORS: [char; 10] = ['(', '[', '{', '*', '+', '?', '|', '^', '$', '\\'
 const MAX_GROUPS: usize = 9;
 
 /// Whether this path makes nginx read all paths of its host as regular expressions.
-pub(super) fn uses_expressions(entry: &Entry, annotations: &Annotations) -> bool {
+pub(super) fn uses_expressions(entry: &PathEntry, annotations: &Annotations) -> bool {
     annotations.use_regex || rewrite_target(entry, annotations).is_some()
 }
 
 /// Sets the alternatives and the rewrite of a draft that already has its protection.
 pub(super) fn apply(
-    entry: &Entry,
+    entry: &PathEntry,
     annotations: &Annotations,
     host_has_expressions: bool,
     draft: &mut Draft,
@@ -37,12 +37,12 @@ pub(super) fn apply(
     let conditions = if is_expression && entry.path != "/" {
         let named = with_named_groups(entry.path.trim_start_matches('^'));
         groups = named.matches("(?<part").count();
-        vec![expression(&named, draft)]
+        vec![regex_condition(&named, draft)]
     } else {
         if !annotations.has_cookie_path {
             limit_cookie(&entry.path, draft);
         }
-        plain(entry, annotations, host_has_expressions, draft)
+        plain_conditions(entry, annotations, host_has_expressions, draft)
     };
 
     let alternative = |condition| Map::from_iter([("path".to_owned(), condition)]);
@@ -78,13 +78,13 @@ pub(super) fn is_protection(filter: &Map<String, Value>) -> bool {
 
 /// Returns the `rewrite-target`, unless it equals the path: ingress-nginx does not rewrite in that
 /// case.
-fn rewrite_target<'a>(entry: &Entry, annotations: &'a Annotations) -> Option<&'a str> {
+fn rewrite_target<'a>(entry: &PathEntry, annotations: &'a Annotations) -> Option<&'a str> {
     annotations.rewrite_target.as_deref().filter(|target| *target != entry.path)
 }
 
 /// Builds the condition for a path that is a regular expression. nginx matches from the start of
 /// the path, ignores case, and accepts any suffix.
-fn expression(named: &str, draft: &mut Draft) -> Value {
+fn regex_condition(named: &str, draft: &mut Draft) -> Value {
     if regex_syntax::ast::parse::Parser::new().parse(named).is_ok() {
         return json!({ "regex": whole(&format!("(?i)^{named}")) });
     }
@@ -97,8 +97,8 @@ fn expression(named: &str, draft: &mut Draft) -> Value {
 /// Builds the conditions for a path that is not a regular expression, as the Ingress API defines
 /// them. A protected path also matches the additional requests that nginx would route to it, so
 /// that no public rule receives them.
-fn plain(
-    entry: &Entry,
+fn plain_conditions(
+    entry: &PathEntry,
     annotations: &Annotations,
     host_has_expressions: bool,
     draft: &mut Draft,

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, json};
 use tradewind_model::rule::passthrough::Carried;
 
-use super::classes::{Admission, Classes};
-use super::hosts::{Hosts, add_https_redirect, keep_older_websites, specificity};
-use super::spec::{Entry, entries, is_solver};
+use super::classes::{ClassAdmission, IngressClasses};
+use super::hosts::{IngressHosts, add_https_redirect, keep_older_websites, specificity};
+use super::spec::{PathEntry, entries, is_solver};
 use super::{canaries, paths, solvers};
 use crate::draft::Draft;
 use crate::kubernetes::api::ingress::PathKind;
 use crate::kubernetes::api::object::{self, Object, Service};
-use crate::kubernetes::backends::{Backends, Reference};
+use crate::kubernetes::backends::{Backends, ServiceReference};
 use crate::kubernetes::cluster::Cluster;
 use crate::kubernetes::nginx::{Annotations, ConfigMaps, check_clients};
 use crate::kubernetes::other_controllers::protection_of_service;
@@ -26,8 +26,8 @@ pub(super) const PROXY: &str = "ingress";
 pub(super) struct Ingress<'a> {
     pub(super) object: &'a object::Ingress,
     /// The paths of the Ingress, except for ACME solvers.
-    pub(super) entries: Vec<Entry>,
-    pub(super) solvers: Vec<Entry>,
+    pub(super) entries: Vec<PathEntry>,
+    pub(super) solvers: Vec<PathEntry>,
     pub(super) annotations: Annotations,
     /// The digits of the creation time, as a number. A manifest without a creation time ranks as
     /// the newest.
@@ -40,17 +40,17 @@ pub(super) struct Ingress<'a> {
 type HostPath<'a> = (&'a str, &'a str, PathKind);
 
 /// The information about all Ingresses that is needed to translate one of them.
-struct Context<'a> {
+struct IngressContext<'a> {
     cluster: &'a Cluster,
-    hosts: Hosts<'a>,
+    hosts: IngressHosts<'a>,
     /// Whether an Ingress asks for client certificates, so that pods may trust `ssl-client-*`.
     has_client_checks: bool,
-    canaries: BTreeMap<HostPath<'a>, (&'a Ingress<'a>, &'a Entry)>,
+    canaries: BTreeMap<HostPath<'a>, (&'a Ingress<'a>, &'a PathEntry)>,
 }
 
 /// Adds the rules of all Ingresses, except those that become routers of Traefik.
 pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) {
-    let classes = Classes::read(cluster, &all.choices);
+    let classes = IngressClasses::read(cluster, &all.choices);
     classes.report(cluster, all);
 
     let mut config_maps = ConfigMaps::find(cluster, &all.choices);
@@ -60,9 +60,9 @@ pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) {
     let mut served = Vec::new();
     for (position, object) in cluster.all::<object::Ingress>().enumerate() {
         let doubt = match classes.admit(object) {
-            Admission::Served if !classes.is_for_traefik(object) => None,
-            Admission::Doubtful(note) => Some(note),
-            Admission::Served | Admission::LeftOut => continue,
+            ClassAdmission::Served if !classes.is_for_traefik(object) => None,
+            ClassAdmission::Doubtful(note) => Some(note),
+            ClassAdmission::Served | ClassAdmission::LeftOut => continue,
         };
 
         let class = classes.of(object);
@@ -86,9 +86,10 @@ pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) {
 
     let (canaries, mains): (Vec<&Ingress<'_>>, Vec<&Ingress<'_>>) =
         served.iter().partition(|ingress| ingress.annotations.canary.is_some());
-    let hosts = Hosts::gather(mains.iter().copied());
+    let hosts = IngressHosts::gather(mains.iter().copied());
     let has_client_checks = mains.iter().any(|it| it.annotations.client_check.is_some());
-    let mut context = Context { cluster, hosts, has_client_checks, canaries: BTreeMap::new() };
+    let mut context =
+        IngressContext { cluster, hosts, has_client_checks, canaries: BTreeMap::new() };
 
     let main_entries = mains.iter().flat_map(|ingress| &ingress.entries);
     let taken: BTreeSet<HostPath<'_>> = main_entries.flat_map(host_paths).collect();
@@ -113,7 +114,7 @@ pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) {
 /// Resolves the backend of a path. Without `annotations`, the targets use plain HTTP.
 pub(super) fn backends(
     ingress: &Object,
-    entry: &Entry,
+    entry: &PathEntry,
     annotations: Option<&Annotations>,
     cluster: &Cluster,
 ) -> Backends {
@@ -121,7 +122,7 @@ pub(super) fn backends(
     if let Some(service) = &entry.service {
         let scheme = annotations.map_or("http", |it| it.scheme);
         let mut reference =
-            Reference::new(ingress.namespace(), &service.name, &service.port, scheme);
+            ServiceReference::new(ingress.namespace(), &service.name, &service.port, scheme);
         reference.server_name = annotations.and_then(|it| it.server_name.as_deref());
         backends.add(&reference, cluster);
     }
@@ -160,12 +161,12 @@ impl<'a> Ingress<'a> {
         Ingress { object, entries, solvers, annotations, created, position }
     }
 
-    pub(super) fn source(&self, entry: &Entry) -> String {
+    pub(super) fn source(&self, entry: &PathEntry) -> String {
         format!("{}, path {}", self.object.source(), entry.path)
     }
 
     /// Returns a draft that refuses the requests for a path, unless any other rule matches them.
-    fn closed(&self, entry: &Entry, note: &Note) -> Draft {
+    fn closed(&self, entry: &PathEntry, note: &Note) -> Draft {
         let mut draft = Draft {
             name: entry.name.clone(),
             source: self.source(entry),
@@ -190,7 +191,7 @@ impl<'a> Ingress<'a> {
     /// The most specific host wins. Within a host without regular expressions, an exact path comes
     /// first. Then come the longest path, the last path in alphabetical order, and the oldest
     /// Ingress. If the ages are not known, a protected path wins.
-    fn order(&self, entry: &Entry, host: &str, has_expressions: bool, draft: &Draft) -> Order {
+    fn order(&self, entry: &PathEntry, host: &str, has_expressions: bool, draft: &Draft) -> Order {
         let number = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
         let path = if entry.kind == PathKind::DefaultBackend { "" } else { entry.path.as_str() };
         let is_exact = entry.kind == PathKind::Exact;
@@ -212,7 +213,7 @@ impl<'a> Ingress<'a> {
     }
 }
 
-impl<'a> Context<'a> {
+impl<'a> IngressContext<'a> {
     /// Registers the paths of a canary, and closes those that have no main Ingress.
     fn add_canary(
         &mut self,
@@ -221,7 +222,7 @@ impl<'a> Context<'a> {
         all: &mut Translation,
     ) {
         for entry in &canary.entries {
-            let mut alone = Entry { hosts: Vec::new(), ..entry.clone() };
+            let mut alone = PathEntry { hosts: Vec::new(), ..entry.clone() };
             for host_path in host_paths(entry) {
                 if !taken.contains(&host_path) {
                     alone.hosts.push(host_path.0.to_owned());
@@ -244,8 +245,8 @@ impl<'a> Context<'a> {
     }
 
     /// The drafts of one path. Its hosts share a draft unless they are treated differently.
-    fn drafts(&self, ingress: &'a Ingress<'a>, entry: &'a Entry) -> Vec<Draft> {
-        let mut groups: Vec<(Draft, Option<(&Ingress<'_>, &Entry)>)> = Vec::new();
+    fn drafts(&self, ingress: &'a Ingress<'a>, entry: &'a PathEntry) -> Vec<Draft> {
+        let mut groups: Vec<(Draft, Option<(&Ingress<'_>, &PathEntry)>)> = Vec::new();
         let mut drafts = Vec::new();
 
         for host_path in host_paths(entry) {
@@ -309,7 +310,7 @@ impl<'a> Context<'a> {
     /// Returns the draft for the TLS connections of a host with `ssl-passthrough`. ingress-nginx
     /// ignores all other annotations for these connections, but this draft keeps the annotations
     /// that protect.
-    fn passing_draft(&self, ingress: &Ingress<'_>, entry: &Entry, host: &str) -> Draft {
+    fn passing_draft(&self, ingress: &Ingress<'_>, entry: &PathEntry, host: &str) -> Draft {
         let mut draft = self.draft(ingress, entry, host, host);
         draft.name = format!("{}.{host}.tls", ingress.object.id());
         draft.alternatives.clear();
@@ -323,7 +324,7 @@ impl<'a> Context<'a> {
         if let Some(service) = &entry.service {
             let namespace = ingress.object.namespace();
             backends.add(
-                &Reference::new(namespace, &service.name, &service.port, "https"),
+                &ServiceReference::new(namespace, &service.name, &service.port, "https"),
                 self.cluster,
             );
         }
@@ -333,7 +334,7 @@ impl<'a> Context<'a> {
     }
 
     /// The draft of a path, without targets. `name` is the host itself or one of its aliases.
-    fn draft(&self, ingress: &Ingress<'_>, entry: &Entry, host: &str, name: &str) -> Draft {
+    fn draft(&self, ingress: &Ingress<'_>, entry: &PathEntry, host: &str, name: &str) -> Draft {
         let annotations = &ingress.annotations;
         let mut draft = annotations.template.clone();
         draft.name.clone_from(&entry.name);
@@ -457,6 +458,6 @@ impl<'a> Context<'a> {
     }
 }
 
-fn host_paths(entry: &Entry) -> impl Iterator<Item = HostPath<'_>> {
+fn host_paths(entry: &PathEntry) -> impl Iterator<Item = HostPath<'_>> {
     entry.hosts.iter().map(|host| (host.as_str(), entry.path.as_str(), entry.kind))
 }

@@ -7,12 +7,12 @@
 use serde_json::{Map, json};
 
 use super::routes::{Ingress, PROXY, backends};
-use super::spec::Entry;
+use super::spec::PathEntry;
 use crate::draft::Draft;
 use crate::kubernetes::cluster::Cluster;
 use crate::order::Order;
 
-pub(super) fn draft(ingress: &Ingress<'_>, entry: &Entry, cluster: &Cluster) -> Draft {
+pub(super) fn draft(ingress: &Ingress<'_>, entry: &PathEntry, cluster: &Cluster) -> Draft {
     let mut draft = Draft {
         name: entry.name.clone(),
         source: ingress.source(entry),

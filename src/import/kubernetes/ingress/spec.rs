@@ -8,12 +8,12 @@ use tradewind_model::protocol::acme::PATH;
 use crate::kubernetes::api::checked::Checked;
 use crate::kubernetes::api::ingress::{IngressBackend, IngressPath, PathKind};
 use crate::kubernetes::api::object::Ingress;
-use crate::kubernetes::api::service::Port;
+use crate::kubernetes::api::service::PortReference;
 use crate::missing::Note;
 
 /// A path and its backend, with all hosts of the Ingress that have this same pair.
 #[derive(Clone, Debug)]
-pub(crate) struct Entry {
+pub(crate) struct PathEntry {
     /// The name of the rule for this path.
     pub(crate) name: String,
     /// The hosts of the path. The empty name matches every host.
@@ -21,20 +21,20 @@ pub(crate) struct Entry {
     pub(crate) path: String,
     pub(crate) kind: PathKind,
     /// The backend, or `None` if it is not a Service.
-    pub(crate) service: Option<ServicePort>,
+    pub(crate) service: Option<BackendService>,
     pub(crate) notes: Vec<Note>,
 }
 
 /// A port of a Service in the namespace of the Ingress.
 #[derive(Clone, Debug)]
-pub(crate) struct ServicePort {
+pub(crate) struct BackendService {
     pub(crate) name: String,
-    pub(crate) port: Port,
+    pub(crate) port: PortReference,
 }
 
 /// The paths of an Ingress, followed by its default backend and its ACME solvers.
-pub(crate) fn entries(ingress: &Ingress) -> Vec<Entry> {
-    let mut entries: Vec<Entry> = Vec::new();
+pub(crate) fn entries(ingress: &Ingress) -> Vec<PathEntry> {
+    let mut entries: Vec<PathEntry> = Vec::new();
     let mut positions = BTreeMap::new();
     for rule in &ingress.spec.rules {
         let host = rule.host();
@@ -56,7 +56,7 @@ pub(crate) fn entries(ingress: &Ingress) -> Vec<Entry> {
 
     if let Some(backend) = &ingress.spec.default_backend {
         let default = entry("/", PathKind::DefaultBackend, backend, backend.notes("backend"));
-        entries.push(Entry { hosts: vec![String::new()], ..default });
+        entries.push(PathEntry { hosts: vec![String::new()], ..default });
     }
 
     // cert-manager inserts its path at the beginning, which must not rename the other rules.
@@ -71,14 +71,14 @@ pub(crate) fn entries(ingress: &Ingress) -> Vec<Entry> {
 }
 
 /// Whether an entry is the path of one ACME token (RFC 8555, section 8.3).
-pub(super) fn is_solver(entry: &Entry) -> bool {
+pub(super) fn is_solver(entry: &PathEntry) -> bool {
     let token = entry.path.strip_prefix(PATH).unwrap_or_default();
     let is_base64url = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     entry.kind != PathKind::Prefix && !token.is_empty() && token.bytes().all(is_base64url)
 }
 
-fn entry(path: &str, kind: PathKind, backend: &IngressBackend, notes: Vec<Note>) -> Entry {
+fn entry(path: &str, kind: PathKind, backend: &IngressBackend, notes: Vec<Note>) -> PathEntry {
     let path = if path.is_empty() { "/" } else { path }.to_owned();
-    let service = backend.service().map(|(name, port)| ServicePort { name, port });
-    Entry { name: String::new(), hosts: Vec::new(), path, kind, service, notes }
+    let service = backend.service().map(|(name, port)| BackendService { name, port });
+    PathEntry { name: String::new(), hosts: Vec::new(), path, kind, service, notes }
 }

@@ -7,7 +7,7 @@ use tradewind_rules::filters::kinds::passwords::read_line;
 use tradewind_rules::schema::quantity::show_duration;
 
 use super::config_map::Global;
-use super::settings::Settings;
+use super::settings::NginxSettings;
 use crate::draft::Draft;
 use crate::kubernetes::api::object::Object;
 use crate::kubernetes::cluster::Cluster;
@@ -18,7 +18,7 @@ use crate::missing::{Missing, Note};
 const MAX_RATE: u64 = 1_000_000;
 
 /// Translates the allow list and the deny list of client networks into an `access` filter.
-pub(super) fn networks(settings: &mut Settings, draft: &mut Draft) {
+pub(super) fn networks(settings: &mut NginxSettings, draft: &mut Draft) {
     // The newer name takes precedence over the older one.
     if settings.values.contains_key("allowlist-source-range") {
         settings.text("whitelist-source-range");
@@ -52,8 +52,8 @@ pub(super) fn networks(settings: &mut Settings, draft: &mut Draft) {
 }
 
 /// Adds Basic authentication. Closes the route if the Secret is missing or invalid.
-pub(super) fn passwords(
-    settings: &mut Settings,
+pub(super) fn basic_auth(
+    settings: &mut NginxSettings,
     ingress: &Object,
     global: &Global,
     cluster: &Cluster,
@@ -95,7 +95,7 @@ pub(super) fn passwords(
     draft.filters.add("basicAuth", filter);
 }
 
-pub(super) fn cors(settings: &mut Settings, draft: &mut Draft) {
+pub(super) fn cors(settings: &mut NginxSettings, draft: &mut Draft) {
     let is_on = settings.flag("enable-cors") == Some(true);
     let origins = settings.texts("cors-allow-origin");
     let is_any = origins.is_empty() || origins.iter().any(|origin| origin == "*");
@@ -124,7 +124,7 @@ pub(super) fn cors(settings: &mut Settings, draft: &mut Draft) {
 }
 
 /// Translates `limit-rps` and `limit-rpm`. By default, the burst is five times the rate.
-pub(super) fn rate_limits(settings: &mut Settings, draft: &mut Draft) {
+pub(super) fn rate_limits(settings: &mut NginxSettings, draft: &mut Draft) {
     let factor = settings.number("limit-burst-multiplier").unwrap_or(5);
     let exempt = [settings.texts("limit-whitelist"), settings.texts("limit-allowlist")].concat();
 

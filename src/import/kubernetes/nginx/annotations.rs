@@ -3,7 +3,7 @@
 use super::canary::Canary;
 use super::config_map::Global;
 use super::external_auth::ExternalAuth;
-use super::settings::{Settings, is_off};
+use super::settings::{NginxSettings, is_off};
 use super::{
     access, backend_protocol, client_certificates, mirror, proxying, redirects, untranslated,
 };
@@ -11,7 +11,7 @@ use crate::client_check::ClientCheck;
 use crate::draft::Draft;
 use crate::kubernetes::api::object::{Ingress, Key};
 use crate::kubernetes::cluster::Cluster;
-use crate::kubernetes::other_controllers::{Effect, effect};
+use crate::kubernetes::other_controllers::{AnnotationEffect, effect};
 use crate::kubernetes::own_filters::OwnFilters;
 use crate::kubernetes::{regions, secrets};
 use crate::missing::Note;
@@ -57,7 +57,7 @@ pub(crate) struct Annotations {
 impl Annotations {
     pub(crate) fn read(ingress: &Ingress, global: &Global, cluster: &Cluster) -> Annotations {
         let mut template = Draft::default();
-        let mut settings = Settings::default();
+        let mut settings = NginxSettings::default();
         let mut requires_https = false;
 
         for (key, value) in ingress.annotations() {
@@ -71,12 +71,12 @@ impl Annotations {
             }
 
             match effect(key, value) {
-                Effect::Nothing => {}
-                Effect::RequiresHttps => requires_https = true,
-                Effect::Untranslated(note) if global.is_for_nginx() && !note.closes => {
+                AnnotationEffect::Nothing => {}
+                AnnotationEffect::RequiresHttps => requires_https = true,
+                AnnotationEffect::Untranslated(note) if global.is_for_nginx() && !note.closes => {
                     template.note(untranslated::ignored(key));
                 }
-                Effect::Untranslated(note) => template.note(note),
+                AnnotationEffect::Untranslated(note) => template.note(note),
             }
         }
         template.notes.extend(ingress.metadata.annotations.notes("metadata.annotations"));
@@ -90,7 +90,7 @@ impl Annotations {
         }
 
         access::networks(&mut settings, &mut template);
-        access::passwords(&mut settings, ingress, global, cluster, &mut template);
+        access::basic_auth(&mut settings, ingress, global, cluster, &mut template);
         access::cors(&mut settings, &mut template);
         access::rate_limits(&mut settings, &mut template);
         proxying::limits_and_timeouts(&mut settings, &mut template);
@@ -131,7 +131,7 @@ impl Annotations {
             template,
         };
 
-        untranslated::rest(settings, &mut read.template);
+        untranslated::report_remaining(settings, &mut read.template);
         read
     }
 
@@ -159,7 +159,11 @@ fn asks_for_passthrough(ingress: &Ingress) -> bool {
 }
 
 /// Adds the filters that the Ingress lists itself, which take precedence over `enable-access-log`.
-fn apply_own_filters(ingress: &Ingress, settings: &mut Settings, draft: &mut Draft) -> OwnFilters {
+fn apply_own_filters(
+    ingress: &Ingress,
+    settings: &mut NginxSettings,
+    draft: &mut Draft,
+) -> OwnFilters {
     let own_filters = OwnFilters::of(ingress);
     draft.notes.extend(snippet_note(settings, &own_filters));
     own_filters.apply(draft);
@@ -169,7 +173,7 @@ fn apply_own_filters(ingress: &Ingress, settings: &mut Settings, draft: &mut Dra
     own_filters
 }
 
-fn snippet_note(settings: &mut Settings, own_filters: &OwnFilters) -> Option<Note> {
+fn snippet_note(settings: &mut NginxSettings, own_filters: &OwnFilters) -> Option<Note> {
     let snippet = settings.text("configuration-snippet")?;
     let mut note = own_filters.snippet_note("configuration-snippet", "this Ingress")?;
     // Unless a filter sets the header that carried `$remote_user`, clients could forge it.

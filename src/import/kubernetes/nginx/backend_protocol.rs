@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::settings::{Settings, is_off};
+use super::settings::{NginxSettings, is_off};
 use crate::draft::Draft;
 use crate::kubernetes::api::object::Object;
 use crate::kubernetes::cluster::Cluster;
@@ -10,7 +10,7 @@ use crate::kubernetes::secrets;
 use crate::missing::Note;
 
 /// Reads `backend-protocol`, and returns the scheme of the targets.
-pub(super) fn scheme(settings: &mut Settings, draft: &mut Draft) -> &'static str {
+pub(super) fn scheme(settings: &mut NginxSettings, draft: &mut Draft) -> &'static str {
     let protocol = settings.text("backend-protocol").unwrap_or_default().to_ascii_uppercase();
     match protocol.as_str() {
         "" | "HTTP" => "http",
@@ -32,7 +32,7 @@ pub(super) fn scheme(settings: &mut Settings, draft: &mut Draft) -> &'static str
 /// Configures how the certificates of the pods are verified, and returns their server name. Unlike
 /// ingress-nginx, nodes verify certificates unless an annotation turns verification off.
 pub(super) fn tls(
-    settings: &mut Settings,
+    settings: &mut NginxSettings,
     ingress: &Object,
     cluster: &Cluster,
     draft: &mut Draft,

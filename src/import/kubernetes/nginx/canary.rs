@@ -2,19 +2,19 @@
 
 use serde_json::{Value, json};
 
-use super::settings::Settings;
+use super::settings::NginxSettings;
 use crate::syntax::expression::literal;
 
 /// The settings that select the requests for a canary. The first matching condition decides, and
 /// the remaining requests are split by weight.
 pub(crate) struct Canary {
-    pub(crate) conditions: Vec<Condition>,
+    pub(crate) conditions: Vec<CanaryCondition>,
     pub(crate) weight: u64,
     pub(crate) total: u64,
 }
 
 /// A header that sends a request to the canary or to the main Ingress.
-pub(crate) struct Condition {
+pub(crate) struct CanaryCondition {
     /// An entry of `headerText`.
     pub(crate) header: Value,
     pub(crate) selects_canary: bool,
@@ -22,7 +22,7 @@ pub(crate) struct Condition {
 
 impl Canary {
     /// Reads the canary annotations. Returns `None` if the Ingress is not a canary.
-    pub(super) fn read(settings: &mut Settings) -> Option<Canary> {
+    pub(super) fn read(settings: &mut NginxSettings) -> Option<Canary> {
         let is_on = settings.flag("canary") == Some(true);
         let weight = settings.number("canary-weight").unwrap_or(0);
         let total = settings.number("canary-weight-total").unwrap_or(100).max(100);
@@ -31,7 +31,7 @@ impl Canary {
 
         let mut conditions = Vec::new();
         let mut add =
-            |header, selects_canary| conditions.push(Condition { header, selects_canary });
+            |header, selects_canary| conditions.push(CanaryCondition { header, selects_canary });
         if let Some(name) = settings.text("canary-by-header") {
             match (value, pattern) {
                 (Some(value), _) => add(json!({ "name": name, "exact": value }), true),

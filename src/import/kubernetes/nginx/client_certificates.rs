@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::config_map::Global;
-use super::settings::{Settings, is_off};
+use super::settings::{NginxSettings, is_off};
 use crate::client_check::ClientCheck;
 use crate::draft::Draft;
 use crate::filters::HeaderEdit;
@@ -24,7 +24,7 @@ const HEADERS: [(&str, &str); 4] = [
 /// Reads the check of client certificates that an Ingress requires, if any. The error is a note
 /// that closes the hosts of the Ingress.
 pub(super) fn read(
-    settings: &mut Settings,
+    settings: &mut NginxSettings,
     ingress: &Object,
     global: &Global,
     cluster: &Cluster,

@@ -7,7 +7,7 @@ use tradewind_model::protocol::report_details::BalancerSettings;
 
 use super::default_headers::DefaultHeaders;
 use super::external_auth::is_implied;
-use super::settings::{Settings, is_listed, is_off};
+use super::settings::{NginxSettings, is_listed, is_off};
 use super::untranslated::ignored;
 use crate::draft::Draft;
 use crate::kubernetes::api::object::{ConfigMap, Ingress, Object};
@@ -29,11 +29,11 @@ const DEFAULTS: &str = "whitelist-source-range allowlist-source-range denylist-s
 const SNIPPETS: &str = "main-snippet http-snippet server-snippet location-snippet";
 
 /// Keys that correspond to flags of nodes.
-const OF_NODES: &str = "use-forwarded-headers use-proxy-protocol enable-real-ip proxy-real-ip-cidr \
+const NODE_KEYS: &str = "use-forwarded-headers use-proxy-protocol enable-real-ip proxy-real-ip-cidr \
     forwarded-for-header forwarded-for-proxy-protocol-header compute-full-forwarded-for";
 
 /// Keys that affect rules, in addition to `DEFAULTS` and `SNIPPETS`.
-const OF_RULES: &str = "global-auth-* block-* hsts hsts-* plugins bind-address \
+const RULE_KEYS: &str = "global-auth-* block-* hsts hsts-* plugins bind-address \
     allow-cross-namespace-resources disable-access-log disable-http-access-log";
 
 /// Keys that change requests or responses, but protect nothing.
@@ -114,7 +114,7 @@ impl Global {
     }
 
     pub(super) fn read(object: &ConfigMap, all: &mut Translation) -> Global {
-        let mut settings = Settings::default();
+        let mut settings = NginxSettings::default();
         for (key, value) in &object.spec.data {
             settings.insert(key, value);
         }
@@ -160,7 +160,7 @@ impl Global {
                 let instead =
                     "remove the key if nodes may serve these routes at all their addresses";
                 global.closing_notes.push(Note::closing(what, instead));
-            } else if is_listed(&key, OF_NODES) {
+            } else if is_listed(&key, NODE_KEYS) {
                 if !is_off(&value) {
                     let what =
                         format!("{key}: flags of nodes say how the client's address is found");
@@ -184,7 +184,7 @@ impl Global {
         &self,
         ingress: &Ingress,
         cluster: &Cluster,
-        settings: &mut Settings,
+        settings: &mut NginxSettings,
         draft: &mut Draft,
     ) {
         let has_allow_list = settings.values.contains_key("whitelist-source-range");
@@ -217,7 +217,7 @@ impl Global {
 pub(super) fn to_store(config_map: &ConfigMap) -> Value {
     let mut data = config_map.spec.data.clone();
     data.retain(|key, _| {
-        [DEFAULTS, OF_NODES, OF_RULES, SNIPPETS].iter().any(|it| is_listed(key, it))
+        [DEFAULTS, NODE_KEYS, RULE_KEYS, SNIPPETS].iter().any(|it| is_listed(key, it))
     });
 
     for (key, text) in data.iter_mut().filter(|(key, _)| key.ends_with("-snippet")) {
@@ -235,7 +235,7 @@ pub(super) fn to_store(config_map: &ConfigMap) -> Value {
 
 /// Translates the `block-…` keys into match conditions. A header value that begins with `~` is a
 /// regular expression.
-fn blocked(settings: &mut Settings) -> Vec<Value> {
+fn blocked(settings: &mut NginxSettings) -> Vec<Value> {
     let mut alternatives = Vec::new();
     let networks = settings.texts("block-cidrs");
     if !networks.is_empty() {

@@ -13,7 +13,7 @@ use super::settings::is_listed;
 use crate::choices::Choices;
 use crate::kubernetes::api::object::{AnyObject, ConfigMap, IngressClass, Key, Object};
 use crate::kubernetes::cluster::Cluster;
-use crate::kubernetes::published::Published;
+use crate::kubernetes::published::PublishedRules;
 use crate::kubernetes::unreadable::ALLOW;
 use crate::missing::Note;
 use crate::translation::Translation;
@@ -61,7 +61,7 @@ impl<'a> ConfigMaps<'a> {
     ) -> BTreeMap<String, Value> {
         let mut stored = self.cluster.published.input.config_maps.clone();
         for (name, class) in classes {
-            if let Some(found) = only(&self.candidates(name, class)) {
+            if let Some(found) = unambiguous(&self.candidates(name, class)) {
                 stored.insert(name.to_owned(), to_store(found));
             }
         }
@@ -84,7 +84,7 @@ impl<'a> ConfigMaps<'a> {
 
     fn read(&self, name: &str, class: Option<&IngressClass>, all: &mut Translation) -> Global {
         let candidates = self.candidates(name, class);
-        if let Some(found) = only(&candidates) {
+        if let Some(found) = unambiguous(&candidates) {
             return Global::read(found, all);
         }
 
@@ -97,7 +97,7 @@ impl<'a> ConfigMaps<'a> {
             None => Vec::new(),
         };
         let copies: Vec<&ConfigMap> = copies.iter().filter_map(AnyObject::typed).collect();
-        let stored = only(&copies);
+        let stored = unambiguous(&copies);
         if candidates.is_empty() && copies.is_empty() && !is_nginx {
             return Global::default();
         }
@@ -152,7 +152,7 @@ impl<'a> ConfigMaps<'a> {
 
     /// Whether it is certain that no published rule has protection from a ConfigMap.
     fn has_never_applied(&self) -> bool {
-        let Published { input, hsts: hosts, .. } = &self.cluster.published;
+        let PublishedRules { input, hsts: hosts, .. } = &self.cluster.published;
         let has_no_route = hosts.keys().all(|host| host.ends_with(".owner.invalid"));
         self.cluster.is_live()
             && input.config_maps.is_empty()
@@ -240,7 +240,7 @@ fn read_copy(manifest: &Value) -> Option<AnyObject> {
 }
 
 /// Returns the first candidate if all candidates have the same data.
-fn only<'a>(candidates: &[&'a ConfigMap]) -> Option<&'a ConfigMap> {
+fn unambiguous<'a>(candidates: &[&'a ConfigMap]) -> Option<&'a ConfigMap> {
     candidates.first().copied().filter(|first| candidates.iter().all(|one| one.spec == first.spec))
 }
 

@@ -5,10 +5,10 @@
 
 use serde_json::{Value, json};
 
-use super::settings::Settings;
+use super::settings::NginxSettings;
 use crate::draft::Draft;
 use crate::kubernetes::api::object::Ingress;
-use crate::kubernetes::published::Published;
+use crate::kubernetes::published::PublishedRules;
 
 /// The default of `hsts-max-age`: one year.
 const HSTS_SECONDS: u64 = 31_536_000;
@@ -24,7 +24,7 @@ pub(super) struct DefaultHeaders {
 
 impl DefaultHeaders {
     /// Consumes the `hsts` keys of the ConfigMap.
-    pub(super) fn read(settings: &mut Settings) -> DefaultHeaders {
+    pub(super) fn read(settings: &mut NginxSettings) -> DefaultHeaders {
         let mut hsts =
             format!("max-age={}", settings.number("hsts-max-age").unwrap_or(HSTS_SECONDS));
         if settings.flag("hsts-include-subdomains") != Some(false) {
@@ -41,7 +41,7 @@ impl DefaultHeaders {
     /// The headers for a class that seems to have no ConfigMap. New hosts get the defaults of
     /// ingress-nginx.
     pub(super) fn assumed() -> DefaultHeaders {
-        DefaultHeaders { is_assumed: true, ..DefaultHeaders::read(&mut Settings::default()) }
+        DefaultHeaders { is_assumed: true, ..DefaultHeaders::read(&mut NginxSettings::default()) }
     }
 
     /// The headers for a class whose ConfigMap has unknown contents. New hosts get no HSTS.
@@ -49,7 +49,7 @@ impl DefaultHeaders {
         DefaultHeaders { hsts: None, is_assumed: true }
     }
 
-    pub(super) fn apply(&self, ingress: &Ingress, published: &Published, draft: &mut Draft) {
+    pub(super) fn apply(&self, ingress: &Ingress, published: &PublishedRules, draft: &mut Draft) {
         draft.filters.add("clientHeaders", json!({}));
         let kept = if self.is_assumed { published_hsts(ingress, published) } else { None };
         if let Some(hsts) = kept.unwrap_or(&self.hsts) {
@@ -72,7 +72,10 @@ pub fn hsts_of_rule(data: &Value) -> Option<&str> {
 /// Returns the HSTS value that the published hosts of an Ingress send, or `None` if none of its
 /// hosts is published. One value applies to all its hosts, because different filters would split
 /// its rules and change their ids.
-fn published_hsts<'a>(ingress: &Ingress, published: &'a Published) -> Option<&'a Option<String>> {
+fn published_hsts<'a>(
+    ingress: &Ingress,
+    published: &'a PublishedRules,
+) -> Option<&'a Option<String>> {
     let rules = &ingress.spec.rules;
     let hosts = rules.iter().map(|rule| rule.host()).chain(rules.is_empty().then(String::new));
     // A host without HSTS sorts first.

@@ -6,7 +6,7 @@
 use serde_json::{Value, json};
 use tradewind_rules::filters::SignInUrl;
 
-use super::settings::Settings;
+use super::settings::NginxSettings;
 use crate::draft::Draft;
 use crate::missing::{Missing, Note};
 
@@ -40,7 +40,7 @@ pub(crate) struct ExternalAuth {
 }
 
 impl ExternalAuth {
-    pub(super) fn read(settings: &mut Settings, draft: &mut Draft) -> Option<ExternalAuth> {
+    pub(super) fn read(settings: &mut NginxSettings, draft: &mut Draft) -> Option<ExternalAuth> {
         let mut auth = settings.parsed("auth-url", |url| {
             let (scheme, rest) = url.split_once("://")?;
             let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));

@@ -2,12 +2,12 @@
 
 use serde_json::json;
 
-use super::settings::{Settings, is_off};
+use super::settings::{NginxSettings, is_off};
 use crate::draft::Draft;
 use crate::mirrors::{digest, left_out};
-use crate::weights::Set;
+use crate::weights::TargetSet;
 
-pub(super) fn read(settings: &mut Settings, draft: &mut Draft) {
+pub(super) fn read(settings: &mut NginxSettings, draft: &mut Draft) {
     let Some(target) = settings.text("mirror-target").filter(|it| !is_off(it)) else { return };
     let (scheme, rest) = target.split_once("://").unwrap_or(("http", &target));
     let (authority, path) = rest.split_at(rest.find(['/', '$']).unwrap_or(rest.len()));
@@ -37,12 +37,12 @@ pub(super) fn read(settings: &mut Settings, draft: &mut Draft) {
     }
 
     let url = format!("{scheme}://{authority}");
-    service.set_services(vec![Set {
+    service.set_services(vec![TargetSet {
         name: authority.to_owned(),
         service: format!("mirror/{}", digest(&url)),
         weight: 1,
         targets: vec![json!({ "url": url })],
-        ..Set::default()
+        ..TargetSet::default()
     }]);
 
     let omits_body = settings.text("mirror-request-body").is_some_and(|it| is_off(&it));

@@ -5,14 +5,14 @@ use std::time::Duration;
 use serde_json::json;
 use tradewind_rules::schema::quantity::show_duration;
 
-use super::settings::Settings;
+use super::settings::NginxSettings;
 use crate::draft::Draft;
 use crate::filters::HeaderEdit;
 use crate::missing::Note;
 use crate::sticky::Cookie;
 
 /// Translates `upstream-vhost` and `x-forwarded-prefix`.
-pub(super) fn headers(settings: &mut Settings, draft: &mut Draft) {
+pub(super) fn headers(settings: &mut NginxSettings, draft: &mut Draft) {
     match settings.text("upstream-vhost").as_deref() {
         None | Some("$host" | "$http_host" | "$best_http_host") => {}
         Some(host) if host.contains('$') => settings.reject("upstream-vhost", host),
@@ -31,7 +31,7 @@ pub(super) fn headers(settings: &mut Settings, draft: &mut Draft) {
     }
 }
 
-pub(super) fn limits_and_timeouts(settings: &mut Settings, draft: &mut Draft) {
+pub(super) fn limits_and_timeouts(settings: &mut NginxSettings, draft: &mut Draft) {
     if let Some((number @ 1.., unit)) = settings.parsed("proxy-body-size", size) {
         draft.set_in("limits", "maxRequestBody", json!(format!("{number}{unit}")));
     }
@@ -62,7 +62,7 @@ pub(super) fn limits_and_timeouts(settings: &mut Settings, draft: &mut Draft) {
 }
 
 /// Translates `affinity` and `upstream-hash-by`.
-pub(super) fn balance(settings: &mut Settings, draft: &mut Draft) {
+pub(super) fn balance(settings: &mut NginxSettings, draft: &mut Draft) {
     let key = settings.text("upstream-hash-by");
     match settings.text("affinity").as_deref() {
         Some("cookie") => return session_cookie(settings).apply("affinity", draft),
@@ -95,7 +95,7 @@ pub(super) fn balance(settings: &mut Settings, draft: &mut Draft) {
 
 /// Reads the annotations `session-cookie-*`. As in ingress-nginx, a lifetime that is not a number
 /// is ignored.
-fn session_cookie(settings: &mut Settings) -> Cookie {
+fn session_cookie(settings: &mut NginxSettings) -> Cookie {
     let [max_age, expires] = ["session-cookie-max-age", "session-cookie-expires"]
         .map(|name| settings.text(name).and_then(|seconds| seconds.parse().ok()));
     Cookie {

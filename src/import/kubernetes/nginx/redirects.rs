@@ -2,13 +2,13 @@
 
 use serde_json::{Value, json};
 
-use super::settings::Settings;
+use super::settings::NginxSettings;
 use crate::draft::Draft;
 use crate::missing::Note;
 
 /// Translates `temporal-redirect` and `permanent-redirect`, whose URL often contains nginx
 /// variables.
-pub(super) fn fixed(settings: &mut Settings, draft: &mut Draft) {
+pub(super) fn fixed(settings: &mut NginxSettings, draft: &mut Draft) {
     let mut found = None;
     // `temporal-redirect` comes last, because it takes precedence.
     for (name, default) in [("permanent-redirect", 301), ("temporal-redirect", 302)] {
@@ -31,7 +31,7 @@ pub(super) fn fixed(settings: &mut Settings, draft: &mut Draft) {
 }
 
 /// Returns the host names in `server-alias`.
-pub(super) fn aliases(settings: &mut Settings, draft: &mut Draft) -> Vec<String> {
+pub(super) fn aliases(settings: &mut NginxSettings, draft: &mut Draft) -> Vec<String> {
     let text = settings.text("server-alias").unwrap_or_default().to_ascii_lowercase();
 
     let mut names = Vec::new();

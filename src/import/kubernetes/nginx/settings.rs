@@ -10,12 +10,12 @@ use crate::syntax::fields::{boolean, text_of};
 
 /// The settings that have not been read yet, and closing notes about invalid values.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Settings {
+pub(super) struct NginxSettings {
     pub(super) values: BTreeMap<String, String>,
     pub(super) invalid: Vec<Note>,
 }
 
-impl Settings {
+impl NginxSettings {
     /// Adds a setting, unless its value is empty.
     pub(super) fn insert(&mut self, name: &str, value: &Value) {
         match text_of(value) {

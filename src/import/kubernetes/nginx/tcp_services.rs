@@ -9,8 +9,8 @@ use tradewind_model::rule::passthrough::Carried;
 
 use crate::draft::{Draft, NodePort};
 use crate::kubernetes::api::object::ConfigMap;
-use crate::kubernetes::api::service::Port;
-use crate::kubernetes::backends::{Backends, Reference};
+use crate::kubernetes::api::service::PortReference;
+use crate::kubernetes::backends::{Backends, ServiceReference};
 use crate::kubernetes::cluster::Cluster;
 use crate::missing::{Missing, Note};
 use crate::translation::Translation;
@@ -87,9 +87,10 @@ fn draft(
         draft.note(Note::new("PROXY: nodes send version 2", "check that the servers accept it"));
     }
 
-    let port = port.parse().map_or_else(|_| Port::Name(port.to_owned()), Port::Number);
+    let port =
+        port.parse().map_or_else(|_| PortReference::Name(port.to_owned()), PortReference::Number);
     let mut backends = Backends::default();
-    backends.add(&Reference::new(namespace, name, &port, "tcp"), cluster);
+    backends.add(&ServiceReference::new(namespace, name, &port, "tcp"), cluster);
     backends.write(&mut draft);
     Ok(draft)
 }

@@ -1,6 +1,6 @@
 //! The annotations of ingress-nginx that are not translated, and how each of them affects a route.
 
-use super::settings::{Settings, is_listed, is_off};
+use super::settings::{NginxSettings, is_listed, is_off};
 use crate::draft::Draft;
 use crate::left_out;
 use crate::missing::{Missing, Note};
@@ -42,7 +42,7 @@ const HARMLESS: &str = "auth-realm auth-secret-type auth-signin auth-signin-redi
     opentelemetry-operation-name opentelemetry-trust-incoming-span opentracing-trust-incoming-span";
 
 /// Adds a note for each setting that was not translated, and for each invalid value.
-pub(super) fn rest(settings: Settings, draft: &mut Draft) {
+pub(super) fn report_remaining(settings: NginxSettings, draft: &mut Draft) {
     for (name, value) in &settings.values {
         let missing = MISSING.iter().find(|(known, _)| known == name);
         let is_known =

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::kubernetes::api::checked::Checked;
 use crate::kubernetes::api::object::Object;
-use crate::kubernetes::api::traefik::Name;
+use crate::kubernetes::api::traefik::NameReference;
 
 /// A router with this priority gets only the requests that no other router matches.
 pub(super) const LOWEST_PRIORITY: u64 = 1;
@@ -40,7 +40,10 @@ pub(super) fn name_of(object: &Object) -> String {
 }
 
 /// Returns the qualified name of a referenced object. A name with `@provider` is already qualified.
-pub(super) fn reference(Name { name, namespace: own }: &Name, namespace: &str) -> String {
+pub(super) fn reference(
+    NameReference { name, namespace: own }: &NameReference,
+    namespace: &str,
+) -> String {
     if name.contains('@') {
         name.clone()
     } else {
@@ -48,7 +51,7 @@ pub(super) fn reference(Name { name, namespace: own }: &Name, namespace: &str) -
     }
 }
 
-pub(super) fn references(names: &[Name], namespace: &str) -> Value {
+pub(super) fn references(names: &[NameReference], namespace: &str) -> Value {
     names.iter().map(|one| reference(one, namespace)).collect()
 }
 

@@ -7,8 +7,8 @@ use super::services::Services;
 use crate::kubernetes::api::ingress::PathKind;
 use crate::kubernetes::api::object::{Ingress, Object};
 use crate::kubernetes::api::traefik::Backend;
-use crate::kubernetes::ingress::spec::{Entry, entries};
-use crate::kubernetes::other_controllers::{Effect, effect};
+use crate::kubernetes::ingress::spec::{PathEntry, entries};
+use crate::kubernetes::other_controllers::{AnnotationEffect, effect};
 use crate::missing::Note;
 use crate::syntax::expression::literal;
 use crate::syntax::fields::{boolean, text_of};
@@ -17,7 +17,7 @@ use crate::translation::Translation;
 const PREFIX: &str = "traefik.ingress.kubernetes.io/";
 
 /// The settings from the annotations of an Ingress, which apply to all its routers.
-struct Shared {
+struct RouterAnnotations {
     router: Value,
     path_matcher: String,
     /// The settings that are not translated and may protect the routers.
@@ -48,7 +48,7 @@ pub(super) fn add_routers(ingress: &Ingress, services: &mut Services<'_>, all: &
     }
 }
 
-fn read_annotations(ingress: &Object, all: &mut Translation) -> Shared {
+fn read_annotations(ingress: &Object, all: &mut Translation) -> RouterAnnotations {
     let mut router = json!({});
     let mut path_matcher = "PathPrefix".to_owned();
     let mut unknown = Vec::new();
@@ -56,13 +56,13 @@ fn read_annotations(ingress: &Object, all: &mut Translation) -> Shared {
     for (key, value) in ingress.annotations() {
         let Some(name) = key.strip_prefix(PREFIX) else {
             match effect(key, value) {
-                Effect::Untranslated(note) if note.closes => unknown.push(key.clone()),
-                Effect::Untranslated(note) => all.note(&ingress.source(), note),
-                Effect::RequiresHttps => {
+                AnnotationEffect::Untranslated(note) if note.closes => unknown.push(key.clone()),
+                AnnotationEffect::Untranslated(note) => all.note(&ingress.source(), note),
+                AnnotationEffect::RequiresHttps => {
                     let what = format!("{key}: it is ignored, as it was by Traefik");
                     all.note(&ingress.source(), Note::advice(what, "add a redirect to HTTPS"));
                 }
-                Effect::Nothing => {}
+                AnnotationEffect::Nothing => {}
             }
             continue;
         };
@@ -101,12 +101,12 @@ fn read_annotations(ingress: &Object, all: &mut Translation) -> Shared {
         }
     }
 
-    Shared { router, path_matcher, unknown }
+    RouterAnnotations { router, path_matcher, unknown }
 }
 
 /// Converts an Ingress backend into the form that an IngressRoute uses, and applies the annotations
 /// of its Service.
-fn target(entry: &Entry, services: &Services<'_>, unknown: &mut Vec<String>) -> Backend {
+fn target(entry: &PathEntry, services: &Services<'_>, unknown: &mut Vec<String>) -> Backend {
     let Some(service) = entry.service.clone() else { return Backend::default() };
     let mut target = Backend { name: service.name, port: service.port, ..Backend::default() };
     let object = services.cluster.get("Service", services.namespace, &target.name);
@@ -138,7 +138,7 @@ fn target(entry: &Entry, services: &Services<'_>, unknown: &mut Vec<String>) -> 
     target
 }
 
-fn rule(host: &str, entry: &Entry, path_matcher: &str) -> String {
+fn rule(host: &str, entry: &PathEntry, path_matcher: &str) -> String {
     let matcher = match entry.kind {
         PathKind::Exact => "Path",
         PathKind::Prefix | PathKind::DefaultBackend => "PathPrefix",

@@ -12,10 +12,10 @@ use crate::kubernetes::api::object::{
 };
 use crate::kubernetes::api::traefik::{Referring, RouteTls};
 use crate::kubernetes::cluster::{Cluster, TRAEFIK_KINDS};
-use crate::kubernetes::ingress::classes::{Admission, Classes};
+use crate::kubernetes::ingress::classes::{ClassAdmission, IngressClasses};
 use crate::kubernetes::secrets;
 use crate::missing::Note;
-use crate::syntax::fields::Fields;
+use crate::syntax::fields::UnreadFields;
 use crate::traefik::Configuration;
 use crate::translation::Translation;
 
@@ -25,7 +25,7 @@ pub(crate) fn add_traefik_objects(
     configuration: &mut Configuration,
     all: &mut Translation,
 ) {
-    let classes = Classes::read(cluster, &all.choices);
+    let classes = IngressClasses::read(cluster, &all.choices);
     for object in
         TRAEFIK_KINDS.into_iter().chain(["Ingress"]).flat_map(|kind| cluster.of_kind(kind))
     {
@@ -56,7 +56,7 @@ pub(crate) fn add_traefik_objects(
         }
         configuration.add_from(
             provider,
-            &mut Fields::of(services.dynamic.0),
+            &mut UnreadFields::of(services.dynamic.0),
             &object.source(),
             all,
         );
@@ -66,13 +66,13 @@ pub(crate) fn add_traefik_objects(
 /// Adds a router for each route of an IngressRoute.
 fn add_routes(
     object: &IngressRoute,
-    admission: Admission,
+    admission: ClassAdmission,
     services: &mut Services<'_>,
     all: &mut Translation,
 ) {
     let spec = &object.spec;
     let namespace = object.namespace();
-    let others = Fields::of(json!(spec.rest)).rest().into_iter();
+    let others = UnreadFields::of(json!(spec.rest)).rest().into_iter();
     let mut unknown: Vec<String> =
         others.map(|(key, _)| format!("spec.{key}")).chain(unread(spec)).collect();
 
@@ -83,9 +83,9 @@ fn add_routes(
     }
 
     match admission {
-        Admission::Served => {}
-        Admission::LeftOut => return,
-        Admission::Doubtful(note) => {
+        ClassAdmission::Served => {}
+        ClassAdmission::LeftOut => return,
+        ClassAdmission::Doubtful(note) => {
             all.note(&object.source(), note);
             unknown.push("its ingress class".to_owned());
             is_last = true;

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::dynamic::{Dynamic, reference, references, with_unread};
 use crate::kubernetes::api::checked::Checked;
 use crate::kubernetes::api::object::Service;
-use crate::kubernetes::api::traefik::{Backend, Name, TraefikServiceSpec};
+use crate::kubernetes::api::traefik::{Backend, NameReference, TraefikServiceSpec};
 use crate::kubernetes::cluster::Cluster;
 
 /// Keys of a reference that are not load balancer settings. They choose how pods are reached, or
@@ -25,7 +25,8 @@ impl Services<'_> {
     /// adds a Traefik service called `name`.
     pub(super) fn add(&mut self, name: &str, target: &Backend) -> String {
         if target.kind == "TraefikService" || target.name.contains('@') {
-            let service = Name { name: target.name.clone(), namespace: target.namespace.clone() };
+            let service =
+                NameReference { name: target.name.clone(), namespace: target.namespace.clone() };
             return reference(&service, self.namespace);
         }
 
@@ -36,7 +37,7 @@ impl Services<'_> {
             balancer["strategy"] = json!("wrr");
         }
         if let Some(name) = target.servers_transport.clone() {
-            let transport = reference(&Name { name, namespace: None }, self.namespace);
+            let transport = reference(&NameReference { name, namespace: None }, self.namespace);
             balancer["serversTransport"] = json!(transport);
         }
         balancer["servers"] =

@@ -48,9 +48,9 @@ fn small_changes_are_activated_directly_and_in_order() {
     let parsed = rules_from_yaml_or_json("id: one\ndata: { respond: {} }\n").unwrap();
     let data = parsed.into_iter().next().unwrap().data;
     let mut set = RuleSet::default();
-    (0..=SMALL_RULES).for_each(|number| file_rule(&mut set, &id(number), 1, &data));
+    (0..=MAX_INLINE_RULES).for_each(|number| file_rule(&mut set, &id(number), 1, &data));
 
-    let many = Changed::Rules((0..=SMALL_RULES).map(id).collect());
+    let many = Changed::Rules((0..=MAX_INLINE_RULES).map(id).collect());
     assert!(activator.activate(&set, many).is_none(), "many rules go to the thread");
     file_rule(&mut set, &id(0), 2, &Bytes::from_static(b"not a rule"));
     let one = || Changed::Rules(vec![id(0)]);
@@ -70,7 +70,7 @@ fn small_changes_are_activated_directly_and_in_order() {
     let result = activator.activate(&set, one()).expect("the thread is idle");
     assert_eq!(result.rejected.len(), 0);
     assert_eq!(activator.rule_state(&id(0)), RuleState::Active);
-    file_rule(&mut set, &id(0), 4, &vec![b' '; SMALL_BYTES + 1].into());
+    file_rule(&mut set, &id(0), 4, &vec![b' '; MAX_INLINE_BYTES + 1].into());
     assert!(activator.activate(&set, one()).is_none(), "a large rule goes to the thread");
     while activator.in_progress.load(Ordering::Acquire) > 0 {
         activator.acknowledge(&reports.recv().unwrap());
@@ -115,8 +115,8 @@ fn a_loopback_target_is_refused_only_by_nodes_that_would_connect_to_it() {
     assert!(!is_accepted("fra", ""));
 }
 
-fn worker(directory: &Path, fallback: BTreeMap<RuleId, (Version, Bytes)>) -> Worker {
-    Worker {
+fn worker(directory: &Path, fallback: BTreeMap<RuleId, (Version, Bytes)>) -> ActivationWorker {
+    ActivationWorker {
         active_at: watch::channel(None).0,
         duration: Arc::new(Histogram::new(&FROM_50_MICROSECONDS)),
         node: local_node(),

@@ -14,7 +14,7 @@ use super::*;
 
 /// The relay `n1`, and its rules.
 struct Node {
-    worker: Worker,
+    worker: ActivationWorker,
     set: RuleSet,
     version: u64,
     _directory: tempfile::TempDir,

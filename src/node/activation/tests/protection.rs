@@ -21,7 +21,7 @@ const LATER: [u8; 3] = [0xa0, 0x38, 0x01];
 
 /// The activation of one node, and the rules that it has received.
 struct TestNode {
-    worker: Worker,
+    worker: ActivationWorker,
     set: RuleSet,
     versions: u64,
     _directory: tempfile::TempDir,

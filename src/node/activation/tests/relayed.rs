@@ -12,7 +12,7 @@ const NEW: &str = "http://10.0.0.2:80";
 
 /// The node `n1` in `sin`, and its only rule.
 struct Relay {
-    worker: Worker,
+    worker: ActivationWorker,
     routes: Arc<RelayRoutes>,
     id: RuleId,
     version: u64,

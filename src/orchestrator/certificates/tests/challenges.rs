@@ -5,10 +5,10 @@ use tradewind_model::ledger::certificate::{Challenge, NameOrigin};
 use super::authority::Authority;
 use super::{NAME, add_name, problem, settings, start, until};
 use crate::certificates::names::add_with_challenge;
-use crate::shared::Shared;
+use crate::shared::OrchestratorContext;
 use crate::{Orchestrator, OrchestratorOptions};
 
-async fn choose(shared: &Shared, challenge: Challenge) {
+async fn choose(shared: &OrchestratorContext, challenge: Challenge) {
     let names = [NAME.to_owned()];
     let origin = NameOrigin::Operator;
     add_with_challenge(&shared.records, &names, origin, Some(challenge), "").await.unwrap();

@@ -19,7 +19,7 @@ use super::replacement::replace_all;
 use super::writing::{put, write};
 use crate::acme_settings::{AcmePace, AcmeSettings};
 use crate::indexes::certificate_records::HeldName;
-use crate::shared::Shared;
+use crate::shared::OrchestratorContext;
 use crate::{Orchestrator, OrchestratorOptions};
 
 /// Long enough for a busy machine.
@@ -54,7 +54,7 @@ async fn start(home: &Path, authority: &Authority) -> Orchestrator {
 
 /// Waits until a claim about the name holds.
 pub(crate) async fn until(
-    shared: &Shared,
+    shared: &OrchestratorContext,
     name: &str,
     what: &str,
     claim: impl Fn(&ManagedName, Option<&FleetCertificate>) -> bool,
@@ -84,7 +84,7 @@ async fn eventually(what: &str, claim: impl Fn() -> bool) {
 }
 
 /// Waits until `check` reports a problem of this kind, and returns its text.
-async fn problem(shared: &Shared, kind: &str) -> String {
+async fn problem(shared: &OrchestratorContext, kind: &str) -> String {
     let find = || {
         let mut problems = crate::problems::all_problems(shared).into_iter();
         problems.find(|problem| problem.kind.as_str() == kind)
@@ -93,7 +93,7 @@ async fn problem(shared: &Shared, kind: &str) -> String {
     find().unwrap().text()
 }
 
-async fn add_name(shared: &Shared) {
+async fn add_name(shared: &OrchestratorContext) {
     add(&shared.records, &[NAME.to_owned()], NameOrigin::Operator, "").await.unwrap();
 }
 

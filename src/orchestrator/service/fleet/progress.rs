@@ -22,10 +22,10 @@ use tradewind_rules::wire::protection::StoredRules;
 use tradewind_rules::wire::rollout_proto::versions;
 
 use crate::fleet::state::FleetState;
-use crate::records::Records;
+use crate::records::LedgerRecords;
 use crate::service::rules::read_id;
 use crate::service::status;
-use crate::shared::Shared;
+use crate::shared::OrchestratorContext;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_TIMEOUT: Duration = Duration::from_secs(600);
@@ -48,7 +48,7 @@ words! {
 }
 
 /// The versions that a caller waits for. Later writes do not prolong the wait.
-struct Awaited {
+struct AwaitedRules {
     versions: BTreeMap<RuleId, Version>,
     /// The last commit that has changed one of the rules.
     position: Position,
@@ -57,7 +57,7 @@ struct Awaited {
 
 /// Returns how far a revision, or the newest version of a rule, has propagated.
 pub(crate) fn propagation(
-    records: &Records,
+    records: &LedgerRecords,
     fleet: &FleetState,
     revision: u64,
     rule: &str,
@@ -90,7 +90,7 @@ pub(crate) fn propagation(
 }
 
 pub(super) async fn wait_for_rules(
-    shared: &Shared,
+    shared: &OrchestratorContext,
     request: Request<WaitForRulesRequest>,
 ) -> Result<WaitForRulesResponse, Status> {
     let begun = Instant::now();
@@ -111,7 +111,7 @@ pub(super) async fn wait_for_rules(
 
     let fleet = shared.fleet.clone();
     let reading =
-        tokio::task::spawn_blocking(move || Awaited::read(&request, &view.ledger, &fleet));
+        tokio::task::spawn_blocking(move || AwaitedRules::read(&request, &view.ledger, &fleet));
     let awaited = reading.await.map_err(|_| Status::internal("reading the rules failed"))??;
 
     loop {
@@ -137,12 +137,12 @@ pub(super) async fn wait_for_rules(
     }
 }
 
-impl Awaited {
+impl AwaitedRules {
     fn read(
         request: &WaitForRulesRequest,
         ledger: &Ledger,
         fleet: &FleetState,
-    ) -> Result<Awaited, Status> {
+    ) -> Result<AwaitedRules, Status> {
         let kinds_of_nodes: BTreeSet<_> = fleet
             .followers()
             .iter()
@@ -176,10 +176,14 @@ impl Awaited {
             }
         }
 
-        Ok(Awaited { versions: awaited, position: position_of(revision, ledger), without_nodes })
+        Ok(AwaitedRules {
+            versions: awaited,
+            position: position_of(revision, ledger),
+            without_nodes,
+        })
     }
 
-    fn state(&self, shared: &Shared) -> GetPropagationResponse {
+    fn state(&self, shared: &OrchestratorContext) -> GetPropagationResponse {
         let is_meant = |rejected: &RejectedRule| {
             self.versions.get(&rejected.id).is_some_and(|version| rejected.version >= *version)
         };

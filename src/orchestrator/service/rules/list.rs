@@ -10,15 +10,15 @@ use tradewind_model::ledger::record::Record;
 use tradewind_proto::v1::{ListRulesRequest, ListRulesResponse};
 use tradewind_rules::schema::text::host_pattern;
 
-use super::{PAGE, PAGE_BYTES, visible_rule};
-use crate::rules_by_host::Listing;
-use crate::service::rights::Rights;
-use crate::view::View;
+use super::{MAX_PAGE_SIZE, PAGE_BYTES, visible_rule};
+use crate::rules_by_host::RuleCategory;
+use crate::service::rights::CallerRights;
+use crate::view::LedgerView;
 
 pub(super) fn page(
-    view: &View,
+    view: &LedgerView,
     request: &ListRulesRequest,
-    reader: &Rights,
+    reader: &CallerRights,
 ) -> Result<ListRulesResponse, Status> {
     let ListRulesRequest { page_size, page_token, prefix, host } = request;
     if !page_token.is_empty() && RuleId::parse(page_token).is_none() {
@@ -27,15 +27,15 @@ pub(super) fn page(
         ));
     }
     let size = match *page_size as usize {
-        0 => PAGE,
-        size => size.min(PAGE),
+        0 => MAX_PAGE_SIZE,
+        size => size.min(MAX_PAGE_SIZE),
     };
 
     let ledger = &view.ledger;
     let mut page = if host.is_empty() {
         fill(ledger.records_from(page_token, prefix), size, reader)
     } else {
-        let ids = naming(view, host)?.into_iter();
+        let ids = rules_naming_host(view, host)?.into_iter();
         let rest =
             ids.filter(|id| id.as_str() > page_token.as_str() && id.as_str().starts_with(prefix));
         fill(rest.filter_map(|id| ledger.record(&id)), size, reader)
@@ -44,19 +44,19 @@ pub(super) fn page(
     Ok(page)
 }
 
-fn naming(view: &View, host: &str) -> Result<BTreeSet<RuleId>, Status> {
+fn rules_naming_host(view: &LedgerView, host: &str) -> Result<BTreeSet<RuleId>, Status> {
     let Ok(pattern) = host_pattern(host) else {
         return Err(Status::invalid_argument(
             "host is not valid; write it like shop.example.com or *.example.com",
         ));
     };
-    Ok(view.hosts.naming(Listing::All, Some(&pattern)).map(|(_, id)| id.clone()).collect())
+    Ok(view.hosts.naming(RuleCategory::All, Some(&pattern)).map(|(_, id)| id.clone()).collect())
 }
 
 fn fill<'r>(
     records: impl Iterator<Item = &'r Arc<Record>>,
     size: usize,
-    reader: &Rights,
+    reader: &CallerRights,
 ) -> ListRulesResponse {
     let mut live = records.filter(|record| record.is_live_rule()).peekable();
     let mut page = ListRulesResponse::default();

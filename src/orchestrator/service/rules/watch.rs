@@ -12,31 +12,31 @@ use tradewind_model::ledger::head::Position;
 use tradewind_model::record_kind::RecordKind;
 use tradewind_proto::v1::{WatchRulesRequest, WatchRulesResponse};
 
-use crate::service::rights::Rights;
+use crate::service::rights::CallerRights;
 use crate::service::status;
-use crate::view::Published;
+use crate::view::PublishedView;
 
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) type Watched = Result<WatchRulesResponse, Status>;
 
-pub(super) struct Watch {
+pub(super) struct WatchSession {
     request: WatchRulesRequest,
-    reader: Rights,
+    reader: CallerRights,
     cursor: Position,
 }
 
-impl Watch {
+impl WatchSession {
     /// Starts a watch at the client's position. Fails if that position belongs to another fleet, or
     /// is ahead of this orchestrator.
     pub(super) async fn begin(
         request: WatchRulesRequest,
-        reader: Rights,
-        published: &Published,
-    ) -> Result<Watch, Status> {
+        reader: CallerRights,
+        published: &PublishedView,
+    ) -> Result<WatchSession, Status> {
         let head = *published.load().ledger.head();
         let Some(after) = request.after else {
-            return Ok(Watch { request, reader, cursor: head.position() });
+            return Ok(WatchSession { request, reader, cursor: head.position() });
         };
 
         let cursor = Position::try_from(&after).map_err(status::malformed)?;
@@ -44,13 +44,13 @@ impl Watch {
             return Err(status::position_of_other_fleet());
         }
         published.catch_up(|own| own >= cursor).await.map_err(status::position_ahead)?;
-        Ok(Watch { request, reader, cursor })
+        Ok(WatchSession { request, reader, cursor })
     }
 
     /// Sends every change, until the client leaves.
     pub(super) async fn run(
         mut self,
-        published: &Published,
+        published: &PublishedView,
         tx: &mpsc::Sender<Watched>,
     ) -> Option<()> {
         let cluster = published.load().ledger.head().cluster;
@@ -82,7 +82,7 @@ impl Watch {
 
     /// Advances the cursor, and returns the changes that match the client's filter, if there are
     /// any.
-    fn next_changes(&mut self, published: &Published) -> Option<Delta> {
+    fn next_changes(&mut self, published: &PublishedView) -> Option<Delta> {
         let Changes::Delta(mut delta) = published.load().ledger.changes_since(Some(self.cursor))
         else {
             return None;

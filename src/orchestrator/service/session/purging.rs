@@ -9,9 +9,9 @@ use tradewind_engine::purges::cursor::Cursor;
 use tradewind_model::protocol::exchange::FromOrchestrator;
 use tradewind_model::protocol::purge_batch::PurgeUpdate;
 
-use super::{Following, Out, send};
+use super::{NodeStream, Out, send};
 
-impl Following {
+impl NodeStream {
     pub(super) async fn exchange_purges(&self, out: &Out) -> Result<(), Status> {
         let mut reported = self.purge_positions.subscribe();
         reported.mark_changed();

@@ -18,16 +18,18 @@ use tradewind_model::protocol::report_details::ReportDetails;
 use tradewind_proto::v1::FollowRequest;
 use tradewind_proto::v1::follow_request::Kind;
 
-use super::{Following, notify_driver};
-use crate::command::Command;
-use crate::service::handed_in::{is_allowed_at, no_rule, refused_hosts, says_a_rule};
+use super::{NodeStream, notify_driver};
+use crate::command::DriverCommand;
+use crate::service::handed_in::{
+    has_valid_body, is_allowed_at, refuse_invalid_body, refused_hosts,
+};
 use crate::service::status;
-use crate::shared::Shared;
+use crate::shared::OrchestratorContext;
 
-impl Following {
+impl NodeStream {
     /// Handles the node's messages until the stream ends. Replies go to the sending loop through
     /// `queue_tx`.
-    pub(super) async fn listen(
+    pub(super) async fn receive_loop(
         &self,
         inbound: &mut Streaming<FollowRequest>,
         reader: &mut NodeReader,
@@ -61,17 +63,17 @@ impl Following {
                         }
                         waiting.extend(overrides);
                     } else {
-                        self.heard(received).await?;
+                        self.handle_message(received).await?;
                     }
                 }
-                _ = self.fence_moves(&mut changed), if !waiting.is_empty() => {}
-                () = self.silence() => {
+                _ = self.wait_until_unfenced(&mut changed), if !waiting.is_empty() => {}
+                () = self.idle_timeout() => {
                     return Err(Status::aborted("this node has sent nothing for too long"));
                 }
             }
 
             if !waiting.is_empty() && self.shared.records.view().fence.is_none() {
-                self.settle(std::mem::take(&mut waiting), queue_tx).await?;
+                self.settle_overrides(std::mem::take(&mut waiting), queue_tx).await?;
             }
         }
     }
@@ -79,14 +81,14 @@ impl Following {
     /// Completes when a member of a node group has been silent for so long that its machine is
     /// probably gone. Rollouts, relays and shared limits would otherwise rely on the node until its
     /// connection times out. Never completes for other nodes.
-    async fn silence(&self) {
+    async fn idle_timeout(&self) {
         if !self.is_in_group {
             return std::future::pending().await;
         }
         tokio::time::sleep(2 * longest_silence(self.shared.fleet.beacon_interval)).await;
     }
 
-    async fn fence_moves(&self, changed: &mut watch::Receiver<()>) {
+    async fn wait_until_unfenced(&self, changed: &mut watch::Receiver<()>) {
         while self.shared.records.view().fence.is_some() {
             if changed.changed().await.is_err() {
                 std::future::pending::<()>().await;
@@ -94,7 +96,7 @@ impl Following {
         }
     }
 
-    async fn heard(&self, message: FromNode) -> Result<(), Status> {
+    async fn handle_message(&self, message: FromNode) -> Result<(), Status> {
         // The other orchestrators need these messages for their view of the whole fleet.
         let is_for_others = matches!(
             message,
@@ -110,18 +112,19 @@ impl Following {
             FromNode::HandIn(_) => Ok(()),
             FromNode::Report(report, details) => {
                 self.purge_positions.send_replace(report.purges.clone());
-                take_report(&self.shared, &self.node, self.stream, *report, details);
+                record_report(&self.shared, &self.node, self.stream, *report, details);
                 Ok(())
             }
             FromNode::Purges(update) => {
                 self.shared.purges.receive(update.batches);
                 Ok(())
             }
-            FromNode::Ledger(delta) => self.take_ledger(delta).await,
+            FromNode::Ledger(delta) => self.handle_ledger(delta).await,
             FromNode::Goodbye => {
                 let now = self.shared.clock.now();
                 self.shared.fleet.followers().said_goodbye(&self.node, self.stream, now);
-                notify_driver(&self.shared.records, Command::ShutDown(self.node.clone())).await;
+                notify_driver(&self.shared.records, DriverCommand::ShutDown(self.node.clone()))
+                    .await;
                 Ok(())
             }
             FromNode::Traffic(report) => {
@@ -129,7 +132,7 @@ impl Following {
                 Ok(())
             }
             FromNode::Usage(reports) => {
-                self.shared.fleet.shared_limits.heard(reports, self.shared.clock.now());
+                self.shared.fleet.shared_limits.add_reports(reports, self.shared.clock.now());
                 Ok(())
             }
         }
@@ -137,7 +140,7 @@ impl Following {
 
     /// Verifies the ledger that was requested from the node, and offers it to the commit driver for
     /// merging.
-    async fn take_ledger(&self, delta: Delta) -> Result<(), Status> {
+    async fn handle_ledger(&self, delta: Delta) -> Result<(), Status> {
         let shared = self.shared.clone();
         let read = tokio::task::spawn_blocking(move || {
             offered_ledger(&delta, shared.cluster.id, shared.cluster.trust())
@@ -149,7 +152,7 @@ impl Following {
         let moved_on = *ledger.head() != asked;
         self.shared.fleet.fetches.arrived(&asked);
         let offer = Box::new(Offer { from: Some(self.node.clone()), ledger });
-        notify_driver(&self.shared.records, Command::Offer(offer, asked)).await;
+        notify_driver(&self.shared.records, DriverCommand::Offer(offer, asked)).await;
 
         // If the node's ledger has changed since its hello, the sending loop would start from an
         // outdated head.
@@ -162,13 +165,13 @@ impl Following {
 
     /// Asks the commit driver to adopt the permitted overrides, and reports the outcome of every
     /// override to the node.
-    async fn settle(
+    async fn settle_overrides(
         &self,
         overrides: Vec<Override>,
         queue_tx: &mpsc::Sender<Vec<Bytes>>,
     ) -> Result<(), Status> {
-        let (valid, invalid): (Vec<_>, Vec<_>) = overrides.into_iter().partition(says_a_rule);
-        let mut settled: Vec<Settled> = invalid.iter().map(no_rule).collect();
+        let (valid, invalid): (Vec<_>, Vec<_>) = overrides.into_iter().partition(has_valid_body);
+        let mut settled: Vec<Settled> = invalid.iter().map(refuse_invalid_body).collect();
 
         // The node at which an override was written needs the right to its rule id.
         let (candidates, forbidden): (Vec<_>, Vec<_>) = valid
@@ -190,7 +193,8 @@ impl Following {
         }
 
         if !allowed.is_empty() {
-            let adopted = self.shared.records.ask(|reply| Command::HandIn(allowed, reply)).await;
+            let adopted =
+                self.shared.records.ask(|reply| DriverCommand::HandIn(allowed, reply)).await;
             // Without outcomes, the stream ends so that the node hands its overrides in again.
             let adopted = adopted.map_err(|_| Status::unavailable("hand in again"))?;
             if adopted.is_empty() {
@@ -206,8 +210,8 @@ impl Following {
 }
 
 /// Records a node's report, which came on the node's own stream or through another orchestrator.
-pub(in crate::service) fn take_report(
-    shared: &Shared,
+pub(in crate::service) fn record_report(
+    shared: &OrchestratorContext,
     node: &NodeId,
     stream: StreamId,
     mut report: Report,
@@ -220,7 +224,7 @@ pub(in crate::service) fn take_report(
         }
     }
 
-    shared.fleet.older_nodes.hear(node, &mut report);
+    shared.fleet.older_nodes.filter_report(node, &mut report);
     let head = shared.records.view().ledger.position();
     let now = shared.clock.now();
     shared.fleet.clocks().heard_of_beacon(node.as_str(), details.ahead_of_beacon_ms);

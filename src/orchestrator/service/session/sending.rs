@@ -14,13 +14,13 @@ use tradewind_engine::commits::fence::{HeadVerdict, judge_head};
 use tradewind_model::ledger::head::{Position, SignedHead};
 use tradewind_model::protocol::exchange::FromOrchestrator;
 
-use super::{Following, Out, send};
-use crate::command::Command;
+use super::{NodeStream, Out, send};
+use crate::command::DriverCommand;
 use crate::fleet::shared_limits::for_node;
-use crate::view::{Frame, Next, View};
+use crate::view::{DeltaFrame, LedgerView, NextFrame};
 
 /// What has been sent to the node so far.
-struct Progress {
+struct SendProgress {
     /// The head of the last delta that was sent, or at first the head in the node's hello.
     at: Option<SignedHead>,
     /// Where the next delta starts:
@@ -33,10 +33,10 @@ struct Progress {
     tick: u64,
 }
 
-impl Following {
+impl NodeStream {
     /// Keeps the node up to date until the stream ends. Also sends the frames that arrive on
     /// `queue_rx`.
-    pub(super) async fn speak(
+    pub(super) async fn send_loop(
         &self,
         out: &Out,
         queue_rx: &mut mpsc::Receiver<Vec<Bytes>>,
@@ -49,7 +49,7 @@ impl Following {
         let mut budget = self.shared.fleet.summary_budget.subscribe();
         budget.mark_changed();
 
-        let mut progress = Progress { at: self.head, cursor: None, tick: 0 };
+        let mut progress = SendProgress { at: self.head, cursor: None, tick: 0 };
         loop {
             // Changes are marked as seen before the view is read, so that none is missed.
             changed.borrow_and_update();
@@ -62,11 +62,11 @@ impl Following {
             }
 
             // Send the next delta, unless the node's ledger has to be merged first.
-            let has_cursor = self.locate(&view, &mut progress);
+            let has_cursor = self.update_cursor(&view, &mut progress);
             if !has_cursor {
-                self.fetch(&view, out).await?;
+                self.request_ledger(&view, out).await?;
             } else if view.fence.is_none() {
-                let has_sent_delta = self.catch_up(&view, &mut progress, out).await?;
+                let has_sent_delta = self.send_next_delta(&view, &mut progress, out).await?;
                 if has_sent_delta {
                     // More commits may have been published in the meantime.
                     continue;
@@ -115,7 +115,7 @@ impl Following {
 
     /// Determines where the next delta starts. Returns `false` while the node may hold commits that
     /// this orchestrator has not merged.
-    fn locate(&self, view: &View, progress: &mut Progress) -> bool {
+    fn update_cursor(&self, view: &LedgerView, progress: &mut SendProgress) -> bool {
         // A cursor stays valid until a merge or a recovery opens a new epoch.
         let same_epoch =
             progress.at.is_some_and(|signed| signed.head.epoch == view.ledger.head().epoch);
@@ -136,7 +136,7 @@ impl Following {
 
     /// Requests the node's ledger for a merge, unless a stream is already fetching a ledger with
     /// the same head.
-    async fn fetch(&self, view: &View, out: &Out) -> Result<(), Status> {
+    async fn request_ledger(&self, view: &LedgerView, out: &Out) -> Result<(), Status> {
         let Some(signed) = self.head else { return Ok(()) };
         if self.fetching().is_some() {
             return Ok(());
@@ -151,32 +151,32 @@ impl Following {
         *self.fetching() = Some(signed.head);
         if view.fence.is_none() {
             let node = self.node.clone();
-            drop(self.shared.records.ask(|reply| Command::Saw(node, signed, reply)).await);
+            drop(self.shared.records.ask(|reply| DriverCommand::Saw(node, signed, reply)).await);
         }
         send(out, follow_frames(&FromOrchestrator::LedgerRequest)).await
     }
 
     /// Sends the next delta of `view` and any new beacon. Returns `false` if the node was already
     /// up to date.
-    async fn catch_up(
+    async fn send_next_delta(
         &self,
-        view: &View,
-        progress: &mut Progress,
+        view: &LedgerView,
+        progress: &mut SendProgress,
         out: &Out,
     ) -> Result<bool, Status> {
         let sent = match view.next(progress.cursor.flatten()) {
-            Next::Current => {
-                self.beacon(view, &mut progress.tick, out).await?;
+            NextFrame::Current => {
+                self.send_beacon(view, &mut progress.tick, out).await?;
                 return Ok(false);
             }
-            Next::Frame(frame) => {
+            NextFrame::Frame(frame) => {
                 send(out, frame.parts.iter().cloned()).await?;
                 // A node that never catches up still needs beacons, or it would consider the stream
                 // lost.
-                self.beacon(view, &mut progress.tick, out).await?;
+                self.send_beacon(view, &mut progress.tick, out).await?;
                 frame.to
             }
-            Next::Large(frame) => {
+            NextFrame::Large(frame) => {
                 self.send_large(&frame, &mut progress.tick, out).await?;
                 frame.to
             }
@@ -190,17 +190,27 @@ impl Following {
 
     /// Sends a large delta part by part. New beacons go between the parts, so that the node does
     /// not consider the stream lost.
-    async fn send_large(&self, frame: &Frame, tick: &mut u64, out: &Out) -> Result<(), Status> {
+    async fn send_large(
+        &self,
+        frame: &DeltaFrame,
+        tick: &mut u64,
+        out: &Out,
+    ) -> Result<(), Status> {
         for part in &frame.parts {
             send(out, [part.clone()]).await?;
-            self.beacon(&self.shared.records.view(), tick, out).await?;
+            self.send_beacon(&self.shared.records.view(), tick, out).await?;
         }
         Ok(())
     }
 
     /// Sends the view's beacon, the signed proof that the orchestrator is alive, if it is newer
     /// than `tick`.
-    async fn beacon(&self, view: &View, tick: &mut u64, out: &Out) -> Result<(), Status> {
+    async fn send_beacon(
+        &self,
+        view: &LedgerView,
+        tick: &mut u64,
+        out: &Out,
+    ) -> Result<(), Status> {
         let Some(beacon) = view.beacon.as_ref().filter(|beacon| beacon.tick > *tick) else {
             return Ok(());
         };

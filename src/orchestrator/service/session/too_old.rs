@@ -10,9 +10,9 @@ use tradewind_model::protocol::exchange::FromOrchestrator;
 use tradewind_model::protocol::follow::{Hello, Welcome};
 use tradewind_model::rule::RULE_FORMAT;
 
-use super::{Out, send, trusted_key, welcome};
+use super::{Out, minimal_welcome, send, trusted_key};
 use crate::indexes::joining::members_as_old_as;
-use crate::shared::Shared;
+use crate::shared::OrchestratorContext;
 
 /// The longest time that a refused node waits before it reconnects, if it was sent a welcome.
 const RECONNECT_SPREAD: Duration = Duration::from_secs(10);
@@ -20,7 +20,7 @@ const RECONNECT_SPREAD: Duration = Duration::from_secs(10);
 /// Fails if the node is too old to join. A known node is always admitted, because it already has
 /// the rules.
 pub(super) async fn check(
-    shared: &ErasedArc<Shared>,
+    shared: &ErasedArc<OrchestratorContext>,
     hello: &Hello,
     is_certified: bool,
     out: &Out,
@@ -44,7 +44,8 @@ pub(super) async fn check(
     let trusts_fleet = is_certified || hello.trusted_key.is_some() || hello.head.is_some();
     if trusts_fleet && hello.takes_drain_order {
         let key = trusted_key(shared.cluster.trust(), hello, is_certified);
-        let welcome = Welcome { key, reconnect_spread: RECONNECT_SPREAD, ..welcome(shared) };
+        let welcome =
+            Welcome { key, reconnect_spread: RECONNECT_SPREAD, ..minimal_welcome(shared) };
         send(out, follow_frames(&FromOrchestrator::Welcome(Box::new(welcome)))).await?;
         send(out, follow_frames(&FromOrchestrator::Drain(true))).await?;
         shared.fleet.refusals.note_drained(&hello.node, shared.clock.now());

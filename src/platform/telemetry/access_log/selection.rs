@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use tradewind_model::reports::outcome_counts::Symptom;
 
-use crate::telemetry::request_record::{Outcome, RequestRecord};
+use crate::telemetry::request_record::{RecordedOutcome, RequestRecord};
 
 /// The thresholds of the access log. A request is logged if it reaches either threshold, or if
 /// neither is set.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Selection {
+pub struct LogSelection {
     pub min_status: Option<u16>,
     pub min_duration: Option<Duration>,
 }
 
-impl Selection {
+impl LogSelection {
     pub(super) fn includes(&self, record: &RequestRecord) -> bool {
         self.min_status.is_none() && self.min_duration.is_none()
             || self.min_status.is_some_and(|least| status(record) >= least)
@@ -26,7 +26,7 @@ impl Selection {
 /// not show. 499 is nginx's status for a client that has left.
 fn status(record: &RequestRecord) -> u16 {
     let hidden = match (record.outcome, record.hidden) {
-        (Outcome::Truncated, _) | (_, Some(Symptom::Failed)) => 500,
+        (RecordedOutcome::Truncated, _) | (_, Some(Symptom::Failed)) => 500,
         (_, Some(Symptom::Rejected)) => 400,
         _ if record.status == 0 => 499,
         _ => 0,
@@ -38,7 +38,7 @@ fn status(record: &RequestRecord) -> u16 {
 /// open.
 fn duration(record: &RequestRecord) -> Duration {
     match record.outcome {
-        Outcome::Tunnelled => record.responded.unwrap_or_default(),
+        RecordedOutcome::Tunnelled => record.responded.unwrap_or_default(),
         _ => record.duration,
     }
 }
@@ -53,21 +53,24 @@ mod tests {
     #[test]
     fn either_bound_selects_a_request_and_errors_behind_a_200_count() {
         let second = Duration::from_secs(1);
-        let selection = Selection { min_status: Some(500), min_duration: Some(second) };
+        let selection = LogSelection { min_status: Some(500), min_duration: Some(second) };
         let cancelled = RequestRecord::new(Moment::START, Version::HTTP_11);
-        let good = RequestRecord { status: 200, outcome: Outcome::Forwarded, ..cancelled };
+        let good = RequestRecord { status: 200, outcome: RecordedOutcome::Forwarded, ..cancelled };
         for (record, is_logged) in [
             (good, false),
             (cancelled, false),
             (RequestRecord { status: 404, ..good }, false),
             (RequestRecord { status: 500, ..good }, true),
             (RequestRecord { hidden: Some(Symptom::Failed), ..good }, true),
-            (RequestRecord { outcome: Outcome::Truncated, ..good }, true),
+            (RequestRecord { outcome: RecordedOutcome::Truncated, ..good }, true),
             (RequestRecord { duration: second, ..good }, true),
-            (RequestRecord { duration: second, outcome: Outcome::Tunnelled, ..good }, false),
+            (
+                RequestRecord { duration: second, outcome: RecordedOutcome::Tunnelled, ..good },
+                false,
+            ),
         ] {
             assert_eq!(selection.includes(&record), is_logged, "{record:?}");
-            assert!(Selection::default().includes(&record));
+            assert!(LogSelection::default().includes(&record));
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::telemetry::access_batch::BATCH;
 
 fn line(log_sender: &LogSender, path: &str) {
     let record = RequestRecord::new(Moment::START, Version::HTTP_11);
-    let texts = Texts { path: Some(path.as_bytes()), ..Texts::default() };
+    let texts = LogTextFields { path: Some(path.as_bytes()), ..LogTextFields::default() };
     log_sender.send(&record, log_sender.copy(&texts));
 }
 

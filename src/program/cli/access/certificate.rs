@@ -9,8 +9,8 @@ use tradewind_rules::schema::quantity::parse_duration;
 
 use super::uploads::{self, PutArguments, RemoveArguments};
 use crate::cli::connection::FleetArguments;
-use crate::console::client::{CertificateList, CertificateRow, Client};
-use crate::console::failure::Failure;
+use crate::console::client::{CertificateList, CertificateRow, OrchestratorClient};
+use crate::console::failure::CommandFailure;
 use crate::console::output::{self, Format, say};
 
 #[derive(Debug, Subcommand)]
@@ -61,12 +61,12 @@ struct WaitArguments {
     client: FleetArguments,
 }
 
-pub(crate) async fn run(command: CertificateCommand) -> Result<(), Failure> {
+pub(crate) async fn run(command: CertificateCommand) -> Result<(), CommandFailure> {
     match command {
         CertificateCommand::Add(arguments) => {
             let challenge = arguments.challenge();
             let AddArguments { names, waiting, .. } = arguments;
-            let patience = waiting.patience()?;
+            let patience = waiting.parse_timeout()?;
             let client = waiting.client.connect_to_write().await?;
             client.add_certificates(&names, challenge).await?;
 
@@ -75,7 +75,7 @@ pub(crate) async fn run(command: CertificateCommand) -> Result<(), Failure> {
         }
         CertificateCommand::List(client) => list(&client).await,
         CertificateCommand::Renew(NameArguments { name, waiting }) => {
-            let patience = waiting.patience()?;
+            let patience = waiting.parse_timeout()?;
             let client = waiting.client.connect_to_write().await?;
 
             let name = name.trim_end_matches('.').to_ascii_lowercase();
@@ -95,8 +95,8 @@ impl AddArguments {
 }
 
 impl WaitArguments {
-    fn patience(&self) -> Result<Duration, Failure> {
-        let wrong = |_| Failure::usage("--timeout is not a duration such as 2m");
+    fn parse_timeout(&self) -> Result<Duration, CommandFailure> {
+        let wrong = |_| CommandFailure::usage("--timeout is not a duration such as 2m");
         parse_duration(&self.timeout).map_err(wrong)
     }
 }
@@ -104,12 +104,12 @@ impl WaitArguments {
 /// Waits until each name has a certificate that is not due for renewal, for at most `patience`.
 /// Fails as soon as an order has failed.
 async fn wait(
-    client: &Client,
+    client: &OrchestratorClient,
     mut names: Vec<String>,
     chosen: Option<Challenge>,
     patience: Duration,
     format: Format,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     let begun = Instant::now();
     let mut ready = Vec::new();
     while begun.elapsed() < patience && !names.is_empty() {
@@ -131,7 +131,7 @@ async fn wait(
 
         names = rest;
         if !names.is_empty() {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -145,12 +145,12 @@ async fn wait(
 
 /// Fails if the last order for a name has failed, or if the name no longer uses the `chosen`
 /// challenge.
-fn check_order(row: &CertificateRow, chosen: Option<Challenge>) -> Result<(), Failure> {
+fn check_order(row: &CertificateRow, chosen: Option<Challenge>) -> Result<(), CommandFailure> {
     let name = &row.name;
     if let Some(chosen) = chosen.filter(|chosen| *chosen != challenge_of(row)) {
         let flag = chosen.as_str();
         let why = "an orchestrator of an older release, or another command, has changed the name";
-        return Err(Failure::failed(format!("--{flag} no longer applies to {name}"))
+        return Err(CommandFailure::failed(format!("--{flag} no longer applies to {name}"))
             .evidence(why)
             .next(format!(
                 "upgrade all orchestrators, then: tradewind certificate add {name} --{flag}"
@@ -166,10 +166,10 @@ fn check_order(row: &CertificateRow, chosen: Option<Challenge>) -> Result<(), Fa
         next = format!("{next}; if its clients move later: tradewind certificate add {name} --dns");
     }
     let cause = format!("there is no new certificate for {name}");
-    Err(Failure::failed(cause).evidence(row.failure.clone()).next(next))
+    Err(CommandFailure::failed(cause).evidence(row.failure.clone()).next(next))
 }
 
-async fn list(client: &FleetArguments) -> Result<(), Failure> {
+async fn list(client: &FleetArguments) -> Result<(), CommandFailure> {
     let listed = client.connect().await?.certificates().await?;
     let CertificateList { certificates: rows, uploads } = &listed;
 
@@ -237,7 +237,7 @@ fn row_json(row: &CertificateRow) -> serde_json::Value {
 }
 
 /// How often the state of an order is polled.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[cfg(test)]
 mod tests {

@@ -9,12 +9,12 @@ use tradewind_platform::identity::grant;
 use tradewind_platform::identity::grant::{BadToken, Grant};
 use tradewind_platform::identity::group_token::JoinToken;
 
-use crate::cli::connection::{FleetArguments, HERE, ORCHESTRATOR};
+use crate::cli::connection::{FleetArguments, LOCAL_CLUSTER, ORCHESTRATOR};
 use crate::cli::values::entries;
-use crate::console::client::Client;
-use crate::console::clusters::{Cluster, Clusters};
+use crate::console::client::OrchestratorClient;
+use crate::console::clusters::{Clusters, SavedCluster};
 use crate::console::credential::GET_A_TOKEN;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::output::{self, Format, say};
 use crate::console::token;
 
@@ -53,17 +53,18 @@ pub(crate) enum ClusterCommand {
     },
 }
 
-pub(crate) async fn log_in(arguments: LoginArguments) -> Result<(), Failure> {
+pub(crate) async fn log_in(arguments: LoginArguments) -> Result<(), CommandFailure> {
     let token = match arguments.token {
         Some(token) => token,
-        None => std::io::read_to_string(std::io::stdin())
-            .map_err(|error| Failure::usage(format!("standard input cannot be read: {error}")))?,
+        None => std::io::read_to_string(std::io::stdin()).map_err(|error| {
+            CommandFailure::usage(format!("standard input cannot be read: {error}"))
+        })?,
     };
     let token = token.trim();
     let mut urls = entries(&arguments.orchestrator);
     let name = arguments.name.map(check_name).transpose()?;
     if JoinToken::parse(token).is_some() {
-        return Err(Failure::usage(BadToken::ForJoining.as_str()));
+        return Err(CommandFailure::usage(BadToken::ForJoining.as_str()));
     }
 
     let mut saved = Clusters::read()?;
@@ -87,72 +88,79 @@ pub(crate) async fn log_in(arguments: LoginArguments) -> Result<(), Failure> {
     Ok(())
 }
 
-fn check_personal(grant: &Grant, urls: &[String]) -> Result<(), Failure> {
+fn check_personal(grant: &Grant, urls: &[String]) -> Result<(), CommandFailure> {
     if !urls.is_empty() {
         let cause = format!("this token names its orchestrator itself: {}", grant.address);
-        return Err(Failure::usage(cause).next("leave out --orchestrator"));
+        return Err(CommandFailure::usage(cause).next("leave out --orchestrator"));
     }
 
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     if u128::from(grant.expires.0) <= now.as_millis() {
-        return Err(Failure::usage(BadToken::Expired.as_str()));
+        return Err(CommandFailure::usage(BadToken::Expired.as_str()));
     }
     Ok(())
 }
 
 /// Asks the orchestrator whether it accepts a shared cluster token. Such a token has no format that
 /// could be verified locally.
-async fn check_shared(token: &str, urls: &[String]) -> Result<(), Failure> {
+async fn check_shared(token: &str, urls: &[String]) -> Result<(), CommandFailure> {
     // A personal token that was cut off must not be sent without encryption.
     let is_damaged = token.contains(grant::PREFIX) || token.contains(['\r', '\n']);
-    if is_damaged || token.len() < token::SHORTEST {
+    if is_damaged || token.len() < token::MIN_TOKEN_LENGTH {
         let cause = "this is no token of `tradewind token`: copy it as a whole";
-        return Err(Failure::usage(cause));
+        return Err(CommandFailure::usage(cause));
     }
 
-    let checked = Client::connect_any(urls, Some(token)).await?.propagation(0, "").await;
+    let checked =
+        OrchestratorClient::connect_any(urls, Some(token)).await?.propagation(0, "").await;
     checked.map(drop).map_err(|failure| {
-        Failure::failed(format!("{} did not accept this token", urls.join(", ")))
+        CommandFailure::failed(format!("{} did not accept this token", urls.join(", ")))
             .evidence(failure.reason())
             .next(GET_A_TOKEN)
     })
 }
 
 /// Removes a saved cluster and its login. Without a name, removes the current cluster.
-pub(crate) fn log_out(name: Option<String>) -> Result<(), Failure> {
+pub(crate) fn log_out(name: Option<String>) -> Result<(), CommandFailure> {
     let mut saved = Clusters::read()?;
     let Some(name) = name.or_else(|| saved.current.clone()) else {
         say!("you are not logged in");
         return Ok(());
     };
 
-    saved.clusters.remove(&name).ok_or_else(|| unknown(&name, &saved))?;
+    saved.clusters.remove(&name).ok_or_else(|| unknown_cluster(&name, &saved))?;
     saved.current.take_if(|current| *current == name);
     saved.save()?;
 
-    say!("removed {name} and its login; commands use {}", saved.current.as_deref().unwrap_or(HERE));
+    say!(
+        "removed {name} and its login; commands use {}",
+        saved.current.as_deref().unwrap_or(LOCAL_CLUSTER)
+    );
     Ok(())
 }
 
-pub(crate) fn run(command: ClusterCommand) -> Result<(), Failure> {
+pub(crate) fn run(command: ClusterCommand) -> Result<(), CommandFailure> {
     let mut saved = Clusters::read()?;
     match command {
         ClusterCommand::List { output } => return list(&saved, output),
         ClusterCommand::Use { name } => {
-            if name != HERE && !saved.clusters.contains_key(&name) {
-                return Err(unknown(&name, &saved));
+            if name != LOCAL_CLUSTER && !saved.clusters.contains_key(&name) {
+                return Err(unknown_cluster(&name, &saved));
             }
 
             say!("commands use {name}");
-            saved.current = Some(name).filter(|name| name != HERE);
+            saved.current = Some(name).filter(|name| name != LOCAL_CLUSTER);
         }
         ClusterCommand::Add { name, client } => {
             let name = check_name(name)?;
             let orchestrator = client.urls()?;
             let token_file = client.token_file.map(std::path::absolute).transpose();
-            let token_file = token_file.map_err(|error| Failure::usage(error.to_string()))?;
+            let token_file =
+                token_file.map_err(|error| CommandFailure::usage(error.to_string()))?;
 
-            saved.clusters.insert(name.clone(), Cluster { orchestrator, token: None, token_file });
+            saved
+                .clusters
+                .insert(name.clone(), SavedCluster { orchestrator, token: None, token_file });
             say!("added {name}; to use it: tradewind cluster use {name}");
         }
     }
@@ -160,10 +168,10 @@ pub(crate) fn run(command: ClusterCommand) -> Result<(), Failure> {
     saved.save().map(|_| ())
 }
 
-fn list(saved: &Clusters, format: Format) -> Result<(), Failure> {
-    let here = (HERE.to_owned(), Cluster::default());
+fn list(saved: &Clusters, format: Format) -> Result<(), CommandFailure> {
+    let here = (LOCAL_CLUSTER.to_owned(), SavedCluster::default());
     let known = std::iter::once((&here.0, &here.1)).chain(&saved.clusters);
-    let current = saved.current.as_deref().unwrap_or(HERE);
+    let current = saved.current.as_deref().unwrap_or(LOCAL_CLUSTER);
     let rows = known.map(|(name, cluster)| {
         let grant = cluster.token.as_deref().and_then(Grant::parse);
         let login = grant.map(|grant| grant.identity.name);
@@ -179,7 +187,7 @@ fn list(saved: &Clusters, format: Format) -> Result<(), Failure> {
     output::print(format, &value.collect(), || {
         let rows = rows.iter().map(|(name, orchestrator, login, is_current)| {
             let mark = if *is_current { "*" } else { "" };
-            let url = if *name == HERE { "on this machine" } else { orchestrator };
+            let url = if *name == LOCAL_CLUSTER { "on this machine" } else { orchestrator };
             let login = login.as_deref().unwrap_or("-");
             [mark, name, login, url].map(str::to_owned).to_vec()
         });
@@ -187,17 +195,17 @@ fn list(saved: &Clusters, format: Format) -> Result<(), Failure> {
     })
 }
 
-fn unknown(name: &str, saved: &Clusters) -> Failure {
-    let known = saved.clusters.keys().map(String::as_str).chain([HERE]);
-    Failure::usage(format!("there is no fleet {name}"))
+fn unknown_cluster(name: &str, saved: &Clusters) -> CommandFailure {
+    let known = saved.clusters.keys().map(String::as_str).chain([LOCAL_CLUSTER]);
+    CommandFailure::usage(format!("there is no fleet {name}"))
         .evidence(format!("known: {}", known.collect::<Vec<_>>().join(", ")))
 }
 
 /// Refuses a cluster name that is empty, is reserved, or could be mistaken for a URL or a list of
 /// URLs.
-fn check_name(name: String) -> Result<String, Failure> {
-    if name.is_empty() || name == HERE || name.contains(['/', ',']) {
-        return Err(Failure::usage(format!("a fleet can't have the name {name:?}")));
+fn check_name(name: String) -> Result<String, CommandFailure> {
+    if name.is_empty() || name == LOCAL_CLUSTER || name.contains(['/', ',']) {
+        return Err(CommandFailure::usage(format!("a fleet can't have the name {name:?}")));
     }
     Ok(name)
 }

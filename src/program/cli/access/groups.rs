@@ -5,8 +5,8 @@ use tradewind_control::wire::groups_proto::GroupRow;
 use tradewind_model::text::plural::plural;
 
 use crate::cli::connection::FleetArguments;
-use crate::console::client::{Client, ForgottenGroup};
-use crate::console::failure::Failure;
+use crate::console::client::{ForgottenGroup, OrchestratorClient};
+use crate::console::failure::CommandFailure;
 use crate::console::output;
 
 pub(crate) fn table(groups: &[GroupRow]) -> String {
@@ -27,7 +27,7 @@ pub(crate) fn table(groups: &[GroupRow]) -> String {
     output::table(&heading, groups.iter().map(row).collect())
 }
 
-pub(crate) async fn forget(group: &str, client: &FleetArguments) -> Result<(), Failure> {
+pub(crate) async fn forget(group: &str, client: &FleetArguments) -> Result<(), CommandFailure> {
     let ForgottenGroup { forgotten, connected } =
         client.connect_to_write().await?.forget_group(group).await?;
 
@@ -48,7 +48,7 @@ pub(crate) async fn forget(group: &str, client: &FleetArguments) -> Result<(), F
 
 /// Warns if the group runs in a region other than `region`, because its nodes could not use the new
 /// token.
-pub(super) async fn warn_of_other_region(client: &Client, group: &str, region: &str) {
+pub(super) async fn warn_of_other_region(client: &OrchestratorClient, group: &str, region: &str) {
     // The warning is only advice, so an error must not prevent the creation of the token.
     let Ok(fleet) = client.nodes().await else { return };
 

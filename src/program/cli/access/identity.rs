@@ -18,7 +18,7 @@ use crate::cli::connection::FleetArguments;
 use crate::cli::values::duration;
 use crate::console::client::{GroupTokenRequest, TokenRequest};
 use crate::console::credential::GET_A_TOKEN;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::output;
 use crate::console::token;
 
@@ -90,7 +90,7 @@ pub(crate) struct TokenArguments {
     client: FleetArguments,
 }
 
-pub(crate) async fn join_token(arguments: JoinTokenArguments) -> Result<(), Failure> {
+pub(crate) async fn join_token(arguments: JoinTokenArguments) -> Result<(), CommandFailure> {
     let JoinTokenArguments { id, group, region, from, write, valid, replace, client } = arguments;
     if let Some(group) = group {
         let valid = duration(valid.as_deref().unwrap_or("90d"))?;
@@ -131,11 +131,11 @@ pub(crate) async fn join_token(arguments: JoinTokenArguments) -> Result<(), Fail
     create(request, &client, None).await
 }
 
-pub(crate) async fn token(arguments: TokenArguments) -> Result<(), Failure> {
+pub(crate) async fn token(arguments: TokenArguments) -> Result<(), CommandFailure> {
     let TokenArguments { name, role, prefix, host, pool, port, valid, out, show, client } =
         arguments;
     if show {
-        let missing = || Failure::failed("commands use no token here").next(GET_A_TOKEN);
+        let missing = || CommandFailure::failed("commands use no token here").next(GET_A_TOKEN);
         let token = client.token()?.ok_or_else(missing)?;
         return output::print(client.output, &json!({ "token": token }), || token);
     }
@@ -152,14 +152,14 @@ pub(crate) async fn token(arguments: TokenArguments) -> Result<(), Failure> {
         let cause = format!(
             "this would make a token for a holder named {word}; add --role if you mean that"
         );
-        return Err(Failure::usage(cause).next(next));
+        return Err(CommandFailure::usage(cause).next(next));
     }
 
     let role = role.unwrap_or_else(|| "reader".to_owned());
     match (name, out) {
         (None, Some(out)) => token::create(&out),
         (Some(_), _) if role == "node" => {
-            Err(Failure::usage("nodes join with another token")
+            Err(CommandFailure::usage("nodes join with another token")
                 .next("tradewind join-token --id NAME"))
         }
         (Some(name), out) => {
@@ -175,7 +175,7 @@ pub(crate) async fn token(arguments: TokenArguments) -> Result<(), Failure> {
             };
             create(request, &client, out.as_deref()).await
         }
-        (None, None) => Err(Failure::usage(
+        (None, None) => Err(CommandFailure::usage(
             "give a name for a personal token, --out FILE for a new cluster token, or --show",
         )),
     }
@@ -185,7 +185,7 @@ async fn create(
     request: TokenRequest,
     client: &FleetArguments,
     out: Option<&Path>,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     let valid = Duration::from_millis(request.valid_ms);
     let (token, expires) = client.connect_to_write().await?.create_token(request).await?;
 
@@ -202,12 +202,12 @@ fn hand_out(
     expires: u64,
     client: &FleetArguments,
     out: Option<&Path>,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     warn_of_loopback(&token);
 
     if let Some(out) = out {
         return private_file::replace(out, token.as_bytes()).map_err(|error| {
-            Failure::failed(format!("{} cannot be written", out.display()))
+            CommandFailure::failed(format!("{} cannot be written", out.display()))
                 .evidence(error.to_string())
         });
     }

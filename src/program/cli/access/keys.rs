@@ -7,7 +7,7 @@ use serde_json::json;
 use tradewind_orchestrator::keeping;
 
 use crate::cli::connection::FleetArguments;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::local_data;
 use crate::console::output::{self, say};
 
@@ -39,7 +39,7 @@ enum KeysCommand {
     },
 }
 
-pub(crate) async fn run(arguments: KeysArguments) -> Result<(), Failure> {
+pub(crate) async fn run(arguments: KeysArguments) -> Result<(), CommandFailure> {
     match arguments.command {
         None => list(&arguments.client).await,
         Some(KeysCommand::Rotate { data }) => rotate(&local_data::or_found(data)),
@@ -47,7 +47,7 @@ pub(crate) async fn run(arguments: KeysArguments) -> Result<(), Failure> {
     }
 }
 
-async fn list(client: &FleetArguments) -> Result<(), Failure> {
+async fn list(client: &FleetArguments) -> Result<(), CommandFailure> {
     let keys = client.connect().await?.list_keys().await?;
 
     let value = json!({
@@ -65,9 +65,9 @@ async fn list(client: &FleetArguments) -> Result<(), Failure> {
     })
 }
 
-fn rotate(data: &std::path::Path) -> Result<(), Failure> {
+fn rotate(data: &std::path::Path) -> Result<(), CommandFailure> {
     let key = keeping::rotate_keys(data).map_err(|error| {
-        Failure::failed(format!("the keys were not replaced: {error}")).next(
+        CommandFailure::failed(format!("the keys were not replaced: {error}")).next(
             "run this where an orchestrator has its keys, or name their directory with --data",
         )
     })?;
@@ -84,12 +84,12 @@ fn rotate(data: &std::path::Path) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn retire(client: &FleetArguments, yes: bool) -> Result<(), Failure> {
+async fn retire(client: &FleetArguments, yes: bool) -> Result<(), CommandFailure> {
     let connected = client.connect_to_write().await?;
     let users = connected.list_keys().await?.users_of_former_keys;
     if !users.is_empty() && !yes {
         let cause = "somebody still uses what a former key has certified";
-        return Err(Failure::failed(cause).evidence(users.join(", ")).next(
+        return Err(CommandFailure::failed(cause).evidence(users.join(", ")).next(
             "wait until nodes have renewed their certificates, and make new tokens for the others; or \
              refuse them now: tradewind keys retire --yes",
         ));

@@ -4,23 +4,24 @@ use std::io::{IsTerminal, Write, stderr, stdin};
 
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::output::say;
 
 /// Prints `NAME:HASH`. Prompts for the password, or reads it from standard input.
-pub(crate) fn run(name: &str) -> Result<(), Failure> {
+pub(crate) fn run(name: &str) -> Result<(), CommandFailure> {
     if name.is_empty() || name.contains(':') || name.contains(char::is_control) {
-        return Err(Failure::usage("a name has no colon: browsers could not send it"));
+        return Err(CommandFailure::usage("a name has no colon: browsers could not send it"));
     }
 
     let password =
-        read().map_err(|error| Failure::failed(format!("no password was read: {error}")))?;
+        read().map_err(|error| CommandFailure::failed(format!("no password was read: {error}")))?;
     if password.is_empty() {
-        return Err(Failure::usage("the password is empty"));
+        return Err(CommandFailure::usage("the password is empty"));
     }
 
     let hash = bcrypt::non_truncating_hash(&password, COST).map_err(|_| {
-        Failure::usage("bcrypt takes passwords of at most 71 bytes").next("choose a shorter one")
+        CommandFailure::usage("bcrypt takes passwords of at most 71 bytes")
+            .next("choose a shorter one")
     })?;
     say!("{name}:{hash}");
     Ok(())

@@ -12,7 +12,7 @@ use super::tokens;
 use super::uploads::exposure_warning;
 use crate::cli::connection::FleetArguments;
 use crate::console::client::{Revoked, RevokedGroup, TokenRow};
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::output;
 
 /// The advice for nodes that may not have applied `--drain`.
@@ -43,7 +43,7 @@ pub(crate) struct RevokeArguments {
     client: FleetArguments,
 }
 
-pub(crate) async fn run(arguments: &RevokeArguments) -> Result<(), Failure> {
+pub(crate) async fn run(arguments: &RevokeArguments) -> Result<(), CommandFailure> {
     let RevokeArguments { name, group, drain, client, .. } = arguments;
     if let Some(group) = group {
         return revoke_group(group, arguments).await;
@@ -172,7 +172,7 @@ fn warnings(name: &str, revoked: &Revoked, drain: bool) -> Vec<String> {
 }
 
 /// Refuses an unknown group. Its name may be misspelt, and the leaked token would then stay valid.
-fn check_known(group: &str, known: &[GroupRow]) -> Result<(), Failure> {
+fn check_known(group: &str, known: &[GroupRow]) -> Result<(), CommandFailure> {
     let names: Vec<&str> = known.iter().map(|known| known.name.as_str()).collect();
     if names.contains(&group) {
         return Ok(());
@@ -184,12 +184,12 @@ fn check_known(group: &str, known: &[GroupRow]) -> Result<(), Failure> {
         format!("known groups: {}", names.join(", "))
     };
     let cause = format!("the orchestrator knows no node of group {group}; nothing was revoked");
-    Err(Failure::failed(cause)
+    Err(CommandFailure::failed(cause)
         .evidence(evidence)
         .next("correct the name, or add --force if the group has a token but no nodes"))
 }
 
-async fn revoke_group(group: &str, arguments: &RevokeArguments) -> Result<(), Failure> {
+async fn revoke_group(group: &str, arguments: &RevokeArguments) -> Result<(), CommandFailure> {
     let RevokeArguments { tokens_only, force, drain, ref client, .. } = *arguments;
     let connected = client.connect_to_write().await?;
     if !force {

@@ -5,10 +5,10 @@ use serde_json::{Value, json};
 use crate::cli::connection::FleetArguments;
 use crate::cli::json::or_dash;
 use crate::console::client::TokenRow;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::output;
 
-pub(crate) async fn list(client: &FleetArguments) -> Result<(), Failure> {
+pub(crate) async fn list(client: &FleetArguments) -> Result<(), CommandFailure> {
     let tokens = client.connect().await?.tokens().await?;
     output::print(client.output, &json(&tokens), || {
         if tokens.is_empty() { "no tokens are recorded".to_owned() } else { table(tokens) }

@@ -14,7 +14,7 @@ use tradewind_platform::tls::upload::CertificatePair;
 
 use crate::cli::connection::FleetArguments;
 use crate::console::client::{CertificateList, UploadRow};
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::output;
 
 #[derive(Debug, Args)]
@@ -45,9 +45,9 @@ pub(crate) struct RemoveArguments {
     client: FleetArguments,
 }
 
-pub(super) async fn put(arguments: &PutArguments) -> Result<(), Failure> {
+pub(super) async fn put(arguments: &PutArguments) -> Result<(), CommandFailure> {
     let pair = read(&arguments.file, arguments.key.as_deref())?;
-    let mut names: Vec<String> = arguments.names.iter().map(|name| normal(name)).collect();
+    let mut names: Vec<String> = arguments.names.iter().map(|name| normalise_name(name)).collect();
     if names.is_empty() {
         names.clone_from(&pair.names);
     }
@@ -79,10 +79,10 @@ pub(super) async fn put(arguments: &PutArguments) -> Result<(), Failure> {
     })
 }
 
-pub(super) async fn remove(arguments: &RemoveArguments) -> Result<(), Failure> {
+pub(super) async fn remove(arguments: &RemoveArguments) -> Result<(), CommandFailure> {
     let client = arguments.client.connect_to_write().await?;
     let listed = client.certificates().await?;
-    let name = arguments.name.as_deref().map(normal);
+    let name = arguments.name.as_deref().map(normalise_name);
     let from = arguments.from.as_deref();
     let uploads = chosen_uploads(&listed, name.as_deref(), from)?;
 
@@ -116,7 +116,7 @@ pub(super) async fn remove(arguments: &RemoveArguments) -> Result<(), Failure> {
 }
 
 /// Refuses to renew a name that has only uploaded certificates.
-pub(super) fn check_renewable(listed: &CertificateList, name: &str) -> Result<(), Failure> {
+pub(super) fn check_renewable(listed: &CertificateList, name: &str) -> Result<(), CommandFailure> {
     let is_ordered = listed.certificates.iter().any(|row| row.name == name);
     if is_ordered || !listed.uploads.iter().any(|row| row.name == name) {
         return Ok(());
@@ -124,7 +124,7 @@ pub(super) fn check_renewable(listed: &CertificateList, name: &str) -> Result<()
 
     let cause =
         format!("the fleet cannot renew the certificate for {name}, because it was uploaded");
-    Err(Failure::failed(cause).next(format!(
+    Err(CommandFailure::failed(cause).next(format!(
         "renew its file or Secret, or order one by ACME: tradewind certificate add {name}"
     )))
 }
@@ -235,7 +235,7 @@ fn chosen_uploads<'a>(
     listed: &'a CertificateList,
     name: Option<&str>,
     from: Option<&str>,
-) -> Result<BTreeMap<&'a str, Vec<String>>, Failure> {
+) -> Result<BTreeMap<&'a str, Vec<String>>, CommandFailure> {
     let is_chosen = |source: &str| {
         from.is_none_or(|from| source == from || from.ends_with('/') && source.starts_with(from))
     };
@@ -254,14 +254,15 @@ fn chosen_uploads<'a>(
         Some(from) if sources.is_empty() => {
             let of_name = name.map_or_else(String::new, |name| format!(" for {name}"));
             let cause = format!("there is no certificate{of_name} from {from}");
-            Err(Failure::failed(cause).next("tradewind certificate list"))
+            Err(CommandFailure::failed(cause).next("tradewind certificate list"))
         }
         None if sources.len() > 1 => {
             let cause = format!(
                 "nothing was removed, because this name has {} certificates",
                 sources.len()
             );
-            Err(Failure::usage(cause).next(format!("add --from {}", sources.join(", or --from "))))
+            Err(CommandFailure::usage(cause)
+                .next(format!("add --from {}", sources.join(", or --from "))))
         }
         _ => Ok(uploads),
     }
@@ -269,8 +270,8 @@ fn chosen_uploads<'a>(
 
 /// Reads a certificate and its key from a file, or from a directory with exactly one certificate
 /// file.
-fn read(path: &Path, key: Option<&Path>) -> Result<CertificatePair, Failure> {
-    let unusable = |file: UnusableFile| Failure::configuration(file.to_string());
+fn read(path: &Path, key: Option<&Path>) -> Result<CertificatePair, CommandFailure> {
+    let unusable = |file: UnusableFile| CommandFailure::configuration(file.to_string());
     let found = certificate_files(path);
     let found = found.map_err(|why| unusable(CertificateError::Read(why).at(path)))?;
     let file = match &found[..] {
@@ -280,7 +281,7 @@ fn read(path: &Path, key: Option<&Path>) -> Result<CertificatePair, Failure> {
             let cause = format!("{} has {} certificate files", path.display(), found.len());
             let next =
                 format!("upload each by itself: tradewind certificate put {}", first.display());
-            return Err(Failure::usage(cause).next(next));
+            return Err(CommandFailure::usage(cause).next(next));
         }
     };
 
@@ -306,6 +307,6 @@ fn read(path: &Path, key: Option<&Path>) -> Result<CertificatePair, Failure> {
     })
 }
 
-fn normal(name: &str) -> String {
+fn normalise_name(name: &str) -> String {
     name.trim_end_matches('.').to_ascii_lowercase()
 }

@@ -13,9 +13,9 @@ use super::problem_text::{journal_entry, problem_line};
 use crate::cli::completion;
 use crate::cli::connection::ClientArguments;
 use crate::cli::values::{duration, rule_id};
-use crate::console::client::{Client, Fleet, NodeStatus};
+use crate::console::client::{FleetStatus, NodeStatus, OrchestratorClient};
 use crate::console::escape::one_line;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::http::read;
 use crate::console::output::{self, Format, say};
 
@@ -42,7 +42,7 @@ pub(crate) struct CheckArguments {
     client: ClientArguments,
 }
 
-pub(crate) async fn run(arguments: &CheckArguments) -> Result<(), Failure> {
+pub(crate) async fn run(arguments: &CheckArguments) -> Result<(), CommandFailure> {
     let CheckArguments { since, rule, client, .. } = arguments;
     let period = since.as_deref().map(duration).transpose()?;
     let rule = rule.as_deref().map(rule_id).transpose()?;
@@ -50,12 +50,12 @@ pub(crate) async fn run(arguments: &CheckArguments) -> Result<(), Failure> {
     if let Some(node) = client.node().await? {
         if period.is_some() || arguments.watch {
             let cause = "--since and --watch read the journal, which only orchestrators keep";
-            return Err(Failure::usage(cause).next("leave out --node and TRADEWIND_NODE"));
+            return Err(CommandFailure::usage(cause).next("leave out --node and TRADEWIND_NODE"));
         }
-        return arguments.show_open(Fleet::of_node(read(&node.get("/v1/fleet").await?)?));
+        return arguments.show_open(FleetStatus::of_node(read(&node.get("/v1/fleet").await?)?));
     }
 
-    let orchestrator = client.connect_or_name_nodes("check").await?;
+    let orchestrator = client.connect_or_suggest_node("check").await?;
     if let Some(id) = &rule {
         // A misspelt rule must not be reported as healthy. A deleted rule passes, because it still
         // has a history.
@@ -82,14 +82,14 @@ impl CheckArguments {
     }
 
     /// Counts the problems that make the command fail.
-    fn failures(&self, fleet: &Fleet) -> usize {
+    fn failures(&self, fleet: &FleetStatus) -> usize {
         let wholes = fleet.problems.iter().filter(|it| it.part_of.is_none());
         wholes
             .filter(|it| it.is_error() || self.fail_on_warning && it.severity == "warning")
             .count()
     }
 
-    fn show_open(&self, mut fleet: Fleet) -> Result<(), Failure> {
+    fn show_open(&self, mut fleet: FleetStatus) -> Result<(), CommandFailure> {
         if self.rule.is_some() {
             fleet.problems.retain(|it| self.includes(it));
             fleet.notices = fleet.problems.iter().filter_map(ProblemEntry::notice).collect();
@@ -133,11 +133,15 @@ impl CheckArguments {
             return Ok(());
         }
         let subject = self.rule.as_ref().map_or("the fleet".to_owned(), |id| format!("rule {id}"));
-        Err(Failure::not_met(format!("{subject} has {}", plural(failures, "problem")))
+        Err(CommandFailure::not_met(format!("{subject} has {}", plural(failures, "problem")))
             .next("tradewind status"))
     }
 
-    async fn show_period(&self, orchestrator: &Client, period: Duration) -> Result<(), Failure> {
+    async fn show_period(
+        &self,
+        orchestrator: &OrchestratorClient,
+        period: Duration,
+    ) -> Result<(), CommandFailure> {
         let mut fleet = orchestrator.nodes().await?;
         let mut problems = orchestrator.journal(period).await?;
 
@@ -163,14 +167,19 @@ impl CheckArguments {
         let noun = if self.fail_on_warning { "problem" } else { "error" };
         match self.failures(&fleet) {
             0 => Ok(()),
-            errors => {
-                Err(Failure::not_met(format!("{} in the last {since}", plural(errors, noun))))
-            }
+            errors => Err(CommandFailure::not_met(format!(
+                "{} in the last {since}",
+                plural(errors, noun)
+            ))),
         }
     }
 
     /// Prints the problems of this period, and then each change until Ctrl-C.
-    async fn watch(&self, mut orchestrator: Client, period: Duration) -> Result<(), Failure> {
+    async fn watch(
+        &self,
+        mut orchestrator: OrchestratorClient,
+        period: Duration,
+    ) -> Result<(), CommandFailure> {
         // Problems are compared by id, because their times differ between orchestrators.
         let latest = |problems: Vec<ProblemEntry>| {
             BTreeMap::from_iter(problems.into_iter().map(|it| (it.id.clone(), it)))
@@ -215,7 +224,7 @@ impl CheckArguments {
         }
     }
 
-    fn show_change(&self, problem: &ProblemEntry) -> Result<(), Failure> {
+    fn show_change(&self, problem: &ProblemEntry) -> Result<(), CommandFailure> {
         if !self.includes(problem) {
             return Ok(());
         }
@@ -225,7 +234,7 @@ impl CheckArguments {
     }
 }
 
-fn document(fleet: &Fleet) -> Value {
+fn document(fleet: &FleetStatus) -> Value {
     let errors =
         fleet.problems.iter().filter(|problem| problem.is_error() && problem.part_of.is_none());
     json!({

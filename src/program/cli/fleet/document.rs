@@ -2,29 +2,32 @@
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
-use tradewind_control::wire::fleet::selection::{FleetList, Selection};
+use tradewind_control::wire::fleet::selection::{FleetList, FleetSelection};
 
 use crate::cli::connection::ClientArguments;
-use crate::console::client::Client;
-use crate::console::failure::Failure;
+use crate::console::client::OrchestratorClient;
+use crate::console::failure::CommandFailure;
 use crate::console::http::{Http, read};
 
 pub(super) enum DocumentSource {
     Node(Box<Http>),
-    Orchestrator(Box<Client>),
+    Orchestrator(Box<OrchestratorClient>),
 }
 
 impl DocumentSource {
-    pub(super) async fn connect(client: &ClientArguments, command: &str) -> Result<Self, Failure> {
+    pub(super) async fn connect(
+        client: &ClientArguments,
+        command: &str,
+    ) -> Result<Self, CommandFailure> {
         Ok(match client.node().await? {
             Some(node) => DocumentSource::Node(Box::new(node)),
-            None => {
-                DocumentSource::Orchestrator(Box::new(client.connect_or_name_nodes(command).await?))
-            }
+            None => DocumentSource::Orchestrator(Box::new(
+                client.connect_or_suggest_node(command).await?,
+            )),
         })
     }
 
-    pub(super) async fn read(&self, selection: &Selection) -> Result<Value, Failure> {
+    pub(super) async fn read(&self, selection: &FleetSelection) -> Result<Value, CommandFailure> {
         match self {
             DocumentSource::Node(node) => node.get(&path(selection)).await,
             DocumentSource::Orchestrator(client) => client.fleet_selection(selection).await,
@@ -32,21 +35,20 @@ impl DocumentSource {
     }
 
     /// Fetches one rule with its targets and flows, as a list with a single entry.
-    pub(super) async fn rule(&self, id: &str) -> Result<FleetList, Failure> {
+    pub(super) async fn rule(&self, id: &str) -> Result<FleetList, CommandFailure> {
         let selection =
-            Selection { list: "rules".to_owned(), name: id.to_owned(), ..Default::default() };
+            FleetSelection { list: "rules".to_owned(), name: id.to_owned(), ..Default::default() };
         let list: FleetList = read(&self.read(&selection).await?)?;
 
         if list.rules.first().is_none_or(|rule| rule.id != id) {
-            return Err(
-                Failure::failed(format!("there is no rule {id}")).next("tradewind rule list")
-            );
+            return Err(CommandFailure::failed(format!("there is no rule {id}"))
+                .next("tradewind rule list"));
         }
         Ok(list)
     }
 }
 
-fn path(selection: &Selection) -> String {
+fn path(selection: &FleetSelection) -> String {
     let fields = json!(selection);
     let pairs = fields.as_object().into_iter().flatten().map(|(key, value)| {
         let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);

@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tradewind_control::wire::fleet::document::FleetDocument;
 use tradewind_control::wire::fleet::document::nodes::Drained;
-use tradewind_control::wire::fleet::region_drain::Regions;
+use tradewind_control::wire::fleet::region_drain::RegionStates;
 use tradewind_control::wire::rules::readiness;
 use tradewind_model::ids::RuleId;
 use tradewind_model::readiness::{READINESS_FORMAT, drain_rule_id};
@@ -20,10 +20,10 @@ use tradewind_rules::wire::document::rule_data_from_json;
 use super::drain_arguments::{DrainArguments, SubjectArguments};
 use super::nodes;
 use crate::cli::rules::apply::print_written;
-use crate::cli::rules::commit::{Options, Wait, commit};
+use crate::cli::rules::commit::{CommitOptions, Wait, commit};
 use crate::cli::rules::differences::HeldRules;
-use crate::console::client::{Client, Fleet, Write};
-use crate::console::failure::Failure;
+use crate::console::client::{ClientWrite, FleetStatus, OrchestratorClient};
+use crate::console::failure::CommandFailure;
 use crate::console::http::{Http, read};
 use crate::console::output::{Format, say};
 
@@ -37,8 +37,8 @@ const NODE_REFRESH_TIME: Duration = Duration::from_millis(1_500);
 const OLDER_RELEASE_UNKNOWN_FIELD: &str = "there is no field with the number";
 
 /// Where the rule of a drain is written.
-enum Destination {
-    Orchestrator(Box<Client>),
+enum DrainDestination {
+    Orchestrator(Box<OrchestratorClient>),
     Node(Box<Http>),
 }
 
@@ -52,19 +52,20 @@ pub(super) struct DrainStatus {
     requests_per_second: Option<f64>,
 }
 
-pub(crate) async fn drain(arguments: &DrainArguments) -> Result<(), Failure> {
+pub(crate) async fn drain(arguments: &DrainArguments) -> Result<(), CommandFailure> {
     let DrainArguments { subject, force, keep } = arguments;
     let Some(region) = &subject.region else { return subject.set_node_draining(true, *keep).await };
 
-    let destination = Destination::connect(subject).await?;
+    let destination = DrainDestination::connect(subject).await?;
     let held = destination.rules().await?;
-    let regions = Regions::new(&read(&destination.fleet_document().await?)?, &drained(&held));
+    let regions =
+        RegionStates::new(&read(&destination.fleet_document().await?)?, &drained_regions(&held));
 
     // Without an orchestrator, a node may know only the regions of its neighbours.
-    let is_at_node = matches!(destination, Destination::Node(_));
-    let found = regions
-        .find(region)
-        .map_err(|it| Failure::usage(it.cause).evidence(it.evidence).next("tradewind status"));
+    let is_at_node = matches!(destination, DrainDestination::Node(_));
+    let found = regions.find(region).map_err(|it| {
+        CommandFailure::usage(it.cause).evidence(it.evidence).next("tradewind status")
+    });
     let region = match found {
         Ok(known) => known,
         Err(_) if is_at_node && *force => region,
@@ -78,7 +79,7 @@ pub(crate) async fn drain(arguments: &DrainArguments) -> Result<(), Failure> {
 
     if !force {
         regions.check_another_serves(region).map_err(|refused| {
-            Failure::failed(refused.cause)
+            CommandFailure::failed(refused.cause)
                 .evidence(refused.evidence)
                 .next("put another region in service first, or add --force")
         })?;
@@ -114,16 +115,16 @@ pub(crate) async fn drain(arguments: &DrainArguments) -> Result<(), Failure> {
     Ok(())
 }
 
-pub(crate) async fn undrain(subject: &SubjectArguments) -> Result<(), Failure> {
+pub(crate) async fn undrain(subject: &SubjectArguments) -> Result<(), CommandFailure> {
     let Some(region) = &subject.region else {
         return subject.set_node_draining(false, false).await;
     };
 
-    let destination = Destination::connect(subject).await?;
-    let drained = drained(&destination.rules().await?);
+    let destination = DrainDestination::connect(subject).await?;
+    let drained = drained_regions(&destination.rules().await?);
     if !drained.iter().any(|name| name.eq_ignore_ascii_case(region)) {
         let list = if drained.is_empty() { "none".to_owned() } else { drained.join(", ") };
-        return Err(Failure::failed(format!("region {region} is not drained"))
+        return Err(CommandFailure::failed(format!("region {region} is not drained"))
             .evidence(format!("drained regions: {list}")));
     }
 
@@ -135,7 +136,10 @@ pub(crate) async fn undrain(subject: &SubjectArguments) -> Result<(), Failure> {
 }
 
 /// Returns the drained regions for `status -o json`, with the remaining request rate of each.
-pub(super) async fn status(client: &Client, fleet: &Fleet) -> Result<Vec<DrainStatus>, Failure> {
+pub(super) async fn status(
+    client: &OrchestratorClient,
+    fleet: &FleetStatus,
+) -> Result<Vec<DrainStatus>, CommandFailure> {
     if !fleet.problems.iter().any(|problem| problem.kind.as_deref() == Some("region_drained")) {
         return Ok(Vec::new());
     }
@@ -149,7 +153,7 @@ pub(super) async fn status(client: &Client, fleet: &Fleet) -> Result<Vec<DrainSt
 }
 
 impl SubjectArguments {
-    async fn set_node_draining(&self, draining: bool, keep: bool) -> Result<(), Failure> {
+    async fn set_node_draining(&self, draining: bool, keep: bool) -> Result<(), CommandFailure> {
         let name = self.name.as_deref().unwrap_or_default();
         let node =
             if self.client.has_node_flag() { self.client.node_to_write().await? } else { None };
@@ -157,10 +161,10 @@ impl SubjectArguments {
     }
 }
 
-impl Destination {
-    async fn connect(subject: &SubjectArguments) -> Result<Destination, Failure> {
+impl DrainDestination {
+    async fn connect(subject: &SubjectArguments) -> Result<DrainDestination, CommandFailure> {
         if let Some(node) = subject.client.node_to_write().await? {
-            return Ok(Destination::Node(Box::new(node)));
+            return Ok(DrainDestination::Node(Box::new(node)));
         }
 
         let client = subject.client.fleet.connect_to_write().await.map_err(|failure| {
@@ -169,20 +173,20 @@ impl Destination {
             }
             failure.next("write it at a node instead: add --node http://HOST:7500")
         })?;
-        Ok(Destination::Orchestrator(Box::new(client.with_note(subject.note.note()))))
+        Ok(DrainDestination::Orchestrator(Box::new(client.with_note(subject.note.note()))))
     }
 
-    async fn rules(&self) -> Result<HeldRules, Failure> {
+    async fn rules(&self) -> Result<HeldRules, CommandFailure> {
         match self {
-            Destination::Orchestrator(client) => HeldRules::of_orchestrator(client).await,
-            Destination::Node(node) => HeldRules::of_node(node).await,
+            DrainDestination::Orchestrator(client) => HeldRules::of_orchestrator(client).await,
+            DrainDestination::Node(node) => HeldRules::of_node(node).await,
         }
     }
 
-    async fn fleet_document(&self) -> Result<Value, Failure> {
+    async fn fleet_document(&self) -> Result<Value, CommandFailure> {
         match self {
-            Destination::Orchestrator(client) => client.fleet_document().await,
-            Destination::Node(node) => {
+            DrainDestination::Orchestrator(client) => client.fleet_document().await,
+            DrainDestination::Node(node) => {
                 node.get("/v1/fleet").await?;
                 tokio::time::sleep(NODE_REFRESH_TIME).await;
                 node.get("/v1/fleet").await
@@ -191,8 +195,8 @@ impl Destination {
     }
 
     /// Returns a warning if connected nodes are too old to accept a drain rule.
-    async fn older_nodes_warning(&self, region: &str) -> Result<Option<String>, Failure> {
-        let Destination::Orchestrator(client) = self else { return Ok(None) };
+    async fn older_nodes_warning(&self, region: &str) -> Result<Option<String>, CommandFailure> {
+        let DrainDestination::Orchestrator(client) = self else { return Ok(None) };
         let mut older = client.nodes().await?.nodes;
         older.retain(|node| node.connected && node.rule_format < READINESS_FORMAT);
 
@@ -220,18 +224,19 @@ impl Destination {
         id: RuleId,
         data: Option<Value>,
         subject: &SubjectArguments,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CommandFailure> {
         let format = subject.client.fleet.output;
         match self {
-            Destination::Orchestrator(client) => {
+            DrainDestination::Orchestrator(client) => {
                 let rule = data.map(|data| rule_data_from_json(id.as_str(), &data)).transpose();
-                let rule = rule.map_err(|problems| Failure::configuration(problems.to_string()))?;
+                let rule =
+                    rule.map_err(|problems| CommandFailure::configuration(problems.to_string()))?;
 
                 let wait = Some(Wait { share: 1.0, time: Some(PROPAGATION_TIMEOUT) });
-                let options = Options { format, dry_run: false, wait, staging: None };
-                commit(client, &[Write::new(id, rule.map(|rule| rule.data))], options).await
+                let options = CommitOptions { format, dry_run: false, wait, staging: None };
+                commit(client, &[ClientWrite::new(id, rule.map(|rule| rule.data))], options).await
             }
-            Destination::Node(node) => {
+            DrainDestination::Node(node) => {
                 let method = if data.is_some() { Method::POST } else { Method::DELETE };
                 let body = data.map(|data| json!({ "data": data }));
                 let path = format!("/v1/configuration/{id}");
@@ -244,21 +249,23 @@ impl Destination {
 
 /// Returns advice to upgrade if the orchestrator refused the write because it does not know the
 /// field `drain`.
-fn older_orchestrator(failure: &Failure) -> Option<Failure> {
+fn older_orchestrator(failure: &CommandFailure) -> Option<CommandFailure> {
     failure.summary().contains(OLDER_RELEASE_UNKNOWN_FIELD).then(|| {
-        Failure::failed("no region was drained: the orchestrator is of a release without drains")
-            .next("upgrade all orchestrators first")
+        CommandFailure::failed(
+            "no region was drained: the orchestrator is of a release without drains",
+        )
+        .next("upgrade all orchestrators first")
     })
 }
 
-fn rule_id(region: &str) -> Result<RuleId, Failure> {
+fn rule_id(region: &str) -> Result<RuleId, CommandFailure> {
     drain_rule_id(region).ok_or_else(|| {
-        Failure::usage(format!("rules cannot name the region {region:?}"))
+        CommandFailure::usage(format!("rules cannot name the region {region:?}"))
             .next("drain its nodes one by one: tradewind drain NODE")
     })
 }
 
-fn drained(held: &HeldRules) -> Vec<String> {
+fn drained_regions(held: &HeldRules) -> Vec<String> {
     held.iter().filter_map(|(id, data)| Some(readiness::drain(id, data)?.region)).collect()
 }
 
@@ -282,7 +289,7 @@ mod tests {
     #[test]
     fn only_an_unknown_field_leads_to_the_advice_to_upgrade() {
         let is_older = |evidence: &str| {
-            let failure = Failure::failed("the rules were not applied").evidence(evidence);
+            let failure = CommandFailure::failed("the rules were not applied").evidence(evidence);
             older_orchestrator(&failure).is_some()
         };
         assert!(is_older("unknown_key: there is no field with the number 17 here"));

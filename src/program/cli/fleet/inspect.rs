@@ -10,12 +10,15 @@ use crate::cli::connection::ClientArguments;
 use crate::cli::json::{list, word};
 use crate::cli::places;
 use crate::console::escape::one_line;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::http::{Http, read};
 use crate::console::output::{self, say};
 use crate::console::propagation::span;
 
-pub(crate) async fn latency(name: Option<&str>, client: &ClientArguments) -> Result<(), Failure> {
+pub(crate) async fn latency(
+    name: Option<&str>,
+    client: &ClientArguments,
+) -> Result<(), CommandFailure> {
     let value = node(name, client).await?.get("/v1/latency-info?places=true").await?;
     let by_rule: BTreeMap<String, Vec<PlaceEntry>> = read(&value["places"]).unwrap_or_default();
 
@@ -64,7 +67,7 @@ fn latency_rows(target: &str, row: &Value) -> Vec<Vec<String>> {
 pub(crate) async fn neighbours(
     name: Option<&str>,
     client: &ClientArguments,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     let value = node(name, client).await?.get("/v1/neighbours").await?;
     output::print(client.fleet.output, &value, || {
         let rows = list(&value).iter().map(|one| {
@@ -80,7 +83,7 @@ pub(crate) async fn neighbours(
 }
 
 /// Returns a client for the named node, or for any node if there is no name.
-async fn node(name: Option<&str>, client: &ClientArguments) -> Result<Http, Failure> {
+async fn node(name: Option<&str>, client: &ClientArguments) -> Result<Http, CommandFailure> {
     match name {
         None => client.any_node().await,
         Some(name) => client.fleet.node_at(name).await,
@@ -92,7 +95,7 @@ async fn node(name: Option<&str>, client: &ClientArguments) -> Result<Http, Fail
 pub(crate) async fn healthcheck(
     node: Option<&str>,
     orchestrator: Option<&str>,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     // `--orchestrator` takes precedence, because `node` may only come from `TRADEWIND_NODE`.
     let asked: Vec<&str> = match (node, orchestrator) {
         (_, Some(orchestrator)) => vec![orchestrator],
@@ -100,7 +103,7 @@ pub(crate) async fn healthcheck(
         (None, None) => vec!["http://127.0.0.1:7500", "http://127.0.0.1:7401"],
     };
 
-    let mut last = Failure::failed("no URL was given");
+    let mut last = CommandFailure::failed("no URL was given");
     for url in asked {
         match Http::new(url, None).call(Method::GET, "/readyz", None).await {
             Ok(answer) if answer.status == StatusCode::OK => {
@@ -109,7 +112,7 @@ pub(crate) async fn healthcheck(
             }
             Ok(answer) => {
                 let why = String::from_utf8_lossy(&answer.body).trim_end().to_string();
-                return Err(Failure::failed(format!("{url} is not ready")).evidence(why));
+                return Err(CommandFailure::failed(format!("{url} is not ready")).evidence(why));
             }
             Err(failure) => last = failure,
         }

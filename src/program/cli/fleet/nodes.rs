@@ -8,7 +8,7 @@ use tradewind_control::wire::peer::json::status::StatusDocument;
 use crate::cli::access::groups;
 use crate::cli::completion;
 use crate::cli::connection::FleetArguments;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::http::{Http, read};
 use crate::console::output;
 
@@ -31,7 +31,7 @@ pub(crate) async fn drain(
     node: Option<Http>,
     draining: bool,
     keep: bool,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     let kept = match node {
         Some(node) => drain_at(&node, name, draining, keep).await?,
         None => client.connect_to_write().await?.set_draining(name, draining, keep).await?,
@@ -39,7 +39,7 @@ pub(crate) async fn drain(
     if keep && !kept {
         let cause = format!("{name} is out of service, but only until it restarts");
         return Err(
-            Failure::failed(cause).next("upgrade the node and the orchestrators for --keep")
+            CommandFailure::failed(cause).next("upgrade the node and the orchestrators for --keep")
         );
     }
 
@@ -57,11 +57,16 @@ pub(crate) async fn drain(
 }
 
 /// Sends the drain or undrain directly to the node. Returns whether the drain survives a restart.
-async fn drain_at(node: &Http, name: &str, draining: bool, keep: bool) -> Result<bool, Failure> {
+async fn drain_at(
+    node: &Http,
+    name: &str,
+    draining: bool,
+    keep: bool,
+) -> Result<bool, CommandFailure> {
     let status: StatusDocument = read(&node.get("/v1/status").await?)?;
     if status.node != name {
         let cause = format!("--node leads to {:?}, and not to {name}", status.node);
-        return Err(Failure::usage(cause)
+        return Err(CommandFailure::usage(cause)
             .next(format!("name the peer port of {name}, or leave out --node")));
     }
 
@@ -69,7 +74,7 @@ async fn drain_at(node: &Http, name: &str, draining: bool, keep: bool) -> Result
     Ok(node.json(Method::POST, &path, None).await?["kept"] == true)
 }
 
-pub(crate) async fn forget(arguments: &ForgetArguments) -> Result<(), Failure> {
+pub(crate) async fn forget(arguments: &ForgetArguments) -> Result<(), CommandFailure> {
     let ForgetArguments { name, group, client } = arguments;
     if let Some(group) = group {
         return groups::forget(group, client).await;

@@ -7,11 +7,11 @@ use serde_json::json;
 use tradewind_control::wire::fleet::document::problems::Silence;
 use tradewind_control::wire::paging::SilenceScope;
 
-use crate::cli::author::login;
+use crate::cli::author::default_author;
 use crate::cli::completion;
 use crate::cli::connection::FleetArguments;
 use crate::cli::values::duration;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::output;
 
 #[derive(Debug, Subcommand)]
@@ -19,7 +19,7 @@ pub(crate) enum SilenceCommand {
     /// Begin a silence, or replace one; `check` still lists its problems
     Add {
         #[command(flatten)]
-        subject: Subject,
+        subject: PagingArguments,
         /// How long it lasts, up to 30d
         #[arg(long = "for", value_name = "DURATION", default_value = "1h")]
         lasts: String,
@@ -32,7 +32,7 @@ pub(crate) enum SilenceCommand {
     /// End a silence now
     Remove {
         #[command(flatten)]
-        subject: Subject,
+        subject: PagingArguments,
         #[command(flatten)]
         client: FleetArguments,
     },
@@ -42,7 +42,7 @@ pub(crate) enum SilenceCommand {
 
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
-pub(crate) struct Subject {
+pub(crate) struct PagingArguments {
     /// The id of a problem from `check --since 1h`, such as node_gone:fra1, or a whole kind
     problem: Option<String>,
     /// All problems of this rule
@@ -59,7 +59,7 @@ pub(crate) enum NotifyCommand {
     Test(FleetArguments),
 }
 
-pub(crate) async fn silence(command: &SilenceCommand) -> Result<(), Failure> {
+pub(crate) async fn silence(command: &SilenceCommand) -> Result<(), CommandFailure> {
     match command {
         SilenceCommand::Add { subject, lasts, reason, client } => {
             add(subject, duration(lasts)?, reason, client).await
@@ -91,13 +91,15 @@ pub(crate) async fn silence(command: &SilenceCommand) -> Result<(), Failure> {
 
 /// Adds a silence, and lists the open problems that it covers, so that a misspelt id is noticed.
 async fn add(
-    subject: &Subject,
+    subject: &PagingArguments,
     lasts: Duration,
     reason: &str,
     client: &FleetArguments,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     if lasts.is_zero() {
-        return Err(Failure::usage("--for is 0").next("to end a silence: tradewind silence remove"));
+        return Err(
+            CommandFailure::usage("--for is 0").next("to end a silence: tradewind silence remove")
+        );
     }
 
     let orchestrator = client.connect_to_write().await?;
@@ -120,26 +122,30 @@ async fn add(
     output::print(client.output, &json!(silence), || output::lines(lines))
 }
 
-pub(crate) async fn notify(NotifyCommand::Test(client): &NotifyCommand) -> Result<(), Failure> {
+pub(crate) async fn notify(
+    NotifyCommand::Test(client): &NotifyCommand,
+) -> Result<(), CommandFailure> {
     client.connect_to_write().await?.test_notification().await?;
     output::print(client.output, &json!({ "delivered": true }), || {
         "the receiver has accepted the test".to_owned()
     })
 }
 
-impl Subject {
+impl PagingArguments {
     fn silence(&self, reason: &str) -> Silence {
         let (scope, name) = match self {
-            Subject { rule: Some(id), .. } => (SilenceScope::Rule, id.clone()),
-            Subject { node: Some(name), .. } => (SilenceScope::Node, name.clone()),
-            Subject { problem, .. } => (SilenceScope::Problem, problem.clone().unwrap_or_default()),
+            PagingArguments { rule: Some(id), .. } => (SilenceScope::Rule, id.clone()),
+            PagingArguments { node: Some(name), .. } => (SilenceScope::Node, name.clone()),
+            PagingArguments { problem, .. } => {
+                (SilenceScope::Problem, problem.clone().unwrap_or_default())
+            }
         };
 
         Silence {
             scope: scope.as_str().to_owned(),
             name,
             reason: reason.to_owned(),
-            author: login(),
+            author: default_author(),
             ..Silence::default()
         }
     }

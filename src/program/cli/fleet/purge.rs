@@ -7,14 +7,14 @@ use tradewind_control::wire::purges::request::PurgeFields;
 use tradewind_model::text::plural::plural;
 use tradewind_rules::schema::quantity::parse_duration;
 
-use crate::cli::author::login;
+use crate::cli::author::default_author;
 use crate::cli::connection::ClientArguments;
 use crate::cli::json::word;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::output;
 
 /// The advice for a purge that fails at the orchestrator.
-const AT_A_NODE: &str = "purge at any node instead: add --node http://HOST:7500";
+const PURGE_AT_NODE_ADVICE: &str = "purge at any node instead: add --node http://HOST:7500";
 
 #[derive(Debug, Args)]
 pub(crate) struct PurgeArguments {
@@ -56,7 +56,7 @@ pub(crate) struct PurgeArguments {
     client: ClientArguments,
 }
 
-pub(crate) async fn run(arguments: &PurgeArguments) -> Result<(), Failure> {
+pub(crate) async fn run(arguments: &PurgeArguments) -> Result<(), CommandFailure> {
     let client = &arguments.client;
     if arguments.list {
         return list(client).await;
@@ -64,7 +64,7 @@ pub(crate) async fn run(arguments: &PurgeArguments) -> Result<(), Failure> {
 
     let fields = arguments.fields()?;
     let request = fields.parse().map_err(|invalid| {
-        Failure::usage(invalid.to_string()).next(
+        CommandFailure::usage(invalid.to_string()).next(
             "tradewind purge URL, or tradewind purge --host HOST with --prefix PATH, --tag TAG or --all",
         )
     })?;
@@ -73,7 +73,11 @@ pub(crate) async fn run(arguments: &PurgeArguments) -> Result<(), Failure> {
         Some(node) => node.json(Method::POST, "/v1/purge", Some(&json!(fields))).await?,
         None => {
             let orchestrator = client.fleet.connect_to_write().await.map_err(suggest_node)?;
-            orchestrator.purge(fields).await.map_err(|failure| failure.or_next(AT_A_NODE))?.json()
+            orchestrator
+                .purge(fields)
+                .await
+                .map_err(|failure| failure.or_next(PURGE_AT_NODE_ADVICE))?
+                .json()
         }
     };
 
@@ -88,7 +92,7 @@ pub(crate) async fn run(arguments: &PurgeArguments) -> Result<(), Failure> {
     let progress = &answer["progress"];
     if progress["complete"] == false {
         let cause = format!("{} did not confirm the purge in time", nodes(progress, "waiting"));
-        return Err(Failure::not_met(cause).next(
+        return Err(CommandFailure::not_met(cause).next(
             "the purge is still on its way to them; see `tradewind status` for their state",
         ));
     }
@@ -96,10 +100,10 @@ pub(crate) async fn run(arguments: &PurgeArguments) -> Result<(), Failure> {
 }
 
 impl PurgeArguments {
-    fn fields(&self) -> Result<PurgeFields, Failure> {
+    fn fields(&self) -> Result<PurgeFields, CommandFailure> {
         let timeout = self.timeout.as_deref().map(parse_duration).transpose();
         let timeout =
-            timeout.map_err(|flaw| Failure::usage(format!("--timeout: {}", flaw.detail)))?;
+            timeout.map_err(|flaw| CommandFailure::usage(format!("--timeout: {}", flaw.detail)))?;
         // A timeout of 0 selects the default, so an explicit timeout is at least 1 ms.
         let timeout_ms = timeout.map_or(0, |timeout| timeout.as_millis().max(1));
 
@@ -112,7 +116,7 @@ impl PurgeArguments {
             soft: self.soft,
             wait: self.wait,
             timeout_ms: u32::try_from(timeout_ms).unwrap_or(u32::MAX),
-            author: self.author.clone().unwrap_or_else(login),
+            author: self.author.clone().unwrap_or_else(default_author),
         })
     }
 }
@@ -126,11 +130,11 @@ fn with_scheme(url: &str) -> String {
     }
 }
 
-fn suggest_node(failure: Failure) -> Failure {
+fn suggest_node(failure: CommandFailure) -> CommandFailure {
     if failure.is_usage() {
         return failure;
     }
-    failure.next(AT_A_NODE)
+    failure.next(PURGE_AT_NODE_ADVICE)
 }
 
 fn summary(purges: usize, answer: &Value) -> String {
@@ -169,10 +173,10 @@ fn nodes(progress: &Value, state: &str) -> String {
     format!("{} ({})", plural(count, "node"), names.join(", "))
 }
 
-async fn list(client: &ClientArguments) -> Result<(), Failure> {
+async fn list(client: &ClientArguments) -> Result<(), CommandFailure> {
     let purges = match client.node().await? {
         Some(node) => node.get("/v1/purges").await?["purges"].take(),
-        None => client.connect_or_name_nodes("purge --list").await?.purges().await?,
+        None => client.connect_or_suggest_node("purge --list").await?.purges().await?,
     };
 
     output::print(client.fleet.output, &json!({ "purges": purges }), || {

@@ -11,9 +11,9 @@ use super::problem_text::problem_line;
 use crate::cli::access::groups;
 use crate::cli::completion;
 use crate::cli::connection::{ClientArguments, FleetArguments};
-use crate::console::client::Fleet;
+use crate::console::client::FleetStatus;
 use crate::console::escape::one_line;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::http::read;
 use crate::console::output;
 use crate::console::propagation::{propagation_json, propagation_text};
@@ -30,7 +30,7 @@ pub(crate) struct StatusArguments {
     pub(crate) client: ClientArguments,
 }
 
-pub(crate) async fn status(arguments: &StatusArguments) -> Result<(), Failure> {
+pub(crate) async fn status(arguments: &StatusArguments) -> Result<(), CommandFailure> {
     let StatusArguments { name, all, client } = arguments;
     if name.is_none()
         && let Some(node) = client.node().await?
@@ -47,12 +47,12 @@ pub(crate) async fn status(arguments: &StatusArguments) -> Result<(), Failure> {
         };
 
         return output::print(client.fleet.output, &value, || {
-            let known = known.map(|known| fleet_text(&Fleet::of_node(known), *all) + "\n\n");
+            let known = known.map(|known| fleet_text(&FleetStatus::of_node(known), *all) + "\n\n");
             known.unwrap_or_default() + &node_status::text(&status)
         });
     }
 
-    let orchestrator = client.connect_or_name_nodes("status").await?;
+    let orchestrator = client.connect_or_suggest_node("status").await?;
     let mut fleet = orchestrator.nodes().await?;
     let drained_regions = super::drain::status(&orchestrator, &fleet).await?;
     if let Some(name) = name {
@@ -72,21 +72,21 @@ pub(crate) async fn status(arguments: &StatusArguments) -> Result<(), Failure> {
 }
 
 /// Reduces `fleet` to one node and its problems. Fails if there is no such node.
-fn keep_only(fleet: &mut Fleet, name: &str) -> Result<(), Failure> {
+fn keep_only(fleet: &mut FleetStatus, name: &str) -> Result<(), CommandFailure> {
     fleet.nodes.retain(|node| node.node == name);
     fleet.problems.retain(|problem| problem.node.as_deref() == Some(name));
     fleet.groups.clear();
 
     if fleet.nodes.is_empty() {
         let cause = format!("the fleet has no node {name}");
-        return Err(Failure::failed(cause).next("tradewind status --all"));
+        return Err(CommandFailure::failed(cause).next("tradewind status --all"));
     }
     Ok(())
 }
 
 /// Formats the tables of nodes and groups, the revision and the problems. With `all`, lists every
 /// node of each group.
-fn fleet_text(fleet: &Fleet, all: bool) -> String {
+fn fleet_text(fleet: &FleetStatus, all: bool) -> String {
     let rows: Vec<_> = fleet.nodes.iter().filter(|node| all || !is_summarised(node)).collect();
     let mut tables = Vec::new();
     if !rows.is_empty() || fleet.groups.is_empty() {
@@ -114,7 +114,7 @@ fn fleet_text(fleet: &Fleet, all: bool) -> String {
 pub(crate) async fn propagation(
     rule: Option<&str>,
     client: &FleetArguments,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     let state = client.connect().await?.propagation(0, rule.unwrap_or_default()).await?;
     output::print(client.output, &propagation_json(&state), || {
         let revision = state.position.unwrap_or_default().revision;

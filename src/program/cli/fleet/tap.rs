@@ -9,7 +9,7 @@ use crate::cli::completion;
 use crate::cli::connection::ClientArguments;
 use crate::cli::json::{encode, word};
 use crate::console::escape::one_line;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::output::{self, Format};
 
 #[derive(Debug, Args)]
@@ -34,8 +34,8 @@ pub(crate) struct TapArguments {
 }
 
 /// Shows requests until Ctrl-C.
-pub(crate) async fn run(arguments: &TapArguments) -> Result<(), Failure> {
-    let nodes = arguments.client.nodes(NODES).await?;
+pub(crate) async fn run(arguments: &TapArguments) -> Result<(), CommandFailure> {
+    let nodes = arguments.client.nodes(MAX_NODES).await?;
 
     let mut path = format!("/v1/requests?rate={}", arguments.rate.div_ceil(nodes.len()));
     let client = arguments.client_network.map(|network| network.to_string());
@@ -51,7 +51,7 @@ pub(crate) async fn run(arguments: &TapArguments) -> Result<(), Failure> {
         }
     }
 
-    let (requests, mut received) = mpsc::channel(WAITING);
+    let (requests, mut received) = mpsc::channel(QUEUE_CAPACITY);
     let mut following = tokio::task::JoinSet::new();
     for (name, node) in nodes {
         let requests = requests.clone();
@@ -68,7 +68,7 @@ pub(crate) async fn run(arguments: &TapArguments) -> Result<(), Failure> {
     }
     drop(requests);
 
-    let mut last = Failure::failed("the nodes have ended");
+    let mut last = CommandFailure::failed("the nodes have ended");
     loop {
         tokio::select! {
             Some(request) = received.recv() => show(&request, arguments.client.fleet.output)?,
@@ -89,7 +89,7 @@ fn network(text: &str) -> Result<Network, &'static str> {
 }
 
 /// Prints a request. In the table format, this is one line, cut to the width of the terminal.
-fn show(request: &Value, format: Format) -> Result<(), Failure> {
+fn show(request: &Value, format: Format) -> Result<(), CommandFailure> {
     output::print_event(format, request, || {
         let width = output::terminal().map_or(usize::MAX, |(columns, _)| columns.into());
         line(request).chars().take(width).collect()
@@ -156,9 +156,9 @@ fn refusal(request: &Value) -> Option<String> {
 }
 
 /// The maximum number of nodes to sample.
-const NODES: usize = 100;
+const MAX_NODES: usize = 100;
 /// The capacity of the queue of requests to print.
-const WAITING: usize = 256;
+const QUEUE_CAPACITY: usize = 256;
 
 #[cfg(test)]
 mod tests {

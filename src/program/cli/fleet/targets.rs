@@ -4,7 +4,9 @@ use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use serde_json::json;
 use tradewind_control::wire::fleet::document::traffic::TargetEntry;
-use tradewind_control::wire::fleet::selection::{FleetList, MAX_LIMIT, Selection, TARGET_STATES};
+use tradewind_control::wire::fleet::selection::{
+    FleetList, FleetSelection, MAX_LIMIT, TARGET_STATES,
+};
 use tradewind_engine::fleet::problem::named;
 use tradewind_model::text::plural::plural;
 
@@ -12,7 +14,7 @@ use super::document::DocumentSource;
 use super::figures::{connection_table, millis, number, percent};
 use crate::cli::completion;
 use crate::cli::connection::ClientArguments;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::http::read;
 use crate::console::output;
 use crate::console::propagation::span;
@@ -46,7 +48,7 @@ fn state_parser() -> impl TypedValueParser<Value = String> {
     })
 }
 
-pub(crate) async fn run(arguments: TargetsArguments) -> Result<(), Failure> {
+pub(crate) async fn run(arguments: TargetsArguments) -> Result<(), CommandFailure> {
     let TargetsArguments { rule, region, state, replicas, client } = arguments;
     let source = DocumentSource::connect(&client, "targets").await?;
     if let Some(rule) = &rule
@@ -54,17 +56,17 @@ pub(crate) async fn run(arguments: TargetsArguments) -> Result<(), Failure> {
     {
         let why = format!("{rule} only fills a pool, and takes no requests itself");
         return Err(
-            Failure::failed(why).next("name a rule that uses the pool, or leave out --rule")
+            CommandFailure::failed(why).next("name a rule that uses the pool, or leave out --rule")
         );
     }
 
-    let selection = Selection {
+    let selection = FleetSelection {
         list: "targets".to_owned(),
         rule: rule.unwrap_or_default(),
         region,
         state: state.unwrap_or_default(),
         limit: MAX_LIMIT,
-        ..Selection::default()
+        ..FleetSelection::default()
     };
     let upgrade = "servers up to 0.3.0 cannot list targets: upgrade this one, or use tradewind top";
     let list = source.read(&selection).await.and_then(|json| read(&json));

@@ -6,7 +6,7 @@ use clap::Args;
 use serde_json::json;
 use tradewind_control::wire::fleet::document::FleetDocument;
 use tradewind_control::wire::fleet::document::traffic::{Figures, TargetEntry};
-use tradewind_control::wire::fleet::selection::{FleetList, Selection};
+use tradewind_control::wire::fleet::selection::{FleetList, FleetSelection};
 use tradewind_model::reports::cache_traffic::CacheResult;
 
 use super::document::DocumentSource;
@@ -14,7 +14,7 @@ use super::figures::{connection_table, millis, number, percent};
 use crate::cli::completion;
 use crate::cli::connection::ClientArguments;
 use crate::console::escape::one_line;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::http::read;
 use crate::console::output::{self, Format, say};
 
@@ -28,15 +28,17 @@ pub(crate) struct TopArguments {
 }
 
 /// Shows the traffic until Ctrl-C. Prints it only once if the output is not a terminal.
-pub(crate) async fn run(TopArguments { rule, client }: &TopArguments) -> Result<(), Failure> {
+pub(crate) async fn run(
+    TopArguments { rule, client }: &TopArguments,
+) -> Result<(), CommandFailure> {
     let source = DocumentSource::connect(client, "top").await?;
     let format = client.fleet.output;
     let screen = output::terminal();
 
     loop {
-        let mut json = source.read(&Selection::default()).await?;
+        let mut json = source.read(&FleetSelection::default()).await?;
         if let Some(id) = rule {
-            json = json!(of_rule(read(&json)?, id, source.rule(id).await?));
+            json = json!(narrow_to_rule(read(&json)?, id, source.rule(id).await?));
         }
 
         if format != Format::Table {
@@ -50,13 +52,13 @@ pub(crate) async fn run(TopArguments { rule, client }: &TopArguments) -> Result<
         // The escape sequences move the cursor to the top left corner and clear the screen.
         print!("\x1b[H\x1b[2J");
         say!("{}", first_lines(&text(&document), output::terminal().unwrap_or(screen)));
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(REFRESH_INTERVAL).await;
     }
 }
 
 /// Narrows the fleet document to the rule `id`. `list` supplies that rule's figures, targets and
 /// flows.
-fn of_rule(fleet: FleetDocument, id: &str, list: FleetList) -> FleetDocument {
+fn narrow_to_rule(fleet: FleetDocument, id: &str, list: FleetList) -> FleetDocument {
     let FleetDocument { at, window_ms, detached, mut problems, mut refusals, mut cache, .. } =
         fleet;
     let FleetList { rules, targets, flows, .. } = list;
@@ -104,7 +106,7 @@ fn text(document: &FleetDocument) -> String {
     if let Some(why) = &document.detached {
         text.push_str(&format!("\nthis node and its neighbours only: {}", one_line(why)));
     }
-    for problem in document.problems.iter().filter(|it| it.part_of.is_none()).take(PROBLEMS) {
+    for problem in document.problems.iter().filter(|it| it.part_of.is_none()).take(MAX_PROBLEMS) {
         text.push_str(&format!("\n{}: {}", problem.severity, one_line(&problem.text)));
     }
 
@@ -121,13 +123,13 @@ fn text(document: &FleetDocument) -> String {
     targets.sort_by(|a, b| {
         (a.state == "ok").cmp(&(b.state == "ok")).then(rate(b).total_cmp(&rate(a)))
     });
-    let rows = targets.into_iter().take(ROWS).map(|target| {
+    let rows = targets.into_iter().take(MAX_ROWS).map(|target| {
         let TargetEntry { url, region, state, detail, .. } = target;
         vec![url.clone(), region.clone(), number(Some(rate(target))), state.clone(), detail.clone()]
     });
     append(&mut text, &["TARGET", "REGION", "REQ/S", "STATE", ""], rows.collect());
 
-    let rows = document.rules.iter().take(ROWS).map(|rule| {
+    let rows = document.rules.iter().take(MAX_ROWS).map(|rule| {
         let [rate, failed, refused, _, p99, abandoned]: [String; 6] =
             figure_cells(&rule.figures).try_into().unwrap_or_default();
         vec![format!("{} v{}", rule.id, rule.version), rate, failed, refused, p99, abandoned]
@@ -135,7 +137,7 @@ fn text(document: &FleetDocument) -> String {
     append(&mut text, &["RULE", "REQ/S", "FAILED", "REFUSED", "P99", "ABANDONED"], rows.collect());
 
     let connections = document.rules.iter().map(|rule| (&rule.id, rule.connections));
-    text.push_str(&connection_table("CONNECTIONS OF", connections, ROWS));
+    text.push_str(&connection_table("CONNECTIONS OF", connections, MAX_ROWS));
 
     append(&mut text, &["REFUSED FOR", "BY", "REQ/S"], refusal_rows(document));
     let heading = ["CACHE OF", "REQ/S", "FROM CACHE", "STALE", "NOT STORED"];
@@ -183,7 +185,7 @@ fn figure_cells(figures: &Figures) -> Vec<String> {
 
 /// The most frequent causes of refusals, each with the rule or site that decided.
 fn refusal_rows(document: &FleetDocument) -> Vec<Vec<String>> {
-    let rows = document.refusals.iter().take(ROWS).map(|refusal| {
+    let rows = document.refusals.iter().take(MAX_ROWS).map(|refusal| {
         let by = refusal.rule.as_deref().unwrap_or("-").to_owned();
         vec![refusal.cause.clone(), by, number(Some(refusal.requests_per_second))]
     });
@@ -192,7 +194,7 @@ fn refusal_rows(document: &FleetDocument) -> Vec<Vec<String>> {
 
 /// The rules with a cache, each with the most frequent reason why its responses are not stored.
 fn cache_rows(document: &FleetDocument) -> Vec<Vec<String>> {
-    let rows = document.cache.iter().flat_map(|cache| &cache.rules).take(ROWS).map(|rule| {
+    let rows = document.cache.iter().flat_map(|cache| &cache.rules).take(MAX_ROWS).map(|rule| {
         let unstored = match &rule.unstored {
             Some(it) => format!("{} {}", percent(Some(it.share)), one_line(&it.reason)),
             None => "-".to_owned(),
@@ -216,10 +218,10 @@ fn append(text: &mut String, heading: &[&str], rows: Vec<Vec<String>>) {
     }
 }
 
-const INTERVAL: Duration = Duration::from_secs(1);
-const PROBLEMS: usize = 5;
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_PROBLEMS: usize = 5;
 /// The maximum number of rows in a table. The table of regions has no limit.
-const ROWS: usize = 10;
+const MAX_ROWS: usize = 10;
 
 #[cfg(test)]
 mod tests {

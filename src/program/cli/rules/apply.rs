@@ -9,22 +9,22 @@ use tradewind_model::text::plural::plural;
 use tradewind_rules::wire::document::{ParsedRule, rule_data_to_json};
 
 use super::arguments::ApplyArguments;
-use super::commit::{Options, commit};
+use super::commit::{CommitOptions, commit};
 use super::differences::{HeldRules, NOT_IN_FILES, print_difference};
-use super::rule_files::{Parsed, RulePaths, read, warn, warn_of_protected_auth_services};
+use super::rule_files::{ParsedFiles, RulePaths, read, warn, warn_of_protected_auth_services};
 use super::site_effects::SiteEffects;
 use super::{empty_lists, never_matching};
-use crate::console::client::Write;
+use crate::console::client::ClientWrite;
 use crate::console::confirm::confirm;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::http::Http;
 use crate::console::output::{self, Format, say};
 
-pub(crate) fn validate(paths: &RulePaths) -> Result<(), Failure> {
+pub(crate) fn validate(paths: &RulePaths) -> Result<(), CommandFailure> {
     let rules = read(&paths.all()?)?;
     let written = rules.iter().map(|rule| (&rule.id, Some(&rule.data))).collect();
     check_health_checks(&written, &[], |_| None)
-        .map_err(|why| Failure::configuration(why.to_string()))?;
+        .map_err(|why| CommandFailure::configuration(why.to_string()))?;
 
     warn(&rules);
     warn_of_protected_auth_services(&rules);
@@ -35,13 +35,13 @@ pub(crate) fn validate(paths: &RulePaths) -> Result<(), Failure> {
     Ok(())
 }
 
-pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
-    let Parsed { rules, empty_lists, .. } = arguments.what.rules().await?;
+pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), CommandFailure> {
+    let ParsedFiles { rules, empty_lists, .. } = arguments.what.rules().await?;
     if rules.is_empty() {
-        return Err(Failure::usage("the input contains no rule"));
+        return Err(CommandFailure::usage("the input contains no rule"));
     }
     if arguments.if_version.is_some() && rules.len() != 1 {
-        return Err(Failure::usage("--if-version goes with exactly one rule"));
+        return Err(CommandFailure::usage("--if-version goes with exactly one rule"));
     }
     warn(&rules);
 
@@ -51,7 +51,7 @@ pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
     if let Some(node) = arguments.what.client.node_to_write().await? {
         if staging.as_ref().is_some_and(|staging| !staging.by_prefix) {
             let cause = "--rollout needs an orchestrator: a node cannot compare itself with others";
-            return Err(Failure::usage(cause).next("leave out --node or --rollout"));
+            return Err(CommandFailure::usage(cause).next("leave out --node or --rollout"));
         }
         arguments.wait.refuse_at_node()?;
 
@@ -65,11 +65,11 @@ pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
     let format = arguments.what.client.fleet.output;
     let shows_changes = arguments.dry_run && format == Format::Table;
 
-    let put = |rule: &ParsedRule| Write {
+    let put = |rule: &ParsedRule| ClientWrite {
         expected: arguments.if_version,
-        ..Write::new(rule.id.clone(), Some(rule.data.clone()))
+        ..ClientWrite::new(rule.id.clone(), Some(rule.data.clone()))
     };
-    let mut writes: Vec<Write> = rules.iter().map(put).collect();
+    let mut writes: Vec<ClientWrite> = rules.iter().map(put).collect();
 
     let mut differences = Vec::new();
     let mut effects = SiteEffects::default();
@@ -90,7 +90,8 @@ pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
     effects.warn();
     effects.print(format);
 
-    commit(&client, &writes, Options { format, dry_run: arguments.dry_run, wait, staging }).await?;
+    commit(&client, &writes, CommitOptions { format, dry_run: arguments.dry_run, wait, staging })
+        .await?;
     if !arguments.dry_run {
         never_matching::check_after(&client, &rules).await?;
     }
@@ -105,16 +106,19 @@ fn has_sites(rules: &[ParsedRule]) -> bool {
 }
 
 /// Lists the rules that `--prune` would delete, and asks for confirmation.
-fn confirm_deletions(gone: &[Write], arguments: &ApplyArguments) -> Result<(), Failure> {
+fn confirm_deletions(
+    gone: &[ClientWrite],
+    arguments: &ApplyArguments,
+) -> Result<(), CommandFailure> {
     if gone.is_empty() || arguments.yes || arguments.dry_run {
         return Ok(());
     }
 
-    for write in gone.iter().take(DELETIONS) {
+    for write in gone.iter().take(MAX_LISTED_DELETIONS) {
         eprintln!("{}   v{}   not in the files", write.id, write.expected.unwrap_or(0));
     }
-    if gone.len() > DELETIONS {
-        eprintln!("{} more; `tradewind diff --prune` lists all", gone.len() - DELETIONS);
+    if gone.len() > MAX_LISTED_DELETIONS {
+        eprintln!("{} more; `tradewind diff --prune` lists all", gone.len() - MAX_LISTED_DELETIONS);
     }
 
     let noun = if gone.len() == 1 { "rule" } else { "rules" };
@@ -126,12 +130,12 @@ async fn apply_at(
     node: &Http,
     rules: &[ParsedRule],
     arguments: &ApplyArguments,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     let mut body = Map::new();
     for rule in rules {
         let data = rule_data_to_json(&rule.data)
             .map(|data| json!({ "data": data }))
-            .map_err(|problems| Failure::configuration(problems.to_string()))?;
+            .map_err(|problems| CommandFailure::configuration(problems.to_string()))?;
         body.insert(rule.id.to_string(), data);
     }
 
@@ -161,7 +165,7 @@ async fn apply_at(
 }
 
 /// Prints a node's response to a write, and its warnings.
-pub(crate) fn print_written(answer: &Value, format: Format) -> Result<(), Failure> {
+pub(crate) fn print_written(answer: &Value, format: Format) -> Result<(), CommandFailure> {
     for (id, one) in answer["results"].as_object().into_iter().flatten() {
         let warnings = one["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str);
         for warning in warnings {
@@ -196,4 +200,4 @@ pub(crate) fn condition(version: u64) -> (HeaderName, String) {
 }
 
 /// The maximum number of rules that the confirmation of `--prune` lists.
-const DELETIONS: usize = 100;
+const MAX_LISTED_DELETIONS: usize = 100;

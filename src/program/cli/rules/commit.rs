@@ -10,8 +10,10 @@ use tradewind_model::text::plural::plural;
 use tradewind_rules::schema::quantity::parse_duration;
 
 use super::rollout_progress;
-use crate::console::client::{Applied, AwaitedRules, Client, Propagation, Staging, Started, Write};
-use crate::console::failure::Failure;
+use crate::console::client::{
+    AppliedCommit, AwaitedRules, ClientWrite, OrchestratorClient, Propagation, Staging, Started,
+};
+use crate::console::failure::CommandFailure;
 use crate::console::output::{self, Format, say};
 use crate::console::propagation::{propagation_json, propagation_text};
 
@@ -27,7 +29,7 @@ pub(crate) struct WaitArguments {
 }
 
 /// How a commit is made and shown.
-pub(crate) struct Options {
+pub(crate) struct CommitOptions {
     pub(crate) format: Format,
     pub(crate) dry_run: bool,
     pub(crate) wait: Option<Wait>,
@@ -47,11 +49,11 @@ pub(crate) struct Wait {
 /// Commits the writes, waits if asked to, and prints the result. The wait fails if too few nodes
 /// activate the commit.
 pub(crate) async fn commit(
-    client: &Client,
-    writes: &[Write],
-    options: Options,
-) -> Result<(), Failure> {
-    let Options { format, dry_run, wait, staging } = options;
+    client: &OrchestratorClient,
+    writes: &[ClientWrite],
+    options: CommitOptions,
+) -> Result<(), CommandFailure> {
+    let CommitOptions { format, dry_run, wait, staging } = options;
     let (applied, started) = match &staging {
         Some(staging) => client.stage(writes, dry_run, staging).await?,
         None => (client.apply(writes, dry_run).await?, None),
@@ -84,7 +86,7 @@ pub(crate) async fn commit(
         && let Some(position) = applied.position
     {
         let state = wait.for_rules(client, &applied, position.revision.0).await?;
-        result = wait.enough(&state);
+        result = wait.check_reached(&state);
         outcome["propagation"] = propagation_json(&state);
         if format == Format::Table {
             say!("{}", propagation_text(&state));
@@ -98,7 +100,7 @@ pub(crate) async fn commit(
 }
 
 /// Prints the result of a commit, and its warnings.
-pub(super) fn print_applied(applied: &Applied, format: Format) -> Result<(), Failure> {
+pub(super) fn print_applied(applied: &AppliedCommit, format: Format) -> Result<(), CommandFailure> {
     print_warnings(applied);
     if format == Format::Table {
         say_applied(applied, false);
@@ -107,7 +109,7 @@ pub(super) fn print_applied(applied: &Applied, format: Format) -> Result<(), Fai
     output::print(format, &applied_json(applied, false), String::new)
 }
 
-fn print_warnings(applied: &Applied) {
+fn print_warnings(applied: &AppliedCommit) {
     for rule in &applied.rules {
         for warning in &rule.warnings {
             eprintln!("warning: {}: {warning}", rule.id);
@@ -116,7 +118,7 @@ fn print_warnings(applied: &Applied) {
 }
 
 /// Prints the result of each rule on a line.
-fn say_applied(applied: &Applied, dry_run: bool) {
+fn say_applied(applied: &AppliedCommit, dry_run: bool) {
     let revision = applied.position.map_or(0, |at| at.revision.0);
     let longest = applied.rules.iter().map(|rule| rule.id.len()).max().unwrap_or(0);
 
@@ -142,7 +144,7 @@ fn say_applied(applied: &Applied, dry_run: bool) {
     }
 }
 
-fn applied_json(applied: &Applied, dry_run: bool) -> Value {
+fn applied_json(applied: &AppliedCommit, dry_run: bool) -> Value {
     json!({
         "dryRun": dry_run,
         "epoch": applied.position.map(|at| at.epoch.0),
@@ -151,33 +153,35 @@ fn applied_json(applied: &Applied, dry_run: bool) -> Value {
     })
 }
 
-impl Options {
+impl CommitOptions {
     /// Returns the options for a commit that takes effect at all nodes at once.
-    pub(super) fn immediate(format: Format, wait: Option<Wait>) -> Options {
-        Options { format, dry_run: false, wait, staging: None }
+    pub(super) fn immediate(format: Format, wait: Option<Wait>) -> CommitOptions {
+        CommitOptions { format, dry_run: false, wait, staging: None }
     }
 }
 
 impl WaitArguments {
     /// Parses `--wait` and `--timeout`. Returns `None` without `--wait`.
-    pub(super) fn read(&self) -> Result<Option<Wait>, Failure> {
+    pub(super) fn read(&self) -> Result<Option<Wait>, CommandFailure> {
         let share = self.wait.as_deref().map(read_share).transpose()?;
         let time = self.timeout.as_deref().map(parse_duration).transpose();
-        let time = time.map_err(|_| Failure::usage("--timeout is not a duration such as 30s"))?;
+        let time =
+            time.map_err(|_| CommandFailure::usage("--timeout is not a duration such as 30s"))?;
         Ok(share.map(|share| Wait { share, time }))
     }
 
-    pub(super) fn refuse_at_node(&self) -> Result<(), Failure> {
+    pub(super) fn refuse_at_node(&self) -> Result<(), CommandFailure> {
         if self.wait.is_none() {
             return Ok(());
         }
         let cause = "--wait needs an orchestrator: a node knows of its own rules only";
-        Err(Failure::usage(cause).next("leave out --node or --wait"))
+        Err(CommandFailure::usage(cause).next("leave out --node or --wait"))
     }
 }
 
-fn read_share(text: &str) -> Result<f64, Failure> {
-    let wrong = || Failure::usage(format!("--wait={text} is neither all nor a share such as 90%"));
+fn read_share(text: &str) -> Result<f64, CommandFailure> {
+    let wrong =
+        || CommandFailure::usage(format!("--wait={text} is neither all nor a share such as 90%"));
     match text {
         "all" => Ok(1.0),
         share => {
@@ -193,17 +197,17 @@ impl Wait {
     /// propagation state.
     async fn for_rules(
         &self,
-        client: &Client,
-        applied: &Applied,
+        client: &OrchestratorClient,
+        applied: &AppliedCommit,
         revision: u64,
-    ) -> Result<Propagation, Failure> {
+    ) -> Result<Propagation, CommandFailure> {
         let begun = Instant::now();
         loop {
             let request = AwaitedRules {
                 rules: applied.rules.iter().map(|rule| rule.id.clone()).collect(),
                 revision,
                 share: Some(self.share),
-                timeout_ms: Some(millis(self.patience().saturating_sub(begun.elapsed()))),
+                timeout_ms: Some(millis(self.effective_timeout().saturating_sub(begun.elapsed()))),
             };
             let Some(response) = client.wait_for_rules(request).await? else {
                 return self.for_commit(client, revision).await;
@@ -225,25 +229,29 @@ impl Wait {
 
     /// Waits by polling, for orchestrators up to 0.5.0, which only report the propagation of a
     /// whole commit.
-    async fn for_commit(&self, client: &Client, revision: u64) -> Result<Propagation, Failure> {
+    async fn for_commit(
+        &self,
+        client: &OrchestratorClient,
+        revision: u64,
+    ) -> Result<Propagation, CommandFailure> {
         let begun = Instant::now();
         loop {
             let state = client.propagation(revision, "").await?;
             if self.is_over(&state, begun) {
                 return Ok(state);
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     fn is_over(&self, state: &Propagation, begun: Instant) -> bool {
         // Waiting longer is useless once every node has either activated or rejected the rules.
         let is_settled = state.connected > 0 && state.waiting.is_empty();
-        is_settled || self.has_reached(state) || begun.elapsed() >= self.patience()
+        is_settled || self.has_reached(state) || begun.elapsed() >= self.effective_timeout()
     }
 
-    fn patience(&self) -> Duration {
-        self.time.unwrap_or(PATIENCE)
+    fn effective_timeout(&self) -> Duration {
+        self.time.unwrap_or(DEFAULT_TIMEOUT)
     }
 
     fn has_reached(&self, state: &Propagation) -> bool {
@@ -252,36 +260,37 @@ impl Wait {
     }
 
     /// Fails unless the commit is active on enough nodes. Nodes that reject a rule are not counted.
-    fn enough(&self, state: &Propagation) -> Result<(), Failure> {
+    fn check_reached(&self, state: &Propagation) -> Result<(), CommandFailure> {
         if self.has_reached(state) {
             return Ok(());
         }
         if state.connected == 0 {
             let cause = "it is written, and no node is connected that could have it in force";
-            return Err(Failure::not_met(cause).next("tradewind status"));
+            return Err(CommandFailure::not_met(cause).next("tradewind status"));
         }
 
         let refusing: BTreeSet<&str> =
             state.rejections.iter().map(|one| one.node.as_str()).collect();
         if refusing.is_empty() || !state.waiting.is_empty() {
-            let cause = format!("not enough nodes have it in force after {:?}", self.patience());
-            return Err(Failure::not_met(cause)
+            let cause =
+                format!("not enough nodes have it in force after {:?}", self.effective_timeout());
+            return Err(CommandFailure::not_met(cause)
                 .evidence(format!("waiting for: {}", state.waiting.join(", ")))
                 .next("tradewind status"));
         }
 
         let names: Vec<&str> = refusing.into_iter().collect();
         let all = plural(state.connected, "node");
-        Err(Failure::not_met(format!("rejected by {} of {all}", names.len()))
+        Err(CommandFailure::not_met(format!("rejected by {} of {all}", names.len()))
             .evidence(format!("rejected at: {}", names.join(", ")))
             .next("tradewind check"))
     }
 }
 
 /// How often the propagation is polled at an older orchestrator.
-const POLL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long to wait for nodes without `--timeout`.
-const PATIENCE: Duration = Duration::from_secs(30);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[cfg(test)]
 mod tests {
@@ -299,11 +308,11 @@ mod tests {
             rejections: vec![rejection.clone(), rejection],
             ..Propagation::default()
         };
-        let failure = wait(1.0).enough(&state).unwrap_err().to_string();
+        let failure = wait(1.0).check_reached(&state).unwrap_err().to_string();
         assert!(failure.contains("rejected by 1 of 3 nodes"), "{failure}");
-        assert!(wait(0.6).enough(&state).is_ok());
+        assert!(wait(0.6).check_reached(&state).is_ok());
         let nobody = Propagation { connected: 0, ..Propagation::default() };
-        assert!(wait(1.0).enough(&nobody).is_err());
+        assert!(wait(1.0).check_reached(&nobody).is_err());
     }
 
     #[test]

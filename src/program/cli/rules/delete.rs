@@ -10,14 +10,14 @@ use tradewind_model::rule::outline::OutlineReader;
 use tradewind_rules::wire::protection::{StoredRules, is_site};
 
 use super::apply::{condition, print_written};
-use super::commit::{Options, WaitArguments, commit};
+use super::commit::{CommitOptions, WaitArguments, commit};
 use super::differences::HeldRules;
 use crate::cli::author::NoteArguments;
 use crate::cli::completion;
 use crate::cli::connection::ClientArguments;
 use crate::cli::values::rule_id;
-use crate::console::client::Write;
-use crate::console::failure::Failure;
+use crate::console::client::ClientWrite;
+use crate::console::failure::CommandFailure;
 use crate::console::http::Http;
 
 #[derive(Debug, Args)]
@@ -36,21 +36,21 @@ pub(crate) struct DeleteArguments {
     note: NoteArguments,
 }
 
-pub(super) async fn run(arguments: &DeleteArguments) -> Result<(), Failure> {
+pub(super) async fn run(arguments: &DeleteArguments) -> Result<(), CommandFailure> {
     let DeleteArguments { ids, client, if_version, wait, note } = arguments;
     let ids = ids.iter().map(|id| rule_id(id)).collect::<Result<BTreeSet<_>, _>>()?;
     if if_version.is_some() && ids.len() != 1 {
-        return Err(Failure::usage("--if-version goes with exactly one rule"));
+        return Err(CommandFailure::usage("--if-version goes with exactly one rule"));
     }
 
-    let options = Options::immediate(client.fleet.output, wait.read()?);
+    let options = CommitOptions::immediate(client.fleet.output, wait.read()?);
     if let Some(node) = client.node_to_write().await? {
         wait.refuse_at_node()?;
         return delete_at(&node, Vec::from_iter(ids), arguments).await;
     }
 
-    let deletion = |id| Write { expected: *if_version, ..Write::new(id, None) };
-    let writes: Vec<Write> = ids.into_iter().map(deletion).collect();
+    let deletion = |id| ClientWrite { expected: *if_version, ..ClientWrite::new(id, None) };
+    let writes: Vec<ClientWrite> = ids.into_iter().map(deletion).collect();
     commit(&client.connect_to_write().await?.with_note(note.note()), &writes, options).await
 }
 
@@ -60,7 +60,7 @@ async fn delete_at(
     node: &Http,
     mut ids: Vec<RuleId>,
     arguments: &DeleteArguments,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     if ids.len() > 1 {
         put_protection_last(&mut ids, &HeldRules::of_node(node).await?)?;
     }
@@ -88,10 +88,10 @@ async fn delete_at(
 
 /// Sorts protecting rules and sites last, so that no rule serves unprotected between two deletions.
 /// Fails for an unknown id.
-fn put_protection_last(ids: &mut [RuleId], held: &HeldRules) -> Result<(), Failure> {
+fn put_protection_last(ids: &mut [RuleId], held: &HeldRules) -> Result<(), CommandFailure> {
     let held: BTreeMap<_, _> = held.iter().collect();
     if let Some(unknown) = ids.iter().find(|id| !held.contains_key(id)) {
-        return Err(Failure::failed(format!(
+        return Err(CommandFailure::failed(format!(
             "the node has no rule {unknown}; nothing was deleted"
         )));
     }

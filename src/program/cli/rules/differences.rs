@@ -16,12 +16,12 @@ use tradewind_rules::wire::port_claims::{PortClaim, PortConflict};
 use tradewind_rules::wire::secrets::{hide_json, is_hidden};
 use tradewind_rules::wire::yaml::to_yaml;
 
-use super::rule_files::{Parsed, RulePaths};
+use super::rule_files::{ParsedFiles, RulePaths};
 use super::site_effects::SiteEffects;
 use super::{empty_lists, lost_protection, never_matching, rule_files};
 use crate::cli::connection::ClientArguments;
-use crate::console::client::{Client, Write};
-use crate::console::failure::Failure;
+use crate::console::client::{ClientWrite, OrchestratorClient};
+use crate::console::failure::CommandFailure;
 use crate::console::http::Http;
 use crate::console::output::{self, Format, say};
 
@@ -63,9 +63,9 @@ struct HeldRule {
     created: Option<WallTime>,
 }
 
-pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), Failure> {
+pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), CommandFailure> {
     let paths = arguments.what.paths.all()?;
-    let Parsed { rules, empty_lists, .. } = arguments.what.rules().await?;
+    let ParsedFiles { rules, empty_lists, .. } = arguments.what.rules().await?;
     let held = HeldRules::read(&arguments.what.client, &arguments.prune).await?;
     let gone = held.surplus(&rules, &arguments.prune);
     empty_lists::check(&empty_lists, &rules, &held, &gone)?;
@@ -108,14 +108,14 @@ pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), Failure> {
 
     let prune = if gone.is_empty() { "" } else { " --prune" };
     let all = plural(rules.len() + gone.len(), "rule");
-    Err(Failure::not_met(format!("differences in {} of {all}", differences.len()))
+    Err(CommandFailure::not_met(format!("differences in {} of {all}", differences.len()))
         .next(format!("tradewind apply -f {}{prune}", paths.join(" -f "))))
 }
 
 /// Maps the id of each written rule to its new data, or to `None` if the rule is deleted.
 fn data_by_id<'w>(
     rules: &'w [ParsedRule],
-    writes: &'w [Write],
+    writes: &'w [ClientWrite],
 ) -> BTreeMap<&'w RuleId, Option<&'w Bytes>> {
     let written = rules.iter().map(|rule| (&rule.id, Some(&rule.data)));
     written.chain(writes.iter().map(|write| (&write.id, write.data.as_ref()))).collect()
@@ -123,7 +123,7 @@ fn data_by_id<'w>(
 
 impl FileArguments {
     /// Reads and parses the rule files, for a write to the orchestrator or the node.
-    pub(super) async fn rules(&self) -> Result<Parsed, Failure> {
+    pub(super) async fn rules(&self) -> Result<ParsedFiles, CommandFailure> {
         let stored = async {
             let HeldRules(held) = HeldRules::read(&self.client, &PruneArguments::default()).await?;
             let is_stored: IsStored =
@@ -139,15 +139,17 @@ impl HeldRules {
     pub(super) async fn read(
         client: &ClientArguments,
         prune: &PruneArguments,
-    ) -> Result<HeldRules, Failure> {
+    ) -> Result<HeldRules, CommandFailure> {
         if let Some(node) = client.node().await? {
             prune.refuse_at_node()?;
             return HeldRules::of_node(&node).await;
         }
-        HeldRules::of_orchestrator(&client.connect_or_name_nodes("diff PATH").await?).await
+        HeldRules::of_orchestrator(&client.connect_or_suggest_node("diff PATH").await?).await
     }
 
-    pub(crate) async fn of_orchestrator(client: &Client) -> Result<HeldRules, Failure> {
+    pub(crate) async fn of_orchestrator(
+        client: &OrchestratorClient,
+    ) -> Result<HeldRules, CommandFailure> {
         let listed = client.list("").await?;
         let rules = listed.into_iter().filter_map(|rule| {
             let id = RuleId::parse(&rule.id)?;
@@ -157,7 +159,7 @@ impl HeldRules {
         Ok(HeldRules(rules.collect()))
     }
 
-    pub(crate) async fn of_node(node: &Http) -> Result<HeldRules, Failure> {
+    pub(crate) async fn of_node(node: &Http) -> Result<HeldRules, CommandFailure> {
         let answer = node.get("/v1/configuration").await?;
 
         let mut held = BTreeMap::new();
@@ -179,7 +181,7 @@ impl HeldRules {
     /// on its current version.
     ///
     /// Drain rules are kept, because a deployment must not send clients back to a drained region.
-    pub(super) fn surplus(&self, rules: &[ParsedRule], prune: &PruneArguments) -> Vec<Write> {
+    pub(super) fn surplus(&self, rules: &[ParsedRule], prune: &PruneArguments) -> Vec<ClientWrite> {
         if !prune.prune {
             return Vec::new();
         }
@@ -187,9 +189,9 @@ impl HeldRules {
         let kept: BTreeSet<&RuleId> = rules.iter().map(|rule| &rule.id).collect();
         let held = self.0.iter().filter(|(id, _)| id.as_str().starts_with(&prune.prefix));
         held.filter(|(id, _)| !kept.contains(id) && !is_drain_rule_id(id.as_str()))
-            .map(|(id, held)| Write {
+            .map(|(id, held)| ClientWrite {
                 expected: Some(held.version),
-                ..Write::new(id.clone(), None)
+                ..ClientWrite::new(id.clone(), None)
             })
             .collect()
     }
@@ -205,12 +207,12 @@ impl HeldRules {
     }
 
     /// Determines the effects of the sites that are written or deleted.
-    pub(super) fn site_effects(&self, rules: &[ParsedRule], writes: &[Write]) -> SiteEffects {
+    pub(super) fn site_effects(&self, rules: &[ParsedRule], writes: &[ClientWrite]) -> SiteEffects {
         SiteEffects::of(&self.iter().collect(), &data_by_id(rules, writes))
     }
 
     /// Returns a JSON difference for each deleted rule.
-    pub(super) fn deleted(&self, gone: &[Write]) -> Vec<Value> {
+    pub(super) fn deleted(&self, gone: &[ClientWrite]) -> Vec<Value> {
         gone.iter().map(|write| self.difference(&write.id, None)).collect()
     }
 
@@ -245,12 +247,12 @@ pub(super) fn difference(id: &RuleId, held: Option<(u64, &Bytes)>, after: Option
 }
 
 impl PruneArguments {
-    pub(super) fn refuse_at_node(&self) -> Result<(), Failure> {
+    pub(super) fn refuse_at_node(&self) -> Result<(), CommandFailure> {
         if !self.prune {
             return Ok(());
         }
         let cause = "--prune needs an orchestrator: only that has all rules";
-        Err(Failure::usage(cause).next("leave out --node or --prune"))
+        Err(CommandFailure::usage(cause).next("leave out --node or --prune"))
     }
 }
 

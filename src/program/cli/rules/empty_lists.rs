@@ -13,8 +13,8 @@ use tradewind_rules::wire::document::{ParsedRule, decode_rule_data};
 use tradewind_rules::wire::protection::{is_site, newest};
 
 use super::differences::HeldRules;
-use crate::console::client::Write;
-use crate::console::failure::Failure;
+use crate::console::client::ClientWrite;
+use crate::console::failure::CommandFailure;
 
 /// Fails if a new or changed rule has an empty list where one of its sites sets that list. For an
 /// unchanged rule, only warns. `gone` holds the deletions of the same write.
@@ -22,8 +22,8 @@ pub(super) fn check(
     lists: &[EmptyList],
     rules: &[ParsedRule],
     held: &HeldRules,
-    gone: &[Write],
-) -> Result<(), Failure> {
+    gone: &[ClientWrite],
+) -> Result<(), CommandFailure> {
     if lists.is_empty() {
         return Ok(());
     }
@@ -57,7 +57,7 @@ pub(super) fn check(
         return Ok(());
     }
     let cause = format!("{}; nothing was changed", plural(refused.len(), "problem"));
-    Err(Failure::configuration(cause).evidence(refused.join("\n")))
+    Err(CommandFailure::configuration(cause).evidence(refused.join("\n")))
 }
 
 /// The sites from which a rule inherits. A site inherits nothing from a more specific one.

@@ -18,14 +18,14 @@ use super::pools;
 use crate::cli::json::{encode, or_dash};
 use crate::cli::places;
 use crate::console::escape::one_line;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::http::read;
 use crate::console::output::{self, Format};
 
 /// The maximum length of the lists of non-matching rules and of rejected rules.
 const MAX_NAMED: usize = 5;
 
-pub(crate) async fn run(arguments: &ExplainArguments) -> Result<(), Failure> {
+pub(crate) async fn run(arguments: &ExplainArguments) -> Result<(), CommandFailure> {
     let node = arguments.client.any_node().await?;
 
     let url = arguments

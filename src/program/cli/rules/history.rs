@@ -14,14 +14,14 @@ use tradewind_rules::wire::document::rule_data_to_json;
 use tradewind_rules::wire::protection::is_site;
 use tradewind_rules::wire::rollout_proto::rollout_json;
 
-use super::commit::{Options, Wait, commit};
+use super::commit::{CommitOptions, Wait, commit};
 use super::differences::HeldRules;
 use crate::cli::author::WriteArguments;
 use crate::cli::connection::FleetArguments;
 use crate::cli::values::rule_id;
-use crate::console::client::{Changed, Client, Stored, Write};
+use crate::console::client::{ClientWrite, FetchedRule, ListedCommit, OrchestratorClient};
 use crate::console::confirm::{ask, can_ask};
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::output;
 
 /// Runs `tradewind rule history RULE`, which lists the versions of one rule.
@@ -29,11 +29,11 @@ pub(super) async fn show(
     id: &str,
     since: Option<u64>,
     client: &FleetArguments,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     let mut versions = client.connect().await?.history(id).await?;
     versions.retain(|one| Some(one.changed_ms) >= since);
 
-    let value: Vec<Value> = versions.iter().map(shown).collect();
+    let value: Vec<Value> = versions.iter().map(stored_rule_json).collect();
     output::print(client.output, &Value::Array(value), || {
         if let Some(since) = since
             && versions.is_empty()
@@ -80,7 +80,7 @@ pub(super) fn since_ms(text: &str) -> Result<u64, &'static str> {
 pub(super) async fn show_commits(
     since: Option<u64>,
     client: &FleetArguments,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     let connected = client.connect().await?;
     let mut changes = connected.changes(since).await?;
     if let (None, Ok(hour)) = (since, since_ms("1h")) {
@@ -124,8 +124,8 @@ pub(super) async fn show_commits(
 }
 
 /// Summarises the changes of a commit, such as `shop v7 -> v8, blog v1 (new), 12 more`.
-fn changed_rules(one: &Changed) -> String {
-    let mut parts: Vec<String> = one.rules.iter().take(NAMED).map(change).collect();
+fn changed_rules(one: &ListedCommit) -> String {
+    let mut parts: Vec<String> = one.rules.iter().take(MAX_NAMED_RULES).map(change).collect();
     let more = one.rules_total.saturating_sub(parts.len() as u64);
     parts.extend((more > 0).then(|| format!("{more} more")));
     parts.join(", ")
@@ -145,7 +145,11 @@ fn subject(message: &str) -> String {
 }
 
 /// Fetches one version of a rule from its history.
-pub(super) async fn version(client: &Client, id: &str, version: u64) -> Result<Stored, Failure> {
+pub(super) async fn version(
+    client: &OrchestratorClient,
+    id: &str,
+    version: u64,
+) -> Result<FetchedRule, CommandFailure> {
     find(client.history(id).await?, id, |one| one.version == version)
         .map_err(|failure| failure.next(format!("tradewind rule history {id}")))
 }
@@ -158,7 +162,7 @@ pub(super) async fn roll_back(
     wait: Option<Wait>,
     note: &WriteArguments,
     arguments: &FleetArguments,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     let rule = rule_id(id)?;
     let client = arguments.connect_to_write().await?.with_note(note.note());
 
@@ -173,7 +177,7 @@ pub(super) async fn roll_back(
         && let Some(version) = version_of_new_rule(&versions)
     {
         offer_deletion(id, version, arguments)?;
-        Write { expected: Some(version), ..Write::new(rule, None) }
+        ClientWrite { expected: Some(version), ..ClientWrite::new(rule, None) }
     } else {
         let write = rollback(rule, versions, to)?;
         // A new rule that is still rolling out is deleted without asking, as by `rollout abort`.
@@ -190,12 +194,12 @@ pub(super) async fn roll_back(
         effects.warn();
         effects.print(arguments.output);
     }
-    commit(&client, &writes, Options::immediate(arguments.output, wait)).await
+    commit(&client, &writes, CommitOptions::immediate(arguments.output, wait)).await
 }
 
 /// Returns the current version if the rule has not changed since it was created.
-fn version_of_new_rule(versions: &[Stored]) -> Option<u64> {
-    let used: Vec<&Stored> = versions.iter().filter(|one| was_in_force(one)).collect();
+fn version_of_new_rule(versions: &[FetchedRule]) -> Option<u64> {
+    let used: Vec<&FetchedRule> = versions.iter().filter(|one| was_in_force(one)).collect();
     let current = used.first()?;
     let first = used.last()?;
     let is_unchanged = used.iter().all(|one| one.data == current.data && one.rollout.is_none());
@@ -203,35 +207,43 @@ fn version_of_new_rule(versions: &[Stored]) -> Option<u64> {
 }
 
 /// Asks whether to delete a new rule. Without a terminal, fails and suggests `rule delete`.
-fn offer_deletion(id: &str, version: u64, arguments: &FleetArguments) -> Result<(), Failure> {
+fn offer_deletion(
+    id: &str,
+    version: u64,
+    arguments: &FleetArguments,
+) -> Result<(), CommandFailure> {
     let cause = format!("rule {id} is new, so it has no earlier version");
     if can_ask() {
         return ask(&format!("The {cause}. Delete it?"));
     }
 
     let flags = arguments.destination_flags();
-    Err(Failure::failed(format!("{cause}; deleting it undoes the change"))
+    Err(CommandFailure::failed(format!("{cause}; deleting it undoes the change"))
         .next(format!("tradewind rule delete {id} --if-version {version}{flags}")))
 }
 
 /// Builds the write that restores an earlier version. `versions` is ordered newest first.
-fn rollback(id: RuleId, versions: Vec<Stored>, to: Option<u64>) -> Result<Write, Failure> {
+fn rollback(
+    id: RuleId,
+    versions: Vec<FetchedRule>,
+    to: Option<u64>,
+) -> Result<ClientWrite, CommandFailure> {
     let expected = expected_version(&versions);
     let data = match to {
         Some(version) => {
-            let is_wanted = |one: &Stored| one.version == version && one.data.is_some();
+            let is_wanted = |one: &FetchedRule| one.version == version && one.data.is_some();
             find(versions, id.as_str(), is_wanted)?.data
         }
         None => before_current(versions, id.as_str())?,
     };
-    Ok(Write { expected: Some(expected), ..Write::new(id, data) })
+    Ok(ClientWrite { expected: Some(expected), ..ClientWrite::new(id, data) })
 }
 
 /// Builds the write that restores the newest edit that lost a conflict.
 ///
 /// A version number cannot identify this edit, because both sides of a partition assign the same
 /// numbers.
-fn restore_conflict(id: RuleId, versions: &[Stored]) -> Result<Write, Failure> {
+fn restore_conflict(id: RuleId, versions: &[FetchedRule]) -> Result<ClientWrite, CommandFailure> {
     let current = versions.iter().find(|one| was_in_force(one)).map(|one| &one.data);
     let since_last_write =
         versions.iter().take_while(|one| !matches!(&*one.kind, "written" | "retired"));
@@ -240,21 +252,24 @@ fn restore_conflict(id: RuleId, versions: &[Stored]) -> Result<Write, Failure> {
 
     let Some(lost) = lost.find(|one| one.data.is_some() || one.retired) else {
         let cause = format!("rule {id} has had no conflict since it was last written");
-        return Err(Failure::failed(cause).next(format!("tradewind rule history {id}")));
+        return Err(CommandFailure::failed(cause).next(format!("tradewind rule history {id}")));
     };
 
-    Ok(Write { expected: Some(expected_version(versions)), ..Write::new(id, lost.data.clone()) })
+    Ok(ClientWrite {
+        expected: Some(expected_version(versions)),
+        ..ClientWrite::new(id, lost.data.clone())
+    })
 }
 
 /// Returns the current version as the precondition of a write, or 0 if the rule is deleted.
-fn expected_version(versions: &[Stored]) -> u64 {
+fn expected_version(versions: &[FetchedRule]) -> u64 {
     let current = versions.iter().find(|one| was_in_force(one));
     current.filter(|one| !one.retired).map_or(0, |one| one.version)
 }
 
 /// Returns the data that was active before the current version, or `None` if the rule did not exist
 /// then. During a rollout, returns the rollout's old version.
-fn before_current(versions: Vec<Stored>, id: &str) -> Result<Option<Bytes>, Failure> {
+fn before_current(versions: Vec<FetchedRule>, id: &str) -> Result<Option<Bytes>, CommandFailure> {
     let current = versions.iter().find(|one| was_in_force(one));
     let current = current.map(|one| (one.rollout.is_some(), settled(one).cloned()));
     let data = match current {
@@ -267,14 +282,15 @@ fn before_current(versions: Vec<Stored>, id: &str) -> Result<Option<Bytes>, Fail
     match settled(&before).cloned() {
         None if !before.retired && before.rollout.is_none() => {
             let what = format!("version {} of rule {id} is of a later release", before.version);
-            Err(Failure::failed(what).next(format!("tradewind rule rollback {id} --to VERSION")))
+            Err(CommandFailure::failed(what)
+                .next(format!("tradewind rule rollback {id} --to VERSION")))
         }
         data => Ok(data),
     }
 }
 
 /// Returns the data of a version, or the old data if the version was being rolled out.
-pub(super) fn settled(version: &Stored) -> Option<&Bytes> {
+pub(super) fn settled(version: &FetchedRule) -> Option<&Bytes> {
     // If a rollout creates the rule, `data` holds the new version, and there is no old one.
     let is_new = |data: &&Bytes| version.rollout.as_ref().is_some_and(|it| it.next == **data);
     version.data.as_ref().filter(|data| !is_new(data))
@@ -282,27 +298,28 @@ pub(super) fn settled(version: &Stored) -> Option<&Bytes> {
 
 /// Whether a version was ever in force. This excludes overrides that lost a conflict, and versions
 /// that a recovery discarded.
-fn was_in_force(version: &Stored) -> bool {
+fn was_in_force(version: &FetchedRule) -> bool {
     !matches!(version.kind.as_str(), "conflict" | "orphaned" | "archived")
 }
 
 /// Returns the newest matching version, preferring versions that were in force.
 fn find(
-    versions: Vec<Stored>,
+    versions: Vec<FetchedRule>,
     id: &str,
-    is_wanted: impl Fn(&Stored) -> bool,
-) -> Result<Stored, Failure> {
+    is_wanted: impl Fn(&FetchedRule) -> bool,
+) -> Result<FetchedRule, CommandFailure> {
     let known: Vec<String> = versions.iter().map(|one| format!("v{}", one.version)).collect();
-    let (used, others): (Vec<Stored>, Vec<Stored>) = versions.into_iter().partition(was_in_force);
+    let (used, others): (Vec<FetchedRule>, Vec<FetchedRule>) =
+        versions.into_iter().partition(was_in_force);
     used.into_iter().chain(others).find(|one| is_wanted(one)).ok_or_else(|| {
         let what = if known.len() < 2 { "earlier" } else { "such" };
-        Failure::failed(format!("the history of rule {id} has no {what} version"))
+        CommandFailure::failed(format!("the history of rule {id} has no {what} version"))
             .evidence(format!("known: {}", known.join(", ")))
     })
 }
 
 /// Converts a stored rule to its JSON output.
-pub(super) fn shown(rule: &Stored) -> Value {
+pub(super) fn stored_rule_json(rule: &FetchedRule) -> Value {
     let data = rule.data.as_ref().and_then(|data| rule_data_to_json(data).ok());
     let mut value = json!({
         "id": rule.id,
@@ -335,7 +352,7 @@ pub(super) fn shown(rule: &Stored) -> Value {
 }
 
 /// The maximum number of rules that are named in the row of a commit.
-const NAMED: usize = 3;
+const MAX_NAMED_RULES: usize = 3;
 
 #[cfg(test)]
 mod tests {
@@ -346,8 +363,8 @@ mod tests {
 
     use super::*;
 
-    fn stored(version: u64, data: Option<&'static str>, kind: &str) -> Stored {
-        Stored {
+    fn stored(version: u64, data: Option<&'static str>, kind: &str) -> FetchedRule {
+        FetchedRule {
             id: "one".to_string(),
             data: data.map(Into::into),
             version,
@@ -363,7 +380,7 @@ mod tests {
         }
     }
 
-    fn written(versions: Vec<Stored>, to: Option<u64>) -> Option<(String, u64)> {
+    fn written(versions: Vec<FetchedRule>, to: Option<u64>) -> Option<(String, u64)> {
         let write = rollback(RuleId::parse("one").unwrap(), versions, to).ok()?;
         let data = String::from_utf8(write.data?.to_vec()).unwrap();
         Some((data, write.expected.unwrap()))
@@ -423,13 +440,13 @@ mod tests {
     }
 
     /// What a rollback writes: `None` where it fails, an empty text where it deletes the rule.
-    fn restored(versions: Vec<Stored>) -> Option<String> {
+    fn restored(versions: Vec<FetchedRule>) -> Option<String> {
         let write = rollback(RuleId::parse("one").unwrap(), versions, None).ok()?;
         Some(String::from_utf8(write.data.unwrap_or_default().to_vec()).unwrap())
     }
 
     /// The old version is shown, or the new one where there was none.
-    fn staged(version: u64, old: Option<&'static str>, next: &'static str) -> Stored {
+    fn staged(version: u64, old: Option<&'static str>, next: &'static str) -> FetchedRule {
         let rollout = Rollout {
             id: "r1".to_string(),
             next: next.into(),
@@ -444,7 +461,7 @@ mod tests {
             message: String::new(),
         };
         let shown = stored(version, old.or(Some(next)), "written");
-        Stored { rollout: Some(rollout), ..shown }
+        FetchedRule { rollout: Some(rollout), ..shown }
     }
 
     #[test]

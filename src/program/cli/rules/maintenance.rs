@@ -18,12 +18,12 @@ use tradewind_rules::schema::text::host_pattern;
 use tradewind_rules::wire::document::rule_data_to_json;
 use tradewind_rules::wire::named_hosts::NamedHosts;
 
-use super::commit::{Options, Wait, commit};
+use super::commit::{CommitOptions, Wait, commit};
 use crate::cli::author::NoteArguments;
 use crate::cli::connection::FleetArguments;
 use crate::cli::values;
-use crate::console::client::{Client, Stored, Write};
-use crate::console::failure::Failure;
+use crate::console::client::{ClientWrite, FetchedRule, OrchestratorClient};
+use crate::console::failure::CommandFailure;
 use crate::console::output::{self, Format};
 
 #[derive(Debug, Subcommand)]
@@ -70,13 +70,13 @@ pub(crate) struct OnArguments {
 
 /// A rule with the action `maintenance`.
 struct MaintenanceRule {
-    rule: Stored,
+    rule: FetchedRule,
     data: Value,
     /// The hosts of the rule, in the syntax of `maintenance on`.
     hosts: Vec<String>,
 }
 
-pub(crate) async fn run(command: &MaintenanceCommand) -> Result<(), Failure> {
+pub(crate) async fn run(command: &MaintenanceCommand) -> Result<(), CommandFailure> {
     match command {
         MaintenanceCommand::On(arguments) => on(arguments).await,
         MaintenanceCommand::Off { hosts, note, client } => off(hosts, note, client).await,
@@ -84,24 +84,24 @@ pub(crate) async fn run(command: &MaintenanceCommand) -> Result<(), Failure> {
     }
 }
 
-async fn on(arguments: &OnArguments) -> Result<(), Failure> {
+async fn on(arguments: &OnArguments) -> Result<(), CommandFailure> {
     let response = response(arguments)?;
     let mut writes = Vec::new();
     for host in &arguments.hosts {
         let rule = maintenance::rule(host, &response).map_err(|problems| {
-            Failure::configuration(format!("{host} cannot be put in maintenance"))
+            CommandFailure::configuration(format!("{host} cannot be put in maintenance"))
                 .evidence(problems.to_string())
         })?;
-        writes.push(Write::new(rule.id, Some(rule.data)));
+        writes.push(ClientWrite::new(rule.id, Some(rule.data)));
     }
 
     let client = arguments.client.connect_to_write().await?.with_note(arguments.note.note());
     warn_of_unknown_hosts(&arguments.hosts, &client.list("").await?);
-    commit(&client, &writes, everywhere(arguments.client.output)).await
+    commit(&client, &writes, wait_for_all_nodes(arguments.client.output)).await
 }
 
 /// Warns about hosts that no route names. After a typo, the intended host would keep serving.
-fn warn_of_unknown_hosts(hosts: &[String], rules: &[Stored]) {
+fn warn_of_unknown_hosts(hosts: &[String], rules: &[FetchedRule]) {
     let named =
         rules.iter().filter_map(|rule| rule.data.as_ref()).flat_map(NamedHosts::of_versions);
     let routes: Vec<NamedHosts> = named.filter(|it| !it.is_site && !it.takes_precedence).collect();
@@ -130,12 +130,12 @@ fn warn_of_unknown_hosts(hosts: &[String], rules: &[Stored]) {
 }
 
 /// Builds the maintenance response in the JSON form of a rule.
-fn response(arguments: &OnArguments) -> Result<Value, Failure> {
+fn response(arguments: &OnArguments) -> Result<Value, CommandFailure> {
     let mut headers = Vec::new();
     let mut body = arguments.body.clone();
     if let Some(file) = &arguments.body_file {
         body = std::fs::read_to_string(file).map_err(|error| {
-            Failure::failed(format!("{} cannot be read: {error}", file.display()))
+            CommandFailure::failed(format!("{} cannot be read: {error}", file.display()))
         })?;
         let content_type = content_type(file);
         headers.extend(content_type.map(|value| json!({ "name": "content-type", "value": value })));
@@ -143,7 +143,7 @@ fn response(arguments: &OnArguments) -> Result<Value, Failure> {
 
     if let Some(text) = &arguments.retry_after {
         let wait = parse_duration(text)
-            .map_err(|_| Failure::usage("--retry-after is not a duration such as 10m"))?;
+            .map_err(|_| CommandFailure::usage("--retry-after is not a duration such as 10m"))?;
         headers.push(json!({ "name": "retry-after", "value": wait.as_secs().to_string() }));
     }
 
@@ -162,7 +162,7 @@ async fn off(
     hosts: &[String],
     note: &NoteArguments,
     arguments: &FleetArguments,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     let client = arguments.connect_to_write().await?;
     let rules = rules(&client).await?;
 
@@ -171,23 +171,23 @@ async fn off(
     if let Some(unknown) = hosts.iter().find(|off| !known.iter().any(|host| same_host(off, host))) {
         let list = known.iter().map(|host| host.as_str()).collect::<Vec<_>>().join(", ");
         let list = if list.is_empty() { "none".to_string() } else { list };
-        return Err(Failure::failed(format!("{unknown} is not in maintenance"))
+        return Err(CommandFailure::failed(format!("{unknown} is not in maintenance"))
             .evidence(format!("in maintenance: {list}")));
     }
 
     let mut writes = Vec::new();
     for one in rules.iter().filter(|rule| rule.hosts.iter().any(&named)) {
         let data = maintenance::without_hosts(&one.rule.id, &one.data, hosts);
-        let data = data.map_err(|problems| Failure::failed(problems.to_string()))?;
+        let data = data.map_err(|problems| CommandFailure::failed(problems.to_string()))?;
         let id = values::rule_id(&one.rule.id)?;
-        writes.push(Write { expected: Some(one.rule.version), ..Write::new(id, data) });
+        writes.push(ClientWrite { expected: Some(one.rule.version), ..ClientWrite::new(id, data) });
     }
 
     let client = client.with_note(note.note());
-    commit(&client, &writes, everywhere(arguments.output)).await
+    commit(&client, &writes, wait_for_all_nodes(arguments.output)).await
 }
 
-async fn list(arguments: &FleetArguments) -> Result<(), Failure> {
+async fn list(arguments: &FleetArguments) -> Result<(), CommandFailure> {
     let client = arguments.connect().await?;
     let mut rows = Vec::new();
     for one in rules(&client).await? {
@@ -227,7 +227,7 @@ async fn list(arguments: &FleetArguments) -> Result<(), Failure> {
     })
 }
 
-async fn rules(client: &Client) -> Result<Vec<MaintenanceRule>, Failure> {
+async fn rules(client: &OrchestratorClient) -> Result<Vec<MaintenanceRule>, CommandFailure> {
     let rules = client.list("").await?.into_iter().filter_map(|rule| {
         let data = rule_data_to_json(rule.data.as_ref()?).ok()?;
         data.get("maintenance")?;
@@ -244,10 +244,10 @@ async fn rules(client: &Client) -> Result<Vec<MaintenanceRule>, Failure> {
 }
 
 /// Returns commit options that wait until the commit is active on all nodes.
-fn everywhere(format: Format) -> Options {
-    let wait = Some(Wait { share: 1.0, time: Some(PATIENCE) });
-    Options::immediate(format, wait)
+fn wait_for_all_nodes(format: Format) -> CommitOptions {
+    let wait = Some(Wait { share: 1.0, time: Some(PROPAGATION_TIMEOUT) });
+    CommitOptions::immediate(format, wait)
 }
 
 /// How long to wait for the commit to become active on all nodes.
-const PATIENCE: Duration = Duration::from_secs(10);
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);

@@ -12,15 +12,18 @@ use tradewind_routing::matching::shadowing::Shadowing;
 use tradewind_rules::wire::document::{ParsedRule, decode_rule_data};
 use tradewind_rules::wire::protection::StoredRules;
 
-use crate::console::client::Client;
-use crate::console::failure::Failure;
+use crate::console::client::OrchestratorClient;
+use crate::console::failure::CommandFailure;
 
 /// The id, the data and, if known, the creation time of an existing rule.
 pub(super) type Held<'a> = (&'a RuleId, &'a Bytes, Option<WallTime>);
 
 /// Asks the orchestrator which of the written rules never match, and warns about them. Fails if
 /// such a rule was meant to protect requests that stay unprotected.
-pub(super) async fn check_after(client: &Client, rules: &[ParsedRule]) -> Result<(), Failure> {
+pub(super) async fn check_after(
+    client: &OrchestratorClient,
+    rules: &[ParsedRule],
+) -> Result<(), CommandFailure> {
     let ids = rules.iter().map(|rule| rule.id.to_string()).collect();
     let mut open = Vec::new();
     // An error is ignored, because the write has succeeded and older orchestrators lack this call.
@@ -46,7 +49,7 @@ pub(super) async fn check_after(client: &Client, rules: &[ParsedRule]) -> Result
         "the rules are written, but the protection of {} does not apply",
         plural(open.len(), "rule")
     );
-    Err(Failure::not_met(cause).evidence(open.join("\n")).next(UNENFORCED_REMEDY))
+    Err(CommandFailure::not_met(cause).evidence(open.join("\n")).next(UNENFORCED_REMEDY))
 }
 
 /// Warns about rules that would never match after the write, by comparing them with each other and

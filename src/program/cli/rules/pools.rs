@@ -11,14 +11,14 @@ use tradewind_rules::wire::explanation::TargetEntry;
 use tradewind_rules::wire::pools::{PoolTarget, pool, pool_targets};
 
 use crate::cli::json::{or_dash, word};
-use crate::console::client::Stored;
+use crate::console::client::FetchedRule;
 use crate::console::escape::one_line;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::output::{self, Format};
 
 /// Returns the targets that a rule gets from its pools. For a pool rule, returns all targets of its
 /// pool.
-pub(super) fn effective_targets(rule: &Rule, all: &[Stored]) -> Vec<PoolTarget> {
+pub(super) fn effective_targets(rule: &Rule, all: &[FetchedRule]) -> Vec<PoolTarget> {
     let mut user = rule.clone();
     if let Action::Pool(own) = &rule.action {
         let entry = PoolEntry { name: own.name.clone(), weight: 1, priority: 0, position: 0 };
@@ -40,7 +40,7 @@ pub(super) fn effective_targets(rule: &Rule, all: &[Stored]) -> Vec<PoolTarget> 
 }
 
 /// Prints the output of `rule get --effective` for a pool rule, to which no site applies.
-pub(super) fn show_pool(targets: &[PoolTarget], format: Format) -> Result<(), Failure> {
+pub(super) fn show_pool(targets: &[PoolTarget], format: Format) -> Result<(), CommandFailure> {
     let shown = json!([{ "hosts": [], "settings": [], "poolTargets": targets }]);
     output::print(format, &shown, || targets_table(targets))
 }

@@ -12,11 +12,11 @@ use tradewind_orchestrator::keeping::{RecoverFailure, RecoverOptions};
 use tradewind_platform::telemetry::logs;
 
 use super::commit::print_applied;
-use super::history::shown;
+use super::history::stored_rule_json;
 use crate::cli::author::WriteArguments;
 use crate::cli::connection::FleetArguments;
 use crate::console::client::{RecoverRequest, Recovery, position};
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::output::{self, Format, say};
 use crate::console::token;
 
@@ -42,7 +42,7 @@ pub(crate) struct RecoverArguments {
     pub(crate) client: FleetArguments,
 }
 
-pub(crate) async fn run(arguments: RecoverArguments) -> Result<(), Failure> {
+pub(crate) async fn run(arguments: RecoverArguments) -> Result<(), CommandFailure> {
     if let Some(data) = arguments.data.clone() {
         return recover_stopped(&data, arguments).await;
     }
@@ -71,7 +71,7 @@ pub(crate) async fn run(arguments: RecoverArguments) -> Result<(), Failure> {
     }
 
     let (Some(position), Some(branch)) = (recovery.position, recovery.branch) else {
-        return Err(Failure::failed("the response has no position"));
+        return Err(CommandFailure::failed("the response has no position"));
     };
     if position == branch && recovery.changes.is_empty() && !arguments.new_fleet {
         say!("nothing to recover: {} has everything that the nodes have", position_text(position));
@@ -82,18 +82,18 @@ pub(crate) async fn run(arguments: RecoverArguments) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn recover_stopped(data: &Path, arguments: RecoverArguments) -> Result<(), Failure> {
+async fn recover_stopped(data: &Path, arguments: RecoverArguments) -> Result<(), CommandFailure> {
     let RecoverArguments { from, new_fleet, yes: accept_loss, client, .. } = arguments;
     if from.is_empty() && !new_fleet {
         let cause = "a stopped orchestrator has no followers: name nodes with --from URL";
-        return Err(Failure::usage(cause));
+        return Err(CommandFailure::usage(cause));
     }
 
     logs::begin("error");
     let token = token::read(client.token_file.as_deref())?;
     let options = RecoverOptions { data: data.to_owned(), from, token, new_fleet, accept_loss };
     let report = keeping::recover(options).await.map_err(|failure| {
-        let why = Failure::failed(format!("nothing was recovered: {failure}"));
+        let why = CommandFailure::failed(format!("nothing was recovered: {failure}"));
         match failure {
             RecoverFailure::Start(_) => {
                 why.next("if the orchestrator is running, leave out --data")
@@ -150,13 +150,13 @@ fn found_text(found: &Recovery) -> String {
         let rows = found
             .changes
             .iter()
-            .take(CHANGES)
+            .take(MAX_LISTED_CHANGES)
             .map(|rule| vec![rule.id.clone(), format!("v{}", rule.version), rule.kind.clone()]);
         text.push_str("\n\n");
         text.push_str(&output::table(&["RULE", "VERSION", "CHANGE"], rows.collect()));
     }
-    if found.changes.len() > CHANGES {
-        text.push_str(&format!("\nand {} more", found.changes.len() - CHANGES));
+    if found.changes.len() > MAX_LISTED_CHANGES {
+        text.push_str(&format!("\nand {} more", found.changes.len() - MAX_LISTED_CHANGES));
     }
     text
 }
@@ -180,7 +180,7 @@ fn recovery_json(found: &Recovery) -> Value {
             "connected": node.connected,
             "mayHaveNewerRules": node.lacking,
         })).collect::<Vec<_>>(),
-        "changes": found.changes.iter().map(shown).collect::<Vec<_>>(),
+        "changes": found.changes.iter().map(stored_rule_json).collect::<Vec<_>>(),
     })
 }
 
@@ -188,10 +188,10 @@ fn position_text(at: Position) -> String {
     format!("revision {} of epoch {}", at.revision.0, at.epoch.0)
 }
 
-pub(super) async fn archived(id: &str, client: &FleetArguments) -> Result<(), Failure> {
+pub(super) async fn archived(id: &str, client: &FleetArguments) -> Result<(), CommandFailure> {
     let versions = client.connect().await?.archived(id).await?;
     let value = versions.iter().map(|(number, rule)| {
-        let mut value = shown(rule);
+        let mut value = stored_rule_json(rule);
         value["number"] = Value::from(*number);
         value
     });
@@ -210,13 +210,17 @@ pub(super) async fn restore(
     number: u64,
     note: &WriteArguments,
     client: &FleetArguments,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     let applied =
         client.connect_to_write().await?.with_note(note.note()).restore(id, number).await?;
     print_applied(&applied, client.output)
 }
 
-pub(super) async fn discard(id: &str, number: u64, client: &FleetArguments) -> Result<(), Failure> {
+pub(super) async fn discard(
+    id: &str,
+    number: u64,
+    client: &FleetArguments,
+) -> Result<(), CommandFailure> {
     let discarded = client.connect_to_write().await?.discard(id, number).await?;
     output::print(client.output, &json!({ "discarded": discarded }), || {
         format!("discarded {}", plural(discarded, "version"))
@@ -224,4 +228,4 @@ pub(super) async fn discard(id: &str, number: u64, client: &FleetArguments) -> R
 }
 
 /// The maximum number of changes that are listed before a recovery.
-const CHANGES: usize = 20;
+const MAX_LISTED_CHANGES: usize = 20;

@@ -11,15 +11,15 @@ use serde_json::{Value, json};
 use tradewind_model::readiness::is_drain_rule_id;
 use tradewind_rules::wire::pools::is_pool;
 
-use super::commit::{Options, WaitArguments, commit};
+use super::commit::{CommitOptions, WaitArguments, commit};
 use super::differences::{difference, print_difference};
 use super::history::settled;
 use crate::cli::author::WriteArguments;
 use crate::cli::connection::FleetArguments;
 use crate::cli::values::rule_id;
-use crate::console::client::{Earlier, Stored, Write};
+use crate::console::client::{ClientWrite, FetchedRule, RuleChangedSince};
 use crate::console::confirm::confirm;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::output::{self, Format, say};
 
 /// `tradewind rollback REVISION`.
@@ -58,7 +58,7 @@ fn read_revision(text: &str) -> Result<u64, String> {
     }
 }
 
-pub(crate) async fn run(arguments: &RollbackArguments) -> Result<(), Failure> {
+pub(crate) async fn run(arguments: &RollbackArguments) -> Result<(), CommandFailure> {
     let RollbackArguments { revision, to, prefix, .. } = arguments;
     let wait = arguments.wait.read()?;
     let message = match (revision, to) {
@@ -77,11 +77,11 @@ pub(crate) async fn run(arguments: &RollbackArguments) -> Result<(), Failure> {
     changed.retain(|rule| next_only || !is_drain_rule_id(&rule.id));
 
     let held = client.list(prefix).await?.into_iter().map(|rule| (rule.id.clone(), rule));
-    let held: BTreeMap<String, Stored> = held.collect();
+    let held: BTreeMap<String, FetchedRule> = held.collect();
     // Pools are not returned to an earlier state, because their earlier targets may be gone.
     changed.retain(|rule| next_only || !is_only_a_pool(rule, held.get(&rule.id)));
     if let Some(revision) = revision {
-        check_undone(&changed, *revision)?;
+        check_undoable(&changed, *revision)?;
     }
 
     let writes = writes(&changed, &held, before)?;
@@ -110,8 +110,12 @@ pub(crate) async fn run(arguments: &RollbackArguments) -> Result<(), Failure> {
                 let noun = if count == 1 { "rule" } else { "rules" };
                 confirm(&format!("Write {count} {noun}?"), "--yes")?;
             }
-            return commit(&client, &writes, Options::immediate(arguments.client.output, wait))
-                .await;
+            return commit(
+                &client,
+                &writes,
+                CommitOptions::immediate(arguments.client.output, wait),
+            )
+            .await;
         }
     }
 
@@ -123,17 +127,17 @@ pub(crate) async fn run(arguments: &RollbackArguments) -> Result<(), Failure> {
 
 /// Whether a rule is a pool rule both now and at the earlier revision, ignoring a time at which it
 /// did not exist.
-fn is_only_a_pool(earlier: &Earlier, current: Option<&Stored>) -> bool {
+fn is_only_a_pool(earlier: &RuleChangedSince, current: Option<&FetchedRule>) -> bool {
     let versions = earlier.then.iter().chain(current).filter_map(|rule| rule.data.as_ref());
     let kinds: Vec<bool> = versions.map(|data| is_pool(data)).collect();
     !kinds.is_empty() && !kinds.contains(&false)
 }
 
 /// Checks that a commit can be undone, which requires that none of its rules has changed since.
-fn check_undone(changed: &[Earlier], revision: u64) -> Result<(), Failure> {
+fn check_undoable(changed: &[RuleChangedSince], revision: u64) -> Result<(), CommandFailure> {
     if changed.is_empty() {
         let cause = format!("revision {revision} changed no rule whose history reaches back to it");
-        return Err(Failure::failed(cause).next("tradewind rule history"));
+        return Err(CommandFailure::failed(cause).next("tradewind rule history"));
     }
 
     let later = changed.iter().filter(|one| one.revision > revision);
@@ -151,18 +155,18 @@ fn check_undone(changed: &[Earlier], revision: u64) -> Result<(), Failure> {
          VERSION` those of one rule",
         revision - 1
     );
-    Err(Failure::failed(cause).evidence(output::lines(later)).next(next))
+    Err(CommandFailure::failed(cause).evidence(output::lines(later)).next(next))
 }
 
 /// Builds the writes that restore the rules as of `revision`. Each write is conditional on the
 /// current version of its rule.
 fn writes(
-    changed: &[Earlier],
-    held: &BTreeMap<String, Stored>,
+    changed: &[RuleChangedSince],
+    held: &BTreeMap<String, FetchedRule>,
     revision: u64,
-) -> Result<Vec<Write>, Failure> {
-    let unknown = |one: &&Earlier| {
-        let is_later = |then: &Stored| then.data.is_none() && then.rollout.is_none();
+) -> Result<Vec<ClientWrite>, CommandFailure> {
+    let unknown = |one: &&RuleChangedSince| {
+        let is_later = |then: &FetchedRule| then.data.is_none() && then.rollout.is_none();
         one.is_forgotten || one.then.as_ref().is_some_and(is_later)
     };
     let unknown: Vec<String> =
@@ -171,7 +175,7 @@ fn writes(
         let cause =
             format!("what these rules said after revision {revision} is not known any more");
         let next = "tradewind rule history ID, or leave them out with --prefix";
-        return Err(Failure::failed(cause).evidence(output::lines(unknown)).next(next));
+        return Err(CommandFailure::failed(cause).evidence(output::lines(unknown)).next(next));
     }
 
     let mut writes = Vec::new();
@@ -183,8 +187,10 @@ fn writes(
             None => data.is_none(),
         };
         if !is_same {
-            writes
-                .push(Write { expected: Some(one.version), ..Write::new(rule_id(&one.id)?, data) });
+            writes.push(ClientWrite {
+                expected: Some(one.version),
+                ..ClientWrite::new(rule_id(&one.id)?, data)
+            });
         }
     }
     Ok(writes)

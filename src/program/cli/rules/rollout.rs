@@ -8,7 +8,7 @@ use crate::cli::author::NoteArguments;
 use crate::cli::completion;
 use crate::cli::connection::FleetArguments;
 use crate::console::client::RolloutStatus;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::output;
 
 #[derive(Debug, Subcommand)]
@@ -40,7 +40,7 @@ pub(crate) struct RolloutArguments {
     client: FleetArguments,
 }
 
-pub(crate) async fn run(command: &RolloutCommand) -> Result<(), Failure> {
+pub(crate) async fn run(command: &RolloutCommand) -> Result<(), CommandFailure> {
     match command {
         RolloutCommand::Status { name, client } => status(name, client).await,
         RolloutCommand::Pause(arguments) => control(arguments, "pause", "paused").await,
@@ -49,7 +49,11 @@ pub(crate) async fn run(command: &RolloutCommand) -> Result<(), Failure> {
     }
 }
 
-async fn control(arguments: &RolloutArguments, action: &str, done: &str) -> Result<(), Failure> {
+async fn control(
+    arguments: &RolloutArguments,
+    action: &str,
+    done: &str,
+) -> Result<(), CommandFailure> {
     let RolloutArguments { name, note, client } = arguments;
     let connected = client.connect_to_write().await?.with_note(note.note());
     let (revision, warnings) = connected.control_rollout(name, action).await?;
@@ -63,7 +67,7 @@ async fn control(arguments: &RolloutArguments, action: &str, done: &str) -> Resu
     })
 }
 
-async fn status(name: &str, arguments: &FleetArguments) -> Result<(), Failure> {
+async fn status(name: &str, arguments: &FleetArguments) -> Result<(), CommandFailure> {
     let rollouts = arguments.connect().await?.rollouts(name).await?;
     output::print(arguments.output, &rollouts.iter().map(rollout_json).collect(), || {
         if rollouts.is_empty() {

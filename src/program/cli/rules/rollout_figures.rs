@@ -9,7 +9,7 @@ use crate::console::client::{RequestCounts, RolloutComparison, RolloutGroup, Rol
 /// The request counts and latencies of the nodes that run one version, over one period.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Figures {
+struct VersionFigures {
     requests: u64,
     failed: u64,
     p50_ms: f64,
@@ -71,10 +71,10 @@ pub(super) fn figures_rows(one: &RolloutComparison) -> Vec<Vec<String>> {
     rows
 }
 
-fn now_and_before(group: &RolloutGroup) -> [Figures; 2] {
+fn now_and_before(group: &RolloutGroup) -> [VersionFigures; 2] {
     let figures = |counts: Option<RequestCounts>, p50_ms, p99_ms| {
         let RequestCounts { answered: requests, failed } = counts.unwrap_or_default();
-        Figures { requests, failed, p50_ms, p99_ms }
+        VersionFigures { requests, failed, p50_ms, p99_ms }
     };
     [
         figures(group.requests, group.p50_ms, group.p99_ms),

@@ -6,18 +6,18 @@ use serde_json::Value;
 use tradewind_model::text::plural::plural;
 
 use super::rollout_figures::rollout_json;
-use crate::console::client::Client;
-use crate::console::failure::Failure;
+use crate::console::client::OrchestratorClient;
+use crate::console::failure::CommandFailure;
 use crate::console::output::{Format, say};
 
 /// Polls until a rollout has ended. Returns its last state as JSON, and an error unless it has
 /// completed.
 pub(super) async fn wait(
-    client: &Client,
+    client: &OrchestratorClient,
     id: &str,
     time: Option<Duration>,
     format: Format,
-) -> (Value, Result<(), Failure>) {
+) -> (Value, Result<(), CommandFailure>) {
     let begun = Instant::now();
     let mut printed_state = String::new();
     let mut has_explained = false;
@@ -28,17 +28,20 @@ pub(super) async fn wait(
             Ok(rollouts) => rollouts.into_iter().next(),
             // Errors are retried for a while, because a restarted orchestrator continues the
             // rollout.
-            Err(failure) if begun.elapsed() >= time.unwrap_or(UNREACHABLE) => {
+            Err(failure) if begun.elapsed() >= time.unwrap_or(RETRY_PERIOD) => {
                 return (Value::Null, Err(failure));
             }
             Err(_) => {
-                tokio::time::sleep(POLL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 continue;
             }
         };
         let Some(rollout) = found else {
             let cause = format!("another write has replaced the rollout {id}");
-            return (Value::Null, Err(Failure::not_met(cause).next("tradewind rule history")));
+            return (
+                Value::Null,
+                Err(CommandFailure::not_met(cause).next("tradewind rule history")),
+            );
         };
 
         let value = rollout_json(&rollout);
@@ -51,7 +54,7 @@ pub(super) async fn wait(
                 return (value, Ok(()));
             }
             state => {
-                let failure = Failure::not_met(format!("the rollout {id} was {state}"));
+                let failure = CommandFailure::not_met(format!("the rollout {id} was {state}"));
                 return (value, Err(failure.evidence(rollout.detail).next(next)));
             }
         }
@@ -71,13 +74,13 @@ pub(super) async fn wait(
 
         if time.is_some_and(|time| begun.elapsed() >= time) {
             let cause = format!("the rollout {id} has not ended after {:?}", begun.elapsed());
-            return (value, Err(Failure::failed(cause).evidence(rollout.detail).next(next)));
+            return (value, Err(CommandFailure::failed(cause).evidence(rollout.detail).next(next)));
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// How often the state of the rollout is polled.
-const POLL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long failed polls are retried without `--timeout`, measured from the start of the wait.
-const UNREACHABLE: Duration = Duration::from_secs(60);
+const RETRY_PERIOD: Duration = Duration::from_secs(60);

@@ -14,17 +14,17 @@ use tradewind_rules::wire::yaml::to_yaml;
 
 use super::arguments::{GetArguments, RuleCommand};
 use super::commit::print_applied;
-use super::history::{self, shown};
+use super::history::{self, stored_rule_json};
 use super::{delete, pools, recovery, sites};
 use crate::cli::author::WriteArguments;
 use crate::cli::connection::FleetArguments;
 use crate::cli::json::list;
 use crate::cli::values::rule_id;
-use crate::console::client::{Stored, Write};
-use crate::console::failure::Failure;
+use crate::console::client::{ClientWrite, FetchedRule};
+use crate::console::failure::CommandFailure;
 use crate::console::output::{self, Format, say};
 
-pub(crate) async fn run(command: &RuleCommand) -> Result<(), Failure> {
+pub(crate) async fn run(command: &RuleCommand) -> Result<(), CommandFailure> {
     match command {
         RuleCommand::Get(arguments) => get(arguments).await,
         RuleCommand::List { prefix, client } => {
@@ -34,7 +34,7 @@ pub(crate) async fn run(command: &RuleCommand) -> Result<(), Failure> {
             }
 
             let rules = client.connect().await?.list(prefix).await?;
-            let value: Vec<Value> = rules.iter().map(shown).collect();
+            let value: Vec<Value> = rules.iter().map(stored_rule_json).collect();
             output::print(client.fleet.output, &json!(value), || {
                 let rows = rules.iter().zip(&value).map(|(rule, shown)| {
                     let rollout = rule.rollout.as_ref().map_or("", |rollout| &rollout.id);
@@ -79,7 +79,7 @@ pub(crate) async fn run(command: &RuleCommand) -> Result<(), Failure> {
 }
 
 /// Runs `tradewind rule get` and its short form, `tradewind get`.
-pub(crate) async fn get(arguments: &GetArguments) -> Result<(), Failure> {
+pub(crate) async fn get(arguments: &GetArguments) -> Result<(), CommandFailure> {
     let version = arguments.version;
     let effective = arguments.effective;
     let arguments = &arguments.rule;
@@ -88,11 +88,13 @@ pub(crate) async fn get(arguments: &GetArguments) -> Result<(), Failure> {
     if let Some(node) = arguments.client.node().await? {
         if version.is_some() {
             let cause = "--version needs an orchestrator: a node has the current version only";
-            return Err(Failure::usage(cause).next("leave out --node"));
+            return Err(CommandFailure::usage(cause).next("leave out --node"));
         }
         if effective {
             let cause = "--effective needs an orchestrator";
-            return Err(Failure::usage(cause).next("leave out --node, or: tradewind explain URL"));
+            return Err(
+                CommandFailure::usage(cause).next("leave out --node, or: tradewind explain URL")
+            );
         }
 
         let entry = node.get(&format!("/v1/configuration/{}", arguments.id)).await;
@@ -113,7 +115,7 @@ pub(crate) async fn get(arguments: &GetArguments) -> Result<(), Failure> {
         None => client.get(&arguments.id).await.map_err(suggest_list)?,
     };
 
-    output::print(format, &shown(&rule), || {
+    output::print(format, &stored_rule_json(&rule), || {
         // The output is a rule document, so that it can be saved, edited and applied.
         let id = RuleId::parse(&rule.id);
         let text = id.zip(rule.data.as_ref()).map(|(id, data)| rule_to_yaml(&id, data));
@@ -124,12 +126,12 @@ pub(crate) async fn get(arguments: &GetArguments) -> Result<(), Failure> {
     })
 }
 
-fn suggest_list(failure: Failure) -> Failure {
+fn suggest_list(failure: CommandFailure) -> CommandFailure {
     failure.or_next("tradewind rule list")
 }
 
 /// Describes the rollout of a rule in YAML comments, so that the printed rule can still be applied.
-fn rollout_comment(rule: &Stored, rollout: &Rollout) -> String {
+fn rollout_comment(rule: &FetchedRule, rollout: &Rollout) -> String {
     let stage = rollout.stage().unwrap_or_else(|| "none yet".to_string());
     let mut text = format!("rollout {}, stage {stage}: ", rollout.id);
     if rule.data.as_ref() == Some(&rollout.next) {
@@ -144,7 +146,7 @@ fn rollout_comment(rule: &Stored, rollout: &Rollout) -> String {
     text.lines().map(|line| format!("# {line}\n")).collect()
 }
 
-fn list_at(held: &Value, prefix: &str, format: output::Format) -> Result<(), Failure> {
+fn list_at(held: &Value, prefix: &str, format: output::Format) -> Result<(), CommandFailure> {
     let entries = held.as_object().into_iter().flatten();
     let entries: Vec<_> = entries.filter(|(id, _)| id.starts_with(prefix)).collect();
 
@@ -200,19 +202,23 @@ async fn rename(
     (old, new): (&str, &str),
     note: &WriteArguments,
     arguments: &FleetArguments,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     let old = rule_id(old)?;
     let new = rule_id(new)?;
     if old == new {
-        return Err(Failure::usage("both ids are the same"));
+        return Err(CommandFailure::usage("both ids are the same"));
     }
 
     let client = arguments.connect_to_write().await?;
     let held = client.get(old.as_str()).await?;
 
-    let put =
-        Write { expected: Some(0), renamed_from: Some(old.clone()), ..Write::new(new, held.data) };
-    let delete = Write { expected: Some(held.version), ..Write::new(old.clone(), None) };
+    let put = ClientWrite {
+        expected: Some(0),
+        renamed_from: Some(old.clone()),
+        ..ClientWrite::new(new, held.data)
+    };
+    let delete =
+        ClientWrite { expected: Some(held.version), ..ClientWrite::new(old.clone(), None) };
 
     let client = client.with_note(note.note_or(&format!("renamed from {old}")));
     let applied = client.apply(&[put, delete], false).await?;
@@ -221,7 +227,7 @@ async fn rename(
 
 /// Returns the pairs of rules whose precedence depends only on age and id, sorted by id. Copies of
 /// the same route are excluded.
-fn conflicts(rules: &[Stored]) -> Vec<(RuleId, RuleId)> {
+fn conflicts(rules: &[FetchedRule]) -> Vec<(RuleId, RuleId)> {
     let mut table = Table::new(rand::random());
     for stored in rules {
         let rule = stored.data.as_ref().and_then(|data| decode_rule_data(data).ok());
@@ -243,15 +249,15 @@ fn conflicts(rules: &[Stored]) -> Vec<(RuleId, RuleId)> {
 }
 
 /// Prints each change of a rule as it happens: as a line of text or JSON, or as a YAML document.
-async fn watch(prefix: &str, client: &FleetArguments) -> Result<(), Failure> {
+async fn watch(prefix: &str, client: &FleetArguments) -> Result<(), CommandFailure> {
     let mut changes = client.connect().await?.watch().await?;
     while let Some(changed) = changes.next().await? {
         for rule in changed.iter().filter(|rule| rule.id.starts_with(prefix)) {
             match client.output {
-                Format::Json => say!("{}", shown(rule)),
+                Format::Json => say!("{}", stored_rule_json(rule)),
                 Format::Yaml => {
                     say!("---");
-                    output::print(Format::Yaml, &shown(rule), String::new)?;
+                    output::print(Format::Yaml, &stored_rule_json(rule), String::new)?;
                 }
                 Format::Table => {
                     let what = if rule.retired { "retired" } else { "written" };
@@ -261,5 +267,5 @@ async fn watch(prefix: &str, client: &FleetArguments) -> Result<(), Failure> {
         }
     }
 
-    Err(Failure::failed("the orchestrator ended the watch").next("tradewind rule watch"))
+    Err(CommandFailure::failed("the orchestrator ended the watch").next("tradewind rule watch"))
 }

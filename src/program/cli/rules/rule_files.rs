@@ -24,7 +24,7 @@ use tradewind_rules::wire::protection::StoredRules;
 use tradewind_rules::wire::warnings::warnings;
 
 use crate::console::escape::one_line;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 
 #[derive(Debug, Args)]
 pub(crate) struct RulePaths {
@@ -39,7 +39,7 @@ pub(crate) struct RulePaths {
 impl RulePaths {
     /// Returns the paths on the command line without duplicates, or else the path in
     /// `TRADEWIND_FILE`.
-    pub(super) fn all(&self) -> Result<Vec<String>, Failure> {
+    pub(super) fn all(&self) -> Result<Vec<String>, CommandFailure> {
         let mut seen = BTreeSet::new();
         let given = self.files.iter().chain(&self.paths).filter(|path| seen.insert(*path));
         let given: Vec<String> = given.cloned().collect();
@@ -49,14 +49,14 @@ impl RulePaths {
 
         match std::env::var("TRADEWIND_FILE") {
             Ok(path) if !path.is_empty() => Ok(vec![path]),
-            _ => Err(Failure::usage("no rules are named")
+            _ => Err(CommandFailure::usage("no rules are named")
                 .next("give a file, a directory, or - for standard input")),
         }
     }
 }
 
 /// The text of a rule file, or of standard input.
-struct Source {
+struct RuleFileText {
     name: String,
     text: String,
     /// The base directory for relative paths in the text.
@@ -64,15 +64,15 @@ struct Source {
 }
 
 /// The rules of all files, with warnings about problems that are tolerated in unchanged rules.
-pub(super) struct Parsed {
+pub(super) struct ParsedFiles {
     pub(super) rules: Vec<ParsedRule>,
     pub(super) empty_lists: Vec<EmptyList>,
     warnings: Vec<String>,
 }
 
 /// Reads all rules from files, directories or standard input (`-`), and prints their warnings.
-pub(super) fn read(paths: &[String]) -> Result<Vec<ParsedRule>, Failure> {
-    parse(&all_sources(paths)?, None).map(Parsed::warned)
+pub(super) fn read(paths: &[String]) -> Result<Vec<ParsedRule>, CommandFailure> {
+    parse(&all_sources(paths)?, None).map(ParsedFiles::warned)
 }
 
 /// Reads rules for a write. A rule that equals its stored version need not pass checks that were
@@ -81,8 +81,8 @@ pub(super) fn read(paths: &[String]) -> Result<Vec<ParsedRule>, Failure> {
 /// `stored` is awaited only if the result depends on it. The caller must check the empty lists.
 pub(super) async fn read_for_write(
     paths: &[String],
-    stored: impl Future<Output = Result<IsStored, Failure>>,
-) -> Result<Parsed, Failure> {
+    stored: impl Future<Output = Result<IsStored, CommandFailure>>,
+) -> Result<ParsedFiles, CommandFailure> {
     let sources = all_sources(paths)?;
 
     // A first pass treats all rules as stored. Only if it tolerates a problem do the stored rules
@@ -99,10 +99,10 @@ pub(super) async fn read_for_write(
         Err(_) => None,
     };
 
-    parse(&sources, is_stored.as_ref()).inspect(Parsed::warn)
+    parse(&sources, is_stored.as_ref()).inspect(ParsedFiles::warn)
 }
 
-fn all_sources(paths: &[String]) -> Result<Vec<Source>, Failure> {
+fn all_sources(paths: &[String]) -> Result<Vec<RuleFileText>, CommandFailure> {
     let mut all = Vec::new();
     for path in paths {
         all.extend(sources(path)?);
@@ -120,8 +120,8 @@ pub(crate) fn read_content(
     path: &Path,
     content: std::io::Result<Vec<u8>>,
     is_stored: &IsStored,
-) -> Result<Vec<ParsedRule>, Failure> {
-    parse(&[Source::of_file(path, content)?], Some(is_stored)).map(Parsed::warned)
+) -> Result<Vec<ParsedRule>, CommandFailure> {
+    parse(&[RuleFileText::of_file(path, content)?], Some(is_stored)).map(ParsedFiles::warned)
 }
 
 /// Prints warnings about settings without effect to standard error.
@@ -146,21 +146,22 @@ pub(super) fn warn_of_protected_auth_services(rules: &[ParsedRule]) {
     }
 }
 
-fn sources(file: &str) -> Result<Vec<Source>, Failure> {
+fn sources(file: &str) -> Result<Vec<RuleFileText>, CommandFailure> {
     if file == "-" {
         let mut bytes = Vec::new();
         let read = std::io::stdin().read_to_end(&mut bytes).map(|_| bytes);
-        return Ok(vec![Source::new("standard input".to_string(), Path::new(""), read)?]);
+        return Ok(vec![RuleFileText::new("standard input".to_string(), Path::new(""), read)?]);
     }
 
     let path = Path::new(file);
-    let open = |path: &Path| Source::of_file(path, std::fs::read(path));
+    let open = |path: &Path| RuleFileText::of_file(path, std::fs::read(path));
     if !path.is_dir() {
         return Ok(vec![open(path)?]);
     }
 
-    let content = Directory::read(path)
-        .map_err(|error| Failure::failed(format!("{} cannot be read: {error}", path.display())))?;
+    let content = Directory::read(path).map_err(|error| {
+        CommandFailure::failed(format!("{} cannot be read: {error}", path.display()))
+    })?;
     for skipped in content.directories.iter().filter(|path| has_rules(path)) {
         let skipped = skipped.display();
         eprintln!("warning: skipped the rules in {skipped}; to use them, name that directory");
@@ -170,14 +171,17 @@ fn sources(file: &str) -> Result<Vec<Source>, Failure> {
     Ok(sources.into_iter().filter(|source| !source.is_blank()).collect())
 }
 
-fn parse(sources: &[Source], is_stored: Option<&IsStored>) -> Result<Parsed, Failure> {
+fn parse(
+    sources: &[RuleFileText],
+    is_stored: Option<&IsStored>,
+) -> Result<ParsedFiles, CommandFailure> {
     let mut warnings = Vec::new();
     let mut empty_lists = Vec::new();
     let mut rules: Vec<ParsedRule> = Vec::new();
     let mut locations: BTreeMap<RuleId, &str> = BTreeMap::new();
     let mut wrong = Vec::new();
 
-    for Source { name, text, folder } in sources {
+    for RuleFileText { name, text, folder } in sources {
         let beside = |path: &str| {
             let bytes = std::fs::read(folder.join(path)).map_err(|error| error.to_string());
             bytes.and_then(file_text::decode)
@@ -214,17 +218,17 @@ fn parse(sources: &[Source], is_stored: Option<&IsStored>) -> Result<Parsed, Fai
     }
 
     if wrong.is_empty() {
-        return Ok(Parsed { rules, empty_lists, warnings });
+        return Ok(ParsedFiles { rules, empty_lists, warnings });
     }
 
     let count = wrong.len();
     let noun = if count == 1 { "problem" } else { "problems" };
-    Err(Failure::configuration(format!("{count} {noun}; nothing was changed"))
+    Err(CommandFailure::configuration(format!("{count} {noun}; nothing was changed"))
         .evidence(wrong.join("\n")))
 }
 
 /// Builds the error for a file that holds the configuration of another proxy instead of rules.
-pub(crate) fn of_other_proxy(name: &str, proxy: OtherProxy) -> Failure {
+pub(crate) fn of_other_proxy(name: &str, proxy: OtherProxy) -> CommandFailure {
     let cause = format!("{name} is a configuration of {}, not a file of rules", proxy.name());
     let next = match proxy.translation() {
         None => {
@@ -236,10 +240,10 @@ pub(crate) fn of_other_proxy(name: &str, proxy: OtherProxy) -> Failure {
              every feature"
         ),
     };
-    Failure::configuration(cause).next(next)
+    CommandFailure::configuration(cause).next(next)
 }
 
-impl Parsed {
+impl ParsedFiles {
     /// Prints the tolerated problems to standard error.
     fn warn(&self) {
         for warning in &self.warnings {
@@ -258,15 +262,22 @@ impl Parsed {
     }
 }
 
-impl Source {
-    fn of_file(path: &Path, read: std::io::Result<Vec<u8>>) -> Result<Source, Failure> {
-        Source::new(path.display().to_string(), path.parent().unwrap_or(Path::new("")), read)
+impl RuleFileText {
+    fn of_file(
+        path: &Path,
+        read: std::io::Result<Vec<u8>>,
+    ) -> Result<RuleFileText, CommandFailure> {
+        RuleFileText::new(path.display().to_string(), path.parent().unwrap_or(Path::new("")), read)
     }
 
-    fn new(name: String, folder: &Path, read: std::io::Result<Vec<u8>>) -> Result<Source, Failure> {
+    fn new(
+        name: String,
+        folder: &Path,
+        read: std::io::Result<Vec<u8>>,
+    ) -> Result<RuleFileText, CommandFailure> {
         match read.map_err(|error| error.to_string()).and_then(file_text::decode) {
-            Ok(text) => Ok(Source { name, text, folder: folder.to_owned() }),
-            Err(error) => Err(Failure::failed(format!("{name} cannot be read: {error}"))),
+            Ok(text) => Ok(RuleFileText { name, text, folder: folder.to_owned() }),
+            Err(error) => Err(CommandFailure::failed(format!("{name} cannot be read: {error}"))),
         }
     }
 

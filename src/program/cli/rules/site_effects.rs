@@ -18,12 +18,12 @@ const MAX_NAMED: usize = 5;
 /// The effects of the sites that a change writes or deletes, before and after the change.
 #[derive(Default)]
 pub(super) struct SiteEffects {
-    before: BTreeMap<RuleId, Effect>,
-    after: BTreeMap<RuleId, Effect>,
+    before: BTreeMap<RuleId, SiteEffect>,
+    after: BTreeMap<RuleId, SiteEffect>,
 }
 
 /// The hosts and rules that one version of a site affects.
-struct Effect {
+struct SiteEffect {
     /// The hosts of the site. An empty list means every host.
     hosts: Vec<String>,
     rules: Vec<String>,
@@ -103,7 +103,7 @@ impl SiteEffects {
     }
 }
 
-impl Effect {
+impl SiteEffect {
     /// Describes the effect, such as `shop.example and 2 of 7 rules (api, shop)`.
     fn text(&self) -> String {
         let hosts = match self.hosts.as_slice() {
@@ -121,7 +121,7 @@ impl Effect {
 }
 
 /// Computes the effect of each site in `ids`. The ids of other rules are ignored.
-fn effects(ids: &[&RuleId], rules: &BTreeMap<&RuleId, &Bytes>) -> BTreeMap<RuleId, Effect> {
+fn effects(ids: &[&RuleId], rules: &BTreeMap<&RuleId, &Bytes>) -> BTreeMap<RuleId, SiteEffect> {
     let site = |id: &&RuleId| Some(((*id).clone(), site_scope(rules.get(id)?)?));
     let sites: Vec<(RuleId, Scope)> =
         ids.iter().filter_map(site).filter(|(_, scope)| !is_marker(scope)).collect();
@@ -131,12 +131,12 @@ fn effects(ids: &[&RuleId], rules: &BTreeMap<&RuleId, &Bytes>) -> BTreeMap<RuleI
 
     let scopes: Vec<(&RuleId, Scope)> =
         rules.iter().filter_map(|(id, data)| Some((*id, rule_scope(data)?))).collect();
-    let effect = |site: &Scope| Effect {
+    let effect = |site: &Scope| SiteEffect {
         hosts: site.hosts.iter().map(|host| host.text()).collect(),
         rules: Vec::new(),
         rules_total: scopes.len(),
     };
-    let mut effects: BTreeMap<RuleId, Effect> =
+    let mut effects: BTreeMap<RuleId, SiteEffect> =
         sites.iter().map(|(id, site)| (id.clone(), effect(site))).collect();
 
     let index = SiteIndex::new(sites);

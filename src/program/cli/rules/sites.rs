@@ -7,30 +7,30 @@ use tradewind_control::wire::fleet::protection::SiteSummary;
 use tradewind_engine::protection::scope::Scope;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
-use tradewind_model::rule::ports::Ports;
+use tradewind_model::rule::ports::RulePorts;
 use tradewind_model::rule::{Action, HostPattern};
 use tradewind_rules::filters::applied::Extent;
-use tradewind_rules::wire::combined_settings::{Level, Setting, combined};
+use tradewind_rules::wire::combined_settings::{Setting, SettingsLevel, combined};
 use tradewind_rules::wire::protection::is_site;
 
 use super::pools;
-use crate::console::client::{Client, Stored};
+use crate::console::client::{FetchedRule, OrchestratorClient};
 use crate::console::escape::one_line;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::output::{self, Format};
 
 pub(super) async fn show_effective(
-    client: &Client,
+    client: &OrchestratorClient,
     id: &str,
     format: Format,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     let rule = client.get(id).await?;
     let all = client.list("").await?;
     let sites = sites(&all);
     let listed = sites.iter().map(|(id, (created, site))| (*created, id, &*site.rule));
-    let summary = SiteSummary::new(listed, std::iter::empty::<(Scope, Ports)>());
+    let summary = SiteSummary::new(listed, std::iter::empty::<(Scope, RulePorts)>());
 
-    let own = level(&rule).ok_or_else(|| Failure::failed(format!("{id} cannot be read")))?;
+    let own = level(&rule).ok_or_else(|| CommandFailure::failed(format!("{id} cannot be read")))?;
     let decoded = own.rule.clone();
     let targets = pools::effective_targets(&decoded, &all);
     if let Action::Pool(_) = decoded.action {
@@ -43,13 +43,13 @@ pub(super) async fn show_effective(
     for pattern in Scope::of(&decoded).patterns() {
         let name = pattern.map_or_else(|| "any host".to_owned(), HostPattern::text);
         let scope = Scope { hosts: Vec::from_iter(pattern.cloned()), nodes: decoded.nodes.clone() };
-        let mut of_host = summary.sites_of(&scope, &Ports::of(&decoded));
+        let mut of_host = summary.sites_of(&scope, &RulePorts::of(&decoded));
         of_host.retain(|(id, _)| summary.has_all_hosts(id, &scope));
         of_host.sort_by_key(|(_, extent)| *extent == Extent::Protection);
 
         let of_host =
-            of_host.into_iter().map(|(id, extent)| Level { extent, ..sites[id].1.clone() });
-        let levels: Vec<Level> = own.iter().cloned().chain(of_host).collect();
+            of_host.into_iter().map(|(id, extent)| SettingsLevel { extent, ..sites[id].1.clone() });
+        let levels: Vec<SettingsLevel> = own.iter().cloned().chain(of_host).collect();
         let settings = combined(&levels);
         match groups.iter_mut().find(|(_, known)| *known == settings) {
             Some((names, _)) => names.push(name),
@@ -90,13 +90,13 @@ fn settings_table(settings: &[Setting]) -> String {
 }
 
 /// The sites among these rules, each with the time of its creation.
-fn sites(rules: &[Stored]) -> BTreeMap<RuleId, (WallTime, Level)> {
+fn sites(rules: &[FetchedRule]) -> BTreeMap<RuleId, (WallTime, SettingsLevel)> {
     let sites = rules.iter().filter(|stored| stored.data.as_deref().is_some_and(is_site));
     sites
         .filter_map(|it| Some((RuleId::parse(&it.id)?, (WallTime(it.created_ms), level(it)?))))
         .collect()
 }
 
-fn level(stored: &Stored) -> Option<Level> {
-    Level::with_secrets(&stored.id, stored.data.as_ref()?)
+fn level(stored: &FetchedRule) -> Option<SettingsLevel> {
+    SettingsLevel::with_secrets(&stored.id, stored.data.as_ref()?)
 }

@@ -6,7 +6,7 @@ use tradewind_rules::schema::quantity::parse_duration;
 use tradewind_rules::wire::rollout_proto::read_unclear;
 
 use crate::console::client::Staging;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 
 /// For `apply`.
 #[derive(Debug, Args)]
@@ -33,22 +33,22 @@ pub(crate) struct StagingArguments {
 
 impl StagingArguments {
     /// Validates the flags and returns the rollout settings. Returns `None` with `--now`.
-    pub(super) fn staging(&self) -> Result<Option<Staging>, Failure> {
+    pub(super) fn staging(&self) -> Result<Option<Staging>, CommandFailure> {
         if let Some(wrong) = self.stages.iter().find(|text| Stage::parse(text).is_none()) {
             let cause = format!("{wrong:?} in --stages is not a stage");
             let next = "write node, a share such as 10%, the name of a region, or regions";
-            return Err(Failure::usage(cause).next(next));
+            return Err(CommandFailure::usage(cause).next(next));
         }
 
         let stage_time = self.stage_time.clone().unwrap_or_default();
         if !stage_time.is_empty() && parse_duration(&stage_time).is_err() {
-            return Err(Failure::usage("--stage-time is not a duration such as 1m"));
+            return Err(CommandFailure::usage("--stage-time is not a duration such as 1m"));
         }
 
         let unclear = self.if_unclear.clone().unwrap_or_default();
         if !unclear.is_empty() && read_unclear(&unclear).is_none() {
             let cause = format!("{unclear:?} is not what --if-unclear can be");
-            return Err(Failure::usage(cause).next("write wait, continue=30m or revert=30m"));
+            return Err(CommandFailure::usage(cause).next("write wait, continue=30m or revert=30m"));
         }
 
         let by_prefix = !self.rollout;

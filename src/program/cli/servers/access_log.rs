@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, value_parser};
-use tradewind_platform::telemetry::access_log::{AccessLog, Selection};
+use tradewind_platform::telemetry::access_log::{AccessLog, LogSelection};
 use tradewind_rules::schema::quantity::parse_duration;
 
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 
 #[derive(Debug, Args)]
 pub(crate) struct AccessLogArguments {
@@ -27,17 +27,20 @@ pub(crate) struct AccessLogArguments {
 }
 
 impl AccessLogArguments {
-    pub(super) fn open(&self) -> Result<AccessLog, Failure> {
+    pub(super) fn open(&self) -> Result<AccessLog, CommandFailure> {
         let opened = match self.access_log.to_str() {
             Some("off" | "false") => AccessLog::unwritten(),
             Some("on" | "true") => AccessLog::open(Path::new("-")),
             _ => AccessLog::open(&self.access_log),
         };
         let mut log = opened.map_err(|error| {
-            Failure::configuration(format!("--access-log {}: {error}", self.access_log.display()))
+            CommandFailure::configuration(format!(
+                "--access-log {}: {error}",
+                self.access_log.display()
+            ))
         })?;
 
-        log.selection = Selection {
+        log.selection = LogSelection {
             min_status: self.access_log_min_status,
             min_duration: self.access_log_min_duration,
         };

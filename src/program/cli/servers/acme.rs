@@ -6,9 +6,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use clap::Args;
 use tradewind_orchestrator::AcmeSettings;
-use tradewind_platform::http_client::dialer::Dialer;
+use tradewind_platform::http_client::dialer::HttpDialer;
 
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 
 #[derive(Debug, Args)]
 pub(crate) struct AcmeArguments {
@@ -63,11 +63,11 @@ pub(crate) struct AcmeArguments {
 
 impl AcmeArguments {
     /// Validates the flags and returns the ACME settings. Returns `None` without `--acme`.
-    pub(crate) fn settings(&self) -> Result<Option<AcmeSettings>, Failure> {
+    pub(crate) fn settings(&self) -> Result<Option<AcmeSettings>, CommandFailure> {
         let Some(acme) = self.acme.as_deref().filter(|acme| !acme.is_empty()) else {
             return if self.has_others() {
                 let cause = "--acme-… has no effect without --acme";
-                Err(Failure::configuration(cause).next("name the CA: --acme letsencrypt"))
+                Err(CommandFailure::configuration(cause).next("name the CA: --acme letsencrypt"))
             } else {
                 Ok(None)
             };
@@ -79,7 +79,7 @@ impl AcmeArguments {
                 || contact.contains(':')
         };
         if let Some(contact) = self.contacts.iter().find(wrong) {
-            return Err(Failure::configuration(format!(
+            return Err(CommandFailure::configuration(format!(
                 "--acme-contact {contact} is no mail address"
             )));
         }
@@ -90,7 +90,7 @@ impl AcmeArguments {
             _ => {
                 let cause =
                     "--acme-account and --acme-account-key-file are given together or not at all";
-                return Err(Failure::configuration(cause));
+                return Err(CommandFailure::configuration(cause));
             }
         };
 
@@ -100,14 +100,16 @@ impl AcmeArguments {
         };
         if let Some(url) = self.acme_ask.as_ref().filter(|url| !is_http(url)) {
             let cause = format!("--acme-ask {url} is no URL such as http://10.0.0.5:9000/may-have");
-            return Err(Failure::configuration(cause));
+            return Err(CommandFailure::configuration(cause));
         }
-        let ask_dialer = Dialer::external(self.acme_ask_ca.as_deref())
-            .map_err(|why| Failure::configuration(format!("--acme-ask-ca {why}")))?;
+        let ask_dialer = HttpDialer::external(self.acme_ask_ca.as_deref())
+            .map_err(|why| CommandFailure::configuration(format!("--acme-ask-ca {why}")))?;
 
         if let Some(hook) = self.acme_dns_hook.as_deref().filter(|hook| !is_program(hook)) {
             let cause = format!("--acme-dns-hook {}: there is no such program", hook.display());
-            return Err(Failure::configuration(cause).next("give its full path, and chmod +x"));
+            return Err(
+                CommandFailure::configuration(cause).next("give its full path, and chmod +x")
+            );
         }
 
         Ok(Some(AcmeSettings {
@@ -140,7 +142,7 @@ impl AcmeArguments {
 }
 
 /// Resolves the value of `--acme` to the URL of an ACME directory.
-fn directory(text: &str) -> Result<String, Failure> {
+fn directory(text: &str) -> Result<String, CommandFailure> {
     if let Some((_, url)) = AUTHORITIES.iter().find(|(name, _)| *name == text) {
         return Ok((*url).to_owned());
     }
@@ -152,20 +154,22 @@ fn directory(text: &str) -> Result<String, Failure> {
             let names: Vec<&str> = AUTHORITIES.iter().map(|(name, _)| *name).collect();
             let cause =
                 format!("--acme {text}: not an https:// URL, and none of {}", names.join(", "));
-            Err(Failure::configuration(cause))
+            Err(CommandFailure::configuration(cause))
         }
     }
 }
 
-fn read_key(file: &Path) -> Result<Vec<u8>, Failure> {
+fn read_key(file: &Path) -> Result<Vec<u8>, CommandFailure> {
     let flag = || format!("--acme-account-key-file {}", file.display());
     let text = std::fs::read_to_string(file)
-        .map_err(|error| Failure::configuration(format!("{}: {error}", flag())))?;
+        .map_err(|error| CommandFailure::configuration(format!("{}: {error}", flag())))?;
 
     let text = text.trim().trim_end_matches('=');
     let read = URL_SAFE_NO_PAD.decode(text).or_else(|_| STANDARD_NO_PAD.decode(text));
     let read = read.ok().filter(|key| !key.is_empty());
-    read.ok_or_else(|| Failure::configuration(format!("{}: this is no key in base64", flag())))
+    read.ok_or_else(|| {
+        CommandFailure::configuration(format!("{}: this is no key in base64", flag()))
+    })
 }
 
 /// Whether `path` is an executable file. A bare name is looked up in `PATH`.

@@ -3,21 +3,23 @@
 
 use std::path::Path;
 
-use tradewind_node::join_token::TokenSource;
+use tradewind_node::join_token::JoinTokenSource;
 use tradewind_node::joining::admission;
-use tradewind_node::joining::admission::{Admission, JoinFlags};
+use tradewind_node::joining::admission::{JoinFlags, NodeAdmission};
 use tradewind_node::joining::error::JoinError;
 
 use super::node_arguments::NodeArguments;
 use crate::cli::values::entries;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::runtime::wait_for;
 
 /// Decides with which identity the node starts. Returns `None` in a fleet without a CA.
-pub(super) fn admission(arguments: &NodeArguments) -> Result<Option<Admission>, Failure> {
+pub(super) fn admission(
+    arguments: &NodeArguments,
+) -> Result<Option<NodeAdmission>, CommandFailure> {
     let flags = JoinFlags {
         data: arguments.data.clone(),
-        token: arguments.join.clone().or_else(credential).as_deref().map(TokenSource::of),
+        token: arguments.join.clone().or_else(credential).as_deref().map(JoinTokenSource::of),
         orchestrators: entries(&arguments.orchestrators),
         id: arguments.id.clone(),
         region: arguments.common.region.trim().to_owned(),
@@ -47,14 +49,16 @@ fn credential() -> Option<String> {
 
 /// Converts a join error to a message and an exit code. A refusal is a configuration error, so that
 /// a service manager does not restart the node.
-pub(super) fn failure(error: JoinError) -> Failure {
+pub(super) fn failure(error: JoinError) -> CommandFailure {
     match error {
-        JoinError::NoToken(why) => Failure::failed(CANNOT_JOIN).evidence(why).next(ANOTHER_TOKEN),
-        JoinError::Refused(why) => {
-            Failure::configuration(CANNOT_JOIN).evidence(why).next(ANOTHER_TOKEN)
+        JoinError::NoToken(why) => {
+            CommandFailure::failed(CANNOT_JOIN).evidence(why).next(ANOTHER_TOKEN)
         }
-        JoinError::Conflict(why) => Failure::configuration(why),
-        JoinError::Failed(why) => Failure::failed(CANNOT_JOIN).evidence(why),
+        JoinError::Refused(why) => {
+            CommandFailure::configuration(CANNOT_JOIN).evidence(why).next(ANOTHER_TOKEN)
+        }
+        JoinError::Conflict(why) => CommandFailure::configuration(why),
+        JoinError::Failed(why) => CommandFailure::failed(CANNOT_JOIN).evidence(why),
     }
 }
 

@@ -16,7 +16,7 @@ use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::limits;
 use tradewind_model::text::file_text;
 use tradewind_node::joined::Joined;
-use tradewind_node::joining::admission::Admission;
+use tradewind_node::joining::admission::NodeAdmission;
 use tradewind_node::joining::error::JoinError;
 use tradewind_node::joining::waiting;
 use tradewind_node::lifecycle::hand_over;
@@ -24,7 +24,7 @@ use tradewind_node::lifecycle::hand_over::{HandoverSocket, OldProcess, TakeError
 use tradewind_node::lifecycle::shutdown::DrainPace;
 use tradewind_node::{Node, NodeError, NodeOptions, machine, rules_file};
 use tradewind_platform::identity::name::Identity;
-use tradewind_platform::net::sockets::{Inherited, all_interfaces};
+use tradewind_platform::net::sockets::{InheritedSockets, all_interfaces};
 use tradewind_platform::telemetry::access_log::AccessLog;
 use tradewind_platform::telemetry::service;
 use tradewind_platform::tls::store::Certificates;
@@ -33,23 +33,23 @@ use tradewind_rules::wire::schema::can_name_region;
 
 use super::joining;
 use super::node_arguments::NodeArguments;
-use super::traffic::{each, networks};
+use super::traffic::{networks, parse_each};
 use crate::build_info::{RELEASE, begin_server_log};
 use crate::cli::values::entries;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::runtime::{Command, Signals, control_runtime};
 use crate::console::token;
-use crate::lab::distances::Distances;
+use crate::lab::distances::SimulatedDistances;
 
-pub(crate) fn run(arguments: NodeArguments) -> Result<(), Failure> {
+pub(crate) fn run(arguments: NodeArguments) -> Result<(), CommandFailure> {
     // Logging starts first, because reading the settings may log warnings.
     begin_server_log();
 
     let admission = joining::admission(&arguments)?;
     let options = node_options(&arguments, admission.as_ref().map(|it| it.joined().clone()))?;
     let pace = drain_pace(&arguments)?;
-    let passed = Inherited::from_service_manager().map_err(|error| {
-        Failure::configuration(format!("the sockets in LISTEN_FDS are unusable: {error}"))
+    let passed = InheritedSockets::from_service_manager().map_err(|error| {
+        CommandFailure::configuration(format!("the sockets in LISTEN_FDS are unusable: {error}"))
     })?;
 
     // The control tasks of a node share one thread; see `node/blocking.rs`.
@@ -92,13 +92,13 @@ pub(crate) fn run(arguments: NodeArguments) -> Result<(), Failure> {
 /// node. `passed` holds the sockets from the service manager.
 async fn start(
     options: NodeOptions,
-    admission: Option<Admission>,
-    mut passed: Inherited,
+    admission: Option<NodeAdmission>,
+    mut passed: InheritedSockets,
     path: Option<PathBuf>,
-) -> Result<(Node, Option<OldProcess>, Option<HandoverSocket>), Failure> {
-    if let Some(Admission::Candidate(candidate)) = admission {
+) -> Result<(Node, Option<OldProcess>, Option<HandoverSocket>), CommandFailure> {
+    if let Some(NodeAdmission::Candidate(candidate)) = admission {
         // Joining may take long and may use the token up, so wrong settings are reported first.
-        options.check().map_err(|error| Failure::configuration(error.to_string()))?;
+        options.check().map_err(|error| CommandFailure::configuration(error.to_string()))?;
         waiting::join(&candidate, &options, &mut passed).await.map_err(joining::failure)?;
     }
 
@@ -112,19 +112,21 @@ async fn start(
 
     // A wrong path is reported before the node serves anything.
     let handover = path.as_deref().map(HandoverSocket::make).transpose().map_err(|error| {
-        Failure::configuration(format!("cannot listen on the socket of --hand-over: {error}"))
+        CommandFailure::configuration(format!(
+            "cannot listen on the socket of --hand-over: {error}"
+        ))
     })?;
 
     let data = options.data.clone();
     let started = Node::start_with(options, inherited, before.as_ref(), async {}).await;
     let running = started.map_err(|error| match error {
-        NodeError::Settings(_) => Failure::configuration(error.to_string()),
+        NodeError::Settings(_) => CommandFailure::configuration(error.to_string()),
         NodeError::NoRules => {
-            Failure::configuration(format!("this process does not take over: {error}"))
+            CommandFailure::configuration(format!("this process does not take over: {error}"))
                 .evidence(format!("--data is {}", data.display()))
                 .next("give it the directory of the running process, which keeps serving")
         }
-        other => Failure::failed(format!("the node cannot start: {other}")),
+        other => CommandFailure::failed(format!("the node cannot start: {other}")),
     })?;
     Ok((running, before, handover))
 }
@@ -134,7 +136,7 @@ async fn start(
 async fn take_sockets(
     path: PathBuf,
     options: &NodeOptions,
-) -> Result<Option<(OldProcess, Inherited)>, Failure> {
+) -> Result<Option<(OldProcess, InheritedSockets)>, CommandFailure> {
     let rules = options.rules.clone();
     let http3 = options.traffic.http3;
     let prepare = move || rules.as_deref().map_or(Ok(()), rules_file::check);
@@ -143,7 +145,7 @@ async fn take_sockets(
     taken.unwrap_or_else(|error| Err(TakeError::Io(error.into()))).map_err(|error| match error {
         TakeError::Unprepared(why) => {
             let file = options.rules.as_deref().unwrap_or(Path::new("")).display();
-            Failure::configuration(format!("the rules file {file} cannot be loaded"))
+            CommandFailure::configuration(format!("the rules file {file} cannot be loaded"))
                 .evidence(why)
                 .next("correct it and start again; the running process keeps serving")
         }
@@ -153,8 +155,8 @@ async fn take_sockets(
     })
 }
 
-fn hand_over_failure(what: &str, error: &std::io::Error) -> Failure {
-    Failure::failed(format!("{what}: {error}")).next("check the process that runs already")
+fn hand_over_failure(what: &str, error: &std::io::Error) -> CommandFailure {
+    CommandFailure::failed(format!("{what}: {error}")).next("check the process that runs already")
 }
 
 /// Serves until a signal arrives, `stop` resolves, or a new process takes over through `handover`; then
@@ -186,7 +188,7 @@ pub(super) async fn serve(
         // A further signal cuts the drain short.
         signals.ended().await;
         hurry.cancel();
-        tokio::time::sleep(LAST_MOMENT).await;
+        tokio::time::sleep(FORCED_EXIT_DELAY).await;
     };
 
     tokio::select! {
@@ -202,8 +204,8 @@ pub(super) async fn serve(
 pub(super) fn run_to_end(
     threads: usize,
     options: NodeOptions,
-    work: impl AsyncFnOnce(NodeOptions) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+    work: impl AsyncFnOnce(NodeOptions) -> Result<(), CommandFailure>,
+) -> Result<(), CommandFailure> {
     let runtime = control_runtime(threads)?;
     let log = options.access_log.clone();
     let work = async {
@@ -243,10 +245,12 @@ async fn reread_on_hangup(log: Option<Arc<AccessLog>>, certificates: Option<Arc<
 
 /// Parses `--drain-delay` and `--drain-timeout`. The timeout has different defaults for a shutdown
 /// and for a hand-over.
-pub(super) fn drain_pace(arguments: &NodeArguments) -> Result<DrainPace, Failure> {
+pub(super) fn drain_pace(arguments: &NodeArguments) -> Result<DrainPace, CommandFailure> {
     let parse = |flag: &str, text: &str| {
         parse_duration(text).map_err(|_| {
-            Failure::configuration(format!("{flag} {text:?} is not a duration such as 500ms"))
+            CommandFailure::configuration(format!(
+                "{flag} {text:?} is not a duration such as 500ms"
+            ))
         })
     };
     let timeout = |default| {
@@ -274,13 +278,13 @@ fn read_relay(text: &str) -> Option<(String, SocketAddr)> {
 pub(super) fn node_options(
     arguments: &NodeArguments,
     joined: Option<Joined>,
-) -> Result<NodeOptions, Failure> {
+) -> Result<NodeOptions, CommandFailure> {
     let mut wrong = Vec::new();
     let own = joined.as_ref().map(|joined| joined.identity.clone());
     let mut note = |what: String| wrong.push(what);
 
     let id = node_id(&arguments.id, own.as_ref().map(|own| own.name.as_str()), &mut note)?;
-    let labels = each(&arguments.common.labels, read_label, &mut note, |label| {
+    let labels = parse_each(&arguments.common.labels, read_label, &mut note, |label| {
         format!("--label {label:?} is not NAME=VALUE")
     });
     let labels = with_host_label(labels, own.as_ref());
@@ -289,11 +293,11 @@ pub(super) fn node_options(
     if advertise == Some(None) {
         note("--peer-advertise is not http://ADDRESS:PORT with an address literal".to_string());
     }
-    let trusted = each(&arguments.trust, PublicKey::parse, &mut note, |key| {
+    let trusted = parse_each(&arguments.trust, PublicKey::parse, &mut note, |key| {
         format!("--trust {key:?} is not 64 hexadecimal digits")
     });
     let allow_targets = networks("--allow-target", &arguments.common.allow_target, &mut note);
-    let relays = each(&arguments.relays, read_relay, &mut note, |relay| {
+    let relays = parse_each(&arguments.relays, read_relay, &mut note, |relay| {
         format!("--relay {relay:?} is not REGION=ADDRESS:PORT, such as sin=10.2.0.5:7600")
     });
 
@@ -304,7 +308,7 @@ pub(super) fn node_options(
 
     let id = match id {
         Some(id) if wrong.is_empty() => id,
-        _ => return Err(Failure::configuration(wrong.join("\n"))),
+        _ => return Err(CommandFailure::configuration(wrong.join("\n"))),
     };
 
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
@@ -357,10 +361,12 @@ fn node_id(
     given: &str,
     certified: Option<&str>,
     note: &mut impl FnMut(String),
-) -> Result<Option<NodeId>, Failure> {
+) -> Result<Option<NodeId>, CommandFailure> {
     let name = certified.unwrap_or(given);
     if name.is_empty() {
-        return Err(Failure::usage("--id is missing: give the node a name, or --join TOKEN"));
+        return Err(CommandFailure::usage(
+            "--id is missing: give the node a name, or --join TOKEN",
+        ));
     }
 
     let id = NodeId::parse(name);
@@ -402,14 +408,14 @@ fn with_host_label(
     labels
 }
 
-fn read_distances(path: &Path) -> Result<Arc<Distances>, String> {
+fn read_distances(path: &Path) -> Result<Arc<SimulatedDistances>, String> {
     let read = std::fs::read(path).map_err(|error| error.to_string()).and_then(file_text::decode);
     let text = read.map_err(|error| format!("--simulate {}: {error}", path.display()))?;
-    Distances::parse(&text, |text| parse_duration(text).ok())
+    SimulatedDistances::parse(&text, |text| parse_duration(text).ok())
         .map(Arc::new)
         .map_err(|error| format!("--simulate {}: {error}", path.display()))
 }
 
 /// The time from a second signal to the forced exit of the process. It lets the node close its
 /// storage.
-const LAST_MOMENT: Duration = Duration::from_secs(2);
+const FORCED_EXIT_DELAY: Duration = Duration::from_secs(2);

@@ -72,10 +72,10 @@ pub(crate) struct NodeArguments {
     #[arg(long, env = "TRADEWIND_NEIGHBOURS", value_name = "URL,…", value_delimiter = ',')]
     pub(crate) neighbours: Vec<String>,
     /// How many of the closest nodes to keep as neighbours; at most 16 together with --far
-    #[arg(long, env = "TRADEWIND_NEAR", default_value_t = NEAR)]
+    #[arg(long, env = "TRADEWIND_NEAR", default_value_t = DEFAULT_NEAR_NEIGHBOURS)]
     pub(crate) near: usize,
     /// How many random nodes to keep as neighbours
-    #[arg(long, env = "TRADEWIND_FAR", default_value_t = FAR)]
+    #[arg(long, env = "TRADEWIND_FAR", default_value_t = DEFAULT_FAR_NEIGHBOURS)]
     pub(crate) far: usize,
     /// The directory of the rules and the key of the node
     #[arg(long, env = "TRADEWIND_DATA", default_value = "tradewind-node")]
@@ -162,8 +162,8 @@ impl NodeArguments {
             seeds: Vec::new(),
             relays: Vec::new(),
             neighbours: Vec::new(),
-            near: NEAR,
-            far: FAR,
+            near: DEFAULT_NEAR_NEIGHBOURS,
+            far: DEFAULT_FAR_NEIGHBOURS,
             data,
             rules: None,
             trust: Vec::new(),
@@ -176,6 +176,6 @@ impl NodeArguments {
 }
 
 /// The default number of closest neighbours.
-const NEAR: usize = 5;
+const DEFAULT_NEAR_NEIGHBOURS: usize = 5;
 /// The default number of random neighbours.
-const FAR: usize = 2;
+const DEFAULT_FAR_NEIGHBOURS: usize = 2;

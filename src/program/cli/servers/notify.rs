@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use clap::Args;
 use tradewind_orchestrator::Webhook;
 use tradewind_orchestrator::on_call::message::MessageFormat;
-use tradewind_platform::http_client::dialer::Dialer;
+use tradewind_platform::http_client::dialer::HttpDialer;
 use tradewind_platform::http_client::service_url::ServiceUrl;
 
 use crate::cli::values::duration;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 
 #[derive(Debug, Args)]
 pub(crate) struct NotifyArguments {
@@ -31,15 +31,15 @@ pub(crate) struct NotifyArguments {
 }
 
 impl NotifyArguments {
-    pub(crate) fn webhook(&self) -> Result<Option<Webhook>, Failure> {
+    pub(crate) fn webhook(&self) -> Result<Option<Webhook>, CommandFailure> {
         let Some(url) = self.notify.as_deref().filter(|url| !url.trim().is_empty()) else {
             return Ok(None);
         };
 
         let url = ServiceUrl::parse(url, "is not a URL such as https://chat.example.com/hooks/KEY")
-            .map_err(|why| Failure::configuration(format!("--notify {why}")))?;
-        let dialer = Dialer::external(self.notify_ca.as_deref())
-            .map_err(|why| Failure::configuration(format!("--notify-ca {why}")))?;
+            .map_err(|why| CommandFailure::configuration(format!("--notify {why}")))?;
+        let dialer = HttpDialer::external(self.notify_ca.as_deref())
+            .map_err(|why| CommandFailure::configuration(format!("--notify-ca {why}")))?;
 
         let mut webhook = Webhook::new(url, dialer);
         if let Some(delay) = &self.notify_delay {

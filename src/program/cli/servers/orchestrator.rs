@@ -4,19 +4,19 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use tradewind_orchestrator::{Orchestrator, OrchestratorOptions, keeping};
-use tradewind_platform::net::sockets::{Inherited, all_interfaces};
+use tradewind_platform::net::sockets::{InheritedSockets, all_interfaces};
 use tradewind_platform::telemetry::service;
 
 use super::orchestrator_arguments::{OrchestratorArguments, OrchestratorCommand};
 use super::token_secrets::keeper::TokenKeeper;
 use crate::build_info::{begin_server_log, local_orchestrator};
 use crate::cli::rules::recovery;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::output::say;
 use crate::console::runtime::{Signals, run_control, wait_for};
 use crate::console::{local_data, token};
 
-pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), Failure> {
+pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), CommandFailure> {
     if let Some(command) = arguments.command {
         return run_command(command);
     }
@@ -32,14 +32,14 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), Failure> {
     let traces = arguments.traces.options(&mut |what| wrong.push(what));
     let control_certificates = arguments.control_certificate.read(&mut |what| wrong.push(what));
     if !wrong.is_empty() {
-        return Err(Failure::configuration(wrong.join("\n")));
+        return Err(CommandFailure::configuration(wrong.join("\n")));
     }
 
     begin_server_log();
-    let inherited = Inherited::from_service_manager().map_err(|error| {
+    let inherited = InheritedSockets::from_service_manager().map_err(|error| {
         let cause =
             format!("the sockets of the service manager (LISTEN_FDS) are unusable: {error}");
-        Failure::configuration(cause).next("pass stream sockets only: ListenStream=")
+        CommandFailure::configuration(cause).next("pass stream sockets only: ListenStream=")
     })?;
 
     let loopback = IpAddr::from([127, 0, 0, 1]);
@@ -74,8 +74,9 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), Failure> {
             // Startup may wait for etcd, so a signal has to interrupt it.
             () = signals.ended() => return Ok(()),
         };
-        let running = running
-            .map_err(|error| Failure::failed(format!("the orchestrator cannot start: {error}")))?;
+        let running = running.map_err(|error| {
+            CommandFailure::failed(format!("the orchestrator cannot start: {error}"))
+        })?;
 
         service::notify(&service::ready());
         match token_keeper {
@@ -97,25 +98,25 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), Failure> {
 
 /// Creates the keeper that renews the tokens in Kubernetes Secrets. Returns `None` without
 /// `--token-secret`.
-fn token_keeper(arguments: &OrchestratorArguments) -> Result<Option<TokenKeeper>, Failure> {
+fn token_keeper(arguments: &OrchestratorArguments) -> Result<Option<TokenKeeper>, CommandFailure> {
     if arguments.token_secrets.is_empty() {
         return Ok(None);
     }
     if arguments.advertise.is_none() {
         let cause = "--token-secret needs the address that its tokens lead to";
-        return Err(Failure::usage(cause).next("add --advertise HOST"));
+        return Err(CommandFailure::usage(cause).next("add --advertise HOST"));
     }
 
     TokenKeeper::new(&arguments.data, None).map(Some)
 }
 
-fn run_command(command: OrchestratorCommand) -> Result<(), Failure> {
+fn run_command(command: OrchestratorCommand) -> Result<(), CommandFailure> {
     match command {
         OrchestratorCommand::Move(arguments) => wait_for(arguments.run()),
         OrchestratorCommand::Recover(arguments) => wait_for(recovery::run(arguments)),
         OrchestratorCommand::Backup { to, data } => {
             keeping::back_up(&local_data::or_found(data), &to)
-                .map_err(|error| Failure::failed(format!("the backup failed: {error}")))?;
+                .map_err(|error| CommandFailure::failed(format!("the backup failed: {error}")))?;
             say!(
                 "wrote the store to {}; back up cluster.key and any authority.key, too",
                 to.display()
@@ -123,8 +124,9 @@ fn run_command(command: OrchestratorCommand) -> Result<(), Failure> {
             Ok(())
         }
         OrchestratorCommand::Keys { data } => {
-            let key = keeping::show_key(&local_data::or_found(data))
-                .map_err(|error| Failure::failed(format!("the key cannot be shown: {error}")))?;
+            let key = keeping::show_key(&local_data::or_found(data)).map_err(|error| {
+                CommandFailure::failed(format!("the key cannot be shown: {error}"))
+            })?;
             say!("{key}");
             Ok(())
         }

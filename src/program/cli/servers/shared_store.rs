@@ -6,7 +6,7 @@ use clap::Args;
 use tradewind_orchestrator::etcd::address::EtcdOptions;
 use tradewind_orchestrator::keeping;
 
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::output::say;
 use crate::console::token;
 
@@ -29,12 +29,12 @@ pub(crate) struct EtcdArguments {
 }
 
 impl EtcdArguments {
-    pub(crate) fn options(&self, address: &str) -> Result<EtcdOptions, Failure> {
-        let mut options = EtcdOptions::parse(address).map_err(Failure::configuration)?;
+    pub(crate) fn options(&self, address: &str) -> Result<EtcdOptions, CommandFailure> {
+        let mut options = EtcdOptions::parse(address).map_err(CommandFailure::configuration)?;
         let has_files = self.etcd_ca.is_some() || self.etcd_certificate.is_some();
         if has_files && !options.has_tls() {
             let cause = "--etcd-ca and --etcd-certificate have no effect without TLS";
-            return Err(Failure::configuration(cause).next("write the address as etcds://…"));
+            return Err(CommandFailure::configuration(cause).next("write the address as etcds://…"));
         }
 
         let password = self.etcd_password_file.as_deref().map(token::read_password).transpose()?;
@@ -43,7 +43,7 @@ impl EtcdArguments {
             (None, None) => None,
             _ => {
                 let cause = "--etcd-user and --etcd-password-file are given together or not at all";
-                return Err(Failure::configuration(cause));
+                return Err(CommandFailure::configuration(cause));
             }
         };
 
@@ -75,9 +75,9 @@ pub(crate) struct MoveArguments {
 }
 
 impl MoveArguments {
-    pub(super) async fn run(self) -> Result<(), Failure> {
+    pub(super) async fn run(self) -> Result<(), CommandFailure> {
         let keys = self.keys.as_deref();
-        let failed = |error| Failure::failed(format!("the rules were not moved: {error}"));
+        let failed = |error| CommandFailure::failed(format!("the rules were not moved: {error}"));
         let address = self.to.as_ref().or(self.from.as_ref()).map_or("", |address| address);
         let etcd = self.etcd.options(address)?;
 

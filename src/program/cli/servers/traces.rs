@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use tradewind_platform::http_client::dialer::Dialer;
+use tradewind_platform::http_client::dialer::HttpDialer;
 use tradewind_platform::telemetry::otlp::Collector;
 use tradewind_platform::telemetry::tracer::TraceOptions;
 
@@ -32,7 +32,7 @@ impl TraceArguments {
 
         let url = self.otlp.as_deref().map(str::trim).filter(|url| !url.is_empty())?;
         let collector = Collector::parse(url).map_err(|why| note(format!("--otlp {why}")));
-        let dialer = Dialer::external(self.otlp_ca.as_deref());
+        let dialer = HttpDialer::external(self.otlp_ca.as_deref());
         let dialer = dialer.map_err(|why| note(format!("--otlp-ca {why}")));
 
         Some(TraceOptions {

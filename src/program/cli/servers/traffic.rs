@@ -146,7 +146,7 @@ pub(crate) struct TrafficArguments {
         long,
         env = "TRADEWIND_MAX_REQUESTS",
         value_name = "N",
-        default_value_t = shedding::REQUESTS
+        default_value_t = shedding::DEFAULT_MAX_REQUESTS
     )]
     max_requests: u32,
     /// Requests get a 503 while the node uses more than 90 % of this memory. 0 means no limit
@@ -307,13 +307,13 @@ pub(super) fn networks(
     texts: &[String],
     note: &mut impl FnMut(String),
 ) -> Vec<Network> {
-    each(texts, Network::parse, note, |text| {
+    parse_each(texts, Network::parse, note, |text| {
         format!("{flag} {text:?} is not a network such as 10.0.0.0/8")
     })
 }
 
 /// Parses each entry of a list. For an invalid entry, passes the message from `wrong` to `note`.
-pub(super) fn each<T>(
+pub(super) fn parse_each<T>(
     texts: &[String],
     read: impl Fn(&str) -> Option<T>,
     note: &mut impl FnMut(String),

@@ -7,7 +7,7 @@ use clap::Args;
 use tradewind_import::choices::{Choices, NodePort};
 use tradewind_model::rule::ports::{DEFAULT_PORT, PORT_NAME_FORM, is_port_name};
 
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 
 #[derive(Debug, Args)]
 pub(crate) struct TraefikEntrances {
@@ -47,7 +47,7 @@ pub(crate) struct KubernetesEntrances {
 }
 
 impl TraefikEntrances {
-    pub(crate) fn choices(&self) -> Result<Choices, Failure> {
+    pub(crate) fn choices(&self) -> Result<Choices, CommandFailure> {
         Ok(Choices {
             entry_points: self.entry_point.clone(),
             mapped_entry_points: unambiguous("--map-entry-point", &self.map_entry_point)?,
@@ -58,7 +58,7 @@ impl TraefikEntrances {
 
 impl KubernetesEntrances {
     /// Returns `choices` with the values of these flags set.
-    pub(crate) fn added_to(&self, choices: Choices) -> Result<Choices, Failure> {
+    pub(crate) fn added_to(&self, choices: Choices) -> Result<Choices, CommandFailure> {
         Ok(Choices {
             ingress_classes: self.ingress_class.clone(),
             gateways: self.gateway.clone(),
@@ -75,7 +75,7 @@ impl KubernetesEntrances {
 pub(super) fn unambiguous<K: Clone + Ord>(
     flag: &str,
     values: &[(K, NodePort)],
-) -> Result<BTreeMap<K, NodePort>, Failure> {
+) -> Result<BTreeMap<K, NodePort>, CommandFailure> {
     let ports = BTreeMap::from_iter(values.iter().cloned());
     let Some((key, port)) = values.iter().find(|(key, port)| ports[key] != *port) else {
         return Ok(ports);
@@ -83,7 +83,7 @@ pub(super) fn unambiguous<K: Clone + Ord>(
 
     let [one, other] = [port, &ports[key]].map(|it| it.as_deref().unwrap_or(DEFAULT_PORT));
     let cause = format!("{flag} maps the same name to both {one} and {other}");
-    Err(Failure::usage(cause).next("remove one of the two values"))
+    Err(CommandFailure::usage(cause).next("remove one of the two values"))
 }
 
 fn mapped_entry_point(text: &str) -> Result<(String, NodePort), String> {

@@ -8,7 +8,7 @@ use clap::Args;
 use serde_json::Value;
 use tradewind_import::choices::NodePort;
 use tradewind_import::documents::Documents;
-use tradewind_import::host::Host;
+use tradewind_import::host::ConfigHost;
 use tradewind_import::translation::Import;
 use tradewind_model::text::file_text;
 use tradewind_rules::wire::lines::problems_of_file;
@@ -17,9 +17,9 @@ use tradewind_rules::wire::other_proxies::OtherProxy;
 use super::entrances::{KubernetesEntrances, TraefikEntrances, mapped_tcp_service, unambiguous};
 use crate::cli::rules::rule_files::of_other_proxy;
 use crate::console::escape::one_line;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::output::{self, Format};
-use crate::sync::disk::{Disk, files_below};
+use crate::sync::disk::{LocalMachine, files_below};
 
 #[derive(Debug, Args)]
 pub(crate) struct ImportArguments {
@@ -44,7 +44,7 @@ pub(crate) struct ImportArguments {
 }
 
 /// Runs `tradewind import`. Prints the rules, and reports anything untranslated on standard error.
-pub(crate) fn run(arguments: &ImportArguments) -> Result<(), Failure> {
+pub(crate) fn run(arguments: &ImportArguments) -> Result<(), CommandFailure> {
     let mut choices = arguments.kubernetes.added_to(arguments.traefik.choices()?)?;
     choices.mapped_tcp_services = unambiguous("--map-tcp-service", &arguments.map_tcp_service)?;
 
@@ -52,7 +52,7 @@ pub(crate) fn run(arguments: &ImportArguments) -> Result<(), Failure> {
     let mut wrong = Vec::new();
     for InputFile { path: file, is_nested } in files(&arguments.files)? {
         let (name, text) = read(&file)?;
-        let variable = |name: &str| Disk.variable(name);
+        let variable = |name: &str| LocalMachine.variable(name);
         if let Err(problems) = documents.read(&name, &text, &variable) {
             if is_nested && documents.skip(&name, &text) {
                 continue;
@@ -67,12 +67,13 @@ pub(crate) fn run(arguments: &ImportArguments) -> Result<(), Failure> {
     }
 
     if !wrong.is_empty() {
-        let failure = Failure::configuration("not every file can be read; nothing was translated");
+        let failure =
+            CommandFailure::configuration("not every file can be read; nothing was translated");
         return Err(failure.evidence(wrong.join("\n")));
     }
 
-    let translated = documents.translate_on(&Disk).map_err(|problems| {
-        Failure::configuration("not every file can be read; nothing was translated")
+    let translated = documents.translate_on(&LocalMachine).map_err(|problems| {
+        CommandFailure::configuration("not every file can be read; nothing was translated")
             .evidence(problems.to_string())
             .next("let Compose resolve the files: docker compose config | tradewind import -")
     })?;
@@ -80,13 +81,13 @@ pub(crate) fn run(arguments: &ImportArguments) -> Result<(), Failure> {
     let import = translated.translation.finish(&arguments.prefix);
     report(&import);
     if import.rules.is_empty() {
-        return Err(Failure::configuration("the files have nothing that becomes a rule"));
+        return Err(CommandFailure::configuration("the files have nothing that becomes a rule"));
     }
 
-    let text = import.to_yaml().map_err(|problems| Failure::failed(problems.to_string()))?;
+    let text = import.to_yaml().map_err(|problems| CommandFailure::failed(problems.to_string()))?;
     output::print(Format::Table, &Value::Null, || text)?;
     if arguments.strict && !import.summary.is_whole() {
-        return Err(Failure::not_met(import.summary.to_string()));
+        return Err(CommandFailure::not_met(import.summary.to_string()));
     }
     eprintln!("{}", import.summary);
     Ok(())
@@ -118,7 +119,7 @@ struct InputFile {
 }
 
 /// Expands the given paths to files. Directories are searched recursively.
-fn files(named: &[String]) -> Result<Vec<InputFile>, Failure> {
+fn files(named: &[String]) -> Result<Vec<InputFile>, CommandFailure> {
     let mut files = Vec::new();
     for name in named {
         if name == "-" || !Path::new(name).is_dir() {
@@ -126,7 +127,7 @@ fn files(named: &[String]) -> Result<Vec<InputFile>, Failure> {
             continue;
         }
 
-        let unreadable = |error| Failure::failed(format!("{name} cannot be read: {error}"));
+        let unreadable = |error| CommandFailure::failed(format!("{name} cannot be read: {error}"));
         let inside = files_below(Path::new(name)).map_err(unreadable)?;
         files.extend(inside.iter().map(|path| InputFile {
             path: path.display().to_string(),
@@ -136,13 +137,14 @@ fn files(named: &[String]) -> Result<Vec<InputFile>, Failure> {
     Ok(files)
 }
 
-fn read(file: &str) -> Result<(String, String), Failure> {
+fn read(file: &str) -> Result<(String, String), CommandFailure> {
     let mut bytes = Vec::new();
     let (name, read) = match file {
         "-" => ("standard input", std::io::stdin().read_to_end(&mut bytes).map(|_| bytes)),
         file => (file, std::fs::read(file)),
     };
     let text = read.map_err(|error| error.to_string()).and_then(file_text::decode);
-    let text = text.map_err(|error| Failure::failed(format!("{name} cannot be read: {error}")))?;
+    let text =
+        text.map_err(|error| CommandFailure::failed(format!("{name} cannot be read: {error}")))?;
     Ok((name.to_owned(), text))
 }

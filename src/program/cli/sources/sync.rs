@@ -15,15 +15,15 @@ use super::sync_ingress::IngressArguments;
 use super::sync_pools::PoolArguments;
 use crate::cli::author::{WriteArguments, headers};
 use crate::cli::connection::FleetArguments;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::runtime::Signals;
 use crate::sync::docker::daemon::Docker;
 use crate::sync::docker::files::TraefikFiles;
-use crate::sync::heartbeats::Heartbeats;
+use crate::sync::heartbeats::HeartbeatSender;
 use crate::sync::kubernetes::Kubernetes;
 use crate::sync::node_writer::NodeWriter;
-use crate::sync::predecessors::Predecessors;
-use crate::sync::prefix::{Claim, Prefix, Source};
+use crate::sync::predecessors::PredecessorPods;
+use crate::sync::prefix::{PrefixClaim, PrefixWriter, SourceIdentity};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SyncCommand {
@@ -75,7 +75,7 @@ pub(crate) enum SyncCommand {
         /// Start to write only when no pod with these labels is ready, so that the old and the new
         /// replicas of an upgrade do not undo each other's rules
         #[arg(long, env = "TRADEWIND_AFTER_PODS", value_name = "NAMESPACE/SELECTOR")]
-        after_pods: Option<Predecessors>,
+        after_pods: Option<PredecessorPods>,
         #[command(flatten)]
         entrances: KubernetesEntrances,
         #[command(flatten)]
@@ -119,7 +119,7 @@ pub(crate) struct SyncArguments {
 }
 
 /// Runs `tradewind sync` until it fails or receives a signal.
-pub(crate) async fn run(command: &SyncCommand) -> Result<(), Failure> {
+pub(crate) async fn run(command: &SyncCommand) -> Result<(), CommandFailure> {
     logs::begin("info");
     let mut signals = Signals::new()?;
 
@@ -141,7 +141,9 @@ pub(crate) async fn run(command: &SyncCommand) -> Result<(), Failure> {
                 docker.choices = what.added_to(entrances.choices()?);
 
                 let (mut prefix, ids) = what.prefix(docker.source().await?).await?;
-                Err(Heartbeats::new(&prefix).send_during(docker.follow(&mut prefix, &ids)).await)
+                Err(HeartbeatSender::new(&prefix)
+                    .send_during(docker.follow(&mut prefix, &ids))
+                    .await)
             }
             SyncCommand::Kubernetes {
                 kubeconfig,
@@ -165,7 +167,7 @@ pub(crate) async fn run(command: &SyncCommand) -> Result<(), Failure> {
                     predecessors.wait(&kubernetes.api).await;
                 }
 
-                let heartbeats = Heartbeats::new(&prefix);
+                let heartbeats = HeartbeatSender::new(&prefix);
                 Err(heartbeats.send_during(kubernetes.follow(&mut prefix, now)).await)
             }
         }
@@ -182,7 +184,10 @@ impl SyncArguments {
         Choices { placement: self.pools.placement(), ignores_mirrors: !self.mirrors, ..choices }
     }
 
-    async fn prefix(&self, source: Source) -> Result<(Prefix, String), Failure> {
+    async fn prefix(
+        &self,
+        source: SourceIdentity,
+    ) -> Result<(PrefixWriter, String), CommandFailure> {
         let ids = self.prefix.clone().unwrap_or_else(|| format!("{}-", source.kind.as_str()));
         let source = source.with_timeout(self.heartbeat_timeout);
         let name = source.description();
@@ -193,12 +198,12 @@ impl SyncArguments {
         let nodes = NodeWriter::new(nodes, headers(&note), &ids);
         let client = client.with_note(note);
 
-        let claim = Claim {
+        let claim = PrefixClaim {
             is_replica: self.replica,
             takes_over: self.take_over,
             sends_heartbeats: !self.heartbeat_timeout.is_zero(),
         };
-        let prefix = Prefix::new(client, nodes, &ids, source, claim)?;
+        let prefix = PrefixWriter::new(client, nodes, &ids, source, claim)?;
         tracing::info!("rules that begin with {ids} follow {name}");
         Ok((prefix, ids))
     }

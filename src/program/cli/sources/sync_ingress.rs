@@ -4,7 +4,7 @@ use clap::Args;
 
 use super::entrances::object_name;
 use crate::sync::kubernetes::gateway_services::{GatewayServices, PortRange, Template};
-use crate::sync::kubernetes::{Address, Duties, Publish};
+use crate::sync::kubernetes::{Duties, Publish, PublishedAddress};
 
 #[derive(Debug, Args)]
 pub(crate) struct IngressArguments {
@@ -26,7 +26,7 @@ pub(crate) struct IngressArguments {
         value_delimiter = ',',
         value_parser = address
     )]
-    publish_address: Vec<Address>,
+    publish_address: Vec<PublishedAddress>,
     /// A GatewayClass of the controller that this fleet serves (repeatable) [default: all of them]
     #[arg(long, env = "TRADEWIND_GATEWAY_CLASS", value_name = "NAME", value_delimiter = ',')]
     pub(super) gateway_class: Vec<String>,
@@ -77,6 +77,7 @@ fn service(text: &str) -> Result<Publish, &'static str> {
     object_name(text).map(|(namespace, name)| Publish::Service { namespace, name })
 }
 
-fn address(text: &str) -> Result<Address, &'static str> {
-    Address::parse(text.trim()).ok_or("write an IP address or a host name, without scheme and port")
+fn address(text: &str) -> Result<PublishedAddress, &'static str> {
+    PublishedAddress::parse(text.trim())
+        .ok_or("write an IP address or a host name, without scheme and port")
 }

@@ -1,7 +1,7 @@
 //! The flags of `sync` for one service in several clusters: `--pools`, `--region`, `--via` and `--node`.
 
 use clap::Args;
-use tradewind_import::placement::Placement;
+use tradewind_import::placement::TargetPlacement;
 use tradewind_model::limits::LABEL_BYTES;
 use tradewind_model::rule::pool::PoolName;
 use tradewind_rules::schema::text;
@@ -41,8 +41,8 @@ pub(crate) struct PoolArguments {
 }
 
 impl PoolArguments {
-    pub(super) fn placement(&self) -> Placement {
-        Placement {
+    pub(super) fn placement(&self) -> TargetPlacement {
+        TargetPlacement {
             pools: self.pools.clone(),
             region: self.region.clone(),
             is_relayed: self.via.is_some(),

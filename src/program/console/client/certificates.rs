@@ -7,8 +7,8 @@ use tradewind_platform::identity::grant::Grant;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::certificate_service_client::CertificateServiceClient;
 
-use super::Client;
-use crate::console::failure::Failure;
+use super::OrchestratorClient;
+use crate::console::failure::CommandFailure;
 
 /// The error message with which an older orchestrator refuses names in a field that it does not
 /// know. Only the message identifies this case: the status has no details, and the same code as for
@@ -25,7 +25,7 @@ pub(crate) type UploadRow = proto::UploadStatus;
 /// The certificates in the ledger.
 pub(crate) type CertificateList = proto::ListCertificatesResponse;
 
-impl Client {
+impl OrchestratorClient {
     fn certificate_service(&self) -> CertificateServiceClient<tonic::transport::Channel> {
         CertificateServiceClient::new(self.channel())
             .max_decoding_message_size(super::rules::MESSAGE_BYTES)
@@ -37,7 +37,7 @@ impl Client {
         &self,
         names: &[String],
         challenge: Option<Challenge>,
-    ) -> Result<Vec<String>, Failure> {
+    ) -> Result<Vec<String>, CommandFailure> {
         let mut message = proto::AddCertificatesRequest::default();
         match challenge {
             None => message.names = names.to_vec(),
@@ -52,13 +52,13 @@ impl Client {
             (Err(status), Some(challenge)) if status.message() == OLDER_RELEASE_NO_NAMES => {
                 let flag = challenge.as_str();
                 let cause = format!("{what}: this orchestrator is of a release without --{flag}");
-                Err(Failure::failed(cause).next("upgrade all orchestrators"))
+                Err(CommandFailure::failed(cause).next("upgrade all orchestrators"))
             }
             (Err(status), _) => Err(self.failed(what, &status)),
         }
     }
 
-    pub(crate) async fn certificates(&self) -> Result<CertificateList, Failure> {
+    pub(crate) async fn certificates(&self) -> Result<CertificateList, CommandFailure> {
         let request = self.request(proto::ListCertificatesRequest {});
         let mut client = self.certificate_service();
         let listed = client.list_certificates(request);
@@ -67,14 +67,14 @@ impl Client {
 
     /// Fails unless the connection is encrypted. Encryption requires a token that names the
     /// cluster.
-    pub(crate) fn check_encrypted(&self) -> Result<(), Failure> {
+    pub(crate) fn check_encrypted(&self) -> Result<(), CommandFailure> {
         if self.token.current().as_deref().and_then(Grant::parse).is_some() {
             return Ok(());
         }
 
         let cause = "no private key was sent, because the connection to the orchestrator is not \
                      encrypted";
-        Err(Failure::usage(cause).next(
+        Err(CommandFailure::usage(cause).next(
             "start the orchestrator with --advertise HOST, and use a token of `tradewind token NAME`",
         ))
     }
@@ -86,7 +86,7 @@ impl Client {
         key: &Bytes,
         names: &[String],
         source: &str,
-    ) -> Result<Vec<String>, Failure> {
+    ) -> Result<Vec<String>, CommandFailure> {
         self.check_encrypted()?;
 
         let request = self.request(proto::PutCertificateRequest {
@@ -107,7 +107,7 @@ impl Client {
         &self,
         source: &str,
         names: &[String],
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CommandFailure> {
         let mut client = self.certificate_service();
         for names in names.chunks(limits::UPLOAD_NAMES) {
             let message =
@@ -118,14 +118,14 @@ impl Client {
         Ok(())
     }
 
-    pub(crate) async fn renew_certificate(&self, name: &str) -> Result<(), Failure> {
+    pub(crate) async fn renew_certificate(&self, name: &str) -> Result<(), CommandFailure> {
         let request = self.request(proto::RenewCertificateRequest { name: name.to_owned() });
         let mut client = self.certificate_service();
         let renewed = client.renew_certificate(request);
         self.ask("no certificate is ordered", renewed).await.map(drop)
     }
 
-    pub(crate) async fn remove_certificate(&self, name: &str) -> Result<(), Failure> {
+    pub(crate) async fn remove_certificate(&self, name: &str) -> Result<(), CommandFailure> {
         let request = self.request(proto::RemoveCertificateRequest { name: name.to_owned() });
         let mut client = self.certificate_service();
         let removed = client.remove_certificate(request);

@@ -5,9 +5,9 @@ use tradewind_model::ledger::head::Position;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::control_service_client::ControlServiceClient;
 
-use super::rules::{Applied, AppliedRule, Stored, historic};
-use super::{Client, all_pages, position};
-use crate::console::failure::Failure;
+use super::rules::{AppliedCommit, AppliedRule, FetchedRule, historic};
+use super::{OrchestratorClient, all_pages, position};
+use crate::console::failure::CommandFailure;
 
 pub(crate) type RecoverRequest = proto::RecoverRequest;
 
@@ -22,16 +22,19 @@ pub(crate) struct Recovery {
     pub(crate) failures: Vec<(String, String)>,
     pub(crate) nodes: Vec<proto::RecoveryNode>,
     /// Rules that change, and versions that are archived.
-    pub(crate) changes: Vec<Stored>,
+    pub(crate) changes: Vec<FetchedRule>,
 }
 
-impl Client {
+impl OrchestratorClient {
     fn control(&self) -> ControlServiceClient<tonic::transport::Channel> {
         ControlServiceClient::new(self.channel()).max_decoding_message_size(64 << 20)
     }
 
     /// Merges the rules of the fleet into a fenced orchestrator.
-    pub(crate) async fn recover(&self, request: RecoverRequest) -> Result<Recovery, Failure> {
+    pub(crate) async fn recover(
+        &self,
+        request: RecoverRequest,
+    ) -> Result<Recovery, CommandFailure> {
         let mut client = self.control();
         let request = self.request(request);
         let answer = self.ask("nothing was recovered", client.recover(request)).await?;
@@ -48,7 +51,10 @@ impl Client {
     }
 
     /// The archived versions of a rule, or of all rules, with their numbers.
-    pub(crate) async fn archived(&self, rule: &str) -> Result<Vec<(u64, Stored)>, Failure> {
+    pub(crate) async fn archived(
+        &self,
+        rule: &str,
+    ) -> Result<Vec<(u64, FetchedRule)>, CommandFailure> {
         all_pages(async |page_token| {
             let rule = rule.to_string();
             let request = proto::ListArchivedRequest { rule, page_size: 0, page_token };
@@ -66,19 +72,23 @@ impl Client {
 
     /// Writes an archived version as a new version. A `number` of 0 selects the latest archived
     /// version.
-    pub(crate) async fn restore(&self, rule: &str, number: u64) -> Result<Applied, Failure> {
+    pub(crate) async fn restore(
+        &self,
+        rule: &str,
+        number: u64,
+    ) -> Result<AppliedCommit, CommandFailure> {
         let request = proto::RestoreArchivedRequest { rule: rule.to_string(), number };
         let mut client = self.control();
         let request = self.write_request(request);
         let answer = self.ask("nothing was restored", client.restore_archived(request)).await?;
 
         let rules = answer.result.into_iter().map(AppliedRule::from).collect();
-        Ok(Applied { position: position(answer.position.as_ref()), rules })
+        Ok(AppliedCommit { position: position(answer.position.as_ref()), rules })
     }
 
     /// Deletes an archived version, or all archived versions of the rule if `number` is 0. Returns
     /// how many were deleted.
-    pub(crate) async fn discard(&self, rule: &str, number: u64) -> Result<u64, Failure> {
+    pub(crate) async fn discard(&self, rule: &str, number: u64) -> Result<u64, CommandFailure> {
         let request = proto::DiscardArchivedRequest { rule: rule.to_string(), number };
         let mut client = self.control();
         let request = self.request(request);

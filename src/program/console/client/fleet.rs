@@ -6,18 +6,18 @@ use bytes::Bytes;
 use serde_json::Value;
 use tradewind_control::wire::fleet::document::FleetDocument;
 use tradewind_control::wire::fleet::document::problems::ProblemEntry;
-use tradewind_control::wire::fleet::selection::Selection;
+use tradewind_control::wire::fleet::selection::FleetSelection;
 use tradewind_control::wire::groups_proto::GroupRow;
 use tradewind_proto::convert::Field;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::NodeStatus;
 use tradewind_proto::v1::fleet_service_client::FleetServiceClient;
 
-use super::Client;
-use crate::console::failure::Failure;
+use super::OrchestratorClient;
+use crate::console::failure::CommandFailure;
 
 /// The fleet as one orchestrator sees it.
-pub(crate) struct Fleet {
+pub(crate) struct FleetStatus {
     pub(crate) nodes: Vec<NodeStatus>,
     pub(crate) groups: Vec<GroupRow>,
     pub(crate) epoch: u64,
@@ -36,30 +36,33 @@ pub(crate) type Propagation = proto::GetPropagationResponse;
 /// The rules to wait for, and for how long.
 pub(crate) type AwaitedRules = proto::WaitForRulesRequest;
 
-impl Client {
+impl OrchestratorClient {
     fn fleet(&self) -> FleetServiceClient<tonic::transport::Channel> {
         FleetServiceClient::new(self.channel()).max_decoding_message_size(64 << 20)
     }
 
     /// Every node that the orchestrator knows.
-    pub(crate) async fn nodes(&self) -> Result<Fleet, Failure> {
+    pub(crate) async fn nodes(&self) -> Result<FleetStatus, CommandFailure> {
         self.nodes_with_problems_of("").await
     }
 
     /// Lists all nodes, together with the problems of one rule. Orchestrators up to 0.5.0 return
     /// the problems of all rules.
-    pub(crate) async fn nodes_with_problems_of(&self, rule: &str) -> Result<Fleet, Failure> {
-        let mut answer = self.node_page(PAGE, String::new(), rule).await?;
+    pub(crate) async fn nodes_with_problems_of(
+        &self,
+        rule: &str,
+    ) -> Result<FleetStatus, CommandFailure> {
+        let mut answer = self.node_page(NODES_PER_PAGE, String::new(), rule).await?;
         let mut nodes = std::mem::take(&mut answer.nodes);
         let mut page_token = answer.next_page_token;
         while !page_token.is_empty() {
-            let page = self.node_page(PAGE, page_token, rule).await?;
+            let page = self.node_page(NODES_PER_PAGE, page_token, rule).await?;
             nodes.extend(page.nodes);
             page_token = page.next_page_token;
         }
 
         let head = answer.head.and_then(|signed| signed.head);
-        let mut fleet = Fleet {
+        let mut fleet = FleetStatus {
             nodes: nodes.into_iter().map(with_sighting).collect(),
             groups: answer.groups.into_iter().map(GroupRow::from).collect(),
             epoch: head.as_ref().map_or(0, |head| head.epoch),
@@ -70,13 +73,13 @@ impl Client {
         };
 
         if fleet.nodes.iter().any(|node| node.state.is_empty()) {
-            fleet.judge();
+            fleet.derive_states();
         }
         Ok(fleet)
     }
 
     /// The newest rule format that this client can write. Orchestrators up to 0.4.0 report none.
-    pub(crate) async fn writable_format(&self) -> Result<Option<u32>, Failure> {
+    pub(crate) async fn writable_format(&self) -> Result<Option<u32>, CommandFailure> {
         let answer = self.node_page(1, String::new(), "").await?;
         Ok(if self.note.is_forced() { answer.rule_format } else { answer.lowest_rule_format })
     }
@@ -86,7 +89,7 @@ impl Client {
         page_size: u32,
         page_token: String,
         rule: &str,
-    ) -> Result<proto::ListNodesResponse, Failure> {
+    ) -> Result<proto::ListNodesResponse, CommandFailure> {
         let request =
             proto::ListNodesRequest { page_size, page_token, problems_of_rule: rule.to_owned() };
         let mut client = self.fleet();
@@ -95,12 +98,15 @@ impl Client {
     }
 
     /// The document of `GET /v1/fleet`.
-    pub(crate) async fn fleet_document(&self) -> Result<Value, Failure> {
-        self.fleet_selection(&Selection::default()).await
+    pub(crate) async fn fleet_document(&self) -> Result<Value, CommandFailure> {
+        self.fleet_selection(&FleetSelection::default()).await
     }
 
     /// Fetches the document of `GET /v1/fleet`, or the list in it that `selection` chooses.
-    pub(crate) async fn fleet_selection(&self, selection: &Selection) -> Result<Value, Failure> {
+    pub(crate) async fn fleet_selection(
+        &self,
+        selection: &FleetSelection,
+    ) -> Result<Value, CommandFailure> {
         let request = self.request(proto::GetFleetRequest::from(selection.clone()));
         let mut client = self.fleet();
         let answer = client.get_fleet(request);
@@ -115,7 +121,7 @@ impl Client {
     }
 
     /// Removes a node that is gone from the fleet table.
-    pub(crate) async fn forget(&self, node: &str) -> Result<(), Failure> {
+    pub(crate) async fn forget(&self, node: &str) -> Result<(), CommandFailure> {
         let request = proto::ForgetNodeRequest { node: node.to_string() };
         let mut client = self.fleet();
         let request = self.request(request);
@@ -129,7 +135,7 @@ impl Client {
         node: &str,
         draining: bool,
         keep: bool,
-    ) -> Result<bool, Failure> {
+    ) -> Result<bool, CommandFailure> {
         let request = proto::SetDrainingRequest { node: node.to_string(), draining, keep };
         let mut client = self.fleet();
         let request = self.request(request);
@@ -139,7 +145,7 @@ impl Client {
     }
 
     /// Fails unless the rule exists, or was deleted lately.
-    pub(crate) async fn require_rule(&self, id: &str) -> Result<(), Failure> {
+    pub(crate) async fn require_rule(&self, id: &str) -> Result<(), CommandFailure> {
         let request =
             self.request(proto::GetPropagationRequest { revision: 0, rule: id.to_owned() });
         self.ask("the rule cannot be read", self.fleet().get_propagation(request)).await.map(drop)
@@ -150,7 +156,7 @@ impl Client {
     pub(crate) async fn wait_for_rules(
         &self,
         request: AwaitedRules,
-    ) -> Result<Option<proto::WaitForRulesResponse>, Failure> {
+    ) -> Result<Option<proto::WaitForRulesResponse>, CommandFailure> {
         match self.fleet().wait_for_rules(self.request(request)).await {
             Ok(response) => Ok(Some(response.into_inner())),
             // An old orchestrator may also deny a method because it does not know the required
@@ -173,7 +179,7 @@ impl Client {
         &self,
         revision: u64,
         rule: &str,
-    ) -> Result<Propagation, Failure> {
+    ) -> Result<Propagation, CommandFailure> {
         let request = proto::GetPropagationRequest { revision, rule: rule.to_string() };
         let mut client = self.fleet();
         let request = self.request(request);
@@ -182,9 +188,9 @@ impl Client {
     }
 }
 
-impl Fleet {
+impl FleetStatus {
     /// Converts a node's view of the fleet, from its `GET /v1/fleet`.
-    pub(crate) fn of_node(document: FleetDocument) -> Fleet {
+    pub(crate) fn of_node(document: FleetDocument) -> FleetStatus {
         let nodes = document.nodes.into_iter().map(|one| NodeStatus {
             node: one.name,
             region: one.region,
@@ -220,7 +226,7 @@ impl Fleet {
             ..ProblemEntry::default()
         });
 
-        Fleet {
+        FleetStatus {
             nodes: nodes.collect(),
             groups: Vec::new(),
             epoch: document.position.epoch,
@@ -233,7 +239,7 @@ impl Fleet {
 
     /// Derives the node states and problems, which an orchestrator of the first release does not
     /// report.
-    fn judge(&mut self) {
+    fn derive_states(&mut self) {
         let error = |text: String| ProblemEntry {
             severity: "error".to_string(),
             text,
@@ -280,11 +286,11 @@ fn with_sighting(mut node: NodeStatus) -> NodeStatus {
     node
 }
 
-pub(super) fn malformed(error: impl Display) -> Failure {
-    Failure::failed(format!("the answer is malformed: {error}"))
+pub(super) fn malformed(error: impl Display) -> CommandFailure {
+    CommandFailure::failed(format!("the answer is malformed: {error}"))
 }
 
-const PAGE: u32 = 1_000;
+const NODES_PER_PAGE: u32 = 1_000;
 /// How long a node may lag before it is reported as behind. Only used with orchestrators of the
 /// first release.
 const BEHIND_MS: u64 = 1_000;
@@ -306,14 +312,14 @@ mod tests {
             { "severity": "notice", "text": "office refuses all", "next": "tradewind tap" },
             { "severity": "notice", "text": "drained", "next": null },
         ]);
-        let fleet = Fleet::of_node(read(&json!({ "problems": problems })).unwrap());
+        let fleet = FleetStatus::of_node(read(&json!({ "problems": problems })).unwrap());
         assert_eq!(fleet.notices, ["office refuses all; next: tradewind tap", "drained"]);
     }
 
     #[test]
     fn an_old_document_of_a_node_gets_a_warning() {
         let problems =
-            |age_ms: u64| Fleet::of_node(read(&json!({ "ageMs": age_ms })).unwrap()).problems;
+            |age_ms: u64| FleetStatus::of_node(read(&json!({ "ageMs": age_ms })).unwrap()).problems;
         assert!(problems(OUTDATED_MS).is_empty());
         assert_eq!(problems(OUTDATED_MS + 1)[0].text, "this node's view of the fleet is 5 s old");
     }

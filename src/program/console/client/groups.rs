@@ -5,8 +5,8 @@ use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::fleet_service_client::FleetServiceClient;
 use tradewind_proto::v1::identity_service_client::IdentityServiceClient;
 
-use super::Client;
-use crate::console::failure::Failure;
+use super::OrchestratorClient;
+use crate::console::failure::CommandFailure;
 
 pub(crate) type GroupTokenRequest = proto::CreateGroupTokenRequest;
 
@@ -16,12 +16,12 @@ pub(crate) type RevokedGroup = proto::RevokeGroupResponse;
 /// How many nodes of a group were forgotten, and how many stay.
 pub(crate) type ForgottenGroup = proto::ForgetGroupResponse;
 
-impl Client {
+impl OrchestratorClient {
     /// Creates a token for a group. Returns the token and its expiry in milliseconds since 1970.
     pub(crate) async fn create_group_token(
         &self,
         request: GroupTokenRequest,
-    ) -> Result<(String, u64), Failure> {
+    ) -> Result<(String, u64), CommandFailure> {
         let mut client = IdentityServiceClient::new(self.channel());
         let answer = client.create_group_token(self.request(request)).await;
         let answer = self.about_group("no token was made", answer)?;
@@ -35,7 +35,7 @@ impl Client {
         group: &str,
         tokens_only: bool,
         drain: bool,
-    ) -> Result<RevokedGroup, Failure> {
+    ) -> Result<RevokedGroup, CommandFailure> {
         let request = proto::RevokeGroupRequest { group: group.to_owned(), tokens_only, drain };
         let mut client = IdentityServiceClient::new(self.channel());
         let answer = client.revoke_group(self.request(request)).await;
@@ -43,7 +43,7 @@ impl Client {
     }
 
     /// Removes the nodes of a group that are not connected from the fleet table.
-    pub(crate) async fn forget_group(&self, group: &str) -> Result<ForgottenGroup, Failure> {
+    pub(crate) async fn forget_group(&self, group: &str) -> Result<ForgottenGroup, CommandFailure> {
         let request = proto::ForgetGroupRequest { group: group.to_owned() };
         let mut client = FleetServiceClient::new(self.channel());
         let answer = client.forget_group(self.request(request)).await;
@@ -54,13 +54,15 @@ impl Client {
         &self,
         what: &str,
         answer: Result<tonic::Response<T>, tonic::Status>,
-    ) -> Result<T, Failure> {
+    ) -> Result<T, CommandFailure> {
         answer.map(tonic::Response::into_inner).map_err(|status| {
             if status.code() != tonic::Code::Unimplemented || !status.message().is_empty() {
                 return self.failed(what, &status);
             }
-            Failure::failed(format!("{what}: this orchestrator is of a release without groups"))
-                .next("upgrade all orchestrators first")
+            CommandFailure::failed(format!(
+                "{what}: this orchestrator is of a release without groups"
+            ))
+            .next("upgrade all orchestrators first")
         })
     }
 }

@@ -9,14 +9,14 @@ use tradewind_control::wire::sync_source::heartbeat_message;
 use tradewind_model::protocol::sync_source::SyncReport;
 use tradewind_proto::v1::sync_service_client::SyncServiceClient;
 
-use super::Client;
+use super::OrchestratorClient;
 use super::rules::is_lost;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 
 /// Sends heartbeats. If its orchestrator stops responding, it moves the client and all of its clones
 /// to another one.
 pub(crate) struct HeartbeatClient {
-    client: Client,
+    client: OrchestratorClient,
     /// The id of the cluster. It is fetched in advance, because a dead orchestrator cannot be asked
     /// for it.
     cluster: Option<Bytes>,
@@ -36,18 +36,18 @@ pub(crate) enum Acknowledgement {
 }
 
 impl HeartbeatClient {
-    pub(crate) fn new(client: Client) -> HeartbeatClient {
+    pub(crate) fn new(client: OrchestratorClient) -> HeartbeatClient {
         HeartbeatClient { client, cluster: None }
     }
 
     pub(crate) async fn send(
         &mut self,
         heartbeat: &SyncReport,
-    ) -> Result<Acknowledgement, Failure> {
+    ) -> Result<Acknowledgement, CommandFailure> {
         let mut result = self.send_once(heartbeat).await;
         if result.as_ref().is_err_and(is_lost)
             && let Some(cluster) = &self.cluster
-            && self.client.move_on(cluster).await
+            && self.client.fail_over(cluster).await
         {
             result = self.send_once(heartbeat).await;
         }

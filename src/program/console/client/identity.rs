@@ -4,20 +4,20 @@ use tradewind_platform::identity::grant::Grant;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::identity_service_client::IdentityServiceClient;
 
-use super::{Client, all_pages};
-use crate::console::failure::Failure;
+use super::{OrchestratorClient, all_pages};
+use crate::console::failure::CommandFailure;
 
 pub(crate) type TokenRequest = proto::CreateTokenRequest;
 
 pub(crate) type TokenRow = proto::IssuedToken;
 pub(crate) type Revoked = proto::RevokeResponse;
 
-impl Client {
+impl OrchestratorClient {
     /// Creates a token. Returns the token and its expiry in milliseconds since 1970.
     pub(crate) async fn create_token(
         &self,
         request: TokenRequest,
-    ) -> Result<(String, u64), Failure> {
+    ) -> Result<(String, u64), CommandFailure> {
         let has_ports = !request.ports.is_empty();
         let has_pools = !request.pools.is_empty();
         let has_only_pools = has_pools && request.write.is_empty() && request.hosts.is_empty();
@@ -31,7 +31,7 @@ impl Client {
         if has_pools && Grant::parse(&answer.token).is_none_or(lacks_pools) {
             let cause = "no token was made: the orchestrator's release does not know pools";
             return Err(
-                Failure::failed(cause).next("update the orchestrators, or leave out --pool")
+                CommandFailure::failed(cause).next("update the orchestrators, or leave out --pool")
             );
         }
 
@@ -40,7 +40,7 @@ impl Client {
         {
             let cause = "no token was made: the orchestrator's release does not know named ports";
             return Err(
-                Failure::failed(cause).next("update the orchestrators, or leave out --port")
+                CommandFailure::failed(cause).next("update the orchestrators, or leave out --port")
             );
         }
 
@@ -48,14 +48,16 @@ impl Client {
             && Grant::parse(&answer.token).is_some_and(|it| it.identity.has_all_hosts())
         {
             let cause = "no token was made: the orchestrator's release would give it every host";
-            return Err(Failure::failed(cause).next("update the orchestrators, or add --prefix"));
+            return Err(
+                CommandFailure::failed(cause).next("update the orchestrators, or add --prefix")
+            );
         }
 
         Ok((answer.token, answer.expires_ms))
     }
 
     /// The tokens that have not expired.
-    pub(crate) async fn tokens(&self) -> Result<Vec<TokenRow>, Failure> {
+    pub(crate) async fn tokens(&self) -> Result<Vec<TokenRow>, CommandFailure> {
         all_pages(async |page_token| {
             let mut client = IdentityServiceClient::new(self.channel());
             let page = client.list_tokens(self.request(proto::ListTokensRequest { page_token }));
@@ -66,7 +68,7 @@ impl Client {
     }
 
     /// Lists the cluster keys, and the holders of credentials that former keys have certified.
-    pub(crate) async fn list_keys(&self) -> Result<proto::ListKeysResponse, Failure> {
+    pub(crate) async fn list_keys(&self) -> Result<proto::ListKeysResponse, CommandFailure> {
         let mut client = IdentityServiceClient::new(self.channel());
         let answer = client.list_keys(self.request(proto::ListKeysRequest {}));
         self.ask("the keys cannot be listed", answer).await
@@ -74,14 +76,14 @@ impl Client {
 
     /// Invalidates the credentials that former cluster keys have certified. Returns the number of
     /// newly retired keys.
-    pub(crate) async fn retire_keys(&self) -> Result<u32, Failure> {
+    pub(crate) async fn retire_keys(&self) -> Result<u32, CommandFailure> {
         let mut client = IdentityServiceClient::new(self.channel());
         let done = client.retire_keys(self.request(proto::RetireKeysRequest {}));
         Ok(self.ask("the former keys were not retired", done).await?.retired)
     }
 
     /// Revokes all credentials that have been issued to `name` so far.
-    pub(crate) async fn revoke(&self, name: &str, drain: bool) -> Result<Revoked, Failure> {
+    pub(crate) async fn revoke(&self, name: &str, drain: bool) -> Result<Revoked, CommandFailure> {
         let request = proto::RevokeRequest { name: name.to_owned(), drain };
         // The response lists every token that the holder has made.
         let mut client =

@@ -37,36 +37,41 @@ pub(crate) use tradewind_proto::v1::{
 
 pub(crate) use self::certificates::{CertificateList, CertificateRow, UploadRow};
 pub(crate) use self::control::{RecoverRequest, Recovery};
-pub(crate) use self::fleet::{AwaitedRules, Fleet, Propagation};
+pub(crate) use self::fleet::{AwaitedRules, FleetStatus, Propagation};
 pub(crate) use self::groups::{ForgottenGroup, GroupTokenRequest, RevokedGroup};
 pub(crate) use self::heartbeats::{Acknowledgement, HeartbeatClient};
 pub(crate) use self::identity::{Revoked, TokenRequest, TokenRow};
 pub(crate) use self::rollouts::{Staging, Started};
-pub(crate) use self::rules::{Applied, Changed, Earlier, Stored, Write};
+pub(crate) use self::rules::{
+    AppliedCommit, ClientWrite, FetchedRule, ListedCommit, RuleChangedSince,
+};
 use crate::console::bearer::Bearer;
 use crate::console::credential::{after_refusal, connector};
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::http::{check_url, without_scheme_of_tls};
 use crate::console::output;
 
 /// A client of an orchestrator. It fails over to another orchestrator if a write gets no response.
 #[derive(Clone)]
-pub(crate) struct Client {
-    connection: Arc<ArcSwap<Connection>>,
+pub(crate) struct OrchestratorClient {
+    connection: Arc<ArcSwap<OrchestratorConnection>>,
     token: Bearer,
     note: CommitNote,
     /// The URLs of all orchestrators. Empty if there is only one.
     others: Arc<[String]>,
 }
 
-struct Connection {
+struct OrchestratorConnection {
     channel: Channel,
     url: String,
 }
 
-impl Client {
+impl OrchestratorClient {
     /// Connects to the orchestrator at `url`.
-    pub(crate) async fn connect(url: &str, token: Option<&str>) -> Result<Client, Failure> {
+    pub(crate) async fn connect(
+        url: &str,
+        token: Option<&str>,
+    ) -> Result<OrchestratorClient, CommandFailure> {
         let url = &without_scheme_of_tls(url, token);
         let endpoint = endpoint(url)?;
 
@@ -76,24 +81,28 @@ impl Client {
             let next = if is_other_cluster(&error) {
                 "name the orchestrator of the token's fleet, or another token: --token-file FILE"
             } else {
-                START_ONE
+                NO_ORCHESTRATOR_ADVICE
             };
-            Failure::failed(format!("no orchestrator can be reached at {url}"))
+            CommandFailure::failed(format!("no orchestrator can be reached at {url}"))
                 .evidence(why)
                 .next(next)
         })?;
 
-        Client::on_channel(channel, url.clone(), token)
+        OrchestratorClient::on_channel(channel, url.clone(), token)
     }
 
-    fn on_channel(channel: Channel, url: String, token: Option<&str>) -> Result<Client, Failure> {
+    fn on_channel(
+        channel: Channel,
+        url: String,
+        token: Option<&str>,
+    ) -> Result<OrchestratorClient, CommandFailure> {
         if token.is_some_and(|token| authorization(token).is_none()) {
             let cause = "the token contains characters that are not allowed in a header";
-            return Err(Failure::usage(cause));
+            return Err(CommandFailure::usage(cause));
         }
 
-        let connection = Connection { channel, url };
-        Ok(Client {
+        let connection = OrchestratorConnection { channel, url };
+        Ok(OrchestratorClient {
             connection: Arc::new(ArcSwap::from_pointee(connection)),
             token: Bearer::new(token),
             note: CommitNote::default(),
@@ -105,41 +114,45 @@ impl Client {
     pub(crate) async fn connect_any(
         urls: &[String],
         token: Option<&str>,
-    ) -> Result<Client, Failure> {
+    ) -> Result<OrchestratorClient, CommandFailure> {
         let [first, rest @ ..] = urls else {
-            return Err(Failure::usage("--orchestrator: no URL is given"));
+            return Err(CommandFailure::usage("--orchestrator: no URL is given"));
         };
         if rest.is_empty() {
-            return Client::connect(first, token).await;
+            return OrchestratorClient::connect(first, token).await;
         }
 
         let mut failures = Vec::new();
         for url in urls {
-            match Client::connect_answering(url, token).await {
-                Ok(client) => return Ok(Client { others: urls.into(), ..client }),
+            match OrchestratorClient::connect_answering(url, token).await {
+                Ok(client) => return Ok(OrchestratorClient { others: urls.into(), ..client }),
                 Err(failure) if failure.is_usage() => return Err(failure),
                 Err(failure) => failures.push(format!("  {url}: {}", failure.reason())),
             }
         }
 
-        Err(Failure::failed("no orchestrator can be reached")
+        Err(CommandFailure::failed("no orchestrator can be reached")
             .evidence(output::lines(failures))
-            .next(START_ONE))
+            .next(NO_ORCHESTRATOR_ADVICE))
     }
 
     /// Connects and runs a health check, with a short timeout because other orchestrators can be
     /// tried.
-    async fn connect_answering(url: &str, token: Option<&str>) -> Result<Client, Failure> {
+    async fn connect_answering(
+        url: &str,
+        token: Option<&str>,
+    ) -> Result<OrchestratorClient, CommandFailure> {
         let answering = async {
-            let client = Client::connect(url, token).await?;
+            let client = OrchestratorClient::connect(url, token).await?;
             let check = HealthCheckRequest { service: String::new() };
             let checked = HealthClient::new(client.channel()).check(check).await;
-            let failed = |status: tonic::Status| Failure::failed(status.message().to_owned());
+            let failed =
+                |status: tonic::Status| CommandFailure::failed(status.message().to_owned());
             checked.map(|_| client).map_err(failed)
         };
 
-        let answered = tokio::time::timeout(ANSWERING, answering).await;
-        answered.unwrap_or_else(|_| Err(Failure::failed("no answer came in time")))
+        let answered = tokio::time::timeout(PROBE_TIMEOUT, answering).await;
+        answered.unwrap_or_else(|_| Err(CommandFailure::failed("no answer came in time")))
     }
 
     fn channel(&self) -> Channel {
@@ -153,13 +166,14 @@ impl Client {
 
     /// Switches to another responding orchestrator of the same cluster. Returns whether one was
     /// found.
-    async fn move_on(&self, cluster: &[u8]) -> bool {
+    async fn fail_over(&self, cluster: &[u8]) -> bool {
         let token = self.token.current();
         let current = self.connection.load().url.clone();
         let is_other = |url: &&String| without_scheme_of_tls(url, token.as_deref()) != current;
 
         for url in self.others.iter().filter(is_other) {
-            let Ok(other) = Client::connect_answering(url, token.as_deref()).await else {
+            let Ok(other) = OrchestratorClient::connect_answering(url, token.as_deref()).await
+            else {
                 continue;
             };
             if other.cluster().await.as_deref() == Some(cluster) {
@@ -172,8 +186,8 @@ impl Client {
     }
 
     /// Attaches the author and the reason in `note` to each write.
-    pub(crate) fn with_note(self, note: CommitNote) -> Client {
-        Client { note, ..self }
+    pub(crate) fn with_note(self, note: CommitNote) -> OrchestratorClient {
+        OrchestratorClient { note, ..self }
     }
 
     fn request<T>(&self, message: T) -> tonic::Request<T> {
@@ -181,7 +195,7 @@ impl Client {
         if let Some(value) = self.token.current().as_deref().and_then(authorization) {
             request.metadata_mut().insert("authorization", value);
         }
-        request.set_timeout(ANSWER);
+        request.set_timeout(REQUEST_TIMEOUT);
         request
     }
 
@@ -192,17 +206,17 @@ impl Client {
         request
     }
 
-    /// Awaits a response, and converts an error into a `Failure` whose message begins with `what`.
+    /// Awaits a response, and converts an error into a `CommandFailure` whose message begins with `what`.
     async fn ask<T>(
         &self,
         what: &str,
         answer: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
-    ) -> Result<T, Failure> {
+    ) -> Result<T, CommandFailure> {
         let answer = answer.await.map(tonic::Response::into_inner);
         answer.map_err(|status| self.failed(what, &status))
     }
 
-    fn failed(&self, what: &str, status: &tonic::Status) -> Failure {
+    fn failed(&self, what: &str, status: &tonic::Status) -> CommandFailure {
         let details = status.get_error_details();
         let mut lines: Vec<String> = Vec::new();
         if let Some(bad) = details.bad_request() {
@@ -212,7 +226,7 @@ impl Client {
         if let Some(failed) = details.precondition_failure() {
             let violations = failed.violations.iter();
             lines.extend(violations.map(|one| format!("  {}: {}", one.subject, one.description)));
-            return Failure::failed(format!("{what}: {}", status.message()))
+            return CommandFailure::failed(format!("{what}: {}", status.message()))
                 .evidence(output::lines(lines));
         }
 
@@ -225,29 +239,29 @@ impl Client {
         let url = &self.connection.load().url;
         let failure = match status.code() {
             tonic::Code::Unimplemented if status.message().is_empty() => {
-                Failure::failed(format!("{what}: this orchestrator is too old for that; upgrade it"))
+                CommandFailure::failed(format!("{what}: this orchestrator is too old for that; upgrade it"))
             }
             _ if is_not_grpc(status) => {
-                Failure::failed(format!("{what}: {url} is no orchestrator")).evidence(NOT_GRPC)
+                CommandFailure::failed(format!("{what}: {url} is no orchestrator")).evidence(NOT_GRPC)
             }
-            _ if info.is_some_and(|info| info.reason == "NODES_TOO_OLD") => Failure::usage(cause),
-            tonic::Code::InvalidArgument => Failure::configuration(cause),
+            _ if info.is_some_and(|info| info.reason == "NODES_TOO_OLD") => CommandFailure::usage(cause),
+            tonic::Code::InvalidArgument => CommandFailure::configuration(cause),
             tonic::Code::Unauthenticated => {
-                Failure::failed(cause).next(after_refusal(self.token.current().as_deref()))
+                CommandFailure::failed(cause).next(after_refusal(self.token.current().as_deref()))
             }
-            tonic::Code::PermissionDenied => Failure::denied(cause).next(
+            tonic::Code::PermissionDenied => CommandFailure::denied(cause).next(
                 "ask an operator for a token with another role, prefix or host: tradewind token NAME",
             ),
             // A status with a source is a transport error, and does not come from the orchestrator.
             _ if std::error::Error::source(status).is_some() => {
-                Failure::failed(format!("{what}: the orchestrator at {url} did not answer"))
+                CommandFailure::failed(format!("{what}: the orchestrator at {url} did not answer"))
                     .evidence(root_cause(status))
-                    .next(START_ONE)
+                    .next(NO_ORCHESTRATOR_ADVICE)
             }
             tonic::Code::Unavailable => {
-                Failure::failed(cause).next(format!("check the orchestrator at {url}"))
+                CommandFailure::failed(cause).next(format!("check the orchestrator at {url}"))
             }
-            _ => Failure::failed(cause),
+            _ => CommandFailure::failed(cause),
         };
 
         let next = info.and_then(|info| info.metadata.get("next"));
@@ -263,18 +277,18 @@ fn authorization(token: &str) -> Option<MetadataValue<Ascii>> {
     MetadataValue::try_from(format!("Bearer {token}")).ok()
 }
 
-fn endpoint(url: &str) -> Result<Endpoint, Failure> {
+fn endpoint(url: &str) -> Result<Endpoint, CommandFailure> {
     check_url(url, "http://HOST:7400")?;
     let endpoint = Endpoint::from_shared(url.to_owned());
-    let endpoint = endpoint.map_err(|error| Failure::usage(format!("{url}: {error}")))?;
-    Ok(endpoint.connect_timeout(CONNECT))
+    let endpoint = endpoint.map_err(|error| CommandFailure::usage(format!("{url}: {error}")))?;
+    Ok(endpoint.connect_timeout(CONNECT_TIMEOUT))
 }
 
 /// Collects all entries of a paginated list. `page` takes a page token, and returns the entries and
 /// the next token.
-async fn all_pages<T, F>(page: impl Fn(String) -> F) -> Result<Vec<T>, Failure>
+async fn all_pages<T, F>(page: impl Fn(String) -> F) -> Result<Vec<T>, CommandFailure>
 where
-    F: Future<Output = Result<(Vec<T>, String), Failure>>,
+    F: Future<Output = Result<(Vec<T>, String), CommandFailure>>,
 {
     let mut all = Vec::new();
     let mut token = String::new();
@@ -293,9 +307,9 @@ pub(crate) fn position(message: Option<&proto::Position>) -> Option<Position> {
 }
 
 /// The advice when no orchestrator can be reached.
-pub(crate) const START_ONE: &str =
+pub(crate) const NO_ORCHESTRATOR_ADVICE: &str =
     "start one with `tradewind orchestrator`, or name another: --orchestrator URL";
-const CONNECT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time allowed for connecting and a health check when another orchestrator can be tried.
-const ANSWERING: Duration = Duration::from_secs(2);
-const ANSWER: Duration = Duration::from_secs(60);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);

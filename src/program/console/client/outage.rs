@@ -5,25 +5,28 @@ use std::time::Duration;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
-use super::{Client, endpoint};
+use super::{OrchestratorClient, endpoint};
 use crate::console::credential::connector;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::http::{Http, without_scheme_of_tls};
 
 /// The timeout for an orchestrator's health check. It is short because a false alarm costs little,
 /// whereas pods stop serving within seconds.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
-impl Client {
+impl OrchestratorClient {
     /// Creates a client for orchestrators that are currently unreachable. Its calls fail until an
     /// orchestrator responds.
-    pub(crate) fn unconnected(urls: &[String], token: Option<&str>) -> Result<Client, Failure> {
+    pub(crate) fn unconnected(
+        urls: &[String],
+        token: Option<&str>,
+    ) -> Result<OrchestratorClient, CommandFailure> {
         let first =
-            urls.first().ok_or_else(|| Failure::usage("--orchestrator: no URL is given"))?;
+            urls.first().ok_or_else(|| CommandFailure::usage("--orchestrator: no URL is given"))?;
         let url = without_scheme_of_tls(first, token);
         let channel = endpoint(&url)?.connect_with_connector_lazy(connector(token));
 
-        let mut client = Client::on_channel(channel, url, token)?;
+        let mut client = OrchestratorClient::on_channel(channel, url, token)?;
         if urls.len() > 1 {
             client.others = urls.into();
         }
@@ -45,7 +48,7 @@ impl Client {
         let token = self.token.current();
 
         for url in urls {
-            if let Ok(other) = Client::connect_answering(url, token.as_deref()).await {
+            if let Ok(other) = OrchestratorClient::connect_answering(url, token.as_deref()).await {
                 self.connection.store(other.connection.load_full());
                 return true;
             }

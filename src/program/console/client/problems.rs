@@ -8,17 +8,20 @@ use tradewind_proto::convert::Field;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::problem_service_client::ProblemServiceClient;
 
-use super::Client;
+use super::OrchestratorClient;
 use super::fleet::malformed;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 
-impl Client {
+impl OrchestratorClient {
     fn problems(&self) -> ProblemServiceClient<tonic::transport::Channel> {
         ProblemServiceClient::new(self.channel()).max_decoding_message_size(64 << 20)
     }
 
     /// The problems that are open, or have ended within this period.
-    pub(crate) async fn journal(&self, period: Duration) -> Result<Vec<ProblemEntry>, Failure> {
+    pub(crate) async fn journal(
+        &self,
+        period: Duration,
+    ) -> Result<Vec<ProblemEntry>, CommandFailure> {
         let request = self.request(proto::ListProblemsRequest { period_ms: millis(period) });
         let answer =
             self.ask("the journal cannot be read", self.problems().list_problems(request)).await?;
@@ -30,7 +33,7 @@ impl Client {
         &self,
         silence: Silence,
         lasts: Duration,
-    ) -> Result<Silence, Failure> {
+    ) -> Result<Silence, CommandFailure> {
         let Silence { scope, name, reason, author, .. } = silence;
         let what = format!("the silence of {scope} {name} cannot be changed");
         let duration_ms = millis(lasts);
@@ -42,7 +45,7 @@ impl Client {
     }
 
     /// The silences that apply now.
-    pub(crate) async fn silences(&self) -> Result<Vec<Silence>, Failure> {
+    pub(crate) async fn silences(&self) -> Result<Vec<Silence>, CommandFailure> {
         let request = self.request(proto::ListSilencesRequest {});
         let answer =
             self.ask("the silences cannot be read", self.problems().list_silences(request)).await?;
@@ -50,7 +53,7 @@ impl Client {
     }
 
     /// Makes the orchestrator send a test notification.
-    pub(crate) async fn test_notification(&self) -> Result<(), Failure> {
+    pub(crate) async fn test_notification(&self) -> Result<(), CommandFailure> {
         let request = self.request(proto::TestNotificationRequest {});
         self.ask("the test was not delivered", self.problems().test_notification(request))
             .await

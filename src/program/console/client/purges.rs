@@ -7,22 +7,22 @@ use tradewind_proto::convert::Field;
 use tradewind_proto::v1::ListPurgesRequest;
 use tradewind_proto::v1::purge_service_client::PurgeServiceClient;
 
-use super::Client;
-use crate::console::failure::Failure;
+use super::OrchestratorClient;
+use crate::console::failure::CommandFailure;
 
-impl Client {
+impl OrchestratorClient {
     /// Issues purges, and waits for the nodes if `fields` says so.
-    pub(crate) async fn purge(&self, fields: PurgeFields) -> Result<Purged, Failure> {
+    pub(crate) async fn purge(&self, fields: PurgeFields) -> Result<Purged, CommandFailure> {
         let mut service = PurgeServiceClient::new(self.channel());
         let answer = service.purge(self.request(fields.to_wire()));
         let answer = self.ask("the purge was not confirmed", answer).await?;
         Purged::from_message(answer).map_err(|error| {
-            Failure::failed(format!("the orchestrator's answer cannot be read: {error}"))
+            CommandFailure::failed(format!("the orchestrator's answer cannot be read: {error}"))
         })
     }
 
     /// The recent purges, as `GET /v1/purges` lists them.
-    pub(crate) async fn purges(&self) -> Result<Value, Failure> {
+    pub(crate) async fn purges(&self) -> Result<Value, CommandFailure> {
         let mut service = PurgeServiceClient::new(self.channel());
         let answer = service.list_purges(self.request(ListPurgesRequest {}));
         Ok(json!(listed_json(&self.ask("the purges cannot be listed", answer).await?)))

@@ -4,9 +4,9 @@ use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::RolloutStatus;
 use tradewind_proto::v1::rollout_service_client::RolloutServiceClient;
 
-use super::rules::{Applied, MESSAGE_BYTES, Write, write_messages};
-use super::{Client, position};
-use crate::console::failure::Failure;
+use super::rules::{AppliedCommit, ClientWrite, MESSAGE_BYTES, write_messages};
+use super::{OrchestratorClient, position};
+use crate::console::failure::CommandFailure;
 
 /// The rollout options of a write.
 #[derive(Clone, Debug, Default)]
@@ -27,7 +27,7 @@ pub(crate) struct Started {
     pub(crate) rules: Vec<String>,
 }
 
-impl Client {
+impl OrchestratorClient {
     fn rollout_service(&self) -> RolloutServiceClient<tonic::transport::Channel> {
         RolloutServiceClient::new(self.channel())
             .max_decoding_message_size(MESSAGE_BYTES)
@@ -38,10 +38,10 @@ impl Client {
     /// ask for one.
     pub(crate) async fn stage(
         &self,
-        writes: &[Write],
+        writes: &[ClientWrite],
         dry_run: bool,
         staging: &Staging,
-    ) -> Result<(Applied, Option<Started>), Failure> {
+    ) -> Result<(AppliedCommit, Option<Started>), CommandFailure> {
         let Staging { by_prefix, stages, stage_time, unclear } = staging.clone();
         let apply = Some(write_messages(writes, dry_run)?);
         let request = proto::StageRulesRequest { apply, by_prefix, stages, stage_time, unclear };
@@ -54,20 +54,20 @@ impl Client {
                 if by_prefix {
                     return Ok((self.apply(writes, dry_run).await?, None));
                 }
-                return Err(Failure::failed("this orchestrator does not know rollouts")
+                return Err(CommandFailure::failed("this orchestrator does not know rollouts")
                     .next("start a newer release of it, or leave out --rollout"));
             }
             Err(failed) => return Err(self.not_applied(&failed)),
         };
 
-        let applied = Applied::from(answer.applied.unwrap_or_default());
+        let applied = AppliedCommit::from(answer.applied.unwrap_or_default());
         let started = Started { id: answer.rollout, rules: answer.rules };
         Ok((applied, Some(started).filter(|started| !started.id.is_empty())))
     }
 
     /// Lists the running and recently ended rollouts. A non-empty `name` selects by rollout name or
     /// by rule.
-    pub(crate) async fn rollouts(&self, name: &str) -> Result<Vec<RolloutStatus>, Failure> {
+    pub(crate) async fn rollouts(&self, name: &str) -> Result<Vec<RolloutStatus>, CommandFailure> {
         let request = proto::ListRolloutsRequest { name: name.to_string() };
         let mut client = self.rollout_service();
         let request = self.request(request);
@@ -81,7 +81,7 @@ impl Client {
         &self,
         name: &str,
         action: &str,
-    ) -> Result<(u64, Vec<String>), Failure> {
+    ) -> Result<(u64, Vec<String>), CommandFailure> {
         let request =
             proto::ControlRolloutRequest { name: name.to_string(), action: action.to_string() };
         let answer = self.rollout_service().control_rollout(self.write_request(request)).await;

@@ -16,11 +16,11 @@ use tradewind_rules::wire::document::{
     ParsedRule, accepted_rule_from_proto, rule_to_proto, rules_from_yaml_or_json,
 };
 
-use super::{Client, all_pages, position};
-use crate::console::failure::Failure;
+use super::{OrchestratorClient, all_pages, position};
+use crate::console::failure::CommandFailure;
 
 /// A request to create, change or delete one rule.
-pub(crate) struct Write {
+pub(crate) struct ClientWrite {
     pub(crate) id: RuleId,
     /// The encoded rule, or `None` to delete the rule.
     pub(crate) data: Option<Bytes>,
@@ -31,23 +31,23 @@ pub(crate) struct Write {
     pub(crate) renamed_from: Option<RuleId>,
 }
 
-impl Write {
+impl ClientWrite {
     /// Creates a write without preconditions.
-    pub(crate) fn new(id: RuleId, data: Option<Bytes>) -> Write {
-        Write { id, data, expected: None, version: None, renamed_from: None }
+    pub(crate) fn new(id: RuleId, data: Option<Bytes>) -> ClientWrite {
+        ClientWrite { id, data, expected: None, version: None, renamed_from: None }
     }
 
     /// Parses YAML or JSON into one write for each rule, without preconditions.
-    pub(crate) fn all_of(text: &str) -> Result<Vec<Write>, Failure> {
+    pub(crate) fn all_of(text: &str) -> Result<Vec<ClientWrite>, CommandFailure> {
         let rules = rules_from_yaml_or_json(text)
-            .map_err(|problems| Failure::failed(problems.to_string()))?;
-        let put = |rule: ParsedRule| Write::new(rule.id, Some(rule.data));
+            .map_err(|problems| CommandFailure::failed(problems.to_string()))?;
+        let put = |rule: ParsedRule| ClientWrite::new(rule.id, Some(rule.data));
         Ok(rules.into_iter().map(put).collect())
     }
 }
 
 /// The result of a commit, or of a dry run.
-pub(crate) struct Applied {
+pub(crate) struct AppliedCommit {
     pub(crate) position: Option<Position>,
     pub(crate) rules: Vec<AppliedRule>,
 }
@@ -67,7 +67,7 @@ pub(crate) struct AppliedRule {
 
 /// A rule in the ledger or in the history.
 #[cfg_attr(test, derive(Default))]
-pub(crate) struct Stored {
+pub(crate) struct FetchedRule {
     pub(crate) id: String,
     pub(crate) data: Option<Bytes>,
     pub(crate) version: u64,
@@ -86,14 +86,14 @@ pub(crate) struct Stored {
 }
 
 /// A rule that has changed since a revision.
-pub(crate) struct Earlier {
+pub(crate) struct RuleChangedSince {
     pub(crate) id: String,
     /// The rule's current version, or 0 if it is deleted.
     pub(crate) version: u64,
     /// The revision that last changed the rule.
     pub(crate) revision: u64,
     /// The rule at the requested revision. `None` if it did not exist.
-    pub(crate) then: Option<Stored>,
+    pub(crate) then: Option<FetchedRule>,
     /// Whether the history does not reach back to the requested revision.
     pub(crate) is_forgotten: bool,
 }
@@ -101,7 +101,7 @@ pub(crate) struct Earlier {
 /// A commit in the list of recent changes.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Changed {
+pub(crate) struct ListedCommit {
     pub(crate) epoch: Option<u64>,
     pub(crate) revision: Option<u64>,
     pub(crate) changed_ms: u64,
@@ -112,7 +112,7 @@ pub(crate) struct Changed {
     pub(crate) rules_total: u64,
 }
 
-impl Client {
+impl OrchestratorClient {
     fn rules(&self) -> RuleServiceClient<tonic::transport::Channel> {
         RuleServiceClient::new(self.channel())
             .max_decoding_message_size(MESSAGE_BYTES)
@@ -120,11 +120,15 @@ impl Client {
     }
 
     /// Commits all `writes` together.
-    pub(crate) async fn apply(&self, writes: &[Write], dry_run: bool) -> Result<Applied, Failure> {
+    pub(crate) async fn apply(
+        &self,
+        writes: &[ClientWrite],
+        dry_run: bool,
+    ) -> Result<AppliedCommit, CommandFailure> {
         let request = write_messages(writes, dry_run)?;
         let send = || async { self.rules().apply_rules(self.write_request(request.clone())).await };
         let answer = self.write_once(send).await.map_err(|failed| self.not_applied(&failed))?;
-        Ok(Applied::from(answer))
+        Ok(AppliedCommit::from(answer))
     }
 
     /// Sends a write, and retries it at another orchestrator if no response arrives. The retry has
@@ -140,7 +144,7 @@ impl Client {
         };
 
         match cluster {
-            Some(cluster) if is_lost(&failed.status) && self.move_on(&cluster).await => {
+            Some(cluster) if is_lost(&failed.status) && self.fail_over(&cluster).await => {
                 let answer = send().await.map(tonic::Response::into_inner);
                 answer.map_err(|status| failed.repeated(status))
             }
@@ -148,7 +152,7 @@ impl Client {
         }
     }
 
-    pub(super) fn not_applied(&self, failed: &FailedWrite) -> Failure {
+    pub(super) fn not_applied(&self, failed: &FailedWrite) -> CommandFailure {
         let what = if failed.may_be_made {
             "it is not known whether the rules were applied"
         } else {
@@ -157,14 +161,17 @@ impl Client {
         self.failed(what, &failed.status)
     }
 
-    pub(crate) async fn get(&self, id: &str) -> Result<Stored, Failure> {
+    pub(crate) async fn get(&self, id: &str) -> Result<FetchedRule, CommandFailure> {
         let request = self.request(proto::GetRuleRequest { id: id.to_string() });
         let answer = self.ask("the rule cannot be shown", self.rules().get_rule(request)).await?;
-        answer.rule.map(stored).ok_or_else(|| Failure::failed("the answer has no rule in it"))
+        answer
+            .rule
+            .map(stored)
+            .ok_or_else(|| CommandFailure::failed("the answer has no rule in it"))
     }
 
     /// Lists the live rules whose ids start with `prefix`.
-    pub(crate) async fn list(&self, prefix: &str) -> Result<Vec<Stored>, Failure> {
+    pub(crate) async fn list(&self, prefix: &str) -> Result<Vec<FetchedRule>, CommandFailure> {
         all_pages(async |page_token| {
             let page = self.rule_page(prefix, page_token).await?;
             Ok((page.rules.into_iter().map(stored).collect(), page.next_page_token))
@@ -176,7 +183,7 @@ impl Client {
         &self,
         prefix: &str,
         page_token: String,
-    ) -> Result<proto::ListRulesResponse, Failure> {
+    ) -> Result<proto::ListRulesResponse, CommandFailure> {
         let prefix = prefix.to_string();
         let request =
             self.request(proto::ListRulesRequest { page_token, prefix, ..Default::default() });
@@ -184,7 +191,7 @@ impl Client {
     }
 
     /// Lists the first page of the rule ids that start with `prefix`.
-    pub(crate) async fn rule_ids(&self, prefix: &str) -> Result<Vec<String>, Failure> {
+    pub(crate) async fn rule_ids(&self, prefix: &str) -> Result<Vec<String>, CommandFailure> {
         let rules = self.rule_page(prefix, String::new()).await?.rules.into_iter();
         Ok(rules.filter_map(|stored| Some(stored.rule?.id)).collect())
     }
@@ -193,7 +200,7 @@ impl Client {
     pub(crate) async fn never_matching(
         &self,
         rules: Vec<String>,
-    ) -> Result<Vec<(String, String)>, Failure> {
+    ) -> Result<Vec<(String, String)>, CommandFailure> {
         let request = self.request(proto::FindNeverMatchingRequest { rules });
         let mut client = self.rules();
         let found = client.find_never_matching(request);
@@ -202,16 +209,16 @@ impl Client {
     }
 
     /// Subscribes to future changes of rules.
-    pub(crate) async fn watch(&self) -> Result<Changes, Failure> {
+    pub(crate) async fn watch(&self) -> Result<RuleChangeStream, CommandFailure> {
         let mut request = self.request(proto::WatchRulesRequest::default());
         request.metadata_mut().remove("grpc-timeout");
         let mut client = self.rules();
         let stream = self.ask("the rules cannot be watched", client.watch_rules(request)).await?;
-        Ok(Changes { client: self.clone(), stream })
+        Ok(RuleChangeStream { client: self.clone(), stream })
     }
 
     /// The remembered versions of a rule, newest first.
-    pub(crate) async fn history(&self, id: &str) -> Result<Vec<Stored>, Failure> {
+    pub(crate) async fn history(&self, id: &str) -> Result<Vec<FetchedRule>, CommandFailure> {
         all_pages(async |page_token| {
             let request = proto::GetRuleHistoryRequest {
                 id: id.to_string(),
@@ -234,7 +241,7 @@ impl Client {
         revision: u64,
         prefix: &str,
         next_only: bool,
-    ) -> Result<Vec<Earlier>, Failure> {
+    ) -> Result<Vec<RuleChangedSince>, CommandFailure> {
         all_pages(async |page_token| {
             let prefix = prefix.to_string();
             let request =
@@ -243,13 +250,16 @@ impl Client {
             let request = self.request(request);
             let answer = client.list_rules_changed_since(request);
             let page = self.ask("earlier versions cannot be listed", answer).await?;
-            Ok((page.rules.into_iter().map(Earlier::from).collect(), page.next_page_token))
+            Ok((page.rules.into_iter().map(RuleChangedSince::from).collect(), page.next_page_token))
         })
         .await
     }
 
     /// The commits since a time, or of the last hour, newest first.
-    pub(crate) async fn changes(&self, since_ms: Option<u64>) -> Result<Vec<Changed>, Failure> {
+    pub(crate) async fn changes(
+        &self,
+        since_ms: Option<u64>,
+    ) -> Result<Vec<ListedCommit>, CommandFailure> {
         let mut client = self.rules();
         let mut changes = Vec::new();
         let mut page_token = String::new();
@@ -259,12 +269,14 @@ impl Client {
             let page = client.list_recent_changes(request);
             let page = self.ask("the changes cannot be listed", page).await?;
 
-            changes.extend(page.changes.into_iter().map(Changed::from));
+            changes.extend(page.changes.into_iter().map(ListedCommit::from));
             page_token = match page.next_page_token {
                 Some(next) if !next.is_empty() => next,
                 None if since_ms.is_some() => {
                     let cause = "this orchestrator's release lists only the last hour";
-                    return Err(Failure::failed(cause).next("upgrade it, or leave out --since"));
+                    return Err(
+                        CommandFailure::failed(cause).next("upgrade it, or leave out --since")
+                    );
                 }
                 _ => return Ok(changes),
             };
@@ -272,9 +284,9 @@ impl Client {
     }
 }
 
-impl From<proto::EarlierRule> for Earlier {
-    fn from(one: proto::EarlierRule) -> Earlier {
-        Earlier {
+impl From<proto::EarlierRule> for RuleChangedSince {
+    fn from(one: proto::EarlierRule) -> RuleChangedSince {
+        RuleChangedSince {
             id: one.id,
             version: one.version,
             revision: one.revision,
@@ -284,8 +296,8 @@ impl From<proto::EarlierRule> for Earlier {
     }
 }
 
-impl From<proto::RecentChange> for Changed {
-    fn from(one: proto::RecentChange) -> Changed {
+impl From<proto::RecentChange> for ListedCommit {
+    fn from(one: proto::RecentChange) -> ListedCommit {
         let at = position(one.position.as_ref());
         let rules = one.rules.into_iter();
         let change = |rule: proto::ChangedRule| VersionChange {
@@ -294,7 +306,7 @@ impl From<proto::RecentChange> for Changed {
             to: rule.version,
         };
 
-        Changed {
+        ListedCommit {
             epoch: at.map(|at| at.epoch.0),
             revision: at.map(|at| at.revision.0),
             changed_ms: one.changed_ms,
@@ -342,14 +354,14 @@ pub(super) fn is_lost(status: &tonic::Status) -> bool {
 }
 
 /// A stream of rule changes, as they are committed.
-pub(crate) struct Changes {
-    client: Client,
+pub(crate) struct RuleChangeStream {
+    client: OrchestratorClient,
     stream: Streaming<proto::WatchRulesResponse>,
 }
 
-impl Changes {
+impl RuleChangeStream {
     /// The rules of the next commit; `None` when the orchestrator ended the watch.
-    pub(crate) async fn next(&mut self) -> Result<Option<Vec<Stored>>, Failure> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Vec<FetchedRule>>, CommandFailure> {
         let message = self.stream.message().await;
         let message =
             message.map_err(|status| self.client.failed("the watch has ended", &status))?;
@@ -357,25 +369,25 @@ impl Changes {
     }
 }
 
-impl From<proto::ApplyRulesResponse> for Applied {
-    fn from(answer: proto::ApplyRulesResponse) -> Applied {
+impl From<proto::ApplyRulesResponse> for AppliedCommit {
+    fn from(answer: proto::ApplyRulesResponse) -> AppliedCommit {
         let rules = answer.results.into_iter().map(AppliedRule::from).collect();
-        Applied { position: position(answer.position.as_ref()), rules }
+        AppliedCommit { position: position(answer.position.as_ref()), rules }
     }
 }
 
 /// Builds the request for `writes`, with a new random write id.
 pub(super) fn write_messages(
-    writes: &[Write],
+    writes: &[ClientWrite],
     dry_run: bool,
-) -> Result<proto::ApplyRulesRequest, Failure> {
+) -> Result<proto::ApplyRulesRequest, CommandFailure> {
     let write_id = format!("{:032x}", rand::random::<u128>());
     let mut messages = Vec::new();
     for write in writes {
         let kind = match &write.data {
             Some(data) => rule_write::Kind::Put(
                 rule_to_proto(&write.id, data)
-                    .map_err(|problems| Failure::configuration(problems.to_string()))?,
+                    .map_err(|problems| CommandFailure::configuration(problems.to_string()))?,
             ),
             None => rule_write::Kind::Delete(write.id.to_string()),
         };
@@ -405,12 +417,12 @@ impl From<proto::RuleResult> for AppliedRule {
     }
 }
 
-pub(super) fn historic(one: proto::HistoricRule) -> Option<Stored> {
+pub(super) fn historic(one: proto::HistoricRule) -> Option<FetchedRule> {
     let proto::HistoricRule { kind, node, author, message, .. } = one;
-    one.rule.map(|rule| Stored { kind, node, author, message, ..stored(rule) })
+    one.rule.map(|rule| FetchedRule { kind, node, author, message, ..stored(rule) })
 }
 
-fn stored(rule: proto::StoredRule) -> Stored {
+fn stored(rule: proto::StoredRule) -> FetchedRule {
     let (id, data) = match rule.rule {
         Some(inner) => {
             let id = inner.id.clone();
@@ -420,7 +432,7 @@ fn stored(rule: proto::StoredRule) -> Stored {
         None => (String::new(), None),
     };
 
-    Stored {
+    FetchedRule {
         id,
         data: if rule.retired { None } else { data },
         version: rule.version,

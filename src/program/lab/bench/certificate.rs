@@ -18,18 +18,18 @@ use crate::lab::load::{AnyError, Tls};
 pub(super) const NAME: &str = "bench.example";
 
 /// The paths of a run's certificate and key, in PEM format.
-pub(super) struct Identity {
+pub(super) struct BenchCertificate {
     pub(super) certificate: PathBuf,
     pub(super) key: PathBuf,
     /// A file with both the certificate and the key.
     pub(super) both: PathBuf,
 }
 
-impl Identity {
+impl BenchCertificate {
     /// Returns the certificate in `directory`, and generates it if it does not exist yet.
-    pub(super) fn within(directory: &Path) -> Result<Identity, AnyError> {
+    pub(super) fn within(directory: &Path) -> Result<BenchCertificate, AnyError> {
         let path = |name: &str| directory.join(name);
-        let identity = Identity {
+        let identity = BenchCertificate {
             certificate: path("certificate.pem"),
             key: path("key.pem"),
             both: path("both.pem"),

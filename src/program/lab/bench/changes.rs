@@ -18,13 +18,15 @@ use clap::Args;
 
 use super::machine::{load, stolen};
 use super::origin;
-use super::peers::{Peer, rule};
+use super::peers::{RunningProxy, rule};
 use super::push::Operator;
-use super::statistics::{Spread, pooled, quantile};
+use super::statistics::{MedianRange, pooled, quantile};
 use super::websockets::HeldWebSockets;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::output::say;
-use crate::lab::load::{AnyError, Arrivals, Client, Clients, Load, Requests, request};
+use crate::lab::load::{
+    AnyError, Arrivals, LoadClient, LoadClientPool, LoadProfile, RequestSet, request,
+};
 use crate::lab::ports::free_ports;
 
 #[derive(Clone, Debug, Args)]
@@ -59,7 +61,7 @@ pub(crate) struct ChangesArguments {
 }
 
 /// The results of one phase.
-struct Phase {
+struct PhaseResults {
     /// The request latencies in milliseconds, sorted.
     times: Vec<f64>,
     /// The WebSocket echo latencies in milliseconds, sorted.
@@ -76,11 +78,11 @@ struct Phase {
 }
 
 /// The node under test, and its clients.
-struct Site<'a> {
+struct ChangesBench<'a> {
     arguments: &'a ChangesArguments,
-    node: &'a Peer,
+    node: &'a RunningProxy,
     held: HeldWebSockets,
-    clients: Arc<Clients>,
+    clients: Arc<LoadClientPool>,
     steady: SocketAddr,
 }
 
@@ -89,20 +91,20 @@ struct Site<'a> {
 pub(super) async fn run(arguments: &ChangesArguments, directory: &Path) -> Result<(), AnyError> {
     let least = OPERATORS * arguments.batch.max(1);
     if arguments.batch == 0 || arguments.rules < least {
-        return Err(Failure::usage(format!("--rules must be at least {least}")).into());
+        return Err(CommandFailure::usage(format!("--rules must be at least {least}")).into());
     }
 
-    let steady = origin::start(SIZE).await?;
+    let steady = origin::start(RESPONSE_BYTES).await?;
     let [sockets] = free_ports()?;
     let _sockets = origin::spawn(&directory.join("origin"), sockets, 0).await?;
     let text = rules(arguments.rules, steady, sockets);
     let settings = ["--access-log", "off"];
-    let (node, control) = Peer::node(None, &directory.join("node"), &text, &settings)?;
-    let (other, elsewhere) = Peer::node(None, &directory.join("other"), &text, &settings)?;
+    let (node, control) = RunningProxy::node(None, &directory.join("node"), &text, &settings)?;
+    let (other, elsewhere) = RunningProxy::node(None, &directory.join("other"), &text, &settings)?;
 
-    let requests = Requests::get(STEADY, "/", Some(SIZE));
+    let requests = RequestSet::get(STEADY, "/", Some(RESPONSE_BYTES));
     for node in [&node, &other] {
-        node.process.answers(&Clients::new(node.at, &requests)).await?;
+        node.process.wait_until_up(&LoadClientPool::new(node.at, &requests)).await?;
     }
 
     let count = arguments.websockets;
@@ -116,9 +118,9 @@ pub(super) async fn run(arguments: &ChangesArguments, directory: &Path) -> Resul
         "\n{count} WebSockets, {shared} of them over HTTP/2: {first} have echoed after {took:.1} s"
     );
 
-    let clients = Clients::new(node.at, &requests);
+    let clients = LoadClientPool::new(node.at, &requests);
     let before = load();
-    let mut site = Site { arguments, node: &node, held, clients, steady };
+    let mut site = ChangesBench { arguments, node: &node, held, clients, steady };
     // This warm-up phase opens the connections and lets buffers grow. Its results are discarded.
     site.phase(None, Duration::from_secs(2)).await?;
 
@@ -135,14 +137,15 @@ pub(super) async fn run(arguments: &ChangesArguments, directory: &Path) -> Resul
     let last = site.held.echo_all().await;
 
     print("all", &rounds.iter().collect::<Vec<_>>());
-    let is_calm = |round: &&[Phase; 4]| round.iter().all(|phase| phase.is_calm);
+    let is_calm = |round: &&[PhaseResults; 4]| round.iter().all(|phase| phase.is_calm);
     let calm: Vec<_> = rounds.iter().filter(is_calm).collect();
     if !calm.is_empty() && calm.len() < rounds.len() {
         print("calm", &calm);
     }
     say!("load {before} before and {} after", load());
 
-    let sum = |figure: fn(&Phase) -> usize| rounds.iter().flatten().map(figure).sum::<usize>();
+    let sum =
+        |figure: fn(&PhaseResults) -> usize| rounds.iter().flatten().map(figure).sum::<usize>();
     let failed = sum(|phase| phase.errors);
     let stale = sum(|phase| phase.stale);
     let what = format!(
@@ -151,22 +154,27 @@ pub(super) async fn run(arguments: &ChangesArguments, directory: &Path) -> Resul
     );
     say!("{what}");
     let is_well = failed + stale == 0 && last.min(first) == count;
-    if is_well { Ok(()) } else { Err(Failure::failed(what).into()) }
+    if is_well { Ok(()) } else { Err(CommandFailure::failed(what).into()) }
 }
 
-impl Site<'_> {
+impl ChangesBench<'_> {
     /// Sends requests for the time `lasting`. If `change` has a node's peer and traffic addresses,
     /// rules are changed at that node meanwhile.
     async fn phase(
         &self,
         change: Option<(SocketAddr, SocketAddr)>,
         lasting: Duration,
-    ) -> Result<Phase, AnyError> {
+    ) -> Result<PhaseResults, AnyError> {
         self.held.times();
         let before = stolen();
 
         let &ChangesArguments { rate, connections, .. } = self.arguments;
-        let load = Load { arrivals: Arrivals::Even(rate), connections, lasting, ..Load::default() };
+        let load = LoadProfile {
+            arrivals: Arrivals::Even(rate),
+            connections,
+            lasting,
+            ..LoadProfile::default()
+        };
         let asking = load.measure(self.clients.clone());
         let changing = async {
             match change {
@@ -178,13 +186,13 @@ impl Site<'_> {
         let (outcome, changed) = tokio::join!(asking, changing);
         let (changed, stale) = changed?;
 
-        Ok(Phase {
+        Ok(PhaseResults {
             times: outcome.times(),
             echoes: self.held.times(),
             errors: outcome.errors(),
             resident_mib: self.node.process.resident_kib() / 1024.0,
             descriptors: self.node.process.descriptors(),
-            is_calm: stolen() - before < outcome.took.as_secs_f64() * CALM,
+            is_calm: stolen() - before < outcome.took.as_secs_f64() * MAX_STOLEN_SHARE,
             changed,
             stale,
         })
@@ -232,10 +240,10 @@ impl Site<'_> {
         let applied = last.values().max().copied().unwrap_or(0);
         let rate = applied as f64 / begun.elapsed().as_secs_f64();
 
-        let mut client = Client::new(traffic.to_string(), None);
+        let mut client = LoadClient::new(traffic.to_string(), None);
         let mut stale = 0;
         for (which, value) in last {
-            stale += usize::from(!is_at(&mut client, &host(which), value).await);
+            stale += usize::from(!serves_value(&mut client, &host(which), value).await);
         }
         Ok((rate, stale))
     }
@@ -257,7 +265,7 @@ pub(super) fn changing(id: &str, host: &str, value: usize, target: SocketAddr) -
 }
 
 /// Whether the next response for `host` has `value` in its `x-change` header.
-pub(super) async fn is_at(client: &mut Client, host: &str, value: usize) -> bool {
+pub(super) async fn serves_value(client: &mut LoadClient, host: &str, value: usize) -> bool {
     let answer = client.exchange(&request("GET", "/", host, "")).await;
     answer.is_ok_and(|it| it.status == 200 && it.header("x-change") == Some(&value.to_string()))
 }
@@ -289,23 +297,23 @@ fn split(websockets: usize, connections: usize) -> (usize, usize) {
 /// The first ratio compares a phase's 99th percentile with the quiet phases of the same round,
 /// which cancels out slowdowns that last for minutes. The second ratio pools the requests of all
 /// rounds.
-fn print(what: &str, rounds: &[&[Phase; 4]]) {
+fn print(what: &str, rounds: &[&[PhaseResults; 4]]) {
     let what = format!("{what} {} rounds", rounds.len());
     let times = format!("{:>25} {:>25} {:>31}", "p50 ms", "p99 ms", "p99 to quiet, and of all");
     say!("{what:18} {times}  echo p99 ms   RSS MiB  descriptors  changes/s");
 
-    let p99 = |phase: &Phase| quantile(&phase.times, 0.99);
+    let p99 = |phase: &PhaseResults| quantile(&phase.times, 0.99);
     let all = |which: &[usize]| {
         let phases = rounds.iter().flat_map(|round| which.iter().map(|which| &round[*which]));
         quantile(&pooled(phases.map(|phase| phase.times.as_slice())), 0.99)
     };
 
     for (name, which) in [("quiet", 0), ("changes", 1), ("changes elsewhere", 2), ("quiet", 3)] {
-        let of = |figure: &dyn Fn(&Phase) -> f64| {
-            Spread::of(rounds.iter().map(|round| figure(&round[which])))
+        let of = |figure: &dyn Fn(&PhaseResults) -> f64| {
+            MedianRange::of(rounds.iter().map(|round| figure(&round[which])))
         };
-        let quiet = |round: &[Phase; 4]| (p99(&round[0]) + p99(&round[3])) / 2.0;
-        let ratio = Spread::of(rounds.iter().map(|round| p99(&round[which]) / quiet(round)));
+        let quiet = |round: &[PhaseResults; 4]| (p99(&round[0]) + p99(&round[3])) / 2.0;
+        let ratio = MedianRange::of(rounds.iter().map(|round| p99(&round[which]) / quiet(round)));
 
         say!(
             "{name:18} {} {} {} {:5.2} {:12.2} {:9.1} {:12.0} {:10.0}",
@@ -323,10 +331,10 @@ fn print(what: &str, rounds: &[&[Phase; 4]]) {
 
 /// The number of operators that change rules concurrently.
 const OPERATORS: usize = 4;
-const SIZE: usize = 1024;
+const RESPONSE_BYTES: usize = 1024;
 /// The share of one CPU that the hypervisor may steal during a calm phase. More stolen time delays
 /// requests.
-const CALM: f64 = 0.02;
+const MAX_STOLEN_SHARE: f64 = 0.02;
 const STEADY: &str = "steady.example";
 const SOCKETS: &str = "sockets.example";
 

@@ -15,7 +15,7 @@ use super::soak::{self, SoakArguments};
 use super::updates::{self, UpdatesArguments};
 use super::{fleet, origin, proxy, push};
 use crate::build_info::unoptimised_warning;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::output::say;
 use crate::console::runtime::run_control;
 use crate::lab::load::AnyError;
@@ -67,7 +67,7 @@ pub(crate) enum BenchCommand {
 }
 
 /// Runs `tradewind bench`.
-pub(crate) fn run(command: BenchCommand) -> Result<(), Failure> {
+pub(crate) fn run(command: BenchCommand) -> Result<(), CommandFailure> {
     logs::begin("error");
 
     if let BenchCommand::Origin { listen, size } = command {
@@ -89,7 +89,8 @@ pub(crate) fn run(command: BenchCommand) -> Result<(), Failure> {
     }
 
     let directory = std::env::temp_dir().join(format!("tradewind-bench-{}", std::process::id()));
-    std::fs::create_dir_all(&directory).map_err(|error| Failure::failed(error.to_string()))?;
+    std::fs::create_dir_all(&directory)
+        .map_err(|error| CommandFailure::failed(error.to_string()))?;
 
     let measured = run_control(async {
         let measured = match command {
@@ -114,6 +115,8 @@ pub(crate) fn run(command: BenchCommand) -> Result<(), Failure> {
     measured
 }
 
-fn as_failure(error: AnyError) -> Failure {
-    error.downcast::<Failure>().map_or_else(|error| Failure::failed(error.to_string()), |it| *it)
+fn as_failure(error: AnyError) -> CommandFailure {
+    error
+        .downcast::<CommandFailure>()
+        .map_or_else(|error| CommandFailure::failed(error.to_string()), |it| *it)
 }

@@ -12,12 +12,12 @@ use clap::ValueEnum;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
-use super::certificate::{Identity, NAME};
-use super::machine::on_the_first;
-use super::peers::{Description, Peer, rule};
+use super::certificate::{BenchCertificate, NAME};
+use super::machine::on_first_cpu;
+use super::peers::{Description, RunningProxy, rule};
 use super::site::browsers::Browsers;
 use crate::console::output::say;
-use crate::lab::load::{AnyError, Clients, Load, Outcome, Requests, request};
+use crate::lab::load::{AnyError, LoadClientPool, LoadProfile, LoadResults, RequestSet, request};
 
 /// What is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -59,7 +59,7 @@ impl Work {
 }
 
 /// The settings with which the contenders of a workload are started.
-pub(super) struct Setup<'a> {
+pub(super) struct ContenderSetup<'a> {
     pub(super) origin: SocketAddr,
     /// The size of the origin's responses, in bytes.
     pub(super) size: usize,
@@ -72,20 +72,24 @@ pub(super) struct Setup<'a> {
 /// A proxy, and its clients.
 pub(super) struct Contender {
     pub(super) name: String,
-    pub(super) peer: Peer,
-    pub(super) clients: Arc<Clients>,
+    pub(super) peer: RunningProxy,
+    pub(super) clients: Arc<LoadClientPool>,
     /// The browsers that send the measured requests in `Work::Site`.
     pub(super) browsers: Option<Arc<Browsers>>,
 }
 
 impl Contender {
-    fn new(name: &str, peer: Peer, at: SocketAddr, requests: &Requests) -> Contender {
-        let clients = Clients::new(at, requests);
+    fn new(name: &str, peer: RunningProxy, at: SocketAddr, requests: &RequestSet) -> Contender {
+        let clients = LoadClientPool::new(at, requests);
         Contender { name: name.to_string(), peer, clients, browsers: None }
     }
 
     /// Begins to send requests from the threads of `runtime`.
-    pub(super) fn send(&self, load: Load, runtime: &Handle) -> JoinHandle<Result<Outcome, String>> {
+    pub(super) fn send(
+        &self,
+        load: LoadProfile,
+        runtime: &Handle,
+    ) -> JoinHandle<Result<LoadResults, String>> {
         let clients = self.clients.clone();
         let browsers = self.browsers.clone();
         let name = self.name.clone();
@@ -104,10 +108,10 @@ impl Contender {
 pub(super) async fn start(
     work: Work,
     directory: &Path,
-    setup: &Setup<'_>,
+    setup: &ContenderSetup<'_>,
 ) -> Result<Vec<Contender>, AnyError> {
-    let usual = Requests::get(NAME, "/", Some(setup.size));
-    let started = on_the_first(|| match work {
+    let usual = RequestSet::get(NAME, "/", Some(setup.size));
+    let started = on_first_cpu(|| match work {
         Work::Rules => with_rules(directory, setup.origin, setup.rules, &usual),
         Work::Log => with_logs(directory, setup.origin, &usual),
         Work::Site => with_site(directory, setup, &usual),
@@ -115,7 +119,7 @@ pub(super) async fn start(
     })?;
 
     for contender in &started {
-        contender.peer.process.answers(&contender.clients).await?;
+        contender.peer.process.wait_until_up(&contender.clients).await?;
     }
     Ok(started)
 }
@@ -124,14 +128,14 @@ pub(super) async fn start(
 fn with_proxies(
     work: Work,
     directory: &Path,
-    setup: &Setup<'_>,
-    mut requests: Requests,
+    setup: &ContenderSetup<'_>,
+    mut requests: RequestSet,
 ) -> Result<Vec<Contender>, AnyError> {
     if work == Work::Upload {
-        requests.sent = Arc::from([request("POST", "/", NAME, &"x".repeat(UPLOAD))]);
+        requests.sent = Arc::from([request("POST", "/", NAME, &"x".repeat(UPLOAD_BYTES))]);
     }
     if matches!(work, Work::Tls | Work::Handshake) {
-        requests.tls = Some(Identity::within(directory)?.clients()?);
+        requests.tls = Some(BenchCertificate::within(directory)?.clients()?);
     }
     requests.fresh = matches!(work, Work::Connect | Work::Handshake);
 
@@ -151,11 +155,11 @@ fn with_proxies(
 /// Starts the proxies that support the site workload, with browsers as their clients.
 fn with_site(
     directory: &Path,
-    setup: &Setup<'_>,
-    usual: &Requests,
+    setup: &ContenderSetup<'_>,
+    usual: &RequestSet,
 ) -> Result<Vec<Contender>, AnyError> {
-    let tls = Identity::within(directory)?.clients()?;
-    let probe = Requests { tls: Some(tls.clone()), ..usual.clone() };
+    let tls = BenchCertificate::within(directory)?.clients()?;
+    let probe = RequestSet { tls: Some(tls.clone()), ..usual.clone() };
 
     let mut contenders = Vec::new();
     for proxy in setup.proxies {
@@ -184,7 +188,7 @@ fn with_rules(
     directory: &Path,
     origin: SocketAddr,
     counts: &[usize],
-    usual: &Requests,
+    usual: &RequestSet,
 ) -> Result<Vec<Contender>, AnyError> {
     let few = counts.first().copied().unwrap_or(1);
 
@@ -197,10 +201,10 @@ fn with_rules(
             asked_for.dedup();
             for met in asked_for {
                 let sent: Vec<Bytes> = (0..met).map(|n| one_of_many(by, n, origin).1).collect();
-                let requests = Requests { sent: sent.into(), ..usual.clone() };
+                let requests = RequestSet { sent: sent.into(), ..usual.clone() };
 
                 let own = directory.join(format!("{by}-{count}-{met}"));
-                let (peer, _) = Peer::node(None, &own, &text, &["--access-log", "off"])?;
+                let (peer, _) = RunningProxy::node(None, &own, &text, &["--access-log", "off"])?;
                 let of = if met == *count { String::new() } else { format!("{met} of ") };
                 let at = peer.at;
                 contenders.push(Contender::new(&format!("{of}{count} {by}"), peer, at, &requests));
@@ -231,7 +235,7 @@ fn one_of_many(by: &str, number: usize, origin: SocketAddr) -> (String, Bytes) {
 fn with_logs(
     directory: &Path,
     origin: SocketAddr,
-    requests: &Requests,
+    requests: &RequestSet,
 ) -> Result<Vec<Contender>, AnyError> {
     let file = directory.join("access.log").display().to_string();
     let logs = [
@@ -244,14 +248,14 @@ fn with_logs(
     let start = |(number, (name, to)): (usize, (&str, &str))| {
         let own = directory.join(number.to_string());
         let rule = rule("bench", "", &[origin]);
-        let (peer, _) = Peer::node(None, &own, &rule, &["--access-log", to])?;
+        let (peer, _) = RunningProxy::node(None, &own, &rule, &["--access-log", to])?;
         let at = peer.at;
         Ok(Contender::new(name, peer, at, requests))
     };
     logs.into_iter().enumerate().map(start).collect()
 }
 
-pub(super) const UPLOAD: usize = 1 << 20;
+pub(super) const UPLOAD_BYTES: usize = 1 << 20;
 /// The number of hosts that the path-based rules share.
 const HOSTS: usize = 10;
 

@@ -9,13 +9,13 @@ use std::time::Instant;
 
 use tradewind_orchestrator::Orchestrator;
 
-use super::followers::Followers;
+use super::followers::SimulatedFleet;
 use super::machine::load;
 use super::peers;
 use super::push::apply_all;
 use super::statistics::median;
 use crate::build_info::local_orchestrator;
-use crate::console::client::{Client, Write};
+use crate::console::client::{ClientWrite, OrchestratorClient};
 use crate::console::output::say;
 use crate::lab::load::AnyError;
 
@@ -25,16 +25,16 @@ pub(super) async fn run(
 ) -> Result<(), AnyError> {
     let orchestrator = Orchestrator::start(local_orchestrator(directory)).await?;
     let url = format!("http://{}", orchestrator.grpc_addr());
-    let client = Client::connect(&url, None).await?;
+    let client = OrchestratorClient::connect(&url, None).await?;
     apply_all(&client, &(0..rules).map(|number| rule(number, 0)).collect::<Vec<_>>()).await?;
 
     let begun = Instant::now();
-    let mut followers = Followers::start(&url, count, None);
+    let mut followers = SimulatedFleet::start(&url, count, None);
     followers.wait_for(1, begun).await?;
 
     let mut figures = [const { Vec::new() }; 4];
     for round in 1..=rounds {
-        let write = Write::all_of(&rule(round % rules.max(1), round))?;
+        let write = ClientWrite::all_of(&rule(round % rules.max(1), round))?;
         let begun = Instant::now();
         let position = client.apply(&write, false).await?.position;
         let answered = begun.elapsed().as_secs_f64() * 1e3;

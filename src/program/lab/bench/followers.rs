@@ -12,7 +12,7 @@ use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::transport::Endpoint;
-use tradewind_control::wire::fleet::outline::{self, Outline, Wanted};
+use tradewind_control::wire::fleet::outline::{self, FleetOutline, WantedDocument};
 use tradewind_control::wire::stream::follow_proto::{
     OrchestratorReader, follow_requests, read_budget,
 };
@@ -86,7 +86,7 @@ impl FollowStream {
         Ok(None)
     }
 
-    async fn say(&self, said: &FromNode) -> Result<(), AnyError> {
+    async fn send_message(&self, said: &FromNode) -> Result<(), AnyError> {
         for message in follow_requests(said) {
             self.said.send(message).await?;
         }
@@ -96,21 +96,21 @@ impl FollowStream {
 
 /// The simulated nodes of one orchestrator, and the revisions that they receive. The nodes either
 /// verify the signature, history and fingerprint of each delta, or simulate traffic.
-pub(super) struct Followers {
+pub(super) struct SimulatedFleet {
     tasks: JoinSet<()>,
     applied: mpsc::UnboundedReceiver<(u64, Instant)>,
 }
 
 /// The shape of the simulated traffic.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Sizes {
+pub(super) struct TrafficShape {
     pub(super) regions: usize,
     pub(super) rules: usize,
     pub(super) sends_summaries: bool,
 }
 
-impl Followers {
-    pub(super) fn start(url: &str, count: usize, traffic: Option<Sizes>) -> Followers {
+impl SimulatedFleet {
+    pub(super) fn start(url: &str, count: usize, traffic: Option<TrafficShape>) -> SimulatedFleet {
         let (sender, applied) = mpsc::unbounded_channel();
         let mut tasks = JoinSet::new();
         for number in 0..count {
@@ -119,12 +119,20 @@ impl Followers {
             let rng = SmallRng::seed_from_u64(number as u64);
             let trust = Trust::default();
             let sender = sender.clone();
-            let node =
-                Follower { number, traffic, rng, spread, trust, head: None, ledger: None, sender };
+            let node = SimulatedNode {
+                number,
+                traffic,
+                rng,
+                spread,
+                trust,
+                head: None,
+                ledger: None,
+                sender,
+            };
             tasks.spawn(node.live(url.to_string()));
         }
 
-        Followers { tasks, applied }
+        SimulatedFleet { tasks, applied }
     }
 
     /// Waits until all nodes have `revision` or a later one. Returns the milliseconds from `begun`
@@ -137,7 +145,7 @@ impl Followers {
         let all = self.tasks.len();
         let mut times = Vec::new();
         while times.len() < all {
-            match tokio::time::timeout(PATIENCE, self.applied.recv()).await {
+            match tokio::time::timeout(PROGRESS_TIMEOUT, self.applied.recv()).await {
                 Ok(Some((applied, at))) if applied >= revision && at >= begun => {
                     times.push(at.duration_since(begun).as_secs_f64() * 1e3);
                 }
@@ -154,10 +162,10 @@ impl Followers {
 }
 
 /// A simulated node, with the state that it keeps across reconnects.
-struct Follower {
+struct SimulatedNode {
     number: usize,
     /// The traffic that the node simulates. Without traffic, the node verifies each delta instead.
-    traffic: Option<Sizes>,
+    traffic: Option<TrafficShape>,
     rng: SmallRng,
     /// The period over which the fleet spreads its connection attempts.
     spread: Duration,
@@ -167,7 +175,7 @@ struct Follower {
     sender: mpsc::UnboundedSender<(u64, Instant)>,
 }
 
-impl Follower {
+impl SimulatedNode {
     /// Follows the orchestrator, and reconnects whenever the stream ends.
     async fn live(mut self, url: String) {
         loop {
@@ -180,7 +188,7 @@ impl Follower {
 
     async fn follow(&mut self, url: &str) -> Result<(), AnyError> {
         let region = self.traffic.map_or(0, |sizes| self.number % sizes.regions);
-        let hello = Hello { region: name(region), head: self.head, ..hello(self.number) };
+        let hello = Hello { region: region_name(region), head: self.head, ..hello(self.number) };
         let mut stream = FollowStream::open(Connector::new(None), url, hello).await?;
 
         // Dropping the `JoinSet` stops this task when the stream ends.
@@ -229,7 +237,7 @@ impl Follower {
 
                         summaries += 1;
                         details.links = (summaries % SUMMARIES_PER_LINKS == 0).then(links);
-                        stream.say(&FromNode::Traffic(Box::new(report))).await?;
+                        stream.send_message(&FromNode::Traffic(Box::new(report))).await?;
                     }
                     false
                 }
@@ -239,7 +247,9 @@ impl Follower {
             if has_changed {
                 self.sender.send((head.head.revision.0, Instant::now()))?;
             }
-            stream.say(&FromNode::Report(Box::new(report(head.head.position())), details)).await?;
+            stream
+                .send_message(&FromNode::Report(Box::new(report(head.head.position())), details))
+                .await?;
         }
     }
 }
@@ -248,11 +258,11 @@ impl Follower {
 /// readers.
 async fn fetch_outlines(url: String) -> Result<(), AnyError> {
     let endpoint = Endpoint::from_shared(url)?;
-    let mut held = Outline::default();
+    let mut held = FleetOutline::default();
     loop {
         let channel = endpoint.connect_with_connector(Connector::new(None)).await?;
         let mut request = tonic::Request::new(proto::GetFleetRequest::default());
-        Wanted::Outline(held.hashes).write(request.metadata_mut());
+        WantedDocument::Outline(held.hashes).write(request.metadata_mut());
         held.update(
             &FleetServiceClient::new(channel).get_fleet(request).await?.into_inner().document,
         );
@@ -304,9 +314,14 @@ fn links() -> Arc<NodeLinks> {
 }
 
 /// Builds a summary with about a hundred requests, which go to a target in the region.
-fn summary(window: Duration, region: usize, sizes: Sizes, rng: &mut SmallRng) -> TrafficSummary {
+fn summary(
+    window: Duration,
+    region: usize,
+    sizes: TrafficShape,
+    rng: &mut SmallRng,
+) -> TrafficSummary {
     let mut all = TrafficSummary { window, ..TrafficSummary::default() };
-    for _ in 0..BUSY {
+    for _ in 0..RULES_PER_SUMMARY {
         let rule = rng.random_range(0..sizes.rules);
         let answered = rng.random_range(5..15);
         let mut latencies = Latencies::default();
@@ -316,7 +331,7 @@ fn summary(window: Duration, region: usize, sizes: Sizes, rng: &mut SmallRng) ->
 
         all.total.add(requests);
         all.latencies += &latencies;
-        let place = (region % TARGETS) as u32;
+        let place = (region % TARGETS_PER_RULE) as u32;
         let state = TargetCondition::Used;
         all.rules.push(RuleTraffic {
             rule: RuleId::parse(&format!("service-{rule}")).expect("digits and letters are an id"),
@@ -327,14 +342,15 @@ fn summary(window: Duration, region: usize, sizes: Sizes, rng: &mut SmallRng) ->
         });
     }
 
-    let rtt =
-        |other: usize| (name(other), Duration::from_millis(9 * other.abs_diff(region) as u64));
+    let rtt = |other: usize| {
+        (region_name(other), Duration::from_millis(9 * other.abs_diff(region) as u64))
+    };
     all.distances = (0..sizes.regions).filter(|other| *other != region).map(rtt).collect();
     all
 }
 
 /// The name of the region with this number.
-pub(super) fn name(number: usize) -> String {
+pub(super) fn region_name(number: usize) -> String {
     format!("r{number}")
 }
 
@@ -382,23 +398,23 @@ fn hello(number: usize) -> Hello {
     }
 }
 
-pub(super) const TARGETS: usize = 3;
-const BUSY: usize = 10;
+pub(super) const TARGETS_PER_RULE: usize = 3;
+const RULES_PER_SUMMARY: usize = 10;
 const NEIGHBOURS: usize = 8;
 const SUMMARIES_PER_LINKS: u64 = 3;
 /// How long to wait for the next node to report a revision.
-const PATIENCE: Duration = Duration::from_secs(300);
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(300);
 /// The message size limit, which is large enough for a whole configuration.
 const MESSAGE_BYTES: usize = 64 << 20;
 
 #[cfg(test)]
 mod tests {
-    use tradewind_node::join_token::TokenSource;
-    use tradewind_node::joining::admission::{Admission, JoinFlags, decide};
+    use tradewind_node::join_token::JoinTokenSource;
+    use tradewind_node::joining::admission::{JoinFlags, NodeAdmission, decide};
     use tradewind_orchestrator::{Orchestrator, OrchestratorOptions};
 
     use super::*;
-    use crate::console::client::{Client, TokenRequest};
+    use crate::console::client::{OrchestratorClient, TokenRequest};
 
     /// A node may not say that it is another one, whatever its certificate is good for otherwise.
     #[tokio::test(flavor = "multi_thread")]
@@ -410,7 +426,7 @@ mod tests {
         let url = format!("http://{}", orchestrator.grpc_addr());
         let token = home.path().join("orchestrator/operator.token");
         let token = std::fs::read_to_string(token).unwrap();
-        let client = Client::connect(&url, Some(&token)).await.unwrap();
+        let client = OrchestratorClient::connect(&url, Some(&token)).await.unwrap();
         let request = TokenRequest {
             name: "follower-1".to_string(),
             role: "node".to_string(),
@@ -419,9 +435,9 @@ mod tests {
             ..TokenRequest::default()
         };
         let (token, _) = client.create_token(request).await.unwrap();
-        let (data, token) = (home.path().to_owned(), Some(TokenSource::of(&token)));
+        let (data, token) = (home.path().to_owned(), Some(JoinTokenSource::of(&token)));
         let flags = JoinFlags { data, token, ..JoinFlags::default() };
-        let Ok(Some(Admission::Candidate(node))) = decide(&flags).await else {
+        let Ok(Some(NodeAdmission::Candidate(node))) = decide(&flags).await else {
             panic!("no candidate")
         };
         node.join_once().await.unwrap();

@@ -24,7 +24,7 @@ pub(super) fn stolen() -> f64 {
 
 /// Runs `start` on a thread that is pinned to the first CPU. Processes that it starts inherit the
 /// pinning.
-pub(super) fn on_the_first<R: Send>(start: impl FnOnce() -> R + Send) -> R {
+pub(super) fn on_first_cpu<R: Send>(start: impl FnOnce() -> R + Send) -> R {
     let starting = || {
         match os::usable_processors()[..] {
             // If this fails, all processes share the processors, which affects every proxy alike.
@@ -42,7 +42,7 @@ pub(super) fn on_the_first<R: Send>(start: impl FnOnce() -> R + Send) -> R {
 
 /// Starts the runtime for the clients and the origin. Its only thread is pinned to the last CPU,
 /// and runs until the process ends.
-pub(super) fn thread_on_the_last() -> Result<Handle, AnyError> {
+pub(super) fn runtime_on_last_cpu() -> Result<Handle, AnyError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let handle = runtime.handle().clone();
 

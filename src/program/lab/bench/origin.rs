@@ -24,7 +24,7 @@ use tradewind_platform::os;
 use super::process::Process;
 use super::site::content::PAGE_VIEW;
 use crate::console::runtime::{Signals, control_runtime};
-use crate::lab::load::{AnyError, Clients, Requests, field, read_head};
+use crate::lab::load::{AnyError, LoadClientPool, RequestSet, field, read_head};
 use crate::lab::ports::accept;
 
 /// Starts an origin in this process, which responds with `size` bytes.
@@ -45,7 +45,7 @@ pub(super) async fn spawn(
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["bench", "origin", "--listen", &at.to_string(), "--size", &size.to_string()]);
     let process = Process::start("the origin", command, directory)?;
-    process.answers(&Clients::new(at, &Requests::get("origin", "/", None))).await?;
+    process.wait_until_up(&LoadClientPool::new(at, &RequestSet::get("origin", "/", None))).await?;
     Ok(process)
 }
 
@@ -64,7 +64,7 @@ pub(super) fn alone(at: SocketAddr, size: usize) -> Result<(), AnyError> {
         serving.abort();
         leaving.send_replace(true);
         // Each connection holds a receiver, so this waits until all connections have ended.
-        let _ = tokio::time::timeout(FAREWELL, leaving.closed()).await;
+        let _ = tokio::time::timeout(DRAIN_TIMEOUT, leaving.closed()).await;
         Ok(())
     })
 }
@@ -84,11 +84,11 @@ async fn serve(listener: TcpListener, size: usize, leaving: watch::Sender<bool>)
         let usual = usual.clone();
         let leaving = leaving.subscribe();
         // Connection errors are ignored, because the client may close at any time.
-        background::spawn(async move { converse(stream, usual, leaving).await });
+        background::spawn(async move { serve_connection(stream, usual, leaving).await });
     }
 }
 
-async fn converse(
+async fn serve_connection(
     mut stream: TcpStream,
     usual: Arc<[u8]>,
     mut leaving: watch::Receiver<bool>,
@@ -102,7 +102,7 @@ async fn converse(
         };
         let head = str::from_utf8(&received[..end]).map_err(io::Error::other)?;
         if let Some(key) = field(head, "sec-websocket-key") {
-            stream.write_all(agreement(key).as_bytes()).await?;
+            stream.write_all(websocket_accept(key).as_bytes()).await?;
             let (mut from, mut to) = stream.split();
             return tokio::io::copy(&mut from, &mut to).await.map(drop);
         }
@@ -144,7 +144,7 @@ fn answer(size: usize) -> Vec<u8> {
 }
 
 /// Builds the response that accepts a WebSocket handshake (RFC 6455, section 4.2.2).
-fn agreement(key: &str) -> String {
+fn websocket_accept(key: &str) -> String {
     let salted = format!("{key}258EAFA5-E914-47DA-95CA-C5AB0DC85B11");
     let digest = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, salted.as_bytes());
     format!(
@@ -162,4 +162,4 @@ const BACKLOG: u32 = 4_096;
 /// The largest body that a request can ask for.
 const MAX_BODY_BYTES: usize = 64 << 20;
 /// How long running requests may take at shutdown.
-const FAREWELL: Duration = Duration::from_secs(2);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);

@@ -13,15 +13,15 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use tokio::time::interval;
 
-use super::followers::{Followers, Sizes, TARGETS, name};
+use super::followers::{SimulatedFleet, TARGETS_PER_RULE, TrafficShape, region_name};
 use super::process::Process;
 use super::push::apply_all;
 use super::statistics::quantile;
-use crate::console::client::{Client, Write};
+use crate::console::client::{ClientWrite, OrchestratorClient};
 use crate::console::http::Http;
 use crate::console::output::say;
 use crate::console::runtime::Signals;
-use crate::lab::load::{AnyError, Clients, Requests};
+use crate::lab::load::{AnyError, LoadClientPool, RequestSet};
 use crate::lab::ports::free_ports;
 
 #[derive(Clone, Debug, Args)]
@@ -60,25 +60,25 @@ pub(super) async fn run(arguments: &PageArguments, directory: &Path) -> Result<(
     let mut orchestrator = start()?;
     let page = Http::new(&format!("http://{http}"), None);
     let url = format!("http://{grpc}");
-    let is_up = Requests::get("127.0.0.1", "/v1/fleet", None);
-    orchestrator.answers(&Clients::new(http, &is_up)).await?;
+    let is_up = RequestSet::get("127.0.0.1", "/v1/fleet", None);
+    orchestrator.wait_until_up(&LoadClientPool::new(http, &is_up)).await?;
 
-    let client = Client::connect(&url, None).await?;
+    let client = OrchestratorClient::connect(&url, None).await?;
     let rules: Vec<String> = (0..count).map(|number| rule(number, regions)).collect();
     apply_all(&client, &rules).await?;
 
     let empty = orchestrator.resident_kib();
     let begun = Instant::now();
-    let mut followers = Followers::start(
+    let mut followers = SimulatedFleet::start(
         &url,
         nodes,
-        Some(Sizes { regions, rules: count, sends_summaries: !no_summaries }),
+        Some(TrafficShape { regions, rules: count, sends_summaries: !no_summaries }),
     );
     say!("nodes      {nodes} in {regions} regions, {count} rules; the dashboard: http://{http}/");
     let [.., last] = followers.wait_for(1, begun).await?;
     say!("all have all rules after {:.1} s", last / 1e3);
 
-    tokio::time::sleep(SETTLING).await;
+    tokio::time::sleep(SETTLING_TIME).await;
     if keep {
         Signals::new()?.ended().await;
         return Ok(());
@@ -86,7 +86,7 @@ pub(super) async fn run(arguments: &PageArguments, directory: &Path) -> Result<(
 
     let mut most_kib: f64 = 0.0;
     for (what, is_read) in [("without an open dashboard", false), ("with one", true)] {
-        let share = share(&orchestrator, &page, is_read, &mut most_kib).await;
+        let share = cpu_percent(&orchestrator, &page, is_read, &mut most_kib).await;
         say!("orchestrator {what:30} {share:5.1} % of a core");
     }
     say!(
@@ -96,7 +96,7 @@ pub(super) async fn run(arguments: &PageArguments, directory: &Path) -> Result<(
     );
 
     let (times, _) =
-        tokio::join!(time_writes(&client), share(&orchestrator, &page, true, &mut most_kib));
+        tokio::join!(time_writes(&client), cpu_percent(&orchestrator, &page, true, &mut most_kib));
     let times = times?;
     say!(
         "a write is answered after {:.1} ms (median of {}), p99 {:.1} ms, beside the dashboard",
@@ -110,19 +110,19 @@ pub(super) async fn run(arguments: &PageArguments, directory: &Path) -> Result<(
     orchestrator = start()?;
     let [.., last] = followers.wait_for(1, begun).await?;
     say!("killed and started: all nodes are back after {:.1} s", last / 1e3);
-    tokio::time::sleep(SETTLING).await;
+    tokio::time::sleep(SETTLING_TIME).await;
     say!("memory     {:.0} MB then", orchestrator.resident_kib() / 1e3);
     Ok(())
 }
 
 /// Measures the latencies of writes, and returns them in milliseconds, sorted.
-async fn time_writes(client: &Client) -> Result<Vec<f64>, AnyError> {
-    let end = Instant::now() + MEASURED;
+async fn time_writes(client: &OrchestratorClient) -> Result<Vec<f64>, AnyError> {
+    let end = Instant::now() + MEASUREMENT_TIME;
     let mut times = Vec::new();
     while Instant::now() < end {
         let rule = format!("id: timed\ndata: {{ respond: {{ body: '{}' }} }}\n", times.len());
         let begun = Instant::now();
-        client.apply(&Write::all_of(&rule)?, false).await?;
+        client.apply(&ClientWrite::all_of(&rule)?, false).await?;
         times.push(begun.elapsed().as_secs_f64() * 1e3);
         tokio::time::sleep(WRITE_PAUSE).await;
     }
@@ -133,11 +133,16 @@ async fn time_writes(client: &Client) -> Result<Vec<f64>, AnyError> {
 
 /// Measures the orchestrator's CPU usage, in percent of one core. Also records its peak memory in
 /// `most_kib`.
-async fn share(orchestrator: &Process, page: &Http, is_read: bool, most_kib: &mut f64) -> f64 {
+async fn cpu_percent(
+    orchestrator: &Process,
+    page: &Http,
+    is_read: bool,
+    most_kib: &mut f64,
+) -> f64 {
     let begun = Instant::now();
     let used = orchestrator.cpu_seconds();
     let mut ticks = interval(Duration::from_secs(1));
-    while begun.elapsed() < MEASURED {
+    while begun.elapsed() < MEASUREMENT_TIME {
         ticks.tick().await;
         if is_read {
             // A failure is ignored, because it shows up as an implausibly low figure.
@@ -151,10 +156,10 @@ async fn share(orchestrator: &Process, page: &Http, is_read: bool, most_kib: &mu
 
 /// Builds a rule with a target in each of three regions.
 fn rule(number: usize, regions: usize) -> String {
-    let targets = (0..TARGETS).map(|place| {
-        let region = (number + place * regions / TARGETS) % regions;
+    let targets = (0..TARGETS_PER_RULE).map(|place| {
+        let region = (number + place * regions / TARGETS_PER_RULE) % regions;
         let at = format!("10.{region}.{}.{}:8080", number / 250, number % 250);
-        format!("{{ url: \"http://{at}\", region: {} }}", name(region))
+        format!("{{ url: \"http://{at}\", region: {} }}", region_name(region))
     });
 
     let host = format!("s{number}.example.com");
@@ -166,5 +171,5 @@ fn rule(number: usize, regions: usize) -> String {
 /// The pause between timed writes. Each write goes to all nodes, which respond with a report.
 const WRITE_PAUSE: Duration = Duration::from_millis(250);
 /// The time that all nodes need to send their summaries.
-const SETTLING: Duration = Duration::from_secs(10);
-const MEASURED: Duration = Duration::from_secs(30);
+const SETTLING_TIME: Duration = Duration::from_secs(10);
+const MEASUREMENT_TIME: Duration = Duration::from_secs(30);

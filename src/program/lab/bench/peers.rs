@@ -21,9 +21,9 @@ use std::process::Command;
 
 use serde::Deserialize;
 
-use super::certificate::Identity;
+use super::certificate::BenchCertificate;
 use super::process::Process;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::output::say;
 use crate::lab::load::AnyError;
 use crate::lab::ports::free_ports;
@@ -49,7 +49,7 @@ pub(super) struct Description {
 }
 
 /// A running proxy in a benchmark. Dropping this value stops its process.
-pub(super) struct Peer {
+pub(super) struct RunningProxy {
     pub(super) at: SocketAddr,
     /// The proxy's TLS address, if it has one.
     pub(super) tls: Option<SocketAddr>,
@@ -68,7 +68,7 @@ impl Description {
 
     /// Parses a description. `from` names its source in error messages.
     pub(super) fn parse(text: &str, from: &str) -> Result<Description, AnyError> {
-        let invalid = |reason: String| Failure::configuration(format!("{from}: {reason}"));
+        let invalid = |reason: String| CommandFailure::configuration(format!("{from}: {reason}"));
         let parsed: Description = toml::from_str(text).map_err(|it| invalid(it.to_string()))?;
         check_name(&parsed.name).map_err(invalid)?;
         Ok(Description { text: text.to_string(), ..parsed })
@@ -76,7 +76,7 @@ impl Description {
 
     /// The description of the Tradewind build at `program`.
     pub(super) fn ours(name: &str, program: &Path) -> Result<Description, AnyError> {
-        check_name(name).map_err(Failure::usage)?;
+        check_name(name).map_err(CommandFailure::usage)?;
         let mut ours = Description::parse(include_str!("peers/tradewind.toml"), "Tradewind")?;
         ours.name = name.to_string();
         ours.command[0] = program.display().to_string();
@@ -117,7 +117,11 @@ impl Description {
 
     /// Starts the proxy in front of `origins`. It gets its own folder below `directory`, and uses
     /// the certificate in `directory`.
-    pub(super) fn start(&self, directory: &Path, origins: &[SocketAddr]) -> Result<Peer, AnyError> {
+    pub(super) fn start(
+        &self,
+        directory: &Path,
+        origins: &[SocketAddr],
+    ) -> Result<RunningProxy, AnyError> {
         self.start_with(&self.without_site, directory, origins)
     }
 
@@ -126,7 +130,7 @@ impl Description {
         &self,
         directory: &Path,
         origin: SocketAddr,
-    ) -> Result<Peer, AnyError> {
+    ) -> Result<RunningProxy, AnyError> {
         self.start_with(&self.site, directory, &[origin])
     }
 
@@ -135,10 +139,10 @@ impl Description {
         settings: &BTreeMap<String, String>,
         directory: &Path,
         origins: &[SocketAddr],
-    ) -> Result<Peer, AnyError> {
+    ) -> Result<RunningProxy, AnyError> {
         let own = directory.join(&self.name);
         std::fs::create_dir_all(&own)?;
-        let identity = Identity::within(directory)?;
+        let identity = BenchCertificate::within(directory)?;
         let log = self.access_log(directory);
         let [at, tls, control] = free_ports()?;
         let addresses =
@@ -164,7 +168,7 @@ impl Description {
         };
 
         for (name, text) in &self.files {
-            std::fs::write(own.join(name), fill(&for_each(text, origins)))?;
+            std::fs::write(own.join(name), fill(&expand_targets(text, origins)))?;
         }
 
         let program = self.program().ok_or("a program is not installed")?;
@@ -176,7 +180,7 @@ impl Description {
 
         let mut texts = self.command.iter().chain(self.env.values()).chain(self.files.values());
         let tls = texts.any(|text| text.contains("{tls_listen")).then_some(tls);
-        Ok(Peer { at, tls, process })
+        Ok(RunningProxy { at, tls, process })
     }
 }
 
@@ -189,7 +193,7 @@ fn check_name(name: &str) -> Result<(), String> {
 }
 
 /// Repeats each line that has a target placeholder once for each target.
-fn for_each(text: &str, targets: &[SocketAddr]) -> String {
+fn expand_targets(text: &str, targets: &[SocketAddr]) -> String {
     let lines = text.split_inclusive('\n').flat_map(|line| {
         let times = if line.contains("{target}") || line.contains("{target_port}") {
             targets.len()
@@ -205,7 +209,7 @@ fn for_each(text: &str, targets: &[SocketAddr]) -> String {
     lines.collect()
 }
 
-impl Peer {
+impl RunningProxy {
     /// Starts a Tradewind node with `rules` and one traffic thread, and returns it with the address
     /// of its peer port. The node is named after its directory. `program` selects another build.
     pub(super) fn node(
@@ -213,7 +217,7 @@ impl Peer {
         directory: &Path,
         rules: &str,
         settings: &[&str],
-    ) -> Result<(Peer, SocketAddr), AnyError> {
+    ) -> Result<(RunningProxy, SocketAddr), AnyError> {
         std::fs::create_dir_all(directory)?;
         let file = directory.join("rules.yaml");
         std::fs::write(&file, rules)?;
@@ -228,7 +232,7 @@ impl Peer {
         command.arg("--rules").arg(&file).args(settings);
 
         let process = Process::start("the node", command, directory)?;
-        Ok((Peer { at, tls: None, process }, control))
+        Ok((RunningProxy { at, tls: None, process }, control))
     }
 }
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 use tradewind_platform::os;
 
-use crate::console::failure::Failure;
-use crate::lab::load::{AnyError, Clients};
+use crate::console::failure::CommandFailure;
+use crate::lab::load::{AnyError, LoadClientPool};
 
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -48,9 +48,9 @@ impl Process {
     }
 
     /// Builds the error for a program that did not start, with the last line of its log.
-    fn is_not_up(&self) -> Failure {
-        let said = self.said();
-        let failure = Failure::failed(format!("{} did not come up", self.name));
+    fn startup_failure(&self) -> CommandFailure {
+        let said = self.read_log();
+        let failure = CommandFailure::failed(format!("{} did not come up", self.name));
         match said.trim().lines().last() {
             Some(last) => failure.evidence(last),
             None => failure,
@@ -58,12 +58,15 @@ impl Process {
     }
 
     /// Waits until `clients` get a good response. Fails if the process exits first.
-    pub(super) async fn answers(&self, clients: &Clients) -> Result<(), Failure> {
+    pub(super) async fn wait_until_up(
+        &self,
+        clients: &LoadClientPool,
+    ) -> Result<(), CommandFailure> {
         let is_up = tokio::select! {
             is_up = clients.wait_until_answered() => is_up,
             () = self.exited() => false,
         };
-        if is_up { Ok(()) } else { Err(self.is_not_up()) }
+        if is_up { Ok(()) } else { Err(self.startup_failure()) }
     }
 
     /// Returns once the process has ended, and leaves its exit status for `child`.
@@ -75,30 +78,30 @@ impl Process {
     }
 
     /// Returns everything that the program has written to standard error.
-    pub(super) fn said(&self) -> String {
+    pub(super) fn read_log(&self) -> String {
         std::fs::read(&self.said).map_or(String::new(), |it| String::from_utf8_lossy(&it).into())
     }
 
-    pub(super) fn runs(&mut self) -> bool {
+    pub(super) fn is_running(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
     }
 
     /// User and system time, in seconds.
     pub(super) fn cpu_seconds(&self) -> f64 {
-        self.each(cpu_seconds)
+        self.sum_over_tree(cpu_seconds)
     }
 
     pub(super) fn resident_kib(&self) -> f64 {
-        self.each(|pid| status(pid, "VmRSS:"))
+        self.sum_over_tree(|pid| status(pid, "VmRSS:"))
     }
 
     pub(super) fn threads(&self) -> f64 {
-        self.each(|pid| status(pid, "Threads:"))
+        self.sum_over_tree(|pid| status(pid, "Threads:"))
     }
 
     /// The number of open files and sockets.
     pub(super) fn descriptors(&self) -> f64 {
-        self.each(|pid| os::list_proc(&format!("{pid}/fd")).len() as f64)
+        self.sum_over_tree(|pid| os::list_proc(&format!("{pid}/fd")).len() as f64)
     }
 
     pub(super) fn kill(&mut self) {
@@ -110,13 +113,13 @@ impl Process {
     /// Sends SIGTERM and waits for the process to exit. Kills it after two seconds.
     pub(super) fn end(&mut self) {
         // The process id of an ended process may already belong to another one.
-        if !self.runs() {
+        if !self.is_running() {
             return;
         }
 
         let _ = Command::new("kill").arg(self.child.id().to_string()).status();
         for _ in 0..100 {
-            if !self.runs() {
+            if !self.is_running() {
                 return;
             }
             std::thread::sleep(Duration::from_millis(20));
@@ -126,7 +129,7 @@ impl Process {
     }
 
     /// Sums `figure` over the process and all of its descendants.
-    fn each(&self, figure: impl Fn(u32) -> f64) -> f64 {
+    fn sum_over_tree(&self, figure: impl Fn(u32) -> f64) -> f64 {
         let mut left = vec![self.child.id()];
         let mut sum = 0.0;
         while let Some(pid) = left.pop() {
@@ -177,15 +180,15 @@ mod tests {
         command.args(["-c", "echo here >&2; exec sleep 60"]);
         let mut process = Process::start("sh", command, directory.path()).unwrap();
         let deadline = Instant::now() + Duration::from_secs(20);
-        while process.said().is_empty() || process.cpu_seconds() == 0.0 {
-            assert!(Instant::now() < deadline, "{} {}", process.said(), process.cpu_seconds());
+        while process.read_log().is_empty() || process.cpu_seconds() == 0.0 {
+            assert!(Instant::now() < deadline, "{} {}", process.read_log(), process.cpu_seconds());
             std::thread::yield_now();
         }
-        assert!(process.runs() && process.resident_kib() > 0.0 && process.threads() >= 1.0);
+        assert!(process.is_running() && process.resident_kib() > 0.0 && process.threads() >= 1.0);
         assert!(process.descriptors() >= 3.0);
         process.end();
-        assert!(!process.runs());
-        assert!(process.is_not_up().to_string().contains("here"));
+        assert!(!process.is_running());
+        assert!(process.startup_failure().to_string().contains("here"));
     }
 
     #[tokio::test(start_paused = true)]
@@ -197,6 +200,6 @@ mod tests {
         assert!(tokio::time::timeout(Duration::from_secs(5), process.exited()).await.is_err());
         process.child.kill().unwrap();
         process.exited().await;
-        assert!(!process.runs());
+        assert!(!process.is_running());
     }
 }

@@ -11,16 +11,16 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
-use super::contenders::{self, Contender, Setup, Work};
-use super::machine::{load, thread_on_the_last};
+use super::contenders::{self, Contender, ContenderSetup, Work};
+use super::machine::{load, runtime_on_last_cpu};
 use super::origin;
 use super::peers::Description;
 use super::proxy_arguments::ProxyArguments;
-use super::rounds::{self, Plan, Series};
+use super::rounds::{self, ProxySeries, RoundsPlan};
 use super::site::browsers::Transfer;
 use super::site::content;
 use crate::console::output::say;
-use crate::lab::load::{AnyError, Arrivals, Load};
+use crate::lab::load::{AnyError, Arrivals, LoadProfile};
 
 pub(super) async fn run(arguments: &ProxyArguments, directory: &Path) -> Result<(), AnyError> {
     arguments.validate()?;
@@ -70,22 +70,22 @@ async fn measure(
     directory: &Path,
 ) -> Result<Option<Value>, AnyError> {
     let &ProxyArguments { connections, size, rounds, rate, .. } = arguments;
-    let size = if work == Work::Large { LARGE } else { size };
-    let clients = thread_on_the_last()?;
+    let size = if work == Work::Large { LARGE_RESPONSE_BYTES } else { size };
+    let clients = runtime_on_last_cpu()?;
     let origin = clients.spawn(origin::start(size)).await??;
-    let setup = Setup { origin, size, connections, rules: &arguments.rules, proxies };
+    let setup = ContenderSetup { origin, size, connections, rules: &arguments.rules, proxies };
 
     let requests = match work {
         Work::Upload => arguments.requests / 100,
         Work::Large | Work::Connect | Work::Handshake | Work::Site => arguments.requests / 4,
         _ => arguments.requests,
     };
-    let mut plan = Plan {
+    let mut plan = RoundsPlan {
         clients,
         rounds,
         together: matches!(work, Work::Together | Work::Log),
         logs: None,
-        load: Load { connections, requests: requests.max(1), ..Load::default() },
+        load: LoadProfile { connections, requests: requests.max(1), ..LoadProfile::default() },
     };
 
     let before = load();
@@ -120,13 +120,13 @@ async fn measure(
         return Ok(None);
     }
 
-    let Load { arrivals, connections, requests, .. } = plan.load;
+    let LoadProfile { arrivals, connections, requests, .. } = plan.load;
     let word = format!("{work:?}").to_lowercase();
     let starts = arguments.starts;
     let after = load();
     let each = match work {
         Work::Site => String::new(),
-        Work::Upload => format!("{} bytes each, ", contenders::UPLOAD),
+        Work::Upload => format!("{} bytes each, ", contenders::UPLOAD_BYTES),
         _ => format!("{size} bytes each, "),
     };
     say!(
@@ -138,12 +138,12 @@ async fn measure(
         print_transfers(&all, &transfers);
     }
 
-    let proxies: Vec<Value> = all.iter().map(Series::to_json).collect();
+    let proxies: Vec<Value> = all.iter().map(ProxySeries::to_json).collect();
     Ok(Some(json!({ "work": word, "bytes": size, "proxies": proxies })))
 }
 
-fn print_tables(work: Work, all: &[Series]) {
-    let upload = if work == Work::Upload { contenders::UPLOAD } else { 0 };
+fn print_tables(work: Work, all: &[ProxySeries]) {
+    let upload = if work == Work::Upload { contenders::UPLOAD_BYTES } else { 0 };
     // HAProxy splices uploads, which makes it the fastest of the other proxies.
     let bases: &[&str] = if work == Work::Upload { &["haproxy", "nginx"] } else { &["nginx"] };
     let base = bases.iter().copied().find(|base| all.iter().any(|series| series.name == *base));
@@ -171,7 +171,7 @@ async fn inspect_site(
 
 /// Prints the transferred sizes. They put the CPU time in context, because weaker compression is
 /// cheaper.
-fn print_transfers(all: &[Series], transfers: &[Transfer]) {
+fn print_transfers(all: &[ProxySeries], transfers: &[Transfer]) {
     say!("{}", content::summary());
     for (series, Transfer { text, compressed, images }) in all.iter().zip(transfers) {
         say!(
@@ -185,7 +185,7 @@ fn print_transfers(all: &[Series], transfers: &[Transfer]) {
 /// Holds idle connections at each proxy in turn, and prints the memory per connection.
 async fn idle(contenders: &[Contender], connections: usize) -> Result<(), AnyError> {
     say!("\nidle: {connections} connections after a request each");
-    say!("            KiB/connection at once   after {} s", SETTLED.as_secs());
+    say!("            KiB/connection at once   after {} s", SETTLING_TIME.as_secs());
     for Contender { name, peer, clients, .. } in contenders {
         drop(clients.hold(connections / 20 + 1).await?);
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -195,13 +195,13 @@ async fn idle(contenders: &[Contender], connections: usize) -> Result<(), AnyErr
         let each = || (peer.process.resident_kib() - before) / connections as f64;
         let at_once = each();
 
-        tokio::time::sleep(SETTLED).await;
+        tokio::time::sleep(SETTLING_TIME).await;
         say!("{name:11} {at_once:22.2} {:12.2}", each());
         drop(held);
     }
     Ok(())
 }
 
-const LARGE: usize = 100 << 10;
+const LARGE_RESPONSE_BYTES: usize = 100 << 10;
 /// The time that proxies need to release the memory of idle connections.
-const SETTLED: Duration = Duration::from_secs(25);
+const SETTLING_TIME: Duration = Duration::from_secs(25);

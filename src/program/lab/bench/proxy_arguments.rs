@@ -7,7 +7,7 @@ use clap::{Args, ValueEnum};
 
 use super::contenders::Work;
 use super::peers::{Description, KNOWN};
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::lab::load::AnyError;
 
 const CONNECTIONS: usize = 64;
@@ -76,14 +76,14 @@ impl ProxyArguments {
     }
 
     /// Refuses numbers with which nothing would be measured.
-    pub(super) fn validate(&self) -> Result<(), Failure> {
+    pub(super) fn validate(&self) -> Result<(), CommandFailure> {
         let counts = [self.connections, self.requests, self.rounds, self.idle];
         if counts.contains(&0) || self.rules.contains(&0) {
             let flags = "--connections, --requests, --rounds, --idle and --rules";
-            return Err(Failure::usage(format!("{flags} must be at least 1")));
+            return Err(CommandFailure::usage(format!("{flags} must be at least 1")));
         }
         if self.rate.is_some_and(|rate| !rate.is_finite() || rate <= 0.0) {
-            return Err(Failure::usage("--rate must be more than 0"));
+            return Err(CommandFailure::usage("--rate must be more than 0"));
         }
         Ok(())
     }
@@ -135,13 +135,14 @@ impl ProxyArguments {
             }
         }
         if let Some(name) = self.peer.iter().find(|name| !names.contains(name)) {
-            Err(Failure::usage(format!("--peer {name}: not one of {}", names.join(", "))))?;
+            Err(CommandFailure::usage(format!("--peer {name}: not one of {}", names.join(", "))))?;
         }
 
         all.extend(files);
         for (index, proxy) in all.iter().enumerate() {
             if all[..index].iter().any(|earlier| earlier.name == proxy.name) {
-                let failure = Failure::usage(format!("two proxies have the name {}", proxy.name));
+                let failure =
+                    CommandFailure::usage(format!("two proxies have the name {}", proxy.name));
                 Err(failure.next("change `name` in the file, or write --program NAME=FILE"))?;
             }
         }
@@ -157,7 +158,7 @@ impl ProxyArguments {
         let build = |given: &String| {
             let (name, file) = given.split_once('=').unwrap_or(("tradewind", given));
             if !Path::new(file).is_file() {
-                Err(Failure::usage(format!("--program {given}: there is no file {file}")))?;
+                Err(CommandFailure::usage(format!("--program {given}: there is no file {file}")))?;
             }
             Description::ours(name, &std::path::absolute(file)?)
         };

@@ -13,21 +13,21 @@ use std::time::Instant;
 use tradewind_orchestrator::Orchestrator;
 
 use super::machine::load;
-use super::peers::Peer;
+use super::peers::RunningProxy;
 use super::statistics::quantile;
 use crate::build_info::local_orchestrator;
-use crate::console::client::{Client, Write};
+use crate::console::client::{ClientWrite, OrchestratorClient};
 use crate::console::output::say;
-use crate::lab::load::{self as http, AnyError, Clients, Requests, request};
+use crate::lab::load::{self as http, AnyError, LoadClientPool, RequestSet, request};
 
 /// Measures `pushes` pushes for each rule count in `rules`.
 pub(super) async fn run(rules: &[usize], pushes: usize, directory: &Path) -> Result<(), AnyError> {
     say!("rules      from the push to the first request served by it, {pushes} pushes");
     say!("                  p50        p99       last   the push answered, p50");
     for count in rules {
-        let text: String = (1..*count).map(filler).chain([UP.to_string()]).collect();
+        let text: String = (1..*count).map(filler).chain([READINESS_RULE.to_string()]).collect();
         let own = directory.join(format!("node-{count}"));
-        let (node, control) = Peer::node(None, &own, &text, &["--access-log", "off"])?;
+        let (node, control) = RunningProxy::node(None, &own, &text, &["--access-log", "off"])?;
         let mut operator = Operator::new(control);
         measure(&node, *count, pushes, None, async |rule| operator.push(&rule, "1h").await).await?;
     }
@@ -37,15 +37,16 @@ pub(super) async fn run(rules: &[usize], pushes: usize, directory: &Path) -> Res
         let own = directory.join(format!("orchestrated-{count}"));
         let orchestrator = Orchestrator::start(local_orchestrator(own.join("store"))).await?;
         let url = format!("http://{}", orchestrator.grpc_addr());
-        let client = Client::connect(&url, None).await?;
-        let all: Vec<String> = (1..*count).map(filler).chain([UP.to_string()]).collect();
+        let client = OrchestratorClient::connect(&url, None).await?;
+        let all: Vec<String> =
+            (1..*count).map(filler).chain([READINESS_RULE.to_string()]).collect();
         apply_all(&client, &all).await?;
 
         // The node's own rules file does not affect the measurement.
         let settings = ["--access-log", "off", "--orchestrator", &url];
-        let (node, _) = Peer::node(None, &own, &filler(0), &settings)?;
+        let (node, _) = RunningProxy::node(None, &own, &filler(0), &settings)?;
         let push = async |rule: String| {
-            client.apply(&Write::all_of(&rule)?, false).await?;
+            client.apply(&ClientWrite::all_of(&rule)?, false).await?;
             Ok(())
         };
         measure(&node, *count, pushes, Some(&own), push).await?;
@@ -59,9 +60,12 @@ pub(super) async fn run(rules: &[usize], pushes: usize, directory: &Path) -> Res
 }
 
 /// Writes rules in commits of up to 5,000.
-pub(super) async fn apply_all(client: &Client, rules: &[String]) -> Result<(), AnyError> {
+pub(super) async fn apply_all(
+    client: &OrchestratorClient,
+    rules: &[String],
+) -> Result<(), AnyError> {
     for some in rules.chunks(5_000) {
-        client.apply(&Write::all_of(&some.concat())?, false).await?;
+        client.apply(&ClientWrite::all_of(&some.concat())?, false).await?;
     }
     Ok(())
 }
@@ -69,14 +73,16 @@ pub(super) async fn apply_all(client: &Client, rules: &[String]) -> Result<(), A
 /// Pushes a rule repeatedly, polls until each version is served, and prints the times. With `disk`,
 /// also times a synced write in that directory before each push.
 async fn measure(
-    node: &Peer,
+    node: &RunningProxy,
     rules: usize,
     pushes: usize,
     disk: Option<&Path>,
     mut push: impl AsyncFnMut(String) -> Result<(), AnyError>,
 ) -> Result<(), AnyError> {
-    node.process.answers(&Clients::new(node.at, &Requests::get("up", "/", Some(2)))).await?;
-    let mut client = http::Client::new(node.at.to_string(), None);
+    node.process
+        .wait_until_up(&LoadClientPool::new(node.at, &RequestSet::get("up", "/", Some(2))))
+        .await?;
+    let mut client = http::LoadClient::new(node.at.to_string(), None);
     let ask = request("GET", "/", "push.example", "");
     let millis = |since: Instant| since.elapsed().as_secs_f64() * 1e3;
 
@@ -115,11 +121,11 @@ async fn measure(
 }
 
 /// Writes rules at a node's peer port, one after the other.
-pub(super) struct Operator(http::Client);
+pub(super) struct Operator(http::LoadClient);
 
 impl Operator {
     pub(super) fn new(control: SocketAddr) -> Operator {
-        Operator(http::Client::new(control.to_string(), None))
+        Operator(http::LoadClient::new(control.to_string(), None))
     }
 
     /// Writes overlays, which are rules for this node only: a JSON object of rules by id.
@@ -143,4 +149,4 @@ fn filler(number: usize) -> String {
 }
 
 /// A catch-all rule, whose response shows that the node's initial rules are active.
-const UP: &str = "---\nid: up\ndata: { respond: { body: up } }\n";
+const READINESS_RULE: &str = "---\nid: up\ndata: { respond: { body: up } }\n";

@@ -11,11 +11,11 @@ use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
 use super::contenders::Contender;
-use super::statistics::{Spread, pooled, quantile};
+use super::statistics::{MedianRange, pooled, quantile};
 use crate::console::output::say;
-use crate::lab::load::{AnyError, Arrivals, Load, Outcome};
+use crate::lab::load::{AnyError, Arrivals, LoadProfile, LoadResults};
 
-pub(super) struct Plan {
+pub(super) struct RoundsPlan {
     /// The runtime on which the clients run.
     pub(super) clients: Handle,
     pub(super) rounds: usize,
@@ -24,16 +24,16 @@ pub(super) struct Plan {
     /// The directory of the access logs, if logging is part of the measurement.
     pub(super) logs: Option<PathBuf>,
     /// The requests of a round.
-    pub(super) load: Load,
+    pub(super) load: LoadProfile,
 }
 
 /// The rounds of one proxy.
-pub(super) struct Series {
+pub(super) struct ProxySeries {
     pub(super) name: String,
-    rounds: Vec<Round>,
+    rounds: Vec<RoundResults>,
 }
 
-struct Round {
+struct RoundResults {
     cpu_us: f64,
     per_second: f64,
     errors: usize,
@@ -41,16 +41,20 @@ struct Round {
     times: Vec<f64>,
 }
 
-impl Plan {
+impl RoundsPlan {
     /// Sends `load` to one proxy.
-    pub(super) async fn measure(&self, who: &Contender, load: Load) -> Result<Outcome, AnyError> {
+    pub(super) async fn measure(
+        &self,
+        who: &Contender,
+        load: LoadProfile,
+    ) -> Result<LoadResults, AnyError> {
         Ok(who.send(load, &self.clients).await??)
     }
 
     /// Returns the load of a round. Round 0 is a short warm-up. Each round continues the sequence
     /// of requests, because the previous round's requests may still be in a cache.
-    fn round(&self, number: usize) -> Load {
-        let Load { arrivals, requests, .. } = self.load;
+    fn round(&self, number: usize) -> LoadProfile {
+        let LoadProfile { arrivals, requests, .. } = self.load;
         let arrivals = match arrivals {
             Arrivals::Random(rate, seed) => Arrivals::Random(rate, seed + number as u64),
             same => same,
@@ -58,20 +62,20 @@ impl Plan {
 
         let first = number * requests;
         let requests = if number == 0 { requests / 10 + 1 } else { requests };
-        Load { arrivals, requests, first, ..self.load.clone() }
+        LoadProfile { arrivals, requests, first, ..self.load.clone() }
     }
 }
 
 /// Adds the rounds of each contender to its series.
 pub(super) async fn run(
     contenders: &[Contender],
-    plan: &Plan,
-    all: &mut Vec<Series>,
+    plan: &RoundsPlan,
+    all: &mut Vec<ProxySeries>,
 ) -> Result<(), AnyError> {
     let count = contenders.len();
     if all.is_empty() {
         let names = contenders.iter().map(|it| it.name.clone());
-        all.extend(names.map(|name| Series { name, rounds: Vec::new() }));
+        all.extend(names.map(|name| ProxySeries { name, rounds: Vec::new() }));
     }
 
     for number in 0..=plan.rounds {
@@ -87,15 +91,16 @@ pub(super) async fn run(
         for group in groups {
             if plan.load.on_time {
                 // A warm-up is needed, because other proxies have just used the CPU and its caches.
-                let requests = RETURNING * plan.load.connections;
-                plan.measure(&contenders[group[0]], Load { requests, ..plan.round(0) }).await?;
+                let requests = WARM_UP_REQUESTS * plan.load.connections;
+                plan.measure(&contenders[group[0]], LoadProfile { requests, ..plan.round(0) })
+                    .await?;
             }
 
             if let Some(logs) = &plan.logs {
                 // This touches the memory for the logs in advance, because a hypervisor is slow to
                 // provide memory that was not used recently.
                 let file = logs.join("at-hand");
-                std::fs::write(&file, vec![0; count * plan.load.requests * LINE])?;
+                std::fs::write(&file, vec![0; count * plan.load.requests * MAX_LOG_LINE_BYTES])?;
                 std::fs::remove_file(&file)?;
             }
 
@@ -107,12 +112,12 @@ pub(super) async fn run(
                 outcomes.push(running.await??);
             }
             if plan.logs.is_some() {
-                tokio::time::sleep(WRITTEN).await;
+                tokio::time::sleep(LOG_FLUSH_DELAY).await;
             }
 
             for ((which, before), outcome) in group.iter().zip(before).zip(outcomes) {
                 if number > 0 {
-                    all[*which].rounds.push(Round::of(&outcome, cpu(which) - before));
+                    all[*which].rounds.push(RoundResults::of(&outcome, cpu(which) - before));
                 }
             }
         }
@@ -121,10 +126,10 @@ pub(super) async fn run(
     Ok(())
 }
 
-impl Round {
-    fn of(outcome: &Outcome, cpu: f64) -> Round {
+impl RoundResults {
+    fn of(outcome: &LoadResults, cpu: f64) -> RoundResults {
         let times = outcome.times();
-        Round {
+        RoundResults {
             cpu_us: cpu * 1e6 / times.len().max(1) as f64,
             per_second: outcome.per_second(),
             errors: outcome.errors(),
@@ -135,7 +140,7 @@ impl Round {
 
 /// Prints the table, with ratios to the series named `base`. If `upload` is not 0, it is the bytes
 /// per request, and CPU time is shown per gigabyte.
-pub(super) fn print(all: &[Series], base: &str, upload: usize) {
+pub(super) fn print(all: &[ProxySeries], base: &str, upload: usize) {
     let (unit, scale, digits) = match upload {
         0 => ("CPU us/request", 1.0, 1),
         bytes => ("CPU s/GB", 1e3 / bytes as f64, 3),
@@ -145,7 +150,8 @@ pub(super) fn print(all: &[Series], base: &str, upload: usize) {
 
     let base = all.iter().find(|series| series.name == base);
     for series in all {
-        let of = |value: &dyn Fn(&Round) -> f64| Spread::of(series.rounds.iter().map(value));
+        let of =
+            |value: &dyn Fn(&RoundResults) -> f64| MedianRange::of(series.rounds.iter().map(value));
         let ratio = base.map_or("-".to_string(), |base| format!("{:.3}", series.cpu_to(base)));
         let quantile = |share| of(&|round| quantile(&round.times, share)).shown(3);
         say!(
@@ -167,7 +173,7 @@ pub(super) fn print(all: &[Series], base: &str, upload: usize) {
     }
 }
 
-impl Series {
+impl ProxySeries {
     /// The entry of this series in the `--json` file, which `benches/charts.py` reads.
     pub(super) fn to_json(&self) -> Value {
         let cpu_us: Vec<f64> = self.rounds.iter().map(|round| round.cpu_us).collect();
@@ -179,18 +185,18 @@ impl Series {
     }
 
     /// The median ratio of this series' CPU time to that of `base` in the same round.
-    fn cpu_to(&self, base: &Series) -> f64 {
+    fn cpu_to(&self, base: &ProxySeries) -> f64 {
         let pairs = self.rounds.iter().zip(&base.rounds);
-        Spread::of(pairs.map(|(own, base)| own.cpu_us / base.cpu_us)).middle
+        MedianRange::of(pairs.map(|(own, base)| own.cpu_us / base.cpu_us)).middle
     }
 }
 
 /// The unmeasured requests per connection before each fixed-rate round. They warm the caches, and
 /// let the resulting queue drain.
-const RETURNING: usize = 5;
-const LINE: usize = 512;
+const WARM_UP_REQUESTS: usize = 5;
+const MAX_LOG_LINE_BYTES: usize = 512;
 /// How long to wait after a round until the access logs are written.
-const WRITTEN: Duration = Duration::from_millis(600);
+const LOG_FLUSH_DELAY: Duration = Duration::from_millis(600);
 
 #[cfg(test)]
 mod tests {
@@ -199,8 +205,9 @@ mod tests {
     #[test]
     fn what_makes_both_slow_is_no_difference() {
         let of = |cpu: [f64; 3]| {
-            let round = |cpu_us| Round { cpu_us, ..Round::of(&Outcome::default(), 0.0) };
-            Series { name: String::new(), rounds: cpu.map(round).into() }
+            let round =
+                |cpu_us| RoundResults { cpu_us, ..RoundResults::of(&LoadResults::default(), 0.0) };
+            ProxySeries { name: String::new(), rounds: cpu.map(round).into() }
         };
         let (base, own) = (of([10.0, 30.0, 11.0]), of([11.0, 33.0, 12.1]));
         assert!((own.cpu_to(&base) - 1.1).abs() < 1e-9);

@@ -35,22 +35,22 @@ pub(super) fn standard_error(values: &[f64]) -> f64 {
 
 /// The minimum, median and maximum of several rounds.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(super) struct Spread {
+pub(super) struct MedianRange {
     pub(super) least: f64,
     pub(super) middle: f64,
     pub(super) most: f64,
 }
 
-impl Spread {
-    pub(super) fn of(values: impl Iterator<Item = f64>) -> Spread {
+impl MedianRange {
+    pub(super) fn of(values: impl Iterator<Item = f64>) -> MedianRange {
         let mut values: Vec<f64> = values.collect();
         let middle = median(&mut values);
-        Spread { least: quantile(&values, 0.0), middle, most: quantile(&values, 1.0) }
+        MedianRange { least: quantile(&values, 0.0), middle, most: quantile(&values, 1.0) }
     }
 
     /// Formats the values as `4.36 (3.73..4.40)`, padded so that columns line up.
     pub(super) fn shown(&self, digits: usize) -> String {
-        let Spread { least, middle, most } = *self;
+        let MedianRange { least, middle, most } = *self;
         let range = format!("({least:.digits$}..{most:.digits$})");
         format!("{middle:8.digits$} {range:16}")
     }
@@ -100,7 +100,7 @@ mod tests {
         assert_eq!(found, [1.0, 50.0, 99.0, 100.0]);
         assert_eq!((quantile(&[], 0.5), median(&mut [])), (0.0, 0.0));
         assert_eq!(median(&mut [5.0, 1.0, 2.0, 3.0]), 2.5);
-        let spread = Spread::of([4.0, 2.0, 9.0].into_iter());
+        let spread = MedianRange::of([4.0, 2.0, 9.0].into_iter());
         assert_eq!(spread.shown(1).trim(), "4.0 (2.0..9.0)");
     }
 

@@ -13,12 +13,12 @@ use serde_json::json;
 use tokio::task::JoinSet;
 
 use super::machine::load;
-use super::peers::Peer;
+use super::peers::RunningProxy;
 use super::process::Process;
 use super::push::apply_all;
-use crate::console::client::{Client, Write};
+use crate::console::client::{ClientWrite, OrchestratorClient};
 use crate::console::output::say;
-use crate::lab::gate::Gate;
+use crate::lab::gate::TcpGate;
 use crate::lab::load::{self as http, AnyError, request};
 use crate::lab::ports::free_ports;
 
@@ -39,14 +39,14 @@ pub(crate) struct UpdatesArguments {
     program: Option<PathBuf>,
 }
 
-struct Fleet {
+struct UpdatesFleet {
     orchestrator: Process,
-    client: Client,
+    client: OrchestratorClient,
     /// The gates in front of the orchestrator. The first is for nodes whose streams keep working,
     /// and the second for nodes whose streams stall.
-    gates: [Gate; 2],
+    gates: [TcpGate; 2],
     /// The nodes, each with its peer port.
-    nodes: Vec<(Peer, SocketAddr)>,
+    nodes: Vec<(RunningProxy, SocketAddr)>,
     rules: usize,
     updates: usize,
 }
@@ -56,7 +56,7 @@ pub(super) async fn run(
     rules: usize,
     directory: &Path,
 ) -> Result<(), AnyError> {
-    let mut fleet = Fleet::start(arguments, rules.max(WRITERS), directory).await?;
+    let mut fleet = UpdatesFleet::start(arguments, rules.max(WRITERS), directory).await?;
     say!(
         "{} nodes, {} rules; for each update, or when idle for each second",
         fleet.nodes.len(),
@@ -77,7 +77,7 @@ pub(super) async fn run(
             _ => {}
         }
 
-        tokio::time::sleep(SETTLING).await;
+        tokio::time::sleep(SETTLING_TIME).await;
         for rate in std::iter::once(0).chain(arguments.rates.iter().copied()) {
             say!("{streams:8} {}", fleet.measure(rate, arguments.seconds).await?);
         }
@@ -87,12 +87,12 @@ pub(super) async fn run(
     Ok(())
 }
 
-impl Fleet {
+impl UpdatesFleet {
     async fn start(
         arguments: &UpdatesArguments,
         rules: usize,
         directory: &Path,
-    ) -> Result<Fleet, AnyError> {
+    ) -> Result<UpdatesFleet, AnyError> {
         let program = arguments.program.clone().map_or_else(std::env::current_exe, Ok)?;
         let [grpc, dashboard, open, stalled] = free_ports()?;
         let mut command = Command::new(&program);
@@ -102,10 +102,12 @@ impl Fleet {
             .arg(directory.join("store"));
         let orchestrator = Process::start("the orchestrator", command, directory)?;
 
-        let is_ready =
-            http::Clients::new(dashboard, &http::Requests::get("localhost", "/readyz", None));
-        orchestrator.answers(&is_ready).await?;
-        let client = Client::connect(&format!("http://{grpc}"), None).await?;
+        let is_ready = http::LoadClientPool::new(
+            dashboard,
+            &http::RequestSet::get("localhost", "/readyz", None),
+        );
+        orchestrator.wait_until_up(&is_ready).await?;
+        let client = OrchestratorClient::connect(&format!("http://{grpc}"), None).await?;
         apply_all(
             &client,
             &(0..rules).map(|it| format!("---\n{}\n", rule(it, 0))).collect::<Vec<_>>(),
@@ -113,8 +115,8 @@ impl Fleet {
         .await?;
 
         let gates = [
-            Gate::start(open, grpc.to_string()).await?,
-            Gate::start(stalled, grpc.to_string()).await?,
+            TcpGate::start(open, grpc.to_string()).await?,
+            TcpGate::start(stalled, grpc.to_string()).await?,
         ];
 
         let mut nodes = Vec::new();
@@ -122,16 +124,18 @@ impl Fleet {
             let url = format!("http://{}", if number % 5 == 0 { open } else { stalled });
             let settings = ["--access-log", "off", "--orchestrator", &url];
             let own = directory.join(format!("node-{number}"));
-            let (node, port) = Peer::node(Some(&program), &own, &rule(0, 0), &settings)?;
-            let is_ready =
-                http::Clients::new(port, &http::Requests::get("localhost", "/readyz", None));
-            node.process.answers(&is_ready).await?;
+            let (node, port) = RunningProxy::node(Some(&program), &own, &rule(0, 0), &settings)?;
+            let is_ready = http::LoadClientPool::new(
+                port,
+                &http::RequestSet::get("localhost", "/readyz", None),
+            );
+            node.process.wait_until_up(&is_ready).await?;
             nodes.push((node, port));
         }
 
         // New nodes look for neighbours more often, which would distort the measurement.
-        tokio::time::sleep(SETTLING * 4).await;
-        Ok(Fleet { orchestrator, client, gates, nodes, rules, updates: 0 })
+        tokio::time::sleep(SETTLING_TIME * 4).await;
+        Ok(UpdatesFleet { orchestrator, client, gates, nodes, rules, updates: 0 })
     }
 
     /// Measures updates at `rate`, and returns a row of the table. A rate of 0 measures the idle
@@ -181,7 +185,7 @@ impl Fleet {
     /// Writes updates at the orchestrator, or at the first node once the orchestrator has stopped.
     /// Returns the number of updates.
     async fn update(&mut self, rate: u32, lasting: Duration) -> Result<usize, AnyError> {
-        let node = (!self.orchestrator.runs()).then_some(self.nodes[0].1);
+        let node = (!self.orchestrator.is_running()).then_some(self.nodes[0].1);
         let mut writes = JoinSet::new();
         let begun = Instant::now();
         let before = self.updates;
@@ -202,7 +206,7 @@ impl Fleet {
             writes.spawn(async move {
                 match node {
                     Some(node) => drop(exchange(node, "POST", "/v1/configuration", &rule).await?),
-                    None => drop(client.apply(&Write::all_of(&rule)?, false).await?),
+                    None => drop(client.apply(&ClientWrite::all_of(&rule)?, false).await?),
                 }
                 Ok::<_, AnyError>(())
             });
@@ -216,14 +220,15 @@ impl Fleet {
     async fn converge(&self) -> Result<(), AnyError> {
         let begun = Instant::now();
         for (node, _) in &self.nodes {
-            let mut client = http::Client::new(node.at.to_string(), None);
+            let mut client = http::LoadClient::new(node.at.to_string(), None);
             for update in (1..=self.updates).rev().take(WRITERS) {
                 let ask = request("GET", "/", &format!("h{}.example", update % self.rules), "");
                 while client.exchange(&ask).await?.body != update.to_string().as_bytes() {
-                    if begun.elapsed() > PATIENCE {
-                        return Err(
-                            format!("a node lacks update {update} after {PATIENCE:?}").into()
-                        );
+                    if begun.elapsed() > CONVERGENCE_TIMEOUT {
+                        return Err(format!(
+                            "a node lacks update {update} after {CONVERGENCE_TIMEOUT:?}"
+                        )
+                        .into());
                     }
                     tokio::time::sleep(Duration::from_millis(2)).await;
                 }
@@ -240,7 +245,7 @@ async fn exchange(
     path: &str,
     body: &str,
 ) -> Result<String, AnyError> {
-    let mut client = http::Client::new(at.to_string(), None);
+    let mut client = http::LoadClient::new(at.to_string(), None);
     let answer = client.exchange(&request(method, path, "127.0.0.1", body)).await?;
     let text = String::from_utf8_lossy(answer.body).into_owned();
     if answer.status / 100 == 2 { Ok(text) } else { Err(format!("{path}: {text}").into()) }
@@ -257,5 +262,5 @@ fn rule(number: usize, update: usize) -> String {
 /// The maximum number of concurrent writes. Each changes a different rule.
 const WRITERS: usize = 16;
 /// The time that nodes need to notice a change in their streams.
-const SETTLING: Duration = Duration::from_secs(12);
-const PATIENCE: Duration = Duration::from_secs(120);
+const SETTLING_TIME: Duration = Duration::from_secs(12);
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(120);

@@ -18,12 +18,12 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 use tradewind_control::port::background;
 use tradewind_model::lock::Locked;
-use tradewind_platform::http_client::stream::Stream;
+use tradewind_platform::http_client::stream::IoStream;
 
-use crate::lab::load::{AnyError, PATIENCE, connect, read_head};
+use crate::lab::load::{AnyError, RESPONSE_TIMEOUT, connect, read_head};
 
 /// A client's side of a WebSocket.
-pub(super) struct WebSocket(Box<dyn Stream>);
+pub(super) struct WebSocket(Box<dyn IoStream>);
 
 /// An HTTP/2 connection that carries WebSockets as streams (RFC 8441).
 pub(super) struct Http2Connection {
@@ -74,7 +74,7 @@ impl WebSocket {
             Ok::<_, std::io::Error>(heard == frame)
         };
 
-        matches!(tokio::time::timeout(PATIENCE, exchange).await, Ok(Ok(true)))
+        matches!(tokio::time::timeout(RESPONSE_TIMEOUT, exchange).await, Ok(Ok(true)))
     }
 }
 
@@ -135,7 +135,7 @@ impl HeldWebSockets {
                 if number < single {
                     return WebSocket::open(at, host).await;
                 }
-                if (number - single).is_multiple_of(STREAMS) {
+                if (number - single).is_multiple_of(STREAMS_PER_CONNECTION) {
                     connection = Some(Http2Connection::connect(at, host).await?);
                 }
                 connection.as_ref().ok_or("no connection")?.open().await
@@ -157,7 +157,7 @@ impl HeldWebSockets {
                     }
                     let ms = begun.elapsed().as_secs_f64() * 1e3;
                     times.locked().push(ms);
-                    tokio::time::sleep(EVERY).await;
+                    tokio::time::sleep(MESSAGE_INTERVAL).await;
                 }
             });
         }
@@ -169,8 +169,8 @@ impl HeldWebSockets {
     /// number of WebSockets that still work.
     pub(super) async fn echo_all(&mut self) -> usize {
         let mut groups = JoinSet::new();
-        for _ in 0..self.silent.len().div_ceil(GROUP) {
-            let group = self.silent.split_off(self.silent.len().saturating_sub(GROUP));
+        for _ in 0..self.silent.len().div_ceil(ECHO_GROUP_SIZE) {
+            let group = self.silent.split_off(self.silent.len().saturating_sub(ECHO_GROUP_SIZE));
             groups.spawn(async move {
                 let mut well = Vec::new();
                 for mut socket in group {
@@ -200,8 +200,8 @@ impl HeldWebSockets {
 }
 
 /// The pause between the messages of a talking WebSocket.
-const EVERY: Duration = Duration::from_millis(100);
+const MESSAGE_INTERVAL: Duration = Duration::from_millis(100);
 /// The number of WebSockets that one task of `echo_all` checks in sequence.
-const GROUP: usize = 500;
+const ECHO_GROUP_SIZE: usize = 500;
 /// The number of streams per HTTP/2 connection, which is below a node's limit.
-const STREAMS: usize = 100;
+const STREAMS_PER_CONNECTION: usize = 100;

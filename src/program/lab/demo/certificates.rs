@@ -9,7 +9,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
 use tradewind_model::ledger::key::PrivateKey;
 use tradewind_model::moment::WallTime;
-use tradewind_platform::identity::authority::{Authority, Voucher};
+use tradewind_platform::identity::authority::{ClusterCa, Voucher};
 use tradewind_platform::identity::name::{Identity, Role};
 use tradewind_platform::identity::tls::ControlTls;
 use tradewind_proxy::transport::node_identity::{NodeIdentity, NodePeer};
@@ -19,7 +19,7 @@ const LIFETIME: Duration = Duration::from_secs(365 * 24 * 3_600);
 /// The CA of one demo.
 pub(super) struct RelayAuthority {
     key: PrivateKey,
-    authority: Authority,
+    authority: ClusterCa,
 }
 
 struct RelayCertificate(Arc<ControlTls>);
@@ -29,7 +29,7 @@ impl RelayAuthority {
         let key = PrivateKey::from_seed(rand::random());
         let voucher =
             Voucher { cluster: key.public().cluster(), key: &key, links: &[], vouched: None };
-        let authority = Authority::open(directory, voucher).ok()?;
+        let authority = ClusterCa::open(directory, voucher).ok()?;
         Some(RelayAuthority { key, authority })
     }
 

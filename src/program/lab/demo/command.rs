@@ -9,21 +9,22 @@ use tradewind_control::port::background;
 use tradewind_platform::telemetry::logs;
 
 use super::arguments::{DEFAULT_CONTROL, DemoArguments, DemoCommand};
-use super::fleet::{Addresses, Fleet};
+use super::fleet::{DemoAddresses, DemoFleet};
 use super::{control, load, target};
 use crate::build_info::unoptimised_warning;
-use crate::console::client::{Client, Write};
-use crate::console::failure::Failure;
+use crate::console::client::{ClientWrite, OrchestratorClient};
+use crate::console::failure::CommandFailure;
 use crate::console::http::Http;
 use crate::console::output::{self, say};
 use crate::console::propagation::propagation_text;
 use crate::console::runtime::{Signals, control_runtime, wait_for};
 use crate::lab::gate;
 
-pub(crate) fn run(arguments: DemoArguments) -> Result<(), Failure> {
+pub(crate) fn run(arguments: DemoArguments) -> Result<(), CommandFailure> {
     let control = Http::new(&format!("http://{}", arguments.control), None);
-    let Some(command) = arguments.command else { return stage(&arguments) };
-    let no_demo = |it: Failure| it.next("is a demo running? start one with `tradewind demo`");
+    let Some(command) = arguments.command else { return run_demo(&arguments) };
+    let no_demo =
+        |it: CommandFailure| it.next("is a demo running? start one with `tradewind demo`");
 
     match command {
         DemoCommand::Target { listen, region, name } => target::alone(listen, &region, name),
@@ -36,7 +37,7 @@ pub(crate) fn run(arguments: DemoArguments) -> Result<(), Failure> {
         change => wait_for(async move {
             control.get("/status").await.map_err(no_demo)?;
             let change = serde_json::to_value(change)
-                .map_err(|error| Failure::usage(format!("no such command: {error}")))?;
+                .map_err(|error| CommandFailure::usage(format!("no such command: {error}")))?;
             let answer = control.json(Method::POST, "/change", Some(&change)).await?;
             say!("{}", answer["done"].as_str().unwrap_or("done"));
             Ok(())
@@ -48,7 +49,7 @@ pub(crate) fn run(arguments: DemoArguments) -> Result<(), Failure> {
 /// exits instead.
 ///
 /// A signal ends the process at once: nobody needs the data of a demo, so no node is shut down.
-fn stage(arguments: &DemoArguments) -> Result<(), Failure> {
+fn run_demo(arguments: &DemoArguments) -> Result<(), CommandFailure> {
     logs::begin("error");
     let directory = std::env::temp_dir().join(format!("tradewind-demo-{}", std::process::id()));
     let runtime = control_runtime(2)?;
@@ -58,7 +59,7 @@ fn stage(arguments: &DemoArguments) -> Result<(), Failure> {
         tokio::select! {
             biased;
             () = signals.ended() => Ok(()),
-            ended = play(&directory, arguments) => ended,
+            ended = run_fleet(&directory, arguments) => ended,
         }
     });
 
@@ -67,14 +68,15 @@ fn stage(arguments: &DemoArguments) -> Result<(), Failure> {
     ended
 }
 
-async fn play(directory: &Path, arguments: &DemoArguments) -> Result<(), Failure> {
+async fn run_fleet(directory: &Path, arguments: &DemoArguments) -> Result<(), CommandFailure> {
     let &DemoArguments { check, free_ports, rate, control, .. } = arguments;
     // Either rate takes about 40 % of one core in its build.
     let rate = rate.unwrap_or(if unoptimised_warning().is_some() { 10 } else { 100 });
 
     let begun = Instant::now();
-    let addresses = if check || free_ports { Addresses::anywhere()? } else { Addresses::usual() };
-    let fleet = Fleet::start(directory, addresses, rate).await?;
+    let addresses =
+        if check || free_ports { DemoAddresses::anywhere()? } else { DemoAddresses::usual() };
+    let fleet = DemoFleet::start(directory, addresses, rate).await?;
     let ready = fleet.reached(0, STEP_TIMEOUT).await;
 
     let banner = fleet.banner(begun.elapsed());
@@ -106,10 +108,11 @@ fn remove(directory: &Path) {
 }
 
 /// Checks what the demo shows: steering, propagation, no failed request.
-async fn verify(fleet: &Fleet) -> Result<(), Failure> {
+async fn verify(fleet: &DemoFleet) -> Result<(), CommandFailure> {
     // A busy machine may answer too few requests to show where they are routed.
-    if !becomes_true(|| fleet.sent() >= ENOUGH).await {
-        let failure = Failure::not_met(format!("only {} requests were answered", fleet.sent()));
+    if !becomes_true(|| fleet.sent() >= MIN_REQUESTS).await {
+        let failure =
+            CommandFailure::not_met(format!("only {} requests were answered", fleet.sent()));
         return Err(failure.next("raise --rate, or try again when the machine is less busy"));
     }
 
@@ -117,19 +120,19 @@ async fn verify(fleet: &Fleet) -> Result<(), Failure> {
     let share = 100.0 * fleet.local_share();
     say!("steering   {share:.0} % of requests are answered in their own region");
     if !is_steered {
-        return Err(Failure::not_met("requests do not go to the nearest target"));
+        return Err(CommandFailure::not_met("requests do not go to the nearest target"));
     }
 
-    let client = Client::connect(&fleet.orchestrator_url(), None).await?;
+    let client = OrchestratorClient::connect(&fleet.orchestrator_url(), None).await?;
     let text = "id: pushed\ndata:\n  match: { any: [{ path: { exact: /pushed } }] }\n  \
                 respond: { status: 200, body: pushed }\n";
-    let applied = client.apply(&Write::all_of(text)?, false).await?;
+    let applied = client.apply(&ClientWrite::all_of(text)?, false).await?;
     let revision = applied.position.map_or(0, |at| at.revision.0);
     say!("{}", propagation_text(&fleet.reached(revision, STEP_TIMEOUT).await?));
 
     let failures = fleet.failures();
     say!("failures   {failures} of {} requests", fleet.sent());
-    let failed = || Failure::not_met(format!("{failures} requests failed"));
+    let failed = || CommandFailure::not_met(format!("{failures} requests failed"));
     if failures > 0 { Err(failed().evidence(fleet.reason())) } else { Ok(()) }
 }
 
@@ -181,7 +184,7 @@ fn status_text(status: &Value) -> String {
 }
 
 /// The number of requests after which the shares of the targets are meaningful.
-const ENOUGH: u64 = 200;
+const MIN_REQUESTS: u64 = 200;
 /// The timeout for each step of the start and the check. It is long, so that a busy machine does
 /// not fail the demo.
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);

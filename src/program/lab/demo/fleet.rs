@@ -17,20 +17,20 @@ use tradewind_platform::telemetry::access_log::AccessLog;
 
 use super::arguments::DemoCommand;
 use super::certificates::RelayAuthority;
-use super::clients::{self, Entry, READY_PATH};
-use super::links::Links;
-use super::load::Tally;
-use super::target::Target;
+use super::clients::{self, DnsEntry, READY_PATH};
+use super::links::SimulatedLinks;
+use super::load::NodeTally;
+use super::target::DemoTarget;
 use crate::build_info::{RELEASE, local_orchestrator};
-use crate::console::client::{Client, Propagation, Write};
-use crate::console::failure::Failure;
+use crate::console::client::{ClientWrite, OrchestratorClient, Propagation};
+use crate::console::failure::CommandFailure;
 use crate::console::output::say;
-use crate::lab::distances::Distances;
-use crate::lab::gate::Gate;
+use crate::lab::distances::SimulatedDistances;
+use crate::lab::gate::TcpGate;
 use crate::lab::ports::free_ports;
 
 /// The listen addresses of the demo.
-pub(super) struct Addresses {
+pub(super) struct DemoAddresses {
     grpc: SocketAddr,
     http: SocketAddr,
     /// Where each node reaches the orchestrator.
@@ -44,24 +44,24 @@ pub(super) struct Addresses {
 
 /// A shared handle to the demo's fleet.
 #[derive(Clone)]
-pub(super) struct Fleet(Arc<Inner>);
+pub(super) struct DemoFleet(Arc<Inner>);
 
 struct Inner {
-    addresses: Addresses,
+    addresses: DemoAddresses,
     directory: PathBuf,
     orchestrator: Mutex<Option<Orchestrator>>,
-    nodes: Vec<Member>,
-    targets: Vec<Target>,
-    links: Arc<Links>,
+    nodes: Vec<DemoNode>,
+    targets: Vec<DemoTarget>,
+    links: Arc<SimulatedLinks>,
     rate: u32,
     begun: Instant,
 }
 
-struct Member {
+struct DemoNode {
     options: NodeOptions,
     running: Mutex<Option<Node>>,
-    gate: Gate,
-    tally: Arc<Tally>,
+    gate: TcpGate,
+    tally: Arc<NodeTally>,
 }
 
 /// A site with compression, a password and a rate limit. The demo in containers uses the same site.
@@ -88,13 +88,13 @@ const NODES_PER_REGION: usize = 3;
 const TARGETS_PER_REGION: usize = 2;
 /// How long after the start a low request rate can be reported. The load reaches its full rate well
 /// before then.
-const NOTICED: Duration = Duration::from_secs(15);
+const RAMP_UP_TIME: Duration = Duration::from_secs(15);
 const NODES: usize = REGIONS.len() * NODES_PER_REGION;
 const TARGETS: usize = REGIONS.len() * TARGETS_PER_REGION;
 
-impl Addresses {
+impl DemoAddresses {
     /// The ports that the documentation names.
-    pub(super) fn usual() -> Addresses {
+    pub(super) fn usual() -> DemoAddresses {
         let ports =
             (7400..).take(2 + NODES).chain((8081..).take(NODES)).chain((7501..).take(NODES));
         let all: Vec<SocketAddr> = ports
@@ -102,21 +102,21 @@ impl Addresses {
             .chain((7601..).take(REGIONS.len()))
             .map(|port| SocketAddr::from(([127, 0, 0, 1], port)))
             .collect();
-        Addresses::at(&all)
+        DemoAddresses::at(&all)
     }
 
     /// Free ports, so that a check does not collide with a running demo.
-    pub(super) fn anywhere() -> Result<Addresses, Failure> {
-        Ok(Addresses::at(&free_ports::<{ 2 + 3 * NODES + TARGETS + REGIONS.len() }>()?))
+    pub(super) fn anywhere() -> Result<DemoAddresses, CommandFailure> {
+        Ok(DemoAddresses::at(&free_ports::<{ 2 + 3 * NODES + TARGETS + REGIONS.len() }>()?))
     }
 
-    fn at(all: &[SocketAddr]) -> Addresses {
+    fn at(all: &[SocketAddr]) -> DemoAddresses {
         let (gates, others) = all[2..].split_at(NODES);
         let (nodes, targets) = others.split_at(2 * NODES);
         let (traffic, peers) = nodes.split_at(NODES);
         let (targets, relays) = targets.split_at(TARGETS);
 
-        Addresses {
+        DemoAddresses {
             grpc: all[0],
             http: all[1],
             gates: gates.to_vec(),
@@ -127,8 +127,8 @@ impl Addresses {
         }
     }
 
-    fn distances(&self) -> Distances {
-        let mut distances = Distances::default();
+    fn distances(&self) -> SimulatedDistances {
+        let mut distances = SimulatedDistances::default();
         for (a, b, ms) in RTT {
             distances.set(a, b, Duration::from_millis(ms));
         }
@@ -168,39 +168,42 @@ impl Addresses {
     }
 }
 
-impl Fleet {
+impl DemoFleet {
     /// Starts the targets, the orchestrator with its rules, and the nodes.
     pub(super) async fn start(
         directory: &Path,
-        addresses: Addresses,
+        addresses: DemoAddresses,
         rate: u32,
-    ) -> Result<Fleet, Failure> {
+    ) -> Result<DemoFleet, CommandFailure> {
         let mut targets = Vec::new();
         for (index, at) in addresses.targets.iter().enumerate() {
-            targets.push(Target::start(*at, REGIONS[index / TARGETS_PER_REGION], None).await?);
+            targets.push(DemoTarget::start(*at, REGIONS[index / TARGETS_PER_REGION], None).await?);
         }
 
         let orchestrator = start_orchestrator(directory, &addresses).await?;
-        let client = Client::connect(&format!("http://{}", addresses.grpc), None).await?;
-        client.apply(&Write::all_of(&addresses.rules())?, false).await?;
+        let client =
+            OrchestratorClient::connect(&format!("http://{}", addresses.grpc), None).await?;
+        client.apply(&ClientWrite::all_of(&addresses.rules())?, false).await?;
 
-        let links =
-            Links::new(addresses.distances(), addresses.relays.iter().copied().zip(REGIONS));
+        let links = SimulatedLinks::new(
+            addresses.distances(),
+            addresses.relays.iter().copied().zip(REGIONS),
+        );
         let authority = RelayAuthority::new(directory);
         let mut nodes = Vec::new();
         for index in 0..addresses.peers.len() {
-            let gate = Gate::start(addresses.gates[index], addresses.grpc.to_string()).await?;
+            let gate = TcpGate::start(addresses.gates[index], addresses.grpc.to_string()).await?;
             let mut options = node_options(directory, &addresses, index, links.clone());
             let certify = |it: &RelayAuthority| it.certify(options.id.as_str(), &options.region);
             options.simulated_identity = authority.as_ref().and_then(certify);
 
             let started = Node::start(options.clone()).await;
-            let fail = |error| Failure::failed(format!("a node cannot start: {error}"));
+            let fail = |error| CommandFailure::failed(format!("a node cannot start: {error}"));
             let running = Mutex::new(Some(started.map_err(fail)?));
-            nodes.push(Member { options, running, gate, tally: Arc::default() });
+            nodes.push(DemoNode { options, running, gate, tally: Arc::default() });
         }
 
-        Ok(Fleet(Arc::new(Inner {
+        Ok(DemoFleet(Arc::new(Inner {
             addresses,
             directory: directory.to_path_buf(),
             orchestrator: Mutex::new(Some(orchestrator)),
@@ -217,7 +220,7 @@ impl Fleet {
     pub(super) fn load(&self) {
         let nodes = self.0.nodes.iter().zip(&self.0.addresses.traffic);
         let entries: Vec<_> =
-            nodes.map(|(node, at)| Entry::start(*at, node.tally.clone())).collect();
+            nodes.map(|(node, at)| DnsEntry::start(*at, node.tally.clone())).collect();
         for home in 0..entries.len() {
             let nearest = by_distance_from(home).into_iter().map(|index| entries[index].clone());
             clients::start(nearest.collect(), self.0.rate);
@@ -229,7 +232,7 @@ impl Fleet {
     pub(super) async fn warn(self) {
         let mut before = None;
         loop {
-            tokio::time::sleep(NOTICED / 2).await;
+            tokio::time::sleep(RAMP_UP_TIME / 2).await;
             let now = self.shortfall();
             if let (Some(_), Some(text)) = (before, &now) {
                 say!("{text}");
@@ -247,7 +250,7 @@ impl Fleet {
 
         // A slowed target also lowers the rate, which is not the machine's fault.
         let is_slowed = targets.iter().any(|target| target.slowness() > 0);
-        let is_little = !is_slowed && begun.elapsed() >= NOTICED && taken < wanted / 2;
+        let is_little = !is_slowed && begun.elapsed() >= RAMP_UP_TIME && taken < wanted / 2;
         let what = format!("this machine takes only {taken} of {wanted} requests a second");
         is_little.then_some(what)
     }
@@ -257,15 +260,19 @@ impl Fleet {
         &self,
         revision: u64,
         patience: Duration,
-    ) -> Result<Propagation, Failure> {
-        let client = Client::connect(&self.orchestrator_url(), None).await?;
+    ) -> Result<Propagation, CommandFailure> {
+        let client = OrchestratorClient::connect(&self.orchestrator_url(), None).await?;
         let begun = Instant::now();
 
         loop {
             match client.propagation(revision, "").await {
                 Ok(state) if state.reached as usize == self.0.nodes.len() => return Ok(state),
                 _ if begun.elapsed() < patience => {}
-                _ => return Err(Failure::not_met("the rules did not reach every node in time")),
+                _ => {
+                    return Err(CommandFailure::not_met(
+                        "the rules did not reach every node in time",
+                    ));
+                }
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -356,12 +363,12 @@ impl Fleet {
         })
     }
 
-    fn target(&self, named: &str) -> Result<&Target, String> {
-        let address = |target: &Target| target.address.to_string();
+    fn target(&self, named: &str) -> Result<&DemoTarget, String> {
+        let address = |target: &DemoTarget| target.address.to_string();
         find(&self.0.targets, "target", named.trim_start_matches("http://"), address)
     }
 
-    fn member(&self, name: &str) -> Result<&Member, String> {
+    fn member(&self, name: &str) -> Result<&DemoNode, String> {
         find(&self.0.nodes, "node", name, |member| member.options.id.to_string())
     }
 
@@ -507,9 +514,9 @@ fn by_distance_from(home: usize) -> Vec<usize> {
 
 fn node_options(
     directory: &Path,
-    addresses: &Addresses,
+    addresses: &DemoAddresses,
     index: usize,
-    links: Arc<Links>,
+    links: Arc<SimulatedLinks>,
 ) -> NodeOptions {
     let region = REGIONS[index / NODES_PER_REGION];
     let name = format!("{region}{}", index % NODES_PER_REGION + 1);
@@ -582,8 +589,8 @@ async fn start_again(options: &NodeOptions) -> Result<Node, String> {
 
 async fn start_orchestrator(
     directory: &Path,
-    addresses: &Addresses,
-) -> Result<Orchestrator, Failure> {
+    addresses: &DemoAddresses,
+) -> Result<Orchestrator, CommandFailure> {
     let options = OrchestratorOptions {
         grpc_listen: addresses.grpc,
         http_listen: addresses.http,
@@ -591,13 +598,13 @@ async fn start_orchestrator(
     };
     Orchestrator::start(options)
         .await
-        .map_err(|error| Failure::failed(format!("the orchestrator cannot start: {error}")))
+        .map_err(|error| CommandFailure::failed(format!("the orchestrator cannot start: {error}")))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lab::load::{Client, request};
+    use crate::lab::load::{LoadClient, request};
 
     #[test]
     fn clients_try_their_own_region_first_and_then_the_nearest_one() {
@@ -608,10 +615,11 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn the_first_request_through_each_node_is_answered_in_its_region() {
         let home = tempfile::tempdir().unwrap();
-        let fleet = Fleet::start(home.path(), Addresses::anywhere().unwrap(), 0).await.unwrap();
+        let fleet =
+            DemoFleet::start(home.path(), DemoAddresses::anywhere().unwrap(), 0).await.unwrap();
         fleet.reached(0, Duration::from_secs(60)).await.unwrap();
         for (member, at) in fleet.0.nodes.iter().zip(&fleet.0.addresses.traffic) {
-            let mut client = Client::new(at.to_string(), None);
+            let mut client = LoadClient::new(at.to_string(), None);
             let answer = client.exchange(&request("GET", "/", "demo.example", "")).await.unwrap();
             let named = answer.header(super::super::target::TARGET_HEADER).unwrap().to_string();
             let region = &fleet.target(&named).unwrap().region;

@@ -7,29 +7,29 @@ use std::time::Duration;
 
 use tradewind_model::lock::Locked;
 
-use crate::lab::distances::Distances;
+use crate::lab::distances::SimulatedDistances;
 
 /// The delay of a cut link. It is so long that connections over the link are lost for good.
-const NEVER: Duration = Duration::from_secs(24 * 3_600);
+const CUT_LINK_DELAY: Duration = Duration::from_secs(24 * 3_600);
 
-pub(super) struct Links {
-    distances: Distances,
+pub(super) struct SimulatedLinks {
+    distances: SimulatedDistances,
     /// The address and the region of each relay.
     relays: Vec<(String, &'static str)>,
     /// The cut links, as pairs of regions in both orders.
     cut: Mutex<BTreeSet<(String, String)>>,
 }
 
-impl Links {
+impl SimulatedLinks {
     pub(super) fn new(
-        mut distances: Distances,
+        mut distances: SimulatedDistances,
         relays: impl Iterator<Item = (SocketAddr, &'static str)>,
-    ) -> Arc<Links> {
+    ) -> Arc<SimulatedLinks> {
         let relays = Vec::from_iter(relays.map(|(at, region)| (at.to_string(), region)));
         for (at, region) in &relays {
             distances.set_region(at, region);
         }
-        Arc::new(Links { distances, relays, cut: Mutex::default() })
+        Arc::new(SimulatedLinks { distances, relays, cut: Mutex::default() })
     }
 
     /// Cuts the link with a name such as `fra-sin`. Returns false if there is no such link.
@@ -50,6 +50,6 @@ impl Links {
         let is_cut = self.relays.iter().any(|(at, region)| {
             at == to && self.cut.locked().contains(&(from.to_owned(), (*region).to_owned()))
         });
-        if is_cut { NEVER } else { self.distances.one_way(from, to) }
+        if is_cut { CUT_LINK_DELAY } else { self.distances.one_way(from, to) }
     }
 }

@@ -11,21 +11,23 @@ use tradewind_model::lock::Locked;
 use tradewind_platform::telemetry::logs;
 
 use super::target::TARGET_HEADER;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::runtime::{Signals, run_control};
-use crate::lab::load::{AnyError, Arrivals, Clients, Load, PATIENCE, Requests};
+use crate::lab::load::{
+    AnyError, Arrivals, LoadClientPool, LoadProfile, RESPONSE_TIMEOUT, RequestSet,
+};
 
 /// The results of the requests through one node.
 #[derive(Default)]
-pub(super) struct Tally {
+pub(super) struct NodeTally {
     pub(super) sent: AtomicU64,
     pub(super) failed: AtomicU64,
-    recent: Mutex<VecDeque<Sample>>,
+    recent: Mutex<VecDeque<DemoSample>>,
     /// The reason for the first failure.
     why: OnceLock<String>,
 }
 
-struct Sample {
+struct DemoSample {
     at: Instant,
     took: Duration,
     /// The target that answered, or `None` if the request failed.
@@ -40,7 +42,7 @@ pub(super) struct Recent {
     pub(super) by_target: BTreeMap<String, usize>,
 }
 
-impl Tally {
+impl NodeTally {
     fn note(&self, took: Duration, answered: Result<String, AnyError>) {
         self.sent.fetch_add(1, Relaxed);
         if let Err(why) = &answered {
@@ -50,7 +52,7 @@ impl Tally {
 
         let at = Instant::now();
         let mut recent = self.recent.locked();
-        recent.push_back(Sample { at, took, target: answered.ok() });
+        recent.push_back(DemoSample { at, took, target: answered.ok() });
         while recent.front().is_some_and(|old| at.duration_since(old.at) > WINDOW) {
             recent.pop_front();
         }
@@ -81,14 +83,14 @@ impl Tally {
 /// are answered. `send` returns the tally of the node that it used, and the target that answered.
 pub(super) fn drive<F>(rate: u32, send: impl Fn(usize) -> F + Send + Sync + 'static)
 where
-    F: Future<Output = (Arc<Tally>, Result<String, AnyError>)> + Send + 'static,
+    F: Future<Output = (Arc<NodeTally>, Result<String, AnyError>)> + Send + 'static,
 {
     if rate == 0 {
         return;
     }
 
     let arrivals = Arrivals::AtMost(rate.into());
-    let load = Load { arrivals, connections: AT_ONCE, ..Load::default() };
+    let load = LoadProfile { arrivals, connections: MAX_IN_FLIGHT, ..LoadProfile::default() };
     background::spawn(load.drive(move |number, _| {
         let sending = send(number);
         async move {
@@ -98,7 +100,7 @@ where
 
             // A failure long after the timeout means that the machine stalled, which is not the
             // node's fault.
-            if answered.is_ok() || took < PATIENCE + WINDOW {
+            if answered.is_ok() || took < RESPONSE_TIMEOUT + WINDOW {
                 tally.note(took, answered);
             }
         }
@@ -106,8 +108,8 @@ where
 }
 
 /// Sends at most `rate` requests a second to one traffic port (`HOST:PORT`).
-fn start(at: &str, requests: &Requests, rate: u32, tally: Arc<Tally>) {
-    let clients = Clients::new(at, requests);
+fn start(at: &str, requests: &RequestSet, rate: u32, tally: Arc<NodeTally>) {
+    let clients = LoadClientPool::new(at, requests);
     drive(rate, move |number| {
         let clients = clients.clone();
         let tally = tally.clone();
@@ -119,9 +121,9 @@ fn start(at: &str, requests: &Requests, rate: u32, tally: Arc<Tally>) {
 }
 
 /// Runs `tradewind demo load`.
-pub(super) fn alone(nodes: &[String], host: &str, rate: u32) -> Result<(), Failure> {
+pub(super) fn alone(nodes: &[String], host: &str, rate: u32) -> Result<(), CommandFailure> {
     if nodes.is_empty() {
-        return Err(Failure::usage("--node URL is needed, once per node"));
+        return Err(CommandFailure::usage("--node URL is needed, once per node"));
     }
 
     logs::begin("info");
@@ -133,14 +135,14 @@ pub(super) fn alone(nodes: &[String], host: &str, rate: u32) -> Result<(), Failu
             let url = node.trim_start_matches("http://");
             let (at, path) = url.split_once('/').unwrap_or((url, ""));
             let at = if at.contains(':') { at.to_string() } else { format!("{at}:80") };
-            let tally = Arc::new(Tally::default());
-            start(&at, &Requests::get(host, &format!("/{path}"), None), rate, tally.clone());
+            let tally = Arc::new(NodeTally::default());
+            start(&at, &RequestSet::get(host, &format!("/{path}"), None), rate, tally.clone());
             tallies.push(tally);
         }
 
         loop {
             tokio::select! {
-                () = tokio::time::sleep(SAY_EVERY) => {}
+                () = tokio::time::sleep(LOG_INTERVAL) => {}
                 () = signals.ended() => return Ok(()),
             }
 
@@ -156,10 +158,10 @@ pub(super) fn alone(nodes: &[String], host: &str, rate: u32) -> Result<(), Failu
     })
 }
 
-/// The period that `Tally::recent` covers.
+/// The period that `NodeTally::recent` covers.
 const WINDOW: Duration = Duration::from_secs(2);
 /// The maximum number of concurrent requests per node. It sustains the default rate if the nearest
 /// target takes 300 ms.
-const AT_ONCE: usize = 32;
+const MAX_IN_FLIGHT: usize = 32;
 /// The interval of log lines of `tradewind demo load`.
-const SAY_EVERY: Duration = Duration::from_secs(10);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);

@@ -20,13 +20,13 @@ use tradewind_control::port::background;
 use tradewind_platform::os;
 use tradewind_platform::telemetry::logs;
 
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::runtime::{Signals, run_control};
 use crate::lab::ports::accept;
 
 /// A demo target, which runs until the process ends.
 #[derive(Clone)]
-pub(super) struct Target {
+pub(super) struct DemoTarget {
     pub(super) address: SocketAddr,
     pub(super) region: String,
     /// The name that appears in the target's responses.
@@ -37,15 +37,15 @@ pub(super) struct Target {
     is_cut: Arc<watch::Sender<bool>>,
 }
 
-impl Target {
+impl DemoTarget {
     /// Starts a target. Its name defaults to its address.
     pub(super) async fn start(
         listen: SocketAddr,
         region: &str,
         name: Option<String>,
-    ) -> Result<Target, Failure> {
+    ) -> Result<DemoTarget, CommandFailure> {
         let fail = |error: std::io::Error| {
-            Failure::failed(format!("a target cannot listen on {listen}: {error}"))
+            CommandFailure::failed(format!("a target cannot listen on {listen}: {error}"))
         };
         os::check_port_is_free(listen).map_err(fail)?;
         let listener = TcpListener::bind(listen).await.map_err(fail)?;
@@ -54,7 +54,7 @@ impl Target {
         let slowness = Arc::new(AtomicU64::new(0));
         let is_cut = Arc::new(watch::Sender::new(false));
         let name = name.unwrap_or_else(|| address.to_string());
-        let target = Target { address, region: region.to_string(), name, slowness, is_cut };
+        let target = DemoTarget { address, region: region.to_string(), name, slowness, is_cut };
         background::spawn(serve(listener, target.clone()));
         Ok(target)
     }
@@ -72,7 +72,7 @@ impl Target {
     }
 }
 
-async fn serve(mut listener: TcpListener, target: Target) {
+async fn serve(mut listener: TcpListener, target: DemoTarget) {
     let mut is_cut = target.is_cut.subscribe();
     loop {
         let accepted = tokio::select! {
@@ -113,7 +113,7 @@ async fn listen_again(at: SocketAddr, is_cut: &mut watch::Receiver<bool>) -> Tcp
 }
 
 async fn answer(
-    target: Target,
+    target: DemoTarget,
     request: Request<Incoming>,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     if request.uri().path() == "/readyz" {
@@ -143,7 +143,7 @@ async fn answer(
 }
 
 /// Builds a cacheable response. Each call produces a new edition number.
-fn news(target: &Target) -> Response<Full<Bytes>> {
+fn news(target: &DemoTarget) -> Response<Full<Bytes>> {
     static EDITIONS: AtomicU64 = AtomicU64::new(1);
     let edition = EDITIONS.fetch_add(1, Relaxed);
     let body = serde_json::json!({ "edition": edition, "region": target.region });
@@ -159,7 +159,7 @@ fn catalog() -> serde_json::Value {
     (1..=200).map(item).collect()
 }
 
-fn json_response(target: &Target, body: &serde_json::Value) -> Response<Full<Bytes>> {
+fn json_response(target: &DemoTarget, body: &serde_json::Value) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(Bytes::from(format!("{body}\n"))));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
@@ -173,11 +173,15 @@ fn json_response(target: &Target, body: &serde_json::Value) -> Response<Full<Byt
 pub(super) const TARGET_HEADER: &str = "x-demo-target";
 
 /// Runs `tradewind demo target`.
-pub(super) fn alone(listen: SocketAddr, region: &str, name: Option<String>) -> Result<(), Failure> {
+pub(super) fn alone(
+    listen: SocketAddr,
+    region: &str,
+    name: Option<String>,
+) -> Result<(), CommandFailure> {
     logs::begin("info");
     run_control(async move {
         let mut signals = Signals::new()?;
-        let target = Target::start(listen, region, name).await?;
+        let target = DemoTarget::start(listen, region, name).await?;
         tracing::info!(address = %target.address, region, "the target is up");
         signals.ended().await;
         Ok(())

@@ -9,16 +9,16 @@ use tokio::time::Instant;
 use tradewind_import::choices::Choices;
 use tradewind_import::translation::Import;
 use tradewind_model::protocol::sync_source::SourceKind;
-use tradewind_platform::http_client::dialer::{Destination, Dialer};
+use tradewind_platform::http_client::dialer::{DialDestination, HttpDialer};
 
 use super::files::TraefikFiles;
-use super::listing::{Addressing, Listing};
+use super::listing::{Addressing, ContainerListing};
 use super::traefiks::Traefiks;
-use crate::console::failure::Failure;
-use crate::sync::api::{Api, Lines, Refused, Token};
-use crate::sync::disk::Disk;
-use crate::sync::health::{Activity, Health};
-use crate::sync::prefix::{NotWritten, Prefix, Source};
+use crate::console::failure::CommandFailure;
+use crate::sync::api::{Api, ApiRequestError, Lines, TokenSource};
+use crate::sync::disk::LocalMachine;
+use crate::sync::health::{SyncActivity, SyncHealth};
+use crate::sync::prefix::{NotWritten, PrefixWriter, SourceIdentity};
 
 /// A client of a Docker daemon, with the settings for translating its containers.
 pub(crate) struct Docker {
@@ -33,16 +33,18 @@ pub(crate) struct Docker {
 
 impl Docker {
     /// Creates a client for a daemon. `socket` is a path, or a `unix://` URL as in `DOCKER_HOST`.
-    pub(crate) fn at(socket: &str) -> Result<Docker, Failure> {
+    pub(crate) fn at(socket: &str) -> Result<Docker, CommandFailure> {
         let path = socket.strip_prefix("unix://").unwrap_or(socket);
         if path.contains("://") {
             let cause = format!("{socket}: only the Unix socket of a daemon is followed");
-            return Err(Failure::usage(cause).next("run this command on the machine of the daemon"));
+            return Err(
+                CommandFailure::usage(cause).next("run this command on the machine of the daemon")
+            );
         }
 
-        let destination = Destination::Unix(PathBuf::from(path));
-        let dialer = Dialer { destination, ..Dialer::default() };
-        let api = Api::new(dialer, "http://localhost".to_owned(), Token::None);
+        let destination = DialDestination::Unix(PathBuf::from(path));
+        let dialer = HttpDialer { destination, ..HttpDialer::default() };
+        let api = Api::new(dialer, "http://localhost".to_owned(), TokenSource::None);
 
         Ok(Docker {
             api,
@@ -55,9 +57,9 @@ impl Docker {
     }
 
     /// Queries the identity that distinguishes this daemon from others.
-    pub(crate) async fn source(&self) -> Result<Source, Failure> {
+    pub(crate) async fn source(&self) -> Result<SourceIdentity, CommandFailure> {
         let info: Value = self.api.get("/info").await.map_err(|refused| {
-            Failure::failed("the Docker daemon does not answer")
+            CommandFailure::failed("the Docker daemon does not answer")
                 .evidence(refused.why)
                 .next("name its socket: --socket PATH; its group or root may use it")
         })?;
@@ -69,26 +71,26 @@ impl Docker {
         // Clones of a virtual machine have the same id, but usually different names.
         let identity = format!("{id} {}", text("Name"));
 
-        Ok(Source { kind: SourceKind::Docker, identity, name: text("Name") })
+        Ok(SourceIdentity { kind: SourceKind::Docker, identity, name: text("Name") })
     }
 
     /// Keeps the rules in sync with the containers. Returns only after a permanent failure, such as
     /// another source owning the prefix.
-    pub(crate) async fn follow(&mut self, prefix: &mut Prefix, ids: &str) -> Failure {
+    pub(crate) async fn follow(&mut self, prefix: &mut PrefixWriter, ids: &str) -> CommandFailure {
         let mut pause = FIRST_PAUSE;
         let mut logged = String::new();
         let health = prefix.shared().health.clone();
 
         loop {
             let why = match self.follow_events(prefix, ids, &mut pause).await {
-                Ended::Refused(failure) => return failure,
-                Ended::Failed(failure) => {
-                    health.fails(Activity::Updating, &failure);
+                FollowError::Refused(failure) => return failure,
+                FollowError::Failed(failure) => {
+                    health.record_failure(SyncActivity::Updating, &failure);
                     failure.summary()
                 }
-                Ended::Invalid(problems) => {
+                FollowError::Invalid(problems) => {
                     let cause = "the labels or Traefik's files cannot be translated";
-                    health.fails(Activity::Updating, &Failure::failed(cause));
+                    health.record_failure(SyncActivity::Updating, &CommandFailure::failed(cause));
                     problems
                 }
             };
@@ -105,10 +107,10 @@ impl Docker {
 
     async fn follow_events(
         &mut self,
-        prefix: &mut Prefix,
+        prefix: &mut PrefixWriter,
         ids: &str,
         pause: &mut Duration,
-    ) -> Ended {
+    ) -> FollowError {
         // Subscribing before the containers are listed ensures that no change is missed.
         let mut events = match self.events().await {
             Ok(events) => events,
@@ -128,14 +130,14 @@ impl Docker {
                     *pause = FIRST_PAUSE;
                     logged.clear();
                     self.has_started = true;
-                    prefix.shared().health.works(Activity::Updating);
+                    prefix.shared().health.record_success(SyncActivity::Updating);
                 }
-                Err(NotWritten::Refused(failure)) => return Ended::Refused(failure),
+                Err(NotWritten::Refused(failure)) => return FollowError::Refused(failure),
                 // During an outage, pools are still written at a node, so events must still be
                 // handled.
                 Err(NotWritten::Failed(failure)) if prefix.is_in_outage() => {
                     self.has_started = true;
-                    prefix.shared().health.fails(Activity::Updating, &failure);
+                    prefix.shared().health.record_failure(SyncActivity::Updating, &failure);
                     next_comparison = OUTAGE_INTERVAL;
 
                     let why = failure.summary();
@@ -144,7 +146,7 @@ impl Docker {
                         logged = why;
                     }
                 }
-                Err(NotWritten::Failed(failure)) => return Ended::Failed(failure),
+                Err(NotWritten::Failed(failure)) => return FollowError::Failed(failure),
             }
 
             let health = &prefix.shared().health;
@@ -155,7 +157,7 @@ impl Docker {
         }
     }
 
-    async fn events(&self) -> Result<Lines, Refused> {
+    async fn events(&self) -> Result<Lines, ApiRequestError> {
         // The filter leaves out the frequent events that each run of a health check causes.
         let filters = json!({
             "type": ["container", "network"],
@@ -168,34 +170,36 @@ impl Docker {
     }
 
     /// Translates the current containers and Traefik's files into rules.
-    async fn rules(&mut self, prefix: &mut Prefix, ids: &str) -> Result<Import, Ended> {
+    async fn rules(&mut self, prefix: &mut PrefixWriter, ids: &str) -> Result<Import, FollowError> {
         // Stopped containers are listed too, because Traefik's container may be among them.
         let listed: Value = self.api.get("/containers/json?all=1").await?;
-        let listing = Listing::new(&listed, &self.addressing);
+        let listing = ContainerListing::new(&listed, &self.addressing);
         self.traefiks.update(&listing, &self.api).await?;
 
         let mut containers = listing.applications();
         containers.extend(self.traefiks.containers());
         containers.sort_by(|one, other| one.source.cmp(&other.source));
 
-        let mut documents = self.files.documents(self.choices.clone()).map_err(Ended::Refused)?;
+        let mut documents =
+            self.files.documents(self.choices.clone()).map_err(FollowError::Refused)?;
         let has_static_file = documents.has_static_file();
         let instances = if has_static_file { Vec::new() } else { self.traefiks.instances() };
         documents.add_containers(containers, instances);
 
-        let translated = documents.translate_on(&Disk);
-        let translated = translated.map_err(|problems| Ended::Invalid(problems.to_string()))?;
-        let markers = self.traefiks.markers(ids, has_static_file).map_err(Ended::Refused)?;
+        let translated = documents.translate_on(&LocalMachine);
+        let translated =
+            translated.map_err(|problems| FollowError::Invalid(problems.to_string()))?;
+        let markers = self.traefiks.markers(ids, has_static_file).map_err(FollowError::Refused)?;
 
         // A new process changes nothing if it lacks settings that may protect routes.
         if !self.has_started {
             if let Some(note) = translated.unread_files.first() {
-                let failure = Failure::usage(format!("no rule was changed: {}", note.what));
-                return Err(Ended::Refused(failure.next(note.instead.clone())));
+                let failure = CommandFailure::usage(format!("no rule was changed: {}", note.what));
+                return Err(FollowError::Refused(failure.next(note.instead.clone())));
             }
             if !has_static_file {
-                let held = prefix.ids().await.map_err(Ended::Failed)?;
-                Traefiks::check_markers(ids, &held, &markers).map_err(Ended::Refused)?;
+                let held = prefix.ids().await.map_err(FollowError::Failed)?;
+                Traefiks::check_markers(ids, &held, &markers).map_err(FollowError::Refused)?;
             }
         }
 
@@ -206,17 +210,18 @@ impl Docker {
 }
 
 /// Why `follow_events` has stopped.
-enum Ended {
-    Refused(Failure),
-    Failed(Failure),
+enum FollowError {
+    Refused(CommandFailure),
+    Failed(CommandFailure),
     /// The input cannot be translated. The text may quote labels and files, so it is only logged.
     Invalid(String),
 }
 
-impl From<Refused> for Ended {
-    fn from(refused: Refused) -> Ended {
-        let failure = Failure::failed("the Docker daemon cannot be read").evidence(refused.why);
-        Ended::Failed(failure.next(
+impl From<ApiRequestError> for FollowError {
+    fn from(refused: ApiRequestError) -> FollowError {
+        let failure =
+            CommandFailure::failed("the Docker daemon cannot be read").evidence(refused.why);
+        FollowError::Failed(failure.next(
             "check that the daemon runs (`docker ps` on its host) and that `sync` may use its socket",
         ))
     }
@@ -227,10 +232,10 @@ impl From<Refused> for Ended {
 async fn wait(
     events: &mut Lines,
     files: &mut TraefikFiles,
-    health: &Health,
+    health: &SyncHealth,
     next_comparison: Duration,
-) -> Result<(), Refused> {
-    let ended = || Refused::lost("the Docker daemon has ended the events");
+) -> Result<(), ApiRequestError> {
+    let ended = || ApiRequestError::lost("the Docker daemon has ended the events");
     let deadline = Instant::now() + next_comparison;
 
     let first = loop {
@@ -239,9 +244,9 @@ async fn wait(
         let has_changed = files.reload();
         if files.are_rejected() {
             let cause = "Traefik's files have an error, so their previous contents remain in use";
-            health.fails(Activity::Reloading, &Failure::failed(cause));
+            health.record_failure(SyncActivity::Reloading, &CommandFailure::failed(cause));
         } else {
-            health.works(Activity::Reloading);
+            health.record_success(SyncActivity::Reloading);
         }
 
         match event {

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 
 use tradewind_import::choices::Choices;
 use tradewind_import::documents::Documents;
-use tradewind_import::host::{Host, is_blank};
+use tradewind_import::host::{ConfigHost, is_blank};
 
-use crate::console::failure::Failure;
-use crate::sync::disk::{Disk, files_below};
+use crate::console::failure::CommandFailure;
+use crate::sync::disk::{LocalMachine, files_below};
 
 /// The path of each file, with its text or the error from reading it.
 type Texts = Vec<(PathBuf, Result<String, String>)>;
@@ -31,7 +31,7 @@ impl TraefikFiles {
     pub(crate) fn read(
         static_file: Option<&Path>,
         dynamic: &[PathBuf],
-    ) -> Result<TraefikFiles, Failure> {
+    ) -> Result<TraefikFiles, CommandFailure> {
         let mut files = TraefikFiles {
             static_file: static_file.map(Path::to_owned),
             dynamic: dynamic.to_vec(),
@@ -44,7 +44,7 @@ impl TraefikFiles {
     }
 
     /// Parses the texts that are in use.
-    pub(super) fn documents(&self, choices: Choices) -> Result<Documents, Failure> {
+    pub(super) fn documents(&self, choices: Choices) -> Result<Documents, CommandFailure> {
         self.parse(&self.in_use, choices)
     }
 
@@ -79,7 +79,7 @@ impl TraefikFiles {
 
     fn texts(&self) -> Texts {
         let read = |path: PathBuf| {
-            let text = Disk.read(&path).map_err(|error| error.to_string());
+            let text = LocalMachine.read(&path).map_err(|error| error.to_string());
             (path, text.and_then(|text| text.ok_or_else(|| "it does not exist".to_owned())))
         };
 
@@ -104,15 +104,16 @@ impl TraefikFiles {
         texts
     }
 
-    fn parse(&self, texts: &Texts, choices: Choices) -> Result<Documents, Failure> {
+    fn parse(&self, texts: &Texts, choices: Choices) -> Result<Documents, CommandFailure> {
         let mut documents = Documents::new(choices);
         for (path, text) in texts {
             let name = path.display().to_string();
-            let wrong = |why: &str| Failure::configuration(format!("{name} cannot be used: {why}"));
+            let wrong =
+                |why: &str| CommandFailure::configuration(format!("{name} cannot be used: {why}"));
 
             let text = text.as_ref().map_err(|why| wrong(why))?;
             if !is_blank(text) {
-                let read = documents.read(&name, text, &|name| Disk.variable(name));
+                let read = documents.read(&name, text, &|name| LocalMachine.variable(name));
                 read.map_err(|problems| wrong(&problems.to_string()))?;
             }
             if Some(path) == self.static_file.as_ref() && !documents.has_static_file() {

@@ -17,7 +17,7 @@ pub(crate) struct Addressing {
 }
 
 /// A response to `/containers/json`.
-pub(super) struct Listing<'a> {
+pub(super) struct ContainerListing<'a> {
     entries: &'a [Value],
     by_id_or_name: BTreeMap<&'a str, &'a Value>,
     addressing: &'a Addressing,
@@ -30,11 +30,15 @@ pub(super) struct ListedTraefik<'a> {
     pub(super) is_running: bool,
 }
 
-impl<'a> Listing<'a> {
-    pub(super) fn new(listed: &'a Value, addressing: &'a Addressing) -> Listing<'a> {
+impl<'a> ContainerListing<'a> {
+    pub(super) fn new(listed: &'a Value, addressing: &'a Addressing) -> ContainerListing<'a> {
         let entries = listed.as_array().map_or(&[][..], Vec::as_slice);
         let keys = |entry: &'a Value| [(text(&entry["Id"]), entry), (name(entry), entry)];
-        Listing { entries, by_id_or_name: entries.iter().flat_map(keys).collect(), addressing }
+        ContainerListing {
+            entries,
+            by_id_or_name: entries.iter().flat_map(keys).collect(),
+            addressing,
+        }
     }
 
     /// The containers that are ready for requests, except those of Traefik.

@@ -14,9 +14,9 @@ use tradewind_import::docker::instance::Instance;
 use tradewind_import::translation::Imported;
 use tradewind_rules::wire::document::rules_from_yaml_or_json;
 
-use super::listing::Listing;
-use crate::console::failure::Failure;
-use crate::sync::api::{Api, Refused};
+use super::listing::ContainerListing;
+use crate::console::failure::CommandFailure;
+use crate::sync::api::{Api, ApiRequestError};
 
 /// The part of a marker's id that follows the prefix.
 const MARKER: &str = "sync.traefik";
@@ -36,7 +36,11 @@ struct Traefik {
 }
 
 impl Traefiks {
-    pub(super) async fn update(&mut self, listing: &Listing<'_>, api: &Api) -> Result<(), Refused> {
+    pub(super) async fn update(
+        &mut self,
+        listing: &ContainerListing<'_>,
+        api: &Api,
+    ) -> Result<(), ApiRequestError> {
         let mut listed = listing.traefiks();
         // An unknown stopped container is used only if no other Traefik is running or known.
         if !self.0.is_empty() || listed.iter().any(|one| one.is_running) {
@@ -89,7 +93,7 @@ impl Traefiks {
         &self,
         prefix: &str,
         has_static_file: bool,
-    ) -> Result<Vec<Imported>, Failure> {
+    ) -> Result<Vec<Imported>, CommandFailure> {
         let of_container = |name: &String| {
             let name: String = name.chars().take(MAX_NAME_CHARS).collect();
             format!("{prefix}{MARKER}.{}", name.trim_matches('-'))
@@ -105,7 +109,7 @@ impl Traefiks {
             let hosts = [format!("{}.traefik.owner.invalid", &hash[..32])];
             let rule = json!({ "id": id, "data": { "site": {}, "match": { "hosts": hosts } } });
             let mut rules = rules_from_yaml_or_json(&rule.to_string())
-                .map_err(|problems| Failure::failed(problems.to_string()))?;
+                .map_err(|problems| CommandFailure::failed(problems.to_string()))?;
             Ok(Imported::new(rules.remove(0), id, Vec::new()))
         };
         ids.into_iter().map(marker).collect()
@@ -117,7 +121,7 @@ impl Traefiks {
         prefix: &str,
         held: &[String],
         markers: &[Imported],
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CommandFailure> {
         let start = format!("{prefix}{MARKER}");
         let is_lost = |id: &&String| {
             id.starts_with(&start) && !markers.iter().any(|marker| marker.rule.id.as_str() == *id)
@@ -126,7 +130,7 @@ impl Traefiks {
 
         let cause = "no rule was changed, because the rules depend on settings of Traefik whose \
                      container or file is gone";
-        Err(Failure::usage(cause).next(format!(
+        Err(CommandFailure::usage(cause).next(format!(
             "give these settings with --traefik-config FILE; if no route needs them, delete the \
              rule {id}"
         )))

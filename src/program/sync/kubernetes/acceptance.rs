@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tradewind_import::kubernetes::{Parent, RouteState};
+use tradewind_import::kubernetes::{RouteParent, RouteState};
 use tradewind_import::missing::Note;
 use tradewind_import::translation::{Import, Imported, SourceAtPort};
 
-use crate::sync::fallbacks::Refusal;
+use crate::sync::fallbacks::RuleRefusal;
 
 /// An index of the rules of an import that do not work, keyed by the route rule that is their
 /// source.
@@ -18,7 +18,7 @@ pub(super) struct ClosedRules<'a> {
     /// The sources that have at least one closed rule.
     impaired: BTreeSet<SourceAtPort>,
     displaced: &'a BTreeMap<SourceAtPort, Note>,
-    refused: &'a BTreeMap<SourceAtPort, Refusal>,
+    refused: &'a BTreeMap<SourceAtPort, RuleRefusal>,
 }
 
 /// Whether all, some or none of a route's rules work. The message describes the rules that do not.
@@ -31,7 +31,7 @@ pub(super) enum Acceptance {
 impl<'a> ClosedRules<'a> {
     pub(super) fn of(
         import: &'a Import,
-        refused: &'a BTreeMap<SourceAtPort, Refusal>,
+        refused: &'a BTreeMap<SourceAtPort, RuleRefusal>,
     ) -> ClosedRules<'a> {
         let mut closed = BTreeMap::new();
         for (source, note) in import.all_notes().filter(|(_, note)| note.closes) {
@@ -50,7 +50,7 @@ impl<'a> ClosedRules<'a> {
     }
 
     /// How much of a route works at the ports of one parent.
-    pub(super) fn acceptance(&self, route: &RouteState, parent: &Parent) -> Acceptance {
+    pub(super) fn acceptance(&self, route: &RouteState, parent: &RouteParent) -> Acceptance {
         let mut reasons = Vec::new();
         let mut has_working_rule = false;
 
@@ -70,7 +70,7 @@ impl<'a> ClosedRules<'a> {
                 let note = if is_whole { None } else { self.closed.get(source.as_str()) };
                 let refusal = self.refused.get(&key);
                 has_working_rule |=
-                    (note.is_none() || is_working) && refusal.is_none_or(Refusal::is_partial);
+                    (note.is_none() || is_working) && refusal.is_none_or(RuleRefusal::is_partial);
 
                 if let Some(refusal) = refusal {
                     reasons.push(format!("Rule {} was refused: {refusal}", index + 1));

@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use http::StatusCode;
 use tokio::time::{sleep, timeout};
-use tradewind_platform::http_client::dialer::Dialer;
+use tradewind_platform::http_client::dialer::HttpDialer;
 
 use super::kubeconfig;
-use crate::console::failure::Failure;
-use crate::sync::api::{Api, Refused, Token};
+use crate::console::failure::CommandFailure;
+use crate::sync::api::{Api, ApiRequestError, TokenSource};
 use crate::sync::connection;
 
 /// The directory in which a pod finds the credentials of its service account.
-const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 /// How long to wait for a starting API server. The wait is bounded, because some servers never
 /// report that they are ready.
@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Finds the API server. It tries the given kubeconfig, then the cluster that this process runs in,
 /// and then `~/.kube/config`.
-pub(crate) fn find(kubeconfig: Option<&Path>) -> Result<Api, Failure> {
+pub(crate) fn find(kubeconfig: Option<&Path>) -> Result<Api, CommandFailure> {
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     if let Some(path) = kubeconfig {
         return kubeconfig::api(path);
@@ -31,22 +31,28 @@ pub(crate) fn find(kubeconfig: Option<&Path>) -> Result<Api, Failure> {
     if let Some(host) = variable("KUBERNETES_SERVICE_HOST")
         && let Some(port) = variable("KUBERNETES_SERVICE_PORT")
     {
-        let port: u16 =
-            port.parse().map_err(|_| Failure::usage("KUBERNETES_SERVICE_PORT is no port"))?;
+        let port: u16 = port
+            .parse()
+            .map_err(|_| CommandFailure::usage("KUBERNETES_SERVICE_PORT is no port"))?;
 
-        let account = Path::new(ACCOUNT);
+        let account = Path::new(SERVICE_ACCOUNT_DIR);
         let server_ca = kubeconfig::read(&account.join("ca.crt"))?;
-        let dialer =
-            Dialer { tls: Some(connection::tls(Some(&server_ca), None)?), ..Dialer::default() };
+        let dialer = HttpDialer {
+            tls: Some(connection::tls(Some(&server_ca), None)?),
+            ..HttpDialer::default()
+        };
         let host = if host.contains(':') { format!("[{host}]") } else { host };
-        let token = Token::File(account.join("token"));
+        let token = TokenSource::File(account.join("token"));
         return Ok(Api::new(dialer, format!("https://{host}:{port}"), token));
     }
 
     let home = variable("HOME").map(|home| Path::new(&home).join(".kube/config"));
     match home.filter(|path| path.exists()) {
         Some(path) => kubeconfig::api(&path),
-        None => Err(Failure::usage("no cluster of Kubernetes is named").next("--kubeconfig FILE")),
+        None => {
+            Err(CommandFailure::usage("no cluster of Kubernetes is named")
+                .next("--kubeconfig FILE"))
+        }
     }
 }
 
@@ -63,8 +69,8 @@ pub(super) async fn wait_until_started(api: &Api) {
     drop(timeout(START_TIMEOUT, started).await);
 }
 
-/// Converts a failed request to the API server into a `Failure`, with advice that fits the cause.
-pub(super) fn failure(what: &str, refused: &Refused) -> Failure {
+/// Converts a failed request to the API server into a `CommandFailure`, with advice that fits the cause.
+pub(super) fn failure(what: &str, refused: &ApiRequestError) -> CommandFailure {
     let next = match refused.status {
         _ if refused.is_of_plugin => {
             "install the kubeconfig's exec plugin or sign in with it, until `kubectl get namespace \
@@ -82,5 +88,5 @@ pub(super) fn failure(what: &str, refused: &Refused) -> Failure {
         }
     };
 
-    Failure::failed(what).evidence(refused.why.clone()).next(next)
+    CommandFailure::failed(what).evidence(refused.why.clone()).next(next)
 }

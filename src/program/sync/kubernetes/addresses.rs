@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use serde_json::{Value, json};
 use tradewind_import::kubernetes::api::object::{Key, Object, Service};
 use tradewind_import::kubernetes::api::status::StatusAddress;
-use tradewind_import::kubernetes::{Cluster, Served};
+use tradewind_import::kubernetes::{Cluster, ServedObjects};
 
 use super::patch::Patch;
 
@@ -22,19 +22,19 @@ const MAX_ADDRESSES: usize = 16;
 #[derive(Clone, Debug)]
 pub(crate) enum Publish {
     Service { namespace: String, name: String },
-    Addresses(Vec<Address>),
+    Addresses(Vec<PublishedAddress>),
 }
 
 /// An address at which clients reach the nodes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Address {
+pub(crate) enum PublishedAddress {
     Ip(IpAddr),
     Hostname(String),
 }
 
 impl Publish {
     /// Returns the sorted addresses, or `None` if the Service does not exist.
-    pub(super) fn addresses(&self, cluster: &Cluster) -> Option<Vec<Address>> {
+    pub(super) fn addresses(&self, cluster: &Cluster) -> Option<Vec<PublishedAddress>> {
         match self {
             Publish::Addresses(addresses) => Some(in_order(addresses.iter().cloned())),
             Publish::Service { namespace, name } => cluster.find(namespace, name).map(of_service),
@@ -42,33 +42,33 @@ impl Publish {
     }
 }
 
-fn in_order(addresses: impl Iterator<Item = Address>) -> Vec<Address> {
+fn in_order(addresses: impl Iterator<Item = PublishedAddress>) -> Vec<PublishedAddress> {
     BTreeSet::from_iter(addresses).into_iter().take(MAX_ADDRESSES).collect()
 }
 
-impl Address {
+impl PublishedAddress {
     /// Reads an IP address or a host name, without a port.
-    pub(crate) fn parse(text: &str) -> Option<Address> {
+    pub(crate) fn parse(text: &str) -> Option<PublishedAddress> {
         if let Ok(ip) = text.parse() {
-            return Some(Address::Ip(ip));
+            return Some(PublishedAddress::Ip(ip));
         }
 
         let name = text.trim_end_matches('.').to_ascii_lowercase();
         let is_valid = rustls::pki_types::DnsName::try_from(name.as_str()).is_ok();
-        (is_valid && !name.contains('_')).then_some(Address::Hostname(name))
+        (is_valid && !name.contains('_')).then_some(PublishedAddress::Hostname(name))
     }
 
     fn for_ingress(&self) -> Value {
         match self {
-            Address::Ip(ip) => json!({ "ip": ip.to_string() }),
-            Address::Hostname(name) => json!({ "hostname": name }),
+            PublishedAddress::Ip(ip) => json!({ "ip": ip.to_string() }),
+            PublishedAddress::Hostname(name) => json!({ "hostname": name }),
         }
     }
 
     fn for_gateway(&self) -> Value {
         match self {
-            Address::Ip(ip) => json!({ "type": "IPAddress", "value": ip.to_string() }),
-            Address::Hostname(name) => json!({ "type": "Hostname", "value": name }),
+            PublishedAddress::Ip(ip) => json!({ "type": "IPAddress", "value": ip.to_string() }),
+            PublishedAddress::Hostname(name) => json!({ "type": "Hostname", "value": name }),
         }
     }
 }
@@ -80,16 +80,16 @@ impl Address {
 /// clients to a 403.
 pub(super) fn patches(
     cluster: &Cluster,
-    served: &Served<'_>,
+    served: &ServedObjects<'_>,
     closed: &BTreeSet<&str>,
-    addresses: &[Address],
+    addresses: &[PublishedAddress],
 ) -> Vec<Patch> {
     let served_elsewhere = &served.with_other_address;
     let gateways = served.gateways.iter().map(|it| &it.key);
     let served: BTreeSet<&Key> =
         served.ingresses.iter().map(|it| &it.key).chain(gateways).collect();
-    let for_ingresses: Vec<Value> = addresses.iter().map(Address::for_ingress).collect();
-    let for_gateways: Vec<Value> = addresses.iter().map(Address::for_gateway).collect();
+    let for_ingresses: Vec<Value> = addresses.iter().map(PublishedAddress::for_ingress).collect();
+    let for_gateways: Vec<Value> = addresses.iter().map(PublishedAddress::for_gateway).collect();
 
     let hides_entrances = cluster.hides_entrances();
     let mut patches = Vec::new();
@@ -129,14 +129,14 @@ pub(super) fn patches(
 
 /// Returns the patch that publishes a Gateway's own addresses, or `None` if its status is up to
 /// date.
-pub(super) fn own_patch(gateway: &Object, addresses: &[Address]) -> Option<Patch> {
-    let ours: Value = addresses.iter().map(Address::for_gateway).collect();
+pub(super) fn own_patch(gateway: &Object, addresses: &[PublishedAddress]) -> Option<Patch> {
+    let ours: Value = addresses.iter().map(PublishedAddress::for_gateway).collect();
     (!are_same(&gateway.status.addresses, addresses))
         .then(|| patch(gateway, json!({ "addresses": ours })))
 }
 
-fn are_same(held: &[StatusAddress], addresses: &[Address]) -> bool {
-    held.iter().map(|it| Address::parse(it.text())).eq(addresses.iter().cloned().map(Some))
+fn are_same(held: &[StatusAddress], addresses: &[PublishedAddress]) -> bool {
+    held.iter().map(|it| PublishedAddress::parse(it.text())).eq(addresses.iter().cloned().map(Some))
 }
 
 fn patch(object: &Object, status: Value) -> Patch {
@@ -152,7 +152,7 @@ fn is_written_by_sync(object: &Object) -> bool {
 
 /// Returns the addresses at which clients reach a Service. Cluster IPs are used only if the Service
 /// has no external address and is not waiting for a load balancer.
-pub(super) fn of_service(service: &Service) -> Vec<Address> {
+pub(super) fn of_service(service: &Service) -> Vec<PublishedAddress> {
     let spec = &service.spec;
     let balancers = service.status.load_balancer.ingress.iter().map(StatusAddress::text);
     let mut all: Vec<&str> =
@@ -163,5 +163,5 @@ pub(super) fn of_service(service: &Service) -> Vec<Address> {
     } else if all.is_empty() && spec.r#type != "LoadBalancer" {
         all.extend(spec.cluster_ips.iter().map(String::as_str).filter(|ip| *ip != "None"));
     }
-    in_order(all.into_iter().filter_map(Address::parse))
+    in_order(all.into_iter().filter_map(PublishedAddress::parse))
 }

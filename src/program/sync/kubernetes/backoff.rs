@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use http::StatusCode;
 
-use crate::sync::api::Refused;
+use crate::sync::api::ApiRequestError;
 
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(16);
@@ -19,7 +19,7 @@ impl Backoff {
     /// Returns the pause before the next attempt. The pause doubles while the server is overloaded
     /// or forbids the request. It stays short after other failures, so that pod addresses are
     /// updated as soon as the server is back.
-    pub(super) fn after(&mut self, refused: &Refused) -> Duration {
+    pub(super) fn after(&mut self, refused: &ApiRequestError) -> Duration {
         self.0 = match refused.status {
             Some(StatusCode::TOO_MANY_REQUESTS | StatusCode::FORBIDDEN) => {
                 (self.0 * 2).clamp(FIRST_PAUSE, MAX_PAUSE)
@@ -39,9 +39,9 @@ mod tests {
 
     #[test]
     fn pauses_grow_only_while_the_server_is_overloaded() {
-        let lost = Refused::lost("");
-        let busy = Refused { status: Some(StatusCode::TOO_MANY_REQUESTS), ..lost.clone() };
-        let asking = Refused { retry_after: Some(Duration::from_secs(40)), ..busy.clone() };
+        let lost = ApiRequestError::lost("");
+        let busy = ApiRequestError { status: Some(StatusCode::TOO_MANY_REQUESTS), ..lost.clone() };
+        let asking = ApiRequestError { retry_after: Some(Duration::from_secs(40)), ..busy.clone() };
         let mut backoff = Backoff::default();
         for (refused, seconds) in [
             (&busy, 1),

@@ -33,7 +33,7 @@ pub(super) type Content = Result<CertificatePair, String>;
 
 /// The certificates to upload to the orchestrator and to remove from it.
 #[derive(Default)]
-pub(super) struct Plan<'a> {
+pub(super) struct CertificatePlan<'a> {
     pub(super) uploads: Vec<(&'a SecretName, &'a CertificatePair, Vec<String>)>,
     /// The host names whose certificates are removed, grouped by the source of the upload.
     pub(super) removals: BTreeMap<&'a str, Vec<String>>,
@@ -72,7 +72,7 @@ pub(super) fn plan<'a>(
     held: &'a [UploadRow],
     prefix: &str,
     now: WallTime,
-) -> Plan<'a> {
+) -> CertificatePlan<'a> {
     let own = format!("{prefix}secret/");
     let mut by_source: BTreeMap<&str, BTreeMap<&str, &UploadRow>> = BTreeMap::new();
     for row in held.iter().filter(|row| row.source.starts_with(&own)) {
@@ -80,7 +80,7 @@ pub(super) fn plan<'a>(
     }
 
     // Decide which host names each Secret is served for.
-    let mut plan = Plan::default();
+    let mut plan = CertificatePlan::default();
     let mut owners: BTreeMap<String, &str> = BTreeMap::new();
     let mut wanted: BTreeMap<&SecretName, BTreeSet<String>> = BTreeMap::new();
     for reference in references {
@@ -143,7 +143,7 @@ pub(super) fn plan<'a>(
     plan
 }
 
-impl<'a> Plan<'a> {
+impl<'a> CertificatePlan<'a> {
     pub(super) fn add_fault(&mut self, secret: &SecretName, why: &str) {
         let message = format!("the Secret {}/{} cannot be used: {why}", secret.0, secret.1);
         self.faults.insert(secret.clone(), message);

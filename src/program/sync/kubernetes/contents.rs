@@ -12,31 +12,31 @@ use tradewind_import::kubernetes::api::object::{AnyObject, Key};
 
 use super::backoff::Backoff;
 use super::resources::object_path;
-use super::watch::Change;
-use crate::sync::api::{Api, Refused};
+use super::watch::ObjectChange;
+use crate::sync::api::{Api, ApiRequestError};
 
 /// The timeout for reading one object. Updates of pod addresses wait for these reads.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
-pub(super) struct Contents {
+pub(super) struct ContentFetcher {
     /// The metadata of all objects, which the caller keeps up to date.
     pub(super) index: Cluster,
     /// The version that the index had when each object was read.
     read_at: BTreeMap<Key, Option<String>>,
     /// Why an object was not read, and when the next attempt is due.
-    failure: Option<(Refused, Instant)>,
+    failure: Option<(ApiRequestError, Instant)>,
     backoff: Backoff,
 }
 
-impl Contents {
-    pub(super) fn failure(&self) -> Option<&Refused> {
+impl ContentFetcher {
+    pub(super) fn failure(&self) -> Option<&ApiRequestError> {
         self.failure.as_ref().map(|(refused, _)| refused)
     }
 
     /// Fetches the `needed` objects that are new or have changed. Returns them together with
     /// removals for the objects that are deleted or no longer needed.
-    pub(super) async fn changes(&mut self, api: &Api, needed: &BTreeSet<Key>) -> Vec<Change> {
+    pub(super) async fn changes(&mut self, api: &Api, needed: &BTreeSet<Key>) -> Vec<ObjectChange> {
         let existing = needed
             .iter()
             .filter_map(|(kind, namespace, name)| self.index.get(kind, namespace, name));
@@ -44,25 +44,27 @@ impl Contents {
             existing.map(|it| (&it.key, &it.metadata.resource_version)).collect();
 
         let gone = self.read_at.keys().filter(|key| !versions.contains_key(key));
-        let mut changes: Vec<Change> = gone.cloned().map(Change::Removed).collect();
+        let mut changes: Vec<ObjectChange> = gone.cloned().map(ObjectChange::Removed).collect();
         self.read_at.retain(|key, _| versions.contains_key(key));
 
         if self.failure.as_ref().is_some_and(|(_, due)| Instant::now() < *due) {
             return changes;
         }
 
-        let mut failure: Option<Refused> = None;
+        let mut failure: Option<ApiRequestError> = None;
         for (key, version) in versions {
             if self.read_at.get(key) == Some(version)
-                || failure.as_ref().is_some_and(Refused::affects_all)
+                || failure.as_ref().is_some_and(ApiRequestError::affects_all)
             {
                 continue;
             }
 
             let read = timeout(READ_TIMEOUT, api.get(&object_path(key))).await;
-            match read.unwrap_or_else(|_| Err(Refused::lost("the API server does not respond"))) {
+            match read
+                .unwrap_or_else(|_| Err(ApiRequestError::lost("the API server does not respond")))
+            {
                 Ok(body) => {
-                    changes.extend(AnyObject::of_kind(&key.0, body).map(Change::Put));
+                    changes.extend(AnyObject::of_kind(&key.0, body).map(ObjectChange::Put));
                     self.read_at.insert(key.clone(), version.clone());
                 }
                 // The watch is about to report that the object was deleted.

@@ -8,25 +8,27 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tradewind_import::choices::Choices;
 use tradewind_import::kubernetes::api::object::Key;
-use tradewind_import::kubernetes::{Cluster, Condition, SecretName, Served, TlsReference};
+use tradewind_import::kubernetes::{
+    Cluster, RouteCondition, SecretName, ServedObjects, TlsReference,
+};
 use tradewind_import::missing::Note;
 use tradewind_model::moment::WallTime;
 
 use super::addresses::{self, Publish};
 use super::certificates::CheckedSecrets;
 use super::gateway_addresses::{self, NOT_ASSIGNED};
-use super::gateway_services::plan::Plan;
+use super::gateway_services::plan::ServicePlan;
 use super::gateway_services::{GatewayServices, writer};
 use super::gateway_verdicts;
-use super::outcome::Outcome;
+use super::outcome::SyncOutcome;
 use super::patch::Patch;
 use super::secrets::{References, SecretSync};
 use super::status_writer::StatusWriter;
 use super::warnings::closed_objects;
-use super::watch::Change;
-use crate::console::failure::Failure;
+use super::watch::ObjectChange;
+use crate::console::failure::CommandFailure;
 use crate::sync::api::Api;
-use crate::sync::prefix::{Prefix, SharedPrefix};
+use crate::sync::prefix::{PrefixWriter, SharedPrefix};
 
 /// The duties that the flags ask for.
 #[derive(Clone, Debug, Default)]
@@ -44,15 +46,15 @@ pub(super) struct RunningDuties {
     /// The TLS Secrets that served objects refer to. `None` until the objects are known.
     references: watch::Sender<Option<References>>,
     checked: watch::Receiver<CheckedSecrets>,
-    plans: watch::Sender<Plan>,
-    failures: watch::Receiver<writer::Failures>,
+    plans: watch::Sender<ServicePlan>,
+    failures: watch::Receiver<writer::ServiceFailures>,
     /// The reason for a missing address that was logged last.
     logged: String,
 }
 
 impl Duties {
     /// Refuses `--secrets` if private keys would travel in clear text.
-    pub(crate) fn check(&self, prefix: &Prefix) -> Result<(), Failure> {
+    pub(crate) fn check(&self, prefix: &PrefixWriter) -> Result<(), CommandFailure> {
         if self.serves_secrets { prefix.shared().client.check_encrypted() } else { Ok(()) }
     }
 
@@ -61,15 +63,15 @@ impl Duties {
         &self,
         api: &Api,
         prefix: &SharedPrefix,
-        changes: &mpsc::Sender<Change>,
+        changes: &mpsc::Sender<ObjectChange>,
         now: fn() -> WallTime,
         tasks: &mut JoinSet<()>,
     ) -> RunningDuties {
         let (patches, newest_patches) = watch::channel(Vec::new());
         let (references, newest_references) = watch::channel(None);
         let (newest_checked, checked) = watch::channel(CheckedSecrets::default());
-        let (plans, newest_plans) = watch::channel(Plan::default());
-        let (newest_failures, failures) = watch::channel(writer::Failures::default());
+        let (plans, newest_plans) = watch::channel(ServicePlan::default());
+        let (newest_failures, failures) = watch::channel(writer::ServiceFailures::default());
 
         if self.gateway_services.is_some() {
             tasks.spawn(writer::run(api.clone(), newest_plans, newest_failures, changes.clone()));
@@ -118,15 +120,15 @@ impl RunningDuties {
 
     /// Sends the current objects to the tasks, and records the problems of the Gateways' Services
     /// and the TLS references in `outcome`.
-    pub(super) fn update(&mut self, cluster: &Cluster, outcome: &mut Outcome, now: WallTime) {
+    pub(super) fn update(&mut self, cluster: &Cluster, outcome: &mut SyncOutcome, now: WallTime) {
         if let Duties { publish: None, gateway_services: None, serves_secrets: false, .. } =
             self.duties
         {
             return;
         }
 
-        let served = Served::of(cluster, &outcome.gateways.choices);
-        let mut patches = self.keep_services(cluster, outcome, now);
+        let served = ServedObjects::of(cluster, &outcome.gateways.choices);
+        let mut patches = self.reconcile_services(cluster, outcome, now);
         patches.extend(self.publish(cluster, &served, outcome));
         self.patches.send_replace(patches);
 
@@ -149,7 +151,12 @@ impl RunningDuties {
 
     /// Sends the plan for the Services of Gateways to its writer. Returns the status patches for
     /// the Gateways whose address works.
-    fn keep_services(&self, cluster: &Cluster, outcome: &mut Outcome, now: WallTime) -> Vec<Patch> {
+    fn reconcile_services(
+        &self,
+        cluster: &Cluster,
+        outcome: &mut SyncOutcome,
+        now: WallTime,
+    ) -> Vec<Patch> {
         let Some(services) = &self.duties.gateway_services else { return Vec::new() };
         let plan = services.plan(cluster, &outcome.gateways.choices, now);
         outcome.unreachable.clone_from(&plan.obstacles);
@@ -158,7 +165,7 @@ impl RunningDuties {
         let failures = self.failures.borrow().clone();
         for (name, why) in failures.gateways.iter().filter(|it| plan.writes.contains_key(it.0)) {
             let message = format!("its Service cannot be written: {why}");
-            outcome.unreachable.insert(name.clone(), Condition::fails(NOT_ASSIGNED, message));
+            outcome.unreachable.insert(name.clone(), RouteCondition::fails(NOT_ASSIGNED, message));
         }
         if let Some(why) = failures.anchor
             && plan.anchor.is_some()
@@ -182,7 +189,7 @@ impl RunningDuties {
             }
 
             let service = services.service_of(gateway, cluster);
-            match gateway_addresses::working(gateway, service, cluster, outcome) {
+            match gateway_addresses::working_addresses(gateway, service, cluster, outcome) {
                 Ok(own) => patches.extend(addresses::own_patch(gateway, &own)),
                 Err(condition) => drop(outcome.unreachable.insert(gateway.full_name(), condition)),
             }
@@ -191,7 +198,12 @@ impl RunningDuties {
     }
 
     /// The patches for the objects at the shared address.
-    fn publish(&mut self, cluster: &Cluster, served: &Served<'_>, outcome: &Outcome) -> Vec<Patch> {
+    fn publish(
+        &mut self,
+        cluster: &Cluster,
+        served: &ServedObjects<'_>,
+        outcome: &SyncOutcome,
+    ) -> Vec<Patch> {
         let Some(publish) = &self.duties.publish else { return Vec::new() };
         let found = publish.addresses(cluster);
 

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use tradewind_import::choices::Choices;
 use tradewind_import::kubernetes::api::object::{Gateway, IngressClass};
-use tradewind_import::kubernetes::{Cluster, Gateways, Served, is_named};
+use tradewind_import::kubernetes::{Cluster, Gateways, ServedObjects, is_named};
 
 use super::gateway_choice::{has_private_mark, was_not_chosen};
 use super::gateway_classes;
@@ -19,8 +19,8 @@ use super::gateway_classes;
 /// The entrances that this process serves.
 pub(super) struct Entrances {
     flags: Choices,
-    gateways: Selection,
-    classes: Selection,
+    gateways: EntranceSelection,
+    classes: EntranceSelection,
     /// The value of `Choices::mixed_gateways`. A Gateway stays in this set even if it is deleted
     /// and created again.
     mixed_gateways: BTreeSet<String>,
@@ -28,7 +28,7 @@ pub(super) struct Entrances {
 
 /// The choice among the entrances of one kind.
 #[derive(Default)]
-struct Selection {
+struct EntranceSelection {
     served: BTreeSet<String>,
     /// The entrances that the last update did not serve. They are not chosen automatically when
     /// they become the only entrance.
@@ -39,8 +39,8 @@ impl Entrances {
     pub(super) fn new(flags: Choices) -> Entrances {
         Entrances {
             flags,
-            gateways: Selection::default(),
-            classes: Selection::default(),
+            gateways: EntranceSelection::default(),
+            classes: EntranceSelection::default(),
             mixed_gateways: BTreeSet::new(),
         }
     }
@@ -67,7 +67,7 @@ impl Entrances {
                 &class_names.collect(),
                 &BTreeSet::new(),
                 &flags.ingress_classes,
-                || Served::published_classes(cluster),
+                || ServedObjects::published_classes(cluster),
             ),
             are_final: true,
             mixed_gateways: mixed_gateways.clone(),
@@ -78,7 +78,7 @@ impl Entrances {
     /// Whether Gateways or ingress classes exist but none is served. Another replica may have
     /// chosen one in the meantime.
     pub(super) fn is_undecided(&self) -> bool {
-        let is_open = |it: &Selection| it.served.is_empty() && !it.left_out.is_empty();
+        let is_open = |it: &EntranceSelection| it.served.is_empty() && !it.left_out.is_empty();
         is_open(&self.classes) || is_open(&self.gateways) && !self.flags.has_gateway_services
     }
 
@@ -119,7 +119,7 @@ impl Entrances {
     }
 }
 
-impl Selection {
+impl EntranceSelection {
     /// Updates the selection among `names`. Returns the served names, followed by the flags that
     /// match no name. An entrance in `marked` can be chosen only by a flag.
     fn update(

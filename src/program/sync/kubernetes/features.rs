@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tradewind_import::kubernetes::Cluster;
 use tradewind_import::kubernetes::api::object::Object;
 
-use super::outcome::Outcome;
+use super::outcome::SyncOutcome;
 use super::patch::Patch;
 
 const ALWAYS: &str = "BackendTLSPolicy GatewayHTTPListenerIsolation GRPCRoute \
@@ -27,7 +27,7 @@ const WITH_SERVICES: &str = "GatewayAddressEmpty GatewayPort8080 GatewayStaticAd
     HTTPRouteParentRefPort ListenerSet TCPRoute";
 const WITH_SERVICES_AND_SECRETS: &str = "Gateway TLSRouteModeMixed TLSRouteModeTerminate";
 
-pub(super) fn patch(class: &Object, cluster: &Cluster, outcome: &Outcome) -> Option<Patch> {
+pub(super) fn patch(class: &Object, cluster: &Cluster, outcome: &SyncOutcome) -> Option<Patch> {
     let choices = &outcome.gateways.choices;
     let lists = [
         (ALWAYS, true),

@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 use tokio::sync::watch::{Sender, channel};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-use tradewind_import::choices::gateway_verdict::Verdict;
+use tradewind_import::choices::gateway_verdict::GatewayVerdict;
 use tradewind_import::kubernetes::Cluster;
 use tradewind_import::kubernetes::api::object::Object;
 use tradewind_model::moment::WallTime;
@@ -17,22 +17,22 @@ use super::duties::RunningDuties;
 use super::entrances::Entrances;
 use super::events::{self, Events};
 use super::objects::Objects;
-use super::outcome::Outcome;
+use super::outcome::SyncOutcome;
 use super::patch::{Patch, are_applied};
 use super::resources::{LISTENER_SETS, RESOURCES, SECRETS, TCP_ROUTES};
 use super::status::patches;
 use super::status_writer::StatusWriter;
 use super::translator::Due;
 use super::warnings::Warnings;
-use super::watch::{Change, watch};
+use super::watch::{ObjectChange, watch};
 use super::{Kubernetes, access};
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::output::time;
 use crate::sync::api::Api;
-use crate::sync::health::Activity;
-use crate::sync::prefix::{Compared, NotWritten, Prefix};
+use crate::sync::health::SyncActivity;
+use crate::sync::prefix::{ComparedRules, NotWritten, PrefixWriter};
 
-struct Follower {
+struct ClusterFollower {
     api: Api,
     objects: Objects,
     entrances: Entrances,
@@ -57,14 +57,18 @@ struct Follower {
 struct Reliance {
     lacks_nginx_config_map: bool,
     mixed_gateways: BTreeSet<String>,
-    verdicts: BTreeMap<String, Verdict>,
+    verdicts: BTreeMap<String, GatewayVerdict>,
 }
 
 impl Kubernetes {
     /// Keeps the rules in sync with the objects of the cluster. Returns when a write is refused for
     /// good, for example because the prefix belongs to another source.
-    pub(crate) async fn follow(&self, prefix: &mut Prefix, now: fn() -> WallTime) -> Failure {
-        let (sender, mut changes) = mpsc::channel(CHANGES);
+    pub(crate) async fn follow(
+        &self,
+        prefix: &mut PrefixWriter,
+        now: fn() -> WallTime,
+    ) -> CommandFailure {
+        let (sender, mut changes) = mpsc::channel(MAX_QUEUED_CHANGES);
         let mut tasks = JoinSet::new();
         let mut follower = self.start(prefix, &sender, now, &mut tasks);
 
@@ -89,7 +93,7 @@ impl Kubernetes {
                 Ok(pause) => pause,
                 Err(NotWritten::Refused(failure)) => return failure,
                 Err(NotWritten::Failed(failure)) => {
-                    prefix.shared().health.fails(Activity::Updating, &failure);
+                    prefix.shared().health.record_failure(SyncActivity::Updating, &failure);
                     let why = failure.summary();
                     if why != logged {
                         tracing::warn!(why, "rules cannot be written yet");
@@ -104,11 +108,11 @@ impl Kubernetes {
 
     fn start(
         &self,
-        prefix: &Prefix,
-        changes: &mpsc::Sender<Change>,
+        prefix: &PrefixWriter,
+        changes: &mpsc::Sender<ObjectChange>,
         now: fn() -> WallTime,
         tasks: &mut JoinSet<()>,
-    ) -> Follower {
+    ) -> ClusterFollower {
         let mut watched = RESOURCES.to_vec();
         let has_services = self.choices.has_gateway_services;
         if self.duties.serves_secrets {
@@ -140,7 +144,7 @@ impl Kubernetes {
 
         let mut cluster = Cluster::for_controller(Some(self.controller.clone()));
         cluster.allows_external_names = self.allows_external_names;
-        Follower {
+        ClusterFollower {
             api: self.api.clone(),
             objects: Objects::new(cluster, &watched),
             entrances: Entrances::new(self.choices.clone()),
@@ -156,10 +160,11 @@ impl Kubernetes {
     }
 }
 
-impl Follower {
-    fn apply(&mut self, change: Change) -> Due {
+impl ClusterFollower {
+    fn apply(&mut self, change: ObjectChange) -> Due {
         let is_for_duties = change.key().is_some_and(|key| self.duties.depend_on(key));
-        let is_expected = matches!(&change, Change::Put(object) if self.has_wanted_status(object));
+        let is_expected =
+            matches!(&change, ObjectChange::Put(object) if self.has_wanted_status(object));
         match self.objects.apply(change) {
             Due::Statuses if is_expected => Due::Nothing,
             due if is_for_duties => due.max(Due::Statuses),
@@ -177,13 +182,13 @@ impl Follower {
     }
 
     /// Writes the rules whose endpoints have changed. Returns whether nothing else remains to be done.
-    async fn update_endpoints(&mut self, prefix: &mut Prefix) -> Result<bool, NotWritten> {
+    async fn update_endpoints(&mut self, prefix: &mut PrefixWriter) -> Result<bool, NotWritten> {
         let Some(outcome) = self.objects.refresh() else { return Ok(false) };
-        Ok(write_rules(prefix, outcome).await? == Compared::Changed)
+        Ok(write_rules(prefix, outcome).await? == ComparedRules::Changed)
     }
 
     /// Writes the rules and the statuses, and returns the delay until the next update.
-    async fn update(&mut self, prefix: &mut Prefix) -> Result<Duration, NotWritten> {
+    async fn update(&mut self, prefix: &mut PrefixWriter) -> Result<Duration, NotWritten> {
         if !self.objects.are_listed() {
             return Ok(RESYNC_INTERVAL);
         }
@@ -199,9 +204,9 @@ impl Follower {
 
         let unread = self.objects.fetch(&self.api, &choices).await;
         match &unread {
-            None => health.works(Activity::Fetching),
-            Some(refused) => health.fails(
-                Activity::Fetching,
+            None => health.record_success(SyncActivity::Fetching),
+            Some(refused) => health.record_failure(
+                SyncActivity::Fetching,
                 &access::failure("a ConfigMap or Secret cannot be read", refused),
             ),
         }
@@ -236,8 +241,8 @@ impl Follower {
         let now = (self.now)();
         self.duties.update(cluster, outcome, now);
         let warnings = Warnings::of(cluster, outcome);
-        health.warn(Activity::Updating, warnings.for_check());
-        health.works(Activity::Updating);
+        health.warn(SyncActivity::Updating, warnings.for_check());
+        health.record_success(SyncActivity::Updating);
         self.events.send_replace(events::events(cluster, &warnings, now));
 
         self.pending = if is_in_force { None } else { self.pending.or(Some(now)) };
@@ -261,9 +266,9 @@ impl Follower {
 /// Waits up to `timeout` for a change, and returns it in a batch with the changes that follow it
 /// closely.
 pub(super) async fn next_batch(
-    changes: &mut mpsc::Receiver<Change>,
+    changes: &mut mpsc::Receiver<ObjectChange>,
     timeout: Duration,
-) -> Vec<Change> {
+) -> Vec<ObjectChange> {
     let Ok(Some(first)) = tokio::time::timeout(timeout, changes.recv()).await else {
         return Vec::new();
     };
@@ -278,17 +283,20 @@ pub(super) async fn next_batch(
     batch
 }
 
-async fn write_rules(prefix: &mut Prefix, outcome: &mut Outcome) -> Result<Compared, NotWritten> {
+async fn write_rules(
+    prefix: &mut PrefixWriter,
+    outcome: &mut SyncOutcome,
+) -> Result<ComparedRules, NotWritten> {
     let compared = prefix.keep_changed(&outcome.import, outcome.unwritten.take()).await?;
     outcome.unwritten = Some(BTreeSet::new());
-    if compared == Compared::All {
+    if compared == ComparedRules::All {
         outcome.refused = prefix.refused_sources(&outcome.import);
     }
     Ok(compared)
 }
 
 /// The capacity of the channel for changes of objects.
-const CHANGES: usize = 1_024;
+const MAX_QUEUED_CHANGES: usize = 1_024;
 /// The pause that ends a batch. The changes of one `kubectl apply` arrive within this time of each
 /// other.
 const BATCH_WINDOW: Duration = Duration::from_millis(50);

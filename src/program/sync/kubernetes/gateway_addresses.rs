@@ -1,12 +1,12 @@
 //! Whether a Gateway has the address that it asks for, and whether its own address works.
 
-use tradewind_import::choices::gateway_verdict::{Obstacle, Place};
+use tradewind_import::choices::gateway_verdict::{GatewayObstacle, GatewayPlace};
 use tradewind_import::kubernetes::api::object::{Gateway, Service};
-use tradewind_import::kubernetes::{Cluster, Condition};
+use tradewind_import::kubernetes::{Cluster, RouteCondition};
 
-use super::addresses::{Address, of_service};
+use super::addresses::{PublishedAddress, of_service};
 use super::listener_status::PENDING;
-use super::outcome::Outcome;
+use super::outcome::SyncOutcome;
 
 pub(super) const NOT_ASSIGNED: &str = "AddressNotAssigned";
 
@@ -14,24 +14,28 @@ pub(super) const NOT_ASSIGNED: &str = "AddressNotAssigned";
 /// `actual`.
 pub(super) fn missing_address(
     gateway: &Gateway,
-    actual: &[Address],
-    place: Place,
-) -> Option<Obstacle> {
-    let is_own = place != Place::ByFlags;
+    actual: &[PublishedAddress],
+    place: GatewayPlace,
+) -> Option<GatewayObstacle> {
+    let is_own = place != GatewayPlace::ByFlags;
     let mut wanted = Vec::new();
     for address in gateway.spec.addresses.iter() {
         let kind = address.r#type.as_deref().unwrap_or("IPAddress");
         if kind != "IPAddress" && (kind != "Hostname" || is_own && !address.value.is_empty()) {
             let message = format!("an address of the type {kind} cannot be requested");
-            return Some(Obstacle::Refused(Condition::fails("UnsupportedAddress", message)));
+            return Some(GatewayObstacle::Refused(RouteCondition::fails(
+                "UnsupportedAddress",
+                message,
+            )));
         }
         if !address.value.is_empty() {
             wanted.push(&address.value);
         }
     }
 
-    let missing =
-        wanted.iter().find(|it| Address::parse(it).is_none_or(|it| !actual.contains(&it)))?;
+    let missing = wanted
+        .iter()
+        .find(|it| PublishedAddress::parse(it).is_none_or(|it| !actual.contains(&it)))?;
     let (reason, why) = match (is_own, actual.is_empty()) {
         (true, _) if wanted.len() > 1 => {
             ("AddressNotUsable", "a Service can ask for only one address")
@@ -49,26 +53,26 @@ pub(super) fn missing_address(
     };
 
     let message = format!("it asks for {missing}, but {why}");
-    Some(Obstacle::MissingAddress(Condition::fails(reason, message)))
+    Some(GatewayObstacle::MissingAddress(RouteCondition::fails(reason, message)))
 }
 
 /// Returns the addresses of a Gateway's Service once they reach the Gateway's rules. Until then,
 /// the error is the Gateway's `Programmed` condition.
-pub(super) fn working(
+pub(super) fn working_addresses(
     gateway: &Gateway,
     service: Option<&Service>,
     cluster: &Cluster,
-    outcome: &Outcome,
-) -> Result<Vec<Address>, Condition> {
+    outcome: &SyncOutcome,
+) -> Result<Vec<PublishedAddress>, RouteCondition> {
     let name = gateway.full_name();
     if let Some(problem) = outcome.address_problem(&name) {
         return Err(problem);
     }
 
-    let service = service.ok_or(Condition::fails(NOT_ASSIGNED, "it has no Service yet"))?;
+    let service = service.ok_or(RouteCondition::fails(NOT_ASSIGNED, "it has no Service yet"))?;
     let addresses = of_service(service);
     if addresses.is_empty() {
-        return Err(Condition::fails(
+        return Err(RouteCondition::fails(
             NOT_ASSIGNED,
             format!("{} has no address yet", service.source()),
         ));
@@ -77,7 +81,7 @@ pub(super) fn working(
     let mapped =
         outcome.gateways.choices.mapped_listeners.range((name.clone(), 0)..=(name, u16::MAX));
     if let Some(why) = mapped.flat_map(|(_, port)| port).find_map(|it| outcome.port_refusal(it)) {
-        return Err(Condition::fails(PENDING, why));
+        return Err(RouteCondition::fails(PENDING, why));
     }
 
     let is_ready = cluster.slices(service.namespace(), service.name()).any(|slice| {
@@ -86,7 +90,7 @@ pub(super) fn working(
     });
     if !is_ready {
         let message = format!("no ready node has the ports of {}", service.source());
-        return Err(Condition::fails(PENDING, message));
+        return Err(RouteCondition::fails(PENDING, message));
     }
 
     Ok(addresses)

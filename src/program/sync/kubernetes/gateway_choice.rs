@@ -1,9 +1,9 @@
 //! Decides whether this fleet serves a Gateway, and defines the status conditions that preserve
 //! this choice across restarts.
 
-use tradewind_import::choices::gateway_verdict::{Obstacle, Place, Verdict};
+use tradewind_import::choices::gateway_verdict::{GatewayObstacle, GatewayPlace, GatewayVerdict};
 use tradewind_import::kubernetes::api::object::Gateway;
-use tradewind_import::kubernetes::{Condition, Gateways};
+use tradewind_import::kubernetes::{Gateways, RouteCondition};
 
 const NOT_CHOSEN_REASON: &str = "NotChosen";
 /// The cause and the next step for a Gateway that no fleet serves.
@@ -24,8 +24,8 @@ pub(super) const SHARED_ADDRESS: &str = "tradewind.dev/SharedAddress";
 /// `false`.
 pub(super) const SHARED_ADDRESS_ANNOTATION: &str = "tradewind.dev/shared-address";
 
-pub(super) fn not_chosen() -> Condition {
-    Condition::fails(NOT_CHOSEN_REASON, format!("{}; {}", NOT_CHOSEN.0, NOT_CHOSEN.1))
+pub(super) fn not_chosen() -> RouteCondition {
+    RouteCondition::fails(NOT_CHOSEN_REASON, format!("{}; {}", NOT_CHOSEN.0, NOT_CHOSEN.1))
 }
 
 /// Whether a `sync` has marked a Gateway as not chosen.
@@ -51,8 +51,8 @@ pub(super) fn has_private_mark(gateway: &Gateway) -> bool {
 pub(super) fn is_unclaimed(gateway: &Gateway, gateways: &Gateways) -> bool {
     let name = gateway.full_name();
     match gateways.choices.verdict(&name).obstacle {
-        Some(Obstacle::OtherRelease) => false,
-        Some(Obstacle::UnlistedClass(_)) => gateway.status.listeners.is_empty(),
+        Some(GatewayObstacle::OtherRelease) => false,
+        Some(GatewayObstacle::UnlistedClass(_)) => gateway.status.listeners.is_empty(),
         _ => {
             let had_own_address =
                 gateway.status.conditions.iter().any(|it| it.r#type == SHARED_ADDRESS);
@@ -76,12 +76,12 @@ pub(super) fn is_served(name: &str, gateways: &Gateways) -> bool {
 /// Returns the `Accepted` condition for a Gateway that this fleet does not serve, and for its
 /// routes. A fleet that serves the Gateway overwrites it. Returns `None` if such a fleet is known
 /// to exist.
-pub(super) fn left_out(verdict: &Verdict) -> Option<Condition> {
+pub(super) fn left_out(verdict: &GatewayVerdict) -> Option<RouteCondition> {
     match &verdict.obstacle {
-        Some(Obstacle::OtherRelease) => None,
-        Some(unlisted @ Obstacle::UnlistedClass(_)) => {
-            let Condition { reason, message, .. } = unlisted.condition();
-            Some(Condition::fails(reason, format!("{message}; {}", unlisted.next_step())))
+        Some(GatewayObstacle::OtherRelease) => None,
+        Some(unlisted @ GatewayObstacle::UnlistedClass(_)) => {
+            let RouteCondition { reason, message, .. } = unlisted.condition();
+            Some(RouteCondition::fails(reason, format!("{message}; {}", unlisted.next_step())))
         }
         _ => Some(not_chosen()),
     }
@@ -90,19 +90,19 @@ pub(super) fn left_out(verdict: &Verdict) -> Option<Condition> {
 /// Returns the `SHARED_ADDRESS` condition for a Gateway with its own address. The reason
 /// `NotChosen` also keeps earlier releases from publishing the Gateway at the shared address
 /// automatically.
-pub(super) fn shared_address(place: Place) -> Option<Condition> {
+pub(super) fn shared_address(place: GatewayPlace) -> Option<RouteCondition> {
     match place {
-        Place::ByFlags => None,
-        Place::Own => {
+        GatewayPlace::ByFlags => None,
+        GatewayPlace::Own => {
             let message = "its routes are served only at its own address";
-            Some(Condition::fails(NOT_CHOSEN_REASON, message))
+            Some(RouteCondition::fails(NOT_CHOSEN_REASON, message))
         }
-        Place::OwnAndShared => {
+        GatewayPlace::OwnAndShared => {
             let message = format!(
                 "the routes that were published at the shared address stay there, until the Gateway \
                  has the annotation {SHARED_ADDRESS_ANNOTATION}: \"false\""
             );
-            Some(Condition { holds: true, reason: "StillPublished", message })
+            Some(RouteCondition { holds: true, reason: "StillPublished", message })
         }
     }
 }

@@ -4,7 +4,7 @@
 
 use tradewind_import::choices::Choices;
 use tradewind_import::kubernetes::api::object::GatewayClass;
-use tradewind_import::kubernetes::{Cluster, Condition, may_decide_access};
+use tradewind_import::kubernetes::{Cluster, RouteCondition, may_decide_access};
 
 pub(super) const INVALID_PARAMETERS: &str = "InvalidParameters";
 
@@ -31,13 +31,13 @@ pub(super) fn is_from_chart(class: &GatewayClass) -> bool {
 }
 
 /// The condition `Accepted` of a served class.
-pub(super) fn acceptance(class: &GatewayClass, choices: &Choices) -> Condition {
+pub(super) fn acceptance(class: &GatewayClass, choices: &Choices) -> RouteCondition {
     match &class.spec.parameters_ref {
         Some(parameters) if choices.has_gateway_services || may_decide_access(parameters) => {
             let message =
                 format!("the parametersRef of the GatewayClass {} is not supported", class.name());
-            Condition::fails(INVALID_PARAMETERS, message)
+            RouteCondition::fails(INVALID_PARAMETERS, message)
         }
-        _ => Condition::holds("Accepted"),
+        _ => RouteCondition::holds("Accepted"),
     }
 }

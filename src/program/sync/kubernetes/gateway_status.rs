@@ -4,17 +4,19 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 use tradewind_import::kubernetes::api::object::{Gateway, Key, ListenerSet};
-use tradewind_import::kubernetes::{Cluster, Condition, GatewayListener, Listeners, gateway_of};
+use tradewind_import::kubernetes::{
+    Cluster, GatewayListener, Listeners, RouteCondition, gateway_of,
+};
 
 use super::gateway_choice::{
     SHARED_ADDRESS, is_left_out, is_unclaimed, left_out, shared_address, was_not_chosen,
 };
-use super::listener_status::{Context, PENDING, programmed};
-use super::outcome::Outcome;
+use super::listener_status::{ListenerStatusContext, PENDING, programmed};
+use super::outcome::SyncOutcome;
 use super::patch::{Patch, conditions_patch};
 
-struct Statuses<'a> {
-    context: Context<'a>,
+struct GatewayStatuses<'a> {
+    context: ListenerStatusContext<'a>,
     listeners: Listeners<'a>,
     is_in_force: bool,
     patches: &'a mut Vec<Patch>,
@@ -22,7 +24,7 @@ struct Statuses<'a> {
 
 pub(super) fn add_patches(
     cluster: &Cluster,
-    outcome: &Outcome,
+    outcome: &SyncOutcome,
     is_in_force: bool,
     now: &str,
     patches: &mut Vec<Patch>,
@@ -34,9 +36,9 @@ pub(super) fn add_patches(
         }
     }
 
-    let context = Context::new(cluster, outcome, now);
+    let context = ListenerStatusContext::new(cluster, outcome, now);
     let listeners = Listeners::of(cluster);
-    let mut statuses = Statuses { context, listeners, is_in_force, patches };
+    let mut statuses = GatewayStatuses { context, listeners, is_in_force, patches };
 
     for gateway in cluster.gateways() {
         let name = gateway.full_name();
@@ -62,7 +64,7 @@ pub(super) fn add_patches(
     }
 }
 
-impl Statuses<'_> {
+impl GatewayStatuses<'_> {
     fn add_gateway(&mut self, gateway: &Gateway, sets: &[&ListenerSet]) {
         let choices = &self.context.outcome.gateways.choices;
         let verdict = choices.verdict(&gateway.full_name());
@@ -107,7 +109,7 @@ impl Statuses<'_> {
 
     /// Adds the status patch for a ListenerSet, and returns whether the ListenerSet is accepted.
     /// `reached` is the reachability of its Gateway.
-    fn add_set(&mut self, set: &ListenerSet, reached: &Condition) -> bool {
+    fn add_set(&mut self, set: &ListenerSet, reached: &RouteCondition) -> bool {
         let context = &self.context;
         let own = self.listeners.of_owner(set);
         let is_valid = |one: GatewayListener<'_>| {
@@ -116,7 +118,9 @@ impl Statuses<'_> {
         };
 
         let accepted = match own {
-            [] => Condition::fails("NotAllowed", "allowedListeners of the Gateway leaves it out"),
+            [] => {
+                RouteCondition::fails("NotAllowed", "allowedListeners of the Gateway leaves it out")
+            }
             _ => acceptance(own, is_valid),
         };
         let is_accepted = accepted.holds;
@@ -139,18 +143,18 @@ impl Statuses<'_> {
 
     /// Returns a `Programmed` condition that shows whether clients can reach the rules of a Gateway
     /// at its address.
-    fn reachability(&self, name: &str) -> Condition {
+    fn reachability(&self, name: &str) -> RouteCondition {
         let outcome = self.context.outcome;
         if let Some(condition) = outcome.address_problem(name) {
             condition
         } else if self.is_in_force {
-            Condition::holds("Programmed")
+            RouteCondition::holds("Programmed")
         } else {
-            Condition::fails(PENDING, "not all connected nodes have the rules in force")
+            RouteCondition::fails(PENDING, "not all connected nodes have the rules in force")
         }
     }
 
-    fn pending_secret(&self, listeners: &[GatewayListener<'_>]) -> Option<Condition> {
+    fn pending_secret(&self, listeners: &[GatewayListener<'_>]) -> Option<RouteCondition> {
         listeners.iter().map(|it| self.context.references(*it)).find(|it| it.reason == PENDING)
     }
 }
@@ -159,11 +163,11 @@ impl Statuses<'_> {
 fn acceptance(
     all: &[GatewayListener<'_>],
     is_valid: impl Fn(GatewayListener<'_>) -> bool,
-) -> Condition {
+) -> RouteCondition {
     let valid = all.iter().filter(|one| is_valid(**one)).count();
     if valid == all.len() {
-        return Condition::holds("Accepted");
+        return RouteCondition::holds("Accepted");
     }
     let message = "see the conditions of the listeners".to_owned();
-    Condition { holds: valid > 0, reason: "ListenersNotValid", message }
+    RouteCondition { holds: valid > 0, reason: "ListenersNotValid", message }
 }

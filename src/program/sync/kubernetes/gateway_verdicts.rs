@@ -5,23 +5,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tradewind_import::choices::Choices;
-use tradewind_import::choices::gateway_verdict::{Obstacle, Place, Verdict};
+use tradewind_import::choices::gateway_verdict::{GatewayObstacle, GatewayPlace, GatewayVerdict};
 use tradewind_import::kubernetes::api::object::{Gateway, GatewayClass};
-use tradewind_import::kubernetes::{Cluster, Condition, Gateways, may_decide_access};
+use tradewind_import::kubernetes::{Cluster, Gateways, RouteCondition, may_decide_access};
 
-use super::addresses::{Address, of_service};
+use super::addresses::{PublishedAddress, of_service};
 use super::gateway_addresses::missing_address;
 use super::gateway_choice::{SHARED_ADDRESS, SHARED_ADDRESS_ANNOTATION, was_not_chosen};
 use super::gateway_classes::{self, INVALID_PARAMETERS};
 use super::gateway_services::GatewayServices;
 
 /// What the verdicts depend on.
-struct Facts<'a> {
+struct VerdictInputs<'a> {
     cluster: &'a Cluster,
     choices: &'a Choices,
     services: Option<&'a GatewayServices>,
     /// The addresses of the ordinary ports, as far as they are known.
-    shared: &'a [Address],
+    shared: &'a [PublishedAddress],
 }
 
 /// Adds the verdicts to `choices`, together with the ports of the Gateways that have their own
@@ -30,9 +30,9 @@ pub(super) fn decide(
     choices: &mut Choices,
     cluster: &Cluster,
     services: Option<&GatewayServices>,
-    shared: &[Address],
+    shared: &[PublishedAddress],
 ) {
-    let facts = Facts { cluster, choices, services, shared };
+    let facts = VerdictInputs { cluster, choices, services, shared };
     let were_shared = facts.were_shared();
 
     let mut verdicts = BTreeMap::new();
@@ -48,21 +48,21 @@ pub(super) fn decide(
     }
 }
 
-impl Facts<'_> {
+impl VerdictInputs<'_> {
     fn verdict(
         &self,
         gateway: &Gateway,
         class: &GatewayClass,
         were_shared: &BTreeSet<String>,
-    ) -> Verdict {
+    ) -> GatewayVerdict {
         let name = gateway.full_name();
         let is_chosen = self.is_chosen(&name);
         let place = if is_chosen || self.services.is_none() {
-            Place::ByFlags
+            GatewayPlace::ByFlags
         } else if were_shared.contains(&name) && !has_left_shared_address(gateway) {
-            Place::OwnAndShared
+            GatewayPlace::OwnAndShared
         } else {
-            Place::Own
+            GatewayPlace::Own
         };
 
         // Without `--gateway-services`, `Entrances` has already checked the class of a chosen
@@ -70,20 +70,23 @@ impl Facts<'_> {
         let is_served = gateway_classes::is_served(class, self.cluster, self.choices)
             || is_chosen && self.services.is_none();
         if is_served {
-            return Verdict { place, obstacle: self.obstacle(gateway, class, place) };
+            return GatewayVerdict { place, obstacle: self.obstacle(gateway, class, place) };
         }
 
         let is_of_other_release = gateway_classes::is_from_chart(class)
             && !self.services.is_some_and(|it| it.template.may_share_release_with(class));
         if is_of_other_release && !is_chosen {
-            return Verdict { place: Place::ByFlags, obstacle: Some(Obstacle::OtherRelease) };
+            return GatewayVerdict {
+                place: GatewayPlace::ByFlags,
+                obstacle: Some(GatewayObstacle::OtherRelease),
+            };
         }
 
         let service = self.services.and_then(|it| it.service_of(gateway, self.cluster));
-        let has_nothing = place == Place::Own && service.is_none();
-        Verdict {
-            place: if has_nothing { Place::ByFlags } else { place },
-            obstacle: Some(Obstacle::UnlistedClass(class.name().to_owned())),
+        let has_nothing = place == GatewayPlace::Own && service.is_none();
+        GatewayVerdict {
+            place: if has_nothing { GatewayPlace::ByFlags } else { place },
+            obstacle: Some(GatewayObstacle::UnlistedClass(class.name().to_owned())),
         }
     }
 
@@ -92,22 +95,30 @@ impl Facts<'_> {
     }
 
     /// Why a Gateway of a served class takes no new routes.
-    fn obstacle(&self, gateway: &Gateway, class: &GatewayClass, place: Place) -> Option<Obstacle> {
+    fn obstacle(
+        &self,
+        gateway: &Gateway,
+        class: &GatewayClass,
+        place: GatewayPlace,
+    ) -> Option<GatewayObstacle> {
         // Even parameters that only describe a deployment may make the Gateway's load balancer
         // private.
         if let Some(parameters) = &gateway.spec.infrastructure.parameters_ref
-            && (place != Place::ByFlags || may_decide_access(parameters))
+            && (place != GatewayPlace::ByFlags || may_decide_access(parameters))
         {
             let message = "the kind of parametersRef is not supported";
-            return Some(Obstacle::Refused(Condition::fails(INVALID_PARAMETERS, message)));
+            return Some(GatewayObstacle::Refused(RouteCondition::fails(
+                INVALID_PARAMETERS,
+                message,
+            )));
         }
 
         let of_class = gateway_classes::acceptance(class, self.choices);
         if !of_class.holds {
-            return Some(Obstacle::Refused(of_class));
+            return Some(GatewayObstacle::Refused(of_class));
         }
 
-        if place != Place::ByFlags {
+        if place != GatewayPlace::ByFlags {
             return self.obstacle_at_own_address(gateway);
         }
 
@@ -119,18 +130,21 @@ impl Facts<'_> {
         missing_address(gateway, self.shared, place)
     }
 
-    fn obstacle_at_own_address(&self, gateway: &Gateway) -> Option<Obstacle> {
+    fn obstacle_at_own_address(&self, gateway: &Gateway) -> Option<GatewayObstacle> {
         let services = self.services?;
         if let Err(why) = services.template.source_ranges(gateway) {
-            return Some(Obstacle::Refused(Condition::fails(INVALID_PARAMETERS, why)));
+            return Some(GatewayObstacle::Refused(RouteCondition::fails(INVALID_PARAMETERS, why)));
         }
 
         let addresses = services.service_of(gateway, self.cluster).map(of_service);
-        if let Some(missing) = missing_address(gateway, &addresses.unwrap_or_default(), Place::Own)
+        if let Some(missing) =
+            missing_address(gateway, &addresses.unwrap_or_default(), GatewayPlace::Own)
         {
             return Some(missing);
         }
-        services.lacks_new_settings(gateway, self.cluster).then_some(Obstacle::OutdatedService)
+        services
+            .lacks_new_settings(gateway, self.cluster)
+            .then_some(GatewayObstacle::OutdatedService)
     }
 
     /// The Gateways that have been served at the shared address. A published route alone is no evidence,
@@ -148,7 +162,7 @@ impl Facts<'_> {
     /// 0.5.0 kept no record. A status is valid evidence, since a new Gateway has none.
     fn were_shared_by_status(&self) -> BTreeSet<String> {
         let is_shared =
-            |text: &str| Address::parse(text).is_some_and(|it| self.shared.contains(&it));
+            |text: &str| PublishedAddress::parse(text).is_some_and(|it| self.shared.contains(&it));
         let mut certain = BTreeSet::new();
         let mut served_somewhere = BTreeSet::new();
 

@@ -15,10 +15,10 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
 use tradewind_import::kubernetes::api::checked::Checked;
 use tradewind_model::text::file_text;
-use tradewind_platform::http_client::dialer::{Destination, Dialer};
+use tradewind_platform::http_client::dialer::{DialDestination, HttpDialer};
 
-use crate::console::failure::Failure;
-use crate::sync::api::{Api, Token};
+use crate::console::failure::CommandFailure;
+use crate::sync::api::{Api, TokenSource};
 use crate::sync::connection;
 use crate::sync::exec_plugin::{ExecPlugin, ExecSettings};
 
@@ -88,7 +88,7 @@ struct User {
 
 /// A file, or one context, cluster or user in it.
 #[derive(Default)]
-struct Section<T> {
+struct KubeconfigSection<T> {
     /// Relative paths in the section start at the folder of this file.
     file: PathBuf,
     content: T,
@@ -96,9 +96,9 @@ struct Section<T> {
 
 /// Creates a client for the API server of the current context. `list` is one file, or several files
 /// separated as in `PATH`.
-pub(super) fn api(list: &Path) -> Result<Api, Failure> {
+pub(super) fn api(list: &Path) -> Result<Api, CommandFailure> {
     let files = read_files(list)?;
-    let wrong = |why: &str| Failure::configuration(format!("{}: {why}", list.display()));
+    let wrong = |why: &str| CommandFailure::configuration(format!("{}: {why}", list.display()));
 
     let mut current = files.iter().map(|file| &file.content.current_context);
     let current = current.find(|name| !name.is_null() && **name != "").unwrap_or(&Value::Null);
@@ -116,7 +116,7 @@ pub(super) fn api(list: &Path) -> Result<Api, Failure> {
     let default_scheme = if file.is_empty() && data.is_empty() { "http" } else { "https" };
     let scheme = uri.scheme_str().unwrap_or(default_scheme);
 
-    let mut dialer = Dialer::default();
+    let mut dialer = HttpDialer::default();
     let mut server_ca = None;
     if scheme == "https" {
         server_ca = cluster.data("certificate-authority", data, file)?;
@@ -125,9 +125,9 @@ pub(super) fn api(list: &Path) -> Result<Api, Failure> {
             return Err(failure
                 .next("put the CA, or the server's own certificate, into certificate-authority"));
         }
-        dialer = Dialer::with_tls(connection::tls(server_ca.as_deref(), user.certificate()?)?);
+        dialer = HttpDialer::with_tls(connection::tls(server_ca.as_deref(), user.certificate()?)?);
     }
-    cluster.direct(&mut dialer)?;
+    cluster.configure_dialer(&mut dialer)?;
 
     let base = format!("{scheme}://{address}{}", uri.path().trim_end_matches('/'));
     let token = user.token(&cluster.content, &dialer, server_ca)?;
@@ -138,14 +138,14 @@ pub(super) fn api(list: &Path) -> Result<Api, Failure> {
     Ok(api)
 }
 
-pub(super) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
+pub(super) fn read(path: &Path) -> Result<Vec<u8>, CommandFailure> {
     std::fs::read(path).map_err(|error| {
-        Failure::configuration(format!("{} cannot be read: {error}", path.display()))
+        CommandFailure::configuration(format!("{} cannot be read: {error}", path.display()))
     })
 }
 
 /// Reads a list of kubeconfig files. Missing files are skipped, unless all are missing.
-fn read_files(list: &Path) -> Result<Vec<Section<Config>>, Failure> {
+fn read_files(list: &Path) -> Result<Vec<KubeconfigSection<Config>>, CommandFailure> {
     let mut paths: Vec<PathBuf> = std::env::split_paths(list).filter(|one| one.exists()).collect();
     if paths.is_empty() || list.exists() {
         paths = vec![list.to_path_buf()];
@@ -154,8 +154,8 @@ fn read_files(list: &Path) -> Result<Vec<Section<Config>>, Failure> {
     paths.into_iter().map(parse_file).collect()
 }
 
-fn parse_file(file: PathBuf) -> Result<Section<Config>, Failure> {
-    let mut section = Section { file, content: Value::Null };
+fn parse_file(file: PathBuf) -> Result<KubeconfigSection<Config>, CommandFailure> {
+    let mut section = KubeconfigSection { file, content: Value::Null };
     let text = file_text::decode(read(&section.file)?).map_err(|why| section.wrong(&why))?;
     if !text.trim().is_empty() {
         section.content = serde_saphyr::from_str(&text).map_err(|error| {
@@ -168,23 +168,25 @@ fn parse_file(file: PathBuf) -> Result<Section<Config>, Failure> {
 
 /// The context, cluster or user with this name in the first file that has one.
 fn named<T: DeserializeOwned + Default>(
-    files: &[Section<Config>],
+    files: &[KubeconfigSection<Config>],
     entries: fn(&Config) -> &Vec<Entry>,
     name: &Value,
-) -> Result<Option<Section<T>>, Failure> {
+) -> Result<Option<KubeconfigSection<T>>, CommandFailure> {
     let found = files.iter().find_map(|file| {
         let entry = entries(&file.content).iter().find(|entry| entry.name == *name)?;
-        Some(Section { file: file.file.clone(), content: entry.content.clone() })
+        Some(KubeconfigSection { file: file.file.clone(), content: entry.content.clone() })
     });
-    found.map(Section::decoded).transpose()
+    found.map(KubeconfigSection::decoded).transpose()
 }
 
-impl Section<Value> {
+impl KubeconfigSection<Value> {
     /// Decodes the section. Errors never quote a value, because it may be a credential.
-    fn decoded<T: DeserializeOwned + Default>(mut self) -> Result<Section<T>, Failure> {
+    fn decoded<T: DeserializeOwned + Default>(
+        mut self,
+    ) -> Result<KubeconfigSection<T>, CommandFailure> {
         let checked = Checked::<T>::read(self.content.take());
         let Some(flaw) = checked.flaws.first() else {
-            return Ok(Section { file: self.file, content: checked.into_inner() });
+            return Ok(KubeconfigSection { file: self.file, content: checked.into_inner() });
         };
 
         let failure = self.wrong(&match flaw.path.strip_prefix('.') {
@@ -200,14 +202,14 @@ impl Section<Value> {
     }
 }
 
-impl Section<Cluster> {
+impl KubeconfigSection<Cluster> {
     /// Applies `proxy-url` and `tls-server-name`.
-    fn direct(&self, dialer: &mut Dialer) -> Result<(), Failure> {
+    fn configure_dialer(&self, dialer: &mut HttpDialer) -> Result<(), CommandFailure> {
         let Cluster { proxy_url, tls_server_name: name, .. } = &self.content;
         if !proxy_url.is_empty() {
             let wrong =
                 || self.wrong("proxy-url must be a URL that begins with http:// or socks5://");
-            dialer.destination = Destination::proxy(proxy_url).ok_or_else(wrong)?;
+            dialer.destination = DialDestination::proxy(proxy_url).ok_or_else(wrong)?;
         }
 
         if !name.is_empty() {
@@ -221,8 +223,8 @@ impl Section<Cluster> {
 /// A certificate chain and its key, as PEM.
 type ChainAndKey = (Vec<u8>, Vec<u8>);
 
-impl Section<User> {
-    fn certificate(&self) -> Result<Option<ChainAndKey>, Failure> {
+impl KubeconfigSection<User> {
+    fn certificate(&self) -> Result<Option<ChainAndKey>, CommandFailure> {
         let user = &self.content;
         let chain = self.data(
             "client-certificate",
@@ -240,18 +242,18 @@ impl Section<User> {
     fn token(
         &self,
         cluster: &Cluster,
-        dialer: &Dialer,
+        dialer: &HttpDialer,
         server_ca: Option<Vec<u8>>,
-    ) -> Result<Token, Failure> {
+    ) -> Result<TokenSource, CommandFailure> {
         let User { token, token_file, exec, auth_provider, .. } = &self.content;
 
         // As in kubectl, the file takes precedence if it exists, because its token is renewed.
         let file = self.folder().join(token_file);
         if !token_file.is_empty() && (token.is_empty() || file.exists()) {
-            return Ok(Token::File(file));
+            return Ok(TokenSource::File(file));
         }
         if !token.is_empty() {
-            return Ok(Token::Text(token.clone()));
+            return Ok(TokenSource::Text(token.clone()));
         }
 
         if let Some(exec) = exec.clone() {
@@ -265,14 +267,14 @@ impl Section<User> {
                 "config": config.map(|one| &one.content),
             });
             let plugin = ExecPlugin::new(exec, self.folder(), info, dialer.clone(), server_ca);
-            return Ok(Token::Plugin(Arc::new(plugin.map_err(|why| self.wrong(&why))?)));
+            return Ok(TokenSource::Plugin(Arc::new(plugin.map_err(|why| self.wrong(&why))?)));
         }
 
         if auth_provider.is_some() {
             let failure = self.wrong("its user has an auth-provider, which is not supported");
             return Err(failure.next("use an exec plugin, or a token: kubectl create token NAME"));
         }
-        Ok(Token::None)
+        Ok(TokenSource::None)
     }
 
     /// Builds the headers for impersonation and Basic authentication. A token takes precedence over
@@ -300,9 +302,9 @@ impl Section<User> {
     }
 }
 
-impl<T> Section<T> {
+impl<T> KubeconfigSection<T> {
     /// The content of the field `KEY-data`, or of the file that the field `KEY` names.
-    fn data(&self, key: &str, data: &str, file: &str) -> Result<Option<Vec<u8>>, Failure> {
+    fn data(&self, key: &str, data: &str, file: &str) -> Result<Option<Vec<u8>>, CommandFailure> {
         let data: String = data.split_whitespace().collect();
         if !data.is_empty() {
             return STANDARD
@@ -318,7 +320,7 @@ impl<T> Section<T> {
         self.file.parent().unwrap_or(Path::new(""))
     }
 
-    fn wrong(&self, why: &str) -> Failure {
-        Failure::configuration(format!("{}: {why}", self.file.display()))
+    fn wrong(&self, why: &str) -> CommandFailure {
+        CommandFailure::configuration(format!("{}: {why}", self.file.display()))
     }
 }

@@ -8,11 +8,11 @@ use tradewind_import::kubernetes::api::gateway::{Listener, RouteKind};
 use tradewind_import::kubernetes::api::object::{Key, Object};
 use tradewind_import::kubernetes::api::status::{ListenerStatus, StatusCondition};
 use tradewind_import::kubernetes::{
-    Cluster, Condition, GATEWAY_GROUP, GatewayListener, Served, client_authorities,
+    Cluster, GATEWAY_GROUP, GatewayListener, RouteCondition, ServedObjects, client_authorities,
 };
 
 use super::gateway_choice::{MAY_BE_PRIVATE, not_chosen};
-use super::outcome::Outcome;
+use super::outcome::SyncOutcome;
 use super::patch::merged;
 
 /// The reason of a condition that is only waiting for work in progress.
@@ -20,30 +20,34 @@ pub(super) const PENDING: &str = "Pending";
 const CONFLICTED: &str = "Conflicted";
 
 /// The inputs from which the statuses of all listeners are computed.
-pub(super) struct Context<'a> {
+pub(super) struct ListenerStatusContext<'a> {
     cluster: &'a Cluster,
-    pub(super) outcome: &'a Outcome,
+    pub(super) outcome: &'a SyncOutcome,
     /// The number of routes attached to each listener, keyed by the listener's owner and name.
     attached: BTreeMap<&'a (Key, String), usize>,
     pub(super) now: &'a str,
 }
 
-impl<'a> Context<'a> {
-    pub(super) fn new(cluster: &'a Cluster, outcome: &'a Outcome, now: &'a str) -> Context<'a> {
+impl<'a> ListenerStatusContext<'a> {
+    pub(super) fn new(
+        cluster: &'a Cluster,
+        outcome: &'a SyncOutcome,
+        now: &'a str,
+    ) -> ListenerStatusContext<'a> {
         let mut attached = BTreeMap::new();
         for route in &outcome.routes {
             for listener in BTreeSet::from_iter(route.parents.iter().flat_map(|it| &it.listeners)) {
                 *attached.entry(listener).or_default() += 1;
             }
         }
-        Context { cluster, outcome, attached, now }
+        ListenerStatusContext { cluster, outcome, attached, now }
     }
 
     /// Computes the status of a listener. `of_gateway` shows whether clients can reach its Gateway.
     pub(super) fn status(
         &self,
         one: GatewayListener<'_>,
-        of_gateway: &Condition,
+        of_gateway: &RouteCondition,
     ) -> ListenerStatus {
         let GatewayListener { gateway, owner, spec, conflict } = one;
         let choices = &self.outcome.gateways.choices;
@@ -59,21 +63,21 @@ impl<'a> Context<'a> {
         };
         let is_own = choices.verdict(&gateway.full_name()).has_own_address();
         if programmed.holds && is_own && choices.mapping(gateway, spec).is_none() {
-            programmed = Condition::fails(PENDING, "the Service does not have this port yet");
+            programmed = RouteCondition::fails(PENDING, "the Service does not have this port yet");
         }
 
         let kinds = supported_kinds(spec, choices.route_kinds(gateway, spec));
         if kinds.len() < spec.allowed_routes.kinds.len() {
             let message = "the listener does not support one of these kinds";
-            resolved = Condition::fails("InvalidRouteKinds", message);
+            resolved = RouteCondition::fails("InvalidRouteKinds", message);
         }
 
-        let conflicted = conflict.map(|_| Condition { holds: true, ..accepted.clone() });
+        let conflicted = conflict.map(|_| RouteCondition { holds: true, ..accepted.clone() });
         let is_mixed = choices.mixed_gateways.contains(&gateway.full_name()) && !is_own;
         let mark = (is_mixed && spec.is_supported() && !spec.has_default_port()).then(|| {
             let message =
                 "this port takes new routes only if --listener-port or --map-listener names it";
-            Condition { holds: true, reason: "BesideDefaultPort", message: message.to_owned() }
+            RouteCondition { holds: true, reason: "BesideDefaultPort", message: message.to_owned() }
         });
 
         let ours = [
@@ -101,7 +105,7 @@ impl<'a> Context<'a> {
         &self,
         object: &Object,
         held: &[StatusCondition],
-        ours: &[(&str, Option<Condition>)],
+        ours: &[(&str, Option<RouteCondition>)],
     ) -> Vec<StatusCondition> {
         let mut conditions = held.to_vec();
         for (kind, condition) in ours {
@@ -119,24 +123,24 @@ impl<'a> Context<'a> {
         conditions
     }
 
-    pub(super) fn acceptance(&self, one: GatewayListener<'_>) -> Condition {
+    pub(super) fn acceptance(&self, one: GatewayListener<'_>) -> RouteCondition {
         let GatewayListener { gateway, spec, conflict, .. } = one;
         let gateways = &self.outcome.gateways;
 
         if let Some(reason) = conflict {
             let message = "the Gateway or an older ListenerSet has this port with another protocol, \
                            or with the same hostname";
-            return Condition::fails(reason, message);
+            return RouteCondition::fails(reason, message);
         }
 
         if spec.route_kinds().is_empty() {
-            return Condition::fails(
+            return RouteCondition::fails(
                 "UnsupportedProtocol",
                 "the protocol must be HTTP, HTTPS, TLS or TCP",
             );
         }
         if gateways.choices.route_kinds(gateway, spec).is_empty() {
-            return Condition::fails(
+            return RouteCondition::fails(
                 if spec.terminates_tls() { "UnsupportedValue" } else { "UnsupportedProtocol" },
                 "rules are for HTTP, HTTPS and TLS passthrough; TCP and TLS in the mode Terminate \
                  need --gateway-services, or a named port in --map-listener of sync",
@@ -147,12 +151,12 @@ impl<'a> Context<'a> {
             return refusal;
         }
         match client_authorities(gateway, spec, self.cluster) {
-            Ok(_) => Condition::holds("Accepted"),
-            Err(unresolved) => Condition { reason: "NoValidCACertificate", ..unresolved },
+            Ok(_) => RouteCondition::holds("Accepted"),
+            Err(unresolved) => RouteCondition { reason: "NoValidCACertificate", ..unresolved },
         }
     }
 
-    fn port_refusal(&self, one: GatewayListener<'_>) -> Option<Condition> {
+    fn port_refusal(&self, one: GatewayListener<'_>) -> Option<RouteCondition> {
         let GatewayListener { gateway, spec, .. } = one;
         let gateways = &self.outcome.gateways;
         let name = gateway.full_name();
@@ -168,32 +172,34 @@ impl<'a> Context<'a> {
                 "this port is not a --listener-port of sync, or needs --map-listener".to_owned()
             }
         };
-        Some(Condition::fails("PortUnavailable", why))
+        Some(RouteCondition::fails("PortUnavailable", why))
     }
 
     /// Returns the `ResolvedRefs` condition of a listener: whether its client CAs and its
     /// certificates can be used.
-    pub(super) fn references(&self, one: GatewayListener<'_>) -> Condition {
+    pub(super) fn references(&self, one: GatewayListener<'_>) -> RouteCondition {
         let unresolved = client_authorities(one.gateway, one.spec, self.cluster).err();
-        unresolved.or_else(|| self.secret_problem(one)).unwrap_or(Condition::holds("ResolvedRefs"))
+        unresolved
+            .or_else(|| self.secret_problem(one))
+            .unwrap_or(RouteCondition::holds("ResolvedRefs"))
     }
 
     /// Returns the first problem with the TLS Secrets of an accepted listener.
-    fn secret_problem(&self, listener: GatewayListener<'_>) -> Option<Condition> {
+    fn secret_problem(&self, listener: GatewayListener<'_>) -> Option<RouteCondition> {
         let checked = self.outcome.secrets.as_ref()?;
         if !self.acceptance(listener).holds {
             return None;
         }
 
-        let secrets = Served::secrets_of_listener(self.cluster, listener);
+        let secrets = ServedObjects::secrets_of_listener(self.cluster, listener);
         secrets.into_iter().find_map(|secret| match secret {
             Err(condition) => Some(condition),
             Ok(reference) if !checked.references.contains(&reference) => {
-                Some(Condition::fails(PENDING, "its Secret has not been read yet"))
+                Some(RouteCondition::fails(PENDING, "its Secret has not been read yet"))
             }
             Ok(reference) => {
                 let message = checked.faults.get(&reference.secret)?;
-                Some(Condition::fails("InvalidCertificateRef", message))
+                Some(RouteCondition::fails("InvalidCertificateRef", message))
             }
         })
     }
@@ -205,11 +211,11 @@ impl<'a> Context<'a> {
 }
 
 /// Returns a `Programmed` condition that holds only if all `required` conditions hold.
-pub(super) fn programmed(required: &[&Condition]) -> Condition {
+pub(super) fn programmed(required: &[&RouteCondition]) -> RouteCondition {
     match required.iter().filter(|it| !it.holds).min_by_key(|it| it.reason == PENDING) {
-        None => Condition::holds("Programmed"),
-        Some(unmet) if unmet.reason == PENDING => Condition::clone(unmet),
-        Some(unmet) => Condition::fails("Invalid", &unmet.message),
+        None => RouteCondition::holds("Programmed"),
+        Some(unmet) if unmet.reason == PENDING => RouteCondition::clone(unmet),
+        Some(unmet) => RouteCondition::fails("Invalid", &unmet.message),
     }
 }
 

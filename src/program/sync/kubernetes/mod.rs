@@ -34,14 +34,14 @@ mod watch;
 use std::path::Path;
 
 use tradewind_import::choices::Choices;
-use tradewind_import::kubernetes::api::object::Document;
+use tradewind_import::kubernetes::api::object::RawObject;
 use tradewind_model::protocol::sync_source::SourceKind;
 
-pub(crate) use self::addresses::{Address, Publish};
+pub(crate) use self::addresses::{Publish, PublishedAddress};
 pub(crate) use self::duties::Duties;
-use super::api::{Api, Refused};
-use super::prefix::Source;
-use crate::console::failure::Failure;
+use super::api::{Api, ApiRequestError};
+use super::prefix::SourceIdentity;
+use crate::console::failure::CommandFailure;
 
 /// An API server, and the controller whose gateways and ingresses are followed.
 pub(crate) struct Kubernetes {
@@ -55,7 +55,10 @@ pub(crate) struct Kubernetes {
 impl Kubernetes {
     /// Finds the API server that a kubeconfig names, or the API server of the cluster that this
     /// process runs in.
-    pub(crate) fn find(kubeconfig: Option<&Path>, controller: &str) -> Result<Kubernetes, Failure> {
+    pub(crate) fn find(
+        kubeconfig: Option<&Path>,
+        controller: &str,
+    ) -> Result<Kubernetes, CommandFailure> {
         Ok(Kubernetes {
             api: access::find(kubeconfig)?,
             controller: controller.to_owned(),
@@ -66,19 +69,19 @@ impl Kubernetes {
     }
 
     /// Identifies the cluster by the UID of its `kube-system` namespace.
-    pub(crate) async fn source(&self) -> Result<Source, Failure> {
+    pub(crate) async fn source(&self) -> Result<SourceIdentity, CommandFailure> {
         let read = || self.api.get("/api/v1/namespaces/kube-system");
         let mut found = read().await;
-        if found.as_ref().is_err_and(Refused::is_forbidden) {
+        if found.as_ref().is_err_and(ApiRequestError::is_forbidden) {
             access::wait_until_started(&self.api).await;
             found = read().await;
         }
 
-        let Document { metadata, .. } = found.map_err(|refused| {
+        let RawObject { metadata, .. } = found.map_err(|refused| {
             access::failure("the Kubernetes cluster cannot be read", &refused)
         })?;
         let identity = metadata.uid.unwrap_or_default();
-        Ok(Source { kind: SourceKind::Kubernetes, name: identity.clone(), identity })
+        Ok(SourceIdentity { kind: SourceKind::Kubernetes, name: identity.clone(), identity })
     }
 }
 

@@ -5,20 +5,20 @@ use std::collections::BTreeSet;
 
 use tradewind_import::choices::Choices;
 use tradewind_import::kubernetes::api::object::Key;
-use tradewind_import::kubernetes::{Cluster, Published, is_of_controller, needed_contents};
+use tradewind_import::kubernetes::{Cluster, PublishedRules, is_of_controller, needed_contents};
 
-use super::contents::Contents;
-use super::outcome::Outcome;
-use super::resources::{Resource, is_fetched};
+use super::contents::ContentFetcher;
+use super::outcome::SyncOutcome;
+use super::resources::{WatchedKind, is_fetched};
 use super::translator::{Due, Translator};
-use super::watch::Change;
-use crate::sync::api::{Api, Refused};
+use super::watch::ObjectChange;
+use crate::sync::api::{Api, ApiRequestError};
 
 pub(super) struct Objects {
     pub(super) cluster: Cluster,
     /// The kinds for which the watch has not reported anything yet.
     awaited: BTreeSet<&'static str>,
-    contents: Contents,
+    contents: ContentFetcher,
     /// The ConfigMaps and Secrets that the last translation would read.
     needed: BTreeSet<Key>,
     /// Whether the initial fetch of ConfigMaps and Secrets has finished, either successfully or
@@ -28,12 +28,12 @@ pub(super) struct Objects {
 }
 
 impl Objects {
-    pub(super) fn new(cluster: Cluster, watched: &[Resource]) -> Objects {
+    pub(super) fn new(cluster: Cluster, watched: &[WatchedKind]) -> Objects {
         let awaited = watched.iter().map(|resource| resource.kind).collect();
         Objects {
             cluster,
             awaited,
-            contents: Contents::default(),
+            contents: ContentFetcher::default(),
             needed: BTreeSet::new(),
             has_contents: false,
             translator: Translator::default(),
@@ -47,15 +47,15 @@ impl Objects {
     }
 
     /// Applies a change from a watch, and returns what has to be recomputed.
-    pub(super) fn apply(&mut self, change: Change) -> Due {
+    pub(super) fn apply(&mut self, change: ObjectChange) -> Due {
         self.awaited.retain(|kind| change.kind() != Some(kind));
-        if !change.kind().is_some_and(is_fetched) || matches!(change, Change::Forbidden(_)) {
+        if !change.kind().is_some_and(is_fetched) || matches!(change, ObjectChange::Forbidden(_)) {
             return self.change_cluster(change);
         }
 
         let matters = change.key().is_none_or(|key| self.needed.contains(key))
-            || matches!(&change, Change::Put(it) if it.typed().is_some_and(is_of_controller));
-        if let Change::Listed(kind, _) = change
+            || matches!(&change, ObjectChange::Put(it) if it.typed().is_some_and(is_of_controller));
+        if let ObjectChange::Listed(kind, _) = change
             && self.cluster.unreadable.remove(kind)
         {
             self.translator = Translator::default();
@@ -65,7 +65,7 @@ impl Objects {
         if matters { Due::Everything } else { Due::Nothing }
     }
 
-    fn change_cluster(&mut self, change: Change) -> Due {
+    fn change_cluster(&mut self, change: ObjectChange) -> Due {
         let due = self.translator.note(&change, &self.cluster);
         change.apply(&mut self.cluster);
         due
@@ -73,11 +73,11 @@ impl Objects {
 
     /// Updates the endpoints in the last translation. Returns `None` if that translation has not
     /// been written, or is outdated in other ways.
-    pub(super) fn refresh(&mut self) -> Option<&mut Outcome> {
+    pub(super) fn refresh(&mut self) -> Option<&mut SyncOutcome> {
         self.translator.refresh(&self.cluster).filter(|outcome| outcome.unwritten.is_some())
     }
 
-    pub(super) fn set_published(&mut self, published: Published) {
+    pub(super) fn set_published(&mut self, published: PublishedRules) {
         if self.cluster.published != published {
             self.cluster.published = published;
             self.translator = Translator::default();
@@ -86,7 +86,7 @@ impl Objects {
 
     /// Fetches the ConfigMaps and Secrets that the translation needs. Returns the error if a fetch
     /// has failed.
-    pub(super) async fn fetch(&mut self, api: &Api, choices: &Choices) -> Option<Refused> {
+    pub(super) async fn fetch(&mut self, api: &Api, choices: &Choices) -> Option<ApiRequestError> {
         self.needed = needed_contents(&self.cluster, &self.contents.index, choices);
         for change in self.contents.changes(api, &self.needed).await {
             self.change_cluster(change);
@@ -104,7 +104,7 @@ impl Objects {
         }
 
         let failure = self.contents.failure();
-        self.has_contents |= failure.is_none_or(Refused::is_forbidden);
+        self.has_contents |= failure.is_none_or(ApiRequestError::is_forbidden);
         failure.cloned()
     }
 
@@ -114,7 +114,7 @@ impl Objects {
         &mut self,
         choices: &Choices,
         ids: &str,
-    ) -> Option<(&Cluster, &mut Outcome)> {
+    ) -> Option<(&Cluster, &mut SyncOutcome)> {
         if !self.has_contents {
             return None;
         }

@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tradewind_import::kubernetes::Condition;
+use tradewind_import::kubernetes::RouteCondition;
 use tradewind_import::kubernetes::api::object::Object;
 use tradewind_import::kubernetes::api::status::{Status, StatusCondition};
 
@@ -46,7 +46,7 @@ pub(super) fn are_applied<'a>(patches: impl Iterator<Item = &'a Patch>, object: 
 /// Returns the patch that sets these conditions, or `None` if the object already has them.
 pub(super) fn conditions_patch(
     object: &Object,
-    ours: &[(&str, Condition)],
+    ours: &[(&str, RouteCondition)],
     now: &str,
 ) -> Option<Patch> {
     let conditions = merged(object, &object.status.conditions, ours, now);
@@ -60,7 +60,7 @@ pub(super) fn conditions_patch(
 pub(super) fn merged(
     object: &Object,
     held: &[StatusCondition],
-    ours: &[(&str, Condition)],
+    ours: &[(&str, RouteCondition)],
     now: &str,
 ) -> Vec<StatusCondition> {
     let mut conditions = held.to_vec();

@@ -6,13 +6,13 @@ use tradewind_import::kubernetes::api::status::{AncestorStatus, StatusCondition}
 use tradewind_import::kubernetes::{Cluster, GATEWAY_GROUP, PolicyState, policy_states};
 
 use super::gateway_choice::is_left_out;
-use super::outcome::Outcome;
+use super::outcome::SyncOutcome;
 use super::patch::{Patch, merged};
 
 /// The Gateway API's limit for `status.ancestors`.
 const MAX_ANCESTORS: usize = 16;
 
-pub(super) fn patches(cluster: &Cluster, outcome: &Outcome, now: &str) -> Vec<Patch> {
+pub(super) fn patches(cluster: &Cluster, outcome: &SyncOutcome, now: &str) -> Vec<Patch> {
     let controller = cluster.controller.as_deref().unwrap_or_default();
     let states = policy_states(cluster, &outcome.routes).into_iter();
     states.filter_map(|state| patch(state, controller, outcome, now)).collect()
@@ -20,7 +20,12 @@ pub(super) fn patches(cluster: &Cluster, outcome: &Outcome, now: &str) -> Vec<Pa
 
 /// Returns the status patch for a policy, if it needs one. The entries of other controllers and
 /// other fleets keep their positions.
-fn patch(state: PolicyState<'_>, controller: &str, outcome: &Outcome, now: &str) -> Option<Patch> {
+fn patch(
+    state: PolicyState<'_>,
+    controller: &str,
+    outcome: &SyncOutcome,
+    now: &str,
+) -> Option<Patch> {
     let PolicyState { policy, mut gateways, accepted, references } = state;
     let ours = [("Accepted", accepted), ("ResolvedRefs", references)];
 

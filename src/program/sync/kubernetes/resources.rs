@@ -8,18 +8,18 @@ const GATEWAY: &str = "/apis/gateway.networking.k8s.io/v1";
 const ENVOY: &str = "/apis/gateway.envoyproxy.io/v1alpha1";
 
 /// The kinds that are always watched. TCPRoutes, ListenerSets and Secrets depend on flags.
-pub(super) const RESOURCES: &[Resource] = &[
-    Resource::new("Service", &[CORE], Need::Always),
-    Resource::new("EndpointSlice", &["/apis/discovery.k8s.io/v1"], Need::Always),
-    Resource::new("Ingress", &[NETWORKING], Need::IfAllowed),
-    Resource::new("IngressClass", &[NETWORKING], Need::IfAllowed),
-    Resource::new("Namespace", &[CORE], Need::IfAllowed),
-    Resource::new("ConfigMap", &[CORE], Need::IfAllowed),
-    Resource::new("GatewayClass", &[GATEWAY], Need::IfInstalled),
-    Resource::new("Gateway", &[GATEWAY], Need::IfInstalled),
-    Resource::new("HTTPRoute", &[GATEWAY], Need::IfInstalled),
-    Resource::new("GRPCRoute", &[GATEWAY], Need::IfInstalled),
-    Resource::new(
+pub(super) const RESOURCES: &[WatchedKind] = &[
+    WatchedKind::new("Service", &[CORE], Need::Always),
+    WatchedKind::new("EndpointSlice", &["/apis/discovery.k8s.io/v1"], Need::Always),
+    WatchedKind::new("Ingress", &[NETWORKING], Need::IfAllowed),
+    WatchedKind::new("IngressClass", &[NETWORKING], Need::IfAllowed),
+    WatchedKind::new("Namespace", &[CORE], Need::IfAllowed),
+    WatchedKind::new("ConfigMap", &[CORE], Need::IfAllowed),
+    WatchedKind::new("GatewayClass", &[GATEWAY], Need::IfInstalled),
+    WatchedKind::new("Gateway", &[GATEWAY], Need::IfInstalled),
+    WatchedKind::new("HTTPRoute", &[GATEWAY], Need::IfInstalled),
+    WatchedKind::new("GRPCRoute", &[GATEWAY], Need::IfInstalled),
+    WatchedKind::new(
         "TLSRoute",
         &[
             GATEWAY,
@@ -28,41 +28,41 @@ pub(super) const RESOURCES: &[Resource] = &[
         ],
         Need::IfInstalled,
     ),
-    Resource::new(
+    WatchedKind::new(
         "ReferenceGrant",
         &["/apis/gateway.networking.k8s.io/v1beta1", GATEWAY],
         Need::IfInstalled,
     ),
-    Resource::new(
+    WatchedKind::new(
         "BackendTLSPolicy",
         &[GATEWAY, "/apis/gateway.networking.k8s.io/v1alpha3"],
         Need::IfInstalled,
     ),
     // Other controllers protect routes with the following policies.
-    Resource::new("SecurityPolicy", &[ENVOY], Need::IfInstalled),
-    Resource::new("EnvoyExtensionPolicy", &[ENVOY], Need::IfInstalled),
-    Resource::new("AuthPolicy", &["/apis/kuadrant.io/v1"], Need::IfInstalled),
+    WatchedKind::new("SecurityPolicy", &[ENVOY], Need::IfInstalled),
+    WatchedKind::new("EnvoyExtensionPolicy", &[ENVOY], Need::IfInstalled),
+    WatchedKind::new("AuthPolicy", &["/apis/kuadrant.io/v1"], Need::IfInstalled),
 ];
 
 /// TCPRoutes are watched only with `--map-listener` or `--gateway-services`, so other installations
 /// need no permission for them.
-pub(super) const TCP_ROUTES: Resource = Resource::new(
+pub(super) const TCP_ROUTES: WatchedKind = WatchedKind::new(
     "TCPRoute",
     &[GATEWAY, "/apis/gateway.networking.k8s.io/v1alpha2"],
     Need::IfInstalled,
 );
 
 /// ListenerSets are watched only with `--gateway-services`.
-pub(super) const LISTENER_SETS: Resource =
-    Resource::new("ListenerSet", &[GATEWAY], Need::IfInstalled);
+pub(super) const LISTENER_SETS: WatchedKind =
+    WatchedKind::new("ListenerSet", &[GATEWAY], Need::IfInstalled);
 
 /// Without permission to read Secrets, pod addresses are still updated, but certificates are not
 /// renewed.
-pub(super) const SECRETS: Resource = Resource::new("Secret", &[CORE], Need::IfAllowed);
+pub(super) const SECRETS: WatchedKind = WatchedKind::new("Secret", &[CORE], Need::IfAllowed);
 
 /// A kind of object that `sync` watches.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Resource {
+pub(super) struct WatchedKind {
     pub(super) kind: &'static str,
     /// The paths of the API versions that may serve this kind, in order of preference.
     pub(super) versions: &'static [&'static str],
@@ -79,9 +79,9 @@ pub(super) enum Need {
     IfInstalled,
 }
 
-impl Resource {
-    const fn new(kind: &'static str, versions: &'static [&'static str], need: Need) -> Resource {
-        Resource { kind, versions, need }
+impl WatchedKind {
+    const fn new(kind: &'static str, versions: &'static [&'static str], need: Need) -> WatchedKind {
+        WatchedKind { kind, versions, need }
     }
 }
 

@@ -18,16 +18,16 @@ use tradewind_model::moment::WallTime;
 
 use super::access;
 use super::certificates::{CheckedSecrets, Content, content, plan, source};
-use super::contents::Contents;
+use super::contents::ContentFetcher;
 use super::resources::SECRETS;
-use super::watch::Change;
-use crate::console::failure::Failure;
+use super::watch::ObjectChange;
+use crate::console::failure::CommandFailure;
 use crate::sync::api::Api;
-use crate::sync::health::Activity;
+use crate::sync::health::SyncActivity;
 use crate::sync::prefix::SharedPrefix;
 
 /// The capacity of the channel for changes of Secrets.
-const CHANGES: usize = 256;
+const MAX_QUEUED_CHANGES: usize = 256;
 /// How often the uploads are compared even if no Secret changes, to restore certificates that were
 /// removed by hand.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
@@ -53,7 +53,7 @@ pub(super) struct SecretSync {
     api: Api,
     prefix: SharedPrefix,
     now: fn() -> WallTime,
-    fetched: Contents,
+    fetched: ContentFetcher,
     is_listed: bool,
     /// The contents of the referenced Secrets that exist.
     contents: BTreeMap<SecretName, Content>,
@@ -68,7 +68,7 @@ impl SecretSync {
             api,
             prefix,
             now,
-            fetched: Contents::default(),
+            fetched: ContentFetcher::default(),
             is_listed: false,
             contents: BTreeMap::default(),
             checked: CheckedSecrets::default(),
@@ -82,9 +82,9 @@ impl SecretSync {
         mut self,
         mut references: watch::Receiver<Option<References>>,
         checked: watch::Sender<CheckedSecrets>,
-        wake: mpsc::Sender<Change>,
+        wake: mpsc::Sender<ObjectChange>,
     ) {
-        let (sender, mut changes) = mpsc::channel(CHANGES);
+        let (sender, mut changes) = mpsc::channel(MAX_QUEUED_CHANGES);
         let mut watching = JoinSet::new();
         let health = self.prefix.health.clone();
         watching.spawn(super::watch::watch(self.api.clone(), SECRETS, sender, health));
@@ -120,19 +120,19 @@ impl SecretSync {
             if *checked.borrow() != self.checked {
                 checked.send_replace(self.checked.clone());
                 // A full channel wakes its receiver anyway.
-                let _ = wake.try_send(Change::DutyDone);
+                let _ = wake.try_send(ObjectChange::DutyDone);
             }
         }
     }
 
     /// Applies a change to the index of Secrets, and returns whether it may affect one of the
     /// `references`.
-    fn apply(&mut self, change: Change, references: Option<&References>) -> bool {
+    fn apply(&mut self, change: ObjectChange, references: Option<&References>) -> bool {
         let mut named =
             references.iter().flat_map(|it| &it.all).map(|it| (&it.secret.0, &it.secret.1));
         let matters = change.key().is_none_or(|key| named.any(|it| it == (&key.1, &key.2)));
 
-        self.is_listed |= matches!(change, Change::Listed(..));
+        self.is_listed |= matches!(change, ObjectChange::Listed(..));
         change.apply(&mut self.fetched.index);
         matters
     }
@@ -146,11 +146,11 @@ impl SecretSync {
         let failure = unread.or(failure);
 
         match &failure {
-            None => self.prefix.health.works(Activity::Uploading),
-            Some(failure) => self.prefix.health.fails(Activity::Uploading, failure),
+            None => self.prefix.health.record_success(SyncActivity::Uploading),
+            Some(failure) => self.prefix.health.record_failure(SyncActivity::Uploading, failure),
         }
 
-        warnings.extend(failure.as_ref().map(Failure::summary));
+        warnings.extend(failure.as_ref().map(CommandFailure::summary));
         warnings.extend(self.checked.faults.values().cloned());
         for warning in warnings.difference(&self.logged) {
             tracing::warn!("{warning}");
@@ -161,7 +161,7 @@ impl SecretSync {
 
     /// Fetches the referenced Secrets that have changed, and forgets the Secrets that are no longer
     /// referenced. Returns the error if a fetch has failed.
-    async fn read_changed(&mut self, references: &[TlsReference]) -> Option<Failure> {
+    async fn read_changed(&mut self, references: &[TlsReference]) -> Option<CommandFailure> {
         let mut named: BTreeSet<&SecretName> = references.iter().map(|it| &it.secret).collect();
         named.retain(|(namespace, name)| {
             self.fetched.index.get("Secret", namespace, name).is_some()
@@ -176,7 +176,7 @@ impl SecretSync {
         }
 
         for change in self.fetched.changes(&self.api, &needed).await {
-            if let Change::Put(object) = change
+            if let ObjectChange::Put(object) = change
                 && let Some(secret) = object.typed::<Secret>()
             {
                 let (_, namespace, name) = secret.key.clone();
@@ -193,11 +193,11 @@ impl SecretSync {
         &mut self,
         references: &References,
         warnings: &mut BTreeSet<String>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CommandFailure> {
         let SharedPrefix { client, text: prefix, .. } = &self.prefix;
         let mut held = client.certificates().await?.uploads;
         if references.wants_placeholder
-            && let Err(failure) = placeholder::keep(&self.prefix, &mut held).await
+            && let Err(failure) = placeholder::ensure_uploaded(&self.prefix, &mut held).await
         {
             warnings
                 .insert(format!("hosts without a certificate refuse HTTPS: {}", failure.summary()));

@@ -10,18 +10,18 @@ use serde_json::json;
 use tradewind_import::choices::Choices;
 use tradewind_import::kubernetes::api::object::{GatewayClass, Object};
 use tradewind_import::kubernetes::api::status::{ParentStatus, StatusCondition};
-use tradewind_import::kubernetes::{Cluster, Condition, Parent, RouteState};
+use tradewind_import::kubernetes::{Cluster, RouteCondition, RouteParent, RouteState};
 
 use super::acceptance::{Acceptance, ClosedRules};
 use super::gateway_choice::left_out;
-use super::outcome::Outcome;
+use super::outcome::SyncOutcome;
 use super::patch::{Patch, conditions_patch, merged};
 use super::{features, gateway_classes, gateway_status, policy_status};
 
 /// Returns the patches that bring all statuses up to date.
 pub(super) fn patches(
     cluster: &Cluster,
-    outcome: &Outcome,
+    outcome: &SyncOutcome,
     is_in_force: bool,
     now: &str,
 ) -> Vec<Patch> {
@@ -67,7 +67,7 @@ fn route_parents(
     controller: &str,
     now: &str,
 ) -> Vec<ParentStatus> {
-    let entry = |parent: &Parent, held: &[StatusCondition]| {
+    let entry = |parent: &RouteParent, held: &[StatusCondition]| {
         let acceptance = &closed.acceptance(state, parent);
         let conditions = route_conditions(parent, state, acceptance);
         let mut conditions = merged(route, held, &conditions, now);
@@ -78,7 +78,7 @@ fn route_parents(
         ParentStatus { parent_ref, controller_name: controller.to_owned(), conditions }
     };
 
-    let mut missing: Vec<&Parent> = state.parents.iter().collect();
+    let mut missing: Vec<&RouteParent> = state.parents.iter().collect();
     let mut entries = Vec::new();
     for held in &route.status.parents {
         let is_meant = |reference| json!(reference) == held.parent_ref;
@@ -95,7 +95,7 @@ fn route_parents(
         if !entries.iter().any(|known| known.parent_ref == json!(reference))
             && let Some(accepted) = left_out(choices.verdict(gateway))
         {
-            let parent = Parent {
+            let parent = RouteParent {
                 reference: reference.clone(),
                 gateway: String::new(),
                 listeners: Vec::new(),
@@ -109,11 +109,11 @@ fn route_parents(
 }
 
 fn route_conditions(
-    parent: &Parent,
+    parent: &RouteParent,
     state: &RouteState,
     acceptance: &Acceptance,
-) -> Vec<(&'static str, Condition)> {
-    let unsupported = |holds, message: &String| Condition {
+) -> Vec<(&'static str, RouteCondition)> {
+    let unsupported = |holds, message: &String| RouteCondition {
         holds,
         reason: "UnsupportedValue",
         message: message.clone(),

@@ -14,19 +14,19 @@ use tokio::time::Instant;
 use super::access;
 use super::backoff::Backoff;
 use super::patch::Patch;
-use crate::sync::api::{Api, Refused};
-use crate::sync::health::{Activity, Health};
+use crate::sync::api::{Api, ApiRequestError};
+use crate::sync::health::{SyncActivity, SyncHealth};
 
 /// Writes statuses, and remembers the recent writes.
 pub(super) struct StatusWriter {
     api: Api,
     /// The last write to each object, keyed by the object's UID and path.
-    recent: BTreeMap<(String, String), Write>,
-    /// Where failures are reported as `Activity::Publishing`.
-    health: Option<Health>,
+    recent: BTreeMap<(String, String), StatusWrite>,
+    /// Where failures are reported as `SyncActivity::Publishing`.
+    health: Option<SyncHealth>,
 }
 
-struct Write {
+struct StatusWrite {
     /// The `resourceVersion` that was patched.
     version: Option<String>,
     /// The written status, without its `lastTransitionTime` fields.
@@ -42,7 +42,7 @@ impl StatusWriter {
     }
 
     /// A writer whose failures `tradewind check` reports.
-    pub(super) fn reporting_to(self, health: Health) -> StatusWriter {
+    pub(super) fn reporting_to(self, health: SyncHealth) -> StatusWriter {
         StatusWriter { health: Some(health), ..self }
     }
 
@@ -57,10 +57,10 @@ impl StatusWriter {
 
             match (&self.health, &written) {
                 (None, _) => {}
-                (Some(health), Ok(())) => health.works(Activity::Publishing),
+                (Some(health), Ok(())) => health.record_success(SyncActivity::Publishing),
                 (Some(health), Err(refused)) => {
                     let failure = access::failure("an address cannot be published", refused);
-                    health.fails(Activity::Publishing, &failure);
+                    health.record_failure(SyncActivity::Publishing, &failure);
                 }
             }
 
@@ -78,7 +78,7 @@ impl StatusWriter {
     }
 
     /// Tries every patch, and returns the first failure.
-    pub(super) async fn write(&mut self, patches: &[Patch]) -> Result<(), Refused> {
+    pub(super) async fn write(&mut self, patches: &[Patch]) -> Result<(), ApiRequestError> {
         self.recent.retain(|_, write| write.at.elapsed() < REPEAT_INTERVAL);
 
         let mut result = Ok(());
@@ -91,7 +91,7 @@ impl StatusWriter {
         result
     }
 
-    async fn write_one(&mut self, patch: &Patch) -> Result<(), Refused> {
+    async fn write_one(&mut self, patch: &Patch) -> Result<(), ApiRequestError> {
         let key = (patch.uid.clone(), patch.path.clone());
         let version = patch.version.clone();
         let content = without_times(&patch.status);
@@ -111,7 +111,10 @@ impl StatusWriter {
         match self.api.patch(&patch.path, &change).await {
             Ok(_) => {}
             // The object was changed or deleted meanwhile. Its watch event leads to a new patch.
-            Err(Refused { status: Some(StatusCode::CONFLICT | StatusCode::NOT_FOUND), .. }) => {
+            Err(ApiRequestError {
+                status: Some(StatusCode::CONFLICT | StatusCode::NOT_FOUND),
+                ..
+            }) => {
                 if count == 1 {
                     self.recent.remove(&key);
                 }
@@ -125,7 +128,7 @@ impl StatusWriter {
                         give each fleet its own --controller";
             tracing::warn!(path = patch.path, "{what}");
         }
-        self.recent.insert(key, Write { version, content, count, at: Instant::now() });
+        self.recent.insert(key, StatusWrite { version, content, count, at: Instant::now() });
         Ok(())
     }
 }

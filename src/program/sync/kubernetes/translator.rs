@@ -10,13 +10,13 @@ use tradewind_import::kubernetes::api::object::Key;
 use tradewind_import::kubernetes::{Cluster, Gateways, refresh_endpoints, translate};
 use tradewind_import::translation::Translation;
 
-use super::outcome::Outcome;
-use super::watch::Change;
+use super::outcome::SyncOutcome;
+use super::watch::ObjectChange;
 
 #[derive(Default)]
 pub(super) struct Translator {
     /// The last translation, or `None` once anything other than endpoints has changed.
-    latest: Option<Outcome>,
+    latest: Option<SyncOutcome>,
     /// The namespaces and names of the Services whose endpoints have changed since the last
     /// translation or refresh.
     services: BTreeSet<(String, String)>,
@@ -35,7 +35,7 @@ pub(super) enum Due {
 impl Translator {
     /// Records a change, and returns what has to be recomputed. Call this before applying the
     /// change to the cluster.
-    pub(super) fn note(&mut self, change: &Change, cluster: &Cluster) -> Due {
+    pub(super) fn note(&mut self, change: &ObjectChange, cluster: &Cluster) -> Due {
         let Some(latest) = &self.latest else { return Due::Everything };
 
         // With pools, every Service has a rule.
@@ -53,24 +53,24 @@ impl Translator {
         self.services.extend(former.and_then(|it| it.service_of_slice()));
 
         match change {
-            Change::Put(slice) if slice.key.0 == "EndpointSlice" => {
+            ObjectChange::Put(slice) if slice.key.0 == "EndpointSlice" => {
                 self.services.extend(slice.service_of_slice());
                 Due::Endpoints
             }
-            Change::Removed(key) if key.0 == "EndpointSlice" => Due::Endpoints,
-            Change::Put(object) if former.is_some_and(|it| it.has_same_input(object)) => {
+            ObjectChange::Removed(key) if key.0 == "EndpointSlice" => Due::Endpoints,
+            ObjectChange::Put(object) if former.is_some_and(|it| it.has_same_input(object)) => {
                 Due::Statuses
             }
             // A kind that is not installed is listed again and again.
-            Change::Listed(kind, objects)
+            ObjectChange::Listed(kind, objects)
                 if objects.is_empty()
                     && cluster.of_kind(kind).next().is_none()
                     && !cluster.unreadable.contains(kind) =>
             {
                 Due::Nothing
             }
-            Change::Forbidden(kind) if cluster.unreadable.contains(kind) => Due::Nothing,
-            Change::DutyDone => Due::Statuses,
+            ObjectChange::Forbidden(kind) if cluster.unreadable.contains(kind) => Due::Nothing,
+            ObjectChange::DutyDone => Due::Statuses,
             _ => {
                 self.latest = None;
                 Due::Everything
@@ -80,7 +80,7 @@ impl Translator {
 
     /// Updates the endpoints in the last translation. Returns `None` if a full translation is
     /// needed.
-    pub(super) fn refresh(&mut self, cluster: &Cluster) -> Option<&mut Outcome> {
+    pub(super) fn refresh(&mut self, cluster: &Cluster) -> Option<&mut SyncOutcome> {
         let services = std::mem::take(&mut self.services);
         let mut latest = self.latest.take()?;
         let placement = &latest.gateways.choices.placement;
@@ -97,7 +97,7 @@ impl Translator {
         cluster: &Cluster,
         choices: &Choices,
         ids: &str,
-    ) -> &mut Outcome {
+    ) -> &mut SyncOutcome {
         self.latest.take_if(|latest| latest.gateways.choices != *choices);
         if self.refresh(cluster).is_none() {
             cluster.forget_used_services();
@@ -106,10 +106,10 @@ impl Translator {
     }
 }
 
-pub(super) fn outcome(cluster: &Cluster, choices: &Choices, ids: &str) -> Outcome {
+pub(super) fn outcome(cluster: &Cluster, choices: &Choices, ids: &str) -> SyncOutcome {
     let mut all = Translation::new(choices.clone());
     let routes = translate(cluster, &mut all);
-    Outcome {
+    SyncOutcome {
         gateways: Gateways::of(cluster, choices),
         routes,
         import: all.finish(ids),
@@ -132,12 +132,12 @@ mod tests {
 
     use super::*;
 
-    fn put(kind: &str, name: &str, mut body: Value) -> Change {
+    fn put(kind: &str, name: &str, mut body: Value) -> ObjectChange {
         body["metadata"]["name"] = json!(name);
-        Change::Put(AnyObject::of_kind(kind, body).unwrap())
+        ObjectChange::Put(AnyObject::of_kind(kind, body).unwrap())
     }
 
-    fn slice(name: &str, service: &str, address: &str) -> Change {
+    fn slice(name: &str, service: &str, address: &str) -> ObjectChange {
         let body = json!({
             "metadata": { "labels": { "kubernetes.io/service-name": service } },
             "ports": [{ "port": 8080 }],
@@ -146,11 +146,11 @@ mod tests {
         put("EndpointSlice", name, body)
     }
 
-    fn service(name: &str) -> Change {
+    fn service(name: &str) -> ObjectChange {
         put("Service", name, json!({ "spec": { "ports": [{ "port": 80 }] } }))
     }
 
-    fn ingress(name: &str, service: &str, annotations: &Value, address: &str) -> Change {
+    fn ingress(name: &str, service: &str, annotations: &Value, address: &str) -> ObjectChange {
         let backend = json!({ "service": { "name": service, "port": { "number": 80 } } });
         let paths = json!([{ "path": "/", "pathType": "Prefix", "backend": backend }]);
         let body = json!({
@@ -178,12 +178,12 @@ mod tests {
         }
 
         /// Checks that the rules are those of a whole translation, and that each changed one is written.
-        fn change(&mut self, change: Change) -> (Due, String) {
+        fn change(&mut self, change: ObjectChange) -> (Due, String) {
             let Bed(cluster, translator, choices) = self;
             let before = outcome(cluster, choices, "").import.rules;
             let due = translator.note(&change, cluster);
             change.apply(cluster);
-            let Outcome { import, unwritten, .. } = translator.update(cluster, choices, "");
+            let SyncOutcome { import, unwritten, .. } = translator.update(cluster, choices, "");
             if let Some(unwritten) = unwritten.replace(BTreeSet::new()) {
                 let differs =
                     |index: &usize| before[*index].rule.data != import.rules[*index].rule.data;
@@ -207,8 +207,8 @@ mod tests {
                 (ingress("web", "a", &json!({}), "10.0.0.2"), Due::Statuses),
                 (ingress("web", "a", &grpc, "10.0.0.2"), Due::Everything),
                 (slice("one", "a", "10.1.0.1"), Due::Endpoints),
-                (Change::Listed("Gateway", Vec::new()), Due::Nothing),
-                (Change::Listed("EndpointSlice", Vec::new()), Due::Everything),
+                (ObjectChange::Listed("Gateway", Vec::new()), Due::Nothing),
+                (ObjectChange::Listed("EndpointSlice", Vec::new()), Due::Everything),
             ] {
                 let shown = format!("{change:?}");
                 assert_eq!(bed.change(change).0, due, "{shown}");
@@ -239,9 +239,11 @@ mod tests {
                     let name = pick(&["one", "two", "three"]);
                     let change = match pick(&["10.1.0.1", "10.1.0.2", "fd00::1", "no address", ""])
                     {
-                        "" => {
-                            Change::Removed(("EndpointSlice".into(), "default".into(), name.into()))
-                        }
+                        "" => ObjectChange::Removed((
+                            "EndpointSlice".into(),
+                            "default".into(),
+                            name.into(),
+                        )),
                         address => slice(name, pick(&["a", "a", "b", "unused"]), address),
                     };
                     assert_eq!(bed.change(change).0, Due::Endpoints);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tradewind_import::choices::gateway_verdict::Obstacle;
+use tradewind_import::choices::gateway_verdict::GatewayObstacle;
 use tradewind_import::kubernetes::Cluster;
 use tradewind_import::kubernetes::api::object::Gateway;
 use tradewind_import::missing::Note;
@@ -10,7 +10,7 @@ use tradewind_model::protocol::sync_source::SyncFailure;
 
 use super::gateway_choice::{NOT_CHOSEN, is_left_out, is_served, is_unclaimed};
 use super::listener_status::PENDING;
-use super::outcome::Outcome;
+use super::outcome::SyncOutcome;
 
 /// The most objects that one warning of `tradewind check` lists by name.
 const MAX_NAMED: usize = 3;
@@ -19,7 +19,7 @@ const MAX_NAMED: usize = 3;
 pub(super) struct Warnings(pub(super) BTreeMap<Note, BTreeSet<String>>);
 
 impl Warnings {
-    pub(super) fn of(cluster: &Cluster, outcome: &Outcome) -> Warnings {
+    pub(super) fn of(cluster: &Cluster, outcome: &SyncOutcome) -> Warnings {
         let mut warnings = Warnings(BTreeMap::new());
 
         // Advice is shown only for ConfigMaps, because other advice concerns objects that another
@@ -76,12 +76,13 @@ impl Warnings {
     }
 }
 
-fn gateway_problem(gateway: &Gateway, outcome: &Outcome) -> Option<Note> {
+fn gateway_problem(gateway: &Gateway, outcome: &SyncOutcome) -> Option<Note> {
     let name = gateway.full_name();
     let gateways = &outcome.gateways;
     let is_unclaimed = is_unclaimed(gateway, gateways);
 
-    if let Some(unlisted @ Obstacle::UnlistedClass(_)) = &gateways.choices.verdict(&name).obstacle
+    if let Some(unlisted @ GatewayObstacle::UnlistedClass(_)) =
+        &gateways.choices.verdict(&name).obstacle
         && (is_unclaimed || is_served(&name, gateways))
     {
         let cause = format!("it takes no new routes, because {}", unlisted.condition().message);
@@ -106,7 +107,7 @@ pub(super) fn cause(note: &Note) -> String {
 
 /// Returns the sources of the objects that have a closed or refused route, or share a host with
 /// such a route.
-pub(super) fn closed_objects(outcome: &Outcome) -> BTreeSet<&str> {
+pub(super) fn closed_objects(outcome: &SyncOutcome) -> BTreeSet<&str> {
     let closed =
         outcome.import.all_notes().filter(|(_, note)| note.closes).map(|(location, _)| location);
     let closed: BTreeSet<&str> =

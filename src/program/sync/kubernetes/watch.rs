@@ -12,18 +12,18 @@ use serde_json::Value;
 use tokio::sync::mpsc::Sender;
 use tokio::time::{sleep, timeout};
 use tradewind_import::kubernetes::Cluster;
-use tradewind_import::kubernetes::api::object::{AnyObject, Key, Page};
+use tradewind_import::kubernetes::api::object::{AnyObject, Key, ObjectList};
 
 use super::access;
 use super::backoff::Backoff;
-use super::resources::{Need, Resource, SECRETS, is_fetched, plural};
-use crate::sync::api::{Api, ErrorBody, Lines, Refused};
+use super::resources::{Need, SECRETS, WatchedKind, is_fetched, plural};
+use crate::sync::api::{Api, ApiRequestError, ErrorBody, Lines};
 use crate::sync::docker::encoded;
-use crate::sync::health::{Activity, Health};
+use crate::sync::health::{SyncActivity, SyncHealth};
 
 /// A change to the objects of a cluster.
 #[derive(Debug)]
-pub(super) enum Change {
+pub(super) enum ObjectChange {
     /// The complete list of a kind, which replaces all known objects of that kind.
     Listed(&'static str, Vec<AnyObject>),
     /// The RBAC role does not allow listing this kind. The known objects stay valid.
@@ -38,11 +38,11 @@ pub(super) enum Change {
 /// One event in the response stream of a watch.
 #[derive(Deserialize)]
 #[serde(tag = "type", content = "object", rename_all = "UPPERCASE")]
-enum Event {
+enum WatchEvent {
     #[serde(alias = "MODIFIED")]
     Added(Value),
     Deleted(Value),
-    Bookmark(Page),
+    Bookmark(ObjectList),
     Error(ErrorBody),
 }
 
@@ -57,50 +57,55 @@ struct Discovered {
     kind: String,
 }
 
-impl Change {
+impl ObjectChange {
     /// Returns the key of the changed object, if the change concerns a single object.
     pub(super) fn key(&self) -> Option<&Key> {
         match self {
-            Change::Put(object) => Some(&object.key),
-            Change::Removed(key) => Some(key),
+            ObjectChange::Put(object) => Some(&object.key),
+            ObjectChange::Removed(key) => Some(key),
             _ => None,
         }
     }
 
     pub(super) fn kind(&self) -> Option<&str> {
         match self {
-            Change::Listed(kind, _) | Change::Forbidden(kind) => Some(kind),
+            ObjectChange::Listed(kind, _) | ObjectChange::Forbidden(kind) => Some(kind),
             other => other.key().map(|key| key.0.as_str()),
         }
     }
 
     pub(super) fn apply(self, cluster: &mut Cluster) {
         match self {
-            Change::Listed(kind, objects) => {
+            ObjectChange::Listed(kind, objects) => {
                 cluster.replace(kind, objects);
                 cluster.unreadable.remove(kind);
             }
-            Change::Forbidden(kind) => drop(cluster.unreadable.insert(kind)),
-            Change::Put(object) => cluster.put(object),
-            Change::Removed(key) => cluster.remove(&key),
-            Change::DutyDone => {}
+            ObjectChange::Forbidden(kind) => drop(cluster.unreadable.insert(kind)),
+            ObjectChange::Put(object) => cluster.put(object),
+            ObjectChange::Removed(key) => cluster.remove(&key),
+            ObjectChange::DutyDone => {}
         }
     }
 }
 
 /// Sends all changes of a resource, until the receiver is dropped.
-pub(super) async fn watch(api: Api, resource: Resource, changes: Sender<Change>, health: Health) {
-    let Resource { kind, need, .. } = resource;
+pub(super) async fn watch(
+    api: Api,
+    resource: WatchedKind,
+    changes: Sender<ObjectChange>,
+    health: SyncHealth,
+) {
+    let WatchedKind { kind, need, .. } = resource;
     let api = if is_fetched(kind) { api.for_metadata() } else { api };
     let mut watcher =
-        Watcher { api, resource, changes, health, path: String::new(), version: None };
+        KindWatcher { api, resource, changes, health, path: String::new(), version: None };
 
     let mut backoff = Backoff::default();
     let mut logged = String::new();
     let mut was_forbidden = false;
     while !watcher.changes.is_closed() {
         let followed = watcher.follow().await;
-        let is_forbidden = followed.as_ref().is_err_and(Refused::is_forbidden);
+        let is_forbidden = followed.as_ref().is_err_and(ApiRequestError::is_forbidden);
 
         // The first 403 may come from an API server that is still starting.
         let is_newly_forbidden = is_forbidden && !was_forbidden;
@@ -125,20 +130,22 @@ pub(super) async fn watch(api: Api, resource: Resource, changes: Sender<Change>,
         }
 
         if need == Need::IfInstalled && watcher.is_missing(&refused).await {
-            watcher.send(Change::Listed(kind, Vec::new())).await;
+            watcher.send(ObjectChange::Listed(kind, Vec::new())).await;
             sleep(MISSING_KIND_INTERVAL).await;
             continue;
         }
 
         let goes_on = need != Need::Always && is_forbidden;
         if goes_on {
-            let _ = watcher.changes.send(Change::Forbidden(kind)).await;
+            let _ = watcher.changes.send(ObjectChange::Forbidden(kind)).await;
         }
         if goes_on && kind != SECRETS.kind {
-            watcher.health.works(Activity::Listing(kind));
+            watcher.health.record_success(SyncActivity::Listing(kind));
         } else {
             let what = format!("objects of the kind {kind} cannot be listed");
-            watcher.health.fails(Activity::Listing(kind), &access::failure(&what, &refused));
+            watcher
+                .health
+                .record_failure(SyncActivity::Listing(kind), &access::failure(&what, &refused));
         }
 
         if refused.why != logged {
@@ -149,20 +156,20 @@ pub(super) async fn watch(api: Api, resource: Resource, changes: Sender<Change>,
     }
 }
 
-struct Watcher {
+struct KindWatcher {
     api: Api,
-    resource: Resource,
-    changes: Sender<Change>,
-    health: Health,
+    resource: WatchedKind,
+    changes: Sender<ObjectChange>,
+    health: SyncHealth,
     /// The path that lists the kind, in the API version that was used last.
     path: String,
     /// The `resourceVersion` at which the watch resumes, or `None` if a new list is needed.
     version: Option<String>,
 }
 
-impl Watcher {
+impl KindWatcher {
     /// Follows the changes until the server ends the watch.
-    async fn follow(&mut self) -> Result<(), Refused> {
+    async fn follow(&mut self) -> Result<(), ApiRequestError> {
         if self.version.is_none() {
             self.list().await?;
         }
@@ -174,9 +181,10 @@ impl Watcher {
             encoded(self.version.as_deref().unwrap_or_default())
         );
         let opened = timeout(RESPONSE_TIMEOUT, self.api.lines(&path)).await;
-        let events = opened.map_err(|_| Refused::lost("the API server does not respond"))??;
+        let events =
+            opened.map_err(|_| ApiRequestError::lost("the API server does not respond"))??;
 
-        self.health.works(Activity::Listing(self.resource.kind));
+        self.health.record_success(SyncActivity::Listing(self.resource.kind));
         self.read_events(events).await?;
         sleep(REOPEN_INTERVAL).await;
         Ok(())
@@ -184,57 +192,60 @@ impl Watcher {
 
     /// Forwards the events of a watch. A stream that ends, breaks or times out is not an error, so
     /// the watch resumes at the last version.
-    async fn read_events(&mut self, mut events: Lines) -> Result<(), Refused> {
+    async fn read_events(&mut self, mut events: Lines) -> Result<(), ApiRequestError> {
         while let Ok(Ok(Some(event))) =
             timeout(WATCH_TIMEOUT + RESPONSE_TIMEOUT, events.next()).await
         {
             let (body, is_deleted) = match event {
-                Event::Added(body) => (body, false),
-                Event::Deleted(body) => (body, true),
-                Event::Bookmark(mark) => {
+                WatchEvent::Added(body) => (body, false),
+                WatchEvent::Deleted(body) => (body, true),
+                WatchEvent::Bookmark(mark) => {
                     self.version = Some(mark.metadata.resource_version);
                     continue;
                 }
-                Event::Error(ErrorBody { code, message }) => {
+                WatchEvent::Error(ErrorBody { code, message }) => {
                     let status = StatusCode::from_u16(code).ok();
-                    return Err(Refused { status, ..Refused::lost(message) });
+                    return Err(ApiRequestError { status, ..ApiRequestError::lost(message) });
                 }
             };
 
             let Some(object) = self.object(body) else { continue };
             self.version = object.metadata.resource_version.clone().or(self.version.take());
-            let change =
-                if is_deleted { Change::Removed(object.key.clone()) } else { Change::Put(object) };
+            let change = if is_deleted {
+                ObjectChange::Removed(object.key.clone())
+            } else {
+                ObjectChange::Put(object)
+            };
             self.send(change).await;
         }
         Ok(())
     }
 
     /// Lists the objects in the first API version that the server has.
-    async fn list(&mut self) -> Result<(), Refused> {
+    async fn list(&mut self) -> Result<(), ApiRequestError> {
         let mut listed = Ok(());
         for version in self.resource.versions {
             self.path = format!("{version}/{}", plural(self.resource.kind));
             listed = self.read_pages().await;
-            if !matches!(listed, Err(Refused { status: Some(StatusCode::NOT_FOUND), .. })) {
+            if !matches!(listed, Err(ApiRequestError { status: Some(StatusCode::NOT_FOUND), .. })) {
                 break;
             }
         }
         listed
     }
 
-    async fn read_pages(&mut self) -> Result<(), Refused> {
+    async fn read_pages(&mut self) -> Result<(), ApiRequestError> {
         let mut objects = Vec::new();
         let mut next = String::new();
         loop {
-            let path = format!("{}?limit={PAGE}&continue={}", self.path, encoded(&next));
-            let page: Page = self.api.get(&path).await?;
+            let path = format!("{}?limit={PAGE_SIZE}&continue={}", self.path, encoded(&next));
+            let page: ObjectList = self.api.get(&path).await?;
             objects.extend(page.items.into_iter().flatten().filter_map(|item| self.object(item)));
 
             next = page.metadata.r#continue;
             if next.is_empty() {
                 self.version = Some(page.metadata.resource_version);
-                self.send(Change::Listed(self.resource.kind, objects)).await;
+                self.send(ObjectChange::Listed(self.resource.kind, objects)).await;
                 return Ok(());
             }
         }
@@ -243,7 +254,7 @@ impl Watcher {
     /// Whether the kind is not installed in the cluster. A 403 does not reveal this, because the
     /// server checks permissions first. The discovery API, which every account may read, is used in
     /// that case.
-    async fn is_missing(&self, refused: &Refused) -> bool {
+    async fn is_missing(&self, refused: &ApiRequestError) -> bool {
         if !refused.is_forbidden() {
             return refused.status == Some(StatusCode::NOT_FOUND);
         }
@@ -267,15 +278,15 @@ impl Watcher {
         Some(if is_fetched(self.resource.kind) { object.outline() } else { object })
     }
 
-    async fn send(&self, change: Change) {
-        self.health.works(Activity::Listing(self.resource.kind));
+    async fn send(&self, change: ObjectChange) {
+        self.health.record_success(SyncActivity::Listing(self.resource.kind));
         // Without a receiver, the task ends after this watch.
         let _ = self.changes.send(change).await;
     }
 }
 
 /// The number of objects in one page of a list.
-const PAGE: usize = 500;
+const PAGE_SIZE: usize = 500;
 /// How long a watch lasts. A frozen server is detected after this time plus twice
 /// `RESPONSE_TIMEOUT`.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(30);

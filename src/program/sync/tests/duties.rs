@@ -8,11 +8,11 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use tradewind_import::choices::Choices;
 use tradewind_import::kubernetes::api::object::AnyObject;
-use tradewind_import::kubernetes::{Cluster, SecretName, Served};
+use tradewind_import::kubernetes::{Cluster, SecretName, ServedObjects};
 use tradewind_model::ledger::certificate::chain_digest;
 use tradewind_model::moment::WallTime;
 
-use super::addresses::{self, Address, Publish};
+use super::addresses::{self, Publish, PublishedAddress};
 use super::certificates::{Content, content, plan, source};
 use super::events::events;
 use super::translator::outcome;
@@ -60,7 +60,7 @@ fn secret(namespace: &str, names: &[&str]) -> (SecretName, Content) {
 
 /// Carries out the plan on `held`, and returns its steps.
 fn synced(cluster: &Cluster, secrets: &Secrets, held: &mut Vec<UploadRow>) -> Vec<String> {
-    let references = Served::of(cluster, &Choices::default()).tls_references();
+    let references = ServedObjects::of(cluster, &Choices::default()).tls_references();
     let before = held.clone();
     let plan = plan(&references, secrets, &before, "k-", NOW);
     let mut steps = Vec::new();
@@ -132,7 +132,7 @@ fn annotations_that_add_rules_for_a_host_allow_its_certificate() {
 fn a_host_that_does_not_get_the_secret_of_its_ingress_is_named() {
     let secrets = Secrets::from([secret("shop", &["a.example", "c.example"])]);
     let warnings = |cluster: &Cluster| {
-        let references = Served::of(cluster, &Choices::default()).tls_references();
+        let references = ServedObjects::of(cluster, &Choices::default()).tls_references();
         plan(&references, &secrets, &[], "k-", NOW).warnings
     };
     let mut cluster = cluster();
@@ -213,7 +213,7 @@ fn a_listener_uses_a_secret_of_another_namespace_only_with_a_grant() {
 
 #[test]
 fn an_address_is_removed_only_if_sync_has_written_it() {
-    let ours = [Address::parse("192.0.2.1").unwrap()];
+    let ours = [PublishedAddress::parse("192.0.2.1").unwrap()];
     let (set, cleared) = (Some(json!([{ "ip": "192.0.2.1" }])), Some(Value::Null));
     for (class, held, manager, addresses, expected) in [
         ("edge", "192.0.2.9", "nginx", &ours[..], &set),
@@ -232,7 +232,7 @@ fn an_address_is_removed_only_if_sync_has_written_it() {
             "status": { "loadBalancer": { "ingress": [{ "ip": held }] } },
         });
         put(&mut cluster, "Ingress", "shop/web", object);
-        let served = Served::of(&cluster, &Choices::default());
+        let served = ServedObjects::of(&cluster, &Choices::default());
         let patch = addresses::patches(&cluster, &served, &[].into(), addresses).pop();
         let new = patch.map(|patch| patch.status["loadBalancer"]["ingress"].clone());
         assert_eq!(new, *expected, "{class} {held} {manager}");
@@ -253,9 +253,12 @@ fn a_load_balancer_without_an_address_does_not_publish_its_cluster_ip() {
         let service =
             json!({ "spec": spec, "status": { "loadBalancer": { "ingress": balancers } } });
         put(&mut cluster, "Service", "edge/nodes", service);
-        assert_eq!(publish.addresses(&cluster).unwrap().pop(), expected.and_then(Address::parse));
+        assert_eq!(
+            publish.addresses(&cluster).unwrap().pop(),
+            expected.and_then(PublishedAddress::parse)
+        );
     }
-    assert_eq!(Address::parse("lb.example:443"), None);
+    assert_eq!(PublishedAddress::parse("lb.example:443"), None);
 }
 
 #[test]
@@ -280,8 +283,8 @@ fn a_broken_ingress_has_a_warning_and_an_event_and_a_closed_one_gets_no_address(
         let created = events(&cluster, &found, NOW);
         assert_eq!(created.values().next().and_then(|event| event["reason"].as_str()), reason);
         assert!(created.keys().eq(events(&cluster, &found, WallTime(NOW.0 + 1)).keys()));
-        let served = Served::of(&cluster, &Choices::default());
-        let ours = [Address::parse("192.0.2.1").unwrap()];
+        let served = ServedObjects::of(&cluster, &Choices::default());
+        let ours = [PublishedAddress::parse("192.0.2.1").unwrap()];
         let patches = addresses::patches(&cluster, &served, &closed_objects(&outcome), &ours);
         assert_eq!(patches.len(), addresses, "{reason:?}");
     }

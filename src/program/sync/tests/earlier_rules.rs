@@ -9,12 +9,12 @@ use tradewind_import::input_state::InputState;
 use tradewind_rules::wire::document::{rule_data_from_json, rule_data_to_json};
 
 use super::former_prefixes::find;
-use super::inherited::{Inherited, Wanted};
-use crate::console::client::Stored;
+use super::inherited::{InheritedRules, WantedRule};
+use crate::console::client::FetchedRule;
 
-fn stored(id: &str, data: &Value) -> Stored {
+fn stored(id: &str, data: &Value) -> FetchedRule {
     let data = Some(rule_data_from_json(id, data).unwrap().data);
-    Stored { id: id.to_owned(), data, ..Stored::default() }
+    FetchedRule { id: id.to_owned(), data, ..FetchedRule::default() }
 }
 
 fn route(pod: &str, filters: &[Value]) -> Value {
@@ -23,13 +23,13 @@ fn route(pod: &str, filters: &[Value]) -> Value {
 
 /// What becomes of the rule `a`, of which the translation has the `new` version or none.
 fn after(
-    inherited: &mut Inherited,
+    inherited: &mut InheritedRules,
     input: &InputState,
     held: &Value,
     new: Option<Value>,
 ) -> Option<Bytes> {
     let new = new.map(|data| rule_data_from_json("a", &data).unwrap());
-    let mut wanted = Vec::from_iter(new.iter().map(|it| Wanted {
+    let mut wanted = Vec::from_iter(new.iter().map(|it| WantedRule {
         id: &it.id,
         rule: &it.rule,
         data: it.data.clone(),
@@ -41,12 +41,12 @@ fn after(
 #[test]
 fn an_incomplete_source_keeps_what_it_cannot_explain_and_updates_the_rest() {
     let office = [json!({ "access": { "allow": [{ "clientAddress": ["192.0.2.0/24"] }] } })];
-    let written = |inherited: &mut Inherited, is_incomplete, new: Option<Value>| {
+    let written = |inherited: &mut InheritedRules, is_incomplete, new: Option<Value>| {
         let input = InputState { is_incomplete, hides_routes: true, ..InputState::default() };
         let data = after(inherited, &input, &route("old", &office), new)?;
         Some(rule_data_to_json(&data).unwrap().to_string())
     };
-    let inherited = &mut Inherited::default();
+    let inherited = &mut InheritedRules::default();
     assert_eq!(written(inherited, false, None), None);
     assert!(written(inherited, true, None).unwrap().contains("//old"));
     let merged = written(inherited, true, Some(route("new", &[]))).unwrap();
@@ -61,7 +61,8 @@ fn an_incomplete_source_keeps_what_it_cannot_explain_and_updates_the_rest() {
 fn only_an_older_prefix_with_the_same_source_and_routes_is_replaced() {
     let rules = |prefix: &str, source: &str, revision, routes: &[&str]| {
         let site = json!({ "site": {}, "match": { "hosts": [source] } });
-        let mut all = vec![Stored { revision, ..stored(&format!("{prefix}sync.owner"), &site) }];
+        let mut all =
+            vec![FetchedRule { revision, ..stored(&format!("{prefix}sync.owner"), &site) }];
         all.extend(
             routes.iter().map(|name| stored(&format!("{prefix}{name}"), &route("pod", &[]))),
         );
@@ -94,7 +95,7 @@ fn an_unreadable_secret_closes_no_route_and_an_unreadable_policy_sends_no_clear_
         (pool("k/a/b/80"), pool("k/a/b/443"), pool("k/a/b/443")),
     ] {
         let input = InputState { is_incomplete: true, ..InputState::default() };
-        let data = after(&mut Inherited::default(), &input, &former, Some(new.clone()));
+        let data = after(&mut InheritedRules::default(), &input, &former, Some(new.clone()));
         assert_eq!(data, stored("a", &expected).data, "{former} {new}");
     }
 }

@@ -4,7 +4,7 @@ use tradewind_import::input_state::InputState;
 use tradewind_rules::wire::document::rules_from_yaml_or_json;
 
 use super::*;
-use crate::sync::inherited::{Inherited, Wanted};
+use crate::sync::inherited::{InheritedRules, WantedRule};
 
 const OPEN: &str = "targets: [{ pool: prod/web }]";
 const PROTECTED: &str = "targets: [{ pool: prod/web }], \
@@ -33,8 +33,8 @@ fn rules(all: &[(&str, &str, &str)]) -> Rules {
     all.iter().map(rule).collect()
 }
 
-fn stored((id, data): (&RuleId, &Bytes)) -> Stored {
-    Stored {
+fn stored((id, data): (&RuleId, &Bytes)) -> FetchedRule {
+    FetchedRule {
         id: id.to_string(),
         data: Some(data.clone()),
         version: 1,
@@ -59,7 +59,7 @@ fn after(held: &Rules, wanted: &Rules, ids: &[&str], has_routes: bool) -> Rules 
     };
     let all: BTreeSet<&RuleId> = held.keys().chain(wanted.keys()).collect();
     let changed = all.into_iter().filter(|id| held.get(*id) != wanted.get(*id));
-    let writes = changed.map(|id| Write::new(id.clone(), wanted.get(id).cloned())).collect();
+    let writes = changed.map(|id| ClientWrite::new(id.clone(), wanted.get(id).cloned())).collect();
     let is_due = |data: Option<&Bytes>| has_routes || data.is_some_and(|data| is_pool(data));
     let plan = denied.plan(writes, &held.iter().map(stored).collect::<Vec<_>>(), is_due);
     assert!(ids.iter().all(|text| plan.refused.contains_key(&id(text))));
@@ -162,8 +162,8 @@ fn with_an_incomplete_source_a_route_takes_its_protection_to_its_new_port() {
         let moved = format!("match: {{ ports: [in], hosts: [a.test] }}, {OPEN}");
         let (new_id, data) = rules(&[("admin.at-in", "", &moved)]).pop_first().unwrap();
         let rule = route_or_site(&data).unwrap();
-        let mut wanted = [Wanted { id: &new_id, rule: &rule, data }];
-        let kept = Inherited::default().preserve(&input, &Vec::from_iter(&held), &mut wanted);
+        let mut wanted = [WantedRule { id: &new_id, rule: &rule, data }];
+        let kept = InheritedRules::default().preserve(&input, &Vec::from_iter(&held), &mut wanted);
         assert_eq!(Vec::from_iter(kept.iter().map(|(id, _)| id.as_str())), ["hidden"]);
         let written = rule_data_to_json(&wanted[0].data).unwrap();
         assert_eq!(written["match"]["ports"], json!(["in"]));

@@ -4,14 +4,14 @@ use http::StatusCode;
 use serde_json::{Value, json};
 use tradewind_import::choices::Choices;
 use tradewind_import::kubernetes::api::object::AnyObject;
-use tradewind_import::kubernetes::{Cluster, Published};
+use tradewind_import::kubernetes::{Cluster, PublishedRules};
 use tradewind_import::translation::{Import, Imported};
 use tradewind_rules::wire::document::rule_data_to_json;
 
 use super::objects::Objects;
 use super::tests::serve;
 use super::translator::outcome;
-use super::watch::Change;
+use super::watch::ObjectChange;
 use crate::sync::inherited::published;
 
 const DEFAULT: &str = "max-age=31536000; includeSubDomains";
@@ -41,7 +41,7 @@ fn cluster(hosts: &[&str]) -> Cluster {
     cluster
 }
 
-fn in_fleet(import: &Import) -> Published {
+fn in_fleet(import: &Import) -> PublishedRules {
     let document =
         |one: &Imported| (one.rule.id.to_string(), rule_data_to_json(&one.rule.data).unwrap());
     published("", import.rules.iter().map(document).collect())
@@ -92,7 +92,7 @@ fn a_config_map_that_can_be_read_changes_the_hsts_of_published_hosts() {
 async fn a_config_map_that_may_be_listed_but_not_read_turns_no_hsts_on() {
     let (api, _) = serve(vec![(StatusCode::FORBIDDEN, "{}".to_owned())]).await;
     let mut objects = Objects::new(cluster(&["new.test"]), &[]);
-    objects.apply(Change::Listed("ConfigMap", vec![config_map(&Value::Null)]));
+    objects.apply(ObjectChange::Listed("ConfigMap", vec![config_map(&Value::Null)]));
     assert!(objects.fetch(&api, &Choices::default()).await.is_some());
     let (_, outcome) = objects.translate(&Choices::default(), "").unwrap();
     assert_eq!(in_fleet(&outcome.import).hsts["new.test"], None);

@@ -17,16 +17,16 @@ use tokio::sync::mpsc;
 use tradewind_import::choices::Choices;
 use tradewind_import::kubernetes::Cluster;
 use tradewind_import::kubernetes::api::object::AnyObject;
-use tradewind_platform::http_client::dialer::Dialer;
+use tradewind_platform::http_client::dialer::HttpDialer;
 
 use super::follower::{MAX_BATCH_DELAY, next_batch};
 use super::patch::Patch;
 use super::resources::{RESOURCES, SECRETS, plural};
 use super::status::patches;
 use super::translator::outcome;
-use super::watch::{Change, watch};
-use crate::sync::api::{Api, Token};
-use crate::sync::health::{Activity, Health};
+use super::watch::{ObjectChange, watch};
+use crate::sync::api::{Api, TokenSource};
+use crate::sync::health::{SyncActivity, SyncHealth};
 
 /// What the server answers, one after another, and what it was asked for.
 #[derive(Default)]
@@ -76,7 +76,7 @@ pub(super) async fn serve(answers: Vec<(StatusCode, String)>) -> (Api, Arc<Mutex
     });
     let base = format!("http://127.0.0.1:{port}");
     script.lock().unwrap().url.clone_from(&base);
-    (Api::new(Dialer::default(), base, Token::Text("secret".to_owned())), script)
+    (Api::new(HttpDialer::default(), base, TokenSource::Text("secret".to_owned())), script)
 }
 
 /// A 403 that remains after the server has said that it is ready, and what follows it.
@@ -118,16 +118,16 @@ async fn a_watch_survives_bookmarks_lost_connections_and_expired_versions() {
     .await;
     let resource = *RESOURCES.iter().find(|resource| resource.kind == "Service").unwrap();
     let (sender, mut changes) = mpsc::channel(16);
-    let task = tokio::spawn(watch(api, resource, sender, Health::starting()));
+    let task = tokio::spawn(watch(api, resource, sender, SyncHealth::starting()));
     let mut seen = Vec::new();
     while seen.len() < 4 {
         seen.push(match changes.recv().await.unwrap() {
-            Change::Listed(_, objects) => {
+            ObjectChange::Listed(_, objects) => {
                 let names: Vec<&str> = objects.iter().map(|it| it.name()).collect();
                 format!("listed {}", names.join(" "))
             }
-            Change::Put(object) => format!("put {}", object.name()),
-            Change::Removed(key) => format!("removed {}", key.2),
+            ObjectChange::Put(object) => format!("put {}", object.name()),
+            ObjectChange::Removed(key) => format!("removed {}", key.2),
             other => panic!("{other:?}"),
         });
     }
@@ -145,8 +145,8 @@ async fn a_needed_kind_that_cannot_be_listed_is_reported_until_it_can() {
         let (api, _) = serve(forbidden_and(list(&[], 1, ""))).await;
         let resource =
             *RESOURCES.iter().chain([&SECRETS]).find(|resource| resource.kind == kind).unwrap();
-        let ((sender, mut changes), health) = (mpsc::channel(16), Health::starting());
-        health.works(Activity::Updating);
+        let ((sender, mut changes), health) = (mpsc::channel(16), SyncHealth::starting());
+        health.record_success(SyncActivity::Updating);
         let mut health_changes = health.changes();
         let task = tokio::spawn(watch(api, resource, sender, health.clone()));
         if is_needed {
@@ -175,10 +175,10 @@ async fn a_forbidden_kind_is_empty_only_if_the_cluster_does_not_have_it() {
         let (api, _) = serve(forbidden_and(discovery)).await;
         let resource = *RESOURCES.iter().find(|resource| resource.kind == "GRPCRoute").unwrap();
         let (sender, mut changes) = mpsc::channel(16);
-        let task = tokio::spawn(watch(api, resource, sender, Health::starting()));
+        let task = tokio::spawn(watch(api, resource, sender, SyncHealth::starting()));
         let change = changes.recv().await.unwrap();
         task.abort();
-        assert_eq!(matches!(change, Change::Listed(..)), is_empty, "{change:?}");
+        assert_eq!(matches!(change, ObjectChange::Listed(..)), is_empty, "{change:?}");
     }
 }
 
@@ -189,10 +189,10 @@ async fn the_403_of_a_starting_server_is_no_missing_permission() {
         serve(vec![answer(403), answer(403), answer(500), answer(200), list(&["a"], 1, "")]).await;
     let resource = *RESOURCES.iter().find(|resource| resource.kind == "Ingress").unwrap();
     let (sender, mut changes) = mpsc::channel(16);
-    let task = tokio::spawn(watch(api, resource, sender, Health::starting()));
+    let task = tokio::spawn(watch(api, resource, sender, SyncHealth::starting()));
     let change = changes.recv().await.unwrap();
     task.abort();
-    assert!(matches!(change, Change::Listed(..)), "{change:?}");
+    assert!(matches!(change, ObjectChange::Listed(..)), "{change:?}");
     assert_eq!(script.lock().unwrap().asked[1..4], ["/readyz"; 3]);
 }
 
@@ -212,7 +212,7 @@ async fn requests_share_a_connection_and_name_the_program() {
 async fn a_frozen_server_is_a_warning_within_a_minute() {
     let (api, _) = serve(vec![list(&[], 1, "")]).await;
     let (sender, mut changes) = mpsc::channel(16);
-    let health = Health::starting();
+    let health = SyncHealth::starting();
     let task = tokio::spawn(watch(api, RESOURCES[0], sender, health.clone()));
     changes.recv().await.unwrap();
     assert_eq!(health.warnings(), []);
@@ -226,7 +226,7 @@ async fn a_frozen_server_is_a_warning_within_a_minute() {
 async fn a_cluster_that_is_never_silent_does_not_delay_a_change() {
     let (sender, mut changes) = mpsc::channel(16);
     tokio::spawn(async move {
-        while sender.send(Change::Listed("Service", Vec::new())).await.is_ok() {
+        while sender.send(ObjectChange::Listed("Service", Vec::new())).await.is_ok() {
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     });

@@ -6,16 +6,16 @@ use tradewind_rules::wire::document::rule_data_to_json;
 use tradewind_rules::wire::protection::StoredRules;
 
 use super::*;
-use crate::sync::disk::Disk;
+use crate::sync::disk::LocalMachine;
 use tradewind_model::rule::outline::OutlineReader;
 
 /// The rule with this id as it is written for the current release, and without these formats.
 fn forms(text: &str, id: &str, lacking: &[u32]) -> [Value; 2] {
     let mut documents = Documents::default();
     documents.read("all.yaml", text, &|_| None).unwrap();
-    let import = documents.translate_on(&Disk).unwrap().translation.finish("");
+    let import = documents.translate_on(&LocalMachine).unwrap().translation.finish("");
     let one = import.rules.iter().find(|it| it.rule.id.as_str().contains(id)).unwrap();
-    let unknown = |format| (format, Answer { is_known: false, asked_at: Instant::now() });
+    let unknown = |format| (format, FormatSupport { is_known: false, asked_at: Instant::now() });
     let answers = needed_formats(one).filter(|it| lacking.contains(it)).map(unknown).collect();
     [Releases::default(), Releases { answers, ..Releases::default() }]
         .map(|fleet| rule_data_to_json(&fleet.data_of(one, SourceKind::Kubernetes)).unwrap())
@@ -48,7 +48,8 @@ stringData: { ca.crt: "-----BEGIN CERTIFICATE----- MAA= -----END CERTIFICATE----
     };
     let with_groups = "/oauth2/auth?allowed_groups=a";
     for (path, older_path) in [("/oauth2/auth", "/"), (with_groups, with_groups)] {
-        let [current, older] = forms(&text.replace("PATH", path), ".ingress.", &[AUTH_FIELDS]);
+        let [current, older] =
+            forms(&text.replace("PATH", path), ".ingress.", &[AUTH_FIELDS_FORMAT]);
         for pointer in ["/forwardAuth/signInUrl", "/clientCertificate/commonNames"] {
             assert!(field(&current, pointer).is_some(), "{current}");
             assert_eq!(field(&older, pointer), None);
@@ -77,16 +78,16 @@ tcp:
     choices.placement.pools = Some("prod".to_owned());
     let mut documents = Documents::new(choices);
     documents.read("traefik.yaml", text, &|_| None).unwrap();
-    let import = documents.translate_on(&Disk).unwrap().translation.finish("");
+    let import = documents.translate_on(&LocalMachine).unwrap().translation.finish("");
     assert!(import.rules.iter().all(needs_ports));
     assert!(Releases::default().left_out(&import).is_empty());
-    let unknown = Answer { is_known: false, asked_at: Instant::now() };
-    let older = Releases { answers: [(PORTS, unknown)].into(), ..Releases::default() };
+    let unknown = FormatSupport { is_known: false, asked_at: Instant::now() };
+    let older = Releases { answers: [(PORTS_FORMAT, unknown)].into(), ..Releases::default() };
     let left_out = older.left_out(&import);
     let mut written = Vec::new();
     for one in import.rules.iter().filter(|one| !left_out.contains_key(&one.rule.id)) {
         let data = older.data_of(one, SourceKind::Docker);
-        assert!(StoredRules.outline(&data).unwrap().format < PORTS, "{}", one.source);
+        assert!(StoredRules.outline(&data).unwrap().format < PORTS_FORMAT, "{}", one.source);
         written.push(one.rule.id.as_str());
     }
     assert_eq!(written, ["tcp-db", "entry-point-web"]);
@@ -101,11 +102,11 @@ http:
   services:
     web: { loadBalancer: { servers: [{ url: "http://web" }], healthCheck: { path: /up, port: 81 } } }
 "#;
-    let [current, older] = forms(text, "web", &[CHECK_OPTIONS]);
+    let [current, older] = forms(text, "web", &[CHECK_OPTIONS_FORMAT]);
     assert_eq!(current["health"]["active"]["port"], 81);
     assert_eq!(older["health"]["active"], Value::Null);
     assert_eq!(older["targets"], current["targets"]);
-    let [_, older] = forms(&text.replace(", port: 81", ""), "web", &[CHECK_OPTIONS]);
+    let [_, older] = forms(&text.replace(", port: 81", ""), "web", &[CHECK_OPTIONS_FORMAT]);
     assert_eq!(older["health"]["active"]["path"], "/up");
 }
 
@@ -122,10 +123,12 @@ http:
 "#;
     let mut documents = Documents::default();
     documents.read("traefik.yaml", text, &|_| None).unwrap();
-    let import = documents.translate_on(&Disk).unwrap().translation.finish("");
-    let unknown = |format| (format, Answer { is_known: false, asked_at: Instant::now() });
-    let older =
-        Releases { answers: [PEERS, CLIENT_HEADERS].map(unknown).into(), ..Releases::default() };
+    let import = documents.translate_on(&LocalMachine).unwrap().translation.finish("");
+    let unknown = |format| (format, FormatSupport { is_known: false, asked_at: Instant::now() });
+    let older = Releases {
+        answers: [PEERS_FORMAT, CLIENT_HEADERS_FORMAT].map(unknown).into(),
+        ..Releases::default()
+    };
     assert_eq!(import.rules.len(), 3);
     for one in &import.rules {
         assert_eq!(Releases::default().data_of(one, SourceKind::Docker), one.rule.data);
@@ -158,7 +161,7 @@ spec:
         ("web.02", "keepPort", false),
         ("web.03", "groupHeaders", true),
     ] {
-        let [current, older] = forms(text, id, &[MIRROR]).map(|data| data.to_string());
+        let [current, older] = forms(text, id, &[MIRROR_FORMAT]).map(|data| data.to_string());
         assert!(current.contains(field) && !older.contains(field), "{current} {older}");
         assert_eq!(older.contains("deny"), is_closed, "{older}");
     }
@@ -177,12 +180,12 @@ tcp:
         let mapped_entry_points = [("lan".into(), Some("lan".into()))].into();
         let mut documents = Documents::new(Choices { mapped_entry_points, ..Choices::default() });
         documents.read("traefik.yaml", text, &|_| None).unwrap();
-        documents.translate_on(&Disk).unwrap().translation.finish("")
+        documents.translate_on(&LocalMachine).unwrap().translation.finish("")
     };
     let published = translate(text).rules.remove(0).rule;
     let held = BTreeMap::from([(published.id.as_str(), &published.data)]);
-    let unknown = Answer { is_known: false, asked_at: Instant::now() };
-    let mut older = Releases { answers: [(PORTS, unknown)].into(), ..Releases::default() };
+    let unknown = FormatSupport { is_known: false, asked_at: Instant::now() };
+    let mut older = Releases { answers: [(PORTS_FORMAT, unknown)].into(), ..Releases::default() };
 
     let moved = translate(&text.replace("db:1", "db:2"));
     older.keep_published(&moved, &held);
@@ -214,7 +217,7 @@ http:
         json!({ "path": "/a", "statuses": ["2xx", "3xx", "400", "401", "403"] })
     );
 
-    let [current, older] = forms(text, "both", &[target_options::FORMAT, CHECK_OPTIONS]);
+    let [current, older] = forms(text, "both", &[target_options::FORMAT, CHECK_OPTIONS_FORMAT]);
     assert_eq!(current["hostHeader"], "target");
     assert_eq!(older["hostHeader"], Value::Null);
     assert_eq!(older["health"], json!({ "active": { "path": "/b" } }));

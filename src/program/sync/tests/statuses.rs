@@ -13,7 +13,7 @@ use super::status_writer::StatusWriter;
 use super::tests::{serve, state};
 use super::translator::outcome;
 use super::warnings::Warnings;
-use crate::sync::fallbacks::Refusal;
+use crate::sync::fallbacks::RuleRefusal;
 use crate::sync::inherited::published;
 
 const CONTROLLER: &str = "example.com/edge";
@@ -349,7 +349,9 @@ fn a_refused_port_shows_only_at_its_own_listener_and_parent() {
     add_gateway(&mut cluster, "internal", &Value::Null);
     put(&mut cluster, "HTTPRoute", "web", route(&["public", "internal"]));
     let mut outcome = outcome(&cluster, &mapping("internal", 80), "");
-    outcome.refused.insert(outcome.import.rules[1].source_at_port(), Refusal::left_out("no node"));
+    outcome
+        .refused
+        .insert(outcome.import.rules[1].source_at_port(), RuleRefusal::left_out("no node"));
     let all = patches(&cluster, &outcome, true, "2026-01-01T00:00:00Z");
     for (path, pointer, expected) in [
         ("/public/", "/listeners/0", "True Accepted"),

@@ -25,11 +25,11 @@ use tradewind_test_support::seeds;
 use super::objects::Objects;
 use super::translator::Due;
 use super::translator::outcome;
-use super::watch::Change;
-use crate::console::client::Stored;
+use super::watch::ObjectChange;
+use crate::console::client::FetchedRule;
 use crate::sync::fallbacks::route_or_site;
-use crate::sync::inherited::{Inherited, Wanted, published};
-use crate::sync::prefix::Source;
+use crate::sync::inherited::{InheritedRules, WantedRule, published};
+use crate::sync::prefix::SourceIdentity;
 use crate::sync::stored_input;
 
 const OFFICE: &str = "192.0.2.0/24";
@@ -40,13 +40,14 @@ const NAMES: [&str; 3] = ["hr", "shop", "wiki"];
 struct Bed {
     cluster: Cluster,
     choices: Choices,
-    inherited: Inherited,
+    inherited: InheritedRules,
     lacked_config_map: bool,
     rules: BTreeMap<RuleId, Bytes>,
 }
 
 fn source() -> SyncSource {
-    let source = Source { kind: SourceKind::Kubernetes, identity: "a".into(), name: "a".into() };
+    let source =
+        SourceIdentity { kind: SourceKind::Kubernetes, identity: "a".into(), name: "a".into() };
     source.with_timeout(Duration::from_secs(60))
 }
 
@@ -85,7 +86,7 @@ impl Bed {
         Bed {
             cluster,
             choices,
-            inherited: Inherited::default(),
+            inherited: InheritedRules::default(),
             lacked_config_map: false,
             rules: BTreeMap::new(),
         }
@@ -121,7 +122,7 @@ impl Bed {
     }
 
     fn restart(&mut self) {
-        self.inherited = Inherited::default();
+        self.inherited = InheritedRules::default();
         self.read_published();
     }
 
@@ -131,7 +132,7 @@ impl Bed {
         self.restart();
     }
 
-    /// Translates and writes, as `Follower` and `Prefix` do.
+    /// Translates and writes, as `ClusterFollower` and `Prefix` do.
     fn update(&mut self) -> Import {
         let import = outcome(&self.cluster, &self.choices, "k-").import;
         let lacks = import.input.lacks_nginx_config_map;
@@ -142,17 +143,17 @@ impl Bed {
         self.cluster.published.input.clone_from(&import.input.stored);
         let marker = stored_input::rule(&import.input.stored, "k-", &source()).unwrap();
         let rules = import.rules.iter().map(|one| &one.rule).chain(&marker);
-        let mut wanted = Vec::from_iter(rules.map(|it| Wanted {
+        let mut wanted = Vec::from_iter(rules.map(|it| WantedRule {
             id: &it.id,
             rule: &it.rule,
             data: it.data.clone(),
         }));
-        let stored = |(id, data): (&RuleId, &Bytes)| Stored {
+        let stored = |(id, data): (&RuleId, &Bytes)| FetchedRule {
             id: id.to_string(),
             data: Some(data.clone()),
-            ..Stored::default()
+            ..FetchedRule::default()
         };
-        let held: Vec<Stored> = self.rules.iter().map(stored).collect();
+        let held: Vec<FetchedRule> = self.rules.iter().map(stored).collect();
         let kept = self.inherited.preserve(&import.input, &Vec::from_iter(&held), &mut wanted);
         self.rules = wanted.into_iter().map(|it| (it.id.clone(), it.data)).chain(kept).collect();
         import
@@ -208,7 +209,7 @@ fn no_edit_opens_a_covered_path_or_leaves_a_deleted_ingress_published() {
             match rng.random_range(0..8) {
                 0 | 1 => bed.lose_config_map(rng.random_bool(0.5)),
                 2 => {
-                    Change::Listed("ConfigMap", config_maps.clone()).apply(&mut bed.cluster);
+                    ObjectChange::Listed("ConfigMap", config_maps.clone()).apply(&mut bed.cluster);
                     (is_exact, covered) = (true, NAMES.to_vec());
                 }
                 _ => {
@@ -377,12 +378,15 @@ fn without_reference_grants_a_route_keeps_its_services_and_gains_none() {
 fn only_a_config_map_or_secret_that_may_be_needed_causes_a_translation() {
     let mut objects = Objects::new(Bed::new(false).cluster, &[]);
     let of_team = |kind| object(kind, "team", "settings", json!({}));
-    assert_eq!(objects.apply(Change::Put(of_team("Secret"))), Due::Nothing);
-    assert_eq!(objects.apply(Change::Put(of_team("ConfigMap"))), Due::Nothing);
-    assert_eq!(objects.apply(Change::Removed(of_team("ConfigMap").key.clone())), Due::Nothing);
+    assert_eq!(objects.apply(ObjectChange::Put(of_team("Secret"))), Due::Nothing);
+    assert_eq!(objects.apply(ObjectChange::Put(of_team("ConfigMap"))), Due::Nothing);
     assert_eq!(
-        objects.apply(Change::Put(config_map("ingress-nginx-controller", &Value::Null))),
+        objects.apply(ObjectChange::Removed(of_team("ConfigMap").key.clone())),
+        Due::Nothing
+    );
+    assert_eq!(
+        objects.apply(ObjectChange::Put(config_map("ingress-nginx-controller", &Value::Null))),
         Due::Everything
     );
-    assert_eq!(objects.apply(Change::Put(of_team("Service"))), Due::Everything);
+    assert_eq!(objects.apply(ObjectChange::Put(of_team("Service"))), Due::Everything);
 }

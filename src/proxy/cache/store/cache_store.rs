@@ -21,11 +21,11 @@ use tradewind_routing::cache::unstored::Unstored;
 use tradewind_routing::cache::vary::Variant;
 use tradewind_rules::filters::Coding;
 
-use super::contents::{Contents, Member};
-use super::entry::{Entry, NewEntry, Source};
+use super::contents::{CacheContents, IndexedEntry};
+use super::entry::{CacheEntry, NewEntry, SourceTarget};
 use super::key::CacheKey;
 use super::marks::Marks;
-use super::memory::{Charge, Evict};
+use super::memory::{Evict, MemoryCharge};
 use super::purging::Purging;
 use super::tickets::FetchTicket;
 use super::urls::Urls;
@@ -42,7 +42,7 @@ const MAX_PARENTS: usize = 16;
 
 /// The responses that a node has stored.
 pub struct CacheStore {
-    contents: Arc<Contents>,
+    contents: Arc<CacheContents>,
     purging: Purging,
     urls: Arc<Urls>,
     marks: Marks,
@@ -54,9 +54,9 @@ pub struct CacheStore {
 }
 
 /// The result of a lookup.
-pub(crate) enum Lookup {
+pub(crate) enum CacheLookup {
     /// An entry for the request, which may be stale.
-    Found(Found),
+    Found(FoundEntry),
     /// The key has no entry.
     UriMiss,
     /// The key has entries only for other variants, targets or credentials.
@@ -65,8 +65,8 @@ pub(crate) enum Lookup {
 
 /// An entry that no hard purge has covered.
 #[derive(Clone)]
-pub(crate) struct Found {
-    pub(crate) entry: Arc<Entry>,
+pub(crate) struct FoundEntry {
+    pub(crate) entry: Arc<CacheEntry>,
     /// The entry's freshness, adjusted for soft purges, the node's isolation and the rule's current
     /// `ttl`.
     pub(crate) freshness: Freshness,
@@ -90,7 +90,7 @@ impl CacheStore {
     /// Creates a store of up to `limit` bytes. The memory is allocated only as the store fills.
     pub fn new(limit: u64) -> CacheStore {
         CacheStore {
-            contents: Arc::new(Contents::new(limit - limit / BOOKKEEPING_DIVISOR)),
+            contents: Arc::new(CacheContents::new(limit - limit / BOOKKEEPING_DIVISOR)),
             purging: Purging::default(),
             urls: Arc::default(),
             marks: Marks::new(limit),
@@ -112,12 +112,12 @@ impl CacheStore {
         key: &CacheKey,
         request: &CacheRequest<'_>,
         now: Moment,
-        is_member: impl Fn(&Source) -> bool,
-    ) -> Lookup {
+        is_member: impl Fn(&SourceTarget) -> bool,
+    ) -> CacheLookup {
         self.contents.read(key, |members| match self.select(members, request, now, is_member) {
             Ok((member, freshness)) => {
                 self.contents.touch(member);
-                Lookup::Found(Found { entry: member.entry.clone(), freshness })
+                CacheLookup::Found(FoundEntry { entry: member.entry.clone(), freshness })
             }
             Err(miss) => miss,
         })
@@ -129,18 +129,18 @@ impl CacheStore {
         key: &CacheKey,
         request: &CacheRequest<'_>,
         now: Moment,
-        is_member: impl Fn(&Source) -> bool,
-    ) -> Lookup {
+        is_member: impl Fn(&SourceTarget) -> bool,
+    ) -> CacheLookup {
         self.contents.read(key, |members| match self.select(members, request, now, is_member) {
             Ok((member, freshness)) => {
-                Lookup::Found(Found { entry: member.entry.clone(), freshness })
+                CacheLookup::Found(FoundEntry { entry: member.entry.clone(), freshness })
             }
             Err(miss) => miss,
         })
     }
 
     /// The entries of a key that are not purged, the newest first.
-    pub(crate) fn entries_of(&self, key: &CacheKey) -> Vec<Arc<Entry>> {
+    pub(crate) fn entries_of(&self, key: &CacheKey) -> Vec<Arc<CacheEntry>> {
         self.contents.read(key, |members| {
             let entries = members.iter().map(|member| &member.entry);
             entries.filter(|entry| self.purging.verdict(entry) != Verdict::Gone).cloned().collect()
@@ -165,8 +165,8 @@ impl CacheStore {
         ticket: &FetchTicket,
         key: CacheKey,
         new: NewEntry,
-        is_member: impl Fn(&Source) -> bool,
-    ) -> Result<Arc<Entry>, Unstored> {
+        is_member: impl Fn(&SourceTarget) -> bool,
+    ) -> Result<Arc<CacheEntry>, Unstored> {
         if new.body.len() > self.max_body() {
             return Err(Unstored::TooLarge);
         }
@@ -183,11 +183,11 @@ impl CacheStore {
     pub(crate) fn refresh(
         &self,
         ticket: &FetchTicket,
-        old: &Arc<Entry>,
+        old: &Arc<CacheEntry>,
         headers: HeaderMap,
         terms: Terms,
         parent: Option<NodeId>,
-    ) -> Result<Arc<Entry>, Unstored> {
+    ) -> Result<Arc<CacheEntry>, Unstored> {
         if self.purging.verdict(old) == Verdict::Gone || old.parents.len() >= MAX_PARENTS {
             self.remove(old);
             return Err(Unstored::Purged);
@@ -206,7 +206,7 @@ impl CacheStore {
     }
 
     /// Removes an entry, if it is still stored.
-    pub(crate) fn remove(&self, entry: &Arc<Entry>) {
+    pub(crate) fn remove(&self, entry: &Arc<CacheEntry>) {
         self.contents.remove(entry);
     }
 
@@ -215,7 +215,7 @@ impl CacheStore {
     /// fails or memory is short.
     pub(crate) async fn code_once(
         &self,
-        entry: &Arc<Entry>,
+        entry: &Arc<CacheEntry>,
         coding: Coding,
         make: impl Future<Output = Option<Vec<u8>>>,
     ) -> Option<Bytes> {
@@ -243,12 +243,12 @@ impl CacheStore {
 
     fn select<'m>(
         &self,
-        members: &'m [Member],
+        members: &'m [IndexedEntry],
         request: &CacheRequest<'_>,
         now: Moment,
-        is_member: impl Fn(&Source) -> bool,
-    ) -> Result<(&'m Member, Freshness), Lookup> {
-        let mut miss = Lookup::UriMiss;
+        is_member: impl Fn(&SourceTarget) -> bool,
+    ) -> Result<(&'m IndexedEntry, Freshness), CacheLookup> {
+        let mut miss = CacheLookup::UriMiss;
         // The digest is reused, because the variants of a key nearly always have the same `Vary`.
         let mut hashed: Option<(&Variant, [u8; 32])> = None;
 
@@ -261,7 +261,7 @@ impl CacheStore {
 
             let suits = digest == *variant.digest() && audience.includes(request.credentials);
             if !suits || !is_member(&member.entry.target) {
-                miss = Lookup::VaryMiss;
+                miss = CacheLookup::VaryMiss;
             } else if let Some(freshness) = self.freshness(&member.entry, request, now) {
                 return Ok((member, freshness));
             }
@@ -273,7 +273,7 @@ impl CacheStore {
     /// Returns the entry's current freshness, or `None` if the entry must not be used at all.
     fn freshness(
         &self,
-        entry: &Entry,
+        entry: &CacheEntry,
         request: &CacheRequest<'_>,
         now: Moment,
     ) -> Option<Freshness> {
@@ -298,10 +298,10 @@ impl CacheStore {
         ticket: &FetchTicket,
         key: CacheKey,
         new: NewEntry,
-        previous: Option<&Entry>,
-    ) -> Result<Arc<Entry>, Unstored> {
+        previous: Option<&CacheEntry>,
+    ) -> Result<Arc<CacheEntry>, Unstored> {
         let charge = self.charge(new.head_size(&ticket.resource)).ok_or(Unstored::NoMemory)?;
-        let entry = Arc::new(Entry::new(ticket, key, new, previous, charge));
+        let entry = Arc::new(CacheEntry::new(ticket, key, new, previous, charge));
         if self.purging.verdict(&entry) == Verdict::Gone {
             return Err(Unstored::Purged);
         }
@@ -329,8 +329,8 @@ impl CacheStore {
 
     /// Reserves memory for a fetch, evicting entries if necessary. Returns `None` if there is no
     /// room.
-    pub(crate) fn charge(&self, bytes: usize) -> Option<Charge> {
-        let mut charge = Charge::empty(self.contents.clone());
+    pub(crate) fn charge(&self, bytes: usize) -> Option<MemoryCharge> {
+        let mut charge = MemoryCharge::empty(self.contents.clone());
         charge.add(bytes as u64).then_some(charge)
     }
 

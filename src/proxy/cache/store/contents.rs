@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use tradewind_model::lock::Locked;
 
-use super::entry::Entry;
+use super::entry::CacheEntry;
 use super::eviction::{Evicted, EvictionPolicy};
 use super::key::{CacheKey, KeyMap};
 use super::memory::{Evict, Memory};
@@ -25,19 +25,19 @@ const HEADROOM_DIVISOR: u64 = 64;
 /// fetches need.
 const MIN_ROOM_DIVISOR: u64 = 4;
 
-pub(super) struct Contents {
+pub(super) struct CacheContents {
     /// The entries of each key, the newest first.
-    index: KeyMap<Vec<Member>>,
+    index: KeyMap<Vec<IndexedEntry>>,
     policy: EvictionPolicy,
     memory: Memory,
-    sizes: Mutex<Sizes>,
+    sizes: Mutex<StoreSizes>,
     entries: AtomicU64,
     evictions: AtomicU64,
 }
 
 /// An entry in the index.
-pub(super) struct Member {
-    pub(super) entry: Arc<Entry>,
+pub(super) struct IndexedEntry {
+    pub(super) entry: Arc<CacheEntry>,
     /// The entry's id in the eviction policy. A replacement inherits the id, and with it the
     /// history of use.
     id: CacheKey,
@@ -45,7 +45,7 @@ pub(super) struct Member {
 }
 
 #[derive(Default)]
-struct Sizes {
+struct StoreSizes {
     /// The sum of the sizes of all members.
     stored: u64,
     /// The limit for `stored` that the eviction policy currently enforces.
@@ -55,17 +55,17 @@ struct Sizes {
 }
 
 /// The lock guard that is needed to change the contents.
-struct Change<'c> {
-    contents: &'c Contents,
-    sizes: MutexGuard<'c, Sizes>,
+struct ContentsGuard<'c> {
+    contents: &'c CacheContents,
+    sizes: MutexGuard<'c, StoreSizes>,
     /// The removed entries. Declared after `sizes`, so that they are freed after the lock is
     /// released.
-    removed: Vec<Arc<Entry>>,
+    removed: Vec<Arc<CacheEntry>>,
 }
 
-impl Contents {
-    pub(super) fn new(limit: u64) -> Contents {
-        let contents = Contents {
+impl CacheContents {
+    pub(super) fn new(limit: u64) -> CacheContents {
+        let contents = CacheContents {
             index: KeyMap::default(),
             policy: EvictionPolicy::new(limit),
             memory: Memory::new(limit),
@@ -78,26 +78,26 @@ impl Contents {
     }
 
     /// Reads the entries of a key, the newest first.
-    pub(super) fn read<T>(&self, key: &CacheKey, read: impl FnOnce(&[Member]) -> T) -> T {
+    pub(super) fn read<T>(&self, key: &CacheKey, read: impl FnOnce(&[IndexedEntry]) -> T) -> T {
         read(self.index.read(key).get(key).map_or(&[], Vec::as_slice))
     }
 
     /// Records a hit for the eviction policy.
-    pub(super) fn touch(&self, member: &Member) {
+    pub(super) fn touch(&self, member: &IndexedEntry) {
         member.entry.note_use();
         self.policy.touch(&member.id);
     }
 
     /// Iterates over all entries. Only one shard of the index is locked at a time, while it is
     /// copied.
-    pub(super) fn all(&self) -> impl Iterator<Item = Arc<Entry>> {
+    pub(super) fn all(&self) -> impl Iterator<Item = Arc<CacheEntry>> {
         self.index.shards().flat_map(|shard| {
             shard.values().flatten().map(|member| member.entry.clone()).collect::<Vec<_>>()
         })
     }
 
     /// Adds an entry, and removes the entries of the same key for which `replaces` returns true.
-    pub(super) fn insert(&self, entry: &Arc<Entry>, replaces: impl Fn(&Entry) -> bool) {
+    pub(super) fn insert(&self, entry: &Arc<CacheEntry>, replaces: impl Fn(&CacheEntry) -> bool) {
         let key = entry.key;
         let mut change = self.change();
         let size = entry.size();
@@ -106,7 +106,8 @@ impl Contents {
 
         let mut index = self.index.write(&key);
         let members = index.entry(key).or_default();
-        let mut leaving: Vec<Member> = members.extract_if(.., |it| replaces(&it.entry)).collect();
+        let mut leaving: Vec<IndexedEntry> =
+            members.extract_if(.., |it| replaces(&it.entry)).collect();
         let replaced_id = leaving.first().map(|member| member.id);
 
         if members.len() >= MAX_VARIANTS {
@@ -117,7 +118,7 @@ impl Contents {
 
         let id = replaced_id.unwrap_or_else(|| change.new_id(entry, members));
         members.reserve_exact(1);
-        members.insert(0, Member { entry: entry.clone(), id, size });
+        members.insert(0, IndexedEntry { entry: entry.clone(), id, size });
         drop(index);
 
         self.entries.fetch_add(1, Relaxed);
@@ -132,7 +133,7 @@ impl Contents {
     }
 
     /// Removes an entry, if it is still stored.
-    pub(super) fn remove(&self, entry: &Arc<Entry>) {
+    pub(super) fn remove(&self, entry: &Arc<CacheEntry>) {
         let mut change = self.change();
         if let Some(id) = change.take(&entry.key, |member| Arc::ptr_eq(&member.entry, entry)) {
             self.policy.remove(&id);
@@ -141,7 +142,7 @@ impl Contents {
 
     /// Updates an entry's size after a compressed body was added. The stored entry is found by its
     /// content, because a revalidation may have replaced `entry`.
-    pub(super) fn resize(&self, entry: &Entry) {
+    pub(super) fn resize(&self, entry: &CacheEntry) {
         let mut change = self.change();
         let mut index = self.index.write(&entry.key);
         let mut members = index.get_mut(&entry.key).into_iter().flatten();
@@ -185,13 +186,13 @@ impl Contents {
         self.evictions.load(Relaxed)
     }
 
-    fn change(&self) -> Change<'_> {
+    fn change(&self) -> ContentsGuard<'_> {
         let sizes = self.sizes.locked();
-        Change { contents: self, sizes, removed: Vec::new() }
+        ContentsGuard { contents: self, sizes, removed: Vec::new() }
     }
 }
 
-impl Evict for Contents {
+impl Evict for CacheContents {
     fn memory(&self) -> &Memory {
         &self.memory
     }
@@ -208,7 +209,7 @@ impl Evict for Contents {
     }
 }
 
-impl Change<'_> {
+impl ContentsGuard<'_> {
     /// The bytes that are left for entries after the headroom, all other charges, and `needed`
     /// further bytes.
     fn available(&self, needed: u64) -> u64 {
@@ -222,7 +223,7 @@ impl Change<'_> {
     /// The policy favours an entry whose id it has recently evicted. It remembers a fixed number of
     /// ids, which reaches too far into the past if entries are large. Ids therefore change each
     /// time a full cache's worth of bytes has been added.
-    fn new_id(&mut self, entry: &Entry, others: &[Member]) -> CacheKey {
+    fn new_id(&mut self, entry: &CacheEntry, others: &[IndexedEntry]) -> CacheKey {
         self.sizes.added = self.sizes.added.wrapping_add(entry.size());
         let period = self.sizes.added / self.contents.memory.limit().max(1);
         let variant = entry.terms.variant.digest();
@@ -261,7 +262,11 @@ impl Change<'_> {
     }
 
     /// Takes a member out of the index, and returns its id.
-    fn take(&mut self, key: &CacheKey, is_meant: impl Fn(&Member) -> bool) -> Option<CacheKey> {
+    fn take(
+        &mut self,
+        key: &CacheKey,
+        is_meant: impl Fn(&IndexedEntry) -> bool,
+    ) -> Option<CacheKey> {
         let mut index = self.contents.index.write(key);
         let members = index.get_mut(key)?;
         let member = members.remove(members.iter().position(is_meant)?);
@@ -276,7 +281,7 @@ impl Change<'_> {
         Some(id)
     }
 
-    fn release(&mut self, member: Member) {
+    fn release(&mut self, member: IndexedEntry) {
         self.sizes.stored -= member.size;
         self.contents.entries.fetch_sub(1, Relaxed);
         self.removed.push(member.entry);

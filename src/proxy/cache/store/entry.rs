@@ -18,7 +18,7 @@ use tradewind_routing::cache::terms::Terms;
 use tradewind_rules::filters::Coding;
 
 use super::key::CacheKey;
-use super::memory::{Charge, body_size};
+use super::memory::{MemoryCharge, body_size};
 use super::tickets::FetchTicket;
 use super::urls::UrlVersion;
 
@@ -34,7 +34,7 @@ const NEVER: u64 = u64::MAX;
 
 /// The target that a response came from.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Source {
+pub(crate) struct SourceTarget {
     pub(crate) address: TargetAddress,
     /// The target's pool, and the rule that added the target to it. If set, later targets from the
     /// same pool and rule inherit the entry.
@@ -47,7 +47,7 @@ pub(crate) struct NewEntry {
     /// The headers as `stored_head` has prepared them.
     pub(crate) headers: HeaderMap,
     pub(crate) terms: Terms,
-    pub(crate) target: Source,
+    pub(crate) target: SourceTarget,
     /// The parent that delivered the response.
     pub(crate) parent: Option<NodeId>,
     /// The body, whose memory is already charged to the store.
@@ -55,17 +55,17 @@ pub(crate) struct NewEntry {
 }
 
 /// A stored response.
-pub(crate) struct Entry {
+pub(crate) struct CacheEntry {
     pub(crate) status: StatusCode,
     /// The stored headers. They include the purge tags, which a parent passes on to its children.
     pub(crate) headers: HeaderMap,
     /// The caching terms at the time of storing. A lookup returns the freshness that applies now.
     pub(crate) terms: Terms,
-    pub(crate) target: Source,
+    pub(crate) target: SourceTarget,
     /// The parent that last delivered or revalidated the entry.
     pub(crate) parent: Option<NodeId>,
     pub(super) key: CacheKey,
-    pub(super) content: Arc<Content>,
+    pub(super) content: Arc<EntryBodies>,
     /// Every parent that has delivered or revalidated the entry.
     pub(super) parents: Box<[NodeId]>,
     pub(super) version: UrlVersion,
@@ -80,11 +80,11 @@ pub(crate) struct Entry {
     failing_until: AtomicU64,
     is_used: AtomicBool,
     /// The memory charge for everything except `content`.
-    charge: Charge,
+    charge: MemoryCharge,
 }
 
 /// The plain and compressed bodies of a response. A revalidation passes them on to the new entry.
-pub(super) struct Content {
+pub(super) struct EntryBodies {
     body: Bytes,
     coded: [OnceCell<Bytes>; Coding::ALL.len()],
 }
@@ -106,20 +106,20 @@ impl NewEntry {
     }
 }
 
-impl Entry {
+impl CacheEntry {
     /// Creates the entry for a fetch. After a revalidation, the entry shares the content of
     /// `previous`.
     pub(super) fn new(
         ticket: &FetchTicket,
         key: CacheKey,
         new: NewEntry,
-        previous: Option<&Entry>,
-        charge: Charge,
-    ) -> Entry {
+        previous: Option<&CacheEntry>,
+        charge: MemoryCharge,
+    ) -> CacheEntry {
         let NewEntry { status, headers, terms, target, parent, body } = new;
         let content = match previous {
             Some(previous) => previous.content.clone(),
-            None => Arc::new(Content { body, coded: Default::default() }),
+            None => Arc::new(EntryBodies { body, coded: Default::default() }),
         };
 
         let mut parents = previous.map(|previous| previous.parents.to_vec()).unwrap_or_default();
@@ -129,7 +129,7 @@ impl Entry {
             parents.push(parent.clone());
         }
 
-        Entry {
+        CacheEntry {
             status,
             headers,
             terms,

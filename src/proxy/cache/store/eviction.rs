@@ -27,7 +27,7 @@ const MIN_ITEMS_PER_SHARD: u64 = 32;
 
 /// The order in which entries are evicted.
 pub(super) struct EvictionPolicy {
-    items: Cache<CacheKey, Item, Rules, RandomState, Rules>,
+    items: Cache<CacheKey, Item, EvictionHooks, RandomState, EvictionHooks>,
     capacity: u64,
     /// The id of the pinned item of each shard.
     reserved_ids: Vec<CacheKey>,
@@ -47,7 +47,7 @@ struct Item {
 }
 
 #[derive(Clone, Copy)]
-struct Rules;
+struct EvictionHooks;
 
 impl EvictionPolicy {
     pub(super) fn new(capacity: u64) -> EvictionPolicy {
@@ -61,7 +61,7 @@ impl EvictionPolicy {
             ))
             .build()
             .expect("both capacities are set");
-        let items = Cache::with_options(options, Rules, RandomState::new(), Rules);
+        let items = Cache::with_options(options, EvictionHooks, RandomState::new(), EvictionHooks);
 
         let id_in_shard = |shard: usize| {
             let mut ids = (0..=u64::MAX).map(|number| CacheKey::of(&[&number.to_le_bytes()]));
@@ -113,13 +113,13 @@ impl EvictionPolicy {
     }
 }
 
-impl Weighter<CacheKey, Item> for Rules {
+impl Weighter<CacheKey, Item> for EvictionHooks {
     fn weight(&self, _: &CacheKey, item: &Item) -> u64 {
         item.size
     }
 }
 
-impl Lifecycle<CacheKey, Item> for Rules {
+impl Lifecycle<CacheKey, Item> for EvictionHooks {
     type RequestState = Vec<Evicted>;
 
     fn is_pinned(&self, _: &CacheKey, item: &Item) -> bool {

@@ -16,7 +16,7 @@ const BODY_OVERHEAD: u64 = 64;
 #[derive(Debug)]
 pub(super) struct Memory {
     used: AtomicU64,
-    /// The part of `used` that unstored bodies of unknown length have added with `Charge::grow`.
+    /// The part of `used` that unstored bodies of unknown length have added with `MemoryCharge::grow`.
     grown: AtomicU64,
     limit: AtomicU64,
 }
@@ -30,7 +30,7 @@ pub(super) trait Evict: Send + Sync {
 }
 
 /// A reservation of cache memory, which is released on drop.
-pub(crate) struct Charge {
+pub(crate) struct MemoryCharge {
     bytes: u64,
     /// The part of `bytes` that is included in `Memory::grown`.
     grown: u64,
@@ -39,7 +39,7 @@ pub(crate) struct Charge {
 
 struct ChargedBody {
     bytes: Vec<u8>,
-    _charge: Charge,
+    _charge: MemoryCharge,
 }
 
 impl Memory {
@@ -67,9 +67,9 @@ impl Memory {
     }
 }
 
-impl Charge {
-    pub(super) fn empty(owner: Arc<dyn Evict>) -> Charge {
-        Charge { bytes: 0, grown: 0, owner }
+impl MemoryCharge {
+    pub(super) fn empty(owner: Arc<dyn Evict>) -> MemoryCharge {
+        MemoryCharge { bytes: 0, grown: 0, owner }
     }
 
     /// Reserves more bytes for a body of unknown length. Returns false if there is no room.
@@ -144,7 +144,7 @@ impl Charge {
     }
 }
 
-impl Drop for Charge {
+impl Drop for MemoryCharge {
     fn drop(&mut self) {
         self.end_growth();
         self.owner.memory().used.fetch_sub(self.bytes, Relaxed);

@@ -17,9 +17,9 @@ mod urls;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use cache_store::{CacheLookup, FoundEntry};
 pub use cache_store::{CacheStore, Statistics};
-pub(crate) use cache_store::{Found, Lookup};
-pub(crate) use entry::{Entry, NewEntry, Source};
+pub(crate) use entry::{CacheEntry, NewEntry, SourceTarget};
 pub(crate) use key::CacheKey;
-pub(crate) use memory::Charge;
+pub(crate) use memory::MemoryCharge;
 pub(crate) use tickets::FetchTicket;

@@ -12,7 +12,7 @@ use tradewind_model::moment::Moment;
 use tradewind_model::protocol::purge::Purge;
 use tradewind_routing::cache::stamps::{Stamp, Stamps, Subject, Verdict};
 
-use super::entry::Entry;
+use super::entry::CacheEntry;
 use super::tickets::{RunningFetch, RunningFetches};
 
 /// The largest size of the purge table: about 100,000 purges, or five seconds of one issuer at its
@@ -46,7 +46,7 @@ impl Purging {
     }
 
     /// Checks whether purges or unsafe requests have made an entry stale or unusable.
-    pub(super) fn verdict(&self, entry: &Entry) -> Verdict {
+    pub(super) fn verdict(&self, entry: &CacheEntry) -> Verdict {
         if !entry.version.is_current() {
             return Verdict::Gone;
         }

@@ -8,12 +8,12 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use crate::transport::activity::Activity;
+use crate::transport::activity::ConnectionActivity;
 use h2::{Ping, PingPong};
 use tokio::time::{Instant, Sleep};
 
 /// The pings of one connection.
-pub(super) struct KeepAlive {
+pub(super) struct ClientKeepAlive {
     ping: Option<PingPong>,
     /// When the unanswered ping was sent.
     pinged: Option<Instant>,
@@ -26,10 +26,14 @@ pub(super) struct KeepAlive {
     frames: u64,
 }
 
-impl KeepAlive {
-    pub(super) fn new(ping: Option<PingPong>, interval: Duration, timeout: Duration) -> KeepAlive {
+impl ClientKeepAlive {
+    pub(super) fn new(
+        ping: Option<PingPong>,
+        interval: Duration,
+        timeout: Duration,
+    ) -> ClientKeepAlive {
         let timer = Box::pin(tokio::time::sleep(interval));
-        KeepAlive { ping, pinged: None, interval, timeout, timer, frames: 0 }
+        ClientKeepAlive { ping, pinged: None, interval, timeout, timer, frames: 0 }
     }
 
     /// Returns `Ready` once the client has stopped answering pings. `frames` is the number of
@@ -38,7 +42,7 @@ impl KeepAlive {
         &mut self,
         cx: &mut Context<'_>,
         frames: u64,
-        activity: &Activity,
+        activity: &ConnectionActivity,
     ) -> Poll<()> {
         let Some(ping) = &mut self.ping else { return Poll::Pending };
 

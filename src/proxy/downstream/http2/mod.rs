@@ -25,10 +25,10 @@ use tokio::time::{Instant, timeout};
 use super::drain::ACCEPT_GRACE;
 use crate::downstream::client_stream::ClientStream;
 use crate::downstream::frame_guard::FrameGuard;
-use crate::downstream::http2::keep_alive::KeepAlive;
+use crate::downstream::http2::keep_alive::ClientKeepAlive;
 use crate::downstream::lingering::linger_http2;
 use crate::downstream::service::ConnectionService;
-use crate::downstream::streams::{OpenStream, Streams, cancel_flood};
+use crate::downstream::streams::{ClientStreamTracker, OpenClientStream, cancel_flood};
 use crate::exchange::bounds::DEFAULT_STREAMS;
 use crate::exchange::client::Client;
 use crate::phases::auth::CertificateWatch;
@@ -53,7 +53,7 @@ pub(crate) async fn serve<T>(
     let mut bounds = service.pipeline.worker.bounds;
     let is_node = service.client.node().is_some();
     if is_node {
-        bounds.head = bounds.head.max(NODE_IDLE);
+        bounds.head = bounds.head.max(NODE_IDLE_TIMEOUT);
         bounds.streams = DEFAULT_STREAMS;
     }
 
@@ -84,9 +84,9 @@ pub(crate) async fn serve<T>(
     }
     let Ok(Ok(mut connection)) = connection else { return };
 
-    let streams = Rc::new(Streams::new(&service.client, bounds.streams));
-    let keep_alive = KeepAlive::new(connection.ping_pong(), bounds.asked.0, bounds.asked.1);
-    let mut serving = Serving {
+    let streams = Rc::new(ClientStreamTracker::new(&service.client, bounds.streams));
+    let keep_alive = ClientKeepAlive::new(connection.ping_pong(), bounds.asked.0, bounds.asked.1);
+    let mut serving = ServedHttp2Connection {
         connection,
         transport,
         service,
@@ -120,13 +120,13 @@ pub(crate) async fn serve<T>(
     };
 
     drop(serving.connection);
-    if let (End::Graceful, Some(stream)) = (end, serving.transport.into_inner()) {
+    if let (ConnectionEnd::Graceful, Some(stream)) = (end, serving.transport.into_inner()) {
         linger_http2(stream, bounds.lingering).await;
     }
 }
 
 /// How a connection has ended.
-enum End {
+enum ConnectionEnd {
     /// The connection ended without an error. The last responses may still be in the socket's send
     /// buffer.
     Graceful,
@@ -150,7 +150,7 @@ fn builder(client: &Client, flow_control: &FlowControl, max_streams: u32) -> Bui
         .max_local_error_reset_streams(Some(flow_control.wear.max_errors))
         .max_concurrent_reset_streams(REMEMBERED_RESETS.0)
         .reset_stream_duration(REMEMBERED_RESETS.1)
-        .max_send_buffer_size(SEND_BUFFER);
+        .max_send_buffer_size(SEND_BUFFER_BYTES);
 
     if client.node().is_none() {
         builder.data_frame_budget(SMALL_FRAMES_BUDGET);
@@ -161,19 +161,19 @@ fn builder(client: &Client, flow_control: &FlowControl, max_streams: u32) -> Bui
 type Transport<T> = Corkable<FrameGuard<ClientStream<T>>>;
 
 /// A connection after its handshake.
-struct Serving<T> {
+struct ServedHttp2Connection<T> {
     connection: Connection<Transport<T>, Bytes>,
     /// A second handle to the byte stream of `connection`.
     transport: Transport<T>,
     service: ConnectionService,
-    streams: Rc<Streams>,
+    streams: Rc<ClientStreamTracker>,
     flow_control: Rc<FlowControl>,
-    keep_alive: KeepAlive,
+    keep_alive: ClientKeepAlive,
     /// When the node began to close the connection with a GOAWAY.
     gone_away: Option<Instant>,
 }
 
-impl<T: AsyncRead + AsyncWrite + Unpin + 'static> Serving<T> {
+impl<T: AsyncRead + AsyncWrite + Unpin + 'static> ServedHttp2Connection<T> {
     /// Sends a GOAWAY, so that the connection closes after its open streams.
     fn go_away(&mut self) {
         self.connection.graceful_shutdown();
@@ -181,7 +181,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> Serving<T> {
     }
 
     /// Closes an idle connection. Requests that were already on their way are still served.
-    async fn close_idle(&mut self, timeout: Duration) -> End {
+    async fn close_idle(&mut self, timeout: Duration) -> ConnectionEnd {
         cuts::note(Cut::KeepAlive);
         self.go_away();
 
@@ -199,24 +199,24 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> Serving<T> {
 
         tokio::select! {
             end = poll_fn(|cx| self.poll(cx)) => end,
-            () = streams.abort.notified() => End::Abrupt,
+            () = streams.abort.notified() => ConnectionEnd::Abrupt,
             // The client has no request under way.
-            () = not_closed => End::Abrupt,
+            () = not_closed => ConnectionEnd::Abrupt,
         }
     }
 
     /// Drives the connection and spawns a task for each new stream. Returns `Ready` once the
     /// connection has ended.
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<End> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ConnectionEnd> {
         self.transport.cork();
         let ended = self.poll_streams(cx);
         match self.transport.poll_uncork(cx) {
-            Poll::Ready(Err(_)) => Poll::Ready(End::Abrupt),
+            Poll::Ready(Err(_)) => Poll::Ready(ConnectionEnd::Abrupt),
             _ => ended,
         }
     }
 
-    fn poll_streams(&mut self, cx: &mut Context<'_>) -> Poll<End> {
+    fn poll_streams(&mut self, cx: &mut Context<'_>) -> Poll<ConnectionEnd> {
         loop {
             if self.flow_control.wear.is_worn() {
                 self.go_away();
@@ -226,7 +226,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> Serving<T> {
             let frames = self.flow_control.message_frames();
             if self.keep_alive.poll(cx, frames, &client.activity).is_ready() {
                 cuts::note_client(Cut::Unresponsive, client.address(), "no answer to a PING");
-                return Poll::Ready(End::Abrupt);
+                return Poll::Ready(ConnectionEnd::Abrupt);
             }
 
             let (request, mut respond) = match ready!(self.connection.poll_accept(cx)) {
@@ -237,12 +237,12 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> Serving<T> {
                     {
                         cuts::note_client(Cut::ProtocolError, client.address(), error);
                     }
-                    return Poll::Ready(End::Abrupt);
+                    return Poll::Ready(ConnectionEnd::Abrupt);
                 }
-                None => return Poll::Ready(End::Graceful),
+                None => return Poll::Ready(ConnectionEnd::Graceful),
             };
 
-            let open = OpenStream::new(&self.streams);
+            let open = OpenClientStream::new(&self.streams);
             // h2 accepts streams until the client confirms the GOAWAY. Late streams are refused
             // after a hand-over, because the rules of this process may be outdated.
             let grace = pipeline.worker.bounds.hand_over_grace.saturating_sub(ACCEPT_GRACE);
@@ -269,13 +269,13 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> Serving<T> {
 /// trusted proxy. After a lost packet, many streams arrive together with their resets.
 const SHARED_PENDING_RESETS: usize = 65_536;
 /// Bytes of a response that may wait in memory, per stream.
-const SEND_BUFFER: usize = 64 << 10;
+const SEND_BUFFER_BYTES: usize = 64 << 10;
 /// The bytes that h2 may spend on tracking a client's small DATA frames. The value is half the sum
 /// of the base windows of all streams. h2's default depends on the connection's window, which is
 /// far larger.
 const SMALL_FRAMES_BUDGET: usize = 16 << 20;
 /// How long a connection from another node may be idle. Reconnecting costs that node several round
 /// trips.
-const NODE_IDLE: Duration = Duration::from_secs(600);
+const NODE_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long a client without streams may take to close the connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);

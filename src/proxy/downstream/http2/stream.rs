@@ -13,12 +13,12 @@ use http::header::{CONTENT_LENGTH, DATE, HeaderValue};
 use http::{Method, Request, Response};
 use http_body::{Body, Frame};
 
-use super::tunnel::StreamIo;
-use super::upload::Upload;
+use super::tunnel::Http2TunnelIo;
+use super::upload::UnreadUpload;
 use crate::downstream::date;
 use crate::downstream::service::ConnectionService;
 use crate::downstream::stall_guard::StallGuard;
-use crate::downstream::streams::OpenStream;
+use crate::downstream::streams::OpenClientStream;
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::body::tunnel::Tunnel;
 use crate::exchange::grpc;
@@ -38,7 +38,7 @@ pub(super) fn serve(
     request: Request<RecvStream>,
     mut respond: SendResponse<Bytes>,
     flow_control: &Rc<FlowControl>,
-    mut open: OpenStream,
+    mut open: OpenClientStream,
 ) -> Pin<Box<impl Future<Output = ()> + use<>>> {
     let (parts, stream) = request.into_parts();
     let length = || headers::content_length(&parts.headers);
@@ -58,7 +58,8 @@ pub(super) fn serve(
             Lent::for_good(stream)
         } else {
             let (stream, returned) = Lent::new(stream);
-            upload = Some(Upload::new(returned, &parts.headers, &service.pipeline.worker.bounds));
+            upload =
+                Some(UnreadUpload::new(returned, &parts.headers, &service.pipeline.worker.bounds));
             stream
         };
         let body = ReceivedStream::new(stream, &parts.headers, interim.clone());
@@ -109,14 +110,14 @@ pub(super) fn serve(
             (ProxyBody::Refused, _) => respond.send_reset(Reason::REFUSED_STREAM),
             (ProxyBody::Closed, _) => respond.send_reset(Reason::CANCEL),
             (ProxyBody::Tunnel(tunnel), Some(from)) => {
-                if let Some(to) = begin(&mut respond, head, false) {
+                if let Some(to) = send_head(&mut respond, head, false) {
                     Box::pin(carry(*tunnel, from, to)).await;
                 }
             }
             (body, _) => {
                 let status = head.status();
                 let sending = pin!(send(&mut respond, head, body, is_call, &open));
-                match upload.and_then(Upload::unless_read) {
+                match upload.and_then(UnreadUpload::unless_read) {
                     None => _ = sending.await,
                     // Boxed, as most bodies have been read by now.
                     Some(upload) => Box::pin(upload.respond(status, sending)).await,
@@ -127,7 +128,7 @@ pub(super) fn serve(
 }
 
 /// Sends the head of a response. Resets the stream if h2 refuses the head.
-fn begin(
+fn send_head(
     respond: &mut SendResponse<Bytes>,
     head: Response<()>,
     ends: bool,
@@ -146,7 +147,7 @@ async fn send(
     mut head: Response<()>,
     mut body: ProxyBody,
     is_call: bool,
-    open: &OpenStream,
+    open: &OpenClientStream,
 ) -> bool {
     let ends = body.is_end_stream();
     if !ends && let Some(length) = body.size_hint().exact() {
@@ -154,7 +155,7 @@ async fn send(
         head.headers_mut().entry(CONTENT_LENGTH).or_insert_with(length);
     }
 
-    let Some(mut to) = begin(respond, head, ends) else { return false };
+    let Some(mut to) = send_head(respond, head, ends) else { return false };
     if ends {
         return true;
     }
@@ -183,7 +184,7 @@ async fn send(
                 if data.is_empty() && !last {
                     continue;
                 }
-                if !data.is_empty() && !has_room(&mut to, body.timeouts(), open).await {
+                if !data.is_empty() && !wait_for_capacity(&mut to, body.timeouts(), open).await {
                     return false;
                 }
 
@@ -203,7 +204,11 @@ async fn send(
 /// response has passed its deadline.
 ///
 /// Reserves only one byte, so that a waiting stream does not use up the connection's shared window.
-async fn has_room(to: &mut SendStream<Bytes>, timeouts: BodyTimeouts, open: &OpenStream) -> bool {
+async fn wait_for_capacity(
+    to: &mut SendStream<Bytes>,
+    timeouts: BodyTimeouts,
+    open: &OpenClientStream,
+) -> bool {
     to.reserve_capacity(1);
     let mut stalled = None;
 
@@ -231,7 +236,7 @@ async fn has_room(to: &mut SendStream<Bytes>, timeouts: BodyTimeouts, open: &Ope
 /// Carries the bytes of a tunnel until either side ends it.
 async fn carry(tunnel: Tunnel, from: StreamReceiver, to: SendStream<Bytes>) {
     let to = Rc::new(RefCell::new(to));
-    let stream = StreamIo::new(from, to.clone());
+    let stream = Http2TunnelIo::new(from, to.clone());
     let reset = poll_fn(|cx| to.borrow_mut().poll_reset(cx).map(|_| ()));
     let stream = StallGuard::new(stream, tunnel.activity());
     tunnel.carry_stream(stream, reset).await;

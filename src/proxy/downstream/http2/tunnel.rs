@@ -15,21 +15,21 @@ use crate::transport::flow_control::receiver::StreamReceiver;
 
 /// An HTTP/2 stream as a byte stream. Dropping it before `shutdown` resets the stream after the
 /// data that was already written.
-pub(super) struct StreamIo {
+pub(super) struct Http2TunnelIo {
     from: StreamReceiver,
     unread: Bytes,
     to: Rc<RefCell<SendStream<Bytes>>>,
 }
 
-impl StreamIo {
-    pub(super) fn new(from: StreamReceiver, to: Rc<RefCell<SendStream<Bytes>>>) -> StreamIo {
-        StreamIo { from, unread: Bytes::new(), to }
+impl Http2TunnelIo {
+    pub(super) fn new(from: StreamReceiver, to: Rc<RefCell<SendStream<Bytes>>>) -> Http2TunnelIo {
+        Http2TunnelIo { from, unread: Bytes::new(), to }
     }
 }
 
-impl ClientIo for StreamIo {}
+impl ClientIo for Http2TunnelIo {}
 
-impl AsyncRead for StreamIo {
+impl AsyncRead for Http2TunnelIo {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -50,7 +50,7 @@ impl AsyncRead for StreamIo {
     }
 }
 
-impl AsyncWrite for StreamIo {
+impl AsyncWrite for Http2TunnelIo {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,

@@ -18,30 +18,30 @@ use crate::transport::lent::{Lent, Returned};
 const STOP_DELAY: Duration = Duration::from_secs(2);
 
 /// The stream of a request with a body.
-pub(super) struct Upload {
+pub(super) struct UnreadUpload {
     stream: Returned<StreamReceiver>,
     /// Whether the client is sending a body that may not fit into the stream's window.
     exceeds_window: bool,
     lingering: Duration,
 }
 
-impl Upload {
+impl UnreadUpload {
     pub(super) fn new(
         stream: Returned<StreamReceiver>,
         head: &HeaderMap,
         bounds: &Bounds,
-    ) -> Upload {
+    ) -> UnreadUpload {
         let is_large = headers::content_length(head).is_some_and(|it| it > BASE_WINDOW.into());
         let exceeds_window = is_large && !head.contains_key(EXPECT);
-        Upload { stream, exceeds_window, lingering: bounds.lingering }
+        UnreadUpload { stream, exceeds_window, lingering: bounds.lingering }
     }
 
     /// Returns the upload, or `None` if the whole body has been read. That is the usual case when
     /// the response begins.
-    pub(super) fn unless_read(mut self) -> Option<Upload> {
+    pub(super) fn unless_read(mut self) -> Option<UnreadUpload> {
         match self.stream.try_recv() {
             Ok(stream) if stream.is_end_stream() => None,
-            Ok(stream) => Some(Upload { stream: Lent::new(stream).1, ..self }),
+            Ok(stream) => Some(UnreadUpload { stream: Lent::new(stream).1, ..self }),
             Err(_) => Some(self),
         }
     }

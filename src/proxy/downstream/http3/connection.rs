@@ -15,13 +15,13 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tradewind_platform::tls::store::Certificates;
 
-use super::control::{self, ClientStreams, Control};
+use super::control::{self, ClientStreams, ControlStream};
 use super::response_stream::{ResponseStream, SendWindow};
 use super::stream;
-use crate::downstream::drain::{ACCEPT_GRACE, DrainSignal, Phase};
+use crate::downstream::drain::{ACCEPT_GRACE, DrainSignal, TrafficPhase};
 use crate::downstream::gauge::GaugeGuard;
 use crate::downstream::service::ConnectionService;
-use crate::downstream::streams::{OpenStream, Streams};
+use crate::downstream::streams::{ClientStreamTracker, OpenClientStream};
 use crate::exchange::client::{Client, Gateway};
 use crate::pipeline::Pipeline;
 use crate::transport::cuts::{self, Cut};
@@ -33,14 +33,14 @@ pub(crate) async fn serve(
     connection: Connection,
     certificates: Arc<Certificates>,
     pipeline: Rc<Pipeline>,
-    phase: watch::Receiver<Phase>,
+    phase: watch::Receiver<TrafficPhase>,
 ) {
     let _gauge = GaugeGuard::new(&pipeline.worker.metrics, |metrics| &metrics.connections);
     let Some(client) = client(&connection, &certificates, &pipeline) else { return };
-    let Some(control) = Control::open(&connection).await else { return };
+    let Some(control) = ControlStream::open(&connection).await else { return };
 
-    let streams = Rc::new(Streams::new(&client, pipeline.worker.bounds.streams));
-    let serving = Serving {
+    let streams = Rc::new(ClientStreamTracker::new(&client, pipeline.worker.bounds.streams));
+    let serving = ServedHttp3Connection {
         service: RefCell::new(Rc::new(ConnectionService { pipeline, client: Rc::new(client) })),
         window: Rc::new(SendWindow::new(connection.clone())),
         known: Rc::default(),
@@ -84,24 +84,28 @@ fn client(
 /// The client has closed the connection, or it is lost.
 struct Closed;
 
-struct Serving {
+struct ServedHttp3Connection {
     connection: Connection,
     certificates: Arc<Certificates>,
     /// The service for the client's current address. It is replaced when the client migrates.
     service: RefCell<Rc<ConnectionService>>,
-    streams: Rc<Streams>,
+    streams: Rc<ClientStreamTracker>,
     known: Rc<ClientStreams>,
     window: Rc<SendWindow>,
     /// The stream id of the next request.
     next: Cell<u64>,
 }
 
-impl Serving {
+impl ServedHttp3Connection {
     /// Serves streams until the connection has to close, then shuts it down gracefully.
     ///
     /// Requests that were in flight at the first GOAWAY are still served. Later requests are
     /// rejected, and the client can retry them on another connection.
-    async fn run(&self, mut control: Control, phase: watch::Receiver<Phase>) -> Result<(), Closed> {
+    async fn run(
+        &self,
+        mut control: ControlStream,
+        phase: watch::Receiver<TrafficPhase>,
+    ) -> Result<(), Closed> {
         let idle = self.service.borrow().pipeline.worker.bounds.head;
         let mut graceful = true;
         let ends = async {
@@ -121,17 +125,17 @@ impl Serving {
         self.accept_until(sleep(ACCEPT_GRACE), &mut control).await?;
 
         control.go_away(self.next.get()).await;
-        self.refuse_until(self.streams.idle_for(LAST_PACKETS), &mut control).await
+        self.refuse_until(self.streams.idle_for(CLOSE_DELAY), &mut control).await
     }
 
     /// Serves streams until `ends` resolves.
     async fn accept_until(
         &self,
         ends: impl Future<Output = ()>,
-        control: &mut Control,
+        control: &mut ControlStream,
     ) -> Result<(), Closed> {
         let mut ends = pin!(ends);
-        let mut silent = pin!(sleep(KEEP_ALIVE));
+        let mut silent = pin!(sleep(KEEP_ALIVE_INTERVAL));
 
         loop {
             tokio::select! {
@@ -139,7 +143,7 @@ impl Serving {
                 accepted = self.connection.accept_bi() => {
                     let (to, from) = accepted.map_err(|_| Closed)?;
                     self.next.set(u64::from(VarInt::from(from.id())) + 4);
-                    self.begin(to, from);
+                    self.spawn_stream(to, from);
                 }
                 accepted = self.connection.accept_uni() => {
                     let stream = accepted.map_err(|_| Closed)?;
@@ -147,10 +151,10 @@ impl Serving {
                     let known = self.known.clone();
                     tokio::task::spawn_local(control::read(stream, connection, known));
                 }
-                () = self.streams.abort.notified() => return Err(self.flooded()),
+                () = self.streams.abort.notified() => return Err(self.close_for_flood()),
                 () = silent.as_mut(), if self.streams.active() > 0 => {
                     control.keep_alive().await;
-                    silent.as_mut().reset(Instant::now() + KEEP_ALIVE);
+                    silent.as_mut().reset(Instant::now() + KEEP_ALIVE_INTERVAL);
                 }
                 () = ends.as_mut() => return Ok(()),
             }
@@ -161,10 +165,10 @@ impl Serving {
     async fn refuse_until(
         &self,
         ends: impl Future<Output = ()>,
-        control: &mut Control,
+        control: &mut ControlStream,
     ) -> Result<(), Closed> {
         let mut ends = pin!(ends);
-        let mut silent = pin!(sleep(KEEP_ALIVE));
+        let mut silent = pin!(sleep(KEEP_ALIVE_INTERVAL));
 
         loop {
             tokio::select! {
@@ -174,22 +178,22 @@ impl Serving {
                     let _ = to.reset(codes::REQUEST_REJECTED);
                     let _ = from.stop(codes::REQUEST_REJECTED);
                 }
-                () = self.streams.abort.notified() => return Err(self.flooded()),
+                () = self.streams.abort.notified() => return Err(self.close_for_flood()),
                 // In the drain of a region, an open stream may go on for hours.
                 () = silent.as_mut() => {
                     control.keep_alive().await;
-                    silent.as_mut().reset(Instant::now() + KEEP_ALIVE);
+                    silent.as_mut().reset(Instant::now() + KEEP_ALIVE_INTERVAL);
                 }
                 () = ends.as_mut() => return Ok(()),
             }
         }
     }
 
-    fn begin(&self, to: SendStream, from: RecvStream) {
+    fn spawn_stream(&self, to: SendStream, from: RecvStream) {
         let service = self.service_at(self.connection.remote_address().ip());
         let from = RequestStream::new(from, self.connection.clone());
         let to = ResponseStream::new(to, self.window.clone());
-        let open = OpenStream::new(&self.streams);
+        let open = OpenClientStream::new(&self.streams);
         tokio::task::spawn_local(stream::serve(service, from, to, open));
     }
 
@@ -207,7 +211,7 @@ impl Serving {
         current.clone()
     }
 
-    fn flooded(&self) -> Closed {
+    fn close_for_flood(&self) -> Closed {
         self.connection.close(codes::EXCESSIVE_LOAD, b"");
         Closed
     }
@@ -218,7 +222,7 @@ impl Serving {
 const LAST_STREAM: u64 = (1 << 62) - 4;
 /// How long a connection stays open after its last response, for acknowledgements and
 /// retransmissions.
-const LAST_PACKETS: Duration = Duration::from_millis(100);
+const CLOSE_DELAY: Duration = Duration::from_millis(100);
 /// The interval of keep-alive frames on a connection with open requests. It is less than half of
 /// the 30 seconds after which many clients consider a silent connection dead.
-const KEEP_ALIVE: Duration = Duration::from_secs(10);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);

@@ -14,21 +14,23 @@ use crate::transport::http3::frames::{DATA, GOAWAY, HEADERS, RESERVED, SETTINGS}
 use crate::transport::http3::{codes, varint};
 
 /// The control stream to the client.
-pub(super) struct Control(SendStream);
+pub(super) struct ControlStream(SendStream);
 
 /// Records which of its control, QPACK encoder and QPACK decoder streams a client has opened. Each
 /// may be opened only once.
 #[derive(Default)]
 pub(crate) struct ClientStreams([Cell<bool>; 3]);
 
-impl Control {
+impl ControlStream {
     /// Opens the control stream and sends the settings. Returns `None` if the connection has
     /// already ended.
-    pub(super) async fn open(connection: &Connection) -> Option<Control> {
-        let mut control = Control(connection.open_uni().await.ok()?);
+    pub(super) async fn open(connection: &Connection) -> Option<ControlStream> {
+        let mut control = ControlStream(connection.open_uni().await.ok()?);
 
         let mut settings = BytesMut::new();
-        for (name, value) in [(MAX_FIELD_SECTION_SIZE, REQUEST_HEAD_BYTES.into()), (CONNECT, 1)] {
+        for (name, value) in
+            [(MAX_FIELD_SECTION_SIZE, REQUEST_HEAD_BYTES.into()), (ENABLE_CONNECT_PROTOCOL, 1)]
+        {
             varint::write(name, &mut settings);
             varint::write(value, &mut settings);
         }
@@ -72,14 +74,16 @@ impl Control {
 /// Reads a unidirectional stream to its end. Closes the connection if the client violates the
 /// protocol.
 pub(crate) async fn read(mut stream: RecvStream, connection: Connection, known: Rc<ClientStreams>) {
-    let violation = match number(&mut stream).await {
-        Ok(CONTROL) => match known.opens(0) {
-            Ok(()) => read_control(&mut stream).await.unwrap_or_else(ended),
+    let violation = match read_varint(&mut stream).await {
+        Ok(CONTROL) => match known.mark_opened(0) {
+            Ok(()) => read_control(&mut stream).await.unwrap_or_else(critical_stream_error),
             Err(violation) => violation,
         },
         // Without a dynamic table, the QPACK streams carry nothing of use.
-        Ok(kind @ (ENCODER | DECODER)) => match known.opens(kind as usize - 1) {
-            Ok(()) => skip(&mut stream, u64::MAX).await.map_or_else(ended, |()| None),
+        Ok(kind @ (ENCODER | DECODER)) => match known.mark_opened(kind as usize - 1) {
+            Ok(()) => {
+                skip(&mut stream, u64::MAX).await.map_or_else(critical_stream_error, |()| None)
+            }
             Err(violation) => violation,
         },
         Ok(PUSH) => Some(codes::STREAM_CREATION_ERROR),
@@ -96,7 +100,7 @@ pub(crate) async fn read(mut stream: RecvStream, connection: Connection, known: 
 }
 
 impl ClientStreams {
-    fn opens(&self, which: usize) -> Result<(), Option<VarInt>> {
+    fn mark_opened(&self, which: usize) -> Result<(), Option<VarInt>> {
         let is_second = self.0[which].replace(true);
         if is_second { Err(Some(codes::STREAM_CREATION_ERROR)) } else { Ok(()) }
     }
@@ -104,7 +108,7 @@ impl ClientStreams {
 
 /// Returns the error code for a control or QPACK stream that has ended before its connection, or
 /// `None` if the connection was lost.
-fn ended(error: ReadExactError) -> Option<VarInt> {
+fn critical_stream_error(error: ReadExactError) -> Option<VarInt> {
     let is_lost = matches!(error, ReadExactError::ReadError(quinn::ReadError::ConnectionLost(_)));
     (!is_lost).then_some(codes::CLOSED_CRITICAL_STREAM)
 }
@@ -117,8 +121,8 @@ const HTTP2_FRAMES: [u64; 4] = [0x2, 0x6, 0x8, 0x9];
 async fn read_control(stream: &mut RecvStream) -> Result<Option<VarInt>, ReadExactError> {
     let mut is_first = true;
     loop {
-        let kind = number(stream).await?;
-        let length = number(stream).await?;
+        let kind = read_varint(stream).await?;
+        let length = read_varint(stream).await?;
 
         if is_first && kind != SETTINGS {
             return Ok(Some(codes::MISSING_SETTINGS));
@@ -134,7 +138,7 @@ async fn read_control(stream: &mut RecvStream) -> Result<Option<VarInt>, ReadExa
     }
 }
 
-async fn number(stream: &mut RecvStream) -> Result<u64, ReadExactError> {
+async fn read_varint(stream: &mut RecvStream) -> Result<u64, ReadExactError> {
     let mut bytes = [0; 8];
     stream.read_exact(&mut bytes[..1]).await?;
     let length = 1 << (bytes[0] >> 6);
@@ -162,4 +166,4 @@ const DECODER: u64 = 0x3;
 /// The setting that limits the size of a head (RFC 9114, section 7.2.4.1).
 const MAX_FIELD_SECTION_SIZE: u64 = 0x6;
 /// The setting that allows extended CONNECT, which opens WebSockets (RFC 9220, section 3).
-const CONNECT: u64 = 0x8;
+const ENABLE_CONNECT_PROTOCOL: u64 = 0x8;

@@ -7,7 +7,7 @@ use http::header::{CONNECTION, HeaderName, HeaderValue, TE, TRANSFER_ENCODING, U
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderMap, Method, Request, Uri, Version, request};
 
-use crate::transport::http3::field_lines::{FieldLines, Name, SectionError};
+use crate::transport::http3::field_lines::{FieldLines, QpackName, SectionError};
 
 /// The pseudo-header fields of a request, such as `:method`.
 #[derive(Default)]
@@ -27,10 +27,10 @@ pub(crate) fn read(section: Bytes) -> Result<request::Parts, SectionError> {
 
     while let Some((name, value)) = lines.next()? {
         match name {
-            Name::Field(name) => {
+            QpackName::Field(name) => {
                 let value = HeaderValue::from_maybe_shared(value);
                 let value = value.map_err(|_| SectionError::Malformed)?;
-                if is_of_connection(&name, &value) {
+                if is_connection_specific(&name, &value) {
                     return Err(SectionError::Malformed);
                 }
                 headers.append(name, value);
@@ -49,7 +49,7 @@ pub(crate) fn read(section: Bytes) -> Result<request::Parts, SectionError> {
 }
 
 /// Whether a field is connection-specific, which makes an HTTP/3 message malformed.
-fn is_of_connection(name: &HeaderName, value: &HeaderValue) -> bool {
+fn is_connection_specific(name: &HeaderName, value: &HeaderValue) -> bool {
     [CONNECTION, TRANSFER_ENCODING, UPGRADE].contains(name)
         || matches!(name.as_str(), "keep-alive" | "proxy-connection")
         || *name == TE && value != "trailers"
@@ -58,7 +58,7 @@ fn is_of_connection(name: &HeaderName, value: &HeaderValue) -> bool {
 impl PseudoFields {
     /// Stores a pseudo-header field. Returns `None` if the field is invalid, repeated, or not
     /// allowed in a request.
-    fn set(&mut self, name: &Name, value: Bytes) -> Option<()> {
+    fn set(&mut self, name: &QpackName, value: Bytes) -> Option<()> {
         fn once<T>(field: &mut Option<T>, value: Option<T>) -> Option<()> {
             if field.is_some() {
                 return None;
@@ -68,17 +68,19 @@ impl PseudoFields {
         }
 
         match name {
-            Name::Scheme | Name::Path if value.is_empty() => None,
-            Name::Method => once(&mut self.method, Method::from_bytes(&value).ok()),
-            Name::Scheme => once(&mut self.scheme, Scheme::try_from(&value[..]).ok()),
-            Name::Authority => once(&mut self.authority, Authority::from_maybe_shared(value).ok()),
+            QpackName::Scheme | QpackName::Path if value.is_empty() => None,
+            QpackName::Method => once(&mut self.method, Method::from_bytes(&value).ok()),
+            QpackName::Scheme => once(&mut self.scheme, Scheme::try_from(&value[..]).ok()),
+            QpackName::Authority => {
+                once(&mut self.authority, Authority::from_maybe_shared(value).ok())
+            }
             // `PathAndQuery` would silently drop a fragment.
-            Name::Path if value.contains(&b'#') => None,
-            Name::Path => once(&mut self.path, PathAndQuery::from_maybe_shared(value).ok()),
-            Name::Protocol => {
+            QpackName::Path if value.contains(&b'#') => None,
+            QpackName::Path => once(&mut self.path, PathAndQuery::from_maybe_shared(value).ok()),
+            QpackName::Protocol => {
                 once(&mut self.protocol, str::from_utf8(&value).ok().map(Protocol::from))
             }
-            Name::Status | Name::Field(_) => None,
+            QpackName::Status | QpackName::Field(_) => None,
         }
     }
 

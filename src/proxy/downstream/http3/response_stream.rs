@@ -100,7 +100,7 @@ impl Drop for ResponseStream {
 
 impl SendWindow {
     pub(crate) fn new(connection: Connection) -> SendWindow {
-        SendWindow { connection, bytes: Cell::new(WINDOW) }
+        SendWindow { connection, bytes: Cell::new(INITIAL_SEND_WINDOW) }
     }
 
     /// Raises the send window to follow the congestion window. Returns whether it has grown.
@@ -118,6 +118,6 @@ impl SendWindow {
 
 /// The initial send window, which suffices for most responses and for 10 Mbit/s at a round trip of
 /// 100 ms.
-pub(crate) const WINDOW: u64 = 128 << 10;
+pub(crate) const INITIAL_SEND_WINDOW: u64 = 128 << 10;
 /// The largest send window, which allows 640 Mbit/s at a round trip of 100 ms.
 const WINDOW_MAX: u64 = 8 << 20;

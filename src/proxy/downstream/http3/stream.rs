@@ -14,11 +14,11 @@ use tokio::time::timeout;
 
 use super::head;
 use super::response_stream::ResponseStream;
-use super::tunnel::StreamIo;
+use super::tunnel::Http3TunnelIo;
 use crate::downstream::date;
 use crate::downstream::service::ConnectionService;
 use crate::downstream::stall_guard::StallGuard;
-use crate::downstream::streams::OpenStream;
+use crate::downstream::streams::OpenClientStream;
 use crate::downstream::unread_upload::{discard, discard_while};
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::grpc;
@@ -27,9 +27,9 @@ use crate::transport::client_body::ClientBody;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::headers;
 use crate::transport::http3::field_lines::{SectionError, write_section};
-use crate::transport::http3::frames::{DATA, Frame};
+use crate::transport::http3::frames::{DATA, RequestFrame};
 use crate::transport::http3::request_stream::{RequestStream, StreamEnd};
-use crate::transport::http3::upload::Upload;
+use crate::transport::http3::upload::Http3Upload;
 use crate::transport::http3::{codes, varint};
 use crate::transport::lent::{Lent, Returned};
 use crate::transport::received_stream::Interim;
@@ -45,7 +45,7 @@ pub(super) async fn serve(
     service: Rc<ConnectionService>,
     mut from: RequestStream,
     mut to: ResponseStream,
-    mut open: OpenStream,
+    mut open: OpenClientStream,
 ) {
     let reading =
         timeout(service.pipeline.worker.bounds.head_transfer, read_head(&service, &mut from));
@@ -71,7 +71,7 @@ pub(super) async fn serve(
     let mut stopped = pin!(to.stopped());
     let is_call = grpc::is_call(&parts);
     let answer = service.answer(parts, body);
-    let response = answered(answer, &interim, &mut to, stopped.as_mut()).await;
+    let response = wait_for_response(answer, &interim, &mut to, stopped.as_mut()).await;
     let Some(response) = response else { return to.reset(codes::REQUEST_CANCELLED) };
     open.answered();
 
@@ -81,11 +81,11 @@ pub(super) async fn serve(
     match (body, rest) {
         (ProxyBody::Refused, _) => return to.reset(codes::REQUEST_REJECTED),
         (ProxyBody::Closed, _) => return to.reset(codes::REQUEST_CANCELLED),
-        (ProxyBody::Tunnel(tunnel), Rest::Tunnel(from)) => {
+        (ProxyBody::Tunnel(tunnel), AfterHead::Tunnel(from)) => {
             let mut written = BytesMut::new();
             write_section(Some(head.status), &head.headers, &mut written);
             if to.write(&mut [written.freeze()], BodyTimeouts::default()).await {
-                let stream = StallGuard::new(StreamIo::new(from, to), tunnel.activity());
+                let stream = StallGuard::new(Http3TunnelIo::new(from, to), tunnel.activity());
                 Box::pin(tunnel.carry_stream(stream, stopped)).await;
             }
             return;
@@ -93,7 +93,7 @@ pub(super) async fn serve(
         (body, rest) => {
             let response = Response::from_parts(head, body);
             let sending = pin!(send(response, &mut to, stopped.as_mut(), is_call));
-            let is_complete = if let Rest::Upload(upload) = rest {
+            let is_complete = if let AfterHead::Upload(upload) = rest {
                 let timeout = service.pipeline.worker.bounds.lingering * LINGERING_FACTOR;
                 // Boxed, as most requests have no body.
                 Box::pin(discard_while(sending, upload, timeout)).await
@@ -112,7 +112,7 @@ pub(super) async fn serve(
 }
 
 /// The data that a client may send after the head of its request.
-enum Rest {
+enum AfterHead {
     Nothing,
     /// A body, whose stream is returned when nothing reads it any more.
     Upload(Returned<RequestStream>),
@@ -133,7 +133,7 @@ async fn read_head(
     from: &mut RequestStream,
 ) -> Result<request::Parts, Unreadable> {
     let section = match poll_fn(|cx| from.poll_next(cx)).await {
-        Ok(Some(Frame::Fields(section))) => section,
+        Ok(Some(RequestFrame::Fields(section))) => section,
         Err(StreamEnd::TooLarge) => return Err(Unreadable::TooLarge),
         _ => return Err(Unreadable::Incomplete),
     };
@@ -145,7 +145,7 @@ async fn read_head(
             Unreadable::Malformed
         }
         SectionError::Compression => {
-            from.violated(codes::DECOMPRESSION_FAILED);
+            from.close_for_violation(codes::DECOMPRESSION_FAILED);
             Unreadable::Incomplete
         }
     })
@@ -157,9 +157,9 @@ async fn take_body(
     mut from: RequestStream,
     parts: &request::Parts,
     interim: &Rc<Interim>,
-) -> Result<(ClientBody, Rest), ()> {
+) -> Result<(ClientBody, AfterHead), ()> {
     if parts.method == Method::CONNECT {
-        return Ok((ClientBody::Empty, Rest::Tunnel(from)));
+        return Ok((ClientBody::Empty, AfterHead::Tunnel(from)));
     }
 
     // Most requests end with their head, in one datagram.
@@ -173,20 +173,20 @@ async fn take_body(
     if first.is_none() && from.has_ended() {
         let announced = headers::content_length(&parts.headers);
         return if announced.unwrap_or(0) == 0 {
-            Ok((ClientBody::EmptyStream(interim.clone()), Rest::Nothing))
+            Ok((ClientBody::EmptyStream(interim.clone()), AfterHead::Nothing))
         } else {
             Err(())
         };
     }
 
     let (from, returned) = Lent::new(from);
-    let upload = Upload::new(from, first, &parts.headers, interim.clone());
-    Ok((ClientBody::Http3(Box::new(upload)), Rest::Upload(returned)))
+    let upload = Http3Upload::new(from, first, &parts.headers, interim.clone());
+    Ok((ClientBody::Http3(Box::new(upload)), AfterHead::Upload(returned)))
 }
 
 /// Waits for the final response, and sends interim responses meanwhile. Returns `None` if the
 /// client has stopped waiting.
-async fn answered(
+async fn wait_for_response(
     answer: impl Future<Output = Result<Response<ProxyBody>, Infallible>>,
     interim: &Interim,
     to: &mut ResponseStream,
@@ -238,7 +238,7 @@ async fn send(
 
     // The head and the frame headers are buffered, so that they are written together with the data
     // that follows.
-    let mut written = BytesMut::with_capacity(HEAD);
+    let mut written = BytesMut::with_capacity(HEAD_BUFFER_BYTES);
     write_section(Some(head.status), &head.headers, &mut written);
 
     while !body.is_end_stream() {
@@ -298,7 +298,7 @@ async fn refuse(
     service: &ConnectionService,
     from: RequestStream,
     to: &mut ResponseStream,
-    open: &mut OpenStream,
+    open: &mut OpenClientStream,
 ) {
     let status = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
     service.record_unreadable(status.as_u16());
@@ -316,4 +316,4 @@ async fn refuse(
 }
 
 /// A buffer size that suffices for most response heads.
-const HEAD: usize = 512;
+const HEAD_BUFFER_BYTES: usize = 512;

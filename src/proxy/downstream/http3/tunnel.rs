@@ -9,12 +9,12 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::response_stream::ResponseStream;
 use crate::downstream::stall_guard::ClientIo;
-use crate::transport::http3::frames::{DATA, Frame};
+use crate::transport::http3::frames::{DATA, RequestFrame};
 use crate::transport::http3::request_stream::RequestStream;
 use crate::transport::http3::{codes, varint};
 
 /// An HTTP/3 stream as a byte stream. Dropping it before `shutdown` resets the stream.
-pub(super) struct StreamIo {
+pub(super) struct Http3TunnelIo {
     from: RequestStream,
     unread: Bytes,
     to: ResponseStream,
@@ -22,17 +22,17 @@ pub(super) struct StreamIo {
     unwritten: Bytes,
 }
 
-impl StreamIo {
-    pub(super) fn new(from: RequestStream, mut to: ResponseStream) -> StreamIo {
+impl Http3TunnelIo {
+    pub(super) fn new(from: RequestStream, mut to: ResponseStream) -> Http3TunnelIo {
         // A broken tunnel has its own error code (RFC 9114, section 4.4).
         to.failure = codes::CONNECT_ERROR;
-        StreamIo { from, unread: Bytes::new(), to, unwritten: Bytes::new() }
+        Http3TunnelIo { from, unread: Bytes::new(), to, unwritten: Bytes::new() }
     }
 }
 
-impl ClientIo for StreamIo {}
+impl ClientIo for Http3TunnelIo {}
 
-impl AsyncRead for StreamIo {
+impl AsyncRead for Http3TunnelIo {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -40,9 +40,9 @@ impl AsyncRead for StreamIo {
     ) -> Poll<io::Result<()>> {
         while self.unread.is_empty() {
             match ready!(self.from.poll_next(cx)) {
-                Ok(Some(Frame::Data(data))) => self.unread = data,
+                Ok(Some(RequestFrame::Data(data))) => self.unread = data,
                 Ok(None) => return Poll::Ready(Ok(())),
-                Ok(Some(Frame::Fields(_))) => {
+                Ok(Some(RequestFrame::Fields(_))) => {
                     return Poll::Ready(Err(io::ErrorKind::InvalidData.into()));
                 }
                 Err(_) => return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())),
@@ -56,7 +56,7 @@ impl AsyncRead for StreamIo {
     }
 }
 
-impl AsyncWrite for StreamIo {
+impl AsyncWrite for Http3TunnelIo {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -67,7 +67,7 @@ impl AsyncWrite for StreamIo {
             return Poll::Ready(Ok(0));
         }
 
-        let length = bytes.len().min(FRAME);
+        let length = bytes.len().min(MAX_FRAME_BYTES);
         let mut frame = BytesMut::with_capacity(length + 8);
         varint::write(DATA, &mut frame);
         varint::write(length as u64, &mut frame);
@@ -82,7 +82,7 @@ impl AsyncWrite for StreamIo {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let StreamIo { to, unwritten, .. } = &mut *self;
+        let Http3TunnelIo { to, unwritten, .. } = &mut *self;
         while !unwritten.is_empty() {
             if ready!(to.poll_write(cx, std::slice::from_mut(unwritten))).is_none() {
                 return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
@@ -99,4 +99,4 @@ impl AsyncWrite for StreamIo {
 }
 
 /// The largest payload of a DATA frame that a tunnel writes.
-const FRAME: usize = 16 << 10;
+const MAX_FRAME_BYTES: usize = 16 << 10;

@@ -13,20 +13,20 @@ use tokio::task::AbortHandle;
 
 use crate::exchange::body::open::OpenBody;
 use crate::transport::body::BodyTimeouts;
-use crate::transport::buffers::{Buffers, Held};
+use crate::transport::buffers::{BufferReservation, Buffers};
 use crate::transport::exchange_error::ExchangeError;
 use crate::upstream::pool::Lease;
 
 /// A response body that a separate task receives into a queue. Dropping an incomplete body aborts
 /// the task.
 pub(crate) struct ResponseAhead {
-    queue: Rc<Queue>,
+    queue: Rc<FrameQueue>,
     receiving: AbortHandle,
 }
 
 /// The frames that have been received but not yet passed on to the client.
 #[derive(Default)]
-struct Queue {
+struct FrameQueue {
     frames: RefCell<VecDeque<Received>>,
     /// The total data bytes in `frames`.
     bytes: Cell<usize>,
@@ -37,7 +37,7 @@ struct Queue {
     writer: Cell<Option<Waker>>,
 }
 
-type Received = (Result<Frame<Bytes>, ExchangeError>, usize, Option<Held>);
+type Received = (Result<Frame<Bytes>, ExchangeError>, usize, Option<BufferReservation>);
 
 impl ResponseAhead {
     /// Receives up to `most` bytes ahead, as long as the node has memory for them.
@@ -48,7 +48,7 @@ impl ResponseAhead {
         timeouts: BodyTimeouts,
         open: OpenBody,
     ) -> ResponseAhead {
-        let queue = Rc::<Queue>::default();
+        let queue = Rc::<FrameQueue>::default();
         queue.left.set(lease.size_hint().exact());
 
         let receiving = receive(lease, queue.clone(), most, buffers, timeouts, open);
@@ -96,10 +96,10 @@ impl Drop for ResponseAhead {
     }
 }
 
-impl Queue {
+impl FrameQueue {
     /// Waits until another frame may be received. An empty queue always accepts one frame, even if
     /// memory `is_short`.
-    async fn has_room(&self, most: usize, is_short: bool) {
+    async fn wait_for_room(&self, most: usize, is_short: bool) {
         poll_fn(|cx| {
             let bytes = self.bytes.get();
             if bytes == 0 && self.frames.borrow().is_empty() || bytes < most && !is_short {
@@ -135,7 +135,7 @@ impl Queue {
 /// target.
 async fn receive(
     mut lease: Lease,
-    queue: Rc<Queue>,
+    queue: Rc<FrameQueue>,
     most: usize,
     buffers: Arc<Buffers>,
     timeouts: BodyTimeouts,
@@ -143,7 +143,7 @@ async fn receive(
 ) {
     let mut is_short = false;
     loop {
-        queue.has_room(most, is_short).await;
+        queue.wait_for_room(most, is_short).await;
 
         let next = poll_fn(|cx| {
             let polled = lease.poll_frame(cx);

@@ -98,7 +98,7 @@ impl CompressedBody {
                     return Poll::Ready(Some(Err(BodyError::Withheld)));
                 }
 
-                if let Some(data) = encoder.take(ENOUGH) {
+                if let Some(data) = encoder.take(MIN_FRAME_BYTES) {
                     return Poll::Ready(Some(Ok(Frame::data(data))));
                 }
                 continue;
@@ -139,4 +139,4 @@ impl CompressedBody {
 }
 
 /// The least output that is sent as a frame while more input is available.
-const ENOUGH: usize = 8 << 10;
+const MIN_FRAME_BYTES: usize = 8 << 10;

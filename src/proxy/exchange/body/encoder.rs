@@ -8,8 +8,8 @@ use flate2::{Compress, Crc, FlushCompress, Status};
 use tradewind_rules::filters::Coding;
 use zstd::stream::raw::{self, InBuffer, Operation, OutBuffer};
 
-use super::spare_tables::{self, WINDOW};
-use crate::transport::buffers::Held;
+use super::spare_tables::{self, WINDOW_LOG};
+use crate::transport::buffers::BufferReservation;
 
 const BROTLI_LEVEL: u32 = 4;
 /// The least free room in the output before each call of an encoder, in bytes.
@@ -26,12 +26,12 @@ const LAST_DEFLATE_BLOCK: [u8; 2] = [0x03, 0x00];
 
 /// Compresses one body.
 pub(crate) struct Encoder {
-    writer: Writer,
+    writer: CodingWriter,
     /// The memory that the encoder has reserved from the node's buffers.
-    _held: Option<Held>,
+    _held: Option<BufferReservation>,
 }
 
-enum Writer {
+enum CodingWriter {
     Zstd(Zstd),
     Brotli(Box<CompressorWriter<Vec<u8>>>),
     /// Collects the input for gzip, because a complete body is compressed faster than a stream.
@@ -76,19 +76,20 @@ impl Encoder {
     pub(crate) fn new(
         coding: Coding,
         length: Option<u64>,
-        held: Option<Held>,
+        held: Option<BufferReservation>,
     ) -> io::Result<Encoder> {
         let writer = match coding {
-            Coding::Zstd => {
-                Writer::Zstd(Zstd { tables: spare_tables::take_zstd(length)?, output: Vec::new() })
-            }
+            Coding::Zstd => CodingWriter::Zstd(Zstd {
+                tables: spare_tables::take_zstd(length)?,
+                output: Vec::new(),
+            }),
             Coding::Brotli => {
-                let writer = CompressorWriter::new(Vec::new(), 4_096, BROTLI_LEVEL, WINDOW);
-                Writer::Brotli(Box::new(writer))
+                let writer = CompressorWriter::new(Vec::new(), 4_096, BROTLI_LEVEL, WINDOW_LOG);
+                CodingWriter::Brotli(Box::new(writer))
             }
             Coding::Gzip => match length.unwrap_or(0) {
                 length if length > MAX_COLLECTED_BYTES as u64 => gzip_stream(&[])?,
-                length => Writer::GzipCollected(Vec::with_capacity(length as usize)),
+                length => CodingWriter::GzipCollected(Vec::with_capacity(length as usize)),
             },
         };
 
@@ -98,14 +99,16 @@ impl Encoder {
     /// A gzip encoder that holds no memory while its body pauses.
     pub(crate) fn gzip_in_parts() -> Encoder {
         let parts = GzipParts { input: Vec::new(), output: GzipOutput::new() };
-        Encoder { writer: Writer::GzipParts(parts), _held: None }
+        Encoder { writer: CodingWriter::GzipParts(parts), _held: None }
     }
 
     pub(crate) fn coding(&self) -> Coding {
         match self.writer {
-            Writer::Zstd(_) => Coding::Zstd,
-            Writer::Brotli(_) => Coding::Brotli,
-            Writer::GzipCollected(_) | Writer::Gzip(..) | Writer::GzipParts(_) => Coding::Gzip,
+            CodingWriter::Zstd(_) => Coding::Zstd,
+            CodingWriter::Brotli(_) => Coding::Brotli,
+            CodingWriter::GzipCollected(_)
+            | CodingWriter::Gzip(..)
+            | CodingWriter::GzipParts(_) => Coding::Gzip,
         }
     }
 
@@ -118,42 +121,46 @@ impl Encoder {
 
     pub(super) fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         match &mut self.writer {
-            Writer::Zstd(encoder) => encoder.write(bytes),
-            Writer::Brotli(encoder) => encoder.write_all(bytes),
-            Writer::GzipCollected(input) if input.len() + bytes.len() <= MAX_COLLECTED_BYTES => {
+            CodingWriter::Zstd(encoder) => encoder.write(bytes),
+            CodingWriter::Brotli(encoder) => encoder.write_all(bytes),
+            CodingWriter::GzipCollected(input)
+                if input.len() + bytes.len() <= MAX_COLLECTED_BYTES =>
+            {
                 input.write_all(bytes)
             }
-            Writer::GzipCollected(input) => {
+            CodingWriter::GzipCollected(input) => {
                 self.writer = gzip_stream(input)?;
                 self.write(bytes)
             }
-            Writer::Gzip(tables, output) => output.deflate(tables, bytes, FlushCompress::None),
-            Writer::GzipParts(parts) => parts.write(bytes),
+            CodingWriter::Gzip(tables, output) => {
+                output.deflate(tables, bytes, FlushCompress::None)
+            }
+            CodingWriter::GzipParts(parts) => parts.write(bytes),
         }
     }
 
     /// Makes all input so far readable from the output.
     pub(super) fn flush(&mut self) -> io::Result<()> {
         match &mut self.writer {
-            Writer::Zstd(encoder) => encoder.flush(),
-            Writer::Brotli(encoder) => encoder.flush(),
-            Writer::GzipCollected(input) => {
+            CodingWriter::Zstd(encoder) => encoder.flush(),
+            CodingWriter::Brotli(encoder) => encoder.flush(),
+            CodingWriter::GzipCollected(input) => {
                 self.writer = gzip_stream(input)?;
                 self.flush()
             }
-            Writer::Gzip(tables, output) => output.deflate(tables, &[], FlushCompress::Sync),
-            Writer::GzipParts(parts) => parts.flush(),
+            CodingWriter::Gzip(tables, output) => output.deflate(tables, &[], FlushCompress::Sync),
+            CodingWriter::GzipParts(parts) => parts.flush(),
         }
     }
 
     /// Takes the output so far, if it has at least `least` bytes.
     pub(super) fn take(&mut self, least: usize) -> Option<Bytes> {
         let output = match &mut self.writer {
-            Writer::Zstd(encoder) => &mut encoder.output,
-            Writer::Brotli(encoder) => encoder.get_mut(),
-            Writer::GzipCollected(_) => return None,
-            Writer::Gzip(_, output) => &mut output.bytes,
-            Writer::GzipParts(parts) => &mut parts.output.bytes,
+            CodingWriter::Zstd(encoder) => &mut encoder.output,
+            CodingWriter::Brotli(encoder) => encoder.get_mut(),
+            CodingWriter::GzipCollected(_) => return None,
+            CodingWriter::Gzip(_, output) => &mut output.bytes,
+            CodingWriter::GzipParts(parts) => &mut parts.output.bytes,
         };
         (output.len() >= least).then(|| Bytes::from(std::mem::take(output)))
     }
@@ -161,22 +168,22 @@ impl Encoder {
     /// Ends the stream, and returns the rest of the output.
     pub(super) fn finish(self) -> io::Result<Vec<u8>> {
         match self.writer {
-            Writer::Zstd(encoder) => encoder.finish(),
-            Writer::Brotli(encoder) => Ok(encoder.into_inner()),
-            Writer::GzipCollected(input) => spare_tables::gzip_complete(&input),
-            Writer::Gzip(mut tables, mut output) => {
+            CodingWriter::Zstd(encoder) => encoder.finish(),
+            CodingWriter::Brotli(encoder) => Ok(encoder.into_inner()),
+            CodingWriter::GzipCollected(input) => spare_tables::gzip_complete(&input),
+            CodingWriter::Gzip(mut tables, mut output) => {
                 output.deflate(&mut tables, &[], FlushCompress::Finish)?;
                 spare_tables::keep_deflate(tables);
                 Ok(output.with_trailer())
             }
-            Writer::GzipParts(parts) => parts.finish(),
+            CodingWriter::GzipParts(parts) => parts.finish(),
         }
     }
 
     /// Whether `whole` can compress `length` bytes without copying them, and with no more work than
     /// `finish` would do anyway.
     pub(super) fn takes_whole(&self, length: usize) -> bool {
-        matches!(&self.writer, Writer::GzipCollected(input) if input.is_empty())
+        matches!(&self.writer, CodingWriter::GzipCollected(input) if input.is_empty())
             && length <= MAX_COLLECTED_BYTES
     }
 
@@ -220,11 +227,11 @@ fn with_room(output: &mut Vec<u8>) -> OutBuffer<'_, Vec<u8>> {
 }
 
 /// A gzip stream that begins with this input.
-fn gzip_stream(input: &[u8]) -> io::Result<Writer> {
+fn gzip_stream(input: &[u8]) -> io::Result<CodingWriter> {
     let mut tables = spare_tables::take_deflate();
     let mut output = GzipOutput::new();
     output.deflate(&mut tables, input, FlushCompress::None)?;
-    Ok(Writer::Gzip(tables, output))
+    Ok(CodingWriter::Gzip(tables, output))
 }
 
 impl GzipOutput {

@@ -9,14 +9,14 @@ use bytes::Bytes;
 use http_body::Frame;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
-use tradewind_model::reports::outcome::{Fault, RequestOutcome};
+use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
 use tradewind_model::reports::outcome_counts::TargetError;
 
-use crate::exchange::observation::Observation;
+use crate::exchange::observation::AttemptObservation;
 use crate::exchange::outcome;
 use crate::exchange::worker::Worker;
 use crate::routes::active::ActiveRoute;
-use crate::transport::body::Progress;
+use crate::transport::body::BodyProgress;
 use crate::transport::exchange_error::ExchangeError;
 
 /// Counts a body or a tunnel as load on its target until it is dropped.
@@ -29,9 +29,9 @@ pub(crate) struct OpenBody {
 
 /// An attempt that has received a good response head, and whose outcome depends on the body.
 pub(crate) struct Undecided {
-    pub(crate) observation: Observation,
+    pub(crate) observation: AttemptObservation,
     pub(crate) worker: Rc<Worker>,
-    pub(crate) upload: Rc<Progress>,
+    pub(crate) upload: Rc<BodyProgress>,
     pub(crate) is_over_relay: bool,
     /// When the wait for the next part of the body began. Only this waiting time is attributed to
     /// the target, so that a slow client does not make the target look slow.
@@ -108,7 +108,7 @@ impl OpenBody {
         let is_late = attempt.is_due() && waited >= self.route.payload.policy.timeouts.connect / 2;
 
         self.decide(if is_late {
-            RequestOutcome::Failed(Fault::TimedOut)
+            RequestOutcome::Failed(AttemptFault::TimedOut)
         } else {
             RequestOutcome::Abandoned
         });

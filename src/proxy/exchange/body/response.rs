@@ -9,14 +9,14 @@ use bytes::Bytes;
 use http::header::HeaderName;
 use http_body::{Body, Frame, SizeHint};
 use tokio::time::Instant;
-use tradewind_platform::telemetry::request_record::Outcome;
+use tradewind_platform::telemetry::request_record::RecordedOutcome;
 
 use crate::exchange::body::ahead::ResponseAhead;
 use crate::exchange::body::compressed::CompressedBody;
 use crate::exchange::body::open::OpenBody;
 use crate::exchange::body::tunnel::Tunnel;
 use crate::exchange::recorder::RequestRecorder;
-use crate::transport::body::{BodyError, BodyTimeouts, Progress, Watch, ends};
+use crate::transport::body::{BodyError, BodyProgress, BodyTimeouts, BodyWatch, ends};
 use crate::transport::buffers::Buffers;
 use crate::transport::exchange_error::ExchangeError;
 use crate::transport::splice::connection::Splicing;
@@ -40,14 +40,14 @@ pub(crate) enum ProxyBody {
 
 /// A response body that is streamed from a target or from the cache.
 pub(crate) struct ResponseBody {
-    watch: Watch,
+    watch: BodyWatch,
     /// An error that is returned at the next poll, so that the data before it can be written first.
     broken: Option<BodyError>,
-    source: Source,
+    source: BodySource,
     /// The guard for the target's load, and the request's recorder. `None` once they have moved to
     /// an upload that outlasts the response.
     counted: Option<(Option<OpenBody>, Rc<RequestRecorder>)>,
-    progress: Rc<Progress>,
+    progress: Rc<BodyProgress>,
     /// Whether a wrapper counts the sent bytes, because it changes them by compression.
     pub(crate) is_counted_elsewhere: bool,
     /// The splicing state. Set only if the frames go straight to hyper, because spliced frames are
@@ -56,7 +56,7 @@ pub(crate) struct ResponseBody {
 }
 
 /// Where a response body comes from.
-enum Source {
+enum BodySource {
     /// The connection to the target; returned to its pool at the end of the body.
     Target(Lease),
     /// A task that buffers the body ahead of the client.
@@ -110,22 +110,22 @@ impl ResponseBody {
         mut lease: Lease,
         open: OpenBody,
         recorder: Rc<RequestRecorder>,
-        progress: Rc<Progress>,
+        progress: Rc<BodyProgress>,
         ahead: Option<Ahead>,
     ) -> ResponseBody {
         // Some clients read the response only after they have sent the whole request.
         lease.send_in_background();
 
-        let watch = Watch::new(timeouts, named);
-        recorder.activity.ends_by(watch.timeouts.until);
+        let watch = BodyWatch::new(timeouts, named);
+        recorder.activity.set_response_deadline(watch.timeouts.until);
         recorder.activity.allow_pause(timeouts.idle);
 
         let (source, open) = match ahead {
             Some(Ahead { bytes, buffers }) if !lease.is_end_stream() => {
                 let ahead = ResponseAhead::begin(lease, bytes as usize, buffers, timeouts, open);
-                (Source::Ahead(ahead), None)
+                (BodySource::Ahead(ahead), None)
             }
-            _ => (Source::Target(lease), Some(open)),
+            _ => (BodySource::Target(lease), Some(open)),
         };
 
         let counted = Some((open, recorder));
@@ -149,15 +149,15 @@ impl ResponseBody {
         timeouts: BodyTimeouts,
         source: CacheSource,
         recorder: Rc<RequestRecorder>,
-        progress: Rc<Progress>,
+        progress: Rc<BodyProgress>,
     ) -> ResponseBody {
-        recorder.activity.ends_by(timeouts.until);
+        recorder.activity.set_response_deadline(timeouts.until);
         recorder.activity.allow_pause(timeouts.idle);
 
         let mut whole = ResponseBody {
-            watch: Watch::new(timeouts, Vec::new()),
+            watch: BodyWatch::new(timeouts, Vec::new()),
             broken: None,
-            source: Source::Cache(source),
+            source: BodySource::Cache(source),
             counted: Some((None, recorder)),
             progress,
             is_counted_elsewhere: false,
@@ -180,7 +180,7 @@ impl ResponseBody {
         let polled = if self.progress.poll_evicted(true, cx).is_ready() {
             Poll::Ready(Some(Err(ExchangeError::Request)))
         } else if let Some(splicing) = &self.splicing
-            && let Source::Target(lease) = &mut self.source
+            && let BodySource::Target(lease) = &mut self.source
             && let Some(placeholder) = lease.splice_response(&splicing.downloads, cx)
         {
             Poll::Ready(Some(Ok(Frame::data(placeholder))))
@@ -197,7 +197,7 @@ impl ResponseBody {
             self.progress.answered.set(Instant::now());
         }
 
-        match ready!(self.watch.over(polled, &self.progress.moved, cx)) {
+        match ready!(self.watch.check_frame(polled, &self.progress.moved, cx)) {
             Some(Err(error)) => {
                 self.record(|recorder| recorder.breaks_off(&error));
                 self.broken = Some(error);
@@ -225,12 +225,12 @@ impl ResponseBody {
 
     /// Records that the response is complete. An unfinished upload continues in the background.
     fn ended(&mut self) {
-        self.record(|recorder| recorder.ends(Outcome::Forwarded));
+        self.record(|recorder| recorder.ends(RecordedOutcome::Forwarded));
         if let Some((Some(open), _)) = &mut self.counted {
             open.complete();
         }
 
-        if let Source::Target(lease) = &mut self.source
+        if let BodySource::Target(lease) = &mut self.source
             && let Some(rest) = lease.give_back()
         {
             rest.finish_in_background(self.watch.timeouts, self.counted.take());
@@ -238,31 +238,31 @@ impl ResponseBody {
     }
 }
 
-impl Source {
+impl BodySource {
     fn poll_frame(
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, ExchangeError>>> {
         match self {
-            Source::Target(lease) => lease.poll_frame(cx),
-            Source::Ahead(ahead) => ahead.poll_frame(cx),
-            Source::Cache(source) => source.as_mut().poll_frame(cx),
+            BodySource::Target(lease) => lease.poll_frame(cx),
+            BodySource::Ahead(ahead) => ahead.poll_frame(cx),
+            BodySource::Cache(source) => source.as_mut().poll_frame(cx),
         }
     }
 
     fn is_end_stream(&self) -> bool {
         match self {
-            Source::Target(lease) => lease.is_end_stream(),
-            Source::Ahead(ahead) => ahead.is_end_stream(),
-            Source::Cache(source) => source.is_end_stream(),
+            BodySource::Target(lease) => lease.is_end_stream(),
+            BodySource::Ahead(ahead) => ahead.is_end_stream(),
+            BodySource::Cache(source) => source.is_end_stream(),
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match self {
-            Source::Target(lease) => lease.size_hint(),
-            Source::Ahead(ahead) => ahead.size_hint(),
-            Source::Cache(source) => source.size_hint(),
+            BodySource::Target(lease) => lease.size_hint(),
+            BodySource::Ahead(ahead) => ahead.size_hint(),
+            BodySource::Cache(source) => source.size_hint(),
         }
     }
 }

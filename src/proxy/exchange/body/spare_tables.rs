@@ -11,7 +11,7 @@ use libdeflater::{CompressionLvl, Compressor};
 use zstd::stream::raw::{self, CParameter, Operation};
 
 /// The base-2 logarithm of the compression window of 256 KiB.
-pub(super) const WINDOW: u32 = 18;
+pub(super) const WINDOW_LOG: u32 = 18;
 const ZSTD_LEVEL: i32 = 3;
 /// The zlib-rs level whose output is about as large as that of zlib's level 4
 /// (`benches/compression.py`).
@@ -48,7 +48,7 @@ pub(super) fn take_zstd(length: Option<u64>) -> io::Result<raw::Encoder<'static>
         Some(spare) => spare,
         None => {
             let mut new = raw::Encoder::new(ZSTD_LEVEL)?;
-            new.set_parameter(CParameter::WindowLog(WINDOW))?;
+            new.set_parameter(CParameter::WindowLog(WINDOW_LOG))?;
             new
         }
     };

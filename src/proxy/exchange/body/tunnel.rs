@@ -17,9 +17,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::task::yield_now;
 use tokio::time::Instant;
-use tradewind_model::reports::outcome::{Fault, RequestOutcome};
+use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
 use tradewind_model::rule::passthrough::Carried;
-use tradewind_platform::telemetry::request_record::Outcome;
+use tradewind_platform::telemetry::request_record::RecordedOutcome;
 use tradewind_platform::telemetry::tunnel_counters::TunnelBytes;
 
 use self::silence::{SilenceWatch, Silent};
@@ -27,19 +27,19 @@ pub(crate) use self::target_watch::TargetWatch;
 use crate::exchange::body::open::OpenBody;
 use crate::exchange::outcome;
 use crate::exchange::recorder::RequestRecorder;
-use crate::transport::activity::Activity;
+use crate::transport::activity::ConnectionActivity;
 use crate::transport::body::BodyTimeouts;
 use crate::transport::cuts::{self, Cut};
-use crate::transport::splice::tunnel::{Failed, SharedEnd, TunnelEnd, copy};
+use crate::transport::splice::tunnel::{SharedEnd, TunnelCopyError, TunnelEnd, copy};
 use crate::transport::upload_stall::UploadStall;
-use crate::upstream::http1::connection::Stream;
+use crate::upstream::http1::connection::TargetStream;
 use crate::upstream::silence::Watched;
 
 /// The answer with which a PostgreSQL server agrees to TLS.
 const POSTGRES_CONSENT: u8 = b'S';
 /// A TCP target that closes within this time, before bytes have flowed both ways, has probably
 /// rejected its client.
-const AT_ONCE: Duration = Duration::from_secs(1);
+const EARLY_CLOSE_TIME: Duration = Duration::from_secs(1);
 
 /// The target's side of a tunnel, waiting for the client's side.
 pub(crate) struct Tunnel {
@@ -64,8 +64,8 @@ struct Running<'t> {
     expects_hello: bool,
     moved: Cell<Instant>,
     stall: UploadStall,
-    up: Direction,
-    down: Direction,
+    up: DirectionState,
+    down: DirectionState,
     /// Whether writing to the target has failed.
     is_broken: Cell<bool>,
 }
@@ -84,7 +84,7 @@ impl Resets {
 }
 
 #[derive(Default)]
-struct Direction {
+struct DirectionState {
     is_writing: Cell<bool>,
     has_ended: Cell<bool>,
 }
@@ -96,13 +96,13 @@ impl Tunnel {
         open: OpenBody,
         recorder: Rc<RequestRecorder>,
     ) -> Tunnel {
-        recorder.ends(Outcome::Tunnelled);
+        recorder.ends(RecordedOutcome::Tunnelled);
         recorder.activity.allow_pause(timeouts.idle);
         Tunnel { target, timeouts, carried: None, target_watch: None, open, recorder }
     }
 
     /// The activity tracker of the client's connection.
-    pub(crate) fn activity(&self) -> Rc<Activity> {
+    pub(crate) fn activity(&self) -> Rc<ConnectionActivity> {
         self.recorder.activity.clone()
     }
 
@@ -114,7 +114,7 @@ impl Tunnel {
             return true;
         }
 
-        let outcome = RequestOutcome::Failed(Fault::NoResponse);
+        let outcome = RequestOutcome::Failed(AttemptFault::NoResponse);
         self.open.refused_tls();
         self.open.decide(outcome);
         self.recorder.connection_decided(outcome);
@@ -168,8 +168,8 @@ impl Tunnel {
             expects_hello: self.carried == Some(Carried::Tls) && behind_head.is_empty(),
             moved: Cell::new(Instant::now()),
             stall: UploadStall::default(),
-            up: Direction::default(),
-            down: Direction::default(),
+            up: DirectionState::default(),
+            down: DirectionState::default(),
             is_broken: Cell::new(false),
         };
 
@@ -250,7 +250,7 @@ impl Running<'_> {
         )
         .await;
 
-        if let Err(Failed::Writing) = copied {
+        if let Err(TunnelCopyError::Writing) = copied {
             // The tunnel stays open, because bytes that the target has already sent may still
             // arrive.
             self.is_broken.set(true);
@@ -290,7 +290,7 @@ impl Running<'_> {
                 )
                 .await
             }
-            Err(error) => Err(Failed::Reading(error)),
+            Err(error) => Err(TunnelCopyError::Reading(error)),
         };
 
         if self.carried.is_some_and(Carried::is_tcp) && !self.up.has_ended.get() {
@@ -310,7 +310,7 @@ impl Running<'_> {
     fn note_close_by_target(&self) {
         let recorder = self.recorder;
         recorder.closed_by_target();
-        if recorder.begun.elapsed() < AT_ONCE && !recorder.has_bytes_both_ways() {
+        if recorder.begun.elapsed() < EARLY_CLOSE_TIME && !recorder.has_bytes_both_ways() {
             self.open.borrow().closed_at_once(recorder.worker.clock.now());
         }
     }
@@ -350,13 +350,13 @@ impl Running<'_> {
 }
 
 /// Whether one direction of the tunnel has ended gracefully.
-fn is_orderly_end(copied: Result<(), Failed>, may_omit_close_notify: bool) -> bool {
+fn is_orderly_end(copied: Result<(), TunnelCopyError>, may_omit_close_notify: bool) -> bool {
     match copied {
         // Many programs close TLS without close_notify, but from a relay that signals a reset.
-        Err(Failed::Reading(error)) => {
+        Err(TunnelCopyError::Reading(error)) => {
             error.kind() == ErrorKind::UnexpectedEof && may_omit_close_notify
         }
-        Err(Failed::Writing) => false,
+        Err(TunnelCopyError::Writing) => false,
         Ok(()) => true,
     }
 }

@@ -9,14 +9,14 @@ use tradewind_model::lock::Locked;
 use tradewind_model::reports::outcome::RequestOutcome;
 use tradewind_model::reports::outcome_counts::{Symptom, TargetError};
 use tradewind_model::reports::places::RequestSample;
-use tradewind_platform::telemetry::request_record::{Outcome, RequestRecord};
+use tradewind_platform::telemetry::request_record::{RecordedOutcome, RequestRecord};
 use tradewind_platform::telemetry::tunnel_counters::TunnelBytes;
 
-use super::{RequestRecorder, Role};
+use super::{RecorderRole, RequestRecorder};
 use crate::exchange::outcome;
 use crate::exchange::worker::Worker;
-use crate::routes::active::{ActiveRoute, RouteTraffic, TargetState, Upstream};
-use crate::transport::failure::Failure;
+use crate::routes::active::{ActiveRoute, KnownTarget, RouteTraffic, Upstream};
+use crate::transport::failure::RequestFailure;
 
 impl RequestRecorder {
     /// Records whether the target has accepted a passthrough connection.
@@ -131,13 +131,13 @@ impl RequestRecorder {
         let route = self.route.get();
 
         // An auth service approves with an empty 200, and asks for a sign-in with a redirect.
-        if self.role.get() == Role::Subrequest
+        if self.role.get() == RecorderRole::Subrequest
             && matches!(symptom, Symptom::Empty | Symptom::Redirected)
         {
             return;
         }
 
-        if record.outcome == Outcome::Truncated {
+        if record.outcome == RecordedOutcome::Truncated {
             if self.has_former_target(record) {
                 return;
             }
@@ -183,7 +183,7 @@ impl RequestRecorder {
         let Worker { tally, access_log, .. } = &*self.worker;
 
         if record.responded.is_some()
-            && self.role.get() != Role::Client
+            && self.role.get() != RecorderRole::Client
             && let Some((counters, counted_at)) = self.counted()
         {
             let exchanges = counters.exchanges(counted_at);
@@ -194,7 +194,7 @@ impl RequestRecorder {
             }
         }
 
-        if matches!(self.role.get(), Role::Fetch | Role::Mirror) {
+        if matches!(self.role.get(), RecorderRole::Fetch | RecorderRole::Mirror) {
             return;
         }
 
@@ -249,19 +249,19 @@ impl Drop for RequestRecorder {
     fn drop(&mut self) {
         self.leave_limit();
         match self.role.get() {
-            Role::Attempt => return,
-            Role::Mirror => return self.finish(),
+            RecorderRole::Attempt => return,
+            RecorderRole::Mirror => return self.finish(),
             _ => {}
         }
 
         let now = Instant::now();
         self.worker.metrics.in_flight.add(-1);
-        self.activity.ends(now);
+        self.activity.end_request(now);
 
         if std::thread::panicking() && self.record.get_mut().status == 0 {
             // The connection sends this response in place of the phase that panicked.
-            self.respond(Failure::Internal.status());
-            self.fails(Failure::Internal);
+            self.respond(RequestFailure::Internal.status());
+            self.fails(RequestFailure::Internal);
         }
 
         let record = self.record.get_mut();
@@ -280,7 +280,7 @@ impl Drop for RequestRecorder {
 }
 
 /// The target of the last attempt, if there was any.
-fn target(route: Option<&Arc<ActiveRoute>>, attempts: u32, target: usize) -> Option<&TargetState> {
+fn target(route: Option<&Arc<ActiveRoute>>, attempts: u32, target: usize) -> Option<&KnownTarget> {
     if attempts == 0 {
         return None;
     }

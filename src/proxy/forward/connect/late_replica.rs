@@ -12,16 +12,16 @@ use tokio::time::{Instant, sleep};
 use tradewind_model::rule::Scheme;
 use tradewind_routing::plan::Environment;
 
-use crate::compare::{Question, Tester};
+use crate::compare::{TestQuestion, Tester};
 use crate::forward::sender::Sender;
 use crate::upstream::happy_eyeballs::{self, STAGGER};
 
 /// The maximum number of other replicas that one attempt races.
-const MAX_OTHERS: usize = 8;
+const MAX_RACED_REPLICAS: usize = 8;
 /// The round trips needed to connect: one for TCP, and up to two for TLS.
 const ROUND_TRIPS: f64 = 3.0;
 /// The time after which TCP retransmits a SYN (RFC 6298, section 2.1).
-const SYN_REPEAT: Duration = Duration::from_secs(1);
+const SYN_RETRANSMIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Sender<'_> {
     /// Returns another replica that accepts a connection before the chosen replica does.
@@ -52,7 +52,7 @@ impl Sender<'_> {
         };
 
         if own.cell.claim_comparison(worker.clock.now()) {
-            let tester = Tester::new(self.exchange, self.attempt.route, Question::Connects);
+            let tester = Tester::new(self.exchange, self.attempt.route, TestQuestion::Connects);
             tester.compare_in_background(self.attempt.index);
         }
         Some(winner)
@@ -71,7 +71,7 @@ impl Sender<'_> {
         if !is_bound || !cell.has_worked(exchange.worker.clock.now()) {
             return Some(usual);
         }
-        if self.may_outwait(limit) { None } else { Some(usual + SYN_REPEAT) }
+        if self.may_outwait(limit) { None } else { Some(usual + SYN_RETRANSMIT_TIMEOUT) }
     }
 
     /// Returns the replicas to race, in the order in which the rule's policy would choose them.
@@ -80,7 +80,7 @@ impl Sender<'_> {
         let mut taken = [tried, &[own]].concat();
         let mut others = Vec::new();
 
-        while others.len() < MAX_OTHERS
+        while others.len() < MAX_RACED_REPLICAS
             && let Some(next) = self.pick_replica(own, &taken)
             && !taken.contains(&next)
         {

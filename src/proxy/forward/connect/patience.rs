@@ -9,11 +9,13 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use tradewind_model::lock::Locked;
 use tradewind_model::reports::outcome_counts::TargetError;
 use tradewind_routing::balance::Stake;
-use tradewind_routing::evidence::{Finding, Patience};
-use tradewind_routing::path_health::Path;
-use tradewind_routing::plan::{Binding, Blame, Cause, Environment, Plan, Scope, SendFailure};
+use tradewind_routing::evidence::{ComparisonResult, Patience};
+use tradewind_routing::path_health::ForwardingPath;
+use tradewind_routing::plan::{
+    Binding, Blame, Environment, FailureCause, Plan, PlanScope, SendFailure,
+};
 
-use crate::compare::{Question, Tester};
+use crate::compare::{TestQuestion, Tester};
 use crate::exchange::grpc;
 use crate::forward::sender::Sender;
 use crate::forward::target_path::TargetPath;
@@ -32,7 +34,7 @@ pub(crate) enum WaitEnd {
     Timeout,
     /// A fresh connection works, so only the request's connection is stuck.
     NewConnection,
-    OtherPath(Path),
+    OtherPath(ForwardingPath),
     /// The target with this index suits the request equally well, and has spare capacity.
     FasterTarget(usize),
     /// The target fails on all paths, while another one works.
@@ -57,7 +59,7 @@ impl Sender<'_> {
     /// completes before `limit`.
     pub(crate) async fn outwait(
         &self,
-        question: Question,
+        question: TestQuestion,
         begun: Instant,
         limit: Instant,
         plan: &Plan<'_>,
@@ -78,7 +80,7 @@ impl Sender<'_> {
         let deadline = self.exchange.head_deadline(self.attempt.progress.moved());
         let end = tokio::select! {
             end = timeout_at(deadline, Box::pin(comparing)) => end.unwrap_or(WaitEnd::NothingWorks),
-            () = self.until_sender_decides(begun, limit), if self.scope == Scope::Target => {
+            () = self.until_sender_decides(begun, limit), if self.scope == PlanScope::Target => {
                 WaitEnd::NothingWorks
             }
         };
@@ -102,7 +104,7 @@ impl Sender<'_> {
             return failure;
         }
 
-        let end = self.outwait(Question::Connects, begun, reported, plan).await;
+        let end = self.outwait(TestQuestion::Connects, begun, reported, plan).await;
         self.waited += reported.elapsed();
         self.explain_timeout(failure, end)
     }
@@ -110,12 +112,14 @@ impl Sender<'_> {
     /// Sets the blame for a timeout according to why the wait has ended.
     pub(crate) fn explain_timeout(&mut self, timeout: SendFailure, end: WaitEnd) -> SendFailure {
         let blame = match end {
-            WaitEnd::LostComparison if timeout.cause == Cause::ConnectTimeout => Blame::Replica,
+            WaitEnd::LostComparison if timeout.cause == FailureCause::ConnectTimeout => {
+                Blame::Replica
+            }
             WaitEnd::LostComparison | WaitEnd::Timeout => timeout.blame,
             WaitEnd::NewConnection => Blame::Connection,
             WaitEnd::FasterTarget(winner) => {
                 return SendFailure {
-                    cause: Cause::LostRace(winner),
+                    cause: FailureCause::LostRace(winner),
                     blame: Blame::Replica,
                     is_cut_short: false,
                     ..timeout
@@ -164,17 +168,17 @@ impl Sender<'_> {
         let compared = clock.now();
         let via = self.attempt.path.node().cloned();
         match tester.compare(target, &via, &alternatives, Stake::Steering).await {
-            Finding::SuspectPasses => Some(WaitEnd::NewConnection),
-            Finding::OtherPath(path) => Some(WaitEnd::OtherPath(path)),
-            Finding::OtherTarget(other) if self.patience(begun) == Patience::Busy => {
+            ComparisonResult::SuspectPasses => Some(WaitEnd::NewConnection),
+            ComparisonResult::OtherPath(path) => Some(WaitEnd::OtherPath(path)),
+            ComparisonResult::OtherTarget(other) if self.patience(begun) == Patience::Busy => {
                 self.is_free_to_take(other, plan).then_some(WaitEnd::FasterTarget(other))
             }
-            Finding::OtherTarget(_) => {
+            ComparisonResult::OtherTarget(_) => {
                 self.attempt.target().cell.lose_comparison(compared, clock.now());
                 Some(WaitEnd::LostComparison)
             }
-            Finding::Untestable => Some(WaitEnd::Timeout),
-            Finding::NothingPasses => {
+            ComparisonResult::Untestable => Some(WaitEnd::Timeout),
+            ComparisonResult::NothingPasses => {
                 if self.attempt.path.node().is_none() && !self.exchange.upgrade.is_bytes() {
                     *self.attempt.target().last_error.locked() = Some(TargetError::ConnectTimeout);
                 }

@@ -11,7 +11,7 @@ use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::pki_types::pem::PemObject;
 use serde_json::json;
 use tradewind_model::login::KeySource;
-use tradewind_rules::filters::TokenSource;
+use tradewind_rules::filters::TokenLocation;
 use tradewind_test_support::repository_path;
 
 use super::*;
@@ -52,7 +52,7 @@ fn key_set(jwk: &Value) -> Result<KeySet, KeySetError> {
 fn verified(jwk: &Value, token: &str) -> Result<(), AuthFailure> {
     let rule = TokenAuth {
         keys: KeySource::File("keys.json".to_owned()),
-        source: TokenSource::default(),
+        source: TokenLocation::default(),
         issuers: Vec::new(),
         audience: Vec::new(),
         claims: BTreeMap::new(),

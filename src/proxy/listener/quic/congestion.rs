@@ -72,7 +72,7 @@ impl TolerantCubic {
         }
     }
 
-    fn acknowledged(&mut self, now: Instant, sent: Instant, bytes: u64, min_round_trip: Duration) {
+    fn record_ack(&mut self, now: Instant, sent: Instant, bytes: u64, min_round_trip: Duration) {
         let max_allowance = 2 * FIRST_ALLOWANCE + self.window() / ACKNOWLEDGED_PER_LOST;
         self.allowance = max_allowance.min(self.allowance + bytes / ACKNOWLEDGED_PER_LOST);
         self.queue.record(now, now - sent, min_round_trip);
@@ -88,7 +88,7 @@ impl Controller for TolerantCubic {
         app_limited: bool,
         rtt: &RttEstimator,
     ) {
-        self.acknowledged(now, sent, bytes, rtt.min());
+        self.record_ack(now, sent, bytes, rtt.min());
 
         // Slow start grows the window by these bytes, and overshoots less if it slows down at a queue (RFC 9406).
         let growth = if self.queue.has_queue { bytes / 4 } else { bytes };
@@ -176,7 +176,7 @@ mod tests {
             for delay in delays_ms.iter().cycle().take(200) {
                 let sent = self.now;
                 let acknowledged = sent + ROUND_TRIP + Duration::from_millis(*delay);
-                self.controller.acknowledged(acknowledged, sent, PACKET_BYTES, ROUND_TRIP);
+                self.controller.record_ack(acknowledged, sent, PACKET_BYTES, ROUND_TRIP);
                 self.now += Duration::from_millis(2);
             }
 

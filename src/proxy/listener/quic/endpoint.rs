@@ -18,14 +18,14 @@ use rustls::sign::CertifiedKey;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::timeout;
 use tradewind_platform::tls::server;
-use tradewind_platform::tls::server::Port;
+use tradewind_platform::tls::server::TlsPortKind;
 use tradewind_platform::tls::store::Certificates;
 
 use super::congestion::TolerantCubicFactory;
-use super::steering::{Ids, SteeredSocket, Steering};
-use crate::downstream::drain::{AcceptGrace, Phase};
+use super::steering::{DatagramSteering, Ids, SteeredSocket};
+use crate::downstream::drain::{AcceptGrace, TrafficPhase};
 use crate::downstream::http3::connection;
-use crate::downstream::http3::response_stream::WINDOW;
+use crate::downstream::http3::response_stream::INITIAL_SEND_WINDOW;
 use crate::exchange::bounds::Bounds;
 use crate::listener::handshake::note_refusal;
 use crate::listener::room;
@@ -35,7 +35,7 @@ use crate::transport::http3::codes;
 
 /// The settings that the endpoints of all threads share.
 pub(crate) struct EndpointSettings {
-    steering: Arc<Steering>,
+    steering: Arc<DatagramSteering>,
     server: ServerConfig,
     certificates: Arc<Certificates>,
 }
@@ -66,7 +66,7 @@ impl ThreadSockets {
 
 impl EndpointSettings {
     pub(crate) fn new(
-        steering: Arc<Steering>,
+        steering: Arc<DatagramSteering>,
         certificates: Arc<Certificates>,
         bounds: &Bounds,
     ) -> io::Result<EndpointSettings> {
@@ -106,13 +106,13 @@ impl EndpointSettings {
     pub(crate) async fn accept(
         self: Arc<Self>,
         (endpoint, pipeline): (Endpoint, Rc<Pipeline>),
-        phase: watch::Receiver<Phase>,
+        phase: watch::Receiver<TrafficPhase>,
     ) {
         let mut grace = AcceptGrace::new(phase.clone(), || pipeline.worker.draining.set(true));
         let handshakes = Rc::new(Cell::new(0));
 
         while let Some(Some(incoming)) = grace.next(endpoint.accept()).await {
-            if handshakes.get() >= HANDSHAKES && !incoming.remote_address_validated() {
+            if handshakes.get() >= RETRY_THRESHOLD && !incoming.remote_address_validated() {
                 // A Retry validates the client's address, at the cost of a round trip.
                 let _ = incoming.retry();
                 continue;
@@ -124,7 +124,7 @@ impl EndpointSettings {
                 continue;
             };
 
-            let handshake = Handshake::new(&handshakes);
+            let handshake = HandshakeGuard::new(&handshakes);
             let pipeline = pipeline.clone();
             let phase = phase.clone();
             tokio::task::spawn_local(
@@ -143,9 +143,9 @@ impl EndpointSettings {
         self: Arc<Self>,
         _permit: OwnedSemaphorePermit,
         incoming: Incoming,
-        handshake: Handshake,
+        handshake: HandshakeGuard,
         pipeline: Rc<Pipeline>,
-        phase: watch::Receiver<Phase>,
+        phase: watch::Receiver<TrafficPhase>,
     ) {
         // Dropping `incoming` refuses the connection.
         let Some(turn) = pipeline.worker.handshakes.turn().await else {
@@ -171,20 +171,20 @@ impl EndpointSettings {
 /// notified.
 pub(crate) async fn close(endpoint: &Endpoint) {
     endpoint.close(codes::NO_ERROR, b"");
-    let _ = timeout(LAST_PACKETS, endpoint.wait_idle()).await;
+    let _ = timeout(CLOSE_TIMEOUT, endpoint.wait_idle()).await;
 }
 
 /// Counts a handshake as in progress until the guard is dropped.
-struct Handshake(Rc<Cell<usize>>);
+struct HandshakeGuard(Rc<Cell<usize>>);
 
-impl Handshake {
-    fn new(all: &Rc<Cell<usize>>) -> Handshake {
+impl HandshakeGuard {
+    fn new(all: &Rc<Cell<usize>>) -> HandshakeGuard {
         all.set(all.get() + 1);
-        Handshake(all.clone())
+        HandshakeGuard(all.clone())
     }
 }
 
-impl Drop for Handshake {
+impl Drop for HandshakeGuard {
     fn drop(&mut self) {
         self.0.set(self.0.get() - 1);
     }
@@ -192,14 +192,14 @@ impl Drop for Handshake {
 
 /// Builds the TLS configuration, which looks up the current certificate for each handshake.
 fn tls(certificates: Arc<Certificates>) -> Result<QuicServerConfig, rustls::Error> {
-    let config = server::config(Port::Quic, Current(certificates))?;
+    let config = server::config(TlsPortKind::Quic, CertificateResolver(certificates))?;
     QuicServerConfig::try_from(config).map_err(|error| rustls::Error::General(error.to_string()))
 }
 
 #[derive(Debug)]
-struct Current(Arc<Certificates>);
+struct CertificateResolver(Arc<Certificates>);
 
-impl ResolvesServerCert for Current {
+impl ResolvesServerCert for CertificateResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         self.0.choose(hello.server_name())?.config().cert_resolver.resolve(hello)
     }
@@ -212,10 +212,10 @@ fn transport(bounds: &Bounds) -> TransportConfig {
     let silence = bounds.head.max(bounds.asked.0) + bounds.asked.1;
     transport
         .max_concurrent_bidi_streams(bounds.streams.into())
-        .max_concurrent_uni_streams(CLIENT_STREAMS.into())
+        .max_concurrent_uni_streams(MAX_UNI_STREAMS.into())
         .stream_receive_window(STREAM_WINDOW.into())
         .receive_window(CONNECTION_WINDOW.into())
-        .send_window(WINDOW)
+        .send_window(INITIAL_SEND_WINDOW)
         .max_idle_timeout(silence.try_into().ok())
         .datagram_receive_buffer_size(None);
 
@@ -227,7 +227,7 @@ fn transport(bounds: &Bounds) -> TransportConfig {
 
 /// The limit of a client's unidirectional streams. Three are needed, and some clients open more to
 /// test that unknown types are ignored.
-const CLIENT_STREAMS: u32 = 8;
+const MAX_UNI_STREAMS: u32 = 8;
 /// The receive window of one stream, which allows 40 MiB/s at a round trip of 100 ms. It takes
 /// eight stalled uploads to use up the window of their connection.
 const STREAM_WINDOW: u32 = 4 << 20;
@@ -235,7 +235,7 @@ const STREAM_WINDOW: u32 = 4 << 20;
 const CONNECTION_WINDOW: u32 = 32 << 20;
 /// The number of concurrent handshakes at an endpoint from which new clients have to validate their
 /// address.
-const HANDSHAKES: usize = 256;
+const RETRY_THRESHOLD: usize = 256;
 /// The most connections that may wait for their handshake to begin.
 const INCOMING_MAX: usize = 1_024;
 /// The buffer limit of one connection whose handshake has not begun.
@@ -243,4 +243,4 @@ const INCOMING_BYTES: u64 = 64 << 10;
 /// The buffer limit of all connections whose handshake has not begun.
 const INCOMING_BYTES_TOTAL: u64 = 4 << 20;
 /// How long an ending thread waits for the packets that close its connections.
-const LAST_PACKETS: Duration = Duration::from_millis(100);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);

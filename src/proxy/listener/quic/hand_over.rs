@@ -12,7 +12,7 @@ use std::sync::{Arc, Weak};
 use quinn::udp::{EcnCodepoint, RecvMeta};
 use rustix::net::{RecvFlags, SendFlags, recv, send};
 
-use super::steering::Steering;
+use super::steering::DatagramSteering;
 
 /// This process's end of the socket pair that connects it to the other process.
 #[derive(Debug)]
@@ -20,7 +20,7 @@ pub(crate) struct Bridge(OwnedFd);
 
 impl Bridge {
     /// Starts a thread that forwards the datagrams from the other process until that process exits.
-    pub(crate) fn start(end: OwnedFd, steering: &Arc<Steering>) -> io::Result<Arc<Bridge>> {
+    pub(crate) fn start(end: OwnedFd, steering: &Arc<DatagramSteering>) -> io::Result<Arc<Bridge>> {
         let bridge = Arc::new(Bridge(end));
 
         let reading = bridge.clone();
@@ -31,8 +31,8 @@ impl Bridge {
         Ok(bridge)
     }
 
-    fn run(self: Arc<Self>, steering: &Weak<Steering>) {
-        let mut message = vec![0; HEAD + DATAGRAM_MAX];
+    fn run(self: Arc<Self>, steering: &Weak<DatagramSteering>) {
+        let mut message = vec![0; HEAD_BYTES + DATAGRAM_MAX];
         loop {
             let received = recv(&self.0, &mut message[..], RecvFlags::empty());
             let Some(steering) = steering.upgrade() else { return };
@@ -58,13 +58,13 @@ impl Bridge {
 }
 
 /// Encodes a datagram's source address and port, its destination address and its ECN mark.
-fn head(about: &RecvMeta) -> [u8; HEAD] {
+fn head(about: &RecvMeta) -> [u8; HEAD_BYTES] {
     let octets = |address: IpAddr| match address {
         IpAddr::V4(address) => address.to_ipv6_mapped().octets(),
         IpAddr::V6(address) => address.octets(),
     };
 
-    let mut head = [0; HEAD];
+    let mut head = [0; HEAD_BYTES];
     head[..16].copy_from_slice(&octets(about.addr.ip()));
     head[16..18].copy_from_slice(&about.addr.port().to_be_bytes());
     if let Some(address) = about.dst_ip {
@@ -80,7 +80,7 @@ fn head(about: &RecvMeta) -> [u8; HEAD] {
 }
 
 fn parse(message: &[u8]) -> Option<(RecvMeta, &[u8])> {
-    let (head, datagram) = message.split_at_checked(HEAD)?;
+    let (head, datagram) = message.split_at_checked(HEAD_BYTES)?;
     let address = |octets: &[u8], is_v4: bool| {
         let address = Ipv6Addr::from(<[u8; 16]>::try_from(octets).ok()?);
         let v4 = if is_v4 { address.to_ipv4_mapped() } else { None };
@@ -102,7 +102,7 @@ fn parse(message: &[u8]) -> Option<(RecvMeta, &[u8])> {
     Some((about, datagram))
 }
 
-const HEAD: usize = 36;
+const HEAD_BYTES: usize = 36;
 const DATAGRAM_MAX: usize = 64 << 10;
 
 #[cfg(test)]

@@ -13,19 +13,19 @@ use tradewind_platform::net::sockets::{BRIDGE_STATE, Datagrams, ListenError};
 use tradewind_platform::os;
 
 use super::hand_over::Bridge;
-use super::steering::{Secret, Steering};
+use super::steering::{DatagramSteering, EndpointSecret};
 
 /// The sockets of all traffic threads.
 pub struct Http3Sockets {
     /// The sockets of each thread, with the number of their endpoint.
     pub(crate) rows: Vec<Vec<(u16, UdpSocket)>>,
-    pub(crate) steering: Arc<Steering>,
+    pub(crate) steering: Arc<DatagramSteering>,
 }
 
 /// The sockets of a running process, which can be handed over to the next process.
 pub struct RunningSockets {
     sockets: Vec<UdpSocket>,
-    pub(crate) steering: Arc<Steering>,
+    pub(crate) steering: Arc<DatagramSteering>,
 }
 
 impl Http3Sockets {
@@ -100,26 +100,26 @@ impl RunningSockets {
         *self.steering.next.locked() = Some(next);
 
         let mut state = [self.steering.generation; BRIDGE_STATE];
-        state[..SECRET].copy_from_slice(&self.steering.secret.0);
+        state[..SECRET_BYTES].copy_from_slice(&self.steering.secret.0);
         let sockets = self.sockets.iter().map(UdpSocket::try_clone).collect::<Result<_, _>>()?;
         Ok(Datagrams { sockets, bridge: Some((bridge, state)) })
     }
 }
 
-/// Creates the `Steering` with the secret of the previous process, or with a new secret if nothing
+/// Creates the `DatagramSteering` with the secret of the previous process, or with a new secret if nothing
 /// was inherited.
 fn steering(
     endpoints: usize,
     bridge: Option<(OwnedFd, [u8; BRIDGE_STATE])>,
-) -> io::Result<Arc<Steering>> {
+) -> io::Result<Arc<DatagramSteering>> {
     let Some((bridge, state)) = bridge else {
-        return Ok(Arc::new(Steering::new(Secret::random(), 0, endpoints)));
+        return Ok(Arc::new(DatagramSteering::new(EndpointSecret::random(), 0, endpoints)));
     };
 
-    let mut secret = [0; SECRET];
-    secret.copy_from_slice(&state[..SECRET]);
-    let generation = state[SECRET].wrapping_add(1);
-    let steering = Arc::new(Steering::new(Secret(secret), generation, endpoints));
+    let mut secret = [0; SECRET_BYTES];
+    secret.copy_from_slice(&state[..SECRET_BYTES]);
+    let generation = state[SECRET_BYTES].wrapping_add(1);
+    let steering = Arc::new(DatagramSteering::new(EndpointSecret(secret), generation, endpoints));
 
     let before = Bridge::start(bridge, &steering)?;
     *steering.before.locked() = Some(before);
@@ -137,15 +137,15 @@ fn open(address: SocketAddr, exclusive: bool) -> io::Result<UdpSocket> {
 
     let socket = UdpSocket::from(socket);
     // Most kernels cap the buffers at a smaller size, which only costs throughput.
-    let _ = SockRef::from(&socket).set_recv_buffer_size(BUFFER);
-    let _ = SockRef::from(&socket).set_send_buffer_size(BUFFER);
+    let _ = SockRef::from(&socket).set_recv_buffer_size(SOCKET_BUFFER_BYTES);
+    let _ = SockRef::from(&socket).set_send_buffer_size(SOCKET_BUFFER_BYTES);
     Ok(socket)
 }
 
 /// The length of the secret within the state that is handed over.
-const SECRET: usize = BRIDGE_STATE - 1;
+const SECRET_BYTES: usize = BRIDGE_STATE - 1;
 /// Bytes that the kernel may hold for a socket in each direction.
-const BUFFER: usize = 2 << 20;
+const SOCKET_BUFFER_BYTES: usize = 2 << 20;
 
 #[cfg(test)]
 mod tests {

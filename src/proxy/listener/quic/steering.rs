@@ -27,8 +27,8 @@ use tradewind_model::lock::Locked;
 use super::hand_over::Bridge;
 
 /// The keys and queues with which the endpoints of a process forward datagrams to their owner.
-pub(crate) struct Steering {
-    pub(crate) secret: Secret,
+pub(crate) struct DatagramSteering {
+    pub(crate) secret: EndpointSecret,
     mask: Option<HeaderProtectionKey>,
     pub(crate) generation: u8,
     mailboxes: Vec<Mailbox>,
@@ -44,7 +44,7 @@ pub(crate) struct Steering {
 
 /// The secret from which the keys of all endpoints are derived. The next process inherits it.
 #[derive(Clone, Copy)]
-pub(crate) struct Secret(pub(crate) [u8; 32]);
+pub(crate) struct EndpointSecret(pub(crate) [u8; 32]);
 
 /// Identifies the process and the endpoint that own a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,17 +55,17 @@ pub(crate) struct EndpointId {
 
 /// The queue of datagrams that were forwarded to an endpoint.
 #[derive(Default)]
-struct Mailbox(Mutex<Waiting>);
+struct Mailbox(Mutex<MailboxState>);
 
 #[derive(Default)]
-struct Waiting {
+struct MailboxState {
     datagrams: VecDeque<(RecvMeta, Vec<u8>)>,
     waker: Option<Waker>,
 }
 
-impl Secret {
-    pub(crate) fn random() -> Secret {
-        Secret(rand::random())
+impl EndpointSecret {
+    pub(crate) fn random() -> EndpointSecret {
+        EndpointSecret(rand::random())
     }
 
     pub(crate) fn key(&self, purpose: &str) -> [u8; 32] {
@@ -73,10 +73,14 @@ impl Secret {
     }
 }
 
-impl Steering {
-    pub(crate) fn new(secret: Secret, generation: u8, endpoints: usize) -> Steering {
+impl DatagramSteering {
+    pub(crate) fn new(
+        secret: EndpointSecret,
+        generation: u8,
+        endpoints: usize,
+    ) -> DatagramSteering {
         let key = secret.key("tradewind 2026 connection ids");
-        Steering {
+        DatagramSteering {
             // This cannot fail, because the key has the right length.
             mask: HeaderProtectionKey::new(&AES_128, &key[..16]).ok(),
             secret,
@@ -103,21 +107,21 @@ impl Steering {
         }
     }
 
-    fn mask(&self, nonce: &[u8]) -> [u8; MASKED] {
+    fn mask(&self, nonce: &[u8]) -> [u8; MASKED_BYTES] {
         let mut sample = [0; 16];
-        sample[..NONCE].copy_from_slice(nonce);
+        sample[..NONCE_BYTES].copy_from_slice(nonce);
         self.mask.as_ref().and_then(|key| key.new_mask(&sample).ok()).unwrap_or_default()
     }
 
-    fn id(&self, endpoint_id: EndpointId) -> [u8; LENGTH] {
-        let nonce: [u8; NONCE] = rand::random();
+    fn encode_id(&self, endpoint_id: EndpointId) -> [u8; CONNECTION_ID_BYTES] {
+        let nonce: [u8; NONCE_BYTES] = rand::random();
         let [high, low] = endpoint_id.endpoint.to_be_bytes();
         let mask = self.mask(&nonce);
 
-        let mut id = [0; LENGTH];
-        id[..NONCE].copy_from_slice(&nonce);
+        let mut id = [0; CONNECTION_ID_BYTES];
+        id[..NONCE_BYTES].copy_from_slice(&nonce);
         for (at, plain) in [endpoint_id.generation, high, low, 0, 0].into_iter().enumerate() {
-            id[NONCE + at] = plain ^ mask[at];
+            id[NONCE_BYTES + at] = plain ^ mask[at];
         }
         id
     }
@@ -125,9 +129,9 @@ impl Steering {
     /// Decodes the endpoint from a connection id. Returns `None` if this proxy has not issued the
     /// id.
     fn endpoint_id(&self, id: &[u8]) -> Option<EndpointId> {
-        let (nonce, masked) = id.split_at_checked(NONCE)?;
+        let (nonce, masked) = id.split_at_checked(NONCE_BYTES)?;
         let mask = self.mask(nonce);
-        let masked = <[u8; MASKED]>::try_from(masked).ok()?;
+        let masked = <[u8; MASKED_BYTES]>::try_from(masked).ok()?;
 
         let [generation, high, low, 0, 0] = std::array::from_fn(|at| masked[at] ^ mask[at]) else {
             return None;
@@ -141,9 +145,9 @@ impl Steering {
         // In a short header the id follows the first byte. A long header has the id's length at
         // offset 5.
         let id = if datagram.first()? & 0x80 == 0 {
-            datagram.get(1..=LENGTH)?
-        } else if usize::from(*datagram.get(5)?) == LENGTH {
-            datagram.get(6..6 + LENGTH)?
+            datagram.get(1..=CONNECTION_ID_BYTES)?
+        } else if usize::from(*datagram.get(5)?) == CONNECTION_ID_BYTES {
+            datagram.get(6..6 + CONNECTION_ID_BYTES)?
         } else {
             return None;
         };
@@ -173,7 +177,7 @@ impl Steering {
     }
 }
 
-impl fmt::Debug for Steering {
+impl fmt::Debug for DatagramSteering {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Steering(generation {})", self.generation)
     }
@@ -219,7 +223,7 @@ impl Mailbox {
 
 /// Generates the connection ids of one endpoint.
 pub(crate) struct Ids {
-    pub(crate) steering: Arc<Steering>,
+    pub(crate) steering: Arc<DatagramSteering>,
     pub(crate) endpoint: u16,
 }
 
@@ -227,11 +231,11 @@ impl ConnectionIdGenerator for Ids {
     fn generate_cid(&mut self) -> ConnectionId {
         let endpoint_id =
             EndpointId { generation: self.steering.generation, endpoint: self.endpoint };
-        ConnectionId::new(&self.steering.id(endpoint_id))
+        ConnectionId::new(&self.steering.encode_id(endpoint_id))
     }
 
     fn cid_len(&self) -> usize {
-        LENGTH
+        CONNECTION_ID_BYTES
     }
 
     fn cid_lifetime(&self) -> Option<Duration> {
@@ -243,7 +247,7 @@ impl ConnectionIdGenerator for Ids {
 #[derive(Debug)]
 pub(crate) struct SteeredSocket {
     pub(crate) inner: Arc<dyn AsyncUdpSocket>,
-    pub(crate) steering: Arc<Steering>,
+    pub(crate) steering: Arc<DatagramSteering>,
     pub(crate) endpoint: u16,
 }
 
@@ -363,9 +367,9 @@ impl AsyncUdpSocket for SteeredSocket {
 /// generation, the endpoint and two zeros.
 ///
 /// Browsers begin with ids of 8 bytes, which therefore cannot be mistaken for the proxy's ids.
-const LENGTH: usize = NONCE + MASKED;
-const NONCE: usize = 4;
-const MASKED: usize = 5;
+const CONNECTION_ID_BYTES: usize = NONCE_BYTES + MASKED_BYTES;
+const NONCE_BYTES: usize = 4;
+const MASKED_BYTES: usize = 5;
 /// The most datagrams that are queued for one endpoint, about 1.5 MB in total.
 const WAITING_MAX: usize = 1_024;
 
@@ -379,16 +383,17 @@ mod tests {
 
     #[test]
     fn an_id_names_its_endpoint_to_those_who_have_the_key() {
-        let steering = Steering::new(Secret([1; 32]), 3, 2);
+        let steering = DatagramSteering::new(EndpointSecret([1; 32]), 3, 2);
         let endpoint_id = EndpointId { generation: 3, endpoint: 700 };
-        let (one, other) = (steering.id(endpoint_id), steering.id(endpoint_id));
+        let (one, other) = (steering.encode_id(endpoint_id), steering.encode_id(endpoint_id));
         assert_eq!(steering.owner(&datagram(&one)), Some(endpoint_id));
-        let long = [&[0xc0, 0, 0, 0, 1, LENGTH as u8], &other[..]].concat();
+        let long = [&[0xc0, 0, 0, 0, 1, CONNECTION_ID_BYTES as u8], &other[..]].concat();
         assert_eq!(steering.owner(&long), Some(endpoint_id));
         assert_ne!(one, other);
-        let stranger = Steering::new(Secret([2; 32]), 3, 2);
-        let strange =
-            (0..64).filter(|_| stranger.endpoint_id(&steering.id(endpoint_id)).is_some()).count();
+        let stranger = DatagramSteering::new(EndpointSecret([2; 32]), 3, 2);
+        let strange = (0..64)
+            .filter(|_| stranger.endpoint_id(&steering.encode_id(endpoint_id)).is_some())
+            .count();
         assert!(strange < 2, "{strange}");
         assert_eq!(steering.owner(b"\x40short"), None);
     }
@@ -422,9 +427,9 @@ mod tests {
 
     #[test]
     fn datagrams_of_one_buffer_go_to_their_endpoints() {
-        let steering = Arc::new(Steering::new(Secret([1; 32]), 0, 2));
-        let [own, other] =
-            [0, 1].map(|endpoint| datagram(&steering.id(EndpointId { generation: 0, endpoint })));
+        let steering = Arc::new(DatagramSteering::new(EndpointSecret([1; 32]), 0, 2));
+        let [own, other] = [0, 1]
+            .map(|endpoint| datagram(&steering.encode_id(EndpointId { generation: 0, endpoint })));
         let socket = SteeredSocket { inner: Arc::new(Unused), steering, endpoint: 0 };
         let received = [other.clone(), [&own[..], &other, &own, b"\x40"].concat()];
         let mut about = received.each_ref().map(|all| RecvMeta {

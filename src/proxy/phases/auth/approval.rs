@@ -12,7 +12,7 @@ use tradewind_rules::filters::header_spelling::is_read_as;
 use tradewind_rules::filters::{ForwardAuth, RememberBy, cookies};
 
 use super::identity::Identity;
-use super::results::{Digest, Key};
+use super::results::{AuthCacheKey, KeyDigest};
 use super::service_request::ServiceRequest;
 use super::state::AuthState;
 use crate::exchange::Exchange;
@@ -21,9 +21,9 @@ use crate::routes::active::ActiveRoute;
 /// The cache keys under which an approval of a request can be stored.
 pub(super) struct ApprovalKeys {
     /// The key shared by requests that the service cannot tell apart.
-    same_request: Key,
+    same_request: AuthCacheKey,
     /// The key shared by requests with the same credentials. `None` if the request has none.
-    same_credentials: Option<Key>,
+    same_credentials: Option<AuthCacheKey>,
 }
 
 impl ApprovalKeys {
@@ -69,7 +69,11 @@ impl ApprovalKeys {
     }
 
     /// The key under which the approval with these response headers is stored.
-    pub(super) fn for_approval(&self, settings: &ForwardAuth, response: &HeaderMap) -> Key {
+    pub(super) fn for_approval(
+        &self,
+        settings: &ForwardAuth,
+        response: &HeaderMap,
+    ) -> AuthCacheKey {
         let user = settings.remembered_by.as_ref().and_then(|it| response.get(&it.identity_header));
         match self.same_credentials {
             Some(key) if user.is_some_and(|user| !user.is_empty()) => key,
@@ -80,7 +84,11 @@ impl ApprovalKeys {
 
 /// Completes a digest with the credentials of a request. Returns `None` if the request has none of
 /// the credentials that `rememberBy` names.
-fn credentials_key(mut digest: Digest, named: &RememberBy, received: &HeaderMap) -> Option<Key> {
+fn credentials_key(
+    mut digest: KeyDigest,
+    named: &RememberBy,
+    received: &HeaderMap,
+) -> Option<AuthCacheKey> {
     let is_named = |name: &HeaderName| {
         named.headers.iter().any(|credential| is_read_as(name.as_str(), credential.as_str()))
     };
@@ -104,7 +112,7 @@ fn credentials_key(mut digest: Digest, named: &RememberBy, received: &HeaderMap)
 
 /// Adds headers to the digest, sorted by name. The values of one name keep their order.
 fn add_headers<'h>(
-    digest: &mut Digest,
+    digest: &mut KeyDigest,
     headers: impl Iterator<Item = (&'h HeaderName, &'h HeaderValue)>,
 ) {
     let mut sorted: Vec<(&str, &[u8])> =

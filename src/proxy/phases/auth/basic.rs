@@ -10,7 +10,7 @@ use super::password::checker::UserList;
 use super::state::AuthState;
 use crate::exchange::Exchange;
 use crate::routes::auth_sources::RuleSources;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 
 /// Checks the password, and returns the user's name if the rule has a header for it.
 pub(super) async fn check(
@@ -18,7 +18,7 @@ pub(super) async fn check(
     sources: &RuleSources,
     settings: &BasicAuth,
     exchange: &mut Exchange,
-) -> Result<Identity, Failure> {
+) -> Result<Identity, RequestFailure> {
     let name = verify(state, sources, settings, exchange).await;
     let name = name.map_err(|reason| refuse(reason, settings, exchange))?;
     let header = settings.user_header.clone().zip(HeaderValue::from_bytes(name.as_bytes()).ok());
@@ -71,11 +71,11 @@ pub(super) fn credentials(
     Ok((name, password))
 }
 
-fn refuse(reason: AuthFailure, settings: &BasicAuth, exchange: &mut Exchange) -> Failure {
+fn refuse(reason: AuthFailure, settings: &BasicAuth, exchange: &mut Exchange) -> RequestFailure {
     exchange.recorder.auth_failed(reason);
     match reason {
-        AuthFailure::UsersUnavailable => Failure::AuthUnavailable,
-        AuthFailure::TooManyChecks => Failure::Overloaded,
+        AuthFailure::UsersUnavailable => RequestFailure::AuthUnavailable,
+        AuthFailure::TooManyChecks => RequestFailure::Overloaded,
         _ => {
             exchange.unauthorized(&format!("Basic realm=\"{}\", charset=\"UTF-8\"", settings.realm))
         }

@@ -15,20 +15,20 @@ use tradewind_rules::filters::{CertificateAuth, CertificateField};
 use super::identity::Identity;
 use crate::exchange::Exchange;
 use crate::exchange::client_chain::Decision;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 
 /// For how many seconds a refusal is remembered. A certificate may become valid later.
 const REFUSAL_SECONDS: u64 = 1;
 /// The characters to percent-encode: all but the unreserved ones of RFC 3986.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 /// The length of a line of PEM (RFC 7468, section 2).
-const PEM_LINE: usize = 64;
+const PEM_LINE_LENGTH: usize = 64;
 
 /// Verifies the certificate of the connection, and returns the fields that the rule copies.
 pub(super) fn check(
     settings: &Arc<CertificateAuth>,
     exchange: &Exchange,
-) -> Result<Identity, Failure> {
+) -> Result<Identity, RequestFailure> {
     let client = &exchange.client;
     let now = UnixTime::now();
 
@@ -53,8 +53,8 @@ pub(super) fn check(
     decision.map_err(|reason| {
         exchange.recorder.auth_failed(reason);
         match reason {
-            AuthFailure::CertificateNotRequested => Failure::CertificateNotRequested,
-            _ => Failure::CertificateRefused,
+            AuthFailure::CertificateNotRequested => RequestFailure::CertificateNotRequested,
+            _ => RequestFailure::CertificateRefused,
         }
     })
 }
@@ -137,6 +137,6 @@ fn headers(
 }
 
 fn pem(der: &[u8]) -> String {
-    let lines = der.chunks(PEM_LINE / 4 * 3).map(|line| STANDARD.encode(line) + "\n");
+    let lines = der.chunks(PEM_LINE_LENGTH / 4 * 3).map(|line| STANDARD.encode(line) + "\n");
     format!("-----BEGIN CERTIFICATE-----\n{}-----END CERTIFICATE-----\n", String::from_iter(lines))
 }

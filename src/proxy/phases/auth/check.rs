@@ -12,11 +12,14 @@ use super::{
 };
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
-use crate::exchange::reply::Reply;
+use crate::exchange::reply::LocalReply;
 use crate::phases::refusal;
 
 /// Ends the request unless every authentication method of its rule and its sites succeeds.
-pub(crate) async fn authenticate(state: &AuthState, exchange: &mut Exchange) -> Result<(), Reply> {
+pub(crate) async fn authenticate(
+    state: &AuthState,
+    exchange: &mut Exchange,
+) -> Result<(), LocalReply> {
     if exchange.client.chain().is_some() {
         certificate_watch::register(exchange);
     }
@@ -28,7 +31,7 @@ pub(crate) async fn authenticate(state: &AuthState, exchange: &mut Exchange) -> 
     Box::pin(run_methods(state, exchange)).await
 }
 
-async fn run_methods(state: &AuthState, exchange: &mut Exchange) -> Result<(), Reply> {
+async fn run_methods(state: &AuthState, exchange: &mut Exchange) -> Result<(), LocalReply> {
     // The methods change the exchange, so they cannot be borrowed from it.
     let Some(route) = exchange.route.clone() else { return Ok(()) };
     let input = exchange.input.clone();
@@ -45,13 +48,13 @@ async fn run_methods(state: &AuthState, exchange: &mut Exchange) -> Result<(), R
     for method in &methods {
         let found = match method {
             AuthMethod::Certificate(settings) => {
-                certificate::check(settings, exchange).map_err(Reply::from)
+                certificate::check(settings, exchange).map_err(LocalReply::from)
             }
             AuthMethod::Basic(settings) => {
-                basic::check(state, sources, settings, exchange).await.map_err(Reply::from)
+                basic::check(state, sources, settings, exchange).await.map_err(LocalReply::from)
             }
             AuthMethod::Token(settings) => {
-                jwt::check(sources, settings, exchange).await.map_err(Reply::from)
+                jwt::check(sources, settings, exchange).await.map_err(LocalReply::from)
             }
             AuthMethod::Forward(settings) => {
                 forward::check(state, sources, settings, exchange).await

@@ -16,12 +16,12 @@ use super::service_request::ServiceRequest;
 use super::state::AuthState;
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
-use crate::exchange::reply::Reply;
+use crate::exchange::reply::LocalReply;
 use crate::forward::attempts;
 use crate::routes::active::ActiveRoute;
 use crate::routes::auth_sources::RuleSources;
 use crate::routes::sites::Routes;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::unused_body;
 
 /// Asks the auth service, unless its approval is remembered. If the service's status is not 2xx,
@@ -31,7 +31,7 @@ pub(super) async fn check(
     sources: &RuleSources,
     settings: &ForwardAuth,
     exchange: &mut Exchange,
-) -> Result<Identity, Reply> {
+) -> Result<Identity, LocalReply> {
     let service = service(&exchange.worker.routes.load(), settings).cloned();
     let service = service.ok_or_else(|| unavailable(exchange))?;
 
@@ -77,8 +77,9 @@ async fn ask_service(
     service: Arc<ActiveRoute>,
     request: ServiceRequest,
     exchange: &Exchange,
-) -> Result<Response<ProxyBody>, Failure> {
-    let service_path = settings.path.parse::<PathAndQuery>().map_err(|_| Failure::Internal)?;
+) -> Result<Response<ProxyBody>, RequestFailure> {
+    let service_path =
+        settings.path.parse::<PathAndQuery>().map_err(|_| RequestFailure::Internal)?;
     let mut subrequest = request.into_subrequest(exchange, service);
     subrequest.outgoing.uri = service_path.into();
     subrequest.outgoing.host = rewritten_host(&subrequest)?;
@@ -98,15 +99,18 @@ async fn ask_service(
 
 /// The `rewrite.host` of the service's rule. A `hostTemplate` is not used: it would let the client
 /// choose the virtual host that decides, and a default page with the status 200 lets everybody in.
-fn rewritten_host(subrequest: &Exchange) -> Result<Option<HeaderValue>, Failure> {
+fn rewritten_host(subrequest: &Exchange) -> Result<Option<HeaderValue>, RequestFailure> {
     let rewrite = subrequest.filters().and_then(|it| it.rewrite.applying(&subrequest.input).next());
     let host = rewrite.and_then(|rewrite| rewrite.host.as_deref());
-    host.map(str::as_bytes).map(HeaderValue::from_bytes).transpose().map_err(|_| Failure::Internal)
+    host.map(str::as_bytes)
+        .map(HeaderValue::from_bytes)
+        .transpose()
+        .map_err(|_| RequestFailure::Internal)
 }
 
-fn unavailable(exchange: &Exchange) -> Failure {
+fn unavailable(exchange: &Exchange) -> RequestFailure {
     exchange.recorder.auth_failed(AuthFailure::ServiceUnavailable);
-    Failure::AuthUnavailable
+    RequestFailure::AuthUnavailable
 }
 
 /// Adapts the service's refusal to the client's request. The service has answered a GET, whereas
@@ -115,7 +119,7 @@ async fn refusal(
     settings: &ForwardAuth,
     response: Response<ProxyBody>,
     exchange: &mut Exchange,
-) -> Reply {
+) -> LocalReply {
     let reason = if response.status().is_server_error() {
         AuthFailure::ServiceUnavailable
     } else {
@@ -147,12 +151,12 @@ async fn refusal(
 
 /// Builds the redirect to the sign-in page. It keeps the cookies of the refusal, which may end a
 /// session.
-fn sign_in(page: &SignInUrl, refusal: &HeaderMap, exchange: &Exchange) -> Reply {
+fn sign_in(page: &SignInUrl, refusal: &HeaderMap, exchange: &Exchange) -> LocalReply {
     let url = exchange.url();
     let uri = url.uri.path_and_query().map_or("/", PathAndQuery::as_str);
     let location = page.fill(exchange.parts.method.as_str(), url.scheme, url.authority.whole, uri);
     let Ok(location) = HeaderValue::try_from(location.into_bytes()) else {
-        return Failure::Internal.into();
+        return RequestFailure::Internal.into();
     };
 
     let mut response = Response::new(ProxyBody::empty());
@@ -166,13 +170,13 @@ fn sign_in(page: &SignInUrl, refusal: &HeaderMap, exchange: &Exchange) -> Reply 
 
 /// Maps the status of a refusal to a failure for a gRPC caller, which can neither follow a redirect
 /// nor show a page.
-fn grpc_failure(status: StatusCode) -> Failure {
+fn grpc_failure(status: StatusCode) -> RequestFailure {
     if status.is_redirection() {
-        Failure::Denied(StatusCode::UNAUTHORIZED)
+        RequestFailure::Denied(StatusCode::UNAUTHORIZED)
     } else if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
-        Failure::AuthUnavailable
+        RequestFailure::AuthUnavailable
     } else {
-        Failure::Denied(status)
+        RequestFailure::Denied(status)
     }
 }
 

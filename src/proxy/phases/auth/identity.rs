@@ -6,7 +6,7 @@
 
 use http::header::{HeaderMap, HeaderName, HeaderValue, TRAILER};
 use tradewind_rules::filters::header_spelling::is_read_as;
-use tradewind_rules::filters::{AuthMethod, Stage};
+use tradewind_rules::filters::{AuthMethod, FilterStage};
 
 use crate::transport::headers;
 
@@ -15,7 +15,7 @@ pub(super) type Identity = Vec<(HeaderName, HeaderValue)>;
 
 /// Removes the client's own values of the headers that these methods can set. Trailers arrive
 /// later, so only their announcement is removed here (see `attempts::request_body`).
-pub(super) fn remove_from_client(methods: &Stage<AuthMethod>, received: &mut HeaderMap) {
+pub(super) fn remove_from_client(methods: &FilterStage<AuthMethod>, received: &mut HeaderMap) {
     remove_all(received, |name| methods.reserves(name));
 
     if received.contains_key(TRAILER) {

@@ -14,14 +14,14 @@ use crate::exchange::Exchange;
 use crate::jwt::claims;
 use crate::jwt::key_set::key_id;
 use crate::routes::auth_sources::RuleSources;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 
 /// Verifies the token, and returns the claims that the rule copies.
 pub(super) async fn check(
     sources: &RuleSources,
     settings: &TokenAuth,
     exchange: &mut Exchange,
-) -> Result<Identity, Failure> {
+) -> Result<Identity, RequestFailure> {
     let claims = verify(sources, settings, exchange).await;
     let claims = claims.map_err(|reason| refuse(reason, exchange))?;
 
@@ -59,15 +59,15 @@ async fn verify(
 }
 
 /// Records a refusal, and chooses its status and challenge as in RFC 6750, section 3.1.
-fn refuse(reason: AuthFailure, exchange: &mut Exchange) -> Failure {
+fn refuse(reason: AuthFailure, exchange: &mut Exchange) -> RequestFailure {
     exchange.recorder.auth_failed(reason);
     match reason {
-        AuthFailure::KeysUnavailable => Failure::AuthUnavailable,
+        AuthFailure::KeysUnavailable => RequestFailure::AuthUnavailable,
         AuthFailure::NoCredentials => exchange.unauthorized("Bearer"),
         AuthFailure::InsufficientScope => {
             let challenge = HeaderValue::from_static("Bearer error=\"insufficient_scope\"");
             exchange.challenge = Some(challenge);
-            Failure::Denied(StatusCode::FORBIDDEN)
+            RequestFailure::Denied(StatusCode::FORBIDDEN)
         }
         _ => exchange.unauthorized("Bearer error=\"invalid_token\""),
     }

@@ -9,14 +9,14 @@ use std::sync::Arc;
 
 use http::HeaderMap;
 use tradewind_platform::auth_failure::AuthFailure;
-use tradewind_rules::filters::{AuthMethod, Stage};
+use tradewind_rules::filters::{AuthMethod, FilterStage};
 
 use super::{basic, forward, identity, token_source};
 use crate::routes::active::ActiveRoute;
 use crate::routes::sites::Routes;
 
 /// The verification that remains when a method does not refuse a request at once.
-pub(crate) enum Pending<'r> {
+pub(crate) enum PendingVerification<'r> {
     Certificate,
     Password,
     Token,
@@ -28,27 +28,26 @@ pub(crate) enum Pending<'r> {
 /// `lacks_source` means that its password file or its keys could not be loaded.
 pub(crate) fn preview<'r>(
     method: &AuthMethod,
-    methods: &Stage<AuthMethod>,
+    methods: &FilterStage<AuthMethod>,
     headers: &HeaderMap,
     routes: &'r Routes,
     lacks_source: bool,
-) -> Result<Pending<'r>, AuthFailure> {
+) -> Result<PendingVerification<'r>, AuthFailure> {
     let mut headers = headers.clone();
     identity::remove_from_client(methods, &mut headers);
 
     match method {
-        AuthMethod::Certificate(_) => Ok(Pending::Certificate),
-        AuthMethod::Basic(settings) => {
-            basic::credentials(settings, lacks_source, &headers).map(|_| Pending::Password)
-        }
+        AuthMethod::Certificate(_) => Ok(PendingVerification::Certificate),
+        AuthMethod::Basic(settings) => basic::credentials(settings, lacks_source, &headers)
+            .map(|_| PendingVerification::Password),
         AuthMethod::Token(_) if lacks_source => Err(AuthFailure::KeysUnavailable),
         AuthMethod::Token(settings) => {
             let token = token_source::find(&settings.source, &headers);
-            token.map(|_| Pending::Token).ok_or(AuthFailure::NoCredentials)
+            token.map(|_| PendingVerification::Token).ok_or(AuthFailure::NoCredentials)
         }
         AuthMethod::Forward(settings) => {
             let service = forward::service(routes, settings);
-            service.map(Pending::Approval).ok_or(AuthFailure::ServiceUnavailable)
+            service.map(PendingVerification::Approval).ok_or(AuthFailure::ServiceUnavailable)
         }
     }
 }

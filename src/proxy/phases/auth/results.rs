@@ -15,25 +15,25 @@ const SHARD_RESULTS: usize = MAX_RESULTS / SHARDS;
 
 /// A cache for one kind of authentication result. Each entry has an expiry time.
 #[derive(Debug, Default)]
-pub(super) struct Results<T>(Sharded<HashMap<Key, (Moment, T)>>);
+pub(super) struct AuthCache<T>(Sharded<HashMap<AuthCacheKey, (Moment, T)>>);
 
 /// A digest of everything that a result depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Key([u8; 32]);
+pub(super) struct AuthCacheKey([u8; 32]);
 
 /// Computes a cache key incrementally. Different sequences of parts produce different keys.
 #[derive(Clone)]
-pub(super) struct Digest(blake3::Hasher);
+pub(super) struct KeyDigest(blake3::Hasher);
 
-impl<T: Clone> Results<T> {
+impl<T: Clone> AuthCache<T> {
     /// The result under this key, unless it has expired.
-    pub(super) fn get(&self, key: &Key, now: Moment) -> Option<T> {
+    pub(super) fn get(&self, key: &AuthCacheKey, now: Moment) -> Option<T> {
         let results = self.0.lock(key.0[0]);
         results.get(key).filter(|(until, _)| *until > now).map(|(_, result)| result.clone())
     }
 
     /// Extends the lifetime of a result. Returns `false` if it is missing or has expired.
-    pub(super) fn renew(&self, key: &Key, now: Moment, lifetime: Duration) -> bool {
+    pub(super) fn renew(&self, key: &AuthCacheKey, now: Moment, lifetime: Duration) -> bool {
         let mut results = self.0.lock(key.0[0]);
         let Some((until, _)) = results.get_mut(key).filter(|(until, _)| *until > now) else {
             return false;
@@ -43,7 +43,7 @@ impl<T: Clone> Results<T> {
         true
     }
 
-    pub(super) fn insert(&self, key: Key, result: T, now: Moment, lifetime: Duration) {
+    pub(super) fn insert(&self, key: AuthCacheKey, result: T, now: Moment, lifetime: Duration) {
         let mut results = self.0.lock(key.0[0]);
         if results.len() >= SHARD_RESULTS {
             results.retain(|_, (until, _)| *until > now);
@@ -57,27 +57,27 @@ impl<T: Clone> Results<T> {
     }
 }
 
-impl Digest {
+impl KeyDigest {
     /// Starts an empty digest. `secret` must be known only to this process.
-    pub(super) fn new(secret: &[u8; 32]) -> Digest {
-        Digest(blake3::Hasher::new_keyed(secret))
+    pub(super) fn new(secret: &[u8; 32]) -> KeyDigest {
+        KeyDigest(blake3::Hasher::new_keyed(secret))
     }
 
     /// Adds a value. Adjacent values cannot run together, because `Hash` writes the lengths of
     /// lists and the ends of strings.
     pub(super) fn add(&mut self, value: &(impl Hash + ?Sized)) {
-        value.hash(&mut Input(&mut self.0));
+        value.hash(&mut HasherAdapter(&mut self.0));
     }
 
-    pub(super) fn finish(&self) -> Key {
-        Key(*self.0.finalize().as_bytes())
+    pub(super) fn finish(&self) -> AuthCacheKey {
+        AuthCacheKey(*self.0.finalize().as_bytes())
     }
 }
 
 /// Adapts a BLAKE3 hasher to the standard `Hasher` trait.
-struct Input<'h>(&'h mut blake3::Hasher);
+struct HasherAdapter<'h>(&'h mut blake3::Hasher);
 
-impl Hasher for Input<'_> {
+impl Hasher for HasherAdapter<'_> {
     fn write(&mut self, bytes: &[u8]) {
         self.0.update(bytes);
     }
@@ -94,8 +94,8 @@ mod tests {
 
     const MINUTE: Duration = Duration::from_secs(60);
 
-    fn key(value: &impl Hash) -> Key {
-        let mut digest = Digest::new(&[7; 32]);
+    fn key(value: &impl Hash) -> AuthCacheKey {
+        let mut digest = KeyDigest::new(&[7; 32]);
         digest.add(value);
         digest.finish()
     }
@@ -109,7 +109,7 @@ mod tests {
 
     #[test]
     fn a_result_expires() {
-        let results = Results::default();
+        let results = AuthCache::default();
         results.insert(key(&1), true, Moment::START, MINUTE);
         assert_eq!(results.get(&key(&1), Moment::START + MINUTE / 2), Some(true));
         assert_eq!(results.get(&key(&1), Moment::START + MINUTE), None);
@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn a_result_can_be_renewed_until_it_expires() {
-        let results = Results::default();
+        let results = AuthCache::default();
         results.insert(key(&1), (), Moment::START, MINUTE);
         assert!(results.renew(&key(&1), Moment::START + MINUTE / 2, MINUTE));
         assert!(results.renew(&key(&1), Moment::START + MINUTE, MINUTE));
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn expired_results_make_room_first_and_the_number_is_bounded() {
-        let results = Results::default();
+        let results = AuthCache::default();
         let later = Moment::START + MINUTE;
         results.insert(key(&"lasting"), true, Moment::START, MINUTE * 5);
         let mut same_shard =

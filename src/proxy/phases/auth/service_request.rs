@@ -18,7 +18,7 @@ use super::identity::{Identity, remove_all};
 use super::service_cookies;
 use crate::exchange::Exchange;
 use crate::routes::active::ActiveRoute;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::headers;
 
 /// A request to an auth service, without the headers that the proxy adds for every target.
@@ -35,7 +35,7 @@ pub(super) struct ServiceRequest {
 
 impl ServiceRequest {
     /// Builds the request that asks an auth service about `exchange`.
-    pub(super) fn about(exchange: &Exchange) -> Result<ServiceRequest, Failure> {
+    pub(super) fn about(exchange: &Exchange) -> Result<ServiceRequest, RequestFailure> {
         let original = &exchange.parts;
         let mut parts = original.clone();
         parts.method = Method::GET;
@@ -59,9 +59,14 @@ impl ServiceRequest {
             }
             None => HeaderValue::from_bytes(original.uri.path().as_bytes()),
         };
-        let uri = uri.map_err(|_| Failure::Internal)?;
+        let uri = uri.map_err(|_| RequestFailure::Internal)?;
         let method = HeaderValue::from_bytes(original.method.as_str().as_bytes());
-        Ok(ServiceRequest { parts, identity, method: method.map_err(|_| Failure::Internal)?, uri })
+        Ok(ServiceRequest {
+            parts,
+            identity,
+            method: method.map_err(|_| RequestFailure::Internal)?,
+            uri,
+        })
     }
 
     /// The sub-request of `exchange` for the targets of `service`.

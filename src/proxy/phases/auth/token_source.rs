@@ -5,12 +5,12 @@
 
 use http::header::{AUTHORIZATION, COOKIE, HeaderMap, HeaderName, HeaderValue};
 use tradewind_rules::filters::header_spelling::is_misread_as;
-use tradewind_rules::filters::{TokenSource, cookie_pairs, cookies};
+use tradewind_rules::filters::{TokenLocation, cookie_pairs, cookies};
 
 use super::identity::remove_all;
 
 /// The token of a request. The header takes precedence over the cookie.
-pub(super) fn find<'h>(source: &TokenSource, headers: &'h HeaderMap) -> Option<&'h [u8]> {
+pub(super) fn find<'h>(source: &TokenLocation, headers: &'h HeaderMap) -> Option<&'h [u8]> {
     let in_header = source.header.as_ref().and_then(|name| in_header(name, headers.get(name)?));
     in_header.or_else(|| {
         let mut values = cookies(headers, source.cookie.as_ref()?).map(unquoted);
@@ -19,7 +19,7 @@ pub(super) fn find<'h>(source: &TokenSource, headers: &'h HeaderMap) -> Option<&
 }
 
 /// Removes the tokens other than the one that `find` returns, because a target may trust them.
-pub(super) fn remove_unverified(source: &TokenSource, headers: &mut HeaderMap) {
+pub(super) fn remove_unverified(source: &TokenLocation, headers: &mut HeaderMap) {
     // `check` has dropped further values of `Authorization` already.
     if source.is_default() {
         return;
@@ -69,8 +69,8 @@ fn unquoted(value: &[u8]) -> &[u8] {
 mod tests {
     use super::*;
 
-    fn source(header: Option<&'static str>, cookie: Option<&str>) -> TokenSource {
-        TokenSource {
+    fn source(header: Option<&'static str>, cookie: Option<&str>) -> TokenLocation {
+        TokenLocation {
             header: header.map(HeaderName::from_static),
             cookie: cookie.map(str::to_owned),
         }
@@ -88,8 +88,8 @@ mod tests {
     fn a_token_is_taken_only_from_the_named_places() {
         let both = source(Some("authorization"), Some("jwt"));
         for (source, lines, token) in [
-            (&TokenSource::default(), "authorization: bearer  a\ncookie: jwt=b", Some("a")),
-            (&TokenSource::default(), "authorization: a\ncookie: jwt=b", None),
+            (&TokenLocation::default(), "authorization: bearer  a\ncookie: jwt=b", Some("a")),
+            (&TokenLocation::default(), "authorization: a\ncookie: jwt=b", None),
             (&source(Some("x-jwt"), None), "x-jwt: a", Some("a")),
             (&source(Some("x-jwt"), None), "x-jwt: Bearer a", Some("a")),
             (&source(Some("x-jwt"), None), "authorization: Bearer a\nx_jwt: a", None),

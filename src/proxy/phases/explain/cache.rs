@@ -17,12 +17,12 @@ use tradewind_rules::filters::{AuthMethod, FilterSource, ReceivedRequest};
 
 use super::explanation::{Flow, StepResult, Trace};
 use super::parents;
-use super::routed::{NodeState, Routed};
+use super::routed::{ExplainingNode, RoutedRequest};
 use crate::cache::bypass::Bypass;
 use crate::cache::key;
-use crate::cache::key::{KeyPart, KeySource};
+use crate::cache::key::{CacheKeyInputs, KeyPart};
 use crate::cache::request::{is_last_resort, member_in_use};
-use crate::cache::store::{CacheKey, Entry, Found, Lookup, Source};
+use crate::cache::store::{CacheEntry, CacheKey, CacheLookup, FoundEntry, SourceTarget};
 use crate::exchange::OutgoingUrl;
 use crate::phases::rewrite;
 
@@ -32,7 +32,7 @@ const MAX_TAGS: usize = 20;
 /// Explains the `cache` filter. A fresh entry ends the request, unless the rule has several sets of
 /// targets: then the chosen set decides whether the entry is used.
 pub(super) fn look_up(
-    request: &Routed<'_>,
+    request: &RoutedRequest<'_>,
     rewritten: Option<OutgoingUrl>,
     trace: &mut Trace,
 ) -> Flow {
@@ -83,7 +83,7 @@ pub(super) fn look_up(
     let methods: Vec<&AuthMethod> = filters.auth.applying(&request.input).collect();
     let added = methods.iter().flat_map(|method| method.headers());
     let identity: Vec<_> = added.map(|name| (name.clone(), HeaderValue::from_static(""))).collect();
-    let key_source = KeySource {
+    let key_source = CacheKeyInputs {
         port: request.asked.port,
         route: request.route,
         settings,
@@ -111,11 +111,11 @@ pub(super) fn look_up(
         trace.steps.push(request.step(source, text));
     }
 
-    stored_under(key, &asked, request, source, node, trace)?;
-    without_targets(key, &asked, request, source, node, settings.stale_if_error)
+    explain_entries(key, &asked, request, source, node, trace)?;
+    explain_last_resort(key, &asked, request, source, node, settings.stale_if_error)
 }
 
-fn unchanged_url(request: &Routed<'_>) -> OutgoingUrl {
+fn unchanged_url(request: &RoutedRequest<'_>) -> OutgoingUrl {
     OutgoingUrl {
         uri: rewrite::unchanged_path(request.parts).map(Uri::from).unwrap_or_default(),
         host: request.url.authority.field(),
@@ -123,7 +123,7 @@ fn unchanged_url(request: &Routed<'_>) -> OutgoingUrl {
     }
 }
 
-fn describe_key(source: &KeySource<'_>, credentials: Credentials) -> String {
+fn describe_key(source: &CacheKeyInputs<'_>, credentials: Credentials) -> String {
     let mut parts: Vec<String> = Vec::new();
     source.visit(&mut |part, value| {
         let value = String::from_utf8_lossy(value);
@@ -157,12 +157,12 @@ fn describe_key(source: &KeySource<'_>, credentials: Credentials) -> String {
 }
 
 /// Explains the entries under a key, and the latest reason why a response was not stored.
-fn stored_under(
+fn explain_entries(
     key: CacheKey,
     asked: &CacheRequest<'_>,
-    request: &Routed<'_>,
+    request: &RoutedRequest<'_>,
     source: FilterSource,
-    node: NodeState<'_>,
+    node: ExplainingNode<'_>,
     trace: &mut Trace,
 ) -> Flow {
     let now = node.clock.now();
@@ -181,8 +181,10 @@ fn stored_under(
         trace.steps.push(request.step(source, describe_variants(&entries)));
     }
 
-    let is_member = |target: &Source| member_in_use(request.route, None, target, now).is_some();
-    let Lookup::Found(Found { entry, freshness }) = node.cache.peek(&key, asked, now, is_member)
+    let is_member =
+        |target: &SourceTarget| member_in_use(request.route, None, target, now).is_some();
+    let CacheLookup::Found(FoundEntry { entry, freshness }) =
+        node.cache.peek(&key, asked, now, is_member)
     else {
         let text = if entries.is_empty() {
             "this node has no entry for the key"
@@ -206,12 +208,12 @@ fn stored_under(
 
 /// Ends the request if its rule's pools are empty and a cached entry would be served instead of the
 /// error.
-fn without_targets(
+fn explain_last_resort(
     key: CacheKey,
     asked: &CacheRequest<'_>,
-    request: &Routed<'_>,
+    request: &RoutedRequest<'_>,
     source: FilterSource,
-    node: NodeState<'_>,
+    node: ExplainingNode<'_>,
     stale_if_error: Option<Duration>,
 ) -> Flow {
     if request.route.payload.upstreams.iter().any(|upstream| upstream.weight > 0) {
@@ -220,7 +222,7 @@ fn without_targets(
 
     let now = node.clock.now();
     match node.cache.peek(&key, asked, now, |it| is_last_resort(request.route, None, it)) {
-        Lookup::Found(Found { entry, freshness })
+        CacheLookup::Found(FoundEntry { entry, freshness })
             if freshness.may_serve_on_error(now, stale_if_error) =>
         {
             let text = format!(
@@ -233,7 +235,7 @@ fn without_targets(
     }
 }
 
-fn describe_variants(entries: &[Arc<Entry>]) -> String {
+fn describe_variants(entries: &[Arc<CacheEntry>]) -> String {
     let names = entries.iter().flat_map(|entry| entry.terms.variant.names());
     let mut names: Vec<&str> = names.map(HeaderName::as_str).collect();
     names.sort_unstable();
@@ -247,7 +249,7 @@ fn describe_variants(entries: &[Arc<Entry>]) -> String {
 }
 
 fn describe_entry(
-    entry: &Entry,
+    entry: &CacheEntry,
     freshness: Freshness,
     now: Moment,
     stale_if_error: Option<Duration>,

@@ -7,7 +7,7 @@ use tradewind_model::ids::{RuleId, Version};
 use super::targets::ExplainedTarget;
 use crate::exchange::body::response::ProxyBody;
 use crate::routes::active::ActiveRoute;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 
 /// What a node does with a request, and why.
 pub struct Explanation {
@@ -23,7 +23,7 @@ pub struct Explanation {
     /// The other rules of the host, each with the reason why it does not take the request.
     pub(crate) other_rules: Vec<(RuleId, String)>,
     pub(crate) trace: Trace,
-    pub verdict: Verdict,
+    pub verdict: RequestVerdict,
     /// The targets of the rule, whether or not the request reaches them. Only a node knows them.
     pub targets: Vec<ExplainedTarget>,
 }
@@ -31,7 +31,7 @@ pub struct Explanation {
 /// The findings that are collected during the walk through the phases.
 #[derive(Default)]
 pub(crate) struct Trace {
-    pub(crate) steps: Vec<Step>,
+    pub(crate) steps: Vec<ExplainedStep>,
     /// The unchecked conditions on which the verdict depends, such as "the password is right".
     pub(crate) assumptions: Vec<String>,
     /// Sentences for the user about information that the explanation lacks.
@@ -40,18 +40,18 @@ pub(crate) struct Trace {
 
 /// One phase or filter, and what it does with the request.
 #[derive(Clone, Debug)]
-pub(crate) struct Step {
+pub(crate) struct ExplainedStep {
     /// The step's name: the key of a filter or rule field, the flag of a node, or `admission`.
     pub(crate) phase: &'static str,
     /// The rule or site that causes the step. `None` if the node acts without a rule.
-    pub(crate) from: Option<Owner>,
+    pub(crate) from: Option<StepOwner>,
     pub(crate) result: StepResult,
     pub(crate) text: String,
 }
 
 /// The rule or site that a step comes from.
 #[derive(Clone, Debug)]
-pub(crate) struct Owner {
+pub(crate) struct StepOwner {
     pub(crate) id: RuleId,
     /// The kind of owner: `rule` or `site`.
     pub(crate) noun: &'static str,
@@ -74,22 +74,22 @@ pub(crate) enum StepResult {
 
 /// The outcome of an explained request.
 #[derive(Clone, Debug)]
-pub struct Verdict {
+pub struct RequestVerdict {
     /// The name of the action that ends the request, or `targets` if it is forwarded. The
     /// protocol's manual lists the names.
     pub(crate) action: &'static str,
     /// The step that decides.
-    pub(crate) step: Step,
+    pub(crate) step: ExplainedStep,
     /// The status of the node's own response; `None` if a target responds.
     pub status: Option<StatusCode>,
-    pub(super) failure: Option<Failure>,
+    pub(super) failure: Option<RequestFailure>,
     pub(crate) location: Option<String>,
     /// A suggested next step for the user, such as a command to run.
     pub(crate) next: Option<String>,
 }
 
-/// The result of explaining one phase. `Err` ends the walk, just as a `Reply` ends a real request.
-pub(super) type Flow = Result<(), Box<Verdict>>;
+/// The result of explaining one phase. `Err` ends the walk, just as a `LocalReply` ends a real request.
+pub(super) type Flow = Result<(), Box<RequestVerdict>>;
 
 /// The action of a request that passes all phases before the choice of a target.
 pub(super) const TARGETS: &str = "targets";
@@ -97,10 +97,10 @@ pub(super) const TARGETS: &str = "targets";
 impl Explanation {
     /// The verdict as one sentence.
     pub(crate) fn summary(&self) -> String {
-        let Verdict { step, status, failure, .. } = &self.verdict;
+        let RequestVerdict { step, status, failure, .. } = &self.verdict;
         let outcome = match status {
             None => "the request goes to a target".to_owned(),
-            Some(_) if *failure == Some(Failure::Closed) => {
+            Some(_) if *failure == Some(RequestFailure::Closed) => {
                 format!("no response: {}", step.cited())
             }
             Some(status) => {
@@ -121,8 +121,8 @@ impl Explanation {
             return;
         }
 
-        let failure = Failure::NoRelay;
-        let step = Step { text: failure.detail().to_owned(), ..self.verdict.step.clone() };
+        let failure = RequestFailure::NoRelay;
+        let step = ExplainedStep { text: failure.detail().to_owned(), ..self.verdict.step.clone() };
         self.verdict = *step.refuses(TARGETS, failure);
         for step in self.trace.steps.iter_mut().filter(|step| step.phase == TARGETS) {
             step.clone_from(&self.verdict.step);
@@ -130,7 +130,7 @@ impl Explanation {
     }
 }
 
-impl Verdict {
+impl RequestVerdict {
     /// Whether the request passes all phases before the choice of a target.
     pub(crate) fn is_forwarded(&self) -> bool {
         self.action == TARGETS
@@ -138,11 +138,11 @@ impl Verdict {
 
     /// The status as a number, which is 0 if the connection is closed without a response.
     pub(crate) fn status_code(&self) -> Option<u16> {
-        let is_closed = self.failure == Some(Failure::Closed);
+        let is_closed = self.failure == Some(RequestFailure::Closed);
         self.status.map(|status| if is_closed { 0 } else { status.as_u16() })
     }
 
-    pub(super) fn with_next(mut self: Box<Self>, next: impl Into<String>) -> Box<Verdict> {
+    pub(super) fn with_next(mut self: Box<Self>, next: impl Into<String>) -> Box<RequestVerdict> {
         self.next = Some(next.into());
         self
     }
@@ -156,26 +156,35 @@ impl Trace {
     }
 }
 
-impl Step {
+impl ExplainedStep {
     /// A step that lets the request go on.
     pub(super) fn new(
         phase: &'static str,
         from: Option<&ActiveRoute>,
         text: impl Into<String>,
-    ) -> Step {
-        let owner = |route: &ActiveRoute| Owner {
+    ) -> ExplainedStep {
+        let owner = |route: &ActiveRoute| StepOwner {
             id: route.id.clone(),
             noun: if route.is_site() { "site" } else { "rule" },
         };
-        Step { phase, from: from.map(owner), result: StepResult::Passes, text: text.into() }
+        ExplainedStep {
+            phase,
+            from: from.map(owner),
+            result: StepResult::Passes,
+            text: text.into(),
+        }
     }
 
-    pub(super) fn with_result(self, result: StepResult) -> Step {
-        Step { result, ..self }
+    pub(super) fn with_result(self, result: StepResult) -> ExplainedStep {
+        ExplainedStep { result, ..self }
     }
 
     /// Turns the step into a verdict that refuses the request.
-    pub(super) fn refuses(self, action: &'static str, failure: Failure) -> Box<Verdict> {
+    pub(super) fn refuses(
+        self,
+        action: &'static str,
+        failure: RequestFailure,
+    ) -> Box<RequestVerdict> {
         let mut verdict = self.with_result(StepResult::Refuses).decides(action);
         verdict.status = Some(failure.status());
         verdict.failure = Some(failure);
@@ -183,14 +192,14 @@ impl Step {
     }
 
     /// Turns the step into a verdict that answers the request with `status`.
-    pub(super) fn responds(self, action: &'static str, status: StatusCode) -> Box<Verdict> {
+    pub(super) fn responds(self, action: &'static str, status: StatusCode) -> Box<RequestVerdict> {
         let mut verdict = self.with_result(StepResult::Responds).decides(action);
         verdict.status = Some(status);
         verdict
     }
 
     /// Turns the step into a verdict that redirects, and appends the location to the step's text.
-    pub(super) fn redirects(mut self, response: &Response<ProxyBody>) -> Box<Verdict> {
+    pub(super) fn redirects(mut self, response: &Response<ProxyBody>) -> Box<RequestVerdict> {
         let location = response.headers().get(LOCATION);
         let location = location.map(|text| String::from_utf8_lossy(text.as_bytes()).into_owned());
         self.text = format!("{} {}", self.text, location.as_deref().unwrap_or_default());
@@ -200,8 +209,8 @@ impl Step {
         verdict
     }
 
-    pub(super) fn decides(self, action: &'static str) -> Box<Verdict> {
-        Box::new(Verdict {
+    pub(super) fn decides(self, action: &'static str) -> Box<RequestVerdict> {
+        Box::new(RequestVerdict {
             action,
             step: self,
             status: None,
@@ -214,7 +223,7 @@ impl Step {
     /// The text with its source: "needs a password: `basicAuth` of the site `office`".
     fn cited(&self) -> String {
         match &self.from {
-            Some(Owner { id, noun }) => {
+            Some(StepOwner { id, noun }) => {
                 format!("{}: `{}` of the {noun} `{id}`", self.text, self.phase)
             }
             None => self.text.clone(),

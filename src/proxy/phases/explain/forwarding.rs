@@ -15,9 +15,9 @@ use tradewind_routing::balance::hedge::{Hedging, MIN_RESPONSES};
 use tradewind_rules::filters::kinds::rewrite::changes_host;
 use tradewind_rules::schema::quantity::show_size;
 
-use super::explanation::{Flow, Step, TARGETS, Trace, Verdict};
+use super::explanation::{ExplainedStep, Flow, RequestVerdict, TARGETS, Trace};
 use super::response::edit_headers;
-use super::routed::Routed;
+use super::routed::RoutedRequest;
 use super::targets::{self, ExplainedTarget};
 use crate::exchange::OutgoingUrl;
 use crate::forward::hedge;
@@ -26,22 +26,22 @@ use crate::phases::rewrite::{
 };
 use crate::phases::{mirror, redirect, rewrite_protection};
 use crate::routes::active::{RouteTargets, RouteTraffic};
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::headers;
 
 /// The URL for the target, if a `rewrite` or `hostHeader` changes it.
 pub(super) fn rewrite(
-    request: &Routed<'_>,
+    request: &RoutedRequest<'_>,
     trace: &mut Trace,
-) -> Result<Option<OutgoingUrl>, Box<Verdict>> {
-    let rewritten = by_filter(request, trace)?;
+) -> Result<Option<OutgoingUrl>, Box<RequestVerdict>> {
+    let rewritten = rewrite_by_filter(request, trace)?;
     let is_host_rewritten =
         request.filters().rewrite.applying(&request.input).next().is_some_and(changes_host);
     if !request.route.payload.policy.forwarding.sends_target_host || is_host_rewritten {
         return Ok(rewritten);
     }
 
-    trace.steps.push(Step::new(
+    trace.steps.push(ExplainedStep::new(
         "hostHeader",
         Some(request.route),
         "each target receives its own name as Host",
@@ -54,7 +54,10 @@ pub(super) fn rewrite(
 }
 
 /// Explains the first `rewrite` that applies, and returns the rewritten URL.
-fn by_filter(request: &Routed<'_>, trace: &mut Trace) -> Result<Option<OutgoingUrl>, Box<Verdict>> {
+fn rewrite_by_filter(
+    request: &RoutedRequest<'_>,
+    trace: &mut Trace,
+) -> Result<Option<OutgoingUrl>, Box<RequestVerdict>> {
     if !request.route.forwards() {
         return Ok(None);
     }
@@ -62,7 +65,7 @@ fn by_filter(request: &Routed<'_>, trace: &mut Trace) -> Result<Option<OutgoingU
     check_published(&request.route.rule, &request.url.path, request.prefix).map_err(|failure| {
         let text =
             "a target may read a `..` in this path, and leave the paths that the rule matches";
-        Step::new("path", Some(request.route), text).refuses("invalid", failure)
+        ExplainedStep::new("path", Some(request.route), text).refuses("invalid", failure)
     })?;
 
     let filters = request.filters();
@@ -71,7 +74,7 @@ fn by_filter(request: &Routed<'_>, trace: &mut Trace) -> Result<Option<OutgoingU
 
     let headers = request.authenticated_headers();
     let filler = request.filler(&headers);
-    let Routed { routes, parts, prefix, .. } = *request;
+    let RoutedRequest { routes, parts, prefix, .. } = *request;
     let rewriting = Rewriting { filler, parts, prefix, is_from_trusted_proxy: false };
     let outgoing = rewritten_within_protection(&rewriting, filter.does, |chosen, neutral| {
         rewrite_protection::is_bypassed(routes, filters, &filler, &parts.method, chosen, neutral)
@@ -79,7 +82,9 @@ fn by_filter(request: &Routed<'_>, trace: &mut Trace) -> Result<Option<OutgoingU
 
     let outgoing = outgoing.map_err(|failure| {
         let text = match failure {
-            Failure::Denied(_) => "a header or query parameter would lead it to a protected path",
+            RequestFailure::Denied(_) => {
+                "a header or query parameter would lead it to a protected path"
+            }
             other => other.detail(),
         };
         request.step(filter.source, text).refuses("rewrite", failure)
@@ -94,8 +99,8 @@ fn by_filter(request: &Routed<'_>, trace: &mut Trace) -> Result<Option<OutgoingU
 }
 
 /// Ends the walk if the rule redirects, has a fixed response or reports readiness.
-pub(super) fn answer_without_targets(request: &Routed<'_>, trace: &mut Trace) -> Flow {
-    let step = |phase, text: &str| Step::new(phase, Some(request.route), text);
+pub(super) fn answer_without_targets(request: &RoutedRequest<'_>, trace: &mut Trace) -> Flow {
+    let step = |phase, text: &str| ExplainedStep::new(phase, Some(request.route), text);
     let fixed = |action, respond: &Respond, text| {
         let status = StatusCode::from_u16(respond.status).unwrap_or(StatusCode::OK);
         step(action, text).responds(action, status)
@@ -126,13 +131,13 @@ pub(super) fn answer_without_targets(request: &Routed<'_>, trace: &mut Trace) ->
 
 /// Explains the first `abort` that applies. The filter ends the walk only if it fails every
 /// request.
-pub(super) fn abort(request: &Routed<'_>, trace: &mut Trace) -> Flow {
+pub(super) fn abort(request: &RoutedRequest<'_>, trace: &mut Trace) -> Flow {
     let mut filters = request.filters().abort.sourced(&request.input);
     let Some(filter) = filters.find(|it| request.applies(it, trace)) else { return Ok(()) };
 
     let step = request.described(filter.source);
     if *filter.does >= 1.0 {
-        return Err(step.refuses("abort", Failure::Aborted));
+        return Err(step.refuses("abort", RequestFailure::Aborted));
     }
     trace.steps.push(step);
     Ok(())
@@ -140,7 +145,7 @@ pub(super) fn abort(request: &Routed<'_>, trace: &mut Trace) -> Flow {
 
 /// Explains the `mirror` filters. A missing receiver is reported only at a node, because elsewhere
 /// the route table may be incomplete.
-pub(super) fn mirrors(request: &Routed<'_>, trace: &mut Trace) {
+pub(super) fn mirrors(request: &RoutedRequest<'_>, trace: &mut Trace) {
     for filter in request.filters().mirrors.sourced(&request.input) {
         if !request.applies(&filter, trace) {
             continue;
@@ -159,9 +164,9 @@ pub(super) fn mirrors(request: &Routed<'_>, trace: &mut Trace) {
 
 /// Explains the answer of a `ready` rule. Only a node knows its readiness, so an orchestrator
 /// assumes it.
-fn report_readiness(request: &Routed<'_>, trace: &mut Trace) -> Box<Verdict> {
-    let Routed { routes, route, .. } = *request;
-    let step = |text: String| Step::new("ready", Some(route), text);
+fn report_readiness(request: &RoutedRequest<'_>, trace: &mut Trace) -> Box<RequestVerdict> {
+    let RoutedRequest { routes, route, .. } = *request;
+    let step = |text: String| ExplainedStep::new("ready", Some(route), text);
 
     if request.node.is_none() {
         trace.assume("the node is ready and its region is not drained".to_owned());
@@ -179,29 +184,29 @@ fn report_readiness(request: &Routed<'_>, trace: &mut Trace) -> Box<Verdict> {
 }
 
 /// Explains `limits.maxRequestBody`, `limits.maxInFlight`, and the edits of the request's headers.
-pub(super) fn prepare_attempts(request: &Routed<'_>, trace: &mut Trace) -> Flow {
+pub(super) fn prepare_attempts(request: &RoutedRequest<'_>, trace: &mut Trace) -> Flow {
     // Only the rule and its sites set limits. The later levels contribute only protecting filters.
     let sites = request.routes.sites_at(request.asked.port, request.asked.host).len();
     let levels = || request.levels.iter().take(1 + sites);
 
     let body = levels().find_map(|level| Some((level, level.rule.limits.max_request_body?)));
     if let Some((level, room)) = body {
-        let step = |text: String| Step::new("limits", Some(level), text);
+        let step = |text: String| ExplainedStep::new("limits", Some(level), text);
         let size = show_size(room);
         if headers::content_length(&request.parts.headers).is_some_and(|length| length > room) {
             let text = format!("the body is larger than {size}");
-            return Err(step(text).refuses("limits", Failure::TooLarge));
+            return Err(step(text).refuses("limits", RequestFailure::TooLarge));
         }
         trace.steps.push(step(format!("allows a body of up to {size}")));
     }
 
     for level in levels() {
         let Some(limit) = level.rule.limits.max_in_flight else { continue };
-        let step = |text: String| Step::new("limits", Some(level), text);
+        let step = |text: String| ExplainedStep::new("limits", Some(level), text);
         let requests = plural(limit, "request");
         if level.payload.stats.in_flight.load(Relaxed) >= limit {
             let text = format!("the limit of {requests} at once is reached");
-            return Err(step(text).refuses("limits", Failure::RuleFull));
+            return Err(step(text).refuses("limits", RequestFailure::RuleFull));
         }
         trace.steps.push(step(format!("allows {requests} at once at each node")));
     }
@@ -211,8 +216,11 @@ pub(super) fn prepare_attempts(request: &Routed<'_>, trace: &mut Trace) -> Flow 
 }
 
 /// The verdict for a request that has passed all phases. `known` is empty except at a node.
-pub(super) fn choose_target(request: &Routed<'_>, known: &[ExplainedTarget]) -> Box<Verdict> {
-    let step = |text: String| Step::new(TARGETS, Some(request.route), text);
+pub(super) fn choose_target(
+    request: &RoutedRequest<'_>,
+    known: &[ExplainedTarget],
+) -> Box<RequestVerdict> {
+    let step = |text: String| ExplainedStep::new(TARGETS, Some(request.route), text);
     let rule = request.route.rule_with_targets();
 
     if rule.targets().is_empty() {
@@ -225,7 +233,7 @@ pub(super) fn choose_target(request: &Routed<'_>, known: &[ExplainedTarget]) -> 
             ),
             None => format!("no target is available: no rule adds one to pool {pools}"),
         };
-        return step(text).refuses(TARGETS, Failure::NoTarget).with_next("tradewind check");
+        return step(text).refuses(TARGETS, RequestFailure::NoTarget).with_next("tradewind check");
     }
 
     let is_available = match request.node {
@@ -242,11 +250,11 @@ pub(super) fn choose_target(request: &Routed<'_>, known: &[ExplainedTarget]) -> 
                      other one fails its health check or has weight 0"
                 ),
             };
-            return step(text).refuses(TARGETS, Failure::NoAllowedTarget);
+            return step(text).refuses(TARGETS, RequestFailure::NoAllowedTarget);
         }
 
         let text = "no target is available: each one fails its health check or has weight 0";
-        return step(text.to_owned()).refuses(TARGETS, Failure::NoTarget);
+        return step(text.to_owned()).refuses(TARGETS, RequestFailure::NoTarget);
     }
 
     let policy = match rule.balance {
@@ -271,7 +279,7 @@ pub(super) fn choose_target(request: &Routed<'_>, known: &[ExplainedTarget]) -> 
 }
 
 /// Explains `retry.hedge`. Returns `None` if hedging is off.
-pub(super) fn hedging(request: &Routed<'_>) -> Option<Step> {
+pub(super) fn hedging(request: &RoutedRequest<'_>) -> Option<ExplainedStep> {
     let rule = &request.route.payload;
     let fields = &request.parts.headers;
     if rule.policy.hedge != Some(true) {
@@ -300,12 +308,12 @@ pub(super) fn hedging(request: &Routed<'_>) -> Option<Step> {
         },
         (None, None) => format!("{copies}, once the node has seen {MIN_RESPONSES} responses"),
     };
-    Some(Step::new("hedge", Some(source), text))
+    Some(ExplainedStep::new("hedge", Some(source), text))
 }
 
 /// Amends `by_policy`, the description of the target selection, with the effect of the rule's
 /// sticky cookie.
-fn with_sticky_cookie(request: &Routed<'_>, by_policy: String) -> String {
+fn with_sticky_cookie(request: &RoutedRequest<'_>, by_policy: String) -> String {
     let rule = &request.route.payload;
     let Some(sticky) = rule.upstreams.sticky() else { return by_policy };
 

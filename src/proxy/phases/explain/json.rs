@@ -2,16 +2,16 @@
 
 use tradewind_model::ids::RuleId;
 use tradewind_rules::filters::applied::Extent;
-use tradewind_rules::wire::combined_settings::{Level, Setting, combined};
+use tradewind_rules::wire::combined_settings::{Setting, SettingsLevel, combined};
 use tradewind_rules::wire::explanation::{ExplanationDocument, OtherRule, StepEntry, VerdictEntry};
 
-use crate::phases::explain::explanation::{Explanation, Step, StepResult};
+use crate::phases::explain::explanation::{ExplainedStep, Explanation, StepResult};
 
 /// Converts an explanation to its JSON document. `level` looks up the data of a rule or site,
 /// without its passwords.
 pub fn explanation_document(
     found: &Explanation,
-    level: impl Fn(&RuleId) -> Option<Level>,
+    level: impl Fn(&RuleId) -> Option<SettingsLevel>,
 ) -> ExplanationDocument {
     let verdict = &found.verdict;
     let status = verdict.status_code();
@@ -52,7 +52,7 @@ pub fn explanation_document(
     document
 }
 
-fn step_entry(step: &Step) -> StepEntry {
+fn step_entry(step: &ExplainedStep) -> StepEntry {
     let result = match step.result {
         StepResult::Passes => "passes",
         StepResult::Depends => "depends",
@@ -87,14 +87,14 @@ fn why(found: &Explanation) -> String {
 
 /// The combined settings of the rule and its sites, each with its source. Empty if there is no
 /// site.
-fn settings(found: &Explanation, level: impl Fn(&RuleId) -> Option<Level>) -> Vec<Setting> {
+fn settings(found: &Explanation, level: impl Fn(&RuleId) -> Option<SettingsLevel>) -> Vec<Setting> {
     if found.sites.is_empty() {
         return Vec::new();
     }
 
     let rule = found.rule.iter().filter(|rule| !found.sites.contains(rule));
-    let mut levels: Vec<Level> = rule.chain(&found.sites).filter_map(&level).collect();
+    let mut levels: Vec<SettingsLevel> = rule.chain(&found.sites).filter_map(&level).collect();
     let protecting = found.protecting.iter().filter_map(level);
-    levels.extend(protecting.map(|level| Level { extent: Extent::Protection, ..level }));
+    levels.extend(protecting.map(|level| SettingsLevel { extent: Extent::Protection, ..level }));
     combined(&levels)
 }

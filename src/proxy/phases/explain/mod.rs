@@ -25,5 +25,5 @@ mod routed;
 pub mod targets;
 mod walk;
 
-pub use routed::NodeState;
+pub use routed::ExplainingNode;
 pub use walk::explain;

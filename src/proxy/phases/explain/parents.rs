@@ -5,7 +5,7 @@ use tradewind_routing::balance::hash;
 use tradewind_routing::cache::parents::NoParent;
 use tradewind_routing::cache::settings::ParentChoice;
 
-use super::routed::NodeState;
+use super::routed::ExplainingNode;
 use crate::cache::store::CacheKey;
 use crate::forward::parent_choice::TargetParents;
 use crate::routes::active::ActiveRoute;
@@ -19,7 +19,7 @@ pub(super) fn describe(
     route: &ActiveRoute,
     choice: &ParentChoice,
     key: CacheKey,
-    node: NodeState<'_>,
+    node: ExplainingNode<'_>,
 ) -> Vec<String> {
     if node.parents.is_empty() && !matches!(choice, ParentChoice::Region(_)) {
         return Vec::new();

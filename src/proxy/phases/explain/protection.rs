@@ -5,30 +5,32 @@ use http::header::{AUTHORIZATION, HeaderValue, LOCATION};
 use tradewind_model::rule::passthrough::Carried;
 use tradewind_platform::auth_failure::AuthFailure;
 use tradewind_rules::filters::{
-    AuthMethod, FilterSource, ReceivedRequest, TokenSource, access_reason,
+    AuthMethod, FilterSource, ReceivedRequest, TokenLocation, access_reason,
 };
 
-use super::explanation::{Flow, Step, StepResult, Trace, Verdict};
-use super::routed::Routed;
+use super::explanation::{ExplainedStep, Flow, RequestVerdict, StepResult, Trace};
+use super::routed::RoutedRequest;
 use super::targets;
-use crate::exchange::reply::Reply;
-use crate::phases::auth::preview::{Pending, preview};
+use crate::exchange::reply::LocalReply;
+use crate::phases::auth::preview::{PendingVerification, preview};
 use crate::phases::{access, rate_limit};
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 
 /// The verdict's action when authentication refuses a request.
 const AUTHENTICATION: &str = "authentication";
 
 /// Explains what a rule with `passthrough` or `tcp` does with a connection.
-pub(super) fn check_passthrough(request: &Routed<'_>, trace: &mut Trace) -> Flow {
+pub(super) fn check_passthrough(request: &RoutedRequest<'_>, trace: &mut Trace) -> Flow {
     let policy = &request.route.payload.policy;
     let Some(carried) = policy.carried() else { return Ok(()) };
 
-    let step = |text: String| Step::new(carried.filter(), Some(request.route), text);
+    let step = |text: String| ExplainedStep::new(carried.filter(), Some(request.route), text);
     if let Some((site, filter)) = policy.closed_by(request.asked) {
         let text =
             format!("closes the connection, because the {filter} of site `{site}` needs a request");
-        return Err(step(text).refuses("access", Failure::Closed).with_next("tradewind check"));
+        return Err(step(text)
+            .refuses("access", RequestFailure::Closed)
+            .with_next("tradewind check"));
     }
 
     let text = match carried {
@@ -41,7 +43,7 @@ pub(super) fn check_passthrough(request: &Routed<'_>, trace: &mut Trace) -> Flow
 }
 
 /// Explains the `access` and `redirect` filters, and the preflights of `cors`.
-pub(super) fn check_access(request: &Routed<'_>, trace: &mut Trace) -> Flow {
+pub(super) fn check_access(request: &RoutedRequest<'_>, trace: &mut Trace) -> Flow {
     let headers = request.received_headers();
     let filler = request.filler(&headers);
     for filter in request.filters().answer.sourced(&request.input) {
@@ -67,26 +69,27 @@ pub(super) fn check_access(request: &Routed<'_>, trace: &mut Trace) -> Flow {
 }
 
 fn verdict_of(
-    request: &Routed<'_>,
+    request: &RoutedRequest<'_>,
     source: FilterSource,
-    reply: &Reply,
+    reply: &LocalReply,
     reason: Option<String>,
-) -> Box<Verdict> {
+) -> Box<RequestVerdict> {
     let step = |text: String| request.step(source, text);
     match (reply, reason) {
-        (Reply::Failure(Failure::Closed), Some(reason)) => {
-            step(format!("closes the connection: {reason}")).refuses("close", Failure::Closed)
+        (LocalReply::Failure(RequestFailure::Closed), Some(reason)) => {
+            step(format!("closes the connection: {reason}"))
+                .refuses("close", RequestFailure::Closed)
         }
-        (Reply::Failure(failure), Some(reason)) => {
+        (LocalReply::Failure(failure), Some(reason)) => {
             step(format!("refuses the request: {reason}")).refuses("access", *failure)
         }
-        (Reply::Failure(failure), None) => {
+        (LocalReply::Failure(failure), None) => {
             step(failure.detail().into()).refuses("access", *failure)
         }
-        (Reply::Response(response), _) if response.headers().contains_key(LOCATION) => {
+        (LocalReply::Response(response), _) if response.headers().contains_key(LOCATION) => {
             step("redirects to".into()).redirects(response)
         }
-        (Reply::Response(response), _) => {
+        (LocalReply::Response(response), _) => {
             step("answers the preflight".into()).responds("preflight", response.status())
         }
     }
@@ -94,7 +97,7 @@ fn verdict_of(
 
 /// Explains the `rateLimit` filters. A node also reports whether the client has currently reached a
 /// limit.
-pub(super) fn check_limits(request: &Routed<'_>, trace: &mut Trace) -> Flow {
+pub(super) fn check_limits(request: &RoutedRequest<'_>, trace: &mut Trace) -> Flow {
     let address = request.asked.client.map(|address| address.to_canonical().to_string());
     let client = HeaderValue::try_from(address.unwrap_or_default());
     let received = ReceivedRequest {
@@ -124,7 +127,7 @@ pub(super) fn check_limits(request: &Routed<'_>, trace: &mut Trace) -> Flow {
         let text = format!("the client has used up its {rate}, and has to wait {} s", quota.wait);
         let step = request.step(filter.source, text);
         if !limit.is_dry_run {
-            return Err(step.refuses("rateLimit", Failure::Limited(quota)));
+            return Err(step.refuses("rateLimit", RequestFailure::Limited(quota)));
         }
         trace.steps.push(step);
     }
@@ -133,7 +136,7 @@ pub(super) fn check_limits(request: &Routed<'_>, trace: &mut Trace) -> Flow {
 }
 
 /// Explains the authentication methods, as far as that is possible without verifying credentials.
-pub(super) fn authenticate(request: &Routed<'_>, trace: &mut Trace) -> Flow {
+pub(super) fn authenticate(request: &RoutedRequest<'_>, trace: &mut Trace) -> Flow {
     let methods = &request.filters().auth;
     for filter in methods.sourced(&request.input) {
         if !request.applies(&filter, trace) {
@@ -148,34 +151,34 @@ pub(super) fn authenticate(request: &Routed<'_>, trace: &mut Trace) -> Flow {
             preview(method, methods, &request.parts.headers, request.routes, lacks_source);
 
         let (text, assumption) = match pending.map_err(|why| refusal(method, why, step))? {
-            Pending::Certificate if matches!(method, AuthMethod::Certificate(it) if it.is_optional) => {
+            PendingVerification::Certificate if matches!(method, AuthMethod::Certificate(it) if it.is_optional) => {
                 (
                     "verifies the client certificate, if there is one".into(),
                     "the client has a valid certificate or none".into(),
                 )
             }
-            Pending::Certificate if request.url.scheme == "http" => {
+            PendingVerification::Certificate if request.url.scheme == "http" => {
                 let step = step("needs a client certificate, which plain HTTP cannot have".into());
-                let verdict = step.refuses(AUTHENTICATION, Failure::CertificateRefused);
+                let verdict = step.refuses(AUTHENTICATION, RequestFailure::CertificateRefused);
                 return Err(verdict.with_next("explain the URL with https:// instead"));
             }
-            Pending::Certificate => (
+            PendingVerification::Certificate => (
                 "needs a client certificate, which `explain` does not verify".into(),
                 "the client has a valid certificate".into(),
             ),
-            Pending::Password if lacks_source => (
+            PendingVerification::Password if lacks_source => (
                 "this node cannot read the password file, so only the users in the rule get in"
                     .into(),
                 "the password is right".into(),
             ),
-            Pending::Password => (
+            PendingVerification::Password => (
                 "checks the password, which `explain` does not".into(),
                 "the password is right".into(),
             ),
-            Pending::Token => {
+            PendingVerification::Token => {
                 ("verifies the token, which `explain` does not".into(), "the token is valid".into())
             }
-            Pending::Approval(service) => {
+            PendingVerification::Approval(service) => {
                 let id = &service.id;
                 let known = request.node.map(|node| targets::targets(service, node.clock.now()));
                 if known.is_some_and(|known| !targets::is_any_available(&known)) {
@@ -195,7 +198,11 @@ pub(super) fn authenticate(request: &Routed<'_>, trace: &mut Trace) -> Flow {
     Ok(())
 }
 
-fn refusal(method: &AuthMethod, why: AuthFailure, step: impl Fn(String) -> Step) -> Box<Verdict> {
+fn refusal(
+    method: &AuthMethod,
+    why: AuthFailure,
+    step: impl Fn(String) -> ExplainedStep,
+) -> Box<RequestVerdict> {
     let (text, example) = match (method, why) {
         (AuthMethod::Basic(basic), AuthFailure::UsersUnavailable) => {
             let file = basic.file.as_deref().unwrap_or_default();
@@ -219,14 +226,16 @@ fn refusal(method: &AuthMethod, why: AuthFailure, step: impl Fn(String) -> Step)
     };
 
     let next = format!("to see what follows authentication, add the header `{example}`");
-    step(text).refuses(AUTHENTICATION, Failure::Denied(StatusCode::UNAUTHORIZED)).with_next(next)
+    step(text)
+        .refuses(AUTHENTICATION, RequestFailure::Denied(StatusCode::UNAUTHORIZED))
+        .with_next(next)
 }
 
 /// An example header with well-formed Basic credentials (`x:x`).
 const ANY_PASSWORD: &str = "authorization: Basic eDp4";
 
 /// Returns a description of where the token is expected, and an example header that carries one.
-fn token_needed(source: &TokenSource) -> (String, String) {
+fn token_needed(source: &TokenLocation) -> (String, String) {
     let header = source.header.as_ref().map(|name| format!("the header `{name}`"));
     let cookie = source.cookie.as_ref().map(|name| format!("the cookie `{name}`"));
     let locations: Vec<String> = header.into_iter().chain(cookie).collect();
@@ -238,6 +247,6 @@ fn token_needed(source: &TokenSource) -> (String, String) {
     (format!("needs a token (JWT) in {}", locations.join(" or ")), example)
 }
 
-fn unavailable(step: Step) -> Box<Verdict> {
-    step.refuses(AUTHENTICATION, Failure::AuthUnavailable).with_next("tradewind check")
+fn unavailable(step: ExplainedStep) -> Box<RequestVerdict> {
+    step.refuses(AUTHENTICATION, RequestFailure::AuthUnavailable).with_next("tradewind check")
 }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use http::header::{HeaderName, HeaderValue};
 use http::{HeaderMap, Request, request, uri};
 use tradewind_routing::matching::matcher::MatchInput;
-use tradewind_rules::filters::{AuthMethod, Stage, TemplateHeaders};
+use tradewind_rules::filters::{AuthMethod, FilterStage, TemplateHeaders};
 
 use crate::exchange::template_headers::HeaderSources;
 use crate::exchange::url;
@@ -28,7 +28,7 @@ pub(super) struct PortName(pub(super) String);
 /// value, the header's name in upper case serves as a placeholder.
 pub(super) struct DescribedHeaders<'r> {
     received: &'r HeaderMap,
-    auth: &'r Stage<AuthMethod>,
+    auth: &'r FilterStage<AuthMethod>,
     identity: Vec<(HeaderName, HeaderValue)>,
     generated_id: Option<HeaderValue>,
 }
@@ -72,7 +72,7 @@ impl<'r> DescribedHeaders<'r> {
     /// run.
     pub(super) fn new<'m>(
         received: &'r HeaderMap,
-        auth: &'r Stage<AuthMethod>,
+        auth: &'r FilterStage<AuthMethod>,
         succeeded: impl Iterator<Item = &'m AuthMethod>,
     ) -> DescribedHeaders<'r> {
         let placeholder =

@@ -1,17 +1,21 @@
 //! Explains the filters that change a response, in the order of `Pipeline::after_target`.
 
 use tradewind_model::rule::Filter;
-use tradewind_rules::filters::{AcceptEncoding, EditHead, ErrorResponse, Stage};
+use tradewind_rules::filters::{AcceptEncoding, EditHead, ErrorResponse, FilterStage};
 
-use super::explanation::{Step, Trace, Verdict};
-use super::routed::Routed;
-use crate::transport::failure::Failure;
+use super::explanation::{ExplainedStep, RequestVerdict, Trace};
+use super::routed::RoutedRequest;
+use crate::transport::failure::RequestFailure;
 
 /// Adds the steps for the response that this verdict leads to.
-pub(super) fn edit_response(request: &Routed<'_>, verdict: &Verdict, trace: &mut Trace) {
+pub(super) fn edit_response(
+    request: &RoutedRequest<'_>,
+    verdict: &RequestVerdict,
+    trace: &mut Trace,
+) {
     let filters = request.filters();
     match verdict.failure {
-        Some(Failure::Closed) => return,
+        Some(RequestFailure::Closed) => return,
         Some(failure) => {
             edit_headers(request, &filters.own_errors, trace);
             replace_error(request, failure, trace);
@@ -37,7 +41,11 @@ pub(super) fn edit_response(request: &Routed<'_>, verdict: &Verdict, trace: &mut
 }
 
 /// Adds a step for each `requestHeaders` or `responseHeaders` filter of a stage.
-pub(super) fn edit_headers(request: &Routed<'_>, stage: &Stage<dyn EditHead>, trace: &mut Trace) {
+pub(super) fn edit_headers(
+    request: &RoutedRequest<'_>,
+    stage: &FilterStage<dyn EditHead>,
+    trace: &mut Trace,
+) {
     let steps: Vec<_> = stage.sourced(&request.input).collect();
     // Filters with templates have a further step, which only adds `Vary`.
     for same in steps.chunk_by(|one, next| one.source == next.source) {
@@ -69,7 +77,7 @@ pub(super) fn edit_headers(request: &Routed<'_>, stage: &Stage<dyn EditHead>, tr
     }
 }
 
-fn replace_error(request: &Routed<'_>, failure: Failure, trace: &mut Trace) {
+fn replace_error(request: &RoutedRequest<'_>, failure: RequestFailure, trace: &mut Trace) {
     let error = ErrorResponse {
         status: failure.status(),
         of_target: false,
@@ -81,11 +89,11 @@ fn replace_error(request: &Routed<'_>, failure: Failure, trace: &mut Trace) {
     let mut pages = request.filters().errors.sourced(&request.input);
     if let Some(filter) = pages.find(|it| it.applies && it.does.page(&error).is_some()) {
         let text = format!("has the error page for {}", error.status.as_u16());
-        trace.steps.push(Step { text, ..request.described(filter.source) });
+        trace.steps.push(ExplainedStep { text, ..request.described(filter.source) });
     }
 }
 
-fn compress(request: &Routed<'_>, trace: &mut Trace) {
+fn compress(request: &RoutedRequest<'_>, trace: &mut Trace) {
     let mut filters = request.filters().compression.sourced(&request.input);
     let Some(filter) = filters.find(|it| request.applies(it, trace)) else { return };
 

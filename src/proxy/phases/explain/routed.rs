@@ -9,13 +9,13 @@ use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::tls::store::Certificates;
 use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_routing::matching::protection::evidence;
-use tradewind_routing::matching::protection::evidence::Evidence;
+use tradewind_routing::matching::protection::evidence::MatchEvidence;
 use tradewind_rules::filters;
 use tradewind_rules::filters::{
     ActiveFilters, FilterInput, FilterSource, SourcedStep, condition_text,
 };
 
-use super::explanation::{Step, StepResult, Trace};
+use super::explanation::{ExplainedStep, StepResult, Trace};
 use super::request::DescribedHeaders;
 use crate::cache::store::CacheStore;
 use crate::exchange::url::RequestUrl;
@@ -28,7 +28,7 @@ use crate::upstream::parents::Parents;
 /// The run-time state of a node that an explanation can use. Without it, an explanation follows
 /// from the rules alone.
 #[derive(Clone, Copy)]
-pub struct NodeState<'n> {
+pub struct ExplainingNode<'n> {
     pub limiter: &'n RateLimiter,
     pub cache: &'n CacheStore,
     pub parents: &'n Parents,
@@ -42,9 +42,9 @@ pub struct NodeState<'n> {
 }
 
 /// A request for which a rule or a site was found.
-pub(super) struct Routed<'r> {
+pub(super) struct RoutedRequest<'r> {
     pub(super) routes: &'r Routes,
-    pub(super) node: Option<NodeState<'r>>,
+    pub(super) node: Option<ExplainingNode<'r>>,
     pub(super) parts: &'r request::Parts,
     pub(super) url: &'r RequestUrl<'r>,
     pub(super) asked: &'r MatchInput<'r>,
@@ -56,7 +56,7 @@ pub(super) struct Routed<'r> {
     pub(super) input: FilterInput,
 }
 
-impl<'r> Routed<'r> {
+impl<'r> RoutedRequest<'r> {
     pub(super) fn filters(&self) -> &'r ActiveFilters {
         &self.route.payload.policy.filters
     }
@@ -82,23 +82,24 @@ impl<'r> Routed<'r> {
     }
 
     /// The step of a filter, with the filter's description as its text.
-    pub(super) fn described(&self, source: FilterSource) -> Step {
+    pub(super) fn described(&self, source: FilterSource) -> ExplainedStep {
         let (phase, text) = filters::describe(self.filter(source));
-        Step::new(phase, Some(self.levels[source.level]), text)
+        ExplainedStep::new(phase, Some(self.levels[source.level]), text)
     }
 
     /// Builds the step of a filter with this text. Appends a remark if the filter applies only
     /// because of another reading of the path.
-    pub(super) fn step(&self, source: FilterSource, text: impl Into<String>) -> Step {
+    pub(super) fn step(&self, source: FilterSource, text: impl Into<String>) -> ExplainedStep {
         let mut text = text.into();
         let (filter, when) = self.filter(source).parts();
         if filter.protects()
-            && let Evidence::Met { reading: Some(path), .. } = evidence::possibly(when, self.asked)
+            && let MatchEvidence::Met { reading: Some(path), .. } =
+                evidence::possibly(when, self.asked)
         {
             text.push_str(&format!(" (`when` holds for the path read as `{path}`)"));
         }
 
-        Step { text, ..self.described(source) }
+        ExplainedStep { text, ..self.described(source) }
     }
 
     /// Whether a filter applies to the request. If not, adds a skipped step to the trace.
@@ -106,7 +107,7 @@ impl<'r> Routed<'r> {
         if !step.applies {
             let when = condition_text::any_of(self.filter(step.source).parts().1);
             let text = format!("applies only to {when}");
-            let skipped = Step { text, ..self.described(step.source) };
+            let skipped = ExplainedStep { text, ..self.described(step.source) };
             trace.steps.push(skipped.with_result(StepResult::Skipped));
         }
 

@@ -9,7 +9,7 @@ use tradewind_model::reports::latency::AddressLatency;
 use tradewind_model::rule::pool::PoolName;
 use tradewind_model::rule::{Balance, TargetAddress};
 use tradewind_routing::balance::Standing;
-use tradewind_routing::balance::explain::{Explained, Explanation, explain};
+use tradewind_routing::balance::explain::{BalanceExplanation, Explained, explain};
 use tradewind_routing::balance::handicap::Handicap;
 use tradewind_routing::balance::levels::{LeftOut, Level};
 use tradewind_routing::balance::pick::{Candidate, Criteria};
@@ -114,7 +114,7 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
 }
 
 /// Explains the current state of a rule's load balancing.
-pub(super) fn explanation(rule: &ActiveRule, now: Moment) -> Explanation {
+pub(super) fn explanation(rule: &ActiveRule, now: Moment) -> BalanceExplanation {
     let cells = rule.cells();
     let policy = &rule.policy;
     let candidates: Vec<_> = rule.upstreams.iter().map(|it| it.candidate(&cells)).collect();

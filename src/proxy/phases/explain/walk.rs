@@ -13,13 +13,15 @@ use tradewind_model::rule::passthrough::Carried;
 use tradewind_platform::tls::store::Certificates;
 use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_routing::matching::protection::evidence;
-use tradewind_routing::matching::protection::evidence::Evidence;
+use tradewind_routing::matching::protection::evidence::MatchEvidence;
 use tradewind_routing::matching::rejected::{is_for_host, rejected};
 use tradewind_rules::filters::condition_text;
 
-use super::explanation::{Explanation, Flow, Step, StepResult, TARGETS, Trace, Verdict};
+use super::explanation::{
+    ExplainedStep, Explanation, Flow, RequestVerdict, StepResult, TARGETS, Trace,
+};
 use super::request::{match_input, port_of, url_of};
-use super::routed::{NodeState, Routed};
+use super::routed::{ExplainingNode, RoutedRequest};
 use super::targets::{self, ExplainedTarget};
 use super::{cache, forwarding, protection, response};
 use crate::exchange::url::RequestUrl;
@@ -27,21 +29,25 @@ use crate::phases::acme::is_for_passed_host;
 use crate::phases::{admission, local, purge, redirect, route};
 use crate::routes::active::ActiveRoute;
 use crate::routes::sites::Routes;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 
 /// The maximum number of rules that are listed besides the matching one.
 const MAX_OTHER_RULES: usize = 20;
 
 /// Explains what a node with these rules does with a request. This is slow, because it examines
 /// every rule.
-pub fn explain(routes: &Routes, request: &Request<()>, node: Option<NodeState<'_>>) -> Explanation {
+pub fn explain(
+    routes: &Routes,
+    request: &Request<()>,
+    node: Option<ExplainingNode<'_>>,
+) -> Explanation {
     let (parts, ()) = request.clone().into_parts();
     let mut url = match url_of(&parts) {
         Ok(url) => url,
         Err(why) => {
             // Admission looks at the method first.
-            let step = Step::new("admission", None, why.as_str());
-            let malformed = step.refuses("invalid", Failure::BadRequest(why.as_str()));
+            let step = ExplainedStep::new("admission", None, why.as_str());
+            let malformed = step.refuses("invalid", RequestFailure::BadRequest(why.as_str()));
             return ending_with(*check_method(&parts).err().unwrap_or(malformed), Trace::default());
         }
     };
@@ -67,7 +73,7 @@ pub fn explain(routes: &Routes, request: &Request<()>, node: Option<NodeState<'_
     }
 
     let early = before_routing(routes, &parts, &url, node, is_readiness_check, &mut trace);
-    let mut explanation = routed(routes, &parts, (&url, &asked), node, trace);
+    let mut explanation = explain_routed(routes, &parts, (&url, &asked), node, trace);
     if let Err(verdict) = early {
         // The rule and its targets stay in the result, because a request over HTTPS would use them.
         explanation.trace = Trace { steps: vec![verdict.step.clone()], ..Trace::default() };
@@ -94,7 +100,9 @@ fn handshake(certificates: &Certificates, host: &str, trace: &mut Trace) {
     let host = if host.is_empty() { "clients without a server name" } else { host };
 
     let step = match certificates.choose(name).filter(|identity| identity.suits(name)) {
-        Some(_) => Step::new("tls", None, format!("the node has a certificate for {host}")),
+        Some(_) => {
+            ExplainedStep::new("tls", None, format!("the node has a certificate for {host}"))
+        }
         None => {
             let (text, assumption) = if certificates.are_on_demand() {
                 ("asks the fleet to order one", "the fleet orders a certificate on demand")
@@ -103,7 +111,7 @@ fn handshake(certificates: &Certificates, host: &str, trace: &mut Trace) {
             };
             trace.assume(assumption.to_owned());
             let text = format!("the node has no certificate for {host}, and {text}");
-            Step::new("tls", None, text).with_result(StepResult::Depends)
+            ExplainedStep::new("tls", None, text).with_result(StepResult::Depends)
         }
     };
 
@@ -115,7 +123,7 @@ fn before_routing(
     routes: &Routes,
     parts: &request::Parts,
     url: &RequestUrl<'_>,
-    node: Option<NodeState<'_>>,
+    node: Option<ExplainingNode<'_>>,
     is_readiness_check: bool,
     trace: &mut Trace,
 ) -> Flow {
@@ -123,7 +131,7 @@ fn before_routing(
     if parts.uri.path().starts_with(acme::PATH) {
         let text =
             "the node answers the challenge itself if the fleet orders the host's certificate";
-        trace.steps.push(Step::new("acme", None, text).with_result(StepResult::Depends));
+        trace.steps.push(ExplainedStep::new("acme", None, text).with_result(StepResult::Depends));
         trace.assume("the fleet orders no certificate for this host".to_owned());
     }
 
@@ -145,14 +153,14 @@ fn before_routing(
         && port_of(&parts.extensions).is_none()
         && !is_for_passed_host(routes, url)
     {
-        let step = Step::new("--redirect-https", None, "the node redirects plain HTTP to");
+        let step = ExplainedStep::new("--redirect-https", None, "the node redirects plain HTTP to");
         return Err(step.redirects(&response).with_next("explain the URL with https:// instead"));
     }
 
     // Phase: local::answer_last_hop
     if local::is_last_hop(parts) {
         let text = "the node answers OPTIONS itself, because `max-forwards` is 0";
-        return Err(Step::new("admission", None, text).responds("respond", StatusCode::OK));
+        return Err(ExplainedStep::new("admission", None, text).responds("respond", StatusCode::OK));
     }
 
     Ok(())
@@ -161,30 +169,31 @@ fn before_routing(
 fn answer_purge(routes: &Routes, url: &RequestUrl<'_>, asked: &MatchInput<'_>) -> Flow {
     let Some(route) = purge::rule_for(routes, url, asked) else { return Ok(()) };
 
-    let step = |text: &str| Step::new("cache", Some(&route), text);
+    let step = |text: &str| ExplainedStep::new("cache", Some(&route), text);
     if asked.client.is_some_and(|client| purge::allows(&route, client)) {
         let text = "the client is in `purgeFrom`, so the URL is purged at all nodes";
         return Err(step(text).responds("respond", StatusCode::OK));
     }
 
     let text = "the client's address (`--from`) is not in `purgeFrom`";
-    Err(step(text).refuses("access", Failure::PurgeDenied))
+    Err(step(text).refuses("access", RequestFailure::PurgeDenied))
 }
 
 fn check_method(parts: &request::Parts) -> Flow {
     if admission::is_refused_method(&parts.method) {
         let text = format!("nodes do not serve the method {}", parts.method);
-        return Err(Step::new("admission", None, text).refuses("invalid", Failure::MethodRefused));
+        return Err(ExplainedStep::new("admission", None, text)
+            .refuses("invalid", RequestFailure::MethodRefused));
     }
     Ok(())
 }
 
 /// Finds the rule and the sites, and runs the phases that follow.
-fn routed<'r>(
+fn explain_routed<'r>(
     routes: &'r Routes,
     parts: &'r request::Parts,
     (url, asked): (&'r RequestUrl<'r>, &'r MatchInput<'r>),
-    node: Option<NodeState<'r>>,
+    node: Option<ExplainingNode<'r>>,
     mut trace: Trace,
 ) -> Explanation {
     // Phase: route::find
@@ -208,7 +217,7 @@ fn routed<'r>(
 
     trace.steps.extend(further.routes.iter().map(|route| protection_step(route, asked)));
     let route = matched.route;
-    let request = Routed {
+    let request = RoutedRequest {
         routes,
         node,
         parts,
@@ -226,7 +235,7 @@ fn routed<'r>(
         trace.notes.push(UNKNOWN_CLIENT.to_owned());
     }
 
-    let is_found = verdict.failure != Some(Failure::NoRoute);
+    let is_found = verdict.failure != Some(RequestFailure::NoRoute);
     let ids = |routes: &[&Arc<ActiveRoute>]| routes.iter().map(|route| route.id.clone()).collect();
     Explanation {
         rule: is_found.then(|| route.id.clone()),
@@ -242,7 +251,11 @@ fn routed<'r>(
 }
 
 /// The verdict for a routed request. Adds all steps to the trace, including those of the response.
-fn decide(request: &Routed<'_>, targets: &[ExplainedTarget], trace: &mut Trace) -> Verdict {
+fn decide(
+    request: &RoutedRequest<'_>,
+    targets: &[ExplainedTarget],
+    trace: &mut Trace,
+) -> RequestVerdict {
     let verdict = match before_target(request, trace) {
         Ok(()) => forwarding::choose_target(request, targets),
         Err(verdict) => verdict,
@@ -257,7 +270,7 @@ fn decide(request: &Routed<'_>, targets: &[ExplainedTarget], trace: &mut Trace) 
     *verdict
 }
 
-fn before_target(request: &Routed<'_>, trace: &mut Trace) -> Flow {
+fn before_target(request: &RoutedRequest<'_>, trace: &mut Trace) -> Flow {
     // Phase: passthrough::check
     protection::check_passthrough(request, trace)?;
 
@@ -295,7 +308,7 @@ fn before_target(request: &Routed<'_>, trace: &mut Trace) -> Flow {
     forwarding::prepare_attempts(request, trace)
 }
 
-fn match_step(route: &ActiveRoute, alternative: usize) -> Step {
+fn match_step(route: &ActiveRoute, alternative: usize) -> ExplainedStep {
     let mut text = match route.payload.version {
         Some(version) => format!("version {} takes the request", version.get()),
         None => "takes the request".to_owned(),
@@ -304,14 +317,14 @@ fn match_step(route: &ActiveRoute, alternative: usize) -> Step {
         text.push_str(&format!(", because it matches `match.any[{alternative}]`"));
     }
 
-    Step::new("match", Some(route), text)
+    ExplainedStep::new("match", Some(route), text)
 }
 
 /// Explains why the protecting filters of another rule or site also apply to the request.
-fn protection_step(route: &ActiveRoute, asked: &MatchInput<'_>) -> Step {
+fn protection_step(route: &ActiveRoute, asked: &MatchInput<'_>) -> ExplainedStep {
     let why = if route.is_site() {
         ", although an older site has the same host pattern".to_owned()
-    } else if let Evidence::Met { reading, .. } =
+    } else if let MatchEvidence::Met { reading, .. } =
         evidence::possibly(&route.rule.alternatives, asked)
     {
         condition_text::read_as(reading.as_deref())
@@ -319,21 +332,23 @@ fn protection_step(route: &ActiveRoute, asked: &MatchInput<'_>) -> Step {
         String::new()
     };
 
-    Step::new("match", Some(route), format!("its protection applies, too{why}"))
+    ExplainedStep::new("match", Some(route), format!("its protection applies, too{why}"))
 }
 
-fn no_rule() -> Box<Verdict> {
-    Step::new("match", None, "no rule matches this request").refuses("none", Failure::NoRoute)
+fn no_rule() -> Box<RequestVerdict> {
+    ExplainedStep::new("match", None, "no rule matches this request")
+        .refuses("none", RequestFailure::NoRoute)
 }
 
 fn of_rejected(rule: RuleId, trace: Trace) -> Explanation {
     let text = format!("`{rule}` would protect the request, but this node rejects it");
-    let verdict = Step::new("match", None, text).refuses("rejected", Failure::ProtectionRejected);
+    let verdict = ExplainedStep::new("match", None, text)
+        .refuses("rejected", RequestFailure::ProtectionRejected);
     Explanation { rule: Some(rule), ..ending_with(*verdict.with_next("tradewind check"), trace) }
 }
 
 /// Builds the explanation of a request that ends without a rule.
-fn ending_with(verdict: Verdict, mut trace: Trace) -> Explanation {
+fn ending_with(verdict: RequestVerdict, mut trace: Trace) -> Explanation {
     trace.steps.push(verdict.step.clone());
     Explanation {
         rule: None,
@@ -348,7 +363,7 @@ fn ending_with(verdict: Verdict, mut trace: Trace) -> Explanation {
     }
 }
 
-fn depends_on_unknown_client(request: &Routed<'_>) -> bool {
+fn depends_on_unknown_client(request: &RoutedRequest<'_>) -> bool {
     if request.asked.client.is_some() {
         return false;
     }

@@ -15,17 +15,17 @@ use tradewind_model::rule::rate_limit::{BucketId, BucketLevel, RateLimit, Usage}
 use tradewind_routing::rate_limit::Bucket;
 
 #[derive(Debug)]
-pub(super) struct Buckets(Box<[Mutex<Shard>]>);
+pub(super) struct Buckets(Box<[Mutex<BucketShard>]>);
 
 /// The shards of some buckets, locked together.
 pub(super) struct LockedBuckets<'b> {
     /// One bit for each locked shard.
     mask: u64,
-    shards: Vec<MutexGuard<'b, Shard>>,
+    shards: Vec<MutexGuard<'b, BucketShard>>,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Shard {
+pub(super) struct BucketShard {
     buckets: HashMap<BucketId, Entry>,
     /// Buckets of shared limits that were used since the last report.
     used: Vec<BucketId>,
@@ -35,7 +35,7 @@ pub(super) struct Shard {
 struct Entry {
     bucket: Bucket,
     limit: RateLimit,
-    /// Whether the bucket is listed in `Shard::used`.
+    /// Whether the bucket is listed in `BucketShard::used`.
     is_listed: bool,
 }
 
@@ -47,7 +47,7 @@ impl Default for Buckets {
 
 impl Buckets {
     /// Locks the shard of one bucket.
-    pub(super) fn shard(&self, id: BucketId) -> MutexGuard<'_, Shard> {
+    pub(super) fn shard(&self, id: BucketId) -> MutexGuard<'_, BucketShard> {
         lock(&self.0[shard_index(id)])
     }
 
@@ -103,13 +103,13 @@ impl Buckets {
 
 impl LockedBuckets<'_> {
     /// The shard of a bucket whose id was passed to `Buckets::lock`.
-    pub(super) fn shard(&mut self, id: BucketId) -> &mut Shard {
+    pub(super) fn shard(&mut self, id: BucketId) -> &mut BucketShard {
         let below = self.mask & ((1 << shard_index(id)) - 1);
         &mut self.shards[below.count_ones() as usize]
     }
 }
 
-impl Shard {
+impl BucketShard {
     pub(super) fn get(&self, id: BucketId) -> Option<&Bucket> {
         self.buckets.get(&id).map(|entry| &entry.bucket)
     }
@@ -184,7 +184,7 @@ fn shard_index(id: BucketId) -> usize {
     usize::from(id.0[0]) % SHARDS
 }
 
-fn lock(shard: &Mutex<Shard>) -> MutexGuard<'_, Shard> {
+fn lock(shard: &Mutex<BucketShard>) -> MutexGuard<'_, BucketShard> {
     shard.locked()
 }
 

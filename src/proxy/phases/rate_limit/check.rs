@@ -8,11 +8,11 @@ use tradewind_model::rule::rate_limit::RateLimit;
 use super::limiter::RateLimiter;
 use crate::exchange::Exchange;
 use crate::phases::refusal;
-use crate::transport::failure::{Failure, Quota};
+use crate::transport::failure::{Quota, RequestFailure};
 
 /// Charges a request to the rate limits of its rule. If any limit is reached, the request fails and
 /// is charged to none.
-pub(crate) fn count(limiter: &RateLimiter, exchange: &Exchange) -> Result<(), Failure> {
+pub(crate) fn count(limiter: &RateLimiter, exchange: &Exchange) -> Result<(), RequestFailure> {
     let Some(filters) = exchange.filters() else { return Ok(()) };
     if filters.limits.is_empty() {
         return Ok(());
@@ -35,7 +35,7 @@ pub(crate) fn count(limiter: &RateLimiter, exchange: &Exchange) -> Result<(), Fa
 
     admitted.map_err(|(refusing, wait)| {
         refusal::record_rate_limit(exchange, &refusing.rule);
-        Failure::Limited(quota(refusing.limit, wait))
+        RequestFailure::Limited(quota(refusing.limit, wait))
     })
 }
 

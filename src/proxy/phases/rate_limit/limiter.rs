@@ -17,13 +17,13 @@ use tradewind_platform::telemetry::clock::Clock;
 use tradewind_routing::rate_limit::Bucket;
 use tradewind_rules::filters::{ActiveLimit, ClientBuckets, LimitClient};
 
-use super::buckets::{Buckets, LockedBuckets, Shard};
-use super::refusals::Refusals;
+use super::buckets::{BucketShard, Buckets, LockedBuckets};
+use super::refusals::LimitRefusals;
 
 #[derive(Debug, Default)]
 pub struct RateLimiter {
     buckets: Buckets,
-    refusals: Mutex<Refusals>,
+    refusals: Mutex<LimitRefusals>,
     /// Notified when a shared limit has new usage to report.
     pub used: Notify,
     /// The number of admitted requests that did not fit into a usage report.
@@ -31,7 +31,7 @@ pub struct RateLimiter {
 }
 
 /// The check of one request against one rate limit.
-struct Charge<'l> {
+struct LimitCharge<'l> {
     limit: &'l ActiveLimit,
     client: LimitClient,
     buckets: ClientBuckets,
@@ -57,7 +57,7 @@ impl RateLimiter {
         let now = clock.now();
         let mut charges = limits.map(|(limit, client)| {
             let inherited = self.inherited(limit, &client, clock, now);
-            Charge { limit, buckets: limit.buckets(&client), client, inherited, wait: None }
+            LimitCharge { limit, buckets: limit.buckets(&client), client, inherited, wait: None }
         });
 
         let Some(first) = charges.next() else { return Ok(()) };
@@ -72,7 +72,7 @@ impl RateLimiter {
     /// Admits a request with a single bucket. This common case needs only one lock and one lookup.
     fn admit_by_one<'l>(
         &self,
-        charge: &Charge<'l>,
+        charge: &LimitCharge<'l>,
         now: Moment,
     ) -> Result<(), (&'l ActiveLimit, Duration)> {
         let limit = charge.limit;
@@ -88,7 +88,7 @@ impl RateLimiter {
     /// Admits a request that has several buckets, which are locked together.
     fn admit_by_all<'l>(
         &self,
-        mut charges: Vec<Charge<'l>>,
+        mut charges: Vec<LimitCharge<'l>>,
         now: Moment,
     ) -> Result<(), (&'l ActiveLimit, Duration)> {
         let mut locked = self.buckets.lock(charges.iter().flat_map(|it| all_ids(it.buckets)));
@@ -124,7 +124,7 @@ impl RateLimiter {
         refusal.map_or(Ok(()), Err)
     }
 
-    fn count_refusal(&self, charge: &Charge<'_>) {
+    fn count_refusal(&self, charge: &LimitCharge<'_>) {
         let client = charge.limit.reported(&charge.client);
         self.refusals().count(charge.limit, client);
     }
@@ -200,7 +200,7 @@ impl RateLimiter {
         self.refusals().write_metrics(out);
     }
 
-    fn commit(&self, charge: &Charge<'_>, locked: &mut LockedBuckets<'_>, now: Moment) {
+    fn commit(&self, charge: &LimitCharge<'_>, locked: &mut LockedBuckets<'_>, now: Moment) {
         let deciding = deciding_id(charge.buckets, locked);
         let own = charge.buckets.own;
 
@@ -214,9 +214,9 @@ impl RateLimiter {
     /// listed for the next report.
     fn bucket<'b>(
         &self,
-        charge: &Charge<'_>,
+        charge: &LimitCharge<'_>,
         id: BucketId,
-        shard: &'b mut Shard,
+        shard: &'b mut BucketShard,
         now: Moment,
     ) -> &'b mut Bucket {
         let ActiveLimit { limit, is_shared, .. } = *charge.limit;
@@ -264,7 +264,7 @@ impl RateLimiter {
         carried.max_by_key(|(edited_at, used)| *edited_at + *used)
     }
 
-    fn refusals(&self) -> MutexGuard<'_, Refusals> {
+    fn refusals(&self) -> MutexGuard<'_, LimitRefusals> {
         self.refusals.locked()
     }
 }

@@ -8,7 +8,7 @@ use tradewind_platform::telemetry::metric_text;
 use tradewind_rules::filters::ActiveLimit;
 
 #[derive(Debug, Default)]
-pub(super) struct Refusals {
+pub(super) struct LimitRefusals {
     /// The most frequently refused clients since the last traffic summary.
     clients: Vec<RefusedClient>,
     /// The total refusals by rule and by whether the limit is a dry run. Rules beyond `SERIES_MAX`
@@ -16,7 +16,7 @@ pub(super) struct Refusals {
     rules: BTreeMap<(Option<RuleId>, bool), u64>,
 }
 
-impl Refusals {
+impl LimitRefusals {
     /// Counts a refused request. `client` is the client's name as reports show it.
     pub(super) fn count(&mut self, limit: &ActiveLimit, client: String) {
         let mut series = (Some(limit.rule.clone()), limit.is_dry_run);

@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
-use tradewind_routing::path_health::{Evidence, Path, Subject};
+use tradewind_routing::path_health::{AffectedRequests, ForwardingPath, PathFailure};
 
-use super::Check;
+use super::TargetCheck;
 use crate::upstream::path_changes::PathToTarget;
 use crate::upstream::relays::Relay;
 
@@ -33,7 +33,7 @@ pub(super) struct RelayConsensus {
     agreed: Moment,
 }
 
-impl Check {
+impl TargetCheck {
     /// Whether the check fails at this relay.
     pub(crate) fn fails_at(&self, relay: &Relay, now: Moment) -> bool {
         self.path_over(relay).is_avoided(now)
@@ -42,8 +42,8 @@ impl Check {
     /// The addresses of the relays at which the check fails.
     pub(crate) fn failing_relays(&self, now: Moment) -> Vec<SocketAddr> {
         let mut addresses = Vec::new();
-        for path in self.endpoint.learned.paths.avoided(Subject::Check(self.number), now) {
-            if let Path::Relay(address) | Path::Detour(address, _) = path {
+        for path in self.endpoint.learned.paths.avoided(AffectedRequests::Check(self.number), now) {
+            if let ForwardingPath::Relay(address) | ForwardingPath::Detour(address, _) = path {
                 addresses.push(address);
             }
         }
@@ -53,7 +53,7 @@ impl Check {
     /// Records that a relay has refused a request because the check fails there. The verdict is
     /// valid until the relay's next probe.
     pub(crate) fn refused_by(&self, relay: &Relay, now: Moment) {
-        self.path_over(relay).failed(Evidence::CheckFails(self.refusal_ttl()), now);
+        self.path_over(relay).failed(PathFailure::CheckFails(self.refusal_ttl()), now);
     }
 
     /// Marks the target as down, because no relay is left at which the check might pass.
@@ -85,7 +85,7 @@ impl Check {
                 continue;
             }
 
-            path.failed(Evidence::CheckFails(VERDICT_TTL), now);
+            path.failed(PathFailure::CheckFails(VERDICT_TTL), now);
             if is_lasting {
                 path.log_failure(
                     "the health check fails at this relay, and passes at another",
@@ -147,7 +147,7 @@ impl Check {
         PathToTarget {
             target: &self.endpoint,
             via: Some(relay),
-            subject: Subject::Check(self.number),
+            subject: AffectedRequests::Check(self.number),
         }
     }
 }

@@ -8,17 +8,17 @@ use crate::routes::probe_failure::ProbeFailure;
 
 /// The failed probes since a target was last healthy.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Downtime {
+pub(super) struct CheckDowntime {
     since: Moment,
     first: ProbeFailure,
     pub(super) last: ProbeFailure,
 }
 
-impl Downtime {
+impl CheckDowntime {
     /// Adds a failed probe.
-    pub(super) fn record(downtime: &mut Option<Downtime>, failure: ProbeFailure, now: Moment) {
+    pub(super) fn record(downtime: &mut Option<CheckDowntime>, failure: ProbeFailure, now: Moment) {
         let downtime =
-            downtime.get_or_insert(Downtime { since: now, first: failure, last: failure });
+            downtime.get_or_insert(CheckDowntime { since: now, first: failure, last: failure });
         downtime.last = failure;
     }
 
@@ -37,12 +37,12 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::transport::failure::Failure;
+    use crate::transport::failure::RequestFailure;
 
     #[test]
     fn a_503_announces_a_restart_for_ten_minutes_and_a_crash_announces_nothing() {
         let leaving = ProbeFailure::Status(StatusCode::SERVICE_UNAVAILABLE);
-        let refused = ProbeFailure::from(Failure::ConnectRefused);
+        let refused = ProbeFailure::from(RequestFailure::ConnectRefused);
         for (failures, is_planned) in [
             (&[leaving, refused][..], true),
             (&[refused, leaving], true),
@@ -51,7 +51,7 @@ mod tests {
             (&[ProbeFailure::Status(StatusCode::INTERNAL_SERVER_ERROR)], false),
         ] {
             let mut downtime = None;
-            failures.iter().for_each(|it| Downtime::record(&mut downtime, *it, Moment::START));
+            failures.iter().for_each(|it| CheckDowntime::record(&mut downtime, *it, Moment::START));
             let after = |seconds| {
                 downtime.unwrap().is_planned(Moment::START + Duration::from_secs(seconds))
             };

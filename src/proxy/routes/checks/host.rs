@@ -11,7 +11,7 @@ use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_routing::readiness::Usability;
 
-use super::{Check, Downtime, Results};
+use super::{CheckDowntime, ProbeResults, TargetCheck};
 use crate::routes::probe_failure::ProbeFailure;
 
 /// The state of a health check for one of its hosts.
@@ -21,9 +21,9 @@ pub(crate) struct HostCheck {
     /// every node that checks the target with the same settings.
     pub(crate) id: u64,
     pub(crate) host: Option<String>,
-    pub(crate) check: Arc<Check>,
+    pub(crate) check: Arc<TargetCheck>,
     /// The results for this host alone. They exclude failures that all hosts of the check share.
-    pub(super) own_results: Results,
+    pub(super) own_results: ProbeResults,
     pub(super) last_probe: Mutex<LastProbe>,
 }
 
@@ -33,7 +33,7 @@ pub(super) struct LastProbe {
     /// The round of the probe, counted from 1. It is 0 before the first probe.
     pub(super) round: u64,
     pub(super) has_passed: bool,
-    pub(super) downtime: Option<Downtime>,
+    pub(super) downtime: Option<CheckDowntime>,
 }
 
 impl HostCheck {
@@ -80,7 +80,7 @@ impl HostCheck {
         of_host.or(*self.check.downtime.locked()).is_some_and(|it| it.is_planned(now))
     }
 
-    /// Like `Check::usability`, for this host.
+    /// Like `TargetCheck::usability`, for this host.
     pub(crate) fn usability(&self, region: &str, now: Moment) -> Usability {
         if self.is_down() { Usability::Down } else { self.check.usability(region, now) }
     }
@@ -99,9 +99,9 @@ impl HostCheck {
 }
 
 impl Deref for HostCheck {
-    type Target = Check;
+    type Target = TargetCheck;
 
-    fn deref(&self) -> &Check {
+    fn deref(&self) -> &TargetCheck {
         &self.check
     }
 }

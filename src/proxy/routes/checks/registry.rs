@@ -23,15 +23,15 @@ use tradewind_model::rule::target_trust::TargetTrust;
 use tradewind_model::rule::{ActiveHealth, Filter, HostPattern, NAME_OF_HOST, Probe, Rule};
 use tradewind_routing::balance::{TargetCell, hash};
 
-use super::{Check, HostCheck, Pending, Results};
+use super::{HostCheck, PendingChecks, ProbeResults, TargetCheck};
 use crate::upstream::endpoint::{Endpoint, TargetKey};
 
 /// The checks of all active rules.
 #[derive(Debug, Default)]
 pub(crate) struct Checks {
-    all: BTreeMap<Key, Weak<Check>>,
+    all: BTreeMap<CheckKey, Weak<TargetCheck>>,
     /// Checks that the prober has not taken yet.
-    new: Vec<Weak<Check>>,
+    new: Vec<Weak<TargetCheck>>,
     /// Notified of each new check.
     added: Arc<Notify>,
     sweep_at: usize,
@@ -39,7 +39,7 @@ pub(crate) struct Checks {
 
 /// How a rule checks a target.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Settings {
+pub(crate) struct CheckSettings {
     /// The probe settings, with `host` set to the `Host` that probes send.
     health: ActiveHealth,
     options: CheckOptions,
@@ -51,15 +51,15 @@ pub(crate) struct Settings {
 /// Identifies a check that rules can share. Similar checks, which have the same `question`, sort
 /// next to each other.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Key {
+struct CheckKey {
     question: (TargetKey, Probe, CheckOptions),
     timeout: Duration,
     interval: Duration,
-    hosts: Hosts,
+    hosts: CheckedHosts,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Hosts {
+enum CheckedHosts {
     Further,
     Only(Option<String>),
 }
@@ -90,20 +90,21 @@ impl Checks {
     fn find_or_start(
         &mut self,
         endpoint: &Endpoint,
-        settings: &Settings,
+        settings: &CheckSettings,
         is_here: bool,
     ) -> Arc<HostCheck> {
         let ActiveHealth { probe, interval, timeout, host } = settings.health.clone();
         let question = (endpoint.key(), probe, settings.options.clone());
-        let mut key = Key { question, timeout, interval, hosts: Hosts::Only(host.clone()) };
+        let mut key =
+            CheckKey { question, timeout, interval, hosts: CheckedHosts::Only(host.clone()) };
         // Only hosts that this node probes share a check. Relays may judge each host separately,
         // and their reports cost no probes here.
         if is_here
             && !settings.is_host_given
             && self.get(&key).is_none()
-            && self.is_further(&key, &host)
+            && self.uses_shared_check(&key, &host)
         {
-            key.hosts = Hosts::Further;
+            key.hosts = CheckedHosts::Further;
         }
 
         let own_results = self.initial_host_results(&key, &host);
@@ -125,17 +126,17 @@ impl Checks {
         })
     }
 
-    fn get(&self, key: &Key) -> Option<Arc<Check>> {
+    fn get(&self, key: &CheckKey) -> Option<Arc<TargetCheck>> {
         self.all.get(key)?.upgrade()
     }
 
     /// The checks with the same target, probe and options as `key`.
-    fn similar(&self, key: &Key) -> impl Iterator<Item = (&Key, Arc<Check>)> {
-        let least = Key {
+    fn similar(&self, key: &CheckKey) -> impl Iterator<Item = (&CheckKey, Arc<TargetCheck>)> {
+        let least = CheckKey {
             question: key.question.clone(),
             timeout: Duration::ZERO,
             interval: Duration::ZERO,
-            hosts: Hosts::Further,
+            hosts: CheckedHosts::Further,
         };
         let similar =
             self.all.range(least..).take_while(|(other, _)| other.question == key.question);
@@ -143,7 +144,7 @@ impl Checks {
     }
 
     /// Whether the same check fails at all other replicas of the target's name.
-    fn is_name_down(&self, key: &Key) -> bool {
+    fn is_name_down(&self, key: &CheckKey) -> bool {
         let at = |ip: Option<IpAddr>| {
             let mut key = key.clone();
             let ((.., replica), ..) = &mut key.question;
@@ -160,11 +161,12 @@ impl Checks {
 
     /// Whether a host belongs to the shared check: either it already uses that check, or all
     /// separate checks are taken.
-    fn is_further(&self, key: &Key, host: &Option<String>) -> bool {
+    fn uses_shared_check(&self, key: &CheckKey, host: &Option<String>) -> bool {
         let mut separate = 0;
-        let is_alike = |other: &Key| (other.timeout, other.interval) == (key.timeout, key.interval);
+        let is_alike =
+            |other: &CheckKey| (other.timeout, other.interval) == (key.timeout, key.interval);
         self.similar(key).filter(|(other, _)| is_alike(other)).any(|(other, check)| {
-            if other.hosts == Hosts::Further {
+            if other.hosts == CheckedHosts::Further {
                 return check.hosts.locked().get(host).is_some_and(|it| it.strong_count() > 0);
             }
             separate += usize::from(!check.is_host_given);
@@ -172,8 +174,13 @@ impl Checks {
         })
     }
 
-    fn start(&mut self, key: Key, endpoint: &Endpoint, settings: &Settings) -> Arc<Check> {
-        let check = Arc::new(Check {
+    fn start(
+        &mut self,
+        key: CheckKey,
+        endpoint: &Endpoint,
+        settings: &CheckSettings,
+    ) -> Arc<TargetCheck> {
+        let check = Arc::new(TargetCheck {
             endpoint: endpoint.clone(),
             health: ActiveHealth { host: None, ..settings.health.clone() },
             options: settings.options.clone(),
@@ -206,40 +213,40 @@ impl Checks {
     /// If the timeouts differ, the results may differ too, so the first new result takes effect at
     /// once. A check for another host can only show that the target has started, because that host
     /// may fail for its own reasons.
-    fn initial_results(&self, key: &Key) -> Results {
+    fn initial_results(&self, key: &CheckKey) -> ProbeResults {
         let same_host = self.similar(key).filter(|(other, _)| other.hosts == key.hosts);
         let difference =
-            |other: &Key| (other.timeout != key.timeout, other.interval != key.interval);
+            |other: &CheckKey| (other.timeout != key.timeout, other.interval != key.interval);
         let Some((other, check)) = same_host.min_by_key(|(other, _)| difference(other)) else {
             if self.is_name_down(key) {
-                return Results { down: true.into(), ..Results::default() };
+                return ProbeResults { down: true.into(), ..ProbeResults::default() };
             }
             let has_passed = self.similar(key).any(|(_, check)| check.has_passed());
-            return Results { unchecked: (!has_passed).into(), ..Results::default() };
+            return ProbeResults { unchecked: (!has_passed).into(), ..ProbeResults::default() };
         };
 
         let streak =
             if other.timeout == key.timeout { check.results.streak.load(Relaxed) } else { 0 };
         let down = check.is_down().into();
         let unchecked = check.is_unchecked().into();
-        Results { down, unchecked, streak: streak.into(), ..Results::default() }
+        ProbeResults { down, unchecked, streak: streak.into(), ..ProbeResults::default() }
     }
 
     /// The initial results of a host. If the host alone is down in a similar shared check, it stays
     /// down until its first result.
-    fn initial_host_results(&self, key: &Key, host: &Option<String>) -> Results {
-        let is_down = key.hosts == Hosts::Further
+    fn initial_host_results(&self, key: &CheckKey, host: &Option<String>) -> ProbeResults {
+        let is_down = key.hosts == CheckedHosts::Further
             && self.similar(key).any(|(_, check)| {
                 let known = check.hosts.locked().get(host).and_then(Weak::upgrade);
                 known.is_some_and(|it| it.own_results.down.load(Relaxed))
             });
-        Results { down: is_down.into(), ..Results::default() }
+        ProbeResults { down: is_down.into(), ..ProbeResults::default() }
     }
 
     /// The checks without a result.
-    pub(crate) fn pending(&self) -> Pending {
+    pub(crate) fn pending(&self) -> PendingChecks {
         let alive = self.all.values().filter_map(Weak::upgrade);
-        Pending(alive.filter(|check| check.results.streak.load(Acquire) == 0).collect())
+        PendingChecks(alive.filter(|check| check.results.streak.load(Acquire) == 0).collect())
     }
 
     /// The signal that is notified of each new check.
@@ -248,7 +255,7 @@ impl Checks {
     }
 
     /// Removes and returns the new checks, which the caller probes from now on.
-    pub(crate) fn take_new(&mut self) -> Vec<Weak<Check>> {
+    pub(crate) fn take_new(&mut self) -> Vec<Weak<TargetCheck>> {
         std::mem::take(&mut self.new)
     }
 
@@ -273,7 +280,7 @@ impl Checks {
 }
 
 /// The id of a check. Nodes of different releases have to compute the same one.
-fn check_id(endpoint: &Endpoint, Settings { health, options, .. }: &Settings) -> u64 {
+fn check_id(endpoint: &Endpoint, CheckSettings { health, options, .. }: &CheckSettings) -> u64 {
     let (kind, subject) = match &health.probe {
         Probe::Http(path) => ("http", path.as_str()),
         Probe::Grpc(service) => ("grpc", service.as_str()),
@@ -310,7 +317,11 @@ fn check_id(endpoint: &Endpoint, Settings { health, options, .. }: &Settings) ->
 }
 
 /// How a rule checks a target with this priority and this TLS server name.
-pub(crate) fn settings(rule: &Rule, priority: u8, server_name: Option<&str>) -> Option<Settings> {
+pub(crate) fn settings(
+    rule: &Rule,
+    priority: u8,
+    server_name: Option<&str>,
+) -> Option<CheckSettings> {
     let extensions = RuleExtensions::of(rule);
     let active = rule.health.active.as_ref()?;
     let (health, mut options) = match extensions.standby_check.as_deref() {
@@ -326,7 +337,7 @@ pub(crate) fn settings(rule: &Rule, priority: u8, server_name: Option<&str>) -> 
     options.announces =
         options.port.is_none() && Passthrough::of(rule).is_some_and(|it| it.proxy_protocol);
 
-    Some(Settings {
+    Some(CheckSettings {
         health: ActiveHealth { host, ..health.clone() },
         options,
         is_host_given: health.host.is_some(),

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use tradewind_model::lock::Locked;
 use tradewind_platform::telemetry::clock::Clock;
 
-use super::{Check, Downtime, HostCheck};
+use super::{CheckDowntime, HostCheck, TargetCheck};
 use crate::routes::probe_failure::ProbeFailure;
 
 /// How many hosts have to fail in one round before the failure applies to all hosts.
@@ -23,20 +23,20 @@ pub(crate) type Probed = Option<Result<(), ProbeFailure>>;
 
 /// One interval of a check.
 #[derive(Clone)]
-pub(crate) struct Round {
-    pub(crate) check: Arc<Check>,
+pub(crate) struct ProbeRound {
+    pub(crate) check: Arc<TargetCheck>,
     /// The number of the round, counted from 1.
     pub(crate) number: u64,
     pub(crate) clock: Clock,
 }
 
-impl Round {
+impl ProbeRound {
     /// Probes the target for the host whose turn it is.
     pub(crate) async fn run_shared(&self, probe: impl AsyncFn(&HostCheck) -> Probed) {
         let hosts = self.shared_hosts();
         let mut failure = None;
         for (at, host) in hosts.iter().enumerate() {
-            let Some(result) = self.ask(host, &probe).await else { return };
+            let Some(result) = self.probe_host(host, &probe).await else { return };
             failure = result.err();
             if failure.is_none() {
                 for failed in &hosts[..at] {
@@ -48,7 +48,7 @@ impl Round {
         }
 
         if let Some(failure) = failure {
-            Downtime::record(&mut self.check.downtime.locked(), failure, self.clock.now());
+            CheckDowntime::record(&mut self.check.downtime.locked(), failure, self.clock.now());
             self.record_for_all(false);
         }
     }
@@ -69,7 +69,7 @@ impl Round {
         host: &HostCheck,
         probe: impl AsyncFn(&HostCheck) -> Probed,
     ) {
-        if let Some(result) = self.ask(host, &probe).await {
+        if let Some(result) = self.probe_host(host, &probe).await {
             self.record_for_host(host, result.is_ok());
         }
     }
@@ -90,7 +90,11 @@ impl Round {
         hosts
     }
 
-    async fn ask(&self, host: &HostCheck, probe: &impl AsyncFn(&HostCheck) -> Probed) -> Probed {
+    async fn probe_host(
+        &self,
+        host: &HostCheck,
+        probe: &impl AsyncFn(&HostCheck) -> Probed,
+    ) -> Probed {
         let result = probe(host).await?;
 
         let mut last = host.last_probe.locked();
@@ -100,7 +104,7 @@ impl Round {
             last.downtime = None;
         }
         if let Err(failure) = result {
-            Downtime::record(&mut last.downtime, failure, self.clock.now());
+            CheckDowntime::record(&mut last.downtime, failure, self.clock.now());
         }
 
         Some(result)

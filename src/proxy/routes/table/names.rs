@@ -15,22 +15,22 @@ use tradewind_model::rule::{Balance, Rule, TargetAddress};
 use tradewind_routing::pools::PoolUsers;
 
 use super::RoutesState;
-use crate::routes::active::{ActiveRoute, ResolvedName, TargetState};
+use crate::routes::active::{ActiveRoute, KnownTarget, ResolvedName};
 use crate::upstream::endpoint::TargetKey;
-use crate::upstream::names::{Name, NameChanges, NameKey};
+use crate::upstream::names::{NameChanges, NameKey, TargetName};
 
 /// The host names of a node's targets, and the rules that use them.
 #[derive(Default)]
 pub(super) struct NameState {
-    all: BTreeMap<NameKey, Weak<Name>>,
-    watched: BTreeMap<NameKey, Weak<Name>>,
+    all: BTreeMap<NameKey, Weak<TargetName>>,
+    watched: BTreeMap<NameKey, Weak<TargetName>>,
     changes: Arc<NameChanges>,
     active: PoolUsers<(), NameKey>,
     /// The versions that a relay serves only to other nodes.
     relayed: PoolUsers<(Option<Version>, Vec<Rule>), NameKey>,
     /// The replicas that have disappeared from DNS, and when. Their state is kept, because some
     /// resolvers return only a subset of the addresses each time.
-    departed: BTreeMap<TargetKey, (Arc<TargetState>, Instant)>,
+    departed: BTreeMap<TargetKey, (Arc<KnownTarget>, Instant)>,
 }
 
 impl NameState {
@@ -45,9 +45,9 @@ impl NameState {
             return None;
         }
 
-        let key = Name::key_of(address);
+        let key = TargetName::key_of(address);
         let known = self.all.entry(key.clone()).or_default();
-        let name = known.upgrade().unwrap_or_else(|| Name::new(key, self.changes.clone()));
+        let name = known.upgrade().unwrap_or_else(|| TargetName::new(key, self.changes.clone()));
         *known = Arc::downgrade(&name);
         let replicas = name.replicas();
         Some((name, replicas))
@@ -109,7 +109,7 @@ impl RoutesState {
     }
 
     /// The names that are resolved whether or not they have requests.
-    pub(crate) fn watched_names(&mut self) -> Vec<Arc<Name>> {
+    pub(crate) fn watched_names(&mut self) -> Vec<Arc<TargetName>> {
         self.names.watched.retain(|_, name| name.strong_count() > 0);
         self.names.watched.values().filter_map(Weak::upgrade).collect()
     }
@@ -117,7 +117,7 @@ impl RoutesState {
     /// Rebuilds and publishes the routes whose DNS names have changed replicas.
     pub(crate) fn follow_names(&mut self, now: Instant) {
         let names = &mut self.names;
-        names.departed.retain(|_, (_, since)| now.duration_since(*since) < KEPT);
+        names.departed.retain(|_, (_, since)| now.duration_since(*since) < DEPARTED_RETENTION);
 
         let changed = names.changes.take();
         let active: BTreeSet<_> =
@@ -152,4 +152,4 @@ impl RoutesState {
 
 /// For how long the measurements of a replica are kept after its name has lost it. Some resolvers
 /// return a changing subset of the addresses, so the replica may come back.
-const KEPT: Duration = Duration::from_secs(180);
+const DEPARTED_RETENTION: Duration = Duration::from_secs(180);

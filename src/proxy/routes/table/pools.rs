@@ -180,7 +180,7 @@ impl RoutesState {
 
         let route = Arc::new(held.with_targets_of(rule, payload));
         self.table.insert(route.clone());
-        self.announce(&route);
+        self.update_indexes(&route);
     }
 }
 

@@ -5,21 +5,21 @@ use std::collections::BTreeSet;
 
 use tradewind_model::rule::{Target, TargetAddress};
 use tradewind_routing::balance::levels::Level;
-use tradewind_routing::balance::pick::Scope;
+use tradewind_routing::balance::pick::LastResortScope;
 
 use crate::routes::active::{ActiveRoute, RouteTargets, Unchecked};
 
 /// The names, the pools and the first level that were in service in a rule's previous route.
 #[derive(Default)]
-pub(super) struct Predecessors<'r> {
+pub(super) struct PreviousTargets<'r> {
     names: BTreeSet<&'r TargetAddress>,
     pools: BTreeSet<Option<&'r str>>,
     first_level: Option<Level>,
 }
 
-impl<'r> Predecessors<'r> {
-    pub(super) fn of(route: &'r ActiveRoute) -> Predecessors<'r> {
-        let mut found = Predecessors::default();
+impl<'r> PreviousTargets<'r> {
+    pub(super) fn of(route: &'r ActiveRoute) -> PreviousTargets<'r> {
+        let mut found = PreviousTargets::default();
         let upstreams = &route.payload.upstreams;
         let cells = route.payload.cells();
 
@@ -34,10 +34,10 @@ impl<'r> Predecessors<'r> {
             found.first_level = found.first_level.into_iter().chain([level]).min();
 
             let target = route.target(index);
-            if candidate.last_resort < Some(Scope::Set) {
+            if candidate.last_resort < Some(LastResortScope::Set) {
                 found.names.insert(&target.address);
             }
-            if candidate.last_resort < Some(Scope::Priority) && target.is_from_pool() {
+            if candidate.last_resort < Some(LastResortScope::Priority) && target.is_from_pool() {
                 found.pools.insert(target.group.as_deref());
             }
         }
@@ -50,13 +50,13 @@ impl<'r> Predecessors<'r> {
     /// later level, they stay there.
     pub(super) fn unchecked(&self, target: &Target, level: Level) -> Unchecked {
         if self.names.contains(&target.address) {
-            Unchecked::LastResort(Scope::Name)
+            Unchecked::LastResort(LastResortScope::Name)
         } else if self.first_level.is_some_and(|first| !first.leaving && level < first) {
             Unchecked::Unused
         } else if self.pools.contains(&target.group.as_deref()) {
-            Unchecked::LastResort(Scope::Set)
+            Unchecked::LastResort(LastResortScope::Set)
         } else {
-            Unchecked::LastResort(Scope::Priority)
+            Unchecked::LastResort(LastResortScope::Priority)
         }
     }
 }

@@ -14,7 +14,7 @@ use tradewind_routing::balance::pick::Candidate;
 use tradewind_routing::balance::prior::Prior;
 
 use super::RoutesState;
-use crate::routes::active::{ActiveRoute, ActiveRule, TargetState, Upstream};
+use crate::routes::active::{ActiveRoute, ActiveRule, KnownTarget, Upstream};
 use crate::routes::unmeasured::Unmeasured;
 use crate::routes::whole_targets::WholeTargets;
 
@@ -23,7 +23,7 @@ impl RoutesState {
     /// names or replicas, the one with the most samples is reported.
     pub fn latency_rows(&self, now: Moment) -> Vec<LatencyInfoRow> {
         let all: Vec<_> = self.states().collect();
-        let row = |same: &[Arc<TargetState>]| {
+        let row = |same: &[Arc<KnownTarget>]| {
             let read = same
                 .iter()
                 .filter_map(|it| Some((it.endpoint.is_current(), it.cell.readings(now)?)));
@@ -81,7 +81,7 @@ impl RoutesState {
         find: impl Fn(Candidate<'_>) -> Option<T>,
     ) -> BTreeMap<Arc<TargetAddress>, T> {
         let mut targets = WholeTargets::default();
-        let mut visit = |known: &TargetState, target: Candidate<'_>| {
+        let mut visit = |known: &KnownTarget, target: Candidate<'_>| {
             if let Some(finding) = find(target) {
                 targets.add(&known.endpoint, finding);
             }
@@ -104,7 +104,7 @@ impl RoutesState {
     }
 
     /// The states of all live targets, sorted by address.
-    fn states(&self) -> impl Iterator<Item = Arc<TargetState>> {
+    fn states(&self) -> impl Iterator<Item = Arc<KnownTarget>> {
         self.targets.values().filter_map(Weak::upgrade)
     }
 
@@ -129,10 +129,10 @@ impl RoutesState {
     }
 
     /// Up to `limit` directly reachable targets without recent traffic.
-    pub(crate) fn unvisited(&self, limit: usize, now: Moment) -> Vec<Arc<TargetState>> {
+    pub(crate) fn unvisited(&self, limit: usize, now: Moment) -> Vec<Arc<KnownTarget>> {
         let known = self.states().filter(|known| known.endpoint.is_current());
         let is_here =
-            |known: &Arc<TargetState>| known.endpoint.address.is_reached_from(&self.region);
+            |known: &Arc<KnownTarget>| known.endpoint.address.is_reached_from(&self.region);
         known.filter(is_here).filter(|known| known.cell.is_unvisited(now)).take(limit).collect()
     }
 

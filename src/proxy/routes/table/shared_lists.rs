@@ -19,11 +19,11 @@ const MAX_LISTS: usize = 32;
 
 /// The most recent target lists, which further rules can share.
 #[derive(Default)]
-pub(super) struct SharedLists(BTreeMap<Source, VecDeque<(ListKey, Weak<TargetList>)>>);
+pub(super) struct SharedLists(BTreeMap<ListOrigin, VecDeque<(ListKey, Weak<TargetList>)>>);
 
 /// The key by which lists are grouped: a rule's first pool, or else the host of its first target.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Source {
+enum ListOrigin {
     Pool(PoolName),
     Host(String),
 }
@@ -35,14 +35,14 @@ struct ListKey {
     fallbacks: BTreeSet<TargetAddress>,
     entries: Vec<PoolEntry>,
     balance: Option<Box<BalanceOptions>>,
-    checks: [[Option<checks::Settings>; 2]; 2],
+    checks: [[Option<checks::CheckSettings>; 2]; 2],
     trust: Option<TargetTrust>,
 }
 
 impl SharedLists {
     /// Finds the list of a rule with the same settings, unless its DNS replicas are outdated.
     pub(super) fn find(&self, rule: &Rule) -> Option<Arc<TargetList>> {
-        let lists = self.0.get(&Source::of(rule)?)?;
+        let lists = self.0.get(&ListOrigin::of(rule)?)?;
         let key = ListKey::of(rule);
         let list = lists.iter().find(|(of, _)| *of == key)?.1.upgrade()?;
         list.names.iter().all(|(name, replicas)| name.replicas() == *replicas).then_some(list)
@@ -51,7 +51,7 @@ impl SharedLists {
     /// Makes a rule's list available for sharing, if it has pools or several replicas.
     pub(super) fn add(&mut self, rule: &Rule, list: &Arc<TargetList>) {
         if (rule.pools.is_some() || !list.target_indexes.is_empty())
-            && let Some(source) = Source::of(rule)
+            && let Some(source) = ListOrigin::of(rule)
         {
             let lists = self.0.entry(source).or_default();
             lists.truncate(MAX_LISTS - 1);
@@ -69,10 +69,10 @@ impl SharedLists {
     }
 }
 
-impl Source {
-    fn of(rule: &Rule) -> Option<Source> {
-        let host = || Some(Source::Host(rule.targets().first()?.address.host().to_owned()));
-        rule.pool_names().next().cloned().map(Source::Pool).or_else(host)
+impl ListOrigin {
+    fn of(rule: &Rule) -> Option<ListOrigin> {
+        let host = || Some(ListOrigin::Host(rule.targets().first()?.address.host().to_owned()));
+        rule.pool_names().next().cloned().map(ListOrigin::Pool).or_else(host)
     }
 }
 

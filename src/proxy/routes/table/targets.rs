@@ -13,10 +13,10 @@ use tradewind_routing::balance::levels::Level;
 use tradewind_routing::balance::{TargetCell, hash, levels, sets};
 
 use super::RoutesState;
-use super::predecessors::Predecessors;
-use crate::routes::active::{ResolvedName, TargetList, TargetState, Upstream};
+use super::predecessors::PreviousTargets;
+use crate::routes::active::{KnownTarget, ResolvedName, TargetList, Upstream};
 use crate::routes::steering::{RuleSteering, is_used_from_elsewhere};
-use crate::upstream::endpoint::{Endpoint, Fallback, TargetKey};
+use crate::upstream::endpoint::{Endpoint, RelayFallback, TargetKey};
 use crate::upstream::names::Replica;
 
 impl RoutesState {
@@ -34,7 +34,7 @@ impl RoutesState {
         let sets = sets::number(rule.targets());
         let rule_hash = hash::identity(id.as_str().as_bytes());
         let replaced = rule.health.active.as_ref().and_then(|_| self.table.route(id)).cloned();
-        let predecessors = replaced.as_deref().map(Predecessors::of).unwrap_or_default();
+        let predecessors = replaced.as_deref().map(PreviousTargets::of).unwrap_or_default();
 
         let mut upstreams = Vec::with_capacity(sets.len());
         let mut target_indexes = Vec::with_capacity(sets.len());
@@ -112,7 +112,7 @@ impl RoutesState {
         target: &Target,
         replica: &Option<Arc<Replica>>,
         rule: &Rule,
-    ) -> Arc<TargetState> {
+    ) -> Arc<KnownTarget> {
         let trust = TargetTrust::of(rule);
         let has_fallback = RuleExtensions::of(rule).fallbacks.contains(&target.address);
         let fallback = has_fallback.then(|| Arc::<str>::from(target.region.as_str()));
@@ -129,7 +129,7 @@ impl RoutesState {
 
         let known = self.targets.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
             let mut endpoint = endpoint(target, replica.clone(), trust);
-            endpoint.fallback = fallback.map(|region| Arc::new(Fallback { region }));
+            endpoint.fallback = fallback.map(|region| Arc::new(RelayFallback { region }));
             let cell = replica.as_ref().map(|_| self.cell_of_new_replica(&endpoint));
             let known = new_state(endpoint, cell.unwrap_or_else(|| TargetCell::new(None)));
             self.targets.insert(key, Arc::downgrade(&known));
@@ -137,7 +137,7 @@ impl RoutesState {
             known
         });
 
-        known.endpoint.learned.idle_limit.state(target.idle_timeout);
+        known.endpoint.learned.idle_limit.set_configured(target.idle_timeout);
         if !target.region.is_empty() {
             known.cell.set_region(hash::quick(target.region.to_lowercase().as_bytes()));
         }
@@ -203,12 +203,12 @@ fn endpoint(
     endpoint.at(replica)
 }
 
-fn new_state(endpoint: Endpoint, cell: TargetCell) -> Arc<TargetState> {
+fn new_state(endpoint: Endpoint, cell: TargetCell) -> Arc<KnownTarget> {
     let text = endpoint.address.to_string();
     let identity = hash::identity(text.as_bytes());
     let of_replica = |ip| hash::identity(format!("{text} {ip}").as_bytes());
 
-    Arc::new(TargetState {
+    Arc::new(KnownTarget {
         identity,
         replica_identity: endpoint.ip().map_or(identity, of_replica),
         endpoint,

@@ -65,7 +65,7 @@ pub(crate) fn resolve(bed: &mut Bed, lasts: &[u8]) {
 fn answer(bed: &mut Bed, found: std::io::Result<Vec<IpAddr>>) {
     let route = bed.state.published().load().route(&id("one")).unwrap().clone();
     let name = &route.payload.upstreams[0].known.endpoint.replica.as_ref().unwrap().name;
-    name.answer(found, |_| true);
+    name.finish_query(found, |_| true);
     bed.state.follow_names(Instant::now());
 }
 

@@ -4,7 +4,7 @@ use http::{Request, Version};
 use serde_json::json;
 
 use super::scripted::{CacheBed, FRESH, STALE};
-use crate::phases::explain::{NodeState, explain};
+use crate::phases::explain::{ExplainingNode, explain};
 use crate::phases::rate_limit::limiter::RateLimiter;
 
 /// The action of a request, and the texts of the steps of its cache.
@@ -13,7 +13,7 @@ fn explained(bed: &CacheBed, method: &str, path: &str, language: &str) -> (&'sta
     let request = request.version(Version::HTTP_10).header("accept-language", language);
     let limiter = RateLimiter::default();
     let parents = &Default::default();
-    let node = NodeState {
+    let node = ExplainingNode {
         parents,
         region: "",
         is_provisional: false,

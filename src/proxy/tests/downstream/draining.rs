@@ -12,7 +12,7 @@ use tokio::time::{Instant, advance, sleep};
 
 use crate::downstream::drain::{AcceptGrace, DrainSignal};
 use crate::exchange::bounds::Bounds;
-use crate::listener::threads::{ACCEPT_GRACE, DrainCause, Phase};
+use crate::listener::threads::{ACCEPT_GRACE, DrainCause, TrafficPhase};
 use crate::tests::bed::{
     Bed, Origin, PATIENCE, block_on, eventually, field, forward, ok, read_all, read_until, silent,
     status,
@@ -95,10 +95,10 @@ fn a_connection_that_stays_idle_is_closed_after_a_hand_over() {
 async fn only_a_hand_over_has_the_longer_grace_period() {
     let longer = Bounds::default().hand_over_grace;
     for (cause, grace) in [(DrainCause::HandOver, longer), (DrainCause::Shutdown, ACCEPT_GRACE)] {
-        let (phase, watched) = watch::channel(Phase::Serving);
+        let (phase, watched) = watch::channel(TrafficPhase::Serving);
         let signal = DrainSignal::with_hand_over_grace(watched, longer);
         let begun = Instant::now();
-        phase.send_replace(Phase::Draining(cause));
+        phase.send_replace(TrafficPhase::Draining(cause));
         assert!(signal.await);
         assert_eq!(begun.elapsed(), grace, "{cause:?}");
     }
@@ -136,12 +136,12 @@ fn who_was_already_at_the_door_is_still_served() {
 
 #[tokio::test(start_paused = true)]
 async fn a_listener_closes_though_clients_never_stop_coming() {
-    let (phase, watched) = watch::channel(Phase::Serving);
+    let (phase, watched) = watch::channel(TrafficPhase::Serving);
     let leaving = Cell::new(false);
     let mut accept_grace = AcceptGrace::new(watched, || leaving.set(true));
     assert_eq!(accept_grace.next(ready("client")).await, Some("client"));
     assert!(!leaving.get());
-    phase.send_replace(Phase::Draining(DrainCause::Shutdown));
+    phase.send_replace(TrafficPhase::Draining(DrainCause::Shutdown));
     assert_eq!(accept_grace.next(ready("client")).await, Some("client"));
     assert!(leaving.get(), "who comes from now on hears that the connection closes");
     advance(ACCEPT_GRACE - Duration::from_millis(1)).await;
@@ -152,8 +152,10 @@ async fn a_listener_closes_though_clients_never_stop_coming() {
 
 #[tokio::test(start_paused = true)]
 async fn a_listener_closes_though_nobody_comes() {
-    for told in [Some(Phase::Draining(DrainCause::Shutdown)), Some(Phase::Ended), None] {
-        let (phase, watched) = watch::channel(Phase::Serving);
+    for told in
+        [Some(TrafficPhase::Draining(DrainCause::Shutdown)), Some(TrafficPhase::Ended), None]
+    {
+        let (phase, watched) = watch::channel(TrafficPhase::Serving);
         let leaving = Cell::new(false);
         let mut accept_grace = AcceptGrace::new(watched, || leaving.set(true));
         let begun = Instant::now();

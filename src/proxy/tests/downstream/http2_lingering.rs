@@ -11,7 +11,7 @@ use crate::exchange::bounds::Bounds;
 use crate::tests::bed::{Bed, Origin, PATIENCE, block_on, eventually, forward, ok};
 use crate::tests::upstream::refused_streams::{PING, frame};
 use crate::transport::http2_frames::{
-    ACK, DATA, END_HEADERS, END_STREAM, GOAWAY, HEAD, HEADERS, SETTINGS, WINDOW_UPDATE,
+    ACK, DATA, END_HEADERS, END_STREAM, FRAME_HEAD_BYTES, GOAWAY, HEADERS, SETTINGS, WINDOW_UPDATE,
 };
 
 /// Far more than the client's receive buffer holds, so that the end waits in the node's socket.
@@ -51,7 +51,7 @@ impl Client {
 
     /// Reads a frame and returns its type, or `None` at the end. Answers pings.
     fn read(&mut self) -> Option<u8> {
-        let mut head = [0; HEAD];
+        let mut head = [0; FRAME_HEAD_BYTES];
         if self.stream.peek(&mut head).expect("a frame or the end arrives") == 0 {
             return None;
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use h3::error::{Code, StreamError};
 use http::Request;
 use tokio_util::sync::CancellationToken;
-use tradewind_platform::net::sockets::Inherited;
+use tradewind_platform::net::sockets::InheritedSockets;
 
 use super::http3::{Client, bed, get, noise};
 use super::tls::Wardrobe;
@@ -109,7 +109,7 @@ fn a_drain_ends_requests_in_order() {
 /// A bed that takes over from another one in this process, as `node/lifecycle/hand_over.rs` does it.
 fn successor(old: &Bed, origin: &Origin, wardrobe: &Wardrobe) -> Bed {
     let sockets = old.proxy.sockets().iter().map(|socket| socket.try_clone().unwrap());
-    let mut inherited = Inherited::new(sockets.collect());
+    let mut inherited = InheritedSockets::new(sockets.collect());
     inherited.datagrams = old.proxy.http3().unwrap().pass_on().unwrap();
     let before = Some((old.proxy.addresses()[0], inherited));
     let certificates = Some(wardrobe.certificates.clone());

@@ -9,7 +9,7 @@ use rustls::{ClientConnection, StreamOwned};
 use serde_json::{Value, json};
 use tradewind_model::network::Network;
 use tradewind_model::rule::Rule;
-use tradewind_platform::telemetry::request_record::{Outcome, PASSED_TLS, RequestRecord};
+use tradewind_platform::telemetry::request_record::{PASSED_TLS, RecordedOutcome, RequestRecord};
 use tradewind_rules::wire::document::rule_data_from_json;
 use tradewind_test_support::repository_path;
 
@@ -149,7 +149,7 @@ fn carries_ends(shop: &Shop) {
     client.read_to_string(&mut answer).unwrap();
     assert_eq!(answer, "answer");
     let record = shop.record();
-    assert_eq!((record.protocol, record.outcome), (PASSED_TLS, Outcome::Tunnelled));
+    assert_eq!((record.protocol, record.outcome), (PASSED_TLS, RecordedOutcome::Tunnelled));
     assert_eq!((record.received, record.sent), (hello.len() as u64 + 8, 7));
     let ((client, server), (other_client, other_server)) =
         (shop.establish(&hello), shop.establish(&hello));

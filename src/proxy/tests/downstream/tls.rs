@@ -499,7 +499,7 @@ fn a_self_signed_certificate_is_served_only_while_the_fleet_is_known_to_have_non
     let (origin, certificates) = (Origin::start(ok), Arc::new(Certificates::of_fleet()));
     let setup = Setup { certificates: Some(certificates.clone()), ..Setup::default() };
     let bed = Bed::set_up(forward(&[origin.address]), setup);
-    let careless = Arc::new(tls_client::config(tls_client::Trust::Any, None).unwrap());
+    let careless = Arc::new(tls_client::config(tls_client::ServerTrust::Any, None).unwrap());
     let is_refused = || {
         let connection =
             ClientConnection::new(careless.clone(), "shop.example".try_into().unwrap());

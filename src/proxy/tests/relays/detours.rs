@@ -17,9 +17,9 @@ use crate::tests::bed::{
     with_runtime,
 };
 use crate::tests::messages::tunnels::{ASK, shouting};
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::upstream::relay_probe::probe_detour;
-use crate::upstream::relays::{Middle, Relaying, Relays};
+use crate::upstream::relays::{RelayTable, Relaying, TransitRelay};
 
 /// A relay in `iad` that knows these relays in `sin`, and has no rule for their target.
 pub(crate) fn transit(
@@ -43,18 +43,18 @@ pub(crate) fn paths(
     transit: SocketAddr,
     state: RelayState,
     is_taken: bool,
-) -> Arc<ArcSwap<Relays>> {
-    let none = Relays::default();
-    let mut relays = Relays::new([("sin".to_owned(), "sin1".to_owned(), direct)], &none);
+) -> Arc<ArcSwap<RelayTable>> {
+    let none = RelayTable::default();
+    let mut relays = RelayTable::new([("sin".to_owned(), "sin1".to_owned(), direct)], &none);
     let through =
-        Middle { node: "iad1".into(), region: "iad".into(), address: transit, generation: 0 };
+        TransitRelay { node: "iad1".into(), region: "iad".into(), address: transit, generation: 0 };
     let detour = relays.add_detour("sin", "sin1", through, &none);
     detour.replace_state(state);
     detour.set_taken(is_taken);
     Arc::new(ArcSwap::from_pointee(relays))
 }
 
-fn in_fra(origin: &Origin, relays: Arc<ArcSwap<Relays>>, revoked: &Arc<AtomicBool>) -> Bed {
+fn in_fra(origin: &Origin, relays: Arc<ArcSwap<RelayTable>>, revoked: &Arc<AtomicBool>) -> Bed {
     let relaying = Relaying { relays, ..node("fra", revoked) };
     let mut rule = only_from_sin(&[origin.address]);
     rule.retry.attempts = 1;
@@ -101,19 +101,19 @@ fn the_transit_relay_connects_only_directly_and_only_to_a_region_of_its_director
     let iad = transit(&known, &Arc::default(), |_| ());
     assert_eq!(probe(&iad, "sin"), Ok("sin1".to_owned()));
     for region in ["gru", "iad", "", &address(&sin).to_string()] {
-        assert_eq!(probe(&iad, region), Err(Failure::ConnectRefused), "{region}");
+        assert_eq!(probe(&iad, region), Err(RequestFailure::ConnectRefused), "{region}");
     }
     let own_detour = paths(closed_port(), address(&iad), RelayState::Serving, true);
     for unwilling in [
         transit(&[], &Arc::default(), |it| it.relays = own_detour),
         transit(&known, &Arc::default(), |it| it.tunnels = None),
     ] {
-        assert_eq!(probe(&unwilling, "sin"), Err(Failure::ConnectRefused));
+        assert_eq!(probe(&unwilling, "sin"), Err(RequestFailure::ConnectRefused));
     }
     let drained = transit(&known, &Arc::default(), |it| it.is_draining.store(true, Relaxed));
     assert!(probe(&drained, "sin").is_ok(), "it is the last resort");
     let mislabelled = with_runtime(probe_detour(&fra, "sin", ("gru", address(&iad)), Large, None));
-    assert_eq!(mislabelled.err(), Some(Failure::TlsCertificate));
+    assert_eq!(mislabelled.err(), Some(RequestFailure::TlsCertificate));
 }
 
 #[test]

@@ -12,11 +12,11 @@ use tradewind_rules::wire::document::rule_data_from_json;
 use super::health::checks;
 use super::requests::{address, first, post, relay};
 use super::verdicts::unconnected_relays;
-use crate::routes::checks::rounds::Round;
+use crate::routes::checks::rounds::ProbeRound;
 use crate::tests::balance::replicas::{at, named, resolve, rule, servers};
 use crate::tests::bed::{Bed, Origin, block_on, eventually, status};
 use crate::tests::upstream::dialling::BlackHole;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 
 const SERVER: u8 = 2;
 const NOBODY: u8 = 11;
@@ -83,8 +83,8 @@ fn a_check_that_gets_no_response_here_leaves_the_target_up_while_a_relay_passes_
     let node = resolved(first(rule, &[address(&relay)]), 3);
     assert_eq!(at(&node.get()), 3);
     let check = checks(&node)[0].check.clone();
-    let round = Round { check: check.clone(), number: 1, clock: node.clock };
-    block_on(round.run_shared(async |_| Some(Err(Failure::ConnectTimeout.into()))));
+    let round = ProbeRound { check: check.clone(), number: 1, clock: node.clock };
+    block_on(round.run_shared(async |_| Some(Err(RequestFailure::ConnectTimeout.into()))));
     let [any_relay, _] = unconnected_relays();
     let report = |fails: bool| check.apply_reports(&[(&any_relay, fails)], &[], node.clock.now());
     report(false);

@@ -20,10 +20,10 @@ use crate::tests::bed::{
     Bed, Origin, Setup, block_on, closed_port, eventually, ok, status, with_runtime,
 };
 use crate::tests::link::Link;
-use crate::transport::failure::Failure;
+use crate::transport::failure::RequestFailure;
 use crate::transport::node_identity::{RELAY_ALPN, RELAY_PROBE_ALPN, client_config};
 use crate::upstream::relay_probe::probe;
-use crate::upstream::relays::{Relaying, Relays};
+use crate::upstream::relays::{RelayTable, Relaying};
 
 #[test]
 fn a_probe_shows_the_name_and_a_drain_and_is_no_request() {
@@ -41,7 +41,7 @@ fn a_probe_shows_the_name_and_a_drain_and_is_no_request() {
         let (answer, _) = probe(&fra, "sin", closed_port(), Small, Some(kept)).await.unwrap();
         assert_eq!(answer.is_draining, Some(true));
         let elsewhere = probe(&fra, "iad", address, Large, None).await;
-        assert_eq!(elsewhere.err(), Some(Failure::TlsCertificate));
+        assert_eq!(elsewhere.err(), Some(RequestFailure::TlsCertificate));
     });
     assert_eq!(relay.metrics.relayed.load(Relaxed), 0);
 }
@@ -173,9 +173,9 @@ fn a_relay_of_an_earlier_release_is_pinged_and_fails_when_it_freezes() {
         let _still_open = serving.await.unwrap();
         tokio::time::pause();
         let over_kept = probe(&fra, "sin", address, Large, Some(kept)).await;
-        assert_eq!(over_kept.err(), Some(Failure::ResponseTimeout));
+        assert_eq!(over_kept.err(), Some(RequestFailure::ResponseTimeout));
         let over_new = probe(&fra, "sin", address, Large, None).await;
-        assert_eq!(over_new.err(), Some(Failure::ConnectTimeout));
+        assert_eq!(over_new.err(), Some(RequestFailure::ConnectTimeout));
     });
 }
 
@@ -296,7 +296,7 @@ fn a_relay_repeats_a_get_after_a_kept_connection_broke_if_the_rule_allows_it() {
 /// A node in `fra` that knows relays of `sin` in these states.
 fn knowing(addresses: &[SocketAddr], states: &[RelayState]) -> Relaying {
     let named = addresses.iter().map(|at| ("sin".to_owned(), at.to_string(), *at));
-    let relays = Relays::new(named, &Relays::default());
+    let relays = RelayTable::new(named, &RelayTable::default());
     for (relay, state) in relays.of_region("sin").iter().zip(states) {
         relay.replace_state(*state);
     }

@@ -15,9 +15,9 @@ use rustls::{ClientConfig, ServerConfig};
 use tradewind_model::ledger::key::PrivateKey;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::{Action, Balance, Rule, Scheme};
-use tradewind_platform::identity::authority::{Authority, Voucher};
+use tradewind_platform::identity::authority::{ClusterCa, Voucher};
 use tradewind_platform::identity::name::{Identity, Role};
-use tradewind_platform::identity::tls::{ControlTls, Credentials};
+use tradewind_platform::identity::tls::{ClusterCredentials, ControlTls};
 
 use crate::tests::bed::{
     Bed, Origin, Setup, closed_port, echo, eventually, field, forward, ok, read_until, silent,
@@ -26,7 +26,7 @@ use crate::tests::bed::{
 use crate::tests::messages::tunnels::{ASK, shouting};
 use crate::tests::upstream::targets::{Origin2, converse, talk};
 use crate::transport::node_identity::{NodeIdentity, NodePeer};
-use crate::upstream::relays::{Relaying, Relays};
+use crate::upstream::relays::{RelayTable, Relaying};
 
 /// The certificate of a node, and whether those of others count.
 struct Certificate {
@@ -64,13 +64,16 @@ pub(crate) fn node(region: &str, revoked: &Arc<AtomicBool>) -> Relaying {
 }
 
 /// Gives a node these credentials instead. Returns what can renew them.
-pub(crate) fn renewable(relaying: &mut Relaying, own: Option<Credentials>) -> Arc<ControlTls> {
+pub(crate) fn renewable(
+    relaying: &mut Relaying,
+    own: Option<ClusterCredentials>,
+) -> Arc<ControlTls> {
     let tls = control_tls(own);
     relaying.identity = Some(Arc::new(Certificate { tls: tls.clone(), revoked: Arc::default() }));
     tls
 }
 
-fn control_tls(own: Option<Credentials>) -> Arc<ControlTls> {
+fn control_tls(own: Option<ClusterCredentials>) -> Arc<ControlTls> {
     ControlTls::new(vec![cluster_key().public()], own).unwrap()
 }
 
@@ -79,7 +82,7 @@ fn cluster_key() -> PrivateKey {
 }
 
 /// A new certificate for the node of a region.
-pub(crate) fn credentials(region: &str) -> Credentials {
+pub(crate) fn credentials(region: &str) -> ClusterCredentials {
     let home = tempfile::tempdir().unwrap();
     let key = cluster_key();
     let cluster = key.public().cluster();
@@ -94,7 +97,7 @@ pub(crate) fn credentials(region: &str) -> Credentials {
         issued: WallTime(5),
         issuers: Vec::new(),
     };
-    let authority = Authority::open(home.path(), voucher).unwrap();
+    let authority = ClusterCa::open(home.path(), voucher).unwrap();
     authority.credentials(&identity, &[], Duration::from_secs(600)).unwrap()
 }
 
@@ -134,7 +137,8 @@ pub(crate) fn knowing(relays: &[SocketAddr], revoked: &Arc<AtomicBool>) -> Relay
         .iter()
         .enumerate()
         .map(|(number, at)| ("sin".to_owned(), format!("sin{number}"), *at));
-    relaying.relays = Arc::new(ArcSwap::from_pointee(Relays::new(named, &Relays::default())));
+    relaying.relays =
+        Arc::new(ArcSwap::from_pointee(RelayTable::new(named, &RelayTable::default())));
     relaying
 }
 

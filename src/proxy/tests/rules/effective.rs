@@ -12,8 +12,8 @@ use tradewind_model::moment::WallTime;
 use tradewind_model::rule::Action;
 use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_rules::filters::applied::Extent;
-use tradewind_rules::filters::{self, ActiveFilters, FilterInput, FilterSource, Stage};
-use tradewind_rules::wire::combined_settings::{Level, combined};
+use tradewind_rules::filters::{self, ActiveFilters, FilterInput, FilterSource, FilterStage};
+use tradewind_rules::wire::combined_settings::{SettingsLevel, combined};
 use tradewind_rules::wire::document::rule_data_from_json;
 use tradewind_test_support::seeds;
 
@@ -53,9 +53,9 @@ fn example(kind: &str, rng: &mut ChaCha8Rng) -> Value {
     }
 }
 
-fn level(number: usize, data: &Value) -> Option<Level> {
+fn level(number: usize, data: &Value) -> Option<SettingsLevel> {
     let parsed = rule_data_from_json(&format!("level{number}"), data).ok()?;
-    Level::of(&parsed.id, &parsed.data)
+    SettingsLevel::of(&parsed.id, &parsed.data)
 }
 
 fn with_field(mut data: Value, path: &str, value: Value) -> Value {
@@ -64,7 +64,7 @@ fn with_field(mut data: Value, path: &str, value: Value) -> Value {
 }
 
 /// Adds those of some random filters and fields that are valid. Each `when` has a path of its own.
-fn random_level(number: usize, mut data: Value, rng: &mut ChaCha8Rng) -> Level {
+fn random_level(number: usize, mut data: Value, rng: &mut ChaCha8Rng) -> SettingsLevel {
     data["match"]["hosts"] = json!(["a.example"]);
     let mut best = level(number, &data).unwrap();
     for index in 0..FILTERS_PER_LEVEL {
@@ -102,7 +102,7 @@ fn random_level(number: usize, mut data: Value, rng: &mut ChaCha8Rng) -> Level {
 }
 
 /// A rule, two sites, and a site of which only the protection applies.
-fn random_levels(rng: &mut ChaCha8Rng) -> Vec<Level> {
+fn random_levels(rng: &mut ChaCha8Rng) -> Vec<SettingsLevel> {
     let rules = [
         forwarding(),
         forwarding(),
@@ -122,10 +122,10 @@ fn forwarding() -> Value {
     json!({ "match": { "hosts": ["a.example"] }, "targets": [{ "url": "https://127.0.0.1:1" }] })
 }
 
-fn policy_at_a_node(levels: &[Level]) -> RulePolicy {
+fn policy_at_a_node(levels: &[SettingsLevel]) -> RulePolicy {
     let mut state = RoutesState::new(Arc::default());
-    let id = |level: &Level| RuleId::parse(&level.id).unwrap();
-    let change = |level: &Level| RouteChange {
+    let id = |level: &SettingsLevel| RuleId::parse(&level.id).unwrap();
+    let change = |level: &SettingsLevel| RouteChange {
         id: id(level),
         version: None,
         rule: Some(level.rule.clone()),
@@ -134,7 +134,7 @@ fn policy_at_a_node(levels: &[Level]) -> RulePolicy {
     assert!(state.apply(levels.iter().map(change).collect()).is_empty());
     state.publish();
     let routes = state.published().load_full();
-    let route = |level: &Level| routes.route(&id(level)).unwrap();
+    let route = |level: &SettingsLevel| routes.route(&id(level)).unwrap();
     let sites = |extent| -> Vec<_> {
         levels[1..].iter().filter(|it| it.extent == extent).map(route).collect()
     };
@@ -150,14 +150,14 @@ fn effect(from: &str, entry: &Value, header: &str) -> Effect {
 }
 
 fn applying<'s, T: ?Sized>(
-    stage: &'s Stage<T>,
+    stage: &'s FilterStage<T>,
     input: &'s FilterInput,
 ) -> impl Iterator<Item = FilterSource> {
     stage.sourced(input).filter(|step| step.applies).map(|step| step.source)
 }
 
 /// What the phases of a request with this path can run.
-fn running(filters: &ActiveFilters, levels: &[Level], path: &str) -> Vec<Effect> {
+fn running(filters: &ActiveFilters, levels: &[SettingsLevel], path: &str) -> Vec<Effect> {
     let input = &filters.input(&MatchInput { path, ..MatchInput::default() }, None);
     let entry = |source: &FilterSource| &levels[source.level].data["filters"][source.index];
     let effect = |source: FilterSource, header: &str| {
@@ -189,7 +189,7 @@ fn running(filters: &ActiveFilters, levels: &[Level], path: &str) -> Vec<Effect>
     effects
 }
 
-fn shown_effects(levels: &[Level]) -> BTreeSet<Effect> {
+fn shown_effects(levels: &[SettingsLevel]) -> BTreeSet<Effect> {
     let mut effects = BTreeSet::new();
     for one in combined(levels).iter().filter(|setting| setting.name == "filters") {
         let Some(edits) = one.value.get("requestHeaders").or(one.value.get("responseHeaders"))

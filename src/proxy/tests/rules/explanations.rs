@@ -15,7 +15,7 @@ use tradewind_rules::wire::document::rule_data_from_json;
 
 use crate::phases::explain::explanation::{Explanation, StepResult};
 use crate::phases::explain::request::ClientAddress;
-use crate::phases::explain::{NodeState, explain};
+use crate::phases::explain::{ExplainingNode, explain};
 use crate::phases::rate_limit::limiter::RateLimiter;
 use crate::routes::auth_sources::NewSource;
 use crate::routes::table::RouteChange;
@@ -84,7 +84,7 @@ impl Compared {
         }
         let cache = &Default::default();
         let parents = &Default::default();
-        let node = NodeState {
+        let node = ExplainingNode {
             parents,
             region: "",
             is_provisional: false,

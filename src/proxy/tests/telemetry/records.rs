@@ -7,10 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Method, Version};
 use tradewind_model::rule::{Action, Balance, HostPattern, Respond, Rule};
-use tradewind_platform::telemetry::request_record::Outcome::{
+use tradewind_platform::telemetry::request_record::RecordedOutcome::{
     Cancelled, Failed, Forwarded, Local, Truncated, Tunnelled,
 };
-use tradewind_platform::telemetry::request_record::{Outcome, RequestRecord};
+use tradewind_platform::telemetry::request_record::{RecordedOutcome, RequestRecord};
 
 use crate::tests::bed::{
     Bed, Origin, block_on, closed_port, eventually, forward, ok, read_all, read_until, redirect,
@@ -31,7 +31,13 @@ fn record(bed: &Bed, what: &str) -> RequestRecord {
     records[0]
 }
 
-fn ended(bed: &Bed, what: &str, status: u16, attempts: u32, outcome: Outcome) -> RequestRecord {
+fn ended(
+    bed: &Bed,
+    what: &str,
+    status: u16,
+    attempts: u32,
+    outcome: RecordedOutcome,
+) -> RequestRecord {
     let record = record(bed, what);
     let seen = (record.status, record.attempts, record.outcome);
     assert_eq!(seen, (status, attempts, outcome), "{what}: {record:?}");

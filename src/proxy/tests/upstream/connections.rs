@@ -18,10 +18,10 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::transport::exchange_error::ExchangeError;
-use crate::upstream::http1::connection::{Connection, Stream};
+use crate::upstream::http1::connection::{Http1Connection, TargetStream};
 use crate::upstream::http1::request::BodyFraming;
 
-type Tested = Connection<BoxBody<Bytes, Infallible>>;
+type Tested = Http1Connection<BoxBody<Bytes, Infallible>>;
 type Giving = mpsc::Sender<Result<Frame<Bytes>, Infallible>>;
 
 /// What a made-up stream does.
@@ -40,7 +40,7 @@ struct Line {
 #[derive(Clone, Default)]
 struct MadeUp(Rc<RefCell<Line>>);
 
-impl Stream for MadeUp {}
+impl TargetStream for MadeUp {}
 
 impl AsyncRead for MadeUp {
     fn poll_read(
@@ -84,7 +84,7 @@ impl AsyncWrite for MadeUp {
 
 /// An upload of unknown length over this stream.
 fn upload(stream: &MadeUp) -> (Tested, Giving) {
-    let mut connection: Tested = Connection::new(Box::new(stream.clone()));
+    let mut connection: Tested = Http1Connection::new(Box::new(stream.clone()));
     let (give, source) = mpsc::channel(4);
     let body = BoxBody::new(StreamBody::new(ReceiverStream::new(source)));
     let head = |out: &mut Vec<u8>| out.extend_from_slice(b"POST / HTTP/1.1\r\n");

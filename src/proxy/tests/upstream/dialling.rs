@@ -15,10 +15,10 @@ use tradewind_routing::balance::prior::Prior;
 
 use crate::routes::prober::visit;
 use crate::tests::bed::{Bed, PATIENCE, block_on, closed_port, forward, status};
-use crate::upstream::dial::{Dialer, Opened};
+use crate::upstream::dial::{OpenedConnection, TargetDialer};
 use crate::upstream::happy_eyeballs::STAGGER;
 use crate::upstream::idle_budget::IdleBudget;
-use crate::upstream::pool::{Endpoint, Pool};
+use crate::upstream::pool::{ConnectionPool, Endpoint};
 use crate::upstream::relays::Relaying;
 use crate::upstream::resolve::{AddressPolicy, Resolver};
 use crate::upstream::tls::TargetTls;
@@ -65,7 +65,7 @@ fn a_target_that_nobody_goes_to_is_visited_before_it_is_forgotten() {
     assert_eq!(bed.state.import(&[(target, prior)].into(), now), 1);
     let state = Mutex::new(bed.state);
     let (_, dialer) = named(Scheme::Http, 1, &[]);
-    let pool = Pool::new(dialer, IdleBudget::unlimited());
+    let pool = ConnectionPool::new(dialer, IdleBudget::unlimited());
     let net_at = |now| {
         block_on(LocalSet::new().run_until(visit(&state, &pool, now)));
         state.lock().unwrap().latency_rows(now)[0].net_ms
@@ -96,10 +96,10 @@ fn a_probe_tells_an_open_port_from_a_closed_one_without_reaching_the_application
 }
 
 /// A target named `both`, and who finds these addresses for it.
-pub(crate) fn named(scheme: Scheme, port: u16, addresses: &[IpAddr]) -> (Endpoint, Dialer) {
+pub(crate) fn named(scheme: Scheme, port: u16, addresses: &[IpAddr]) -> (Endpoint, TargetDialer) {
     let policy =
         Arc::new(AddressPolicy { loopback: Network::everywhere(), ..AddressPolicy::default() });
-    let dialer = Dialer {
+    let dialer = TargetDialer {
         resolver: Resolver::new(policy),
         distance: None,
         tls: Arc::new(TargetTls::new(&[], None).unwrap()),
@@ -108,7 +108,7 @@ pub(crate) fn named(scheme: Scheme, port: u16, addresses: &[IpAddr]) -> (Endpoin
         relaying: Relaying::default(),
     };
     let endpoint = Endpoint::for_test(scheme, "both", port);
-    endpoint.replica.as_ref().unwrap().name.answer(Ok(addresses.to_vec()), |_| true);
+    endpoint.replica.as_ref().unwrap().name.finish_query(Ok(addresses.to_vec()), |_| true);
     (endpoint, dialer)
 }
 
@@ -135,7 +135,7 @@ fn an_address_where_nobody_answers_does_not_hide_the_next() {
     block_on(async {
         let opened = timeout(PATIENCE, dialer.open(&endpoint, false)).await;
         let (opened, rtt) = opened.expect("the second address is tried").unwrap();
-        assert!(matches!(opened, Opened::Http1(_)));
+        assert!(matches!(opened, OpenedConnection::Http1(_)));
         assert!(rtt < STAGGER, "{rtt:?} is not the winner's alone");
         let reached = timeout(PATIENCE, dialer.reach(&endpoint)).await;
         assert!(reached.expect("the second address is tried").is_ok());

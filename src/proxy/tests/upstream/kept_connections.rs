@@ -18,12 +18,12 @@ use tradewind_model::rule::Scheme;
 use tradewind_platform::telemetry::clock::Clock;
 
 use crate::tests::bed::{PATIENCE, block_on};
-use crate::transport::body::{Progress, RequestBody};
-use crate::upstream::dial::Dialer;
+use crate::transport::body::{BodyProgress, RequestBody};
+use crate::upstream::dial::TargetDialer;
 use crate::upstream::http1::request::BodyFraming;
 use crate::upstream::idle_budget::IdleBudget;
 use crate::upstream::names::Replica;
-use crate::upstream::pool::{Endpoint, Lease, Pool};
+use crate::upstream::pool::{ConnectionPool, Endpoint, Lease};
 use crate::upstream::relays::Relaying;
 use crate::upstream::resolve::{AddressPolicy, Resolver};
 use crate::upstream::tls::TargetTls;
@@ -38,7 +38,7 @@ fn leads_to(addresses: &[IpAddr]) {
 }
 
 /// A pool that is kept as a traffic thread does it, and a target at a name.
-fn pool(scheme: Scheme, port: u16) -> (Rc<Pool>, Endpoint) {
+fn pool(scheme: Scheme, port: u16) -> (Rc<ConnectionPool>, Endpoint) {
     let policy =
         Arc::new(AddressPolicy { loopback: Network::everywhere(), ..AddressPolicy::default() });
     let resolver = Resolver::new(policy).asking(|_| {
@@ -46,7 +46,7 @@ fn pool(scheme: Scheme, port: u16) -> (Rc<Pool>, Endpoint) {
         let away = || std::io::ErrorKind::TimedOut.into();
         Box::pin(async move { if found.is_empty() { Err(away()) } else { Ok(found) } })
     });
-    let dialer = Dialer {
+    let dialer = TargetDialer {
         resolver,
         distance: None,
         tls: Arc::new(TargetTls::new(&[], None).unwrap()),
@@ -54,8 +54,8 @@ fn pool(scheme: Scheme, port: u16) -> (Rc<Pool>, Endpoint) {
         room: Arc::default(),
         relaying: Relaying::default(),
     };
-    let pool = Pool::new(dialer, IdleBudget::unlimited());
-    spawn_local(pool.clone().keep());
+    let pool = ConnectionPool::new(dialer, IdleBudget::unlimited());
+    spawn_local(pool.clone().run_upkeep());
     (pool, Endpoint::for_test(scheme, "shop.test", port))
 }
 
@@ -90,7 +90,7 @@ fn run(test: impl Future<Output = ()>) {
     }
 }
 
-async fn open(pool: &Rc<Pool>, to: &Endpoint) -> Lease {
+async fn open(pool: &Rc<ConnectionPool>, to: &Endpoint) -> Lease {
     timeout(PATIENCE, pool.open(to, false)).await.expect("in time").unwrap().0
 }
 
@@ -161,7 +161,7 @@ fn a_connection_is_used_again_only_within_the_time_that_its_target_gives() {
         // As Node.js says it.
         let answer = "HTTP/1.1 200 OK\r\nConnection: keep-alive\r\nKeep-Alive: timeout=5\r\n\
                       Content-Length: 0\r\n\r\n";
-        let progress = Progress::new(Clock::new(), Instant::now().into());
+        let progress = BodyProgress::new(Clock::new(), Instant::now().into());
         let head = |out: &mut Vec<u8>| out.extend_from_slice(b"GET / HTTP/1.1\r\n");
         lease.begin_http1(head, false, BodyFraming::Nothing, RequestBody::empty(&progress));
         assert!(poll_fn(|cx| Poll::Ready(lease.poll_head(cx))).await.is_pending());

@@ -18,7 +18,7 @@ pub(super) const SMALL_FRAME: usize = 4 << 10;
 const MAX_JOINED_BYTES: usize = 16 << 10;
 
 /// An h2 stream, and the data that was taken from h2 before the reader asked for it.
-pub(super) struct Backlog {
+pub(super) struct StreamBacklog {
     pub(super) stream: RecvStream,
     pieces: VecDeque<Bytes>,
     /// The small frames that follow `pieces`.
@@ -34,9 +34,9 @@ pub(super) struct Backlog {
     has_ended: Cell<bool>,
 }
 
-impl Backlog {
-    pub(super) fn new(stream: RecvStream) -> Backlog {
-        Backlog {
+impl StreamBacklog {
+    pub(super) fn new(stream: RecvStream) -> StreamBacklog {
+        StreamBacklog {
             stream,
             pieces: VecDeque::new(),
             joined: BytesMut::new(),

@@ -93,7 +93,7 @@ mod tests {
     use super::*;
     use crate::transport::flow_control::io::MAX_CORKED;
     use crate::transport::flow_control::streams::FlowControl;
-    use crate::transport::http2_frames::{DATA, HEAD};
+    use crate::transport::http2_frames::{DATA, FRAME_HEAD_BYTES};
 
     fn corked(room: usize) -> (Corkable<DuplexStream>, DuplexStream) {
         let (near, far) = duplex(room);
@@ -108,8 +108,8 @@ mod tests {
 
     /// Writes the head and the payload separately, and flushes, as h2 does.
     async fn send(stream: &mut Corkable<DuplexStream>, frame: &[u8]) {
-        stream.write_all(&frame[..HEAD]).await.unwrap();
-        stream.write_all(&frame[HEAD..]).await.unwrap();
+        stream.write_all(&frame[..FRAME_HEAD_BYTES]).await.unwrap();
+        stream.write_all(&frame[FRAME_HEAD_BYTES..]).await.unwrap();
         stream.flush().await.unwrap();
     }
 
@@ -155,7 +155,7 @@ mod tests {
     #[test]
     fn a_client_that_reads_nothing_stops_the_writer() {
         let (mut stream, _far) = corked(1);
-        let frame = frame(&[0; 1_024 - HEAD]);
+        let frame = frame(&[0; 1_024 - FRAME_HEAD_BYTES]);
         let cx = &mut Context::from_waker(Waker::noop());
         let mut write = || Pin::new(&mut stream).poll_write(cx, &frame).is_ready();
         assert_eq!((0..1_000).take_while(|_| write()).count(), MAX_CORKED / 1_024);

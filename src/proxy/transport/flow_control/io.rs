@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::output::Output;
 use super::streams::FlowControl;
-use crate::transport::http2_frames::{DATA, FrameScanner, PREFACE};
+use crate::transport::http2_frames::{DATA, FrameScanner, PREFACE_BYTES};
 use crate::transport::stalls;
 
 /// An undefined frame type, which h2 ignores (RFC 9113, section 5.5).
@@ -51,7 +51,7 @@ pub(crate) struct FlowControlled<T> {
 impl<T> FlowControlled<T> {
     /// Wraps a new connection to a server.
     pub(crate) fn to_server(inner: T, flow_control: Rc<FlowControl>) -> FlowControlled<T> {
-        let output = Output::new(PREFACE as usize);
+        let output = Output::new(PREFACE_BYTES as usize);
         let received = FrameScanner::of_server();
         FlowControlled {
             inner,

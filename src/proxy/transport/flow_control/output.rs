@@ -8,7 +8,7 @@ use bytes::{Buf, BufMut, BytesMut};
 use super::streams::FlowControl;
 use super::window::BASE_WINDOW;
 use crate::transport::http2_frames::{
-    CONTINUATION, DATA, END_HEADERS, HEAD, HEADERS, RESET, SETTINGS, WINDOW_UPDATE,
+    CONTINUATION, DATA, END_HEADERS, FRAME_HEAD_BYTES, HEADERS, RESET, SETTINGS, WINDOW_UPDATE,
 };
 
 /// The identifier of SETTINGS_INITIAL_WINDOW_SIZE (RFC 9113, section 6.5).
@@ -37,15 +37,18 @@ impl Output {
         self.bytes.extend_from_slice(bytes);
 
         while let Some(rest) = self.bytes.get_mut(self.complete..)
-            && let Some(&[a, b, c, kind, flags, stream @ ..]) = rest.first_chunk::<HEAD>()
+            && let Some(&[a, b, c, kind, flags, stream @ ..]) =
+                rest.first_chunk::<FRAME_HEAD_BYTES>()
         {
-            let length = HEAD + usize::from(a) * 0x1_0000 + usize::from(u16::from_be_bytes([b, c]));
+            let length = FRAME_HEAD_BYTES
+                + usize::from(a) * 0x1_0000
+                + usize::from(u16::from_be_bytes([b, c]));
             if kind == DATA {
                 self.complete += length;
                 continue;
             }
 
-            let Some(payload) = rest.get_mut(HEAD..length) else { return };
+            let Some(payload) = rest.get_mut(FRAME_HEAD_BYTES..length) else { return };
             let stream = u32::from_be_bytes(stream);
             if kind == SETTINGS {
                 set_initial_window(payload);

@@ -8,12 +8,12 @@ use bytes::Bytes;
 use h2::RecvStream;
 use http::HeaderMap;
 
-use super::backlog::Backlog;
+use super::backlog::StreamBacklog;
 use super::streams::{FlowControl, StreamWindow};
 
 /// Receives the data and the trailers of one stream.
 pub(crate) struct StreamReceiver {
-    stream: Rc<RefCell<Backlog>>,
+    stream: Rc<RefCell<StreamBacklog>>,
     /// The stream's window. It is dropped once all data was read, so that a slow response does not
     /// hold a part of the budget.
     window: Option<Box<StreamWindow>>,
@@ -39,7 +39,7 @@ impl StreamReceiver {
     ) -> StreamReceiver {
         let stream = match &window {
             Some(window) => window.backlog(stream),
-            None => Rc::new(RefCell::new(Backlog::new(stream))),
+            None => Rc::new(RefCell::new(StreamBacklog::new(stream))),
         };
         StreamReceiver { stream, window }
     }

@@ -13,10 +13,10 @@ use std::time::Duration;
 use h2::RecvStream;
 use tokio::time::Instant;
 
-use super::backlog::{Backlog, SMALL_FRAME};
+use super::backlog::{SMALL_FRAME, StreamBacklog};
 use super::wear::Wear;
-use super::window::{BASE_WINDOW, BUDGET, ClientShare, Window};
-use crate::transport::http2_frames::{ACK, DATA, END_STREAM, Frame, HEADERS, RESET, SETTINGS};
+use super::window::{BASE_WINDOW, BUDGET, ClientShare, ReceiveWindow};
+use crate::transport::http2_frames::{ACK, DATA, END_STREAM, FrameHead, HEADERS, RESET, SETTINGS};
 
 /// The stream window with which h2 is configured, in bytes. It is never announced to the peer. It
 /// is far larger than the real windows, so it only limits a target or node that ignores them.
@@ -37,7 +37,7 @@ const MAX_RECEIVING: usize = 4_096;
 const MAX_SMALL_FRAMES: u32 = 128;
 /// The bytes that a reader consumes before its window is recalculated. A small body therefore costs
 /// only an addition.
-const STEP: usize = 16 << 10;
+const WINDOW_STEP_BYTES: usize = 16 << 10;
 /// The round trip up to which a peer is considered near, so that its streams lose little time while
 /// their windows grow. Windows are sized for at least this time, which covers the scheduling delays
 /// of both ends.
@@ -82,16 +82,16 @@ struct Receiving {
     /// The bytes that the peer may still send.
     credit: u32,
     has_small_frames: bool,
-    backlog: Option<Weak<RefCell<Backlog>>>,
+    backlog: Option<Weak<RefCell<StreamBacklog>>>,
 }
 
 /// The receive window of one body. The peer can send more only after the reader reports `consumed`.
 pub(crate) struct StreamWindow {
     connection: Rc<FlowControl>,
     stream: u32,
-    /// Consumed bytes that were not yet reported to `window`. There are fewer than `STEP`.
+    /// Consumed bytes that were not yet reported to `window`. There are fewer than `WINDOW_STEP_BYTES`.
     uncounted: Cell<usize>,
-    window: RefCell<Window>,
+    window: RefCell<ReceiveWindow>,
 }
 
 impl FlowControl {
@@ -136,7 +136,7 @@ impl FlowControl {
 
     /// Records a received frame. `payload` is the length of its payload, including `padding`. Fails
     /// if a client exceeds a limit, which ends its connection.
-    pub(super) fn received(&self, frame: Frame, payload: u32, padding: u32) -> io::Result<()> {
+    pub(super) fn received(&self, frame: FrameHead, payload: u32, padding: u32) -> io::Result<()> {
         let mut is_within_limits = true;
         match frame.kind {
             // Most requests have no body.
@@ -223,11 +223,11 @@ impl FlowControl {
         let is_enough = payload <= open.credit;
         open.credit = open.credit.saturating_sub(payload);
         // Padding uses up the window, but never reaches the reader (RFC 9113, section 6.1).
-        self.update(stream, padding);
+        self.queue_update(stream, padding);
         is_enough
     }
 
-    fn update(&self, stream: u32, increment: u32) {
+    fn queue_update(&self, stream: u32, increment: u32) {
         if increment == 0 {
             return;
         }
@@ -295,7 +295,7 @@ impl StreamWindow {
     /// Opens the window in advance for a body of unknown length, unless the peer is near.
     pub(crate) fn open_on_guess(&self) {
         if self.connection.round_trip() > NEAR_ROUND_TRIP {
-            self.connection.update(self.stream, self.window.borrow_mut().open_on_guess());
+            self.connection.queue_update(self.stream, self.window.borrow_mut().open_on_guess());
         }
     }
 
@@ -303,13 +303,14 @@ impl StreamWindow {
     pub(crate) fn open_for_length(&self, length: u64) {
         let length = u32::try_from(length).unwrap_or(u32::MAX);
         if length > BASE_WINDOW && self.connection.round_trip() > NEAR_ROUND_TRIP {
-            self.connection.update(self.stream, self.window.borrow_mut().open_for_length(length));
+            self.connection
+                .queue_update(self.stream, self.window.borrow_mut().open_for_length(length));
         }
     }
 
     /// Creates the backlog for this window's stream, and registers it for compaction.
-    pub(super) fn backlog(&self, stream: RecvStream) -> Rc<RefCell<Backlog>> {
-        let backlog = Rc::new(RefCell::new(Backlog::new(stream)));
+    pub(super) fn backlog(&self, stream: RecvStream) -> Rc<RefCell<StreamBacklog>> {
+        let backlog = Rc::new(RefCell::new(StreamBacklog::new(stream)));
         let mut receiving = self.connection.receiving.borrow_mut();
         if let Some(open) = receiving.iter_mut().find(|open| open.stream == self.stream) {
             open.backlog = Some(Rc::downgrade(&backlog));
@@ -321,14 +322,14 @@ impl StreamWindow {
     /// is due.
     pub(crate) fn consumed(&self, bytes: usize) {
         self.uncounted.set(self.uncounted.get() + bytes);
-        if self.uncounted.get() < STEP {
+        if self.uncounted.get() < WINDOW_STEP_BYTES {
             return;
         }
 
         let bytes = u32::try_from(self.uncounted.take()).unwrap_or(u32::MAX);
         let round_trip = self.connection.round_trip();
         let increment = self.window.borrow_mut().consume(bytes, round_trip, Instant::now());
-        self.connection.update(self.stream, increment);
+        self.connection.queue_update(self.stream, increment);
     }
 
     fn new(connection: &Rc<FlowControl>, stream: u32, max_growth: u32) -> StreamWindow {
@@ -336,7 +337,7 @@ impl StreamWindow {
             connection: connection.clone(),
             stream,
             uncounted: Cell::new(0),
-            window: RefCell::new(Window::new(max_growth, connection.client.clone())),
+            window: RefCell::new(ReceiveWindow::new(max_growth, connection.client.clone())),
         }
     }
 }

@@ -11,7 +11,8 @@ use super::io::FlowControlled;
 use super::output::Output;
 use super::streams::{FlowControl, StreamWindow};
 use super::window::{
-    ADVANCE_DIVISOR, BASE_WINDOW, BUDGET, CLIENT_DIVISOR, COMMON_DIVISOR, Window, limit_budget,
+    ADVANCE_DIVISOR, BASE_WINDOW, BUDGET, CLIENT_DIVISOR, COMMON_DIVISOR, ReceiveWindow,
+    limit_budget,
 };
 use crate::transport::http2_frames::{
     ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, RESET, SETTINGS, WINDOW_UPDATE,
@@ -26,7 +27,7 @@ const ROUND_TRIP: Duration = Duration::from_millis(100);
 
 /// A download from a peer that always sends what it may.
 struct Download {
-    window: Window,
+    window: ReceiveWindow,
     /// Bytes that are buffered or under way.
     held: u32,
     now: Instant,
@@ -34,7 +35,7 @@ struct Download {
 
 impl Download {
     fn begin() -> Download {
-        let mut window = Window::new(GROWTH, None);
+        let mut window = ReceiveWindow::new(GROWTH, None);
         let held = BASE_WINDOW + window.open_on_guess();
         Download { window, held, now: Instant::now() }
     }

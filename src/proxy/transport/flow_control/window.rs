@@ -33,7 +33,7 @@ pub(super) const CLIENT_DIVISOR: u32 = 4;
 /// The smallest increment that is worth a frame, in bytes.
 const MIN_INCREMENT: u32 = 64 << 10;
 /// The size of a window, as a multiple of the bytes that the reader consumes per round trip.
-const GROWTH: u32 = 4;
+const GROWTH_FACTOR: u32 = 4;
 /// The time after which even a small increment is sent, because peers reset a stream that they
 /// cannot write to.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
@@ -57,7 +57,7 @@ pub(crate) fn limit_budget(bytes: u32) {
 pub(super) struct ClientShare(Cell<u32>);
 
 /// The receive window of one stream. Dropping it returns its reservation to the budget.
-pub(super) struct Window {
+pub(super) struct ReceiveWindow {
     reserved: u32,
     /// The part of `reserved` that is included in `GUESSED`.
     guessed: u32,
@@ -73,21 +73,21 @@ pub(super) struct Window {
     unreturned: u32,
     /// When the last increment was granted.
     updated: Option<Instant>,
-    rate: Rate,
+    rate: ConsumptionRate,
 }
 
 /// Measures the bytes that a reader consumes within a round trip.
 #[derive(Default)]
-struct Rate {
+struct ConsumptionRate {
     begun: Option<Instant>,
     current: u32,
     previous: u32,
 }
 
-impl Window {
+impl ReceiveWindow {
     /// A window that may grow by `max_reserved` bytes.
-    pub(super) fn new(max_reserved: u32, client: Option<Rc<ClientShare>>) -> Window {
-        Window {
+    pub(super) fn new(max_reserved: u32, client: Option<Rc<ClientShare>>) -> ReceiveWindow {
+        ReceiveWindow {
             reserved: 0,
             guessed: 0,
             max_reserved,
@@ -96,7 +96,7 @@ impl Window {
             consumed: 0,
             unreturned: 0,
             updated: None,
-            rate: Rate::default(),
+            rate: ConsumptionRate::default(),
         }
     }
 
@@ -137,7 +137,7 @@ impl Window {
         self.unreturned += bytes;
         self.consumed = self.consumed.saturating_add(bytes);
 
-        let wanted = self.rate.record(bytes, round_trip, now).saturating_mul(GROWTH);
+        let wanted = self.rate.record(bytes, round_trip, now).saturating_mul(GROWTH_FACTOR);
         // A window that shrinks still returns half of the bytes, so that the peer sees progress.
         let smallest = self.granted + self.unreturned / 2;
         let whole = THREAD_BUDGET.get();
@@ -188,13 +188,13 @@ impl Window {
     }
 }
 
-impl Drop for Window {
+impl Drop for ReceiveWindow {
     fn drop(&mut self) {
         self.set_reserved(0);
     }
 }
 
-impl Rate {
+impl ConsumptionRate {
     /// Records consumed bytes. Returns the larger of the totals for the current and the previous
     /// round trip.
     fn record(&mut self, bytes: u32, round_trip: Duration, now: Instant) -> u32 {

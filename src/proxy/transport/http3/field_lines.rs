@@ -18,7 +18,7 @@ pub(crate) struct FieldLines {
 
 /// The name of a pseudo-header or of a regular field.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Name {
+pub(crate) enum QpackName {
     Method,
     Scheme,
     Authority,
@@ -51,7 +51,7 @@ impl FieldLines {
     }
 
     /// Decodes the next field. Returns `None` at the end of the section.
-    pub(crate) fn next(&mut self) -> Result<Option<(Name, Bytes)>, SectionError> {
+    pub(crate) fn next(&mut self) -> Result<Option<(QpackName, Bytes)>, SectionError> {
         let Some(&first) = self.coded.first() else { return Ok(None) };
 
         let (name, value) = if first & 0x80 != 0 {
@@ -64,13 +64,13 @@ impl FieldLines {
             (name.clone(), self.text(7)?)
         } else if first & 0x20 != 0 {
             // This line has a literal name and a literal value.
-            let name = Name::parse(&self.text(3)?).ok_or(SectionError::Malformed)?;
+            let name = QpackName::parse(&self.text(3)?).ok_or(SectionError::Malformed)?;
             (name, self.text(7)?)
         } else {
             return Err(SectionError::Compression);
         };
 
-        let size = name.as_str().len() + value.len() + OVERHEAD;
+        let size = name.as_str().len() + value.len() + FIELD_OVERHEAD_BYTES;
         self.room = self.room.checked_sub(size).ok_or(SectionError::TooLarge)?;
         Ok(Some((name, value)))
     }
@@ -120,37 +120,40 @@ impl FieldLines {
 }
 
 /// Looks up an index. Fails if it refers to the dynamic table or is out of range.
-fn static_entry(index: usize, is_static: bool) -> Result<(&'static Name, Bytes), SectionError> {
+fn static_entry(
+    index: usize,
+    is_static: bool,
+) -> Result<(&'static QpackName, Bytes), SectionError> {
     if !is_static {
         return Err(SectionError::Compression);
     }
     static_table::entry(index).ok_or(SectionError::Compression)
 }
 
-impl Name {
+impl QpackName {
     /// Parses a field name. Returns `None` for an invalid name, upper-case letters or an unknown
     /// pseudo-header.
-    pub(super) fn parse(name: &[u8]) -> Option<Name> {
+    pub(super) fn parse(name: &[u8]) -> Option<QpackName> {
         Some(match name {
-            b":method" => Name::Method,
-            b":scheme" => Name::Scheme,
-            b":authority" => Name::Authority,
-            b":path" => Name::Path,
-            b":protocol" => Name::Protocol,
-            b":status" => Name::Status,
-            _ => Name::Field(HeaderName::from_lowercase(name).ok()?),
+            b":method" => QpackName::Method,
+            b":scheme" => QpackName::Scheme,
+            b":authority" => QpackName::Authority,
+            b":path" => QpackName::Path,
+            b":protocol" => QpackName::Protocol,
+            b":status" => QpackName::Status,
+            _ => QpackName::Field(HeaderName::from_lowercase(name).ok()?),
         })
     }
 
     pub(super) fn as_str(&self) -> &str {
         match self {
-            Name::Method => ":method",
-            Name::Scheme => ":scheme",
-            Name::Authority => ":authority",
-            Name::Path => ":path",
-            Name::Protocol => ":protocol",
-            Name::Status => ":status",
-            Name::Field(name) => name.as_str(),
+            QpackName::Method => ":method",
+            QpackName::Scheme => ":scheme",
+            QpackName::Authority => ":authority",
+            QpackName::Path => ":path",
+            QpackName::Protocol => ":protocol",
+            QpackName::Status => ":status",
+            QpackName::Field(name) => name.as_str(),
         }
     }
 }
@@ -213,7 +216,7 @@ fn text(first: u8, bits: u32, text: &[u8], out: &mut BytesMut) {
 
 /// The bytes that each field adds to the size of a section, besides its name and value (RFC 9114,
 /// section 4.2.2).
-const OVERHEAD: usize = 32;
+const FIELD_OVERHEAD_BYTES: usize = 32;
 /// The index of a static table entry with the name `:status`.
 const ANY_STATUS: usize = 24;
 
@@ -222,7 +225,7 @@ mod tests {
     use http::header::HeaderValue;
 
     use super::*;
-    use crate::transport::http3::frames::{Frame, FrameDecoder};
+    use crate::transport::http3::frames::{FrameDecoder, RequestFrame};
 
     fn read(coded: &[u8]) -> Result<Vec<(String, String)>, SectionError> {
         let mut lines = FieldLines::new(Bytes::copy_from_slice(coded))?;
@@ -260,7 +263,7 @@ mod tests {
             let mut out = BytesMut::new();
             write_section(StatusCode::from_u16(status).ok(), &fields, &mut out);
             let frame = FrameDecoder::default().next(&mut out.freeze()).unwrap().unwrap();
-            let Frame::Fields(section) = frame else { panic!("{frame:?}") };
+            let RequestFrame::Fields(section) = frame else { panic!("{frame:?}") };
             let mut written = vec![(":status".to_owned(), status.to_string())];
             let all = all.map(|(name, value)| (name.to_owned(), value.to_owned()));
             written.extend(all);

@@ -12,13 +12,13 @@ pub(crate) struct FrameDecoder {
     state: State,
     /// The bytes of an incomplete frame header. Most headers arrive in one piece.
     header: Vec<u8>,
-    phase: Phase,
+    phase: MessagePhase,
 }
 
 /// The content of a HEADERS or DATA frame. Frames of unknown types are ignored (RFC 9114, section
 /// 9).
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Frame {
+pub(crate) enum RequestFrame {
     /// A complete field section.
     Fields(Bytes),
     /// A piece of the body.
@@ -46,7 +46,7 @@ enum State {
 
 /// The last field section that has begun on the stream, if any.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Phase {
+enum MessagePhase {
     #[default]
     Begin,
     Head,
@@ -56,7 +56,7 @@ enum Phase {
 impl FrameDecoder {
     /// Decodes the next field section or piece of data from `bytes`. Returns `None` once all bytes
     /// are consumed.
-    pub(crate) fn next(&mut self, bytes: &mut Bytes) -> Result<Option<Frame>, FrameError> {
+    pub(crate) fn next(&mut self, bytes: &mut Bytes) -> Result<Option<RequestFrame>, FrameError> {
         while !bytes.is_empty() {
             match &mut self.state {
                 State::Between => {
@@ -64,7 +64,7 @@ impl FrameDecoder {
                     self.state = self.begin(kind, length)?;
                     if matches!(&self.state, State::Fields(..)) && length == 0 {
                         self.state = State::Between;
-                        return Ok(Some(Frame::Fields(Bytes::new())));
+                        return Ok(Some(RequestFrame::Fields(Bytes::new())));
                     }
                 }
                 State::Fields(section, missing) => {
@@ -82,14 +82,14 @@ impl FrameDecoder {
                         std::mem::take(section).freeze()
                     };
                     self.state = State::Between;
-                    return Ok(Some(Frame::Fields(whole)));
+                    return Ok(Some(RequestFrame::Fields(whole)));
                 }
                 State::Data(left) => {
                     let part = take(bytes, left);
                     if *left == 0 {
                         self.state = State::Between;
                     }
-                    return Ok(Some(Frame::Data(part)));
+                    return Ok(Some(RequestFrame::Data(part)));
                 }
                 State::Ignored(left) => {
                     take(bytes, left);
@@ -136,15 +136,15 @@ impl FrameDecoder {
         let state = match kind {
             HEADERS => {
                 self.phase = match self.phase {
-                    Phase::Begin => Phase::Head,
-                    Phase::Head => Phase::Trailers,
-                    Phase::Trailers => return Err(FrameError::Unexpected),
+                    MessagePhase::Begin => MessagePhase::Head,
+                    MessagePhase::Head => MessagePhase::Trailers,
+                    MessagePhase::Trailers => return Err(FrameError::Unexpected),
                 };
                 let length = usize::try_from(length).ok();
                 let length = length.filter(|length| *length <= REQUEST_HEAD_BYTES as usize);
                 State::Fields(BytesMut::new(), length.ok_or(FrameError::TooLarge)?)
             }
-            DATA if self.phase == Phase::Head => State::Data(length),
+            DATA if self.phase == MessagePhase::Head => State::Data(length),
             DATA => return Err(FrameError::Unexpected),
             // These frame types belong to control streams, to servers or to HTTP/2.
             0x2..=0x9 | 0xd => return Err(FrameError::Unexpected),
@@ -196,8 +196,8 @@ mod tests {
             let mut piece = Bytes::copy_from_slice(piece);
             while let Some(frame) = decoder.next(&mut piece)? {
                 match frame {
-                    Frame::Fields(section) => sections.push(section),
-                    Frame::Data(data) => body.extend_from_slice(&data),
+                    RequestFrame::Fields(section) => sections.push(section),
+                    RequestFrame::Data(data) => body.extend_from_slice(&data),
                 }
             }
         }

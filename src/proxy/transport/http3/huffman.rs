@@ -47,20 +47,23 @@ struct Code {
     symbols: [u16; SYMBOLS],
     /// For each code length: the first code, the number of codes, and the offset of the first
     /// code's symbol in `symbols`.
-    lengths: [(u32, u32, usize); LONGEST + 1],
+    lengths: [(u32, u32, usize); MAX_CODE_BITS + 1],
 }
 
 static CODE: Code = Code::new();
 
 impl Code {
     const fn new() -> Code {
-        let mut made =
-            Code { short: [(0, 0); 256], symbols: [0; SYMBOLS], lengths: [(0, 0, 0); LONGEST + 1] };
+        let mut made = Code {
+            short: [(0, 0); 256],
+            symbols: [0; SYMBOLS],
+            lengths: [(0, 0, 0); MAX_CODE_BITS + 1],
+        };
         let mut length = 1;
         let mut code = 0_u32;
         let mut offset = 0;
 
-        while length <= LONGEST {
+        while length <= MAX_CODE_BITS {
             code <<= 1;
             let first = code;
             let begins = offset;
@@ -92,7 +95,7 @@ impl Code {
     /// Decodes a code that is longer than a byte into its symbol and length. Returns `None` for the
     /// end-of-string symbol, which no string may contain.
     fn long(&self, bits: u64) -> Option<(u8, u8)> {
-        let found = (9..=LONGEST).find_map(|length| {
+        let found = (9..=MAX_CODE_BITS).find_map(|length| {
             let (first, count, begins) = self.lengths[length];
             let offset = ((bits >> (64 - length)) as u32).checked_sub(first)?;
             (offset < count).then(|| (self.symbols[begins + offset as usize], length as u8))
@@ -103,7 +106,7 @@ impl Code {
 }
 
 const SYMBOLS: usize = 257;
-const LONGEST: usize = 30;
+const MAX_CODE_BITS: usize = 30;
 /// The length of each symbol's code, in bits. The last symbol is end-of-string (EOS).
 #[rustfmt::skip]
 const LENGTHS: [u8; SYMBOLS] = [

@@ -10,7 +10,7 @@ use quinn::{Connection, ReadError, RecvStream, VarInt};
 use tokio_util::io::poll_read_buf;
 
 use super::codes;
-use super::frames::{Frame, FrameDecoder, FrameError};
+use super::frames::{FrameDecoder, FrameError, RequestFrame};
 
 /// The receiving side of a request stream. Dropping it before the end asks the client to stop
 /// sending.
@@ -52,21 +52,21 @@ impl RequestStream {
     pub(crate) fn poll_next(
         &mut self,
         cx: &mut Context<'_>,
-    ) -> Poll<Result<Option<Frame>, StreamEnd>> {
+    ) -> Poll<Result<Option<RequestFrame>, StreamEnd>> {
         while !self.ended {
             match self.decoder.next(&mut self.unread) {
                 Ok(None) => {}
                 Ok(frame) => return Poll::Ready(Ok(frame)),
                 Err(FrameError::TooLarge) => return Poll::Ready(Err(StreamEnd::TooLarge)),
                 Err(FrameError::Unexpected) => {
-                    return Poll::Ready(Err(self.violated(codes::FRAME_UNEXPECTED)));
+                    return Poll::Ready(Err(self.close_for_violation(codes::FRAME_UNEXPECTED)));
                 }
             }
 
             match ready!(self.poll_receive(cx)) {
                 Ok(Some(received)) => self.unread = received,
                 Ok(None) if !self.decoder.is_between() => {
-                    return Poll::Ready(Err(self.violated(codes::FRAME_ERROR)));
+                    return Poll::Ready(Err(self.close_for_violation(codes::FRAME_ERROR)));
                 }
                 Ok(None) => self.ended = true,
                 Err(end) => {
@@ -93,7 +93,7 @@ impl RequestStream {
     }
 
     /// Closes the connection with `code` because the client has violated the protocol.
-    pub(crate) fn violated(&mut self, code: VarInt) -> StreamEnd {
+    pub(crate) fn close_for_violation(&mut self, code: VarInt) -> StreamEnd {
         self.ended = true;
         self.connection.close(code, b"");
         StreamEnd::Lost
@@ -102,14 +102,14 @@ impl RequestStream {
     /// Receives the available bytes. The data of a large frame is copied into one buffer, because
     /// each datagram would otherwise be forwarded to the target separately.
     fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, StreamEnd>> {
-        if self.decoder.data_left() < LARGE {
+        if self.decoder.data_left() < MIN_JOINED_BYTES {
             let chunk = pin!(self.stream.read_chunk(usize::MAX, true));
             let chunk = ready!(chunk.poll(cx)).map_err(|error| end(&error))?;
             return Poll::Ready(Ok(chunk.map(|chunk| chunk.bytes)));
         }
 
-        if self.room.capacity() < ROOM / 4 {
-            self.room.reserve(ROOM);
+        if self.room.capacity() < READ_BUFFER_BYTES / 4 {
+            self.room.reserve(READ_BUFFER_BYTES);
         }
         let read = ready!(poll_read_buf(Pin::new(&mut self.stream), cx, &mut self.room));
         let read = read.map_err(|error| {
@@ -135,6 +135,6 @@ fn end(error: &ReadError) -> StreamEnd {
 }
 
 /// The remaining size of a DATA frame from which its datagrams are copied into one buffer.
-const LARGE: u64 = 4 << 10;
+const MIN_JOINED_BYTES: u64 = 4 << 10;
 /// The size of the read buffer for large DATA frames.
-const ROOM: usize = 32 << 10;
+const READ_BUFFER_BYTES: usize = 32 << 10;

@@ -6,10 +6,10 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use http::header::HeaderName;
 
-use super::field_lines::Name;
+use super::field_lines::QpackName;
 
 /// Returns the name and the value at index `number`.
-pub(super) fn entry(number: usize) -> Option<(&'static Name, Bytes)> {
+pub(super) fn entry(number: usize) -> Option<(&'static QpackName, Bytes)> {
     let name = NAMES.get(number)?;
     let value = ENTRIES.get(number)?.1;
     Some((name, Bytes::from_static(value.as_bytes())))
@@ -65,10 +65,10 @@ pub(super) enum Number {
 }
 
 /// The parsed names of `ENTRIES`.
-static NAMES: LazyLock<Vec<Name>> = LazyLock::new(|| {
-    let names = ENTRIES.iter().map(|(name, _)| Name::parse(name.as_bytes()));
+static NAMES: LazyLock<Vec<QpackName>> = LazyLock::new(|| {
+    let names = ENTRIES.iter().map(|(name, _)| QpackName::parse(name.as_bytes()));
     // A test checks that all names are valid.
-    names.map(|name| name.unwrap_or(Name::Status)).collect()
+    names.map(|name| name.unwrap_or(QpackName::Status)).collect()
 });
 
 const ENTRIES: [(&str, &str); 99] = [
@@ -180,10 +180,10 @@ mod tests {
     #[test]
     fn each_number_is_that_of_its_field() {
         for (at, (name, value)) in ENTRIES.iter().enumerate() {
-            let parsed = Name::parse(name.as_bytes()).unwrap();
+            let parsed = QpackName::parse(name.as_bytes()).unwrap();
             assert_eq!(parsed.as_str(), *name);
             assert_eq!(entry(at).unwrap().1, value.as_bytes());
-            let Name::Field(field) = parsed else { continue };
+            let QpackName::Field(field) = parsed else { continue };
             match number(&field, value.as_bytes()) {
                 Some(Number::OfField(found)) => assert_eq!(ENTRIES[found], (*name, *value)),
                 Some(Number::OfName(found)) => assert_eq!(ENTRIES[found].0, *name),

@@ -9,8 +9,8 @@ use http::header::{EXPECT, HeaderMap, HeaderValue};
 use http_body::{Frame as BodyFrame, SizeHint};
 
 use super::codes;
-use super::field_lines::{FieldLines, Name, SectionError};
-use super::frames::Frame;
+use super::field_lines::{FieldLines, QpackName, SectionError};
+use super::frames::RequestFrame;
 use super::request_stream::{RequestStream, StreamEnd};
 use crate::transport::exchange_error::ExchangeError;
 use crate::transport::headers;
@@ -18,10 +18,10 @@ use crate::transport::lent::Lent;
 use crate::transport::received_stream::Interim;
 
 /// A request body on its way from a client of HTTP/3.
-pub(crate) struct Upload {
+pub(crate) struct Http3Upload {
     stream: Lent<RequestStream>,
     /// A frame that was read ahead to find out whether the stream has ended.
-    ahead: Option<Result<Frame, StreamEnd>>,
+    ahead: Option<Result<RequestFrame, StreamEnd>>,
     /// The bytes that are still expected according to Content-Length.
     left: Option<u64>,
     /// The received trailers, which are held back until the stream ends.
@@ -31,18 +31,18 @@ pub(crate) struct Upload {
     pub(crate) interim: Rc<Interim>,
 }
 
-impl Upload {
+impl Http3Upload {
     /// Creates the body of a request. `ahead` is a frame that was already read from the stream.
     pub(crate) fn new(
         stream: Lent<RequestStream>,
-        ahead: Option<Frame>,
+        ahead: Option<RequestFrame>,
         head: &HeaderMap,
         interim: Rc<Interim>,
-    ) -> Upload {
+    ) -> Http3Upload {
         let is_expected = ahead.is_none() && headers::lists(head, &EXPECT, "100-continue");
         let ahead = ahead.map(Ok);
         let left = headers::content_length(head);
-        Upload { stream, ahead, left, trailers: None, is_expected, interim }
+        Http3Upload { stream, ahead, left, trailers: None, is_expected, interim }
     }
 
     /// Returns the next frame. The body is complete only when the stream has ended.
@@ -62,11 +62,11 @@ impl Upload {
             };
 
             return Poll::Ready(match next {
-                Ok(Some(Frame::Data(data))) => Some(self.count(&data).map(|()| {
+                Ok(Some(RequestFrame::Data(data))) => Some(self.count(&data).map(|()| {
                     self.look_for_the_end(cx);
                     BodyFrame::data(data)
                 })),
-                Ok(Some(Frame::Fields(section))) => match self.trailers_of(section) {
+                Ok(Some(RequestFrame::Fields(section))) => match self.trailers_of(section) {
                     Ok(trailers) => {
                         self.trailers = Some(trailers);
                         continue;
@@ -104,7 +104,7 @@ impl Upload {
     fn trailers_of(&mut self, section: Bytes) -> Result<HeaderMap, ExchangeError> {
         let trailers = read_trailers(section).map_err(|error| {
             if error == SectionError::Compression {
-                self.stream.violated(codes::DECOMPRESSION_FAILED);
+                self.stream.close_for_violation(codes::DECOMPRESSION_FAILED);
             }
             ExchangeError::Message
         })?;
@@ -129,7 +129,7 @@ fn read_trailers(section: Bytes) -> Result<HeaderMap, SectionError> {
     let mut trailers = HeaderMap::new();
     while let Some((name, value)) = lines.next()? {
         // Trailers must not contain pseudo-header fields (RFC 9114, section 4.3).
-        let Name::Field(name) = name else { return Err(SectionError::Malformed) };
+        let QpackName::Field(name) = name else { return Err(SectionError::Malformed) };
         let value = HeaderValue::from_maybe_shared(value).map_err(|_| SectionError::Malformed)?;
         trailers.append(name, value);
     }

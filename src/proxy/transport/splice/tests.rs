@@ -12,7 +12,7 @@ use tradewind_platform::telemetry::clock::Clock;
 
 use super::pipe::{MIN_SPLICED_BYTES, Pipes};
 use super::upload::{SplicedUpload, Uploads};
-use crate::transport::body::Progress;
+use crate::transport::body::BodyProgress;
 
 /// A socket that has received so many bytes, and then its end.
 async fn received(bytes: usize) -> TcpStream {
@@ -28,7 +28,7 @@ async fn received(bytes: usize) -> TcpStream {
 /// An upload whose sender waits for `MIN_SPLICED_BYTES`, after a frame of this size.
 fn waiting(frame_bytes: usize) -> (Uploads, SplicedUpload) {
     let uploads = Uploads::new(Pipes::new(1, Arc::default()));
-    let mut upload = uploads.begin(Progress::new(Clock::new(), Instant::now()));
+    let mut upload = uploads.begin(BodyProgress::new(Clock::new(), Instant::now()));
     assert!(!upload.receive(&vec![0; frame_bytes]).unwrap());
     upload.wait_for(MIN_SPLICED_BYTES);
     (uploads, upload)

@@ -61,7 +61,7 @@ impl<T: TunnelEnd> TunnelEnd for Box<TlsStream<T>> {
 pub(crate) struct SharedEnd<'e>(RefCell<&'e mut dyn TunnelEnd>);
 
 /// Why one direction of a tunnel ended early.
-pub(crate) enum Failed {
+pub(crate) enum TunnelCopyError {
     Reading(io::Error),
     Writing,
 }
@@ -80,14 +80,14 @@ pub(crate) async fn copy(
     pipes: &Rc<Pipes>,
     (moved, is_writing): (&Cell<Instant>, &Cell<bool>),
     carried: impl Fn(usize),
-) -> Result<(), Failed> {
+) -> Result<(), TunnelCopyError> {
     let mut chunk = Chunk::Copied(early);
     loop {
         let length = chunk.len();
         is_writing.set(true);
         while chunk.len() > 0 {
             let Ok(sent @ 1..) = poll_fn(|cx| to.poll_send(&mut chunk, cx)).await else {
-                return Err(Failed::Writing);
+                return Err(TunnelCopyError::Writing);
             };
             carried(sent);
             moved.set(Instant::now());
@@ -96,7 +96,7 @@ pub(crate) async fn copy(
 
         poll_fn(|cx| Pin::new(&mut *to.0.borrow_mut()).poll_flush(cx))
             .await
-            .map_err(|_| Failed::Writing)?;
+            .map_err(|_| TunnelCopyError::Writing)?;
         is_writing.set(false);
         moved.set(Instant::now());
 
@@ -107,7 +107,7 @@ pub(crate) async fn copy(
             }
             from.poll_read(2 * length, cx).map_ok(Chunk::Copied)
         });
-        chunk = next.await.map_err(Failed::Reading)?;
+        chunk = next.await.map_err(TunnelCopyError::Reading)?;
         moved.set(Instant::now());
 
         if chunk.len() == 0 {

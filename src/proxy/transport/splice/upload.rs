@@ -19,7 +19,7 @@ use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use super::pipe::{MIN_SPLICED_BYTES, Pipe, Pipes};
-use crate::transport::body::Progress;
+use crate::transport::body::BodyProgress;
 use crate::transport::exchange_error::ExchangeError;
 
 /// The smallest frame after which the next frame is spliced. For a client that sends a few packets
@@ -29,22 +29,22 @@ const MIN_FRAME_BYTES: usize = 4 << 10;
 /// The socket's side of the spliced uploads on a client's connection.
 pub(crate) struct Uploads {
     pipes: Rc<Pipes>,
-    current: RefCell<Weak<RefCell<Shared>>>,
+    current: RefCell<Weak<RefCell<SharedUpload>>>,
     /// Bytes that were taken from the socket, and for which hyper has read no placeholders yet.
     owed: Cell<usize>,
 }
 
 /// The request sender's side of one spliced upload.
 pub(crate) struct SplicedUpload {
-    shared: Rc<RefCell<Shared>>,
+    shared: Rc<RefCell<SharedUpload>>,
     /// The number of bytes in the pipe whose placeholders have reached the sender.
     arrived: usize,
     last_frame_bytes: usize,
-    progress: Rc<Progress>,
+    progress: Rc<BodyProgress>,
 }
 
 #[derive(Default)]
-struct Shared {
+struct SharedUpload {
     /// The remaining length of the body. It is set only while the sender waits for a frame and none
     /// is on its way.
     wanted: Option<u64>,
@@ -60,7 +60,7 @@ impl Uploads {
     }
 
     /// Begins an upload of the request that hyper is reading.
-    pub(crate) fn begin(&self, progress: Rc<Progress>) -> SplicedUpload {
+    pub(crate) fn begin(&self, progress: Rc<BodyProgress>) -> SplicedUpload {
         let shared = Rc::default();
         self.current.replace(Rc::downgrade(&shared));
         SplicedUpload { shared, arrived: 0, last_frame_bytes: 0, progress }
@@ -96,7 +96,7 @@ impl Uploads {
     }
 }
 
-impl Shared {
+impl SharedUpload {
     /// Moves received bytes into a pipe if the sender waits for them, and returns their number.
     fn fill(&mut self, pipes: &Rc<Pipes>, from: &TcpStream, cx: &mut Context<'_>) -> usize {
         let (Some(left), None) = (self.wanted, &self.pipe) else { return 0 };

@@ -19,10 +19,10 @@ use http_body::{Body, Frame};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::task::unconstrained;
 
-use super::decoder::{Decoder, Step};
+use super::decoder::{DecodeStep, Decoder};
 use super::keep_alive::ReuseLimits;
 use super::request::{BodyFraming, Outgoing};
-use super::response::{self, Parsed};
+use super::response::{self, ParsedHead};
 use crate::transport::body::RequestBody;
 use crate::transport::exchange_error::ExchangeError;
 use crate::transport::header_presence::HeaderPresence;
@@ -34,11 +34,11 @@ use crate::upstream::idle_limit::RoundTrip;
 use crate::upstream::path::LOST_AFTER_MISSES;
 use crate::upstream::remote::Remote;
 use crate::upstream::silence::Watched;
-pub(crate) use crate::upstream::stream::Stream;
+pub(crate) use crate::upstream::stream::TargetStream;
 
 /// An HTTP/1.1 connection to a target.
-pub(crate) struct Connection<B = RequestBody> {
-    stream: Box<dyn Stream>,
+pub(crate) struct Http1Connection<B = RequestBody> {
+    stream: Box<dyn TargetStream>,
     pub(super) outgoing: Outgoing<B>,
     decoder: Decoder,
     /// Bytes that were read and not parsed yet.
@@ -65,14 +65,18 @@ pub(crate) struct Connection<B = RequestBody> {
     reader: Option<Waker>,
 }
 
-impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
+impl<B: Body<Data = Bytes> + Unpin> Http1Connection<B> {
     #[cfg(any(test, fuzzing))]
-    pub(crate) fn new(stream: Box<dyn Stream>) -> Connection<B> {
-        Connection::to(stream, Remote::default(), Duration::ZERO)
+    pub(crate) fn new(stream: Box<dyn TargetStream>) -> Http1Connection<B> {
+        Http1Connection::to(stream, Remote::default(), Duration::ZERO)
     }
 
-    pub(crate) fn to(stream: Box<dyn Stream>, remote: Remote, rtt: Duration) -> Connection<B> {
-        Connection {
+    pub(crate) fn to(
+        stream: Box<dyn TargetStream>,
+        remote: Remote,
+        rtt: Duration,
+    ) -> Http1Connection<B> {
+        Http1Connection {
             stream,
             outgoing: Outgoing::new(),
             decoder: Decoder::NOTHING,
@@ -289,7 +293,7 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
         on_hints: &dyn Fn(HeaderMap),
     ) -> Result<Option<Response<HeaderPresence>>, ExchangeError> {
         while !self.unread.is_empty() {
-            let scanned = self.scanned.saturating_sub(HEAD_END);
+            let scanned = self.scanned.saturating_sub(RESCANNED_BYTES);
             if self.scanned > 0 && !has_head_end(&self.unread[scanned..]) {
                 break;
             }
@@ -301,16 +305,16 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
             }
 
             match parsed.ok_or(ExchangeError::Malformed)? {
-                Parsed::Partial => break,
-                Parsed::TooLarge => return Err(ExchangeError::HeadTooLarge),
-                Parsed::Interim(hints) => {
+                ParsedHead::Partial => break,
+                ParsedHead::TooLarge => return Err(ExchangeError::HeadTooLarge),
+                ParsedHead::Interim(hints) => {
                     if let Some(hints) = hints {
                         on_hints(*hints);
                     }
                     self.scanned = 0;
                     self.interim = self.interim.checked_add(1).ok_or(ExchangeError::Malformed)?;
                 }
-                Parsed::Head(head) => {
+                ParsedHead::Head(head) => {
                     self.keeps = head.keeps;
                     self.decoder = head.body;
                     self.scanned = 0;
@@ -351,12 +355,12 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
             }
 
             match self.decoder.step(&mut self.unread) {
-                Ok(Step::Data(data)) => return Poll::Ready(Some(Ok(Frame::data(data)))),
-                Ok(Step::Trailers(fields)) => {
+                Ok(DecodeStep::Data(data)) => return Poll::Ready(Some(Ok(Frame::data(data)))),
+                Ok(DecodeStep::Trailers(fields)) => {
                     return Poll::Ready(Some(Ok(Frame::trailers(fields))));
                 }
-                Ok(Step::End) => return Poll::Ready(None),
-                Ok(Step::More) => {}
+                Ok(DecodeStep::End) => return Poll::Ready(None),
+                Ok(DecodeStep::More) => {}
                 Err(_) => return Poll::Ready(Some(Err(ExchangeError::Malformed))),
             }
 
@@ -459,7 +463,7 @@ thread_local! {
 }
 
 /// How many bytes are scanned again, because a head's final CR LF CR LF may span two reads.
-const HEAD_END: usize = 3;
+const RESCANNED_BYTES: usize = 3;
 const HEAD_BUFFER_BYTES: usize = 16 << 10;
 /// The initial read size for a body. The size doubles whenever a read fills the buffer.
 const READ_SIZE_MIN: usize = 8 << 10;

@@ -20,7 +20,7 @@ pub(super) enum Decoder {
 
 /// The result of one decoding step.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum DecodeStep {
     Data(Bytes),
     /// The trailers after the last chunk.
     Trailers(HeaderMap),
@@ -31,7 +31,7 @@ pub(super) enum Step {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Malformed;
+pub(super) struct MalformedBody;
 
 /// The state of a chunked body.
 #[derive(Debug)]
@@ -103,9 +103,9 @@ impl Decoder {
     }
 
     /// Decodes and consumes the next part of `bytes`.
-    pub(super) fn step(&mut self, bytes: &mut Bytes) -> Result<Step, Malformed> {
+    pub(super) fn step(&mut self, bytes: &mut Bytes) -> Result<DecodeStep, MalformedBody> {
         match self {
-            Decoder::Length(0) => Ok(Step::End),
+            Decoder::Length(0) => Ok(DecodeStep::End),
             Decoder::Chunked(chunked) => {
                 let step = chunked.step(bytes);
                 if bytes.is_empty() {
@@ -114,26 +114,30 @@ impl Decoder {
                 }
                 step
             }
-            _ if bytes.is_empty() => Ok(Step::More),
-            Decoder::Length(left) => Ok(Step::Data(take(bytes, left))),
-            Decoder::UntilClose => Ok(Step::Data(std::mem::take(bytes))),
+            _ if bytes.is_empty() => Ok(DecodeStep::More),
+            Decoder::Length(left) => Ok(DecodeStep::Data(take(bytes, left))),
+            Decoder::UntilClose => Ok(DecodeStep::Data(std::mem::take(bytes))),
         }
     }
 }
 
 impl Chunked {
-    fn step(&mut self, bytes: &mut Bytes) -> Result<Step, Malformed> {
+    fn step(&mut self, bytes: &mut Bytes) -> Result<DecodeStep, MalformedBody> {
         self.skip_framing(bytes);
         match self.state {
-            State::Over => Ok(Step::End),
-            State::Malformed => Err(Malformed),
-            State::Data if !bytes.is_empty() => Ok(Step::Data(self.data(bytes))),
+            State::Over => Ok(DecodeStep::End),
+            State::Malformed => Err(MalformedBody),
+            State::Data if !bytes.is_empty() => Ok(DecodeStep::Data(self.data(bytes))),
             State::Trailers => {
-                let Some(trailers) = self.trailers(bytes)? else { return Ok(Step::More) };
+                let Some(trailers) = self.trailers(bytes)? else { return Ok(DecodeStep::More) };
                 self.state = State::Over;
-                Ok(if trailers.is_empty() { Step::End } else { Step::Trailers(trailers) })
+                Ok(if trailers.is_empty() {
+                    DecodeStep::End
+                } else {
+                    DecodeStep::Trailers(trailers)
+                })
             }
-            _ => Ok(Step::More),
+            _ => Ok(DecodeStep::More),
         }
     }
 
@@ -142,13 +146,13 @@ impl Chunked {
     fn data(&mut self, bytes: &mut Bytes) -> Bytes {
         let first = bytes.split_to(self.count_data(bytes.len()));
         self.skip_framing(bytes);
-        if first.len() >= SMALL_CHUNK || !self.has_small_chunk(bytes) {
+        if first.len() >= SMALL_CHUNK_BYTES || !self.has_small_chunk(bytes) {
             return first;
         }
 
         let mut joined = Vec::with_capacity(MAX_JOINED_BYTES.min(first.len() + bytes.len()));
         joined.extend_from_slice(&first);
-        while self.has_small_chunk(bytes) && joined.len() + SMALL_CHUNK <= MAX_JOINED_BYTES {
+        while self.has_small_chunk(bytes) && joined.len() + SMALL_CHUNK_BYTES <= MAX_JOINED_BYTES {
             let length = self.count_data(bytes.len());
             joined.extend_from_slice(&bytes[..length]);
             bytes.advance(length);
@@ -158,7 +162,7 @@ impl Chunked {
     }
 
     fn has_small_chunk(&self, bytes: &[u8]) -> bool {
-        self.state == State::Data && self.left < SMALL_CHUNK as u64 && !bytes.is_empty()
+        self.state == State::Data && self.left < SMALL_CHUNK_BYTES as u64 && !bytes.is_empty()
     }
 
     /// Returns how many of the available bytes belong to the current chunk, and counts them as consumed.
@@ -181,14 +185,14 @@ impl Chunked {
     }
 
     /// Parses a byte between chunks.
-    fn parse(&mut self, byte: u8) -> Result<State, Malformed> {
+    fn parse(&mut self, byte: u8) -> Result<State, MalformedBody> {
         match (self.state, byte) {
             (State::Size | State::Digits(_), b'0'..=b'9' | b'a'..=b'f' | b'A'..=b'F') => {
                 let before = if let State::Digits(before) = self.state { before } else { 0 };
                 let digit = char::from(byte).to_digit(16).map_or(0, u64::from);
-                let left = self.left.checked_mul(16).ok_or(Malformed)?;
+                let left = self.left.checked_mul(16).ok_or(MalformedBody)?;
                 self.left = left | digit;
-                if before < DIGITS_MAX { Ok(State::Digits(before + 1)) } else { Err(Malformed) }
+                if before < DIGITS_MAX { Ok(State::Digits(before + 1)) } else { Err(MalformedBody) }
             }
 
             (State::Digits(_) | State::Whitespace(_) | State::Extension, b'\r') => {
@@ -208,21 +212,21 @@ impl Chunked {
             (State::SizeEnd, b'\n') => Ok(State::Data),
             (State::DataCr, b'\r') => Ok(State::DataLf),
             (State::DataLf, b'\n') => Ok(State::Size),
-            _ => Err(Malformed),
+            _ => Err(MalformedBody),
         }
     }
 
     /// Reads the trailers up to their empty line; `None` while they are incomplete.
-    fn trailers(&mut self, bytes: &mut Bytes) -> Result<Option<HeaderMap>, Malformed> {
+    fn trailers(&mut self, bytes: &mut Bytes) -> Result<Option<HeaderMap>, MalformedBody> {
         while bytes.has_remaining() {
             if self.trailers.len() == TRAILER_BYTES_MAX {
-                return Err(Malformed);
+                return Err(MalformedBody);
             }
 
             self.trailers.push(bytes.get_u8());
             if self.trailers == b"\r\n" || self.trailers.ends_with(b"\r\n\r\n") {
                 let whole = Bytes::from(std::mem::take(&mut self.trailers));
-                return fields::fields(&whole).map(Some).ok_or(Malformed);
+                return fields::parse_trailers(&whole).map(Some).ok_or(MalformedBody);
             }
         }
         Ok(None)
@@ -236,7 +240,7 @@ fn take(bytes: &mut Bytes, left: &mut u64) -> Bytes {
 }
 
 /// Chunks below this size are joined with their neighbours by copying.
-const SMALL_CHUNK: usize = 4 << 10;
+const SMALL_CHUNK_BYTES: usize = 4 << 10;
 const MAX_JOINED_BYTES: usize = 16 << 10;
 /// The limit on the total size of a body's chunk extensions, whose content is ignored.
 const EXTENSION_BYTES_MAX: usize = 16 << 10;
@@ -258,22 +262,22 @@ mod tests {
         decoder: &mut Decoder,
         whole: &[u8],
         mut piece: impl FnMut() -> usize,
-    ) -> Result<(Vec<u8>, HeaderMap, usize), Malformed> {
+    ) -> Result<(Vec<u8>, HeaderMap, usize), MalformedBody> {
         let (mut body, mut trailers) = (Vec::new(), HeaderMap::new());
         let (mut unread, mut rest) = (Bytes::new(), whole);
         loop {
             match decoder.step(&mut unread)? {
-                Step::Data(data) => {
+                DecodeStep::Data(data) => {
                     assert!(!data.is_empty());
                     body.extend_from_slice(&data);
                 }
-                Step::Trailers(found) => trailers = found,
-                Step::End => return Ok((body, trailers, unread.len() + rest.len())),
-                Step::More => {
+                DecodeStep::Trailers(found) => trailers = found,
+                DecodeStep::End => return Ok((body, trailers, unread.len() + rest.len())),
+                DecodeStep::More => {
                     assert!(unread.is_empty(), "all bytes are consumed before more are requested");
                     if rest.is_empty() {
                         let whole = decoder.close();
-                        return whole.then_some((body, trailers, 0)).ok_or(Malformed);
+                        return whole.then_some((body, trailers, 0)).ok_or(MalformedBody);
                     }
                     let (now, later) = rest.split_at(piece().clamp(1, rest.len()));
                     unread = Bytes::copy_from_slice(now);
@@ -370,18 +374,18 @@ mod tests {
     fn small_chunks_are_joined_and_precede_a_later_error() {
         let mut decoder = Decoder::chunked();
         let mut bytes = Bytes::from_static(b"1\r\na\r\n2\r\nbc\r\n2\r\nd");
-        assert_eq!(decoder.step(&mut bytes), Ok(Step::Data("abcd".into())));
+        assert_eq!(decoder.step(&mut bytes), Ok(DecodeStep::Data("abcd".into())));
 
         let mut bytes = Bytes::from_static(b"e\r\n1\r\nf\r\nx");
-        assert_eq!(decoder.step(&mut bytes), Ok(Step::Data("ef".into())));
-        assert_eq!(decoder.step(&mut bytes), Err(Malformed));
+        assert_eq!(decoder.step(&mut bytes), Ok(DecodeStep::Data("ef".into())));
+        assert_eq!(decoder.step(&mut bytes), Err(MalformedBody));
     }
 
     #[test]
     fn a_buffer_is_released_with_its_last_chunk() {
         let buffer = Bytes::from(b"1\r\na\r\n".to_vec());
         let mut unread = buffer.clone();
-        assert_eq!(Decoder::chunked().step(&mut unread), Ok(Step::Data("a".into())));
+        assert_eq!(Decoder::chunked().step(&mut unread), Ok(DecodeStep::Data("a".into())));
         assert!(buffer.is_unique());
     }
 }

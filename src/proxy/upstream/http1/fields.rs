@@ -4,10 +4,10 @@ use bytes::Bytes;
 use http::header::{HeaderMap, HeaderName, HeaderValue};
 use httparse::{Header, Status};
 
-use crate::transport::headers::MOST_FIELDS;
+use crate::transport::headers::MAX_FIELDS;
 
 /// Parses trailers, including their final empty line. Returns `None` if they are malformed.
-pub(super) fn fields(bytes: &Bytes) -> Option<HeaderMap> {
+pub(super) fn parse_trailers(bytes: &Bytes) -> Option<HeaderMap> {
     let mut space = vec![httparse::EMPTY_HEADER; room_for_fields(bytes)];
     match httparse::parse_headers(bytes, &mut space) {
         // httparse also stops at two bare LFs. That is rejected, because other parsers would read
@@ -19,7 +19,7 @@ pub(super) fn fields(bytes: &Bytes) -> Option<HeaderMap> {
 
 /// Returns how many header slots httparse needs, assuming one field per line.
 pub(super) fn room_for_fields(bytes: &[u8]) -> usize {
-    bytes.iter().filter(|byte| **byte == b'\n').count().min(MOST_FIELDS)
+    bytes.iter().filter(|byte| **byte == b'\n').count().min(MAX_FIELDS)
 }
 
 /// Converts parsed fields; their values share the memory of `bytes`.

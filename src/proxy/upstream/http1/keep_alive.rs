@@ -10,7 +10,7 @@ use httparse::Header;
 
 /// The parameters of a response's Keep-Alive header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct KeepAlive {
+pub(super) struct KeepAliveHeader {
     /// How long the target keeps an idle connection.
     pub(super) timeout: Option<Duration>,
     /// The request limit. Some servers state the total, and others the remainder.
@@ -28,10 +28,10 @@ pub(super) struct ReuseLimits {
     all_read: bool,
 }
 
-impl KeepAlive {
+impl KeepAliveHeader {
     /// Parses the Keep-Alive fields.
-    pub(super) fn of(fields: &[Header<'_>]) -> KeepAlive {
-        let mut limits = KeepAlive::default();
+    pub(super) fn of(fields: &[Header<'_>]) -> KeepAliveHeader {
+        let mut limits = KeepAliveHeader::default();
         let fields = fields.iter().filter(|field| field.name.eq_ignore_ascii_case("keep-alive"));
 
         for part in fields.flat_map(|field| field.value.split(|byte| *byte == b',')) {
@@ -71,14 +71,14 @@ impl ReuseLimits {
     /// until the next request arrives.
     pub(super) fn response(
         &mut self,
-        announced: Option<KeepAlive>,
+        announced: Option<KeepAliveHeader>,
         rtt: Duration,
         now: impl FnOnce() -> Instant,
     ) {
         self.requests = self.requests.saturating_sub(1);
-        if let Some(KeepAlive { timeout, max }) = announced {
+        if let Some(KeepAliveHeader { timeout, max }) = announced {
             if let Some(timeout) = timeout {
-                let margin = MARGIN.min(timeout / 2);
+                let margin = TIMEOUT_MARGIN.min(timeout / 2);
                 self.usable = Some((timeout - margin).saturating_sub(rtt));
             }
             if let Some(max) = max {
@@ -110,7 +110,7 @@ impl ReuseLimits {
 
 /// How long before the target's timeout reuse stops, to allow for a busy target and
 /// retransmissions. At most half of the timeout is given up.
-const MARGIN: Duration = Duration::from_secs(1);
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
@@ -118,8 +118,8 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    fn said(value: &str) -> KeepAlive {
-        KeepAlive::of(&[
+    fn said(value: &str) -> KeepAliveHeader {
+        KeepAliveHeader::of(&[
             Header { name: "content-length", value: b"5" },
             Header { name: "Keep-Alive", value: value.as_bytes() },
         ])
@@ -137,7 +137,7 @@ mod tests {
             ("timeout=soon, x=1, timeout=-1, \u{e9}", None, None),
             ("timeout=99999999999", None, None),
         ] {
-            assert_eq!(said(text), KeepAlive { timeout, max }, "{text}");
+            assert_eq!(said(text), KeepAliveHeader { timeout, max }, "{text}");
         }
     }
 
@@ -169,7 +169,7 @@ mod tests {
             let mut sent = 0u32;
             while limits.allow_reuse(now) {
                 sent += 1;
-                let said = KeepAlive { timeout: None, max: Some(after(sent)) };
+                let said = KeepAliveHeader { timeout: None, max: Some(after(sent)) };
                 limits.response(Some(said), MS, || now);
             }
             assert!((2..=4).contains(&sent), "{sent} requests");

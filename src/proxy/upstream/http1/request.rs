@@ -13,9 +13,9 @@ use http_body::{Body, Frame};
 use crate::transport::exchange_error::ExchangeError;
 use crate::transport::header_presence::HeaderPresence;
 use crate::transport::headers;
-use crate::transport::headers::Fields;
+use crate::transport::headers::FieldSink;
 use crate::transport::splice::upload::SplicedUpload;
-use crate::upstream::stream::Stream;
+use crate::upstream::stream::TargetStream;
 
 /// The framing of a request's body.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -187,7 +187,7 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
         cx: &mut Context<'_>,
     ) -> Poll<Result<(), ExchangeError>>
     where
-        T: Stream,
+        T: TargetStream,
     {
         while !self.flushed {
             // The first piece of the body is sent together with the head.
@@ -242,11 +242,11 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
 
         let ended = match frame.map(Frame::into_data) {
             None => {
-                end(framing, None, &mut self.text)?;
+                write_body_end(framing, None, &mut self.text)?;
                 true
             }
             Some(Err(frame)) => {
-                end(framing, frame.into_trailers().ok(), &mut self.text)?;
+                write_body_end(framing, frame.into_trailers().ok(), &mut self.text)?;
                 true
             }
             Some(Ok(data)) => {
@@ -256,7 +256,7 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
                             left.checked_sub(data.len() as u64).ok_or(ExchangeError::Request)?;
                     }
                     BodyFraming::Chunks(_) if !data.is_empty() => {
-                        size(data.len(), &mut self.text);
+                        write_chunk_size(data.len(), &mut self.text);
                         self.end = b"\r\n";
                     }
                     _ => {}
@@ -282,7 +282,7 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
 
     fn write<T>(&mut self, to: &mut T, cx: &mut Context<'_>) -> Poll<Result<(), ExchangeError>>
     where
-        T: Stream,
+        T: TargetStream,
     {
         let text = &self.text[self.written..];
         if let Some(spliced) = &mut self.spliced
@@ -318,7 +318,7 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
 }
 
 /// Writes the end of a body. Fails if the body is shorter than announced.
-fn end(
+fn write_body_end(
     framing: &BodyFraming,
     trailers: Option<HeaderMap>,
     out: &mut Vec<u8>,
@@ -340,6 +340,6 @@ fn end(
 }
 
 /// Writes the line before a chunk.
-fn size(length: usize, out: &mut Vec<u8>) {
+fn write_chunk_size(length: usize, out: &mut Vec<u8>) {
     out.extend_from_slice(format!("{length:x}\r\n").as_bytes());
 }

@@ -13,24 +13,24 @@ use hyper::ext::ReasonPhrase;
 
 use super::decoder::Decoder;
 use super::fields::{map, room_for_fields};
-use super::keep_alive::KeepAlive;
+use super::keep_alive::KeepAliveHeader;
 use crate::transport::header_presence::HeaderPresence;
 use crate::transport::headers;
 
-pub(super) struct Head {
+pub(super) struct ResponseHead {
     pub(super) response: Response<HeaderPresence>,
     pub(super) body: Decoder,
     /// Whether the target keeps the connection open.
     pub(super) keeps: bool,
     /// The announced keep-alive limits.
-    pub(super) keep_alive: Option<KeepAlive>,
+    pub(super) keep_alive: Option<KeepAliveHeader>,
 }
 
-pub(super) enum Parsed {
+pub(super) enum ParsedHead {
     /// An interim response, which precedes the final response. Holds the fields if it is a 103
     /// (Early Hints, RFC 8297).
     Interim(Option<Box<HeaderMap>>),
-    Head(Box<Head>),
+    Head(Box<ResponseHead>),
     /// The head is incomplete.
     Partial,
     /// The head has too many fields.
@@ -38,7 +38,7 @@ pub(super) enum Parsed {
 }
 
 /// Parses and consumes a response head. Returns `None` if the head is malformed.
-pub(super) fn head(bytes: &mut Bytes, to_head: bool) -> Option<Parsed> {
+pub(super) fn head(bytes: &mut Bytes, to_head: bool) -> Option<ParsedHead> {
     let mut usual = [const { MaybeUninit::<Header<'_>>::uninit() }; USUAL_FIELDS];
     let mut all = Vec::new();
     let mut parsed = httparse::Response::new(&mut []);
@@ -53,8 +53,8 @@ pub(super) fn head(bytes: &mut Bytes, to_head: bool) -> Option<Parsed> {
 
     let length = match read {
         Ok(Status::Complete(length)) => length,
-        Ok(Status::Partial) => return Some(Parsed::Partial),
-        Err(Error::TooManyHeaders) => return Some(Parsed::TooLarge),
+        Ok(Status::Partial) => return Some(ParsedHead::Partial),
+        Err(Error::TooManyHeaders) => return Some(ParsedHead::TooLarge),
         Err(_) => return None,
     };
 
@@ -63,12 +63,12 @@ pub(super) fn head(bytes: &mut Bytes, to_head: bool) -> Option<Parsed> {
         let hints =
             if status == StatusCode::EARLY_HINTS { map(parsed.headers, bytes) } else { None };
         bytes.advance(length);
-        return Some(Parsed::Interim(hints.map(Box::new)));
+        return Some(ParsedHead::Interim(hints.map(Box::new)));
     }
 
     let fields = map(parsed.headers, bytes)?;
     let presence = HeaderPresence::of(&fields);
-    let keep_alive = presence.hop_by_hop.then(|| KeepAlive::of(parsed.headers));
+    let keep_alive = presence.hop_by_hop.then(|| KeepAliveHeader::of(parsed.headers));
 
     let mut response = Response::new(presence);
     *response.status_mut() = status;
@@ -81,15 +81,15 @@ pub(super) fn head(bytes: &mut Bytes, to_head: bool) -> Option<Parsed> {
     }
     *response.headers_mut() = fields;
 
-    let body = body(&response, to_head)?;
-    let keeps = keeps(&response, &body);
+    let body = body_decoder(&response, to_head)?;
+    let keeps = keeps_connection_open(&response, &body);
     bytes.advance(length);
-    Some(Parsed::Head(Box::new(Head { response, body, keeps, keep_alive })))
+    Some(ParsedHead::Head(Box::new(ResponseHead { response, body, keeps, keep_alive })))
 }
 
 /// Chooses the decoder for the body (RFC 9112, section 6.3). Returns `None` if the framing is
 /// ambiguous.
-fn body(response: &Response<HeaderPresence>, to_head: bool) -> Option<Decoder> {
+fn body_decoder(response: &Response<HeaderPresence>, to_head: bool) -> Option<Decoder> {
     let status = response.status();
     let headers = response.headers();
     let presence = response.body();
@@ -113,7 +113,7 @@ fn body(response: &Response<HeaderPresence>, to_head: bool) -> Option<Decoder> {
 }
 
 /// Whether the connection stays open (RFC 9112, section 9.3).
-fn keeps(response: &Response<HeaderPresence>, body: &Decoder) -> bool {
+fn keeps_connection_open(response: &Response<HeaderPresence>, body: &Decoder) -> bool {
     let presence = response.body();
     if response.status() == StatusCode::SWITCHING_PROTOCOLS || matches!(body, Decoder::UntilClose) {
         return false;
@@ -137,16 +137,16 @@ const USUAL_FIELDS: usize = 100;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transport::headers::MOST_FIELDS;
+    use crate::transport::headers::MAX_FIELDS;
 
-    fn parsed(text: &str, to_head: bool) -> Option<(Parsed, usize)> {
+    fn parsed(text: &str, to_head: bool) -> Option<(ParsedHead, usize)> {
         let mut bytes = Bytes::copy_from_slice(text.as_bytes());
         head(&mut bytes, to_head).map(|parsed| (parsed, bytes.len()))
     }
 
-    fn understood(text: &str, to_head: bool) -> Option<(Head, usize)> {
+    fn understood(text: &str, to_head: bool) -> Option<(ResponseHead, usize)> {
         match parsed(text, to_head)? {
-            (Parsed::Head(head), left) => Some((*head, left)),
+            (ParsedHead::Head(head), left) => Some((*head, left)),
             _ => panic!("{text:?} is no whole head"),
         }
     }
@@ -198,18 +198,21 @@ mod tests {
         ] {
             assert!(parsed(bad, false).is_none(), "{bad:?}");
         }
-        let many = "x: 1\r\n".repeat(MOST_FIELDS + 1);
+        let many = "x: 1\r\n".repeat(MAX_FIELDS + 1);
         let many = parsed(&format!("HTTP/1.1 200 OK\r\n{many}\r\n"), false);
-        assert!(matches!(many, Some((Parsed::TooLarge, _))));
+        assert!(matches!(many, Some((ParsedHead::TooLarge, _))));
     }
 
     #[test]
     fn the_number_of_fields_is_limited() {
-        for many in [USUAL_FIELDS, USUAL_FIELDS + 1, MOST_FIELDS] {
+        for many in [USUAL_FIELDS, USUAL_FIELDS + 1, MAX_FIELDS] {
             let text = format!("HTTP/1.1 200 OK\r\n{}\r\nrest", "x: 1\r\n".repeat(many));
             let (head, left) = understood(&text, false).unwrap();
             assert_eq!((head.response.headers().len(), left), (many, 4));
-            assert!(matches!(parsed(&text[..text.len() - 6], false), Some((Parsed::Partial, _))));
+            assert!(matches!(
+                parsed(&text[..text.len() - 6], false),
+                Some((ParsedHead::Partial, _))
+            ));
         }
     }
 
@@ -217,10 +220,13 @@ mod tests {
     fn interim_responses_are_skipped_and_reason_phrases_kept() {
         let text = "HTTP/1.1 103 Early Hints\r\nlink: </a>\r\n\r\nHTTP/1.1 200 Fine\r\n\r\n";
         let mut bytes = Bytes::copy_from_slice(text.as_bytes());
-        assert!(matches!(head(&mut bytes, false), Some(Parsed::Interim(_))));
-        let Some(Parsed::Head(head)) = head(&mut bytes, false) else { panic!("no head") };
+        assert!(matches!(head(&mut bytes, false), Some(ParsedHead::Interim(_))));
+        let Some(ParsedHead::Head(head)) = head(&mut bytes, false) else { panic!("no head") };
         let reason = head.response.extensions().get::<ReasonPhrase>().unwrap();
         assert_eq!(reason.as_bytes(), b"Fine");
-        assert!(matches!(parsed("HTTP/1.1 200 OK\r\nx: 1\r\n", false), Some((Parsed::Partial, _))));
+        assert!(matches!(
+            parsed("HTTP/1.1 200 OK\r\nx: 1\r\n", false),
+            Some((ParsedHead::Partial, _))
+        ));
     }
 }

@@ -14,39 +14,39 @@ use std::task::Poll;
 use tokio::task::{AbortHandle, spawn_local};
 use tokio::time::{Instant, sleep_until};
 
-use super::connection::Connection;
+use super::connection::Http1Connection;
 use crate::transport::body::BodyTimeouts;
 
 /// A connection whose request is sent by a task.
-pub(crate) struct Upload {
-    connection: Rc<RefCell<Box<Connection>>>,
+pub(crate) struct Http1Upload {
+    connection: Rc<RefCell<Box<Http1Connection>>>,
     sending: Sending,
 }
 
 /// A guard that aborts the sending task when dropped.
 struct Sending(AbortHandle);
 
-impl Upload {
+impl Http1Upload {
     /// Starts sending the rest of the request.
-    pub(crate) fn begin(connection: Box<Connection>) -> Upload {
+    pub(crate) fn begin(connection: Box<Http1Connection>) -> Http1Upload {
         let connection = Rc::new(RefCell::new(connection));
         let shared = connection.clone();
         let sending = spawn_local(async move {
             poll_fn(|cx| shared.borrow_mut().poll_send(cx)).await;
         });
-        Upload { connection, sending: Sending(sending.abort_handle()) }
+        Http1Upload { connection, sending: Sending(sending.abort_handle()) }
     }
 
     /// Borrows the connection in order to read the response.
-    pub(crate) fn with<R>(&self, read: impl FnOnce(&mut Connection) -> R) -> R {
+    pub(crate) fn with<R>(&self, read: impl FnOnce(&mut Http1Connection) -> R) -> R {
         read(&mut self.connection.borrow_mut())
     }
 
     /// Returns the connection if the whole request is sent.
-    pub(crate) fn into_connection(self) -> Result<Box<Connection>, Upload> {
-        let Upload { connection, sending } = self;
+    pub(crate) fn into_connection(self) -> Result<Box<Http1Connection>, Http1Upload> {
+        let Http1Upload { connection, sending } = self;
         let connection = Rc::try_unwrap(connection).map(RefCell::into_inner);
-        connection.map_err(|connection| Upload { connection, sending })
+        connection.map_err(|connection| Http1Upload { connection, sending })
     }
 
     /// Finishes sending the request after a complete response, and then drops the guard `counted`.
@@ -56,7 +56,7 @@ impl Upload {
         timeouts: BodyTimeouts,
         counted: impl Sized + 'static,
     ) {
-        let Upload { connection, sending } = self;
+        let Http1Upload { connection, sending } = self;
         // The new task takes over the sending.
         drop(sending);
 

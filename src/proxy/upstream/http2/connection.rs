@@ -15,16 +15,16 @@ use tokio::time::timeout;
 use tradewind_platform::net::tcp;
 
 use super::bulk::BulkLoad;
-use super::driver::{Driven, Driver};
+use super::driver::{Driven, Http2Driver};
 use super::line_quality::LineQuality;
-use super::liveness::Liveness;
-use super::observed::Observed;
+use super::liveness::ConnectionLiveness;
+use super::observed::ScannedStream;
 use super::pings::Pings;
 use super::read_buffer::ReadBuffer;
 use super::resettable::Resettable;
 use super::settings::{PeerSettings, UNKNOWN_LIMIT};
-use super::streams::Streams;
-use crate::transport::failure::Failure;
+use super::streams::StreamTracker;
+use crate::transport::failure::RequestFailure;
 use crate::transport::flow_control::cork::Corkable;
 use crate::transport::flow_control::io::FlowControlled;
 use crate::transport::flow_control::streams::{FlowControl, H2_STREAM_WINDOW, connection_window};
@@ -33,16 +33,16 @@ use crate::transport::headers::RESPONSE_HEAD_BYTES;
 use crate::upstream::idle_budget::{IdleBudget, IdleGuard};
 use crate::upstream::remote::Remote;
 use crate::upstream::silence::Watched;
-use crate::upstream::stream::Stream;
+use crate::upstream::stream::TargetStream;
 
 /// An HTTP/2 connection.
 pub(crate) struct Multiplexed {
     pub(super) sender: SendRequest<Bytes>,
-    pub(super) driver: Rc<Driver>,
+    pub(super) driver: Rc<Http2Driver>,
     pub(super) settings: Rc<PeerSettings>,
-    pub(super) streams: Rc<RefCell<Streams>>,
+    pub(super) streams: Rc<RefCell<StreamTracker>>,
     pub(super) flow_control: Rc<FlowControl>,
-    pub(super) liveness: Rc<Liveness>,
+    pub(super) liveness: Rc<ConnectionLiveness>,
     /// Dropping this sender makes the connection's tasks shut down.
     _in_use: oneshot::Sender<()>,
     pub(super) exchanges: Rc<Cell<usize>>,
@@ -66,9 +66,9 @@ pub(crate) struct Multiplexed {
 impl Multiplexed {
     /// Begins HTTP/2 with a target that is known to speak it.
     pub(crate) async fn open(
-        stream: Box<dyn Stream>,
+        stream: Box<dyn TargetStream>,
         remote: Remote,
-    ) -> Result<Multiplexed, Failure> {
+    ) -> Result<Multiplexed, RequestFailure> {
         let mut addresses = None;
         if let Some(socket) = stream.carrier() {
             tcp::limit_unsent(socket);
@@ -78,23 +78,30 @@ impl Multiplexed {
         }
 
         let settings = Rc::<PeerSettings>::default();
-        let streams = Rc::<RefCell<Streams>>::default();
+        let streams = Rc::<RefCell<StreamTracker>>::default();
         let flow_control = FlowControl::new();
         let exchanges = Rc::<Cell<usize>>::default();
 
         let read_buffer = stream.socket().map(|_| ReadBuffer::default());
         let (stream, socket) =
             Resettable::new(Box::new(Watched::new(stream, remote.watch.clone())), read_buffer);
-        let liveness = Liveness::new(socket, flow_control.clone(), &remote, exchanges.clone());
+        let liveness =
+            ConnectionLiveness::new(socket, flow_control.clone(), &remote, exchanges.clone());
         let transport = Corkable::new(FlowControlled::to_server(stream, flow_control.clone()));
-        let stream =
-            Observed::new(transport.clone(), settings.clone(), streams.clone(), liveness.clone());
-        let (sender, mut connection) =
-            builder(&flow_control).handshake(stream).await.map_err(|_| Failure::ConnectRefused)?;
+        let stream = ScannedStream::new(
+            transport.clone(),
+            settings.clone(),
+            streams.clone(),
+            liveness.clone(),
+        );
+        let (sender, mut connection) = builder(&flow_control)
+            .handshake(stream)
+            .await
+            .map_err(|_| RequestFailure::ConnectRefused)?;
 
         let pings =
             connection.ping_pong().expect("nothing else has taken it from a new connection");
-        let driver = Driver::new(Driven {
+        let driver = Http2Driver::new(Driven {
             connection,
             transport,
             pings: Pings::new(pings, remote.is_relay),
@@ -201,7 +208,7 @@ fn builder(flow_control: &FlowControl) -> Builder {
 }
 
 /// Starts the tasks of a connection, which ends soon after the returned handle is dropped.
-fn spawn_tasks(driver: Rc<Driver>, liveness: Rc<Liveness>) -> oneshot::Sender<()> {
+fn spawn_tasks(driver: Rc<Http2Driver>, liveness: Rc<ConnectionLiveness>) -> oneshot::Sender<()> {
     let (in_use, unused) = oneshot::channel();
     let running = spawn_local(driver.clone().run());
 

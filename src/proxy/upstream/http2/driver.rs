@@ -16,7 +16,7 @@ use std::task::{Context, Poll, Waker};
 
 use h2::client::Connection;
 
-use super::observed::Observed;
+use super::observed::ScannedStream;
 use super::pings::Pings;
 use super::resettable::Resettable;
 use super::settings::{PeerSettings, UNKNOWN_LIMIT};
@@ -24,7 +24,7 @@ use crate::transport::flow_control::cork::Corkable;
 use crate::transport::flow_control::streams::FlowControl;
 
 /// An h2 connection that can be polled by its own task and by the tasks of its requests.
-pub(super) struct Driver {
+pub(super) struct Http2Driver {
     /// The open connection, or `None` once it has ended.
     driven: RefCell<Option<Driven>>,
     /// The task that calls `run`.
@@ -35,7 +35,7 @@ pub(super) struct Driver {
 
 /// The parts of an open connection that are needed to poll it.
 pub(super) struct Driven {
-    pub(super) connection: Connection<Observed<Corkable<Resettable>>>,
+    pub(super) connection: Connection<ScannedStream<Corkable<Resettable>>>,
     pub(super) transport: Corkable<Resettable>,
     pub(super) pings: Pings,
     pub(super) settings: Rc<PeerSettings>,
@@ -43,9 +43,9 @@ pub(super) struct Driven {
     pub(super) exchanges: Rc<Cell<usize>>,
 }
 
-impl Driver {
-    pub(super) fn new(driven: Driven) -> Rc<Driver> {
-        Rc::new(Driver {
+impl Http2Driver {
+    pub(super) fn new(driven: Driven) -> Rc<Http2Driver> {
+        Rc::new(Http2Driver {
             driven: RefCell::new(Some(driven)),
             task: RefCell::new(Waker::noop().clone()),
             queued_frames: Cell::new(0),

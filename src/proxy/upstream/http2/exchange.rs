@@ -15,8 +15,8 @@ use http_body::{Body, Frame, SizeHint};
 use tokio::task::spawn_local;
 
 use super::connection::Multiplexed;
-use super::received::Received;
-use super::upload::Upload;
+use super::received::ReceivedBody;
+use super::upload::Http2Upload;
 use crate::transport::body::{BodyTimeouts, RequestBody};
 use crate::transport::exchange_error::ExchangeError;
 use crate::transport::flow_control::receiver::StreamReceiver;
@@ -26,19 +26,19 @@ use crate::transport::headers;
 use crate::upstream::idle_budget::IdleBudget;
 
 /// A request and its response on one stream. Dropping the exchange cancels the rest of the request.
-pub(crate) struct Exchange {
+pub(crate) struct Http2Exchange {
     pub(crate) connection: Rc<Multiplexed>,
-    awaited: Option<Awaited>,
+    awaited: Option<PendingResponse>,
     /// The head of an empty response, held back until its stream ends.
     head: Option<Response<HeaderPresence>>,
     /// The request's body, if nothing of it was sent.
     unsent: Option<RequestBody>,
-    body: Option<Received>,
+    body: Option<ReceivedBody>,
     /// The last data of the response body, held back like `trailers` until the stream ends.
     last: Option<Bytes>,
     trailers: Option<HeaderMap>,
     /// The upload of the request body, if the request has one.
-    upload: Option<Rc<Upload>>,
+    upload: Option<Rc<Http2Upload>>,
     /// The connection's read count when this exchange began.
     reads_before: u64,
     /// The connection's count of abandoned requests when this exchange began.
@@ -48,7 +48,7 @@ pub(crate) struct Exchange {
 }
 
 /// A request that h2 has accepted and that is waiting for its response head.
-struct Awaited {
+struct PendingResponse {
     response: ResponseFuture,
     window: Box<StreamWindow>,
     is_head: bool,
@@ -56,13 +56,13 @@ struct Awaited {
     empty_body: Option<RequestBody>,
 }
 
-impl Exchange {
-    pub(crate) fn begin(connection: Rc<Multiplexed>) -> Exchange {
+impl Http2Exchange {
+    pub(crate) fn begin(connection: Rc<Multiplexed>) -> Http2Exchange {
         connection.exchanges.set(connection.exchanges.get() + 1);
         connection.counted.take();
 
         let reads_before = connection.settings.reads();
-        Exchange {
+        Http2Exchange {
             abandoned_before: connection.liveness.abandoned(),
             is_repeatable: false,
             is_given_up: false,
@@ -79,7 +79,7 @@ impl Exchange {
     }
 
     /// Sends the request. Must be called only once per exchange.
-    pub(crate) fn ask(&mut self, request: Request<RequestBody>) {
+    pub(crate) fn send(&mut self, request: Request<RequestBody>) {
         let (mut head, body) = request.into_parts();
         if let Some(length) = body.size_hint().exact()
             && (length > 0 || expects_content(&head.method))
@@ -108,9 +108,10 @@ impl Exchange {
             window.open_on_guess();
         }
 
-        let awaited = self.awaited.insert(Awaited { response, window, is_head, empty_body: None });
+        let awaited =
+            self.awaited.insert(PendingResponse { response, window, is_head, empty_body: None });
         if has_body {
-            self.upload = Some(Upload::begin(body, stream, &self.connection));
+            self.upload = Some(Http2Upload::begin(body, stream, &self.connection));
         } else {
             awaited.empty_body = Some(body);
         }
@@ -148,7 +149,7 @@ impl Exchange {
     fn begin_response(
         &mut self,
         response: Response<RecvStream>,
-        awaited: Awaited,
+        awaited: PendingResponse,
     ) -> Result<Response<HeaderPresence>, ExchangeError> {
         self.connection.liveness.answered(self.abandoned_before);
         let (mut parts, stream) = response.into_parts();
@@ -175,13 +176,13 @@ impl Exchange {
             awaited.window.open_for_length(length);
         }
         let stream = StreamReceiver::with_window(stream, Some(awaited.window));
-        self.body = Some(Received::new(stream, length, &self.connection.bulk));
+        self.body = Some(ReceivedBody::new(stream, length, &self.connection.bulk));
         Ok(Response::from_parts(parts, presence))
     }
 
     /// Saves a failed request's body for `take_unsent`, if the connection ended before the request
     /// head was written.
-    fn keep_if_unsent(&mut self, awaited: Awaited) {
+    fn keep_if_unsent(&mut self, awaited: PendingResponse) {
         let stream = awaited.response.stream_id().as_u32();
         if self.connection.driver.has_ended()
             && !self.connection.streams.borrow().was_opened(stream)
@@ -236,7 +237,8 @@ impl Exchange {
 
     /// Whether all announced bytes of the response were received, but not the end of its stream.
     fn lacks_end(&self) -> bool {
-        let lacks = |body: &Received| body.size_hint().exact() == Some(0) && !body.is_end_stream();
+        let lacks =
+            |body: &ReceivedBody| body.size_hint().exact() == Some(0) && !body.is_end_stream();
         self.body.as_ref().is_some_and(lacks)
     }
 
@@ -263,12 +265,12 @@ impl Exchange {
     }
 
     pub(crate) fn size_hint(&self) -> SizeHint {
-        self.body.as_ref().map_or(SizeHint::default(), Received::size_hint)
+        self.body.as_ref().map_or(SizeHint::default(), ReceivedBody::size_hint)
     }
 
     pub(crate) fn is_end_stream(&self) -> bool {
         let nothing_kept = self.last.is_none() && self.trailers.is_none();
-        nothing_kept && self.body.as_ref().is_none_or(Received::is_end_stream)
+        nothing_kept && self.body.as_ref().is_none_or(ReceivedBody::is_end_stream)
     }
 
     /// Whether the whole request was handed to h2.
@@ -348,7 +350,7 @@ impl Exchange {
     }
 }
 
-impl Drop for Exchange {
+impl Drop for Http2Exchange {
     fn drop(&mut self) {
         if let Some(upload) = &self.upload {
             upload.cancel();

@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep};
 
 use super::resettable::ResetHandle;
 use crate::transport::flow_control::streams::FlowControl;
-use crate::transport::http2_frames::{ACK, Frame, PING};
-use crate::upstream::path::{LOST_AFTER_MISSES, Path};
+use crate::transport::http2_frames::{ACK, FrameHead, PING};
+use crate::upstream::path::{LOST_AFTER_MISSES, NetworkPath};
 use crate::upstream::remote::Remote;
 use crate::upstream::silence::ConnectionWatch;
 
@@ -27,10 +27,10 @@ const RECHECKS: u32 = 60;
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The signs of life of one connection.
-pub(super) struct Liveness {
+pub(super) struct ConnectionLiveness {
     socket: Rc<ResetHandle>,
     flow_control: Rc<FlowControl>,
-    path: Path,
+    path: NetworkPath,
     /// The number of exchanges in progress.
     exchanges: Rc<Cell<usize>>,
     watch: Rc<ConnectionWatch>,
@@ -43,14 +43,14 @@ pub(super) struct Liveness {
     needs_recheck: Notify,
 }
 
-impl Liveness {
+impl ConnectionLiveness {
     pub(super) fn new(
         socket: Rc<ResetHandle>,
         flow_control: Rc<FlowControl>,
         remote: &Remote,
         exchanges: Rc<Cell<usize>>,
-    ) -> Rc<Liveness> {
-        Rc::new(Liveness {
+    ) -> Rc<ConnectionLiveness> {
+        Rc::new(ConnectionLiveness {
             socket,
             flow_control,
             path: remote.path.clone(),
@@ -63,7 +63,7 @@ impl Liveness {
         })
     }
 
-    pub(super) fn sent(&self, frame: Frame) {
+    pub(super) fn sent(&self, frame: FrameHead) {
         if frame.kind == PING && frame.flags & ACK == 0 {
             self.watch.pinged.set(Some(Instant::now()));
         }
@@ -75,7 +75,7 @@ impl Liveness {
         self.watch.pinged.update(|since| since.map(|_| Instant::now()));
     }
 
-    pub(super) fn received(&self, frame: Frame) {
+    pub(super) fn received(&self, frame: FrameHead) {
         if frame.kind == PING && frame.flags & ACK != 0 {
             self.watch.pinged.set(None);
         }
@@ -191,13 +191,13 @@ mod tests {
     use crate::upstream::http2::resettable::Resettable;
 
     /// The connection of a detour with so many other exchanges, which has just sent a PING.
-    fn pinged(others: usize) -> (Rc<Liveness>, Resettable) {
+    fn pinged(others: usize) -> (Rc<ConnectionLiveness>, Resettable) {
         let detour = Endpoint::of_detour(([127, 0, 0, 1], 1).into(), "iad", "sin");
         let (stream, socket) = Resettable::new(Box::new(tokio::io::duplex(1).0), None);
         let exchanges = Rc::new(Cell::new(others));
-        let remote = Remote { path: Path::new(detour.learned), ..Remote::default() };
-        let liveness = Liveness::new(socket, FlowControl::new(), &remote, exchanges);
-        liveness.sent(Frame { kind: PING, flags: 0, stream: 0, error: None });
+        let remote = Remote { path: NetworkPath::new(detour.learned), ..Remote::default() };
+        let liveness = ConnectionLiveness::new(socket, FlowControl::new(), &remote, exchanges);
+        liveness.sent(FrameHead { kind: PING, flags: 0, stream: 0, error: None });
         tokio::task::spawn_local(liveness.clone().watch());
         (liveness, stream)
     }

@@ -9,32 +9,32 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::liveness::Liveness;
+use super::liveness::ConnectionLiveness;
 use super::settings::PeerSettings;
-use super::streams::Streams;
+use super::streams::StreamTracker;
 use crate::transport::http2_frames::FrameScanner;
 
 /// A stream whose HTTP/2 frames are scanned. It must wrap the connection before the first byte is
 /// sent.
-pub(super) struct Observed<T> {
+pub(super) struct ScannedStream<T> {
     inner: T,
     settings: Rc<PeerSettings>,
-    streams: Rc<RefCell<Streams>>,
-    liveness: Rc<Liveness>,
+    streams: Rc<RefCell<StreamTracker>>,
+    liveness: Rc<ConnectionLiveness>,
     received: FrameScanner,
     sent: FrameScanner,
 }
 
-impl<T> Observed<T> {
+impl<T> ScannedStream<T> {
     pub(super) fn new(
         inner: T,
         settings: Rc<PeerSettings>,
-        streams: Rc<RefCell<Streams>>,
-        liveness: Rc<Liveness>,
-    ) -> Observed<T> {
+        streams: Rc<RefCell<StreamTracker>>,
+        liveness: Rc<ConnectionLiveness>,
+    ) -> ScannedStream<T> {
         let received = FrameScanner::of_server();
         let sent = FrameScanner::of_client();
-        Observed { inner, settings, streams, liveness, received, sent }
+        ScannedStream { inner, settings, streams, liveness, received, sent }
     }
 
     fn scan_sent(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -47,7 +47,7 @@ impl<T> Observed<T> {
     }
 }
 
-impl<T: AsyncRead + Unpin> AsyncRead for Observed<T> {
+impl<T: AsyncRead + Unpin> AsyncRead for ScannedStream<T> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -70,7 +70,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for Observed<T> {
     }
 }
 
-impl<T: AsyncWrite + Unpin> AsyncWrite for Observed<T> {
+impl<T: AsyncWrite + Unpin> AsyncWrite for ScannedStream<T> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

@@ -12,20 +12,20 @@ use crate::transport::flow_control::receiver::StreamReceiver;
 use crate::transport::headers;
 
 /// The frames that follow a response head.
-pub(super) struct Received {
+pub(super) struct ReceivedBody {
     stream: StreamReceiver,
     /// The number of bytes that remain of the announced Content-Length.
     left: Option<u64>,
     transfer: Transfer,
 }
 
-impl Received {
+impl ReceivedBody {
     pub(super) fn new(
         stream: StreamReceiver,
         length: Option<u64>,
         load: &Rc<BulkLoad>,
-    ) -> Received {
-        Received { stream, left: length, transfer: Transfer::begin(load, length) }
+    ) -> ReceivedBody {
+        ReceivedBody { stream, left: length, transfer: Transfer::begin(load, length) }
     }
 
     pub(super) fn poll_frame(

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Waker};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::read_buffer::ReadBuffer;
-use crate::upstream::stream::Stream;
+use crate::upstream::stream::TargetStream;
 
 /// The stream that h2 owns. Dropping it without an orderly shutdown resets the connection.
 pub(super) struct Resettable {
@@ -22,14 +22,14 @@ pub(super) struct Resettable {
 /// Lets other tasks inspect and reset a `Resettable` stream.
 pub(super) struct ResetHandle {
     /// The underlying stream, or `None` once the connection has ended.
-    stream: RefCell<Option<Box<dyn Stream>>>,
+    stream: RefCell<Option<Box<dyn TargetStream>>>,
     /// The task that drives the connection.
     driver: RefCell<Waker>,
 }
 
 impl Resettable {
     pub(super) fn new(
-        stream: Box<dyn Stream>,
+        stream: Box<dyn TargetStream>,
         read_buffer: Option<ReadBuffer>,
     ) -> (Resettable, Rc<ResetHandle>) {
         let driver = RefCell::new(Waker::noop().clone());
@@ -42,7 +42,7 @@ impl ResetHandle {
     fn poll<R>(
         &self,
         cx: &mut Context<'_>,
-        poll: impl FnOnce(Pin<&mut dyn Stream>, &mut Context<'_>) -> Poll<io::Result<R>>,
+        poll: impl FnOnce(Pin<&mut dyn TargetStream>, &mut Context<'_>) -> Poll<io::Result<R>>,
     ) -> Poll<io::Result<R>> {
         let polled = match &mut *self.stream.borrow_mut() {
             Some(stream) => poll(Pin::new(&mut **stream), cx),
@@ -67,7 +67,7 @@ impl ResetHandle {
     }
 
     pub(super) fn missed_acknowledgements(&self) -> u32 {
-        self.stream.borrow().as_ref().and_then(Stream::missed_acknowledgements).unwrap_or(0)
+        self.stream.borrow().as_ref().and_then(TargetStream::missed_acknowledgements).unwrap_or(0)
     }
 }
 

@@ -5,12 +5,12 @@
 
 use tokio::time::Instant;
 
-use crate::transport::http2_frames::{DATA, END_STREAM, Frame, GOAWAY, HEADERS, RESET};
+use crate::transport::http2_frames::{DATA, END_STREAM, FrameHead, GOAWAY, HEADERS, RESET};
 
 /// The streams that are open in at least one direction.
 #[derive(Debug, Default)]
-pub(super) struct Streams {
-    open: Vec<OpenStream>,
+pub(super) struct StreamTracker {
+    open: Vec<TrackedStream>,
     newest: u32,
     /// The number of streams that are open only because the end of the request has not been sent.
     unsent: usize,
@@ -18,7 +18,7 @@ pub(super) struct Streams {
 }
 
 #[derive(Debug)]
-struct OpenStream {
+struct TrackedStream {
     id: u32,
     /// Whether the request's last frame was sent.
     request_ended: bool,
@@ -26,12 +26,12 @@ struct OpenStream {
     response_ended: Option<Instant>,
 }
 
-impl Streams {
-    pub(super) fn sent(&mut self, frame: Frame) {
+impl StreamTracker {
+    pub(super) fn sent(&mut self, frame: FrameHead) {
         // A HEADERS frame on an older stream holds trailers.
         if frame.kind == HEADERS && frame.stream > self.newest {
             self.newest = frame.stream;
-            self.open.push(OpenStream {
+            self.open.push(TrackedStream {
                 id: frame.stream,
                 request_ended: false,
                 response_ended: None,
@@ -45,7 +45,7 @@ impl Streams {
         }
     }
 
-    pub(super) fn received(&mut self, frame: Frame) {
+    pub(super) fn received(&mut self, frame: FrameHead) {
         if ends_stream(frame) {
             self.update(frame.stream, |stream| stream.response_ended = Some(Instant::now()));
         } else if frame.kind == RESET {
@@ -85,7 +85,7 @@ impl Streams {
         });
     }
 
-    fn update(&mut self, id: u32, change: impl FnOnce(&mut OpenStream)) {
+    fn update(&mut self, id: u32, change: impl FnOnce(&mut TrackedStream)) {
         let Some(at) = self.open.iter().position(|stream| stream.id == id) else { return };
         let stream = &mut self.open[at];
 
@@ -99,13 +99,13 @@ impl Streams {
     }
 }
 
-impl OpenStream {
+impl TrackedStream {
     fn is_unsent(&self) -> bool {
         !self.request_ended && self.response_ended.is_some()
     }
 }
 
-fn ends_stream(frame: Frame) -> bool {
+fn ends_stream(frame: FrameHead) -> bool {
     matches!(frame.kind, DATA | HEADERS) && frame.flags & END_STREAM != 0
 }
 
@@ -117,8 +117,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_request_is_unsent_from_the_end_of_its_response_until_its_own_end() {
-        let mut streams = Streams::default();
-        let frame = |kind, flags, stream| Frame { kind, flags, stream, error: None };
+        let mut streams = StreamTracker::default();
+        let frame = |kind, flags, stream| FrameHead { kind, flags, stream, error: None };
         streams.sent(frame(HEADERS, 0, 1));
         streams.sent(frame(DATA, 0, 1));
         streams.received(frame(HEADERS, 0, 1));

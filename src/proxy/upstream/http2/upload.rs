@@ -17,8 +17,8 @@ use tokio::time::Instant;
 
 use super::bulk::Transfer;
 use super::connection::Multiplexed;
-use super::driver::Driver;
-use crate::transport::body::{BodyError, BodyTimeouts, Progress, RequestBody};
+use super::driver::Http2Driver;
+use crate::transport::body::{BodyError, BodyProgress, BodyTimeouts, RequestBody};
 use crate::transport::replay::Replay;
 use crate::transport::reused_timer::Timer;
 
@@ -29,8 +29,8 @@ const FRAME_BYTES: usize = 16 << 10;
 ///
 /// The last piece cannot be cancelled once h2 has it. If that piece remains unsent, `Multiplexed`
 /// stops reusing the connection.
-pub(super) struct Upload {
-    progress: Rc<Progress>,
+pub(super) struct Http2Upload {
+    progress: Rc<BodyProgress>,
     /// The rest of the body. `None` once it is neither being sent nor needed for a retry.
     body: RefCell<Option<RequestBody>>,
     /// A copy of the sent part. `None` once the target has responded, or if the part is too large
@@ -40,15 +40,15 @@ pub(super) struct Upload {
     task: RefCell<Option<JoinHandle<()>>>,
 }
 
-impl Upload {
+impl Http2Upload {
     /// Sends the available part of the body, and spawns a task for the rest.
     pub(super) fn begin(
         body: RequestBody,
         to: SendStream<Bytes>,
         connection: &Multiplexed,
-    ) -> Rc<Upload> {
+    ) -> Rc<Http2Upload> {
         let transfer = Transfer::begin(&connection.bulk, body.size_hint().exact());
-        let upload = Rc::new(Upload {
+        let upload = Rc::new(Http2Upload {
             progress: body.progress().clone(),
             sent: RefCell::new(Some(Replay::of(&body))),
             body: RefCell::new(Some(body)),
@@ -126,7 +126,7 @@ impl Upload {
         &self,
         mut to: SendStream<Bytes>,
         mut transfer: Transfer,
-        driver: &Driver,
+        driver: &Http2Driver,
     ) -> Result<(), h2::Error> {
         let mut pieces = 0_usize;
         loop {

@@ -10,15 +10,15 @@ use std::time::Duration;
 use tokio::sync::{OwnedMutexGuard, oneshot};
 use tokio::task::spawn_local;
 
-use super::{Endpoint, Lease, Pool};
-use crate::transport::failure::Failure;
+use super::{ConnectionPool, Endpoint, Lease};
+use crate::transport::failure::RequestFailure;
 
 /// How long a handshake continues while no request waits for its result.
 const ABANDONED_TIMEOUT: Duration = Duration::from_secs(3);
 
-type OpenResult = Result<(Lease, Option<Duration>), Failure>;
+type OpenResult = Result<(Lease, Option<Duration>), RequestFailure>;
 
-impl Pool {
+impl ConnectionPool {
     /// Opens a connection that joins the pool even if this future is dropped. The lock `opening` is
     /// held until the handshake ends.
     pub(super) async fn open_in_background(
@@ -26,7 +26,7 @@ impl Pool {
         to: &Endpoint,
         opening: OwnedMutexGuard<()>,
     ) -> OpenResult {
-        self.spawn_open(to, opening).await.unwrap_or(Err(Failure::ConnectRefused))
+        self.spawn_open(to, opening).await.unwrap_or(Err(RequestFailure::ConnectRefused))
     }
 
     /// Opens a connection before a request needs it, unless one is being opened. Otherwise long

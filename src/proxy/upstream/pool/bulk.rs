@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
-use super::{Endpoint, Pool, SharedState};
-use crate::upstream::dial::Opened;
+use super::{ConnectionPool, Endpoint, SharedState};
+use crate::upstream::dial::OpenedConnection;
 use crate::upstream::http2::connection::Multiplexed;
 
 /// The number of connections to one peer at which a thread stops opening spares.
@@ -25,7 +25,7 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// video player.
 const SPARE_IDLE_AGE: Duration = Duration::from_secs(30);
 
-impl Pool {
+impl ConnectionPool {
     pub(super) fn open_spares_when_occupied(
         self: &Rc<Self>,
         connection: &Multiplexed,
@@ -68,7 +68,7 @@ impl Pool {
                 }
 
                 let dialled = timeout(OPEN_TIMEOUT, pool.dial(&to, false)).await;
-                let Ok(Ok((Opened::Http2(mut connection), _))) = dialled else { return };
+                let Ok(Ok((OpenedConnection::Http2(mut connection), _))) = dialled else { return };
 
                 tracing::debug!(peer = %to.authority(), "opened a spare connection beside large transfers");
                 connection.is_spare = true;

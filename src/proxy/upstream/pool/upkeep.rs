@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use super::{Endpoint, Pool};
-use crate::upstream::idle_budget::Candidate;
+use super::{ConnectionPool, Endpoint};
+use crate::upstream::idle_budget::EvictionCandidate;
 use crate::upstream::idle_connection::IDLE_AGE;
 
 /// Time between checks of the idle connections.
@@ -20,10 +20,10 @@ const MAX_NAMES: usize = 256;
 /// How long a connection to a relay may be idle; relays keep it for a little longer.
 const RELAY_IDLE_AGE: Duration = Duration::from_secs(570);
 
-impl Pool {
+impl ConnectionPool {
     /// Maintains the pool for the lifetime of the thread. Closes expired and broken connections,
     /// and refreshes the DNS names of connected targets.
-    pub(crate) async fn keep(self: Rc<Self>) {
+    pub(crate) async fn run_upkeep(self: Rc<Self>) {
         let pool = self.clone();
         tokio::task::spawn_local(async move { pool.watcher.run().await });
 
@@ -104,12 +104,13 @@ impl Pool {
         let mut candidates = Vec::new();
         for (to, kept) in http1.iter() {
             let rule = to.learned.rule.load(Relaxed);
-            candidates.extend(kept.iter().map(|it| Candidate { rule, idle: it.idle_time(now) }));
+            candidates
+                .extend(kept.iter().map(|it| EvictionCandidate { rule, idle: it.idle_time(now) }));
         }
         for (to, known) in http2.iter() {
             let rule = to.learned.rule.load(Relaxed);
             let idle = known.connections.iter().filter(|it| it.counts_as_idle());
-            candidates.extend(idle.map(|it| Candidate { rule, idle: it.idle() }));
+            candidates.extend(idle.map(|it| EvictionCandidate { rule, idle: it.idle() }));
         }
 
         // The maps have not changed, so they are visited in the same order again.

@@ -1,4 +1,4 @@
-//! The state that a connection shares with its thread's `Watcher`. Reads and writes only set flags
+//! The state that a connection shares with its thread's `SilenceWatcher`. Reads and writes only set flags
 //! in it.
 
 use std::cell::{Cell, RefCell};
@@ -7,9 +7,9 @@ use std::pin::Pin;
 use std::task::{Context, Waker};
 
 use tokio::time::Instant;
-use tradewind_routing::evidence::{Finding, Silence};
+use tradewind_routing::evidence::{ComparisonResult, ConnectionSilence};
 
-use crate::upstream::stream::Stream;
+use crate::upstream::stream::TargetStream;
 
 /// The alternative paths and targets for a connection's requests, which only their rule knows.
 pub(crate) trait OtherWays {
@@ -17,7 +17,7 @@ pub(crate) trait OtherWays {
     fn compare(&self) -> Comparing;
 }
 
-pub(crate) type Comparing = Pin<Box<dyn Future<Output = Finding>>>;
+pub(crate) type Comparing = Pin<Box<dyn Future<Output = ComparisonResult>>>;
 
 /// Connections with the same key share their comparisons.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -41,7 +41,7 @@ pub(crate) struct ConnectionWatch {
     /// The start of the silence after an unanswered PING: the time of the PING or of the last read,
     /// whichever is later.
     pub(in crate::upstream) pinged: Cell<Option<Instant>>,
-    pub(super) silence: RefCell<Option<Box<Silence>>>,
+    pub(super) silence: RefCell<Option<Box<ConnectionSilence>>>,
     /// The alternatives of the last request that used the connection.
     pub(super) ways: RefCell<Option<Box<dyn OtherWays>>>,
     pub(super) ways_key: Cell<WaysKey>,
@@ -50,7 +50,7 @@ pub(crate) struct ConnectionWatch {
 }
 
 impl ConnectionWatch {
-    pub(crate) fn of(stream: &dyn Stream) -> ConnectionWatch {
+    pub(crate) fn of(stream: &dyn TargetStream) -> ConnectionWatch {
         let addresses =
             stream.carrier().and_then(|it| it.local_addr().ok().zip(it.peer_addr().ok()));
         ConnectionWatch { addresses, ..ConnectionWatch::default() }
@@ -79,7 +79,7 @@ impl ConnectionWatch {
     }
 
     /// Returns the state of the current silence, if the connection is silent.
-    pub(crate) fn silence(&self) -> Option<Silence> {
+    pub(crate) fn silence(&self) -> Option<ConnectionSilence> {
         if self.has_read.get() { None } else { self.silence.borrow().as_deref().copied() }
     }
 
@@ -114,7 +114,7 @@ impl ConnectionWatch {
 }
 
 /// A fixed comparison result, for connections whose finding is known in advance.
-impl OtherWays for Finding {
+impl OtherWays for ComparisonResult {
     fn compare(&self) -> Comparing {
         Box::pin(std::future::ready(*self))
     }

@@ -1,4 +1,4 @@
-//! Detects silent connections to targets and relays. `routing::evidence::Silence` decides when they
+//! Detects silent connections to targets and relays. `routing::evidence::ConnectionSilence` decides when they
 //! are closed.
 //!
 //! The kernel's timeouts are not suitable. Retransmission lasts a quarter of an hour, and
@@ -14,4 +14,4 @@ mod tests;
 
 pub(crate) use self::connection_watch::{Comparing, ConnectionWatch, OtherWays, WaysKey};
 pub(crate) use self::watched::Watched;
-pub(crate) use self::watcher::Watcher;
+pub(crate) use self::watcher::SilenceWatcher;

@@ -9,18 +9,18 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::timeout;
-use tradewind_routing::evidence::Finding;
+use tradewind_routing::evidence::ComparisonResult;
 
 use super::*;
 use crate::tests::bed::eventually;
 use crate::tests::link::drop_packets;
 use crate::upstream::endpoint::Learned;
-use crate::upstream::path::Path;
+use crate::upstream::path::NetworkPath;
 use crate::upstream::remote::Remote;
-use crate::upstream::stream::Stream;
+use crate::upstream::stream::TargetStream;
 
 /// The two ends of a watched connection, all of whose comparisons have this finding.
-fn connected(learned: &Arc<Learned>, finding: Finding) -> (Watched, std::net::TcpStream) {
+fn connected(learned: &Arc<Learned>, finding: ComparisonResult) -> (Watched, std::net::TcpStream) {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let near = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
     near.set_nonblocking(true).unwrap();
@@ -28,8 +28,8 @@ fn connected(learned: &Arc<Learned>, finding: Finding) -> (Watched, std::net::Tc
 
     let watch = Rc::new(ConnectionWatch::of(&near));
     watch.set_ways(WaysKey { route: 1, ..WaysKey::default() }, || Box::new(finding));
-    let remote = Remote { watch, path: Path::new(learned.clone()), ..Remote::default() };
-    let watcher = Watcher::default();
+    let remote = Remote { watch, path: NetworkPath::new(learned.clone()), ..Remote::default() };
+    let watcher = SilenceWatcher::default();
     watcher.add(&remote.watch, remote.path.clone(), remote.is_relay);
     spawn_local(async move { watcher.run().await });
     (Watched::new(Box::new(near), remote.watch), listener.accept().unwrap().0)
@@ -44,9 +44,11 @@ async fn ends_within(seconds: u64, connection: &mut Watched) -> bool {
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 async fn an_unacknowledged_message_ends_its_connection_soon_only_if_another_way_works() {
     let test = async {
-        for (finding, limit) in [(Finding::OtherTarget(1), 20), (Finding::NothingPasses, 120)] {
+        for (finding, limit) in
+            [(ComparisonResult::OtherTarget(1), 20), (ComparisonResult::NothingPasses, 120)]
+        {
             let learned = Arc::<Learned>::default();
-            let of_sibling = Path::new(learned.clone());
+            let of_sibling = NetworkPath::new(learned.clone());
             let (mut near, far) = connected(&learned, finding);
             drop_packets(&far);
             near.write_all(b"message").await.unwrap();
@@ -67,7 +69,7 @@ async fn an_unacknowledged_message_ends_its_connection_soon_only_if_another_way_
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 async fn a_peer_that_says_nothing_or_reads_nothing_keeps_its_connection() {
     let test = async {
-        let (mut near, _far) = connected(&Arc::default(), Finding::OtherTarget(1));
+        let (mut near, _far) = connected(&Arc::default(), ComparisonResult::OtherTarget(1));
         near.write_all(b"message").await.unwrap();
         eventually("it is acknowledged", || near.missed_acknowledgements().is_none());
         assert!(!ends_within(3_600, &mut near).await);
@@ -84,7 +86,7 @@ async fn a_peer_that_says_nothing_or_reads_nothing_keeps_its_connection() {
 async fn a_tunnel_through_a_relay_that_fails_its_probes_ends_only_if_it_waits_for_an_answer() {
     let test = async {
         let learned = Arc::<Learned>::default();
-        let (mut near, mut far) = connected(&learned, Finding::OtherTarget(1));
+        let (mut near, mut far) = connected(&learned, ComparisonResult::OtherTarget(1));
         near.write_all(b"message").await.unwrap();
         assert!(!ends_within(3_600, &mut near).await);
 

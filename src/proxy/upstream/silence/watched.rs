@@ -12,27 +12,27 @@ use tokio::net::TcpStream;
 use super::ConnectionWatch;
 use crate::transport::splice::tunnel::TunnelEnd;
 use crate::upstream::path::LOST_AFTER_MISSES;
-use crate::upstream::stream::Stream;
+use crate::upstream::stream::TargetStream;
 
 /// A long-lived connection that is watched for silence. The same task must do its reads and writes.
 pub(crate) struct Watched {
-    inner: Box<dyn Stream>,
+    inner: Box<dyn TargetStream>,
     watch: Rc<ConnectionWatch>,
 }
 
 impl Watched {
-    pub(crate) fn new(inner: Box<dyn Stream>, watch: Rc<ConnectionWatch>) -> Watched {
+    pub(crate) fn new(inner: Box<dyn TargetStream>, watch: Rc<ConnectionWatch>) -> Watched {
         Watched { inner, watch }
     }
 
-    fn before_write(&mut self, cx: &Context<'_>) -> io::Result<Pin<&mut dyn Stream>> {
+    fn before_write(&mut self, cx: &Context<'_>) -> io::Result<Pin<&mut dyn TargetStream>> {
         self.watch.wrote();
         self.checked(cx)
     }
 
     /// Returns the inner stream, or an error if the watcher has ended the connection. Registers
     /// this task to be woken in that case.
-    fn checked(&mut self, cx: &Context<'_>) -> io::Result<Pin<&mut dyn Stream>> {
+    fn checked(&mut self, cx: &Context<'_>) -> io::Result<Pin<&mut dyn TargetStream>> {
         if self.watch.poll_ended(cx) {
             return Err(ErrorKind::TimedOut.into());
         }
@@ -63,7 +63,7 @@ impl TunnelEnd for Watched {
     }
 }
 
-impl Stream for Watched {
+impl TargetStream for Watched {
     fn carrier(&self) -> Option<&TcpStream> {
         self.inner.carrier()
     }

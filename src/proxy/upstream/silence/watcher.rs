@@ -12,14 +12,14 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::task::{spawn_local, yield_now};
 use tokio::time::sleep;
-use tradewind_platform::net::tcp::{self, Unanswered};
-use tradewind_routing::evidence::{Finding, Signs, Silence};
+use tradewind_platform::net::tcp::{self, Unacknowledged};
+use tradewind_routing::evidence::{ComparisonResult, ConnectionSilence, Signs};
 
 use super::connection_watch::{ConnectionWatch, WaysKey};
 use crate::transport::cuts::{self, Cut};
-use crate::upstream::path::{LOST_AFTER_MISSES, Path};
+use crate::upstream::path::{LOST_AFTER_MISSES, NetworkPath};
 
-const ROUND: Duration = Duration::from_secs(1);
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum number of rounds between two kernel queries about one connection.
 const QUESTION_INTERVAL: u32 = 3;
 const IDLE_QUESTIONS: usize = 200;
@@ -27,10 +27,10 @@ const IDLE_QUESTIONS: usize = 200;
 /// keep-alive probes to fail.
 const SUSPECT_ROUNDS: u32 = 18;
 /// How many connections are checked before yielding to other tasks.
-const BATCH: usize = 256;
+const BATCH_SIZE: usize = 256;
 
 #[derive(Default)]
-pub(crate) struct Watcher {
+pub(crate) struct SilenceWatcher {
     added: RefCell<Vec<Entry>>,
     has_connections: Notify,
 }
@@ -38,7 +38,7 @@ pub(crate) struct Watcher {
 /// What the watcher remembers about one connection.
 struct Entry {
     watch: Weak<ConnectionWatch>,
-    path: Path,
+    path: NetworkPath,
     is_relay: bool,
     /// The number of rounds since the last read.
     quiet_rounds: u32,
@@ -46,7 +46,7 @@ struct Entry {
     unasked_rounds: u32,
     /// How many more rounds the connection is queried out of turn because its path was lost.
     suspect_rounds: u32,
-    unanswered: Unanswered,
+    unanswered: Unacknowledged,
 }
 
 /// The comparison state shared by silent connections with the same `WaysKey`.
@@ -54,12 +54,12 @@ struct Entry {
 struct Comparisons {
     is_running: Cell<bool>,
     is_needed: Cell<bool>,
-    latest: Cell<Option<Finding>>,
+    latest: Cell<Option<ComparisonResult>>,
 }
 
-impl Watcher {
+impl SilenceWatcher {
     /// Watches a new connection for as long as it exists.
-    pub(crate) fn add(&self, watch: &Rc<ConnectionWatch>, path: Path, is_relay: bool) {
+    pub(crate) fn add(&self, watch: &Rc<ConnectionWatch>, path: NetworkPath, is_relay: bool) {
         self.added.borrow_mut().push(Entry {
             watch: Rc::downgrade(watch),
             path,
@@ -67,7 +67,7 @@ impl Watcher {
             quiet_rounds: 0,
             unasked_rounds: 0,
             suspect_rounds: 0,
-            unanswered: Unanswered::KeepAlive(0),
+            unanswered: Unacknowledged::KeepAlive(0),
         });
         self.has_connections.notify_one();
     }
@@ -81,7 +81,7 @@ impl Watcher {
             if entries.is_empty() {
                 self.has_connections.notified().await;
             }
-            sleep(ROUND).await;
+            sleep(ROUND_INTERVAL).await;
 
             entries.extend(self.added.take());
             entries.retain(|entry| entry.watch.upgrade().is_some_and(|it| !it.is_ended()));
@@ -92,7 +92,7 @@ impl Watcher {
                 if let Some(watch) = entry.watch.upgrade() {
                     entry.visit(&watch, number % turns == round % turns, &mut comparisons);
                 }
-                if number % BATCH == BATCH - 1 {
+                if number % BATCH_SIZE == BATCH_SIZE - 1 {
                     yield_now().await;
                 }
             }
@@ -110,8 +110,8 @@ impl Entry {
         comparisons: &mut HashMap<WaysKey, Rc<Comparisons>>,
     ) {
         let earlier = watch.silence.take();
-        if watch.has_written.take() && self.unanswered == Unanswered::KeepAlive(0) {
-            self.unanswered = Unanswered::Bytes(0);
+        if watch.has_written.take() && self.unanswered == Unacknowledged::KeepAlive(0) {
+            self.unanswered = Unacknowledged::Bytes(0);
         }
         if watch.has_read.take() {
             return self.received();
@@ -124,8 +124,8 @@ impl Entry {
 
         let signs = self.signs(watch);
         let silence = match earlier {
-            Some(silence) => silence.after(ROUND, signs),
-            None => Silence::begin(
+            Some(silence) => silence.after(ROUND_INTERVAL, signs),
+            None => ConnectionSilence::begin(
                 signs,
                 self.age_when_noticed(),
                 self.is_relay && watch.pinged.get().is_some(),
@@ -134,7 +134,8 @@ impl Entry {
         let Some(mut silence) = silence else { return };
 
         if silence.needs_comparison()
-            && let Some(finding) = comparisons.entry(watch.ways_key.get()).or_default().go_on(watch)
+            && let Some(finding) =
+                comparisons.entry(watch.ways_key.get()).or_default().keep_comparing(watch)
         {
             silence.compared(finding);
         }
@@ -160,8 +161,8 @@ impl Entry {
 
         self.unanswered = match self.unanswered {
             // The last write may still be unacknowledged.
-            Unanswered::Bytes(_) => Unanswered::Bytes(0),
-            Unanswered::KeepAlive(_) => Unanswered::KeepAlive(0),
+            Unacknowledged::Bytes(_) => Unacknowledged::Bytes(0),
+            Unacknowledged::KeepAlive(_) => Unacknowledged::KeepAlive(0),
         };
     }
 
@@ -177,8 +178,8 @@ impl Entry {
     }
 
     fn is_question_due(&self, is_its_turn: bool) -> bool {
-        let is_waiting = self.unanswered != Unanswered::KeepAlive(0);
-        let is_probed = self.quiet_rounds * ROUND > tcp::QUICK_PROBE_AFTER;
+        let is_waiting = self.unanswered != Unacknowledged::KeepAlive(0);
+        let is_probed = self.quiet_rounds * ROUND_INTERVAL > tcp::QUICK_PROBE_AFTER;
         self.unasked_rounds >= QUESTION_INTERVAL
             && (is_waiting || is_probed && (is_its_turn || self.suspect_rounds > 0))
     }
@@ -199,28 +200,31 @@ impl Entry {
     /// Collects the evidence of silence. TCP acknowledgements alone are not enough, because a
     /// frozen relay's kernel and a detour's transit relay still send them.
     fn signs(&self, watch: &ConnectionWatch) -> Signs {
-        let misses_ping = watch.pinged.get().is_some_and(|since| since.elapsed() >= ROUND / 2);
+        let misses_ping =
+            watch.pinged.get().is_some_and(|since| since.elapsed() >= ROUND_INTERVAL / 2);
         let waits_in_vain = watch.awaits_answer.get() && self.path.fails_probes();
         Signs { misses: self.misses(), owes_answer: misses_ping || waits_in_vain }
     }
 
     fn misses(&self) -> u32 {
-        let (Unanswered::Bytes(misses) | Unanswered::KeepAlive(misses)) = self.unanswered;
+        let (Unacknowledged::Bytes(misses) | Unacknowledged::KeepAlive(misses)) = self.unanswered;
         misses
     }
 
     fn age_when_noticed(&self) -> Duration {
         match self.unanswered {
             // The silence has begun at some time before the first probe.
-            Unanswered::KeepAlive(probes @ 2..) => probes * ROUND + tcp::QUICK_PROBE_AFTER / 2,
-            _ => 2 * ROUND,
+            Unacknowledged::KeepAlive(probes @ 2..) => {
+                probes * ROUND_INTERVAL + tcp::QUICK_PROBE_AFTER / 2
+            }
+            _ => 2 * ROUND_INTERVAL,
         }
     }
 }
 
 impl Comparisons {
     /// Starts the next comparison unless one is running, and returns the latest result.
-    fn go_on(self: &Rc<Self>, watch: &ConnectionWatch) -> Option<Finding> {
+    fn keep_comparing(self: &Rc<Self>, watch: &ConnectionWatch) -> Option<ComparisonResult> {
         self.is_needed.set(true);
 
         if let Some(ways) = &*watch.ways.borrow()

@@ -9,25 +9,27 @@ use std::cell::LazyCell;
 use std::sync::atomic::Ordering::Relaxed;
 
 use tradewind_model::moment::Moment;
-use tradewind_model::reports::outcome::{Fault, RequestOutcome};
+use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
 use tradewind_model::rule::Outlier;
 
-use super::{Attempt, Ending, Stage};
-use crate::balance::state::cell::{Health, TargetCell};
-use crate::balance::state::ejection::{Ejected, Failure};
+use super::{Attempt, AttemptStage, Ending};
+use crate::balance::state::cell::{PassiveHealth, TargetCell};
+use crate::balance::state::ejection::{Ejected, FailedRequest};
 use crate::balance::state::rule_cells::RuleCells;
 
 impl TargetCell {
-    pub(super) fn judge(&self, attempt: &Attempt, at: &Ending<'_>) -> Option<Ejected> {
+    pub(super) fn record_outcome(&self, attempt: &Attempt, at: &Ending<'_>) -> Option<Ejected> {
         let Ending { selector, outcome, now, .. } = *at;
         let cells = match outcome {
             RequestOutcome::Abandoned => return None,
-            RequestOutcome::Good | RequestOutcome::Failed(Fault::Unreachable) => selector.cells(),
+            RequestOutcome::Good | RequestOutcome::Failed(AttemptFault::Unreachable) => {
+                selector.cells()
+            }
             _ if !attempt.is_of_all => selector.cells_with(self, now),
             _ => selector.cells(),
         };
         let cell = cells.of(self);
-        if attempt.stage != Stage::Responding && cell.health().is_outdated(attempt.begun) {
+        if attempt.stage != AttemptStage::Responding && cell.health().is_outdated(attempt.begun) {
             return None;
         }
 
@@ -59,7 +61,7 @@ impl TargetCell {
     pub(super) fn clear_name(&self, cells: &RuleCells, now: Moment) {
         let Some(name) = self.name() else { return };
 
-        let clear = |of_name: &Health, own: &Health| {
+        let clear = |of_name: &PassiveHealth, own: &PassiveHealth| {
             if !own.ejection.has_failures() {
                 of_name.ejection.succeeded(now);
             }
@@ -111,7 +113,7 @@ impl TargetCell {
         self.count_error(self.health(), now);
     }
 
-    fn count_error(&self, health: &Health, now: Moment) {
+    fn count_error(&self, health: &PassiveHealth, now: Moment) {
         let shared = &self.address.health;
         health.errors.add(true, now);
         health.troubled.store(now);
@@ -121,19 +123,19 @@ impl TargetCell {
         }
     }
 
-    fn failed(&self, attempt: &Attempt, fault: Fault, at: &Ending<'_>) -> Option<Ejected> {
+    fn failed(&self, attempt: &Attempt, fault: AttemptFault, at: &Ending<'_>) -> Option<Ejected> {
         let Ending { selector, outlier, unit, now, .. } = *at;
         let address = &self.address;
-        let is_late = attempt.stage == Stage::Responding;
+        let is_late = attempt.stage == AttemptStage::Responding;
 
         // A fault that many rules share is treated as a fault of the whole target.
-        let is_of_rule = self.has_own_health() && fault != Fault::Unreachable;
+        let is_of_rule = self.has_own_health() && fault != AttemptFault::Unreachable;
         let is_first = is_of_rule && !self.health().ejection.has_failures();
         address.failing_rules.fetch_add(is_first.into(), Relaxed);
         let is_common = is_of_rule && address.failing_rules.load(Relaxed) >= MANY_RULES;
 
         match fault {
-            Fault::Unavailable { .. } | Fault::Application if !is_late => {
+            AttemptFault::Unavailable { .. } | AttemptFault::Application if !is_late => {
                 self.answered(attempt, at.place, selector, now);
                 if is_of_rule && !is_common {
                     address.health.ejection.succeeded(now);
@@ -141,13 +143,14 @@ impl TargetCell {
                 }
             }
             // The response would have taken even longer, so a timeout must not lower the mean.
-            Fault::TimedOut | Fault::CutShort => {
+            AttemptFault::TimedOut | AttemptFault::CutShort => {
                 address.add_to_mean(attempt.took_ms(now).max(address.mean_ms.load()), now);
             }
             _ => {}
         }
 
-        let health = if fault == Fault::Unreachable { &address.health } else { self.health() };
+        let health =
+            if fault == AttemptFault::Unreachable { &address.health } else { self.health() };
 
         // Frequent trials cost failed requests. They are worthwhile only if no other target of the
         // place has taken over, or if they are a tiny share of the rule's requests.
@@ -171,7 +174,7 @@ impl TargetCell {
         });
         let pay = || *is_paid;
         let outlier = if is_common { &Outlier { consecutive: 1, ..*outlier } } else { outlier };
-        let failure = Failure { fault, outlier, unit, witness: attempt.witness, pay: &pay };
+        let failure = FailedRequest { fault, outlier, unit, witness: attempt.witness, pay: &pay };
 
         let name = self.name();
         let mut for_rule = None;

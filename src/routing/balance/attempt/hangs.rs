@@ -8,13 +8,13 @@
 use std::time::Duration;
 
 use tradewind_model::moment::Moment;
-use tradewind_model::reports::outcome::{Fault, RequestOutcome};
+use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
 use tradewind_model::rule::Outlier;
 
-use super::{Attempt, Ending, Stage};
+use super::{Attempt, AttemptStage, Ending};
 use crate::balance::estimate::path_times::PathKeys;
 use crate::balance::estimate::place::Place;
-use crate::balance::estimate::silence::Silence;
+use crate::balance::estimate::silence::RequestSilence;
 use crate::balance::state::cell::{Standing, TargetCell};
 use crate::balance::state::ejection::Ejected;
 use crate::balance::state::selector::Selector;
@@ -90,9 +90,9 @@ impl TargetCell {
             return None;
         }
 
-        let outcome = RequestOutcome::Failed(Fault::TimedOut);
-        let ejected =
-            self.judge(attempt, &Ending { selector, place, outcome, outlier, unit: 0.5, now });
+        let outcome = RequestOutcome::Failed(AttemptFault::TimedOut);
+        let ejected = self
+            .record_outcome(attempt, &Ending { selector, place, outcome, outlier, unit: 0.5, now });
 
         // The trial must not wait for the requests that hang.
         selector.cells().of(self).health().restart(now);
@@ -174,7 +174,7 @@ impl TargetCell {
         }
 
         if let Some(path) = attempt.path
-            && attempt.stage == Stage::Responding
+            && attempt.stage == AttemptStage::Responding
         {
             let late_ms = (!is_prompt).then(|| attempt.took_ms(now));
             rule.history().path_times.record(path, late_ms, now);
@@ -227,7 +227,7 @@ impl TargetCell {
         let path = attempt.path?;
         let longest_ms = |key| rule.history().path_times.longest_ms(key, attempt.begun);
         let of_directory = || {
-            if self.silences(place).any(Silence::has_many_paths) {
+            if self.silences(place).any(RequestSilence::has_many_paths) {
                 longest_ms(path.directory)
             } else {
                 None
@@ -249,7 +249,10 @@ impl TargetCell {
     }
 
     /// The records of unanswered requests for this target, its host name and its place.
-    fn silences<'a>(&'a self, place: Option<&'a Place>) -> impl Iterator<Item = &'a Silence> {
+    fn silences<'a>(
+        &'a self,
+        place: Option<&'a Place>,
+    ) -> impl Iterator<Item = &'a RequestSilence> {
         let healths = self.healths().chain(self.name().map(TargetCell::health));
         healths.map(|health| &health.silence).chain(place.map(|place| &place.silence))
     }

@@ -5,7 +5,7 @@ use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome::RequestOutcome;
 
 use super::{Attempt, Ending};
-use crate::balance::estimate::history::{Entry, Time};
+use crate::balance::estimate::history::{SampleIndex, Time};
 use crate::balance::estimate::place::Place;
 use crate::balance::state::cell::TargetCell;
 use crate::balance::state::selector::Selector;
@@ -13,7 +13,12 @@ use crate::balance::state::selector::Selector;
 impl TargetCell {
     /// Adds a request to the history of its place, if the rule has several places and a sample is
     /// due.
-    pub(super) fn enter(&self, place: &Place, rule: &Selector, now: Moment) -> Option<Entry> {
+    pub(super) fn add_to_history(
+        &self,
+        place: &Place,
+        rule: &Selector,
+        now: Moment,
+    ) -> Option<SampleIndex> {
         // Untypical targets are not sampled: a new target needs requests to warm up, and the choice
         // by load already avoids a single slow target.
         let is_typical = !self.address.is_cold(place, now)
@@ -61,7 +66,7 @@ impl TargetCell {
 
         if hang.is_some() && self.address.is_exploration(of.begun) {
             // Other targets may have recovered too, and each needs an exploration to show it.
-            rule.save(1.0);
+            rule.add_to_budget(1.0);
         }
     }
 
@@ -80,8 +85,12 @@ impl TargetCell {
             return;
         }
 
-        if !rule.whole().is_long_poll(service_ms) {
-            self.address.compare(service_ms, rule.whole().profile.load().median(), place);
+        if !rule.total_durations().is_long_poll(service_ms) {
+            self.address.record_slowness(
+                service_ms,
+                rule.total_durations().profile.load().median(),
+                place,
+            );
         }
 
         // An exploration that is much faster than the place's samples shows a recovery.
@@ -111,7 +120,7 @@ impl TargetCell {
             // The target has answered later requests, so the rule has requests that take this long.
             if !self.health().is_lost(attempt.begun) && !attempt.has_lost {
                 at.selector.sample(service_ms, at.now);
-                at.selector.whole().add(service_ms, at.now);
+                at.selector.total_durations().add(service_ms, at.now);
             }
         }
     }

@@ -7,7 +7,7 @@ use rand::Rng;
 use super::draw::draw;
 use super::eligible::Eligible;
 use super::fitness::Fitness;
-use super::places::{Offer, Places};
+use super::places::{PlaceOffer, Places};
 use crate::balance::estimate::Estimate;
 use crate::balance::estimate::distance::is_nearby;
 use crate::balance::estimate::shared::SharedMoment;
@@ -30,7 +30,7 @@ pub(crate) struct Cheapest {
 impl Cheapest {
     pub(crate) fn of(places: &Places<'_>) -> Cheapest {
         let offers = places.offers.iter().filter(|it| it.fitness < Fitness::DueForTrial);
-        let by_cost = |a: &&Offer, b: &&Offer| a.cost.total_cmp(&b.cost);
+        let by_cost = |a: &&PlaceOffer, b: &&PlaceOffer| a.cost.total_cmp(&b.cost);
 
         // Places of unknown distance do not limit the reach, because only a first request measures
         // them.
@@ -48,12 +48,12 @@ impl Cheapest {
     }
 
     /// Whether a place gets ordinary requests.
-    pub(crate) fn includes(&self, offer: &Offer) -> bool {
-        self.admits(offer) && self.equals(offer.cost, offer.estimate.net)
+    pub(crate) fn includes(&self, offer: &PlaceOffer) -> bool {
+        self.admits(offer) && self.is_as_good(offer.cost, offer.estimate.net)
     }
 
     /// A hang is part of the cost, so a hanging place need not be ruled out.
-    fn admits(&self, offer: &Offer) -> bool {
+    fn admits(&self, offer: &PlaceOffer) -> bool {
         is_nearby(offer.estimate.net, self.reach)
             && match offer.fitness {
                 Fitness::Full | Fitness::Returning => offer.cost < self.delay,
@@ -65,7 +65,7 @@ impl Cheapest {
     ///
     /// Costs are estimates, so they have a tolerance. Distances are exact and are compared
     /// separately, so that long requests do not make a far place look equal.
-    fn equals(&self, cost: f64, net: f64) -> bool {
+    fn is_as_good(&self, cost: f64, net: f64) -> bool {
         cost <= self.cost * (1.0 + TOLERANCE) + TOLERANCE_MS && is_nearby(net, self.net)
     }
 
@@ -74,7 +74,7 @@ impl Cheapest {
     fn would_use(&self, estimate: &Estimate, part: f64) -> bool {
         let hoped = estimate.usual_cost(part);
         is_nearby(estimate.net, self.reach)
-            && (hoped < self.cost || self.equals(hoped, estimate.net))
+            && (hoped < self.cost || self.is_as_good(hoped, estimate.net))
     }
 }
 
@@ -140,7 +140,7 @@ impl Places<'_> {
             asked.age_ms(*now) >= pause.max(rule.exploration_pause_ms())
         };
 
-        let unused = self.offers.iter().filter(|offer @ Offer { place, .. }| {
+        let unused = self.offers.iter().filter(|offer @ PlaceOffer { place, .. }| {
             !cheapest.includes(offer) && is_due(&place.history.newest, &place.worked, MAX_PAUSE_MS)
         });
         let stuck = self.stuck(cheapest).filter(|index| {
@@ -161,8 +161,8 @@ impl Places<'_> {
             }
             None => {
                 // Only requests show whether a farther place is faster by more than its distance.
-                let Offer { place, target, .. } = unused.into_iter().find(|it| {
-                    cheapest.would_use(&it.estimate, LEAST_PART)
+                let PlaceOffer { place, target, .. } = unused.into_iter().find(|it| {
+                    cheapest.would_use(&it.estimate, BEST_CASE_FRACTION)
                         && it.place.history.newest.age_ms(*now) >= it.place.backoff_ms.load()
                 })?;
 
@@ -207,7 +207,7 @@ const MAX_PAUSE_MS: f64 = 2_000.0;
 /// Replaces `MAX_PAUSE_MS` for a stuck target whose requests are served by equally near targets.
 const MAX_SPARE_PAUSE_MS: f64 = 15_000.0;
 /// The best case for an unknown place: its service time as a fraction of the rule's mean.
-const LEAST_PART: f64 = 0.25;
+const BEST_CASE_FRACTION: f64 = 0.25;
 /// The first pause between explorations of a place that shows no sign of being better. The pause
 /// triples each time, up to `MAX_BACKOFF_MS`.
 const MIN_BACKOFF_MS: f64 = 10_000.0;

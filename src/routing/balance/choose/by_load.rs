@@ -12,12 +12,12 @@ use rand::{Rng, RngExt};
 use smallvec::SmallVec;
 
 use super::draw::draw;
-use super::eligible::{Eligible, FEW};
+use super::eligible::{Eligible, FEW_TARGETS};
 use crate::balance::estimate::errors::ErrorShare;
 
 /// The load of one target at the time of a choice, divided by the target's weight.
 #[derive(Clone, Copy)]
-struct Loaded {
+struct TargetLoad {
     index: usize,
     load: f64,
     /// The open uploads, response bodies and tunnels, unless `load` already includes them.
@@ -38,10 +38,10 @@ impl Eligible<'_> {
             return targets.first().copied();
         }
 
-        let all: SmallVec<[Loaded; FEW]> =
+        let all: SmallVec<[TargetLoad; FEW_TARGETS]> =
             targets.iter().map(|index| self.loaded(*index, streams)).collect();
         let errors: f64 = all.iter().map(|one| one.errors.likely).sum();
-        let is_suspect = |one: &&Loaded| is_suspect(one.errors, errors, all.len());
+        let is_suspect = |one: &&TargetLoad| is_suspect(one.errors, errors, all.len());
         let trusted = all.iter().filter(|one| !is_suspect(one));
 
         let mut best = self.least(trusted.clone(), rng)?;
@@ -49,7 +49,7 @@ impl Eligible<'_> {
             // Only two targets are compared by their transfers. A new target beside others with many
             // idle WebSockets would otherwise get every request.
             let second = self.least(trusted.filter(|one| one.index != best.index), rng);
-            let is_better = |it: &&Loaded| it.load + it.transfers < best.load + best.transfers;
+            let is_better = |it: &&TargetLoad| it.load + it.transfers < best.load + best.transfers;
             best = second.filter(is_better).unwrap_or(best);
         }
 
@@ -77,7 +77,7 @@ impl Eligible<'_> {
         if is_suspect(errors, sum, 2) { one } else { other }
     }
 
-    fn loaded(&self, index: usize, streams: bool) -> Loaded {
+    fn loaded(&self, index: usize, streams: bool) -> TargetLoad {
         let cell = self.candidates[index].cell;
         let weight = self.weight(index);
         let mut load = f64::from(cell.address.health.waiting());
@@ -94,15 +94,15 @@ impl Eligible<'_> {
         }
 
         let errors = cell.errors(self.now);
-        Loaded { index, load: load / weight, transfers: transfers / weight, errors }
+        TargetLoad { index, load: load / weight, transfers: transfers / weight, errors }
     }
 
     /// Draws one of the least loaded targets, by weight and speed.
     fn least<'l>(
         &self,
-        among: impl Iterator<Item = &'l Loaded> + Clone,
+        among: impl Iterator<Item = &'l TargetLoad> + Clone,
         rng: &mut impl Rng,
-    ) -> Option<&'l Loaded> {
+    ) -> Option<&'l TargetLoad> {
         let least = among.clone().map(|one| one.load).fold(f64::INFINITY, f64::min);
         let mut equals = among.filter(|one| one.load <= least);
         let indexes = equals.clone().map(|one| one.index);
@@ -119,10 +119,10 @@ impl Eligible<'_> {
     }
 }
 
-impl Loaded {
+impl TargetLoad {
     /// The fraction of its usual share that a target with errors receives. It is larger if `best`
     /// is busier and this target still serves many requests, because its capacity is then needed.
-    fn chance_beside(&self, best: &Loaded) -> f64 {
+    fn chance_beside(&self, best: &TargetLoad) -> f64 {
         let needed = if best.load > self.load { 1.0 - self.errors.likely.powi(2) } else { 0.0 };
         needed.clamp(MIN_CHANCE, 1.0)
     }

@@ -36,7 +36,7 @@ pub struct Candidate<'a> {
     pub down: bool,
     /// If set, the target is used only when no other target in this scope is available. This
     /// applies before its first health check, for example.
-    pub last_resort: Option<Scope>,
+    pub last_resort: Option<LastResortScope>,
     /// Whether the hash policy skips the target while it has far more than its share of the
     /// requests (`balance.boundedLoad`).
     pub has_load_bound: bool,
@@ -44,7 +44,7 @@ pub struct Candidate<'a> {
 
 /// Which targets are preferred to a target of last resort. The narrowest scope sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Scope {
+pub enum LastResortScope {
     /// The other replicas of the same host name.
     Name,
     /// The other targets of the same set.

@@ -10,17 +10,17 @@ use tradewind_model::rule::Balance;
 use super::candidate::{Candidate, Criteria};
 use super::draw::draw;
 use super::fitness::Fitness;
-use super::hash::{self, Claim};
+use super::hash::{self, HashClaim};
 use super::names::is_one_name;
 use super::sets::Turn;
 use crate::balance::scaling::gcd;
 use crate::balance::state::selector::Selector;
 
 /// Indexes of candidates.
-pub(crate) type Targets = SmallVec<[usize; FEW]>;
+pub(crate) type Targets = SmallVec<[usize; FEW_TARGETS]>;
 
 /// Up to this many targets, a choice examines all of them and keeps its lists on the stack.
-pub(crate) const FEW: usize = 32;
+pub(crate) const FEW_TARGETS: usize = 32;
 
 /// The limits of the time between two requests to a target that hangs.
 const MIN_HANG_PAUSE_MS: f64 = 500.0;
@@ -36,7 +36,7 @@ pub(crate) struct Eligible<'a> {
     pub(crate) now: Moment,
     /// The usable targets, all with the fitness `DueForTrial` or better. The replicas of a host
     /// name are adjacent.
-    pub(crate) targets: SmallVec<[Usable; FEW]>,
+    pub(crate) targets: SmallVec<[Usable; FEW_TARGETS]>,
     /// For each candidate, how many usable replicas share the weight of its host name. Empty if no
     /// weight is shared.
     pub(crate) replica_counts: Vec<u16>,
@@ -162,7 +162,7 @@ impl Eligible<'_> {
             if candidate.has_load_bound { candidate.cell.open() } else { 0 }
         };
 
-        let of_name = |name: &[Usable]| Claim::of(&self.candidates[name[0].0]);
+        let of_name = |name: &[Usable]| HashClaim::of(&self.candidates[name[0].0]);
         let name =
             hash::choose(self.names(&self.targets), of_name, |it| it.iter().map(open).sum(), key)?;
 
@@ -170,7 +170,7 @@ impl Eligible<'_> {
             return Some(*only);
         }
 
-        let of_replica = |(index, _): &Usable| Claim {
+        let of_replica = |(index, _): &Usable| HashClaim {
             identity: self.candidates[*index].replica_identity,
             weight: 1.0,
         };

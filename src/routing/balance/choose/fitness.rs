@@ -69,7 +69,8 @@ impl Fitness {
 
     /// Rates a target that is not ejected, or whose ejection is ignored.
     pub(crate) fn in_service(cell: &TargetCell, now: Moment) -> Fitness {
-        let is_returning = || cell.healths().any(|it| it.ejection.has_ended_within(RETURN, now));
+        let is_returning =
+            || cell.healths().any(|it| it.ejection.has_ended_within(RETURN_PERIOD, now));
         let is_full = cell.is_full();
 
         if is_full && is_returning() {
@@ -86,4 +87,4 @@ impl Fitness {
 
 /// How long after an ejection a target can be `Returning`. The time is limited so that a later
 /// burst does not send requests to a standby.
-const RETURN: Duration = Duration::from_secs(3);
+const RETURN_PERIOD: Duration = Duration::from_secs(3);

@@ -29,14 +29,14 @@ pub fn quick(bytes: &[u8]) -> u32 {
 
 /// The inputs from which the scores of a pool, a target or a replica are computed.
 #[derive(Clone, Copy)]
-pub(crate) struct Claim {
+pub(crate) struct HashClaim {
     pub(crate) identity: u64,
     pub(crate) weight: f64,
 }
 
-impl Claim {
-    pub(crate) fn of(target: &Candidate<'_>) -> Claim {
-        Claim { identity: target.identity, weight: target.weight.into() }
+impl HashClaim {
+    pub(crate) fn of(target: &Candidate<'_>) -> HashClaim {
+        HashClaim { identity: target.identity, weight: target.weight.into() }
     }
 }
 
@@ -44,13 +44,15 @@ impl Claim {
 /// requests.
 pub(crate) fn choose<T: Copy>(
     among: impl Iterator<Item = T> + Clone,
-    claim: impl Fn(T) -> Claim,
+    claim: impl Fn(T) -> HashClaim,
     open: impl Fn(T) -> u32,
     key: u64,
 ) -> Option<T> {
     let all_open = 1.0 + among.clone().map(|one| f64::from(open(one))).sum::<f64>();
     let all_weight: f64 = among.clone().map(|one| claim(one).weight).sum();
-    let share = |one: T| (SLACK * all_open * claim(one).weight / all_weight).max(FLOOR);
+    let share = |one: T| {
+        (LOAD_BOUND_FACTOR * all_open * claim(one).weight / all_weight).max(MIN_LOAD_BOUND)
+    };
 
     let room = among.clone().filter(|one| f64::from(open(*one)) < share(*one));
     owner(room, &claim, key).or_else(|| owner(among, &claim, key))
@@ -59,7 +61,7 @@ pub(crate) fn choose<T: Copy>(
 /// Returns the item with the highest score for `key`, regardless of load.
 pub(crate) fn owner<T: Copy>(
     among: impl Iterator<Item = T>,
-    claim: impl Fn(T) -> Claim,
+    claim: impl Fn(T) -> HashClaim,
     key: u64,
 ) -> Option<T> {
     let scored = among.map(|one| (score(key, claim(one)), one));
@@ -67,7 +69,7 @@ pub(crate) fn owner<T: Copy>(
 }
 
 /// The score of a target for a key. Targets win keys in proportion to their weights.
-fn score(key: u64, Claim { identity, weight }: Claim) -> f64 {
+fn score(key: u64, HashClaim { identity, weight }: HashClaim) -> f64 {
     // This maps 53 bits of the hash into (0, 1). Adding half a step excludes both ends.
     let unit = ((mix(key ^ mix(identity)) >> 11) as f64 + 0.5) / (1u64 << 53) as f64;
     -weight / unit.ln()
@@ -81,9 +83,9 @@ pub(crate) fn mix(mut bits: u64) -> u64 {
 }
 
 /// With bounded load, a target may have this multiple of its share of the open requests.
-const SLACK: f64 = 1.25;
+const LOAD_BOUND_FACTOR: f64 = 1.25;
 /// A target may always have this many open requests, because shares of a small total are noise.
-const FLOOR: f64 = 8.0;
+const MIN_LOAD_BOUND: f64 = 8.0;
 
 #[cfg(test)]
 mod tests {
@@ -113,7 +115,7 @@ mod tests {
         among: impl Iterator<Item = usize> + Clone,
         key: u64,
     ) -> Option<usize> {
-        super::choose(among, |at| Claim::of(&all[at]), |at| all[at].cell.open(), key)
+        super::choose(among, |at| HashClaim::of(&all[at]), |at| all[at].cell.open(), key)
     }
 
     fn owner(all: &[Candidate<'_>], key: u64) -> usize {

@@ -17,22 +17,22 @@ use smallvec::SmallVec;
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::{Balance, Outlier};
 
-use super::candidate::{Candidate, Criteria, NoneReady, Scope};
-use super::eligible::{Eligible, FEW, Targets};
+use super::candidate::{Candidate, Criteria, LastResortScope, NoneReady};
+use super::eligible::{Eligible, FEW_TARGETS, Targets};
 use super::fitness::Fitness;
 use super::levels::{Level, Levels, Weights, is_available};
 use super::names::{is_one_name, replicas_of, representatives};
 use crate::balance::state::selector::SetNumber;
 
 /// The state of one choice of a target, after the priorities in use have been determined.
-pub(crate) struct Choice<'a> {
+pub(crate) struct BalanceChoice<'a> {
     pub(super) criteria: Criteria<'a>,
     pub(super) candidates: &'a [Candidate<'a>],
     levels: Option<&'a Levels>,
     /// The targets to which the request was already sent.
     pub(super) tried: &'a [usize],
     now: Moment,
-    pub(super) fitness: SmallVec<[Fitness; FEW]>,
+    pub(super) fitness: SmallVec<[Fitness; FEW_TARGETS]>,
     /// The candidates that are counted as targets: one for each host name.
     counted: Targets,
     /// The counted candidates that have a weight and whose priority is in use.
@@ -41,7 +41,7 @@ pub(crate) struct Choice<'a> {
     spills: bool,
 }
 
-impl<'a> Choice<'a> {
+impl<'a> BalanceChoice<'a> {
     /// Finds the priorities in use.
     pub(crate) fn new(
         criteria: Criteria<'a>,
@@ -49,7 +49,7 @@ impl<'a> Choice<'a> {
         candidates: &'a [Candidate<'a>],
         tried: &'a [usize],
         now: Moment,
-    ) -> Result<Choice<'a>, NoneReady> {
+    ) -> Result<BalanceChoice<'a>, NoneReady> {
         for replica in candidates.iter().filter(|it| it.name.is_some()) {
             replica.cell.address.joined.replace(Moment::START, now);
         }
@@ -64,7 +64,7 @@ impl<'a> Choice<'a> {
         };
 
         let in_use = Targets::new();
-        let choice = Choice {
+        let choice = BalanceChoice {
             criteria,
             candidates,
             levels,
@@ -82,19 +82,19 @@ impl<'a> Choice<'a> {
             return Err(NoneReady::AllDown);
         }
 
-        let spills = choice.keep_first(&mut in_use, best, Level::rank);
-        let scope = if is_one_name { Scope::Name } else { Scope::Priority };
+        let spills = choice.keep_first_levels(&mut in_use, best, Level::rank);
+        let scope = if is_one_name { LastResortScope::Name } else { LastResortScope::Priority };
         choice.skip_last_resorts(&mut in_use, best, scope);
-        Ok(Choice { in_use, spills, ..choice })
+        Ok(BalanceChoice { in_use, spills, ..choice })
     }
 
     /// Narrows the choice to the targets of `set` in the region steps that are in use.
     pub(crate) fn narrow(&self, set: Option<SetNumber>, stays_near: bool) -> Eligible<'a> {
-        let Choice { candidates, now, .. } = *self;
+        let BalanceChoice { candidates, now, .. } = *self;
         let mut members = self.in_use.clone();
         members.retain(|index| candidates[*index].counts_in(set));
         let best = self.best(&members).unwrap_or(Fitness::Down);
-        self.skip_last_resorts(&mut members, best, Scope::Set);
+        self.skip_last_resorts(&mut members, best, LastResortScope::Set);
 
         // Within each priority, only the first usable step and the steps that it spills into
         // remain.
@@ -103,7 +103,7 @@ impl<'a> Choice<'a> {
             members.sort_by_key(|index| self.level(*index).rank());
             let ranks = members.chunk_by(|a, b| self.level(*a).rank() == self.level(*b).rank());
             let steps = ranks.map(Targets::from).flat_map(|mut of_rank| {
-                spills |= self.keep_first(&mut of_rank, best, |level| level.step.into());
+                spills |= self.keep_first_levels(&mut of_rank, best, |level| level.step.into());
                 of_rank
             });
             members = steps.collect();
@@ -155,7 +155,7 @@ impl<'a> Choice<'a> {
     /// If `worst` is an out-of-service fitness, the added targets are treated as if they were in
     /// service.
     fn admit(&self, index: usize, worst: Fitness, eligible: &mut Eligible<'_>) {
-        let Choice { candidates, now, .. } = *self;
+        let BalanceChoice { candidates, now, .. } = *self;
         if self.fitness[index] > worst {
             return;
         }
@@ -178,7 +178,7 @@ impl<'a> Choice<'a> {
     }
 
     /// Removes the last resorts of this scope from `targets`, if another target is available.
-    fn skip_last_resorts(&self, targets: &mut Targets, best: Fitness, scope: Scope) {
+    fn skip_last_resorts(&self, targets: &mut Targets, best: Fitness, scope: LastResortScope) {
         let is_usual = |index: &usize| self.candidates[*index].last_resort < Some(scope);
         if targets.iter().any(|at| is_usual(at) && self.tier(*at) <= best.max(Fitness::Returning)) {
             targets.retain(|index| is_usual(index));
@@ -224,7 +224,12 @@ impl<'a> Choice<'a> {
 
     /// Reduces `targets` to the first level that has a target of the tier `best`, and the levels
     /// that it spills into. Returns whether it spills.
-    fn keep_first(&self, targets: &mut Targets, best: Fitness, of: fn(Level) -> usize) -> bool {
+    fn keep_first_levels(
+        &self,
+        targets: &mut Targets,
+        best: Fitness,
+        of: fn(Level) -> usize,
+    ) -> bool {
         let Some(Levels { spill_below, .. }) = self.levels else { return false };
 
         let level = |index: &usize| of(self.level(*index));

@@ -6,9 +6,9 @@
 use rand::Rng;
 use tradewind_model::moment::Moment;
 
-pub use super::candidate::{Candidate, Criteria, NoneReady, Scope};
+pub use super::candidate::{Candidate, Criteria, LastResortScope, NoneReady};
 use super::levels::Levels;
-use super::narrow::Choice;
+use super::narrow::BalanceChoice;
 use crate::balance::state::cell::Standing;
 use crate::balance::state::selector::{Selector, SetNumber};
 
@@ -62,12 +62,12 @@ pub fn pick(
         }
     }
 
-    let choice = match Choice::new(criteria, steering.levels, candidates, tried, now) {
+    let choice = match BalanceChoice::new(criteria, steering.levels, candidates, tried, now) {
         Ok(choice) => choice,
         Err(none) => return Picked::NoneReady(none),
     };
 
-    let (set, turn) = choice.set(steering.set.map(|set| set.turn), selector, rng);
+    let (set, turn) = choice.select_set(steering.set.map(|set| set.turn), selector, rng);
     if choice.is_paying_for_trials() {
         selector.earn(now);
     }
@@ -86,13 +86,13 @@ pub fn choose_set(
     now: Moment,
     rng: &mut impl Rng,
 ) -> Option<ChosenSet> {
-    let choice = Choice::new(criteria, levels, candidates, &[], now).ok()?;
+    let choice = BalanceChoice::new(criteria, levels, candidates, &[], now).ok()?;
     if !choice.has_sets() {
         return None;
     }
 
     let turn = selector.turn();
-    let (set, _) = choice.set(Some(turn), selector, rng);
+    let (set, _) = choice.select_set(Some(turn), selector, rng);
     Some(ChosenSet { number: set?, turn })
 }
 
@@ -107,7 +107,7 @@ pub fn stops_before_priority(
 ) -> bool {
     let is_before =
         |at: &usize| levels.of_target[*at].rank() < levels.of_target[index].priority.into();
-    Choice::new(criteria, Some(levels), candidates, &[], now)
+    BalanceChoice::new(criteria, Some(levels), candidates, &[], now)
         .is_ok_and(|it| it.in_use.iter().all(is_before))
 }
 

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use tradewind_model::moment::Moment;
 
 use super::candidate::Candidate;
-use super::eligible::{Eligible, FEW, Targets};
+use super::eligible::{Eligible, FEW_TARGETS, Targets};
 use super::fitness::Fitness;
 use crate::balance::estimate::distance::is_nearby;
 use crate::balance::estimate::fit::{FEW_SAMPLES, QUEUE_SURCHARGE};
@@ -20,7 +20,7 @@ use crate::balance::state::cell::TargetCell;
 use crate::balance::state::selector::Selector;
 
 /// What one place offers for a request: its best target, and that target's cost.
-pub(crate) struct Offer {
+pub(crate) struct PlaceOffer {
     pub(crate) place: Arc<Place>,
     /// The fitness of the place's best targets. Its other targets receive no ordinary requests.
     pub(crate) fitness: Fitness,
@@ -35,8 +35,8 @@ pub(crate) struct Places<'a> {
     pub(crate) eligible: &'a Eligible<'a>,
     pub(crate) selector: &'a Selector,
     /// For each eligible target, the index of its offer.
-    offer_of: SmallVec<[usize; FEW]>,
-    pub(crate) offers: SmallVec<[Offer; 6]>,
+    offer_of: SmallVec<[usize; FEW_TARGETS]>,
+    pub(crate) offers: SmallVec<[PlaceOffer; 6]>,
 }
 
 impl<'a> Places<'a> {
@@ -87,7 +87,7 @@ impl<'a> Places<'a> {
             place.seen.store(self.eligible.now);
             let place = place.clone();
             let estimate = Estimate::default();
-            self.offers.push(Offer { place, fitness, target: index, estimate, cost: 0.0 });
+            self.offers.push(PlaceOffer { place, fitness, target: index, estimate, cost: 0.0 });
             self.offers.len() - 1
         });
 

@@ -18,9 +18,9 @@ use tradewind_model::rule::{Balance, Target};
 use super::candidate::Candidate;
 use super::eligible::Targets;
 use super::fitness::Fitness;
-use super::hash::{self, Claim};
+use super::hash::{self, HashClaim};
 use super::names::is_one_name;
-use super::narrow::{Choice, is_panic};
+use super::narrow::{BalanceChoice, is_panic};
 use crate::balance::state::selector::Selector;
 pub use crate::balance::state::selector::SetNumber;
 
@@ -68,14 +68,14 @@ pub fn number(targets: &[Target]) -> Vec<Option<SetNumber>> {
 
 /// A value that selects one of several targets, in proportion to their weights.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Position {
+pub(crate) enum SharePosition {
     /// The request's round-robin position, as a fraction of 2^64.
     Turn(u64),
     /// The request's hash key, which always selects the same target.
     Key(u64),
 }
 
-impl Position {
+impl SharePosition {
     /// Returns the target at this position, and the position within that target's share.
     ///
     /// If the target is unavailable, the returned position selects a substitute, again in
@@ -86,8 +86,8 @@ impl Position {
         among: impl Iterator<Item = usize> + Clone,
     ) -> Option<Turn> {
         let fraction = match self {
-            Position::Turn(fraction) => fraction,
-            Position::Key(key) => {
+            SharePosition::Turn(fraction) => fraction,
+            SharePosition::Key(key) => {
                 return owner_of_key(candidates, &among.collect::<Targets>(), key)
                     .map(|index| (index, self));
             }
@@ -99,7 +99,7 @@ impl Position {
         for index in among {
             let share = weight(index) << 64;
             if left < share {
-                return Some((index, Position::Turn((left / weight(index)) as u64)));
+                return Some((index, SharePosition::Turn((left / weight(index)) as u64)));
             }
             left -= share;
         }
@@ -112,7 +112,7 @@ impl Position {
 /// has.
 fn owner_of_key(candidates: &[Candidate<'_>], among: &[usize], key: u64) -> Option<usize> {
     let pool = |index: &usize| candidates[*index].pool_identity;
-    let claim = |members: &[usize]| Claim {
+    let claim = |members: &[usize]| HashClaim {
         identity: pool(&members[0]).unwrap_or(candidates[members[0]].identity),
         weight: members.iter().map(|index| f64::from(candidates[*index].weight)).sum(),
     };
@@ -122,9 +122,9 @@ fn owner_of_key(candidates: &[Candidate<'_>], among: &[usize], key: u64) -> Opti
 }
 
 /// The index of the target whose turn it is, and the request's position within that target's share.
-pub(crate) type Turn = (usize, Position);
+pub(crate) type Turn = (usize, SharePosition);
 
-impl Choice<'_> {
+impl BalanceChoice<'_> {
     /// Whether a set must be chosen: the rule has several sets, and its policy is not `first`.
     pub(super) fn has_sets(&self) -> bool {
         let has_set = self.candidates.first().is_some_and(|one| one.set.is_some());
@@ -133,7 +133,7 @@ impl Choice<'_> {
 
     /// Chooses the request's set, and also returns the target at the request's position. `turn` is
     /// the request's round-robin turn, if it has already taken one.
-    pub(super) fn set(
+    pub(super) fn select_set(
         &self,
         turn: Option<u64>,
         selector: &Selector,
@@ -147,16 +147,16 @@ impl Choice<'_> {
             return (self.candidates[0].set, None);
         }
 
-        let takes = self.takers();
+        let takes = self.set_availability();
         let in_use = self.in_use.iter().copied();
         let position = match (self.criteria.hash_key(), self.tried.last()) {
             (_, Some(last)) if takes(last) => return (self.candidates[*last].set, None),
-            (Some(key), _) => Position::Key(key),
-            (None, None) => {
-                Position::Turn(turn.unwrap_or_else(|| selector.turn()).wrapping_mul(GOLDEN_RATIO))
-            }
+            (Some(key), _) => SharePosition::Key(key),
+            (None, None) => SharePosition::Turn(
+                turn.unwrap_or_else(|| selector.turn()).wrapping_mul(GOLDEN_RATIO),
+            ),
             // A retry takes no turn, because the next request would then skip a position.
-            (None, Some(_)) => Position::Turn(rng.random()),
+            (None, Some(_)) => SharePosition::Turn(rng.random()),
         };
 
         // Only the requests of an unavailable set move. They are divided by weight among the other
@@ -171,7 +171,7 @@ impl Choice<'_> {
 
     /// The available sets, each with its current share of the requests.
     pub(crate) fn shares(&self) -> BTreeMap<Option<SetNumber>, f64> {
-        let takes = self.takers();
+        let takes = self.set_availability();
         let mut shares = BTreeMap::new();
         let taking = self.in_use.iter().filter(|at| takes(at)).map(|at| &self.candidates[*at]);
         for Candidate { set, weight, .. } in taking {
@@ -185,7 +185,7 @@ impl Choice<'_> {
 
     /// Returns a predicate for whether a target's set is available. A set is available if no other
     /// set has a fitter target, or if ejections are ignored.
-    fn takers(&self) -> impl Fn(&usize) -> bool {
+    fn set_availability(&self) -> impl Fn(&usize) -> bool {
         let tiers = self.best_of_sets(self.in_use.iter().map(|index| (*index, self.tier(*index))));
         let best = tiers.iter().copied().min().unwrap_or(Fitness::Down);
         let is_panic = self.tried.is_empty() && self.in_panic();

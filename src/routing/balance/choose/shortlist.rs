@@ -17,26 +17,26 @@ use tradewind_model::moment::Moment;
 use tradewind_model::rule::Balance;
 
 use super::candidate::{Candidate, Criteria};
-use super::eligible::{FEW, Targets};
+use super::eligible::{FEW_TARGETS, Targets};
 use super::fitness::Fitness;
 use super::levels::Levels;
-use super::narrow::Choice;
+use super::narrow::BalanceChoice;
 use super::pick::{ChosenSet, Picked, Steering, choose_set, pick};
 use super::sets::GOLDEN_RATIO;
-use crate::balance::estimate::place::Location;
+use crate::balance::estimate::place::PlaceLocation;
 use crate::balance::state::selector::{Selector, SetNumber};
 
 /// A cached list of one rule's eligible targets. It holds indexes, so it is valid for only one list
 /// of targets.
 #[derive(Debug, Default)]
-pub struct Shortlist(ArcSwapOption<Listed>);
+pub struct Shortlist(ArcSwapOption<ShortlistedTargets>);
 
 #[derive(Debug)]
-struct Listed {
+struct ShortlistedTargets {
     until: Moment,
     targets: Vec<Entry>,
     /// Each place, with its range in `targets`.
-    places: Vec<(Location, Range<usize>)>,
+    places: Vec<(PlaceLocation, Range<usize>)>,
 }
 
 #[derive(Debug)]
@@ -62,13 +62,14 @@ impl Shortlist {
     ) -> Picked {
         let has_key = criteria.hash_key().is_some();
         let needs_all = has_key || *criteria.balance == Balance::First || !tried.is_empty();
-        let mut is_stale = count > FEW && !needs_all;
+        let mut is_stale = count > FEW_TARGETS && !needs_all;
 
         // A valid list needs only a sample of the targets.
         if is_stale && let Some(listed) = self.0.load().as_deref().filter(|it| now < it.until) {
             let drawn = listed.draw(criteria, steering.set, selector, rng);
-            let few: SmallVec<[_; FEW]> = drawn.iter().map(|index| candidate(*index)).collect();
-            let choice = Choice::new(criteria, None, &few, &[], now).ok();
+            let few: SmallVec<[_; FEW_TARGETS]> =
+                drawn.iter().map(|index| candidate(*index)).collect();
+            let choice = BalanceChoice::new(criteria, None, &few, &[], now).ok();
             let choice =
                 choice.filter(|it| it.fitness.iter().all(|it| *it <= Fitness::DueForTrial));
             is_stale = choice.is_none() && !drawn.is_empty();
@@ -81,9 +82,11 @@ impl Shortlist {
             }
         }
 
-        let all: SmallVec<[_; FEW]> = (0..count).map(candidate).collect();
-        if is_stale && let Ok(choice) = Choice::new(criteria, steering.levels, &all, &[], now) {
-            self.0.store(Some(Arc::new(Listed::of(&choice, now))));
+        let all: SmallVec<[_; FEW_TARGETS]> = (0..count).map(candidate).collect();
+        if is_stale
+            && let Ok(choice) = BalanceChoice::new(criteria, steering.levels, &all, &[], now)
+        {
+            self.0.store(Some(Arc::new(ShortlistedTargets::of(&choice, now))));
         }
 
         pick(criteria, steering, &all, selector, now, rng, tried)
@@ -99,37 +102,38 @@ impl Shortlist {
         now: Moment,
         rng: &mut impl Rng,
     ) -> Option<ChosenSet> {
-        let is_usable =
-            |it: &&Listed| now < it.until && !it.targets.is_empty() && criteria.key.is_none();
+        let is_usable = |it: &&ShortlistedTargets| {
+            now < it.until && !it.targets.is_empty() && criteria.key.is_none()
+        };
         if let Some(listed) = self.0.load().as_deref().filter(is_usable) {
             let turn = selector.turn();
             return Some(ChosenSet { number: listed.at_turn(turn)?.1?, turn });
         }
 
-        let all: SmallVec<[_; FEW]> = (0..count).map(candidate).collect();
+        let all: SmallVec<[_; FEW_TARGETS]> = (0..count).map(candidate).collect();
         choose_set(criteria, levels, &all, selector, now, rng)
     }
 }
 
-impl Listed {
-    fn of(choice: &Choice<'_>, now: Moment) -> Listed {
+impl ShortlistedTargets {
+    fn of(choice: &BalanceChoice<'_>, now: Moment) -> ShortlistedTargets {
         let is_calm = choice.fitness.iter().all(|fitness| *fitness <= Fitness::Hanging)
             && !choice.candidates.iter().any(|candidate| candidate.last_resort.is_some());
-        let until = now + if is_calm { KEPT } else { KEPT_WHILE_CHANGING };
+        let until = now + if is_calm { LIST_TTL } else { CHANGING_LIST_TTL };
 
-        let mut listed = Listed { until, targets: vec![], places: vec![] };
+        let mut listed = ShortlistedTargets { until, targets: vec![], places: vec![] };
         let mut passed = 0.0;
         for (set, share) in choice.shares() {
             let eligible = choice.narrow(set, false);
             if eligible.usable().any(|index| choice.fitness[index] > Fitness::DueForTrial) {
                 // Ejections are being ignored, which only a full scan can decide. An empty list
                 // forces that scan.
-                return Listed { until, targets: vec![], places: vec![] };
+                return ShortlistedTargets { until, targets: vec![], places: vec![] };
             }
 
             let location = |index: usize| match choice.criteria.balance {
                 Balance::Latency => choice.candidates[index].cell.location(set),
-                _ => Location { set, ..Location::default() },
+                _ => PlaceLocation { set, ..PlaceLocation::default() },
             };
             let mut all: Vec<_> = eligible.usable().map(|at| (location(at), at)).collect();
             all.sort_by_key(|(location, _)| (location.region, location.net.to_bits()));
@@ -177,7 +181,7 @@ impl Listed {
 
         let mut drawn = Targets::new();
         let places = self.places.iter().filter(|(place, _)| place.set == set);
-        let sampled = (SAMPLED / places.clone().count().max(1)).max(2);
+        let sampled = (SAMPLE_SIZE / places.clone().count().max(1)).max(2);
         for (_, range) in places {
             if *criteria.balance == Balance::RoundRobin && range.contains(&at) {
                 return Targets::from_elem(self.targets[at].index as usize, 1);
@@ -201,8 +205,8 @@ impl Listed {
 }
 
 /// How many targets are sampled in total. At least two are sampled from each place.
-const SAMPLED: usize = 8;
+const SAMPLE_SIZE: usize = 8;
 /// How long a list is used before it is rebuilt.
-const KEPT: Duration = Duration::from_secs(5);
+const LIST_TTL: Duration = Duration::from_secs(5);
 /// How long a list is used while a target is out of service and may return.
-const KEPT_WHILE_CHANGING: Duration = Duration::from_millis(100);
+const CHANGING_LIST_TTL: Duration = Duration::from_millis(100);

@@ -44,7 +44,7 @@ impl Profile {
     /// Creates a profile from quantiles. With few samples, `longest_usual` has a wider margin for
     /// slow requests that have not been seen yet.
     fn new(median: f64, upper_quantile: f64, samples: f64) -> Profile {
-        let room = TOLERANCE * (1.0 + 0.5 / (TAIL * samples));
+        let room = TOLERANCE * (1.0 + 0.5 / (TAIL_SHARE * samples));
         Profile { median: median as f32, longest_usual: (upper_quantile * room + JITTER_MS) as f32 }
     }
 
@@ -69,7 +69,7 @@ impl Profile {
 
     /// The time after which an unanswered request is overdue, and becomes evidence of a hang.
     pub(crate) fn overdue_after(&self, net_ms: f64) -> f64 {
-        ROUND_TRIPS * net_ms + MIN_OVERDUE_MS.max(OVERDUE * self.longest_usual())
+        ROUND_TRIPS * net_ms + MIN_OVERDUE_MS.max(OVERDUE_FACTOR * self.longest_usual())
     }
 
     /// The time within which a response is prompt. At least half of all responses are prompt.
@@ -81,7 +81,7 @@ impl Profile {
     /// is unknown.
     pub(crate) fn hopeless_after(&self, net_ms: f64) -> Option<f64> {
         let least = MIN_OVERDUE_MS.max(net_ms + self.longest_usual());
-        self.is_known().then(|| least.max(HOPELESS * (net_ms + self.median())))
+        self.is_known().then(|| least.max(HOPELESS_FACTOR * (net_ms + self.median())))
     }
 }
 
@@ -112,7 +112,7 @@ impl Durations {
 
         if total < MIN_SAMPLES || total.is_multiple_of(REFRESH_SAMPLES) {
             let median = self.quantile(0.5);
-            let upper_quantile = self.quantile(1.0 - TAIL);
+            let upper_quantile = self.quantile(1.0 - TAIL_SHARE);
             self.profile.store(Profile::new(median, upper_quantile, total.into()));
         }
     }
@@ -235,16 +235,16 @@ const MIN_SAMPLE_INTERVAL_MS: f64 = 2.0;
 const LONG_POLL_MS: f64 = 3_000.0;
 const LONG_POLL_MEDIANS: f64 = 30.0;
 /// The share of requests that may take longer than `Profile::longest_usual`.
-const TAIL: f64 = 0.05;
+const TAIL_SHARE: f64 = 0.05;
 /// A time is clearly longer than another if it exceeds this multiple of it, plus `JITTER_MS`.
 pub(crate) const TOLERANCE: f64 = 1.25;
 pub(crate) const JITTER_MS: f64 = 1.0;
 /// A request is overdue after this multiple of the longest usual time.
-const OVERDUE: f64 = 1.5;
+const OVERDUE_FACTOR: f64 = 1.5;
 /// No request is overdue before this time, because a shorter delay may be a pause of the machine.
 const MIN_OVERDUE_MS: f64 = 100.0;
 /// A response within this time is always prompt. A web page may start a dozen calls at once that
 /// all take far longer than its static files.
 const MIN_PROMPT_MS: f64 = 500.0;
 /// Waiting is hopeless after this multiple of the median latency.
-const HOPELESS: f64 = 10.0;
+const HOPELESS_FACTOR: f64 = 10.0;

@@ -9,7 +9,7 @@ use super::shared::{Float, SharedMoment};
 
 /// The errors among the last few dozen requests.
 #[derive(Debug, Default)]
-pub(crate) struct Errors {
+pub(crate) struct RecentErrors {
     errors: Float,
     requests: Float,
     updated: SharedMoment,
@@ -24,13 +24,13 @@ pub(crate) struct ErrorShare {
     pub(crate) certain: f64,
 }
 
-impl Errors {
+impl RecentErrors {
     pub(crate) fn share(&self, now: Moment) -> ErrorShare {
         if self.errors.load() == 0.0 {
             return ErrorShare::default();
         }
 
-        let (errors, requests) = self.counts(now);
+        let (errors, requests) = self.decayed_counts(now);
         let certain = (errors - STANDARD_ERRORS * errors.sqrt()).max(0.0);
         ErrorShare { likely: errors / (requests + 1.0), certain: certain / (requests + 1.0) }
     }
@@ -45,14 +45,14 @@ impl Errors {
 
     pub(crate) fn add(&self, is_error: bool, now: Moment) {
         let (errors, requests) = if is_error || self.errors.load() > 0.0 {
-            self.counts(now)
+            self.decayed_counts(now)
         } else {
             (0.0, self.requests.load())
         };
 
-        let errors = errors * KEPT + f64::from(is_error);
-        self.errors.store(if errors < NEGLIGIBLE { 0.0 } else { errors });
-        self.requests.store(requests * KEPT + 1.0);
+        let errors = errors * DECAY_PER_REQUEST + f64::from(is_error);
+        self.errors.store(if errors < MIN_ERROR_COUNT { 0.0 } else { errors });
+        self.requests.store(requests * DECAY_PER_REQUEST + 1.0);
         self.updated.store(now);
     }
 
@@ -62,7 +62,7 @@ impl Errors {
     }
 
     /// Returns the numbers of errors and of requests, decayed to `now`.
-    fn counts(&self, now: Moment) -> (f64, f64) {
+    fn decayed_counts(&self, now: Moment) -> (f64, f64) {
         let left = (-self.updated.age_ms(now) / HALF_LIFE_MS).exp2();
         (self.errors.load() * left, self.requests.load() * left)
     }
@@ -70,8 +70,8 @@ impl Errors {
 
 const HALF_LIFE_MS: f64 = 30_000.0;
 /// The factor by which each new request multiplies the earlier counts.
-const KEPT: f64 = 1.0 - 1.0 / 32.0;
+const DECAY_PER_REQUEST: f64 = 1.0 - 1.0 / 32.0;
 /// How many standard errors of an error count are attributed to chance.
 const STANDARD_ERRORS: f64 = 1.5;
 /// An error count below this value is rounded to 0.
-const NEGLIGIBLE: f64 = 0.05;
+const MIN_ERROR_COUNT: f64 = 0.05;

@@ -5,7 +5,7 @@
 //! line is flat at the rule's mean. All times are service times in milliseconds.
 
 use super::durations::{Durations, TOLERANCE};
-use super::history::Sample;
+use super::history::LatencySample;
 
 /// The regression line of one place: its service time as a function of a target's load.
 #[derive(Clone, Copy, Debug, Default)]
@@ -37,7 +37,7 @@ impl Fit {
     ///
     /// `elsewhere` is the level of the best other place, and `before` is the previous fit.
     pub(super) fn of(
-        (samples, has_changed): (&[Sample], bool),
+        (samples, has_changed): (&[LatencySample], bool),
         rule: &Durations,
         elsewhere: f64,
         before: &Fit,
@@ -47,13 +47,14 @@ impl Fit {
 
         // Young requests are left out: only the short ones have ended, which would bias the fit.
         let watched_ms = usual.max(before.level);
-        let is_old = |it: &Sample| it.age_ms >= watched_ms;
+        let is_old = |it: &LatencySample| it.age_ms >= watched_ms;
         let evidence = queue_evidence(samples.iter().filter(|it| is_old(it)), watched_ms, median);
 
         // Open requests and long polls are used only after a change, in a rule that normally has no
         // long polls.
         let counts_all = has_changed && !rule.has_long_polls();
-        let counts = |it: &Sample| counts_all || it.ms < it.age_ms && !rule.is_long_poll(it.ms);
+        let counts =
+            |it: &LatencySample| counts_all || it.ms < it.age_ms && !rule.is_long_poll(it.ms);
         let mut samples: Vec<_> = samples.iter().filter(|it| is_old(it) && counts(it)).collect();
         if samples.is_empty() {
             return Fit::default();
@@ -84,13 +85,17 @@ impl Fit {
         } else {
             0.0
         };
-        let level = believe(ratio * usual, mean, errors * errors * (noise + lacking));
+        let level = discount_noise(ratio * usual, mean, errors * errors * (noise + lacking));
 
         // The measured slope is the covariance of time and load, divided by the variance of the
         // load.
         let spread = (load_squared - load * load).max(f32::EPSILON.into());
         let slope = |assumed, errors: f64| {
-            believe(assumed, (product - mean * load) / spread, errors * errors * noise / spread)
+            discount_noise(
+                assumed,
+                (product - mean * load) / spread,
+                errors * errors * noise / spread,
+            )
         };
 
         // Once requests avoid a queue, the samples no longer show it, so a proven slope is
@@ -136,10 +141,10 @@ impl Fit {
 }
 
 /// Returns the means of time, load, time squared, load squared, and time multiplied by load.
-fn regression_means(samples: &[&Sample]) -> [f64; 5] {
+fn regression_means(samples: &[&LatencySample]) -> [f64; 5] {
     let count = samples.len() as f64;
     let mut means = [0.0; 5];
-    for Sample { ms, load, .. } in samples {
+    for LatencySample { ms, load, .. } in samples {
         let terms = [*ms, *load, ms * ms, load * load, ms * load];
         for (mean, term) in means.iter_mut().zip(terms) {
             *mean += term / count;
@@ -154,7 +159,7 @@ fn regression_means(samples: &[&Sample]) -> [f64; 5] {
 /// This is a one-sample log-rank test. It holds for any distribution, so a rule's usual mix of slow
 /// and fast requests is not mistaken for a change. It also accepts lower bounds, so a few
 /// unanswered requests can reveal a change.
-pub(super) fn since_change(newest_first: &[Sample], rule: &Durations) -> (usize, f64) {
+pub(super) fn since_change(newest_first: &[LatencySample], rule: &Durations) -> (usize, f64) {
     let hazard = rule.hazard();
     let mut ended = 0.0;
     let mut expected = 0.0;
@@ -186,12 +191,12 @@ pub(super) fn since_change(newest_first: &[Sample], rule: &Durations) -> (usize,
 /// therefore gives long times little weight, and caps them at `watched_ms`, for which all samples
 /// were observed.
 fn queue_evidence<'a>(
-    samples: impl Iterator<Item = &'a Sample>,
+    samples: impl Iterator<Item = &'a LatencySample>,
     watched_ms: f64,
     median: f64,
 ) -> f64 {
     let mut sums = [0.0; 6];
-    for Sample { ms, load, .. } in samples {
+    for LatencySample { ms, load, .. } in samples {
         let rank = 1.0 - median / (ms.min(watched_ms) + median);
         let terms = [1.0, rank, *load, rank * rank, load * load, rank * load];
         for (sum, term) in sums.iter_mut().zip(terms) {
@@ -206,7 +211,7 @@ fn queue_evidence<'a>(
 
 /// Returns a value between `assumed` and `measured`. It stays at `assumed` while their squared
 /// difference is within `noise`, and approaches `measured` as the difference grows.
-fn believe(assumed: f64, measured: f64, noise: f64) -> f64 {
+fn discount_noise(assumed: f64, measured: f64, noise: f64) -> f64 {
     let gap = measured - assumed;
     // Rounding can make the noise of equal times negative.
     if gap * gap > noise.max(0.0) { measured - noise.max(0.0) / gap } else { assumed }

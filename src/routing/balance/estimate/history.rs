@@ -14,8 +14,8 @@ use super::shared::{Float, SharedMoment, ms_between};
 
 /// A ring buffer of sampled requests, allocated on first use.
 #[derive(Debug, Default)]
-pub(crate) struct History {
-    slots: OnceLock<Box<[Slot]>>,
+pub(crate) struct PlaceHistory {
+    slots: OnceLock<Box<[HistorySlot]>>,
     added: AtomicUsize,
     /// When the newest request began.
     pub(crate) newest: SharedMoment,
@@ -24,7 +24,7 @@ pub(crate) struct History {
 }
 
 #[derive(Debug, Default)]
-struct Slot {
+struct HistorySlot {
     /// When the request began, or `Moment::START` if the slot is empty.
     begun: SharedMoment,
     /// The service time in milliseconds. A negative value is a lower bound, and 0 means that the
@@ -34,9 +34,9 @@ struct Slot {
     others: AtomicU32,
 }
 
-/// The index of a request's slot in a `History`.
+/// The index of a request's slot in a `PlaceHistory`.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Entry(u8);
+pub(crate) struct SampleIndex(u8);
 
 /// What is known about the service time of a request, in ms.
 #[derive(Clone, Copy, Debug)]
@@ -50,7 +50,7 @@ pub(crate) enum Time {
 
 /// A snapshot of one request in the history.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Sample {
+pub(super) struct LatencySample {
     /// The service time, or a lower bound unless `is_exact`.
     pub(super) ms: f64,
     pub(super) is_exact: bool,
@@ -60,20 +60,20 @@ pub(super) struct Sample {
     pub(super) load: f64,
 }
 
-impl History {
+impl PlaceHistory {
     /// Adds a request that begins now, at a target that already has `others` requests.
-    pub(crate) fn add(&self, others: u32, now: Moment) -> Entry {
-        let slots = self.slots.get_or_init(|| (0..SLOTS).map(|_| Slot::default()).collect());
+    pub(crate) fn add(&self, others: u32, now: Moment) -> SampleIndex {
+        let slots = self.slots.get_or_init(|| (0..SLOTS).map(|_| HistorySlot::default()).collect());
         let at = self.added.fetch_add(1, Relaxed) % SLOTS;
 
         slots[at].took.store(0.0);
         slots[at].others.store(others, Relaxed);
         slots[at].begun.store(now);
-        Entry(at as u8)
+        SampleIndex(at as u8)
     }
 
     /// Records the service time of a request, unless a newer request has taken its slot.
-    pub(crate) fn record(&self, entry: Entry, begun: Moment, time: Time) {
+    pub(crate) fn record(&self, entry: SampleIndex, begun: Moment, time: Time) {
         let Some(slot) = self.slots.get().map(|all| &all[usize::from(entry.0)]) else { return };
         if slot.begun.load() != begun {
             return;
@@ -88,7 +88,7 @@ impl History {
 
     /// Returns the requests of the last `memory_ms`, newest first. `net_ms` is the round trip to
     /// the place.
-    pub(super) fn samples(&self, net_ms: f64, memory_ms: f64, now: Moment) -> Vec<Sample> {
+    pub(super) fn samples(&self, net_ms: f64, memory_ms: f64, now: Moment) -> Vec<LatencySample> {
         let slots = self.slots.get().map_or(&[][..], |slots| slots);
         let (newer, older) = slots.split_at(slots.len().min(self.added.load(Relaxed) % SLOTS));
         let sample = |slot| self.sample(slot, net_ms, memory_ms, now);
@@ -99,7 +99,13 @@ impl History {
     }
 
     /// Reads one slot. Returns `None` if it is empty, forgotten or older than `memory_ms`.
-    fn sample(&self, slot: &Slot, net_ms: f64, memory_ms: f64, now: Moment) -> Option<Sample> {
+    fn sample(
+        &self,
+        slot: &HistorySlot,
+        net_ms: f64,
+        memory_ms: f64,
+        now: Moment,
+    ) -> Option<LatencySample> {
         let begun = slot.begun.load();
         let took = slot.took.load();
         let age_ms = ms_between(begun, now);
@@ -110,7 +116,7 @@ impl History {
         let (ms, age_ms) = if took == 0.0 { (waited, waited) } else { (took.abs(), age_ms) };
 
         let load = f64::from(slot.others.load(Relaxed)) + 1.0;
-        is_valid.then_some(Sample { ms, is_exact: took > 0.0, age_ms, load })
+        is_valid.then_some(LatencySample { ms, is_exact: took > 0.0, age_ms, load })
     }
 }
 

@@ -19,10 +19,10 @@ const MEMORY_MS: f64 = 600_000.0;
 
 /// A small hash table of response times by path, allocated on first use.
 #[derive(Debug, Default)]
-pub(crate) struct PathTimes(OnceLock<Box<[Slot; SLOTS]>>);
+pub(crate) struct PathTimes(OnceLock<Box<[PathSlot; SLOTS]>>);
 
 #[derive(Debug, Default)]
-struct Slot {
+struct PathSlot {
     key: AtomicU32,
     /// The time of the slowest response for the path.
     longest_ms: Float,
@@ -77,12 +77,12 @@ impl PathTimes {
         }
     }
 
-    fn slot(&self, key: u32) -> &Slot {
+    fn slot(&self, key: u32) -> &PathSlot {
         &self.0.get_or_init(Box::default)[key as usize % SLOTS]
     }
 }
 
-impl Slot {
+impl PathSlot {
     fn longest_ms(&self, now: Moment) -> f64 {
         if self.was_late.age_ms(now) < MEMORY_MS { self.longest_ms.load() } else { 0.0 }
     }

@@ -13,11 +13,11 @@ use tradewind_model::moment::Moment;
 
 use super::distance::is_nearby;
 use super::durations::{Durations, TOLERANCE, sample_interval_ms};
-use super::errors::Errors;
+use super::errors::RecentErrors;
 use super::fit::{CHANGE_EVIDENCE, FEW_SAMPLES, Fit, since_change};
-use super::history::History;
-use super::shared::{Float, SharedMoment, Tally};
-use super::silence::Silence;
+use super::history::PlaceHistory;
+use super::shared::{DecayingCount, Float, SharedMoment};
+use super::silence::RequestSilence;
 
 /// The number of a set of targets within its rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,7 +25,7 @@ pub struct SetNumber(pub(crate) NonZeroU16);
 
 /// What the latency policy knows about one rule.
 #[derive(Debug, Default)]
-pub(crate) struct RulePlaces {
+pub(crate) struct LatencyState {
     /// The rule's places, nearest first.
     pub(crate) places: ArcSwap<Vec<Arc<Place>>>,
     /// The service times to the end of the response.
@@ -34,7 +34,7 @@ pub(crate) struct RulePlaces {
 
 /// Where a target or a place is.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(crate) struct Location {
+pub(crate) struct PlaceLocation {
     pub(crate) set: Option<SetNumber>,
     /// A hash of the region's name; 0 without one.
     pub(crate) region: u32,
@@ -45,35 +45,35 @@ pub(crate) struct Location {
 /// The statistics of one rule at one place.
 #[derive(Debug, Default)]
 pub(crate) struct Place {
-    pub(crate) location: Location,
+    pub(crate) location: PlaceLocation,
     pub(crate) created: SharedMoment,
     /// When a choice last found a target in this place.
     pub(crate) seen: SharedMoment,
-    pub(crate) requests: Tally,
-    pub(crate) history: History,
-    pub(crate) silence: Silence,
+    pub(crate) requests: DecayingCount,
+    pub(crate) history: PlaceHistory,
+    pub(crate) silence: RequestSilence,
     fit: ArcSwap<Fit>,
     fitted: SharedMoment,
-    /// Like `Address::slowness`, but averaged over all targets of the place.
+    /// Like `AddressState::slowness`, but averaged over all targets of the place.
     pub(crate) slowness: Float,
-    pub(crate) failures: Errors,
-    pub(crate) refusals: Errors,
+    pub(crate) failures: RecentErrors,
+    pub(crate) refusals: RecentErrors,
     /// The start of the latest request that was answered within the usual time.
     pub(crate) worked: SharedMoment,
     /// The pause between explorations while the place shows no sign of being better.
     pub(crate) backoff_ms: Float,
 }
 
-impl RulePlaces {
+impl LatencyState {
     /// The minimum time between two samples of a place.
     pub(crate) fn interval_ms(&self) -> f64 {
         sample_interval_ms(self.durations.mean()).max(4.0)
     }
 }
 
-impl Location {
+impl PlaceLocation {
     /// Whether a target belongs to the place at this location.
-    pub(crate) fn includes(&self, target: &Location) -> bool {
+    pub(crate) fn includes(&self, target: &PlaceLocation) -> bool {
         (self.set, self.region) == (target.set, target.region)
             && target.net >= NEARER_SHARE * self.net - NEARER_MS
             && is_nearby(target.net.into(), self.net.into())
@@ -81,7 +81,7 @@ impl Location {
 }
 
 impl Place {
-    pub(crate) fn new(location: Location, now: Moment) -> Place {
+    pub(crate) fn new(location: PlaceLocation, now: Moment) -> Place {
         let place = Place { location, ..Place::default() };
         place.created.store(now);
         place.seen.store(now);
@@ -90,7 +90,7 @@ impl Place {
 
     /// Returns the current regression line of the place, based on the samples of the last
     /// `memory_ms`. The result is cached for two sample intervals.
-    pub(crate) fn fit(&self, rule: &RulePlaces, memory_ms: f64, now: Moment) -> Fit {
+    pub(crate) fn fit(&self, rule: &LatencyState, memory_ms: f64, now: Moment) -> Fit {
         let mut before = **self.fit.load();
         let elapsed_ms = self.fitted.age_ms(now);
         let usual = rule.durations.mean();
@@ -152,7 +152,7 @@ impl Place {
     ///
     /// The times of a clearly slower place are ignored. If all places are slow, the time is added
     /// several times, so that the distribution adapts quickly.
-    pub(crate) fn sample_for_rule(&self, service_ms: f64, rule: &RulePlaces, now: Moment) {
+    pub(crate) fn sample_for_rule(&self, service_ms: f64, rule: &LatencyState, now: Moment) {
         let Fit { level, is_undecided, .. } = **self.fit.load();
         let weight = match self.best_other(rule) {
             Some(other) if has_common_cause(level, other, rule.durations.mean()) => 6,
@@ -167,7 +167,7 @@ impl Place {
     }
 
     /// The lowest `Fit::level` among the other places of the same set that have enough samples.
-    fn best_other(&self, rule: &RulePlaces) -> Option<f64> {
+    fn best_other(&self, rule: &LatencyState) -> Option<f64> {
         let places = rule.places.load();
         let own = self.location;
 

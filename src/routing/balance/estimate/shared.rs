@@ -75,20 +75,20 @@ impl SharedMoment {
 
 /// A count of requests that decays exponentially, so that it reflects about the last ten seconds.
 #[derive(Debug, Default)]
-pub(crate) struct Tally(Float, SharedMoment);
+pub(crate) struct DecayingCount(Float, SharedMoment);
 
-impl Tally {
+impl DecayingCount {
     pub(crate) fn add(&self, now: Moment) {
         self.0.store(self.count(now) + 1.0);
         self.1.store(now);
     }
 
     pub(crate) fn count(&self, now: Moment) -> f64 {
-        self.0.load() * (-self.1.age_ms(now) / TALLY_MS).exp()
+        self.0.load() * (-self.1.age_ms(now) / DECAY_TIME_MS).exp()
     }
 }
 
-const TALLY_MS: f64 = 5_000.0;
+const DECAY_TIME_MS: f64 = 5_000.0;
 
 /// Milliseconds from `earlier` to `later`, saturating at 0.
 pub(crate) fn ms_between(earlier: Moment, later: Moment) -> f64 {

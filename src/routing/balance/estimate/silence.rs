@@ -20,20 +20,20 @@ const MANY_PATHS: u32 = 6;
 
 /// A count of unanswered requests, and when the first `N` of them are all overdue.
 #[derive(Debug, Default)]
-pub(crate) struct Unanswered<const N: u32> {
+pub(crate) struct UnansweredCount<const N: u32> {
     count: AtomicU32,
     overdue: SharedMoment,
 }
 
 /// The unanswered requests since the last prompt response.
 #[derive(Debug, Default)]
-pub(crate) struct Silence {
+pub(crate) struct RequestSilence {
     /// The requests that show a hang. If a fifth of all requests are slow, twelve slow requests in
     /// a row occur once in 240 million times.
-    requests: Unanswered<12>,
+    requests: UnansweredCount<12>,
     /// The requests that confirm a hang: they were sent after it had lasted a while, for paths with
     /// known response times.
-    pub(crate) confirming: Unanswered<3>,
+    pub(crate) confirming: UnansweredCount<3>,
     /// A bit for each path that was asked for during the hang, chosen by its hash.
     paths: AtomicU32,
     ended: SharedMoment,
@@ -44,7 +44,7 @@ pub(crate) struct Silence {
     last_target: AtomicUsize,
 }
 
-impl<const N: u32> Unanswered<N> {
+impl<const N: u32> UnansweredCount<N> {
     /// Adds a request that becomes overdue at the given moment.
     pub(crate) fn add(&self, overdue: Moment) {
         match self.count.fetch_add(1, Relaxed) {
@@ -73,7 +73,7 @@ impl<const N: u32> Unanswered<N> {
     }
 }
 
-impl Silence {
+impl RequestSilence {
     /// Adds a request whose response is prompt if it arrives by `due`.
     pub(crate) fn expect_answer(&self, due: Moment) {
         self.requests.add(due);

@@ -17,15 +17,15 @@ use tradewind_model::moment::Moment;
 use tradewind_model::rule::Outlier;
 use tradewind_model::words;
 
-use self::address::Address;
-pub(crate) use self::health::Health;
-use super::ejection::State;
+use self::address::AddressState;
+pub(crate) use self::health::PassiveHealth;
+use super::ejection::EjectionState;
 use super::prior::Prior;
 use super::readings::Readings;
 use super::witnesses::{Stake, Witness};
 use crate::balance::estimate::durations::MIN_SERVICE_MS;
 use crate::balance::estimate::errors::ErrorShare;
-use crate::balance::estimate::place::{Location, SetNumber};
+use crate::balance::estimate::place::{PlaceLocation, SetNumber};
 use crate::balance::estimate::shared::{millis, ms_between};
 use crate::balance::estimate::{Estimate, MAX_MS, MIN_MS, TTL};
 
@@ -48,9 +48,9 @@ words! {
 /// The live latency, load and health of one target.
 #[derive(Debug)]
 pub struct TargetCell {
-    pub(crate) address: Arc<Address>,
+    pub(crate) address: Arc<AddressState>,
     /// The target's health for one rule, if this cell belongs to a rule.
-    own: Option<Arc<Health>>,
+    own: Option<Arc<PassiveHealth>>,
 }
 
 impl TargetCell {
@@ -71,7 +71,7 @@ impl TargetCell {
     /// Creates the cell for a rule that has had its first error at this target.
     pub(crate) fn with_own_health(&self, now: Moment) -> TargetCell {
         let shared = &self.address.health;
-        let own = Health::default();
+        let own = PassiveHealth::default();
         own.troubled.store(now);
         own.ejection.end_slow_start();
         own.restarted.store(shared.restarted.load());
@@ -90,12 +90,12 @@ impl TargetCell {
     }
 
     /// The health for this cell's rule if there is one, and otherwise the health for all rules.
-    pub(crate) fn health(&self) -> &Health {
+    pub(crate) fn health(&self) -> &PassiveHealth {
         self.own.as_deref().unwrap_or(&self.address.health)
     }
 
     /// The health for all rules, followed by the health for this cell's rule if there is one.
-    pub(crate) fn healths(&self) -> impl Iterator<Item = &Health> {
+    pub(crate) fn healths(&self) -> impl Iterator<Item = &PassiveHealth> {
         std::iter::once(&self.address.health).chain(self.own.as_deref())
     }
 
@@ -110,8 +110,8 @@ impl TargetCell {
         self.address.region.store(region, Relaxed);
     }
 
-    pub(crate) fn location(&self, set: Option<SetNumber>) -> Location {
-        Location { set, region: self.address.region.load(Relaxed), net: self.net_ms() as f32 }
+    pub(crate) fn location(&self, set: Option<SetNumber>) -> PlaceLocation {
+        PlaceLocation { set, region: self.address.region.load(Relaxed), net: self.net_ms() as f32 }
     }
 
     /// Records a passed health check, which replaces the trial after failures to connect. If the
@@ -209,12 +209,12 @@ impl TargetCell {
 
     /// Whether the target may receive requests, ignoring any ejection of its host name.
     pub fn standing(&self, now: Moment) -> Standing {
-        let own = self.own.as_ref().map_or(State::InService, |own| own.ejection.state(now));
+        let own = self.own.as_ref().map_or(EjectionState::InService, |own| own.ejection.state(now));
         match own.max(self.address.health.ejection.state(now)) {
-            State::Ejected | State::Cleared => Standing::Ejected,
-            State::HalfOpen => Standing::HalfOpen,
-            State::InService if self.is_known(now) => Standing::Ready,
-            State::InService => Standing::Unknown,
+            EjectionState::Ejected | EjectionState::Cleared => Standing::Ejected,
+            EjectionState::HalfOpen => Standing::HalfOpen,
+            EjectionState::InService if self.is_known(now) => Standing::Ready,
+            EjectionState::InService => Standing::Unknown,
         }
     }
 
@@ -286,7 +286,7 @@ impl TargetCell {
 
     /// Whether the target is at the request limit of its slow start.
     pub(crate) fn is_full(&self) -> bool {
-        self.healths().any(Health::is_full)
+        self.healths().any(PassiveHealth::is_full)
     }
 
     /// The number of open attempts, bodies and tunnels, as used by `least_requests`, limits and
@@ -297,7 +297,7 @@ impl TargetCell {
 
     /// Uploads, response bodies and tunnels.
     pub(crate) fn transfers(&self) -> u32 {
-        let Address { bodies, health, .. } = &*self.address;
+        let AddressState { bodies, health, .. } = &*self.address;
         bodies.load(Relaxed).saturating_add(health.ejection.sending.load(Relaxed))
     }
 

@@ -24,14 +24,14 @@ use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::time::Duration;
 
 use tradewind_model::moment::Moment;
-use tradewind_model::reports::outcome::Fault;
+use tradewind_model::reports::outcome::AttemptFault;
 use tradewind_model::rule::Outlier;
 
 use super::witnesses::{Witness, Witnesses};
 
 /// Whether a target is in service. Better states sort first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum State {
+pub(crate) enum EjectionState {
     InService,
     /// The pause has ended. The next result decides whether the target returns.
     HalfOpen,
@@ -48,7 +48,7 @@ pub(crate) struct Ejection {
     /// `NEEDS_SUCCESS`.
     phase: AtomicU64,
     pub(crate) failures_in_a_row: AtomicU32,
-    /// The exponential backoff. Every `DOUBLING` units double the next pause.
+    /// The exponential backoff. Every `UNITS_PER_DOUBLING` units double the next pause.
     backoff: AtomicU32,
     /// The slow start limit: how many concurrent requests the target may have besides the first.
     pub(crate) more_at_once: AtomicU32,
@@ -63,7 +63,7 @@ pub(crate) struct Ejection {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ejected {
     /// The last failure.
-    pub fault: Fault,
+    pub fault: AttemptFault,
     /// The failures since the last success.
     pub failures: u32,
     /// The time until the first trial.
@@ -74,8 +74,8 @@ pub struct Ejected {
     pub is_of_name: bool,
 }
 
-pub(crate) struct Failure<'a> {
-    pub(crate) fault: Fault,
+pub(crate) struct FailedRequest<'a> {
+    pub(crate) fault: AttemptFault,
     pub(crate) outlier: &'a Outlier,
     /// A random number in [0, 1) for jitter, so that the pauses of different nodes end at different
     /// times.
@@ -87,21 +87,21 @@ pub(crate) struct Failure<'a> {
     pub(crate) pay: &'a dyn Fn() -> bool,
 }
 
-impl State {
+impl EjectionState {
     #[inline]
-    fn of_phase(phase: u64, now: Moment) -> State {
+    fn of_phase(phase: u64, now: Moment) -> EjectionState {
         match (now.as_nanos() < phase >> 1, phase & NEEDS_SUCCESS != 0) {
-            (false, false) => State::InService,
-            (true, true) => State::Ejected,
-            (true, false) => State::Cleared,
-            (false, true) => State::HalfOpen,
+            (false, false) => EjectionState::InService,
+            (true, true) => EjectionState::Ejected,
+            (true, false) => EjectionState::Cleared,
+            (false, true) => EjectionState::HalfOpen,
         }
     }
 }
 
 impl Ejection {
-    pub(crate) fn state(&self, now: Moment) -> State {
-        State::of_phase(self.phase.load(Relaxed), now)
+    pub(crate) fn state(&self, now: Moment) -> EjectionState {
+        EjectionState::of_phase(self.phase.load(Relaxed), now)
     }
 
     /// Records a success. Returns whether it passed the trial of an ejected target, or made the
@@ -116,13 +116,13 @@ impl Ejection {
         }
 
         match self.state(now) {
-            State::InService | State::Cleared => {
+            EjectionState::InService | EjectionState::Cleared => {
                 if self.more_at_once.load(Relaxed) < SLOW_START_END {
                     self.more_at_once.fetch_add(1, Relaxed);
                 }
                 false
             }
-            State::Ejected | State::HalfOpen => {
+            EjectionState::Ejected | EjectionState::HalfOpen => {
                 self.phase.fetch_and(!NEEDS_SUCCESS, Relaxed);
                 self.more_at_once.store(1, Relaxed);
                 true
@@ -137,7 +137,7 @@ impl Ejection {
     }
 
     pub(crate) fn is_half_open(&self, now: Moment) -> bool {
-        self.state(now) == State::HalfOpen
+        self.state(now) == EjectionState::HalfOpen
     }
 
     /// Whether a request has failed since the last success, even if the error is not yet attributed
@@ -148,12 +148,13 @@ impl Ejection {
 
     /// Whether the target is ejected or on trial, and its errors affect more than a few clients.
     pub(crate) fn concerns_everybody(&self, now: Moment) -> bool {
-        matches!(self.state(now), State::Ejected | State::HalfOpen) && self.witnesses.are_many()
+        matches!(self.state(now), EjectionState::Ejected | EjectionState::HalfOpen)
+            && self.witnesses.are_many()
     }
 
     /// Records a failure. Returns the details if this takes the target out of service, but not if
     /// it only prolongs an ejection.
-    pub(crate) fn failed(&self, failure: &Failure<'_>, now: Moment) -> Option<Ejected> {
+    pub(crate) fn failed(&self, failure: &FailedRequest<'_>, now: Moment) -> Option<Ejected> {
         let counted =
             self.witnesses.add(failure.witness, failure.fault, self.is_half_open(now), now);
         if counted == 0 {
@@ -166,17 +167,19 @@ impl Ejection {
         }
 
         let retry_after = match failure.fault {
-            Fault::Unavailable { retry_after } => retry_after,
+            AttemptFault::Unavailable { retry_after } => retry_after,
             _ => None,
         };
         let pause = match (self.state(now), retry_after) {
-            (State::InService | State::Cleared, _) if in_a_row < failure.outlier.consecutive => {
+            (EjectionState::InService | EjectionState::Cleared, _)
+                if in_a_row < failure.outlier.consecutive =>
+            {
                 return None;
             }
             (_, Some(pause)) if !pause.is_zero() => pause,
-            (State::Ejected | State::Cleared, _) => return None,
-            (State::InService, _) => self.next_pause(failure.unit, false),
-            (State::HalfOpen, _) => self.next_pause(failure.unit, (failure.pay)()),
+            (EjectionState::Ejected | EjectionState::Cleared, _) => return None,
+            (EjectionState::InService, _) => self.next_pause(failure.unit, false),
+            (EjectionState::HalfOpen, _) => self.next_pause(failure.unit, (failure.pay)()),
         };
 
         let pause = pause.min(failure.outlier.eject_for);
@@ -189,7 +192,7 @@ impl Ejection {
         self.failures_in_a_row.store(0, Relaxed);
 
         // Of several threads that fail at once, only the first finds the target in service.
-        if State::of_phase(before, now) != State::InService {
+        if EjectionState::of_phase(before, now) != EjectionState::InService {
             return None;
         }
 
@@ -211,10 +214,13 @@ impl Ejection {
     fn next_pause(&self, unit: f64, paid: bool) -> Duration {
         let backoff = self.backoff.load(Relaxed);
         let (doubled, next) = if paid {
-            let backoff = backoff.min((MAX_DOUBLED_IF_PAID + 1) * DOUBLING);
-            ((backoff / DOUBLING).saturating_sub(1), backoff + 1)
+            let backoff = backoff.min((MAX_DOUBLED_IF_PAID + 1) * UNITS_PER_DOUBLING);
+            ((backoff / UNITS_PER_DOUBLING).saturating_sub(1), backoff + 1)
         } else {
-            ((backoff / DOUBLING).min(MAX_DOUBLED), backoff.saturating_add(DOUBLING))
+            (
+                (backoff / UNITS_PER_DOUBLING).min(MAX_DOUBLED),
+                backoff.saturating_add(UNITS_PER_DOUBLING),
+            )
         };
         self.backoff.store(next, Relaxed);
 
@@ -241,7 +247,7 @@ impl Ejection {
 
     /// Whether the target is ejected, or was until recently.
     pub(crate) fn is_recent(&self, now: Moment) -> bool {
-        self.has_ended_within(BACKOFF_KEPT, now)
+        self.has_ended_within(BACKOFF_TTL, now)
     }
 
     /// Whether the last pause is still running, or ended less than `time` ago.
@@ -270,14 +276,14 @@ impl Ejection {
 const NEEDS_SUCCESS: u64 = 1;
 /// The backoff units that double the pause. An ejection adds this many, but a failed trial that the
 /// exploration budget paid for adds only one.
-const DOUBLING: u32 = 8;
+const UNITS_PER_DOUBLING: u32 = 8;
 /// How often the pause of an ejection is doubled at most.
 const MAX_DOUBLED: u32 = 5;
 /// Replaces `MAX_DOUBLED` after a trial that the exploration budget paid for. The budget already
 /// keeps such trials rare.
 const MAX_DOUBLED_IF_PAID: u32 = 2;
 /// How long after the last pause the backoff is reset.
-const BACKOFF_KEPT: Duration = Duration::from_secs(30);
+const BACKOFF_TTL: Duration = Duration::from_secs(30);
 /// The value of `more_at_once` at which the slow start ends.
 const SLOW_START_END: u32 = 15;
 /// The most concurrent uploads to a target that is unknown or on trial.

@@ -48,7 +48,7 @@ pub fn triangulate(reports: &[PeerReport<'_>]) -> Option<Prior> {
     let mut age = TTL;
 
     for report in reports {
-        let Some(reported) = usable(report.row) else { continue };
+        let Some(reported) = validate_report(report.row) else { continue };
         let peer_rtt_ms = report.rtt.as_secs_f64() * 1e3;
         let weight = report_weight(report.row.samples, reported.age, peer_rtt_ms);
         if !weight.is_finite() || weight <= 0.0 {
@@ -85,7 +85,7 @@ fn report_weight(samples: u64, age: Duration, peer_rtt_ms: f64) -> f64 {
 
 /// Validates one peer's report and clamps its values. Returns `None` if it is invalid or has
 /// expired.
-fn usable(row: &LatencyInfoRow) -> Option<Prior> {
+fn validate_report(row: &LatencyInfoRow) -> Option<Prior> {
     let is_time = |ms: f64| ms.is_finite() && (0.0..=MAX_MS).contains(&ms);
     let is_valid =
         is_time(row.net_ms) && is_time(row.svc_ms) && row.err.is_finite() && row.samples > 0;

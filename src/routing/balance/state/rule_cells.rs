@@ -70,11 +70,13 @@ impl SharedRuleCells {
 fn needed(cells: &[TargetCell], now: Moment) -> Vec<TargetCell> {
     let is_needed = |cell: &&TargetCell| {
         let health = cell.health();
-        !cell.has_recovered() && !health.is_at_rest(now) && health.troubled.age_ms(now) < KEPT_MS
+        !cell.has_recovered()
+            && !health.is_at_rest(now)
+            && health.troubled.age_ms(now) < CELL_TTL_MS
     };
     cells.iter().filter(is_needed).map(TargetCell::share).collect()
 }
 
 /// A cell is dropped after this time without errors, even if its target never answered again. The
 /// target has probably left the rule.
-const KEPT_MS: f64 = 3_600_000.0;
+const CELL_TTL_MS: f64 = 3_600_000.0;

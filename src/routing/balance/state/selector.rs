@@ -16,7 +16,7 @@ use crate::balance::estimate::TTL;
 use crate::balance::estimate::durations::{Durations, JITTER_MS, Profile, SharedProfile};
 use crate::balance::estimate::path_times::PathTimes;
 pub use crate::balance::estimate::place::SetNumber;
-use crate::balance::estimate::place::{Location, Place, RulePlaces};
+use crate::balance::estimate::place::{LatencyState, Place, PlaceLocation};
 use crate::balance::estimate::shared::{Float, SharedMoment};
 
 /// The balancing state of one rule: its usual response times, its places and its exploration
@@ -38,11 +38,11 @@ pub struct Selector {
     turn: AtomicU32,
     /// The rest of the state. It is allocated by the first request, because most rules of a large
     /// table have no traffic.
-    pub(crate) history: OnceLock<Box<History>>,
+    pub(crate) history: OnceLock<Box<RuleTrafficState>>,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct History {
+pub(crate) struct RuleTrafficState {
     pub(crate) durations: Durations,
     pub(crate) path_times: PathTimes,
     /// When the last request came.
@@ -56,7 +56,7 @@ pub(crate) struct History {
     cells: SharedRuleCells,
     pub(crate) hedge: HedgeState,
     /// Allocated with the first choice by latency.
-    by_latency: OnceLock<Box<RulePlaces>>,
+    by_latency: OnceLock<Box<LatencyState>>,
 }
 
 /// What `hedge` keeps for a rule.
@@ -77,19 +77,21 @@ impl Selector {
     }
 
     /// The rule's service times up to the end of the response.
-    pub(crate) fn whole(&self) -> &Durations {
+    pub(crate) fn total_durations(&self) -> &Durations {
         &self.by_latency().durations
     }
 
     /// The mean service time of whole responses. Before the first sample, the median of the profile
     /// is used.
     pub(crate) fn mean_ms(&self) -> f64 {
-        Some(self.whole().mean()).filter(|ms| *ms > 0.0).unwrap_or(self.profile().median())
+        Some(self.total_durations().mean())
+            .filter(|ms| *ms > 0.0)
+            .unwrap_or(self.profile().median())
     }
 
     /// Whether the targets do most of their work after the response head.
     pub(crate) fn streams(&self) -> bool {
-        self.whole().profile.load().median() > 2.0 * self.profile().median() + JITTER_MS
+        self.total_durations().profile.load().median() > 2.0 * self.profile().median() + JITTER_MS
     }
 
     /// How long the samples of a place stay valid. Slow and quiet rules keep them for longer.
@@ -102,17 +104,17 @@ impl Selector {
     /// Records a request, which adds a fraction of an exploration to the budget. The fraction is
     /// larger if requests are rare.
     pub(crate) fn earn(&self, now: Moment) {
-        let History { asked, request_interval, .. } = self.history();
+        let RuleTrafficState { asked, request_interval, .. } = self.history();
         let interval = asked.age_ms(now).min(EXPLORATION_MS);
         if asked.load() != Moment::START {
             request_interval.blend(interval, 1.0 / INTERVAL_SAMPLES);
         }
         asked.store(now);
 
-        self.save((interval / EXPLORATION_MS).clamp(MIN_EXPLORED, MAX_EXPLORED));
+        self.add_to_budget((interval / EXPLORATION_MS).clamp(MIN_EXPLORED, MAX_EXPLORED));
     }
 
-    pub(crate) fn save(&self, explorations: f64) {
+    pub(crate) fn add_to_budget(&self, explorations: f64) {
         let saved = &self.history().saved;
         saved.store((saved.load() + explorations).min(2.0));
     }
@@ -129,7 +131,7 @@ impl Selector {
             return false;
         }
 
-        self.save(-1.0);
+        self.add_to_budget(-1.0);
         true
     }
 
@@ -182,11 +184,11 @@ impl Selector {
         }
     }
 
-    pub(crate) fn history(&self) -> &History {
+    pub(crate) fn history(&self) -> &RuleTrafficState {
         self.history.get_or_init(Box::default)
     }
 
-    pub(crate) fn by_latency(&self) -> &RulePlaces {
+    pub(crate) fn by_latency(&self) -> &LatencyState {
         self.history().by_latency.get_or_init(Box::default)
     }
 
@@ -227,7 +229,7 @@ impl Selector {
 
     /// The place of a target, if the rule chooses by latency.
     #[inline]
-    pub(crate) fn place(&self, target: &Location) -> Option<Arc<Place>> {
+    pub(crate) fn place(&self, target: &PlaceLocation) -> Option<Arc<Place>> {
         if !self.has_places.load(Relaxed) {
             return None;
         }
@@ -236,14 +238,14 @@ impl Selector {
 
     /// The place with exactly this location.
     #[inline]
-    pub(crate) fn place_at(&self, location: Option<Location>) -> Option<Arc<Place>> {
+    pub(crate) fn place_at(&self, location: Option<PlaceLocation>) -> Option<Arc<Place>> {
         let location = location?;
         self.places().iter().find(|place| place.location == location).cloned()
     }
 
     /// Adds a place for a target that has none, and drops the places that have had no targets for
     /// `TTL`.
-    pub(crate) fn add_place(&self, location: Location, now: Moment) -> Arc<Place> {
+    pub(crate) fn add_place(&self, location: PlaceLocation, now: Moment) -> Arc<Place> {
         let new = Arc::new(Place::new(location, now));
         self.by_latency().places.rcu(|places| {
             let is_in_use = |place: &&Arc<Place>| now < place.seen.load() + TTL;

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::time::Duration;
 
 use tradewind_model::moment::Moment;
-use tradewind_model::reports::outcome::Fault;
+use tradewind_model::reports::outcome::AttemptFault;
 use tradewind_model::rule::Outlier;
 
 use crate::balance::estimate::shared::SharedMoment;
@@ -27,7 +27,7 @@ const MIN_DOUBTED: u32 = 15;
 const MAX_PATHS: u32 = 64;
 /// If errors continue for this long, `MIN_DOUBTED` different paths suffice to assume that every
 /// path fails. The calls of a single web page end sooner.
-const LASTING: Duration = Duration::from_secs(5);
+const LASTING_ERROR_TIME: Duration = Duration::from_secs(5);
 
 /// The value of `Witnesses::last` if there was no error response since the last success.
 const NOBODY: u64 = 0;
@@ -112,7 +112,7 @@ impl Witnesses {
     pub(crate) fn add(
         &self,
         witness: Option<Witness>,
-        fault: Fault,
+        fault: AttemptFault,
         is_trial: bool,
         now: Moment,
     ) -> u32 {
@@ -124,7 +124,7 @@ impl Witnesses {
 
         if self.last.load(Relaxed) == NOBODY || self.is_only_client(witness) {
             self.doubt(witness, now);
-            let is_withheld = fault == Fault::Application && !(is_trial && self.are_many());
+            let is_withheld = fault == AttemptFault::Application && !(is_trial && self.are_many());
             self.withheld.fetch_add(is_withheld.into(), Relaxed);
             return (!is_withheld).into();
         }
@@ -188,7 +188,8 @@ impl Witnesses {
 
     fn fails_at_any_path(&self) -> bool {
         let is_new = |(at, path)| self.paths().take(at).all(|earlier| earlier != path);
-        let has_lasted = self.last_doubted.load().since(self.first_doubted.load()) >= LASTING;
+        let has_lasted =
+            self.last_doubted.load().since(self.first_doubted.load()) >= LASTING_ERROR_TIME;
         let needed = if has_lasted { MIN_DOUBTED } else { MAX_PATHS };
         self.doubted.load(Relaxed) >= needed && self.paths().enumerate().all(is_new)
     }
@@ -226,7 +227,7 @@ mod tests {
             assert_eq!(
                 witnesses.add(
                     Some(Witness::new(1, path)),
-                    Fault::Application,
+                    AttemptFault::Application,
                     false,
                     Moment::START
                 ),
@@ -258,7 +259,12 @@ mod tests {
         assert!(!failed_at(0..63).claim_trial(next, &Outlier::default()));
 
         let slowly = failed_at(0..14);
-        slowly.add(Some(Witness::new(1, 14)), Fault::Application, false, Moment::START + LASTING);
+        slowly.add(
+            Some(Witness::new(1, 14)),
+            AttemptFault::Application,
+            false,
+            Moment::START + LASTING_ERROR_TIME,
+        );
         assert!(slowly.claim_trial(next, &Outlier::default()));
 
         let witnesses = failed_at(0..64);

@@ -6,7 +6,7 @@ use crate::balance::choose::levels::keeps_client;
 use crate::balance::explain::explain;
 use crate::balance::handicap::Handicap;
 
-const UNAVAILABLE: Fault = Fault::Unavailable { retry_after: None };
+const UNAVAILABLE: AttemptFault = AttemptFault::Unavailable { retry_after: None };
 
 /// A target of two rules.
 struct Shared {
@@ -37,7 +37,7 @@ impl Shared {
         cell.end(attempt, self.now, outcome, rule, &Outlier::default(), 0.5);
     }
 
-    fn eject(&mut self, fault: Fault) {
+    fn eject(&mut self, fault: AttemptFault) {
         (0..5).for_each(|_| self.request(None, false, RequestOutcome::Failed(fault)));
     }
 
@@ -54,12 +54,17 @@ impl Shared {
 
 #[test]
 fn only_failures_to_connect_eject_a_target_for_other_rules() {
-    for fault in
-        [Fault::Unreachable, Fault::NoResponse, Fault::TimedOut, Fault::Application, UNAVAILABLE]
-    {
+    for fault in [
+        AttemptFault::Unreachable,
+        AttemptFault::NoResponse,
+        AttemptFault::TimedOut,
+        AttemptFault::Application,
+        UNAVAILABLE,
+    ] {
         let mut target = Shared::new();
         target.eject(fault);
-        let other = if fault == Fault::Unreachable { Standing::Ejected } else { Standing::Ready };
+        let other =
+            if fault == AttemptFault::Unreachable { Standing::Ejected } else { Standing::Ready };
         assert_eq!(target.standings(), [Standing::Ejected, other], "{fault:?}");
     }
 }
@@ -84,7 +89,7 @@ fn failures_after_good_heads_eject_unless_whole_responses_come_between_them() {
     for (succeeds_too, expected) in [(false, Standing::Ejected), (true, Standing::Ready)] {
         let mut target = Shared::new();
         for client in 0..5 {
-            target.request(Some(client), true, RequestOutcome::Failed(Fault::Application));
+            target.request(Some(client), true, RequestOutcome::Failed(AttemptFault::Application));
             if succeeds_too {
                 target.request(Some(client), true, RequestOutcome::Good);
             }
@@ -113,7 +118,7 @@ fn sticky_visitors_leave_an_ejected_target_only_if_it_fails_for_everybody() {
         target.request(Some(0), false, RequestOutcome::Failed(UNAVAILABLE));
         assert_eq!(target.keeps_visitors(), clients == 1, "after a failed trial");
     }
-    for fault in [Fault::Unreachable, Fault::TimedOut] {
+    for fault in [AttemptFault::Unreachable, AttemptFault::TimedOut] {
         let mut target = Shared::new();
         target.eject(fault);
         assert!(!target.keeps_visitors(), "{fault:?}");
@@ -122,7 +127,7 @@ fn sticky_visitors_leave_an_ejected_target_only_if_it_fails_for_everybody() {
 
 #[test]
 fn a_check_that_recovers_ends_an_ejection_and_one_that_never_failed_only_proves_connections() {
-    for fault in [Fault::Unreachable, UNAVAILABLE] {
+    for fault in [AttemptFault::Unreachable, UNAVAILABLE] {
         let mut target = Shared::new();
         target.eject(fault);
         target.now = target.now + ms(1.0);
@@ -134,13 +139,13 @@ fn a_check_that_recovers_ends_an_ejection_and_one_that_never_failed_only_proves_
         target.eject(fault);
         target.now = target.now + Duration::from_secs(5);
         target.cell.passed_check(false, target.now);
-        assert_eq!(target.standings()[0] == Standing::Ready, fault == Fault::Unreachable);
+        assert_eq!(target.standings()[0] == Standing::Ready, fault == AttemptFault::Unreachable);
     }
 }
 
 #[test]
 fn a_check_that_passes_ends_a_few_failures_to_connect_but_not_errors_of_the_application() {
-    for (fault, is_failing) in [(Fault::Unreachable, false), (UNAVAILABLE, true)] {
+    for (fault, is_failing) in [(AttemptFault::Unreachable, false), (UNAVAILABLE, true)] {
         let mut target = Shared::new();
         target.request(None, false, RequestOutcome::Failed(fault));
         assert!(target.cell(0).is_failing());

@@ -6,8 +6,8 @@ use rand::RngExt;
 
 use super::*;
 use crate::balance::Witness;
-use crate::balance::choose::narrow::Choice;
-use crate::balance::state::ejection::{Ejection, Failure, State};
+use crate::balance::choose::narrow::BalanceChoice;
+use crate::balance::state::ejection::{Ejection, EjectionState, FailedRequest};
 
 /// The states of the machine, and `HalfOpen` with a request under way.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -56,8 +56,8 @@ impl Target {
         let outlier = &Outlier::default();
         let fail = |count, retry_after| {
             let (witness, pay) = (None, &|| false);
-            let failure = Failure {
-                fault: Fault::Unavailable { retry_after },
+            let failure = FailedRequest {
+                fault: AttemptFault::Unavailable { retry_after },
                 outlier,
                 unit: 0.5,
                 witness,
@@ -81,11 +81,11 @@ impl Target {
 
     fn at(&self) -> At {
         match self.ejection.state(self.now) {
-            State::InService => At::InService,
-            State::Ejected => At::Ejected,
-            State::Cleared => At::Cleared,
-            State::HalfOpen if self.ejection.is_free(self.in_flight) => At::HalfOpen,
-            State::HalfOpen => At::OnTrial,
+            EjectionState::InService => At::InService,
+            EjectionState::Ejected => At::Ejected,
+            EjectionState::Cleared => At::Cleared,
+            EjectionState::HalfOpen if self.ejection.is_free(self.in_flight) => At::HalfOpen,
+            EjectionState::HalfOpen => At::OnTrial,
         }
     }
 }
@@ -117,15 +117,15 @@ fn errors_of_an_application_count_once_more_than_one_client_has_met_them() {
     let outlier = Outlier::default();
     let meets = |ejection: &Ejection, client, path| {
         let witness = Some(Witness::new(client, path));
-        let failure = Failure {
-            fault: Fault::Application,
+        let failure = FailedRequest {
+            fault: AttemptFault::Application,
             outlier: &outlier,
             unit: 0.5,
             witness,
             pay: &|| false,
         };
         ejection.failed(&failure, start());
-        ejection.state(start()) == State::Ejected
+        ejection.state(start()) == EjectionState::Ejected
     };
     let one = Ejection::default();
     assert!((0..100).all(|_| !meets(&one, 1, 1)), "one visitor reloads a page");
@@ -150,7 +150,7 @@ fn errors_of_an_application_count_once_more_than_one_client_has_met_them() {
 
 fn usable(outlier: &Outlier, candidates: &[Candidate<'_>], now: Moment) -> Vec<usize> {
     let criteria = Criteria { balance: &Balance::Latency, outlier, key: None };
-    let choice = Choice::new(criteria, None, candidates, &[], now);
+    let choice = BalanceChoice::new(criteria, None, candidates, &[], now);
     choice.map(|choice| choice.narrow(None, false).usable().collect()).unwrap_or_default()
 }
 
@@ -184,7 +184,7 @@ fn an_ejected_target_is_tried_again_in_time_and_never_are_more_out_than_allowed(
                 0 => SUCCESS,
                 1 => ABANDONED,
                 2 => retry_after(seconds),
-                _ => RequestOutcome::Failed(Fault::NoResponse),
+                _ => RequestOutcome::Failed(AttemptFault::NoResponse),
             };
             let attempt = cell.begin(&selector, None, now);
             cell.end(attempt, now, outcome, &selector, &outlier, rng.random_range(0.0..1.0));
@@ -287,7 +287,7 @@ fn an_ejection_is_reported_once_however_many_trials_fail() {
         let [only] = reports[..] else { panic!("{reports:?}") };
         assert_eq!(
             (only.fault, only.failures, only.is_for_all_rules),
-            (Fault::Unreachable, 5, true)
+            (AttemptFault::Unreachable, 5, true)
         );
         assert_eq!(request(SUCCESS), None);
     }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::balance::choose::pick::unmeasured;
-use crate::balance::explain::{Explanation, explain};
+use crate::balance::explain::{BalanceExplanation, explain};
 use crate::balance::handicap::Handicap;
 
 /// A rule whose requests take 20 ms, with a target next door and one 90 ms away.
@@ -58,7 +58,7 @@ impl Regions {
         self.cells.each_ref().map(candidate)
     }
 
-    fn explain(&self) -> Explanation {
+    fn explain(&self) -> BalanceExplanation {
         let (balance, outlier) = (&Balance::Latency, &Outlier::default());
         let criteria = Criteria { balance, outlier, key: None };
         let cells = self.selector.cells();
@@ -92,7 +92,7 @@ fn the_share_is_that_of_the_last_requests_and_without_any_the_expected_one() {
 #[test]
 fn before_the_first_request_the_unknown_near_target_has_the_share() {
     let cells = [TargetCell::new(None), TargetCell::new(Some(ms(250.0)))];
-    let Explanation { targets, places } =
+    let BalanceExplanation { targets, places } =
         Regions { cells, selector: Selector::default(), now: start() }.explain();
     assert_eq!((targets[0].share, targets[1].share), (1.0, 0.0));
     assert!(places.iter().all(|place| place.is_time_assumed && place.is_distance_assumed));

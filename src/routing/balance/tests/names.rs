@@ -9,7 +9,7 @@ use tradewind_model::samples::forwarding;
 use tradewind_test_support::{seeds, sized};
 
 use super::*;
-use crate::balance::choose::narrow::Choice;
+use crate::balance::choose::narrow::BalanceChoice;
 use crate::balance::levels::{Level, Levels, keeps_client};
 use crate::balance::{RuleCells, SetNumber, Shortlist, sets};
 
@@ -21,7 +21,7 @@ pub(super) const POLICIES: [Balance; 5] = [
     Balance::First,
 ];
 const UNAVAILABLE: RequestOutcome =
-    RequestOutcome::Failed(Fault::Unavailable { retry_after: None });
+    RequestOutcome::Failed(AttemptFault::Unavailable { retry_after: None });
 
 /// A rule whose targets have plain addresses until they are resolved.
 pub(super) struct Service {
@@ -145,7 +145,9 @@ impl Service {
         let all: Vec<_> = (0..self.replicas.len()).map(|at| self.candidate(&cells, at)).collect();
         let name = |index: usize| self.replicas[index].name;
         let mut used = BTreeSet::new();
-        if let Ok(choice) = Choice::new(self.criteria(0), levels.as_ref(), &all, &[], self.now) {
+        if let Ok(choice) =
+            BalanceChoice::new(self.criteria(0), levels.as_ref(), &all, &[], self.now)
+        {
             for set in choice.shares().into_keys() {
                 used.extend(choice.narrow(set, false).usable().map(name));
             }

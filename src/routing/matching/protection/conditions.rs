@@ -8,7 +8,7 @@ use tradewind_model::rule::condition::{FurtherConditions, TextCondition, TextMat
 use tradewind_model::rule::{Alternative, ClientScheme};
 
 use super::path_condition::{CertainPath, PossiblePath};
-use super::readings::{Reading, Readings};
+use super::readings::{PathReadings, Reading};
 use crate::matching::condition::{FurtherMatcher, decoded, parameters};
 use crate::matching::matcher;
 use crate::matching::matcher::MatchInput;
@@ -32,7 +32,7 @@ pub enum Sense {
 
 /// Whether the expressions of conditions are compiled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Expressions {
+pub enum RegexMode {
     /// Expressions are compiled and evaluated.
     Compiled,
     /// There is no memory for expressions. Each is treated as matching possibly, but not certainly.
@@ -43,7 +43,7 @@ pub enum Expressions {
 #[derive(Debug)]
 pub(crate) struct ProtectingCondition {
     sense: Sense,
-    path: Path,
+    path: ProtectedPath,
     methods: Vec<String>,
     headers: Vec<(String, String)>,
     query: Vec<(String, String)>,
@@ -53,7 +53,7 @@ pub(crate) struct ProtectingCondition {
 }
 
 #[derive(Debug)]
-enum Path {
+enum ProtectedPath {
     Any,
     Possible(PossiblePath),
     Certain(CertainPath),
@@ -69,7 +69,7 @@ enum Further {
 
 impl ProtectingConditions {
     /// Compiles the alternatives, of which any one is enough.
-    pub fn new(alternatives: &[Alternative], sense: Sense, expressions: Expressions) -> Self {
+    pub fn new(alternatives: &[Alternative], sense: Sense, expressions: RegexMode) -> Self {
         let compile = |alternative| ProtectingCondition::new(alternative, sense, expressions);
         let alternatives: Vec<ProtectingCondition> = alternatives.iter().map(compile).collect();
         let has_paths = alternatives.iter().any(ProtectingCondition::has_path);
@@ -85,7 +85,7 @@ impl ProtectingConditions {
             return holds(Reading::UNUSED);
         }
 
-        let Some(readings) = Readings::of(request.path) else {
+        let Some(readings) = PathReadings::of(request.path) else {
             return self.sense == Sense::Possibly;
         };
         match self.sense {
@@ -101,12 +101,12 @@ impl ProtectingConditions {
 }
 
 impl ProtectingCondition {
-    pub(crate) fn new(alternative: &Alternative, sense: Sense, expressions: Expressions) -> Self {
+    pub(crate) fn new(alternative: &Alternative, sense: Sense, expressions: RegexMode) -> Self {
         let Alternative { path, methods, headers, query, scheme, further } = alternative.clone();
-        let compiles = expressions == Expressions::Compiled;
+        let compiles = expressions == RegexMode::Compiled;
         let path = path.map(|path| match sense {
-            Sense::Possibly => Path::Possible(PossiblePath::new(&path, compiles)),
-            Sense::Certainly => Path::Certain(CertainPath::new(&path, compiles)),
+            Sense::Possibly => ProtectedPath::Possible(PossiblePath::new(&path, compiles)),
+            Sense::Certainly => ProtectedPath::Certain(CertainPath::new(&path, compiles)),
         });
 
         let mut further = further.map(|further| *further).unwrap_or_default();
@@ -118,7 +118,7 @@ impl ProtectingCondition {
 
         ProtectingCondition {
             sense,
-            path: path.unwrap_or(Path::Any),
+            path: path.unwrap_or(ProtectedPath::Any),
             methods,
             headers,
             query,
@@ -131,9 +131,9 @@ impl ProtectingCondition {
     /// Whether the alternative matches a request under one reading of its path.
     pub(crate) fn holds(&self, request: &MatchInput<'_>, reading: &Reading<'_>) -> bool {
         let path = match &self.path {
-            Path::Any => true,
-            Path::Possible(path) => path.holds(reading),
-            Path::Certain(path) => path.holds(reading),
+            ProtectedPath::Any => true,
+            ProtectedPath::Possible(path) => path.holds(reading),
+            ProtectedPath::Certain(path) => path.holds(reading),
         };
 
         path && self.has_method(request.method)
@@ -159,7 +159,8 @@ impl ProtectingCondition {
     }
 
     pub(super) fn has_path(&self) -> bool {
-        !matches!(self.path, Path::Any) || self.not.iter().any(ProtectingCondition::has_path)
+        !matches!(self.path, ProtectedPath::Any)
+            || self.not.iter().any(ProtectingCondition::has_path)
     }
 
     /// Whether the method matches. A possible match is lenient, because Flask ignores the case of a
@@ -177,8 +178,8 @@ impl ProtectingCondition {
 }
 
 impl Further {
-    fn new(mut conditions: FurtherConditions, sense: Sense, expressions: Expressions) -> Further {
-        if expressions == Expressions::Omitted {
+    fn new(mut conditions: FurtherConditions, sense: Sense, expressions: RegexMode) -> Further {
+        if expressions == RegexMode::Omitted {
             let count = conditions.count();
             let is_plain = |text: &TextMatch| !matches!(text.text, TextCondition::Regex(_));
             conditions.host = None;

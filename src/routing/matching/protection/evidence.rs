@@ -5,13 +5,13 @@
 
 use tradewind_model::rule::Alternative;
 
-use super::conditions::{Expressions, ProtectingCondition, Sense};
-use super::readings::{Reading, Readings};
+use super::conditions::{ProtectingCondition, RegexMode, Sense};
+use super::readings::{PathReadings, Reading};
 use crate::matching::matcher::MatchInput;
 
 /// Why conditions hold or not. A `reading` is present if it differs from the request's own path.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Evidence {
+pub enum MatchEvidence {
     /// An alternative holds.
     Met {
         /// The index of the alternative.
@@ -30,9 +30,11 @@ pub enum Evidence {
 }
 
 /// The evidence for conditions that hold if one reading meets them, such as `deny` and `when`.
-pub fn possibly(alternatives: &[Alternative], request: &MatchInput<'_>) -> Evidence {
+pub fn possibly(alternatives: &[Alternative], request: &MatchInput<'_>) -> MatchEvidence {
     let conditions = compile(alternatives, Sense::Possibly);
-    let Some(readings) = readings(&conditions, request) else { return Evidence::TooManyReadings };
+    let Some(readings) = readings(&conditions, request) else {
+        return MatchEvidence::TooManyReadings;
+    };
 
     for reading in readings.iter() {
         let Some(alternative) = first_met(&conditions, request, &reading) else { continue };
@@ -44,43 +46,45 @@ pub fn possibly(alternatives: &[Alternative], request: &MatchInput<'_>) -> Evide
             if is_literal || reading.folded.is_empty() { reading.path } else { &reading.folded };
 
         let differs = conditions[alternative].has_path() && path != request.path;
-        return Evidence::Met { alternative, reading: differs.then(|| path.to_owned()) };
+        return MatchEvidence::Met { alternative, reading: differs.then(|| path.to_owned()) };
     }
 
-    Evidence::Unmet { reading: None }
+    MatchEvidence::Unmet { reading: None }
 }
 
 /// The evidence for conditions that every reading has to meet, such as `allow`.
-pub fn certainly(alternatives: &[Alternative], request: &MatchInput<'_>) -> Evidence {
+pub fn certainly(alternatives: &[Alternative], request: &MatchInput<'_>) -> MatchEvidence {
     let conditions = compile(alternatives, Sense::Certainly);
-    let Some(readings) = readings(&conditions, request) else { return Evidence::TooManyReadings };
+    let Some(readings) = readings(&conditions, request) else {
+        return MatchEvidence::TooManyReadings;
+    };
 
     let mut met = None;
     for reading in readings.iter() {
         match first_met(&conditions, request, &reading) {
             Some(alternative) => met = met.or(Some(alternative)),
             // The first reading is the path itself.
-            None => return Evidence::Unmet { reading: met.map(|_| reading.path.to_owned()) },
+            None => return MatchEvidence::Unmet { reading: met.map(|_| reading.path.to_owned()) },
         }
     }
 
     match met {
-        Some(alternative) => Evidence::Met { alternative, reading: None },
-        None => Evidence::Unmet { reading: None },
+        Some(alternative) => MatchEvidence::Met { alternative, reading: None },
+        None => MatchEvidence::Unmet { reading: None },
     }
 }
 
 fn compile(alternatives: &[Alternative], sense: Sense) -> Vec<ProtectingCondition> {
-    let compile = |alternative| ProtectingCondition::new(alternative, sense, Expressions::Compiled);
+    let compile = |alternative| ProtectingCondition::new(alternative, sense, RegexMode::Compiled);
     alternatives.iter().map(compile).collect()
 }
 
 fn readings<'r>(
     conditions: &[ProtectingCondition],
     request: &MatchInput<'r>,
-) -> Option<Readings<'r>> {
+) -> Option<PathReadings<'r>> {
     let has_paths = conditions.iter().any(ProtectingCondition::has_path);
-    Readings::of(if has_paths { request.path } else { "" })
+    PathReadings::of(if has_paths { request.path } else { "" })
 }
 
 fn first_met(

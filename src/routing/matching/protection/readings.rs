@@ -13,11 +13,11 @@ use tradewind_model::rule::PathMatch;
 /// The most bytes in all readings of one path. It bounds the work for a path that needs every step.
 const MAX_BYTES: usize = 256 << 10;
 
-static NO_READINGS: Readings<'static> = Readings { path: "", others: Vec::new() };
+static NO_READINGS: PathReadings<'static> = PathReadings { path: "", others: Vec::new() };
 
 /// All readings of a path.
 #[derive(Debug)]
-pub(crate) struct Readings<'p> {
+pub(crate) struct PathReadings<'p> {
     path: &'p str,
     /// The result of each non-empty combination of steps.
     others: Vec<Resolved>,
@@ -30,7 +30,7 @@ pub(crate) struct Reading<'r> {
     /// The result of `fold` for the path.
     pub(crate) folded: Cow<'r, str>,
     resolved: Option<&'r Resolved>,
-    all: &'r Readings<'r>,
+    all: &'r PathReadings<'r>,
 }
 
 /// A bit set of the normalisation steps that a target may apply to a path. They are applied from
@@ -48,10 +48,10 @@ struct Resolved {
     is_new: bool,
 }
 
-impl<'p> Readings<'p> {
+impl<'p> PathReadings<'p> {
     /// The readings of a path in its normal form; `None` if there are too many for its length.
-    pub(crate) fn of(path: &'p str) -> Option<Readings<'p>> {
-        let mut readings = Readings { path, others: Vec::new() };
+    pub(crate) fn of(path: &'p str) -> Option<PathReadings<'p>> {
+        let mut readings = PathReadings { path, others: Vec::new() };
         let possible = Steps::possible_for(path);
         if possible == Steps::NONE {
             return Some(readings);
@@ -185,7 +185,8 @@ pub fn leaves_prefix(path: &str, prefix: usize) -> bool {
     }
 
     let marked = format!("{PREFIX}{}", &path[prefix..]);
-    Readings::of(&marked).is_none_or(|all| all.others.iter().any(|it| !it.path.starts_with(PREFIX)))
+    PathReadings::of(&marked)
+        .is_none_or(|all| all.others.iter().any(|it| !it.path.starts_with(PREFIX)))
 }
 
 /// A path as the most tolerant target compares it: decoded, in lower case, without trailing slashes.

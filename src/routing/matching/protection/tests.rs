@@ -5,8 +5,8 @@ use http::{HeaderMap, HeaderValue};
 use tradewind_model::rule::condition::FurtherConditions;
 use tradewind_model::rule::{Alternative, PathMatch};
 
-use super::conditions::{Expressions, ProtectingConditions, Sense};
-use super::readings::{Readings, climbs};
+use super::conditions::{ProtectingConditions, RegexMode, Sense};
+use super::readings::{PathReadings, climbs};
 use crate::matching::matcher::MatchInput;
 
 fn path(condition: &str) -> Alternative {
@@ -23,7 +23,7 @@ fn get(path: &str) -> MatchInput<'_> {
 }
 
 /// Whether an alternative possibly holds, and whether it certainly does.
-fn senses(alternative: &Alternative, request: &MatchInput<'_>, with: Expressions) -> [bool; 2] {
+fn senses(alternative: &Alternative, request: &MatchInput<'_>, with: RegexMode) -> [bool; 2] {
     let alternatives = std::slice::from_ref(alternative);
     [Sense::Possibly, Sense::Certainly]
         .map(|sense| ProtectingConditions::new(alternatives, sense, with).hold(request))
@@ -43,7 +43,7 @@ fn a_path_has_a_reading_for_each_thing_that_a_target_may_do() {
         ("/%2Fa", &["/%2Fa", "//a", "/a"]),
         ("/a%3A%C3%A9%25%0A%FF", &["/a%3A%C3%A9%25%0A%FF", "/a:é%25%0A%FF"]),
     ] {
-        let readings = Readings::of(sent).unwrap();
+        let readings = PathReadings::of(sent).unwrap();
         assert_eq!(readings.iter().map(|it| it.path).collect::<Vec<_>>(), expected);
     }
 }
@@ -96,7 +96,7 @@ fn a_path_matches_possibly_in_any_spelling_and_certainly_in_all() {
         ("regex .*/", "/index", NEVER),
         ("regex /uploads/(.*/)?", "/uploads/a.png", NEVER),
     ] {
-        let found = senses(&path(condition), &get(sent), Expressions::Compiled);
+        let found = senses(&path(condition), &get(sent), RegexMode::Compiled);
         assert_eq!(found, expected, "{condition}: {sent}");
     }
 }
@@ -111,14 +111,14 @@ fn an_exception_holds_only_if_it_does_in_every_reading() {
         ("/PUBLIC", POSSIBLY),
         ("/a", CERTAINLY),
     ] {
-        assert_eq!(senses(&others, &get(sent), Expressions::Compiled), expected, "{sent}");
+        assert_eq!(senses(&others, &get(sent), RegexMode::Compiled), expected, "{sent}");
     }
 }
 
 #[test]
 fn methods_and_repeated_values_are_read_in_every_way() {
     let check = |alternative: &Alternative, request: MatchInput<'_>| {
-        senses(alternative, &request, Expressions::Compiled)
+        senses(alternative, &request, RegexMode::Compiled)
     };
     let methods = Alternative { methods: vec!["GET".to_owned()], ..Alternative::default() };
     for (method, expected) in
@@ -153,11 +153,11 @@ fn methods_and_repeated_values_are_read_in_every_way() {
 fn what_is_not_known_counts_against_the_request() {
     let expression = path("regex /admin/[0-9]+");
     for (sent, expected) in [("/admin/1", POSSIBLY), ("//ADMIN/a", POSSIBLY), ("/shop", NEVER)] {
-        assert_eq!(senses(&expression, &get(sent), Expressions::Omitted), expected, "{sent}");
+        assert_eq!(senses(&expression, &get(sent), RegexMode::Omitted), expected, "{sent}");
     }
     let [usual, excessive] = [100, 1_000].map(|times| "/a;%2F%5C".repeat(times));
-    assert_eq!(senses(&path("prefix /b"), &get(&usual), Expressions::Compiled), NEVER);
-    assert_eq!(senses(&path("prefix /b"), &get(&excessive), Expressions::Compiled), POSSIBLY);
+    assert_eq!(senses(&path("prefix /b"), &get(&usual), RegexMode::Compiled), NEVER);
+    assert_eq!(senses(&path("prefix /b"), &get(&excessive), RegexMode::Compiled), POSSIBLY);
     let without_path = Alternative::default();
-    assert_eq!(senses(&without_path, &get(&excessive), Expressions::Compiled), CERTAINLY);
+    assert_eq!(senses(&without_path, &get(&excessive), RegexMode::Compiled), CERTAINLY);
 }

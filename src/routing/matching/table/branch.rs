@@ -6,8 +6,8 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::protocol::acme;
 use tradewind_model::rule::{ClientScheme, PathMatch};
 
-use super::bucket::{Bucket, Entry};
-use super::expressions::Expressions;
+use super::bucket::{BucketEntry, PathBucket};
+use super::expressions::ExpressionIndex;
 use super::route::{Matched, Route};
 use super::trie::{IsEmpty, Seed, Trie};
 use crate::matching::matcher::MatchInput;
@@ -18,31 +18,31 @@ use crate::matching::matcher::MatchInput;
 /// path condition.
 #[derive(Debug)]
 #[repr(C)]
-pub(super) struct Branch<T> {
-    any: Bucket<T>,
-    exact: Trie<Bucket<T>>,
-    prefix: Trie<Bucket<T>>,
+pub(super) struct HostBranch<T> {
+    any: PathBucket<T>,
+    exact: Trie<PathBucket<T>>,
+    prefix: Trie<PathBucket<T>>,
     /// One bit for each prefix length in use. The highest bit also covers all greater lengths.
     lengths: u64,
-    rest: Option<Arc<Rest<T>>>,
+    rest: Option<Arc<ColdParts<T>>>,
 }
 
 /// The parts of a branch that look-ups rarely read.
 #[derive(Debug)]
-struct Rest<T> {
-    regex: Expressions<T>,
+struct ColdParts<T> {
+    regex: ExpressionIndex<T>,
     /// Each prefix length in use with its number of prefixes, sorted by length. The longest prefix
     /// bounds the size of the list.
     lengths: Vec<(usize, usize)>,
 }
 
-impl<T> Branch<T> {
+impl<T> HostBranch<T> {
     pub(super) fn insert(&mut self, seed: Seed, route: &Arc<Route<T>>) {
-        self.each_bucket(seed, route, Bucket::insert, Expressions::insert);
+        self.each_bucket(seed, route, PathBucket::insert, ExpressionIndex::insert);
     }
 
     pub(super) fn remove(&mut self, seed: Seed, route: &Arc<Route<T>>) {
-        let from_bucket = |bucket: &mut Bucket<T>, entry| bucket.remove(&entry);
+        let from_bucket = |bucket: &mut PathBucket<T>, entry| bucket.remove(&entry);
         self.each_bucket(seed, route, from_bucket, |expressions, entry| expressions.remove(&entry));
     }
 
@@ -57,17 +57,17 @@ impl<T> Branch<T> {
             alternative.scheme != Some(ClientScheme::Http) && !is_solver
         };
 
-        let serves = |bucket: &Bucket<T>| bucket.find(&|_, _| true, &is_meant, None).is_some();
+        let serves = |bucket: &PathBucket<T>| bucket.find(&|_, _| true, &is_meant, None).is_some();
         self.buckets().any(serves)
     }
 
     pub(super) fn any_route(&self) -> Option<&Arc<Route<T>>> {
-        self.buckets().find_map(Bucket::first)
+        self.buckets().find_map(PathBucket::first)
     }
 
     /// Iterates over all buckets. The buckets of prefixes and exact paths come last, because
     /// listing them is slowest.
-    fn buckets(&self) -> impl Iterator<Item = &Bucket<T>> {
+    fn buckets(&self) -> impl Iterator<Item = &PathBucket<T>> {
         let regex = self.rest.as_ref().map(|rest| rest.regex.all());
         let by_path = [&self.prefix, &self.exact].into_iter().flat_map(Trie::values);
         [&self.any].into_iter().chain(regex).chain(by_path)
@@ -77,11 +77,11 @@ impl<T> Branch<T> {
         &mut self,
         seed: Seed,
         route: &Arc<Route<T>>,
-        change: impl Fn(&mut Bucket<T>, Entry<T>),
-        change_expressions: impl Fn(&mut Expressions<T>, Entry<T>),
+        change: impl Fn(&mut PathBucket<T>, BucketEntry<T>),
+        change_expressions: impl Fn(&mut ExpressionIndex<T>, BucketEntry<T>),
     ) {
         for (index, alternative) in route.rule.alternatives.iter().enumerate() {
-            let entry = Entry::new(route, index);
+            let entry = BucketEntry::new(route, index);
             match &alternative.path {
                 None => change(&mut self.any, entry),
                 // The prefix `/` is treated as no path condition, as in Gateway API, where it is
@@ -108,7 +108,7 @@ impl<T> Branch<T> {
         self.any.note_alone(alone);
     }
 
-    fn change_rest(&mut self, change: impl FnOnce(&mut Rest<T>)) {
+    fn change_rest(&mut self, change: impl FnOnce(&mut ColdParts<T>)) {
         let rest = Arc::make_mut(self.rest.get_or_insert_default());
         change(rest);
         self.lengths = rest.lengths.iter().fold(0, |all, (length, _)| all | bit(*length));
@@ -135,11 +135,11 @@ impl<T> Branch<T> {
             return Some(found);
         }
 
-        if let Some(longest) = self.longest() {
+        if let Some(longest) = self.longest_prefix() {
             for prefix in prefixes(request.path, longest) {
                 // Checking the length first saves hashing, since a path of many slashes has very
                 // many prefixes.
-                if self.has(prefix.len())
+                if self.has_prefix_length(prefix.len())
                     && let Some(bucket) = self.prefix.find(seed, prefix)
                 {
                     let found = bucket.find(meets, wanted, Some(prefix.len()));
@@ -160,25 +160,25 @@ impl<T> Branch<T> {
     }
 
     /// The length of the longest prefix.
-    pub(super) fn longest(&self) -> Option<usize> {
+    pub(super) fn longest_prefix(&self) -> Option<usize> {
         let highest = self.lengths.checked_ilog2()? as usize;
         let counted = || self.rest.as_ref()?.lengths.last().map(|(length, _)| *length);
-        if highest < LAST { Some(highest) } else { counted() }
+        if highest < LAST_LENGTH_BIT { Some(highest) } else { counted() }
     }
 
     /// Whether there is a prefix of this length.
-    fn has(&self, length: usize) -> bool {
+    fn has_prefix_length(&self, length: usize) -> bool {
         let counted = || self.rest.as_ref().is_some_and(|rest| rest.position(length).is_ok());
-        self.lengths & bit(length) != 0 && (length < LAST || counted())
+        self.lengths & bit(length) != 0 && (length < LAST_LENGTH_BIT || counted())
     }
 
     /// The pairs of rules between which only age and id decide.
     pub(super) fn ties(&self) -> Vec<(RuleId, RuleId)> {
-        self.buckets().flat_map(Bucket::ties).collect()
+        self.buckets().flat_map(PathBucket::ties).collect()
     }
 }
 
-impl<T> IsEmpty for Branch<T> {
+impl<T> IsEmpty for HostBranch<T> {
     fn is_empty(&self) -> bool {
         self.exact.is_empty()
             && self.prefix.is_empty()
@@ -187,7 +187,7 @@ impl<T> IsEmpty for Branch<T> {
     }
 }
 
-impl<T> Rest<T> {
+impl<T> ColdParts<T> {
     fn position(&self, length: usize) -> Result<usize, usize> {
         self.lengths.binary_search_by_key(&length, |(length, _)| *length)
     }
@@ -208,7 +208,7 @@ impl<T> Rest<T> {
 }
 
 fn bit(length: usize) -> u64 {
-    1 << length.min(LAST)
+    1 << length.min(LAST_LENGTH_BIT)
 }
 
 /// Iterates over the path and its prefixes at segment boundaries, longest first, excluding `/`.
@@ -235,13 +235,13 @@ pub(super) fn prefixes(path: &str, longest: usize) -> impl Iterator<Item = &str>
     })
 }
 
-impl_clone!(Branch { any, exact, prefix, lengths, rest });
-impl_clone!(Rest { regex, lengths });
-impl_default!(Branch { any, exact, prefix, lengths, rest });
-impl_default!(Rest { regex, lengths });
+impl_clone!(HostBranch { any, exact, prefix, lengths, rest });
+impl_clone!(ColdParts { regex, lengths });
+impl_default!(HostBranch { any, exact, prefix, lengths, rest });
+impl_default!(ColdParts { regex, lengths });
 
-/// The highest bit of `Branch::lengths`, which all prefixes of at least this length share.
-const LAST: usize = 63;
+/// The highest bit of `HostBranch::lengths`, which all prefixes of at least this length share.
+const LAST_LENGTH_BIT: usize = 63;
 
 // A branch and its host name together fill two cache lines.
-const _: () = assert!(size_of::<Branch<u64>>() == 80);
+const _: () = assert!(size_of::<HostBranch<u64>>() == 80);

@@ -12,21 +12,21 @@ use tradewind_model::rule::{Alternative, PathMatch};
 use super::route::{Matched, Route};
 use super::trie::IsEmpty;
 use crate::matching::matcher::Rank;
-use crate::matching::required_text::Requirement;
+use crate::matching::required_text::RequiredText;
 
 /// Alternatives with the same path condition, in order.
 #[derive(Debug, Default)]
-pub(super) enum Bucket<T> {
+pub(super) enum PathBucket<T> {
     #[default]
     None,
-    One(Entry<T>),
+    One(BucketEntry<T>),
     /// Invariant: the map has at least two entries.
-    Many(Box<OrdMap<Rank, Entry<T>>>),
+    Many(Box<OrdMap<Rank, BucketEntry<T>>>),
 }
 
 /// One alternative of a rule.
 #[derive(Debug)]
-pub(super) struct Entry<T> {
+pub(super) struct BucketEntry<T> {
     route: Arc<Route<T>>,
     alternative: u32,
     /// Whether the alternative has no conditions besides host and path.
@@ -36,8 +36,8 @@ pub(super) struct Entry<T> {
     alone: bool,
 }
 
-impl<T> Entry<T> {
-    pub(super) fn new(route: &Arc<Route<T>>, alternative: usize) -> Entry<T> {
+impl<T> BucketEntry<T> {
+    pub(super) fn new(route: &Arc<Route<T>>, alternative: usize) -> BucketEntry<T> {
         let conditions = &route.rule.alternatives[alternative];
         let open = conditions.methods.is_empty()
             && conditions.headers.is_empty()
@@ -46,7 +46,7 @@ impl<T> Entry<T> {
             && conditions.further.is_none();
 
         // The cast is safe because of `limits::ALTERNATIVES_PER_RULE`.
-        Entry { route: route.clone(), alternative: alternative as u32, open, alone: false }
+        BucketEntry { route: route.clone(), alternative: alternative as u32, open, alone: false }
     }
 
     pub(super) fn rank(&self) -> Rank {
@@ -56,7 +56,7 @@ impl<T> Entry<T> {
     }
 
     /// The texts that a path must contain to match the entry's expression.
-    pub(super) fn requirements(&self) -> &[Requirement] {
+    pub(super) fn requirements(&self) -> &[RequiredText] {
         self.route.expression(self.alternative as usize).map_or(&[], |(_, required)| required)
     }
 
@@ -73,36 +73,36 @@ impl<T> Entry<T> {
     }
 }
 
-impl<T> Bucket<T> {
+impl<T> PathBucket<T> {
     /// Adds an entry. Adding the same entry again has no effect.
-    pub(super) fn insert(&mut self, entry: Entry<T>) {
+    pub(super) fn insert(&mut self, entry: BucketEntry<T>) {
         match self {
-            Bucket::None => *self = Bucket::One(entry),
-            Bucket::One(other) => {
+            PathBucket::None => *self = PathBucket::One(entry),
+            PathBucket::One(other) => {
                 let both = [(other.rank(), other.clone()), (entry.rank(), entry)];
                 let both: OrdMap<_, _> = both.into_iter().collect();
                 if both.len() > 1 {
-                    *self = Bucket::Many(Box::new(both));
+                    *self = PathBucket::Many(Box::new(both));
                 }
             }
-            Bucket::Many(many) => {
+            PathBucket::Many(many) => {
                 many.insert(entry.rank(), entry);
             }
         }
     }
 
-    pub(super) fn remove(&mut self, entry: &Entry<T>) {
+    pub(super) fn remove(&mut self, entry: &BucketEntry<T>) {
         match self {
-            Bucket::None => {}
-            Bucket::One(other) => {
+            PathBucket::None => {}
+            PathBucket::One(other) => {
                 if other.rank() == entry.rank() {
-                    *self = Bucket::None;
+                    *self = PathBucket::None;
                 }
             }
-            Bucket::Many(many) => {
+            PathBucket::Many(many) => {
                 many.remove(&entry.rank());
                 if let (1, Some((_, only))) = (many.len(), many.get_min()) {
-                    *self = Bucket::One(only.clone());
+                    *self = PathBucket::One(only.clone());
                 }
             }
         }
@@ -110,32 +110,32 @@ impl<T> Bucket<T> {
 
     pub(super) fn len(&self) -> usize {
         match self {
-            Bucket::None => 0,
-            Bucket::One(_) => 1,
-            Bucket::Many(many) => many.len(),
+            PathBucket::None => 0,
+            PathBucket::One(_) => 1,
+            PathBucket::Many(many) => many.len(),
         }
     }
 
     /// Iterates over the entries in the order of precedence.
-    pub(super) fn entries(&self) -> impl Iterator<Item = &Entry<T>> {
+    pub(super) fn entries(&self) -> impl Iterator<Item = &BucketEntry<T>> {
         let (one, many) = match self {
-            Bucket::None => (None, None),
-            Bucket::One(entry) => (Some(entry), None),
-            Bucket::Many(many) => (None, Some(many.values())),
+            PathBucket::None => (None, None),
+            PathBucket::One(entry) => (Some(entry), None),
+            PathBucket::Many(many) => (None, Some(many.values())),
         };
         one.into_iter().chain(many.into_iter().flatten())
     }
 
     /// Records whether this bucket is the only content of its branch.
     pub(super) fn note_alone(&mut self, alone: bool) {
-        if let Bucket::One(entry) = self {
+        if let PathBucket::One(entry) = self {
             entry.alone = alone;
         }
     }
 
     /// Whether this bucket has a single entry, which is the only content of its branch.
     pub(super) fn is_alone(&self) -> bool {
-        matches!(self, Bucket::One(entry) if entry.alone)
+        matches!(self, PathBucket::One(entry) if entry.alone)
     }
 
     /// The first alternative whose conditions the request `meets`, and for which `also` holds.
@@ -145,11 +145,11 @@ impl<T> Bucket<T> {
         also: &impl Fn(&Matched<'t, T>) -> bool,
         prefix: Option<usize>,
     ) -> Option<Matched<'t, T>> {
-        let matched = |entry: &'t Entry<T>| entry.matched(meets, also, prefix);
+        let matched = |entry: &'t BucketEntry<T>| entry.matched(meets, also, prefix);
         match self {
-            Bucket::None => None,
-            Bucket::One(entry) => matched(entry),
-            Bucket::Many(many) => many.values().find_map(matched),
+            PathBucket::None => None,
+            PathBucket::One(entry) => matched(entry),
+            PathBucket::Many(many) => many.values().find_map(matched),
         }
     }
 
@@ -157,9 +157,9 @@ impl<T> Bucket<T> {
     /// has a rule of this region.
     pub(super) fn first(&self) -> Option<&Arc<Route<T>>> {
         match self {
-            Bucket::None => None,
-            Bucket::One(entry) => Some(&entry.route),
-            Bucket::Many(many) => {
+            PathBucket::None => None,
+            PathBucket::One(entry) => Some(&entry.route),
+            PathBucket::Many(many) => {
                 let mut routes = many.values().map(|entry| &entry.route);
                 let has_own = || many.values().any(|entry| entry.route.rule.is_at_home());
                 let first = routes.next()?;
@@ -174,7 +174,7 @@ impl<T> Bucket<T> {
     /// The pairs of rules between which only age and id decide. The first rule of each pair takes
     /// precedence.
     pub(super) fn ties(&self) -> Vec<(RuleId, RuleId)> {
-        let Bucket::Many(many) = self else { return Vec::new() };
+        let PathBucket::Many(many) = self else { return Vec::new() };
 
         let entries: Vec<_> = many.iter().collect();
         let mut pairs = Vec::new();
@@ -182,7 +182,7 @@ impl<T> Bucket<T> {
             for (b, other) in entries[at + 1..].iter().take_while(|(b, _)| a.ties_with(b)) {
                 let one_asks = &one.route.rule.alternatives[a.alternative()];
                 let other_asks = &other.route.rule.alternatives[b.alternative()];
-                if ask_the_same(one_asks, other_asks) && one.route.id != other.route.id {
+                if have_same_conditions(one_asks, other_asks) && one.route.id != other.route.id {
                     pairs.push((one.route.id.clone(), other.route.id.clone()));
                 }
             }
@@ -192,7 +192,7 @@ impl<T> Bucket<T> {
 }
 
 /// Whether two alternatives have the same conditions. The prefix `/` equals no path condition.
-fn ask_the_same(one: &Alternative, other: &Alternative) -> bool {
+fn have_same_conditions(one: &Alternative, other: &Alternative) -> bool {
     let everything = PathMatch::Prefix("/".to_owned());
     let normal = |of: &Alternative| {
         let path = of.path.clone().filter(|path| *path != everything);
@@ -201,23 +201,23 @@ fn ask_the_same(one: &Alternative, other: &Alternative) -> bool {
     normal(one) == normal(other)
 }
 
-impl<T> IsEmpty for Bucket<T> {
+impl<T> IsEmpty for PathBucket<T> {
     fn is_empty(&self) -> bool {
-        matches!(self, Bucket::None)
+        matches!(self, PathBucket::None)
     }
 }
 
-impl_clone!(Entry { route, alternative, open, alone });
+impl_clone!(BucketEntry { route, alternative, open, alone });
 
-impl<T> Clone for Bucket<T> {
+impl<T> Clone for PathBucket<T> {
     fn clone(&self) -> Self {
         match self {
-            Bucket::None => Bucket::None,
-            Bucket::One(entry) => Bucket::One(entry.clone()),
-            Bucket::Many(many) => Bucket::Many(many.clone()),
+            PathBucket::None => PathBucket::None,
+            PathBucket::One(entry) => PathBucket::One(entry.clone()),
+            PathBucket::Many(many) => PathBucket::Many(many.clone()),
         }
     }
 }
 
 // A bucket and its path together fill one cache line.
-const _: () = assert!(size_of::<Bucket<u64>>() == 16);
+const _: () = assert!(size_of::<PathBucket<u64>>() == 16);

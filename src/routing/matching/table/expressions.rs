@@ -10,42 +10,42 @@ use std::collections::BTreeMap;
 
 use imbl::OrdMap;
 
-use super::bucket::{Bucket, Entry};
+use super::bucket::{BucketEntry, PathBucket};
 use super::route::{Matched, Route};
 use super::trie::IsEmpty;
-use crate::matching::required_text::{Requirement, Text};
+use crate::matching::required_text::{RequiredText, Text};
 
 /// The alternatives with path expressions, both in order of precedence and indexed by required
 /// text.
 #[derive(Debug)]
-pub(super) struct Expressions<T> {
-    all: Bucket<T>,
-    by_text: OrdMap<Text, Bucket<T>>,
+pub(super) struct ExpressionIndex<T> {
+    all: PathBucket<T>,
+    by_text: OrdMap<Text, PathBucket<T>>,
 }
 
-impl<T> Expressions<T> {
-    pub(super) fn all(&self) -> &Bucket<T> {
+impl<T> ExpressionIndex<T> {
+    pub(super) fn all(&self) -> &PathBucket<T> {
         &self.all
     }
 
     /// Adds an entry under the requirement that it shares with the fewest other entries. Adding the
     /// same entry again has no effect.
-    pub(super) fn insert(&mut self, entry: Entry<T>) {
+    pub(super) fn insert(&mut self, entry: BucketEntry<T>) {
         self.remove(&entry);
 
-        let sharing = |text: &Text| self.by_text.get(text).map_or(0, Bucket::len);
-        let cost = |it: &&Requirement| it.texts().iter().map(sharing).sum::<usize>();
+        let sharing = |text: &Text| self.by_text.get(text).map_or(0, PathBucket::len);
+        let cost = |it: &&RequiredText| it.texts().iter().map(sharing).sum::<usize>();
         let chosen = entry.requirements().iter().min_by_key(cost);
 
-        for text in chosen.into_iter().flat_map(Requirement::texts) {
-            self.by_text.entry(text.clone()).or_insert(Bucket::None).insert(entry.clone());
+        for text in chosen.into_iter().flat_map(RequiredText::texts) {
+            self.by_text.entry(text.clone()).or_insert(PathBucket::None).insert(entry.clone());
         }
         self.all.insert(entry);
     }
 
-    pub(super) fn remove(&mut self, entry: &Entry<T>) {
+    pub(super) fn remove(&mut self, entry: &BucketEntry<T>) {
         self.all.remove(entry);
-        for text in entry.requirements().iter().flat_map(Requirement::texts) {
+        for text in entry.requirements().iter().flat_map(RequiredText::texts) {
             let Some(bucket) = self.by_text.get_mut(text) else { continue };
             bucket.remove(entry);
             if bucket.is_empty() {
@@ -78,7 +78,7 @@ impl<T> Expressions<T> {
     }
 
     /// The buckets of the texts that the path contains.
-    fn buckets(&self, path: &str) -> Vec<&Bucket<T>> {
+    fn buckets(&self, path: &str) -> Vec<&PathBucket<T>> {
         let path = path.as_bytes().to_ascii_lowercase();
         let starts = (0..=path.len()).map(|start| &path[start..]);
         let mut buckets = BTreeMap::new();
@@ -91,7 +91,7 @@ impl<T> Expressions<T> {
     fn texts_that_begin<'t>(
         &'t self,
         rest: &[u8],
-    ) -> impl Iterator<Item = (&'t Text, &'t Bucket<T>)> {
+    ) -> impl Iterator<Item = (&'t Text, &'t PathBucket<T>)> {
         let mut next = Some(rest);
         std::iter::from_fn(move || {
             loop {
@@ -112,19 +112,19 @@ impl<T> Expressions<T> {
 }
 
 /// The entries of these buckets in the order of precedence, each once.
-fn in_order<T>(buckets: Vec<&Bucket<T>>) -> impl Iterator<Item = &Entry<T>> {
-    let entries = buckets.into_iter().flat_map(Bucket::entries);
+fn in_order<T>(buckets: Vec<&PathBucket<T>>) -> impl Iterator<Item = &BucketEntry<T>> {
+    let entries = buckets.into_iter().flat_map(PathBucket::entries);
     entries.map(|entry| (entry.rank(), entry)).collect::<BTreeMap<_, _>>().into_values()
 }
 
-impl<T> IsEmpty for Expressions<T> {
+impl<T> IsEmpty for ExpressionIndex<T> {
     fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
 }
 
-impl_clone!(Expressions { all, by_text });
-impl_default!(Expressions { all, by_text });
+impl_clone!(ExpressionIndex { all, by_text });
+impl_default!(ExpressionIndex { all, by_text });
 
 /// Trying one expression costs about as much as searching this many bytes of a path for required
 /// texts.
@@ -145,13 +145,13 @@ mod tests {
 
     use super::*;
 
-    fn entry(number: usize, pattern: &str) -> Entry<()> {
+    fn entry(number: usize, pattern: &str) -> BucketEntry<()> {
         let path = Some(PathMatch::Regex(pattern.to_owned()));
         let alternatives = vec![Alternative { path, ..Alternative::default() }];
         let rule = Arc::new(Rule { alternatives, ..samples::forwarding(&[]) });
         let id = RuleId::parse(&format!("r{number}")).unwrap();
         let route = Route::compile(id, rule, WallTime(number as u64), |_| ()).unwrap();
-        Entry::new(&Arc::new(route), 0)
+        BucketEntry::new(&Arc::new(route), 0)
     }
 
     #[test]
@@ -162,7 +162,7 @@ mod tests {
             "/old-NUMBER|/de/productNUMBER/hat",
             "/de/product[a-z]*NUMBER/hat",
         ] {
-            let mut expressions = Expressions::default();
+            let mut expressions = ExpressionIndex::default();
             for number in 100..400 {
                 expressions.insert(entry(number, &shape.replace("NUMBER", &number.to_string())));
             }
@@ -191,7 +191,7 @@ mod tests {
             paths in prop::collection::vec("[/abABéÉ]{0,5}", 40),
         ) {
             let entries: Vec<_> = patterns.iter().enumerate().map(|(at, it)| entry(at, &it.0)).collect();
-            let mut expressions = Expressions::default();
+            let mut expressions = ExpressionIndex::default();
             entries.iter().chain(&entries).for_each(|entry| expressions.insert(entry.clone()));
             let leaving = entries.iter().zip(&patterns).filter(|(_, (_, stays))| !stays);
             leaving.for_each(|(entry, _)| expressions.remove(entry));

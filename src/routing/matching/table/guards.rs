@@ -11,7 +11,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
-use tradewind_model::rule::ports::Ports;
+use tradewind_model::rule::ports::RulePorts;
 use tradewind_model::rule::{Action, HostPattern, PathMatch, Rule};
 
 use super::branch::prefixes;
@@ -20,17 +20,17 @@ use super::{Matched, Route, Table};
 use crate::matching::matcher;
 use crate::matching::matcher::{MatchInput, Rank};
 use crate::matching::protection::conditions::{
-    Expressions, ProtectingCondition, Sense, has_values_certainly,
+    ProtectingCondition, RegexMode, Sense, has_values_certainly,
 };
-use crate::matching::protection::readings::{Reading, Readings, Steps, fold};
+use crate::matching::protection::readings::{PathReadings, Reading, Steps, fold};
 
 /// The guards, indexed by host and by folded path. Cloning copies only a few pointers.
 #[derive(Debug)]
 pub struct Guards<T> {
     by_id: OrdMap<RuleId, Arc<Guard<T>>>,
-    exact: Trie<Paths<T>>,
-    suffix: Trie<Paths<T>>,
-    any: Paths<T>,
+    exact: Trie<HostGuards<T>>,
+    suffix: Trie<HostGuards<T>>,
+    any: HostGuards<T>,
     seed: Seed,
 }
 
@@ -42,7 +42,7 @@ pub struct Guard<T> {
     /// The protection, as the caller has compiled it.
     pub payload: T,
     rule: Arc<Rule>,
-    ports: Ports,
+    ports: RulePorts,
     /// When the rule was created, or `None` if no rule can take precedence over this guard.
     created: Option<WallTime>,
     /// One for each alternative of the rule.
@@ -50,7 +50,7 @@ pub struct Guard<T> {
 }
 
 /// A request with the rule that the table has found for it.
-pub struct Routed<'r, R> {
+pub struct MatchedRequest<'r, R> {
     /// The request.
     pub request: &'r MatchInput<'r>,
     /// The table in which the request's rule was looked up.
@@ -63,17 +63,17 @@ pub struct Routed<'r, R> {
 
 /// The guards of one host pattern.
 #[derive(Debug)]
-struct Paths<T> {
+struct HostGuards<T> {
     /// The alternatives with an exact path or a prefix, indexed by the folded path.
-    literal: Trie<Entries<T>>,
+    literal: Trie<GuardEntries<T>>,
     /// An upper bound for the length of the keys in `literal`.
     longest: usize,
-    others: Entries<T>,
+    others: GuardEntries<T>,
 }
 
 /// A list of guards, each with the index of one of its alternatives.
 #[derive(Debug)]
-struct Entries<T>(Option<Arc<Vec<Entry<T>>>>);
+struct GuardEntries<T>(Option<Arc<Vec<Entry<T>>>>);
 
 type Entry<T> = (Arc<Guard<T>>, usize);
 
@@ -84,12 +84,12 @@ impl<T> Guard<T> {
         id: RuleId,
         rule: Arc<Rule>,
         created: Option<WallTime>,
-        expressions: Expressions,
+        expressions: RegexMode,
         payload: T,
     ) -> Guard<T> {
         let compile = |it| ProtectingCondition::new(it, Sense::Possibly, expressions);
         let conditions = rule.alternatives.iter().map(compile).collect();
-        Guard { id, payload, ports: Ports::of(&rule), rule, created, conditions }
+        Guard { id, payload, ports: RulePorts::of(&rule), rule, created, conditions }
     }
 
     /// Whether the matching rule `other` takes precedence over this alternative, in the order of
@@ -136,7 +136,7 @@ impl<T> Guards<T> {
             by_id: OrdMap::new(),
             exact: Trie::default(),
             suffix: Trie::default(),
-            any: Paths::default(),
+            any: HostGuards::default(),
             seed: Seed::new(seed),
         }
     }
@@ -163,7 +163,7 @@ impl<T> Guards<T> {
     /// Returns the `wanted` guards that apply to a request, sorted by id.
     pub fn find<'g, R>(
         &'g self,
-        routed: &Routed<'_, R>,
+        routed: &MatchedRequest<'_, R>,
         wanted: &dyn Fn(&Guard<T>) -> bool,
     ) -> Vec<&'g Guard<T>> {
         let mut found: Vec<&Guard<T>> = Vec::new();
@@ -176,7 +176,7 @@ impl<T> Guards<T> {
                 return;
             }
 
-            match readings.get_or_insert_with(|| Readings::of(routed.request.path)) {
+            match readings.get_or_insert_with(|| PathReadings::of(routed.request.path)) {
                 Some(readings) => {
                     for reading in readings.iter() {
                         self.find_in(paths, routed, &reading, wanted, &mut found);
@@ -185,7 +185,7 @@ impl<T> Guards<T> {
                 // A path with too many readings cannot be checked, so all guards of the host apply.
                 None => {
                     let all = paths.literal.values().into_iter().chain([&paths.others]);
-                    let guards = all.flat_map(Entries::iter).map(|(guard, _)| &**guard);
+                    let guards = all.flat_map(GuardEntries::iter).map(|(guard, _)| &**guard);
                     found.extend(guards.filter(|guard| wanted(guard)));
                 }
             }
@@ -198,8 +198,8 @@ impl<T> Guards<T> {
 
     fn find_in<'g, R>(
         &self,
-        paths: &'g Paths<T>,
-        routed: &Routed<'_, R>,
+        paths: &'g HostGuards<T>,
+        routed: &MatchedRequest<'_, R>,
         reading: &Reading<'_>,
         wanted: &dyn Fn(&Guard<T>) -> bool,
         found: &mut Vec<&'g Guard<T>>,
@@ -208,7 +208,7 @@ impl<T> Guards<T> {
         let literal = literal.filter_map(|prefix| paths.literal.find(self.seed, prefix));
 
         let mut rivals = None;
-        for (guard, alternative) in literal.chain([&paths.others]).flat_map(Entries::iter) {
+        for (guard, alternative) in literal.chain([&paths.others]).flat_map(GuardEntries::iter) {
             if !wanted(guard) || !guard.conditions[*alternative].holds(routed.request, reading) {
                 continue;
             }
@@ -222,7 +222,7 @@ impl<T> Guards<T> {
     }
 
     /// Visits the guards of each pattern that matches this host.
-    fn visit_host<'g>(&'g self, host: &str, mut visit: impl FnMut(&'g Paths<T>)) {
+    fn visit_host<'g>(&'g self, host: &str, mut visit: impl FnMut(&'g HostGuards<T>)) {
         if let Some(paths) = self.exact.find(self.seed, host) {
             visit(paths);
         }
@@ -240,9 +240,9 @@ impl<T> Guards<T> {
     /// Changes the entries for each host and alternative of a rule.
     fn change(&mut self, rule: &Rule, change: impl Fn(&mut Vec<Entry<T>>, usize)) {
         let seed = self.seed;
-        let change_paths = |paths: &mut Paths<T>| {
+        let change_paths = |paths: &mut HostGuards<T>| {
             for (index, alternative) in rule.alternatives.iter().enumerate() {
-                let change = |entries: &mut Entries<T>| {
+                let change = |entries: &mut GuardEntries<T>| {
                     change(Arc::make_mut(entries.0.get_or_insert_default()), index);
                 };
                 match literal(alternative.path.as_ref()).map(fold) {
@@ -267,7 +267,7 @@ impl<T> Guards<T> {
     }
 }
 
-impl<'r, R> Routed<'r, R> {
+impl<'r, R> MatchedRequest<'r, R> {
     /// Returns the current rules that match this reading of the request: the rule that handles the
     /// request, and the rule that the table finds for the reading.
     fn rules_for(&self, reading: &Reading<'_>) -> [Option<Matched<'r, R>>; 2] {
@@ -342,36 +342,36 @@ fn path_order(path: Option<&PathMatch>) -> (u8, usize) {
     }
 }
 
-impl<T> Entries<T> {
+impl<T> GuardEntries<T> {
     fn iter(&self) -> impl Iterator<Item = &Entry<T>> {
         self.0.as_deref().map_or(&[][..], Vec::as_slice).iter()
     }
 }
 
-impl<T> IsEmpty for Entries<T> {
+impl<T> IsEmpty for GuardEntries<T> {
     fn is_empty(&self) -> bool {
         self.0.as_ref().is_none_or(|entries| entries.is_empty())
     }
 }
 
-impl<T> IsEmpty for Paths<T> {
+impl<T> IsEmpty for HostGuards<T> {
     fn is_empty(&self) -> bool {
         self.literal.is_empty() && self.others.is_empty()
     }
 }
 
-impl<T> Clone for Entries<T> {
+impl<T> Clone for GuardEntries<T> {
     fn clone(&self) -> Self {
-        Entries(self.0.clone())
+        GuardEntries(self.0.clone())
     }
 }
 
-impl<T> Default for Entries<T> {
+impl<T> Default for GuardEntries<T> {
     fn default() -> Self {
-        Entries(None)
+        GuardEntries(None)
     }
 }
 
 impl_clone!(Guards { by_id, exact, suffix, any, seed });
-impl_clone!(Paths { literal, longest, others });
-impl_default!(Paths { literal, longest, others });
+impl_clone!(HostGuards { literal, longest, others });
+impl_default!(HostGuards { literal, longest, others });

@@ -9,24 +9,24 @@ use std::sync::Arc;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::{HostPattern, Rule};
 
-use super::branch::Branch;
+use super::branch::HostBranch;
 use super::route::{Matched, Route};
 use super::trie::{Seed, Trie};
 use crate::matching::matcher::MatchInput;
 
 /// The rules of each host pattern.
 #[derive(Debug)]
-pub(super) struct Hosts<T> {
-    pub(super) exact: Trie<Branch<T>>,
-    pub(super) suffix: Trie<Branch<T>>,
-    pub(super) any: Branch<T>,
+pub(super) struct HostBranches<T> {
+    pub(super) exact: Trie<HostBranch<T>>,
+    pub(super) suffix: Trie<HostBranch<T>>,
+    pub(super) any: HostBranch<T>,
     /// How many rules have this node's region as their `home`. While there are none, look-ups skip
     /// the check of `home`.
     at_home: usize,
     count: usize,
 }
 
-impl<T> Hosts<T> {
+impl<T> HostBranches<T> {
     pub(super) fn is_empty(&self) -> bool {
         self.count == 0
     }
@@ -39,7 +39,7 @@ impl<T> Hosts<T> {
         meets: &impl Fn(&Route<T>, usize) -> bool,
         wanted: &impl Fn(&Matched<'t, T>) -> bool,
     ) -> Option<Matched<'t, T>> {
-        let find = |branch: &'t Branch<T>| {
+        let find = |branch: &'t HostBranch<T>| {
             let first = branch.find(seed, request, meets, wanted)?;
             if self.at_home > 0 && first.route.rule.is_away() {
                 return find_at_home(branch, seed, request, meets, wanted).or(Some(first));
@@ -67,7 +67,7 @@ impl<T> Hosts<T> {
     /// The first rule of each pattern that matches this host, the most specific pattern first.
     pub(super) fn levels<'t>(&'t self, seed: Seed, host: &str) -> Vec<&'t Arc<Route<T>>> {
         let mut found: Vec<&Arc<Route<T>>> = Vec::new();
-        let mut add = |branch: &'t Branch<T>| {
+        let mut add = |branch: &'t HostBranch<T>| {
             // One rule may have several of these patterns.
             if let Some(first) = branch.first()
                 && !found.iter().any(|known| Arc::ptr_eq(known, first))
@@ -98,31 +98,31 @@ impl<T> Hosts<T> {
     /// The length of the most specific pattern that matches the host and has a rule for HTTPS, or 0
     /// if there is none.
     pub(super) fn specificity(&self, seed: Seed, host: &str) -> usize {
-        if self.exact.find(seed, host).is_some_and(Branch::serves_https) {
+        if self.exact.find(seed, host).is_some_and(HostBranch::serves_https) {
             return host.len();
         }
 
         suffixes(host)
-            .find(|suffix| self.suffix.find(seed, suffix).is_some_and(Branch::serves_https))
+            .find(|suffix| self.suffix.find(seed, suffix).is_some_and(HostBranch::serves_https))
             .map_or(0, str::len)
     }
 
     /// The pairs of rules between which only age and id decide.
     pub(super) fn ties(&self) -> impl Iterator<Item = (RuleId, RuleId)> {
         let by_host = self.exact.values().into_iter().chain(self.suffix.values());
-        by_host.chain([&self.any]).flat_map(Branch::ties)
+        by_host.chain([&self.any]).flat_map(HostBranch::ties)
     }
 
     /// Adds a rule that is not there yet.
     pub(super) fn insert(&mut self, seed: Seed, route: &Arc<Route<T>>) {
-        self.change(seed, route, Branch::insert);
+        self.change(seed, route, HostBranch::insert);
         self.count += 1;
         self.at_home += usize::from(route.rule.is_at_home());
     }
 
     /// Removes a rule that was added.
     pub(super) fn remove(&mut self, seed: Seed, route: &Arc<Route<T>>) {
-        self.change(seed, route, Branch::remove);
+        self.change(seed, route, HostBranch::remove);
         self.count -= 1;
         self.at_home -= usize::from(route.rule.is_at_home());
     }
@@ -132,7 +132,7 @@ impl<T> Hosts<T> {
         &mut self,
         seed: Seed,
         route: &Arc<Route<T>>,
-        change: impl Fn(&mut Branch<T>, Seed, &Arc<Route<T>>),
+        change: impl Fn(&mut HostBranch<T>, Seed, &Arc<Route<T>>),
     ) {
         if route.rule.hosts.is_empty() {
             change(&mut self.any, seed, route);
@@ -152,7 +152,7 @@ impl<T> Hosts<T> {
 /// of this region matches.
 #[inline(never)]
 fn find_at_home<'t, T>(
-    branch: &'t Branch<T>,
+    branch: &'t HostBranch<T>,
     seed: Seed,
     request: &MatchInput<'_>,
     meets: &impl Fn(&Route<T>, usize) -> bool,
@@ -167,8 +167,8 @@ fn find_at_home<'t, T>(
     (first.route.rule.is_at_home() || first_that(Rule::is_at_home).is_some()).then_some(first)
 }
 
-impl_default!(Hosts { exact, suffix, any, at_home, count });
-impl_clone!(Hosts { exact, suffix, any, at_home, count });
+impl_default!(HostBranches { exact, suffix, any, at_home, count });
+impl_clone!(HostBranches { exact, suffix, any, at_home, count });
 
 /// What follows each dot of a host, the longest first.
 fn suffixes(host: &str) -> impl Iterator<Item = &str> {

@@ -6,7 +6,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::{Action, Rule};
 
-use super::hosts::Hosts;
+use super::hosts::HostBranches;
 use super::route::Route;
 use super::trie::Seed;
 use crate::matching::matcher::MatchInput;
@@ -15,23 +15,23 @@ use crate::matching::matcher::MatchInput;
 /// no look-up.
 #[derive(Debug)]
 pub(super) struct PortRules<T> {
-    pub(super) ready: Hosts<T>,
-    pub(super) maintenance: Hosts<T>,
+    pub(super) ready: HostBranches<T>,
+    pub(super) maintenance: HostBranches<T>,
     /// TCP rules without hosts.
-    whole_port: Hosts<T>,
+    whole_port: HostBranches<T>,
     /// Rules that take all connections with TLS for their hosts.
-    by_server_name: Hosts<T>,
-    pub(super) hosts: Hosts<T>,
+    by_server_name: HostBranches<T>,
+    pub(super) hosts: HostBranches<T>,
     /// The sites, which handle no requests themselves.
-    pub(super) sites: Hosts<T>,
+    pub(super) sites: HostBranches<T>,
     /// The rules with `startTls: postgres`, each of which is also in another part.
-    pub(super) postgres: Hosts<T>,
+    pub(super) postgres: HostBranches<T>,
 }
 
 impl<T> PortRules<T> {
     /// Returns the part in which a rule belongs, or `None` for drains and pools, which match
     /// nothing.
-    pub(super) fn part_for(&mut self, rule: &Rule) -> Option<&mut Hosts<T>> {
+    pub(super) fn part_for(&mut self, rule: &Rule) -> Option<&mut HostBranches<T>> {
         Some(match rule.action {
             Action::Maintenance(_) => &mut self.maintenance,
             Action::Site => &mut self.sites,
@@ -49,7 +49,7 @@ impl<T> PortRules<T> {
     }
 
     pub(super) fn takes_requests(&self) -> bool {
-        ![&self.hosts, &self.ready, &self.maintenance].into_iter().all(Hosts::is_empty)
+        ![&self.hosts, &self.ready, &self.maintenance].into_iter().all(HostBranches::is_empty)
     }
 
     /// Finds the rule that takes the whole connection. A rule with hosts is ignored if a rule for
@@ -81,14 +81,14 @@ impl<T> PortRules<T> {
 
     /// The pairs of rules between which only age and id decide.
     pub(super) fn ties(&self) -> impl Iterator<Item = (RuleId, RuleId)> {
-        self.parts().into_iter().flat_map(Hosts::ties)
+        self.parts().into_iter().flat_map(HostBranches::ties)
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.parts().into_iter().all(Hosts::is_empty)
+        self.parts().into_iter().all(HostBranches::is_empty)
     }
 
-    fn parts(&self) -> [&Hosts<T>; 6] {
+    fn parts(&self) -> [&HostBranches<T>; 6] {
         let PortRules { ready, maintenance, whole_port, by_server_name, hosts, sites, postgres: _ } =
             self;
         [ready, maintenance, whole_port, by_server_name, hosts, sites]

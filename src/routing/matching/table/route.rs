@@ -12,7 +12,7 @@ use crate::matching::condition::{FurtherMatcher, Unmet};
 use crate::matching::expression::{self, RegexRefused};
 use crate::matching::matcher::MatchInput;
 use crate::matching::regex_sizes;
-use crate::matching::required_text::{self, Requirement};
+use crate::matching::required_text::{self, RequiredText};
 
 /// A compiled rule.
 ///
@@ -36,7 +36,7 @@ pub struct Route<T> {
 #[derive(Debug)]
 struct Regexes {
     /// The path expressions, each with the index of its alternative and its required texts.
-    all: Vec<(usize, Regex, Vec<Requirement>)>,
+    all: Vec<(usize, Regex, Vec<RequiredText>)>,
     further: Vec<(usize, FurtherMatcher)>,
     /// The capturing expressions, if the rule uses captures.
     capturing: Option<Capturing>,
@@ -112,7 +112,7 @@ impl<T> Route<T> {
     }
 
     /// The path expression of this alternative, and the texts that it requires.
-    pub(super) fn expression(&self, alternative: usize) -> Option<(&Regex, &[Requirement])> {
+    pub(super) fn expression(&self, alternative: usize) -> Option<(&Regex, &[RequiredText])> {
         let all = &self.regexes.as_ref()?.all;
         let (_, regex, required) = &all[all.binary_search_by_key(&alternative, |it| it.0).ok()?];
         Some((regex, required))

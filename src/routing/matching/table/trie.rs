@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 #[derive(Debug)]
 pub(super) struct Trie<V> {
-    root: Slot<V, ROOT_ENTRIES>,
+    root: TrieSlot<V, ROOT_ENTRIES>,
 }
 
 /// The key of the hash function. Every operation on a map must use the same seed.
@@ -35,7 +35,7 @@ pub(super) trait IsEmpty {
 /// The root has a small `M`, because most maps are small. Deeper slots have a large `M`, so that
 /// fewer nodes are needed.
 #[derive(Debug, Default)]
-enum Slot<V, const M: usize> {
+enum TrieSlot<V, const M: usize> {
     #[default]
     Empty,
     /// The entries, and one byte of each entry's hash, so that a look-up reads few other entries.
@@ -49,7 +49,7 @@ type Node<V> = [Child<V>; CHILDREN];
 /// A slot of a node, aligned so that it occupies exactly one cache line.
 #[derive(Debug)]
 #[repr(align(64))]
-struct Child<V>(Slot<V, LEAF_ENTRIES>);
+struct Child<V>(TrieSlot<V, LEAF_ENTRIES>);
 
 #[derive(Clone, Debug)]
 #[repr(C, align(64))]
@@ -61,7 +61,7 @@ struct Entry<V> {
 /// The key of an entry. Short keys are stored inline.
 #[derive(Clone, Debug)]
 enum Text {
-    Short(u8, [u8; SHORT]),
+    Short(u8, [u8; MAX_INLINE_BYTES]),
     Long(Box<[u8]>),
 }
 
@@ -120,7 +120,7 @@ impl Key<'_> {
 
 impl<V> Trie<V> {
     pub(super) fn is_empty(&self) -> bool {
-        matches!(self.root, Slot::Empty)
+        matches!(self.root, TrieSlot::Empty)
     }
 
     pub(super) fn find(&self, seed: Seed, text: &str) -> Option<&V> {
@@ -130,15 +130,15 @@ impl<V> Trie<V> {
 
         let key = seed.key(text.as_bytes());
         let mut node = match &self.root {
-            Slot::Node(node) => node,
-            other => return other.look(key),
+            TrieSlot::Node(node) => node,
+            other => return other.find_in_leaf(key),
         };
 
         let mut level = 0;
         loop {
             match &node[key.child(level)].0 {
-                Slot::Node(next) => node = next,
-                other => return other.look(key),
+                TrieSlot::Node(next) => node = next,
+                other => return other.find_in_leaf(key),
             }
             level += 1;
         }
@@ -160,25 +160,25 @@ impl<V: Clone + Default + IsEmpty> Trie<V> {
     }
 }
 
-impl<V: Clone + Default + IsEmpty, const M: usize> Slot<V, M> {
+impl<V: Clone + Default + IsEmpty, const M: usize> TrieSlot<V, M> {
     fn change(&mut self, key: Key<'_>, level: usize, change: impl FnOnce(&mut V)) {
-        if let Slot::Node(node) = self {
+        if let TrieSlot::Node(node) = self {
             let node = Arc::make_mut(node);
             node[key.child(level)].0.change(key, level + 1, change);
             if let Some(entries) = few_left(node, M) {
-                *self = Slot::leaf(key.seed, entries);
+                *self = TrieSlot::leaf(key.seed, entries);
             }
             return;
         }
 
         let at = self.entries().iter().position(|entry| entry.text.is(key.text));
-        if let (Some(at), Slot::Leaf(_, entries)) = (at, &mut *self) {
+        if let (Some(at), TrieSlot::Leaf(_, entries)) = (at, &mut *self) {
             let value = &mut Arc::make_mut(entries)[at].value;
             change(value);
             if value.is_empty() {
                 let mut entries = entries.to_vec();
                 entries.swap_remove(at);
-                *self = Slot::leaf(key.seed, entries);
+                *self = TrieSlot::leaf(key.seed, entries);
             }
             return;
         }
@@ -188,56 +188,58 @@ impl<V: Clone + Default + IsEmpty, const M: usize> Slot<V, M> {
         if !value.is_empty() {
             let mut entries = self.entries().to_vec();
             entries.push(Entry { text: Text::new(key.text), value });
-            *self = Slot::of(key.seed, level, entries);
+            *self = TrieSlot::of(key.seed, level, entries);
         }
     }
 
     /// Builds the slot for these entries at `level`: a leaf if they fit, and otherwise a node.
-    fn of(seed: Seed, level: usize, entries: Vec<Entry<V>>) -> Slot<V, M> {
+    fn of(seed: Seed, level: usize, entries: Vec<Entry<V>>) -> TrieSlot<V, M> {
         if entries.len() <= M {
-            return Slot::leaf(seed, entries);
+            return TrieSlot::leaf(seed, entries);
         }
 
         let mut children: [Vec<Entry<V>>; CHILDREN] = Default::default();
         for entry in entries {
             children[seed.key(entry.text.as_bytes()).child(level)].push(entry);
         }
-        Slot::Node(Arc::new(children.map(|entries| Child(Slot::of(seed, level + 1, entries)))))
+        TrieSlot::Node(Arc::new(
+            children.map(|entries| Child(TrieSlot::of(seed, level + 1, entries))),
+        ))
     }
 
-    fn leaf(seed: Seed, entries: Vec<Entry<V>>) -> Slot<V, M> {
+    fn leaf(seed: Seed, entries: Vec<Entry<V>>) -> TrieSlot<V, M> {
         let mut tags = [0; M];
         for (tag, entry) in tags.iter_mut().zip(&entries) {
             *tag = seed.key(entry.text.as_bytes()).tag();
         }
-        if entries.is_empty() { Slot::Empty } else { Slot::Leaf(tags, entries.into()) }
+        if entries.is_empty() { TrieSlot::Empty } else { TrieSlot::Leaf(tags, entries.into()) }
     }
 }
 
-impl<V, const M: usize> Slot<V, M> {
+impl<V, const M: usize> TrieSlot<V, M> {
     fn entries(&self) -> &[Entry<V>] {
         match self {
-            Slot::Leaf(_, entries) => entries,
-            Slot::Empty | Slot::Node(_) => &[],
+            TrieSlot::Leaf(_, entries) => entries,
+            TrieSlot::Empty | TrieSlot::Node(_) => &[],
         }
     }
 
     /// Looks up a key in this slot, if it is a leaf.
-    fn look(&self, key: Key<'_>) -> Option<&V> {
-        let Slot::Leaf(tags, entries) = self else { return None };
+    fn find_in_leaf(&self, key: Key<'_>) -> Option<&V> {
+        let TrieSlot::Leaf(tags, entries) = self else { return None };
         let mut tagged = entries.iter().zip(tags).filter(|(_, tag)| **tag == key.tag());
         tagged.find(|(entry, _)| entry.text.is(key.text)).map(|(entry, _)| &entry.value)
     }
 
     fn each<'s>(&'s self, take: &mut impl FnMut(&'s Entry<V>)) {
         match self {
-            Slot::Empty => {}
-            Slot::Leaf(_, entries) => {
+            TrieSlot::Empty => {}
+            TrieSlot::Leaf(_, entries) => {
                 for entry in entries.iter() {
                     take(entry);
                 }
             }
-            Slot::Node(node) => {
+            TrieSlot::Node(node) => {
                 for child in node.iter() {
                     child.0.each(take);
                 }
@@ -249,14 +251,14 @@ impl<V, const M: usize> Slot<V, M> {
 /// Returns the entries below a node, if they fit into one leaf of `most` entries.
 fn few_left<V: Clone>(node: &Node<V>, most: usize) -> Option<Vec<Entry<V>>> {
     let slots = || node.iter().map(|child| &child.0);
-    let small = slots().all(|slot| !matches!(slot, Slot::Node(_)));
+    let small = slots().all(|slot| !matches!(slot, TrieSlot::Node(_)));
     let few = small && slots().map(|slot| slot.entries().len()).sum::<usize>() <= most;
-    few.then(|| slots().flat_map(Slot::entries).cloned().collect())
+    few.then(|| slots().flat_map(TrieSlot::entries).cloned().collect())
 }
 
 impl Text {
     fn new(text: &[u8]) -> Text {
-        let mut bytes = [0; SHORT];
+        let mut bytes = [0; MAX_INLINE_BYTES];
         match (bytes.get_mut(..text.len()), u8::try_from(text.len())) {
             (Some(room), Ok(length)) => {
                 room.copy_from_slice(text);
@@ -286,12 +288,12 @@ fn fold(one: u64, other: u64) -> u64 {
 
 impl_clone!(Trie { root });
 
-impl<V, const M: usize> Clone for Slot<V, M> {
+impl<V, const M: usize> Clone for TrieSlot<V, M> {
     fn clone(&self) -> Self {
         match self {
-            Slot::Empty => Slot::Empty,
-            Slot::Leaf(tags, entries) => Slot::Leaf(*tags, entries.clone()),
-            Slot::Node(node) => Slot::Node(node.clone()),
+            TrieSlot::Empty => TrieSlot::Empty,
+            TrieSlot::Leaf(tags, entries) => TrieSlot::Leaf(*tags, entries.clone()),
+            TrieSlot::Node(node) => TrieSlot::Node(node.clone()),
         }
     }
 }
@@ -313,13 +315,13 @@ const ROOT_ENTRIES: usize = 7;
 const LEAF_ENTRIES: usize = 47;
 /// The longest key that is stored inline, which covers most hosts and prefixes. The rest of the
 /// cache line holds the part of the value that most look-ups need.
-const SHORT: usize = 46;
+const MAX_INLINE_BYTES: usize = 46;
 /// Digits of pi and of the golden ratio: bits without a pattern.
 const PI: u64 = 0x243f_6a88_85a3_08d3;
 const GOLDEN: u64 = 0x9e37_79b9_7f4a_7c15;
 
-const _: () = assert!(size_of::<Slot<u64, ROOT_ENTRIES>>() == 24 && size_of::<Text>() == 48);
-const _: () = assert!(size_of::<Slot<u64, LEAF_ENTRIES>>() == 64);
+const _: () = assert!(size_of::<TrieSlot<u64, ROOT_ENTRIES>>() == 24 && size_of::<Text>() == 48);
+const _: () = assert!(size_of::<TrieSlot<u64, LEAF_ENTRIES>>() == 64);
 
 #[cfg(test)]
 mod tests {
@@ -336,8 +338,8 @@ mod tests {
     }
 
     /// How many nodes and entries there are; checks the invariant.
-    fn shape<const M: usize>(slot: &Slot<u32, M>) -> (usize, usize) {
-        let Slot::Node(node) = slot else { return (0, slot.entries().len()) };
+    fn shape<const M: usize>(slot: &TrieSlot<u32, M>) -> (usize, usize) {
+        let TrieSlot::Node(node) = slot else { return (0, slot.entries().len()) };
         let below =
             node.iter().map(|child| shape(&child.0)).fold((1, 0), |a, b| (a.0 + b.0, a.1 + b.1));
         assert!(below.1 > M, "a node holds more than a leaf");
@@ -407,10 +409,10 @@ mod tests {
         let before = trie.clone();
         trie.change(seed, "h5000", |held| *held += 1);
         let held = |child: &Child<u32>| match &child.0 {
-            Slot::Node(node) => Some(node.clone()),
+            TrieSlot::Node(node) => Some(node.clone()),
             _ => None,
         };
-        let (Slot::Node(one), Slot::Node(other)) = (&before.root, &trie.root) else {
+        let (TrieSlot::Node(one), TrieSlot::Node(other)) = (&before.root, &trie.root) else {
             panic!("so many need more than a leaf");
         };
         let (mut pairs, mut nodes) = (vec![(one.clone(), other.clone())], 0);

@@ -5,17 +5,21 @@ use std::time::Duration;
 use tradewind_model::rule::RetryOn;
 
 use super::node::{PLAIN, Request, Rule, Setup, detour, relay};
-use crate::path_health::Path::{self, Direct, Parent};
-use crate::plan::Delivery::{Answered, PossiblyDelivered, Unsent};
+use crate::path_health::ForwardingPath::{self, Direct, Parent};
+use crate::plan::RequestDelivery::{Answered, PossiblyDelivered, Unsent};
 use crate::plan::*;
 
-const RELAYED: Setup = Setup { reach: Reach::Relays, relays: 2, ..PLAIN };
+const RELAYED: Setup = Setup { reach: TargetReach::Relays, relays: 2, ..PLAIN };
 
 /// Lets the next send fail, and returns the target and the path of the one after it.
 #[track_caller]
-fn after(request: &mut Request<'_>, cause: Cause, delivery: Delivery) -> (usize, Path) {
+fn after(
+    request: &mut Request<'_>,
+    cause: FailureCause,
+    delivery: RequestDelivery,
+) -> (usize, ForwardingPath) {
     request.fail(cause, delivery);
-    let Step::Send(next) = request.step else { panic!("{:?}", request.step) };
+    let PlanStep::Send(next) = request.step else { panic!("{:?}", request.step) };
     (next.target, next.path.unwrap())
 }
 
@@ -23,7 +27,7 @@ fn after(request: &mut Request<'_>, cause: Cause, delivery: Delivery) -> (usize,
 fn blames(request: &Request<'_>) -> Vec<Blame> {
     let mut blames = Vec::new();
     for verdict in &request.node.verdicts {
-        if let Verdict::AttemptFailed(failure) = verdict {
+        if let PlanVerdict::AttemptFailed(failure) = verdict {
             blames.push(failure.blame);
         }
     }
@@ -35,17 +39,17 @@ fn an_unsent_post_tries_connections_then_paths_then_replicas_and_then_the_standb
     let targets = &[(0, 2), (1, 1)];
     let rule = Rule::new(Setup {
         targets,
-        reach: Reach::DirectFirst,
+        reach: TargetReach::DirectFirst,
         kind: RequestKind::Write,
         ..RELAYED
     });
     let request = &mut rule.request();
 
-    assert_eq!(after(request, Cause::StaleConnection, Unsent), (0, Direct));
+    assert_eq!(after(request, FailureCause::StaleConnection, Unsent), (0, Direct));
     for next in
         [(0, relay(0)), (0, relay(1)), (1, Direct), (1, relay(0)), (1, relay(1)), (2, Direct)]
     {
-        assert_eq!(after(request, Cause::ConnectRefused, Unsent), next);
+        assert_eq!(after(request, FailureCause::ConnectRefused, Unsent), next);
     }
 }
 
@@ -54,8 +58,8 @@ fn a_stale_connection_is_excused_and_leaves_the_retry_for_the_standby() {
     let rule = Rule::new(PLAIN);
     let request = &mut rule.request();
 
-    assert_eq!(after(request, Cause::StaleConnection, PossiblyDelivered), (0, Direct));
-    assert_eq!(after(request, Cause::Closed, PossiblyDelivered), (1, Direct));
+    assert_eq!(after(request, FailureCause::StaleConnection, PossiblyDelivered), (0, Direct));
+    assert_eq!(after(request, FailureCause::Closed, PossiblyDelivered), (1, Direct));
     assert_eq!(blames(request), [Blame::Connection, Blame::Target]);
 }
 
@@ -65,9 +69,9 @@ fn the_last_relay_gets_three_new_connections_before_a_detour() {
     let request = &mut rule.request();
 
     for next in [relay(1), relay(1), relay(1), relay(1), detour(0)] {
-        assert_eq!(after(request, Cause::RelayBroken, Unsent), (0, next));
+        assert_eq!(after(request, FailureCause::RelayBroken, Unsent), (0, next));
     }
-    assert_eq!(request.node.verdicts, [Verdict::RelayUnreachable; 2]);
+    assert_eq!(request.node.verdicts, [PlanVerdict::RelayUnreachable; 2]);
 }
 
 #[test]
@@ -75,22 +79,22 @@ fn relays_that_lack_a_new_rule_are_asked_again_for_three_seconds() {
     let rule = Rule::new(Setup { relays: 4, detours: 3, ..RELAYED });
     let request = &mut rule.request();
 
-    while after(request, Cause::RelayRefused, Unsent).0 == 0 {}
+    while after(request, FailureCause::RelayRefused, Unsent).0 == 0 {}
     assert_eq!(request.node.waited, Duration::from_millis(3_300));
-    assert_eq!(request.node.verdicts, [Verdict::AttemptFailed(SendFailure::no_path())]);
+    assert_eq!(request.node.verdicts, [PlanVerdict::AttemptFailed(SendFailure::no_path())]);
 }
 
 #[test]
 fn a_target_that_all_relays_report_as_down_is_replaced_without_a_retry() {
     let rule = Rule::new(Setup { attempts: 1, ..RELAYED });
     let request = &mut rule.request();
-    assert_eq!(after(request, Cause::CheckFails, Unsent), (0, relay(1)));
-    assert_eq!(after(request, Cause::CheckFails, Unsent), (1, relay(0)));
+    assert_eq!(after(request, FailureCause::CheckFails, Unsent), (0, relay(1)));
+    assert_eq!(after(request, FailureCause::CheckFails, Unsent), (1, relay(0)));
 
     let mut disputed = rule.request();
-    disputed.fail(Cause::ConnectRefused, Unsent);
-    disputed.fail(Cause::CheckFails, Unsent);
-    assert!(!disputed.node.verdicts.contains(&Verdict::TargetDown));
+    disputed.fail(FailureCause::ConnectRefused, Unsent);
+    disputed.fail(FailureCause::CheckFails, Unsent);
+    assert!(!disputed.node.verdicts.contains(&PlanVerdict::TargetDown));
 }
 
 #[test]
@@ -98,8 +102,8 @@ fn a_target_is_not_blamed_while_a_path_to_it_is_untried() {
     let rule = Rule::new(Setup { relays: 3, ..RELAYED });
     let request = &mut rule.request();
 
-    assert_eq!(after(request, Cause::ConnectTimeout, Unsent), (0, relay(1)));
-    assert_eq!(after(request, Cause::ConnectTimeout, Unsent), (1, relay(0)));
+    assert_eq!(after(request, FailureCause::ConnectTimeout, Unsent), (0, relay(1)));
+    assert_eq!(after(request, FailureCause::ConnectTimeout, Unsent), (1, relay(0)));
     assert_eq!(blames(request), [Blame::Path]);
 }
 
@@ -108,38 +112,41 @@ fn a_fetch_asks_two_parents_and_then_the_target() {
     let rule = Rule::new(Setup { parents: 3, attempts: 1, ..PLAIN });
     let request = &mut rule.request();
 
-    assert_eq!(after(request, Cause::RelayBroken, PossiblyDelivered), (0, Parent(1)));
-    assert_eq!(after(request, Cause::RelayRefused, Unsent), (0, Direct));
-    assert_eq!(after(&mut rule.request(), Cause::ParentUnusable, Unsent), (0, Direct));
+    assert_eq!(after(request, FailureCause::RelayBroken, PossiblyDelivered), (0, Parent(1)));
+    assert_eq!(after(request, FailureCause::RelayRefused, Unsent), (0, Direct));
+    assert_eq!(after(&mut rule.request(), FailureCause::ParentUnusable, Unsent), (0, Direct));
 }
 
 #[test]
 fn a_plan_says_why_it_stops() {
     let on_503 = Setup { on: &[RetryOn::Status(503)], ..PLAIN };
-    let closed = (Cause::Closed, PossiblyDelivered);
-    let status = |pushback| (Cause::Status(pushback), Answered);
+    let closed = (FailureCause::Closed, PossiblyDelivered);
+    let status = |pushback| (FailureCause::Status(pushback), Answered);
     let cases = [
-        (PLAIN, (Cause::BadUpload, PossiblyDelivered)),
+        (PLAIN, (FailureCause::BadUpload, PossiblyDelivered)),
         (Setup { kind: RequestKind::Write, ..PLAIN }, closed),
         (
             Setup { kind: RequestKind::Idempotent, ..PLAIN },
-            (Cause::ResponseTimeout, Delivery::InTransit),
+            (FailureCause::ResponseTimeout, RequestDelivery::InTransit),
         ),
         (Setup { kind: RequestKind::Write, ..PLAIN }, status(Pushback::None)),
         (on_503, status(Pushback::Forbidden)),
         (Setup { attempts: 1, ..PLAIN }, closed),
-        (Setup { body: BodyState::Lost, ..on_503 }, (Cause::StaleConnection, PossiblyDelivered)),
+        (
+            Setup { body: BodyState::Lost, ..on_503 },
+            (FailureCause::StaleConnection, PossiblyDelivered),
+        ),
         (Setup { targets: &[(0, 1)], ..PLAIN }, closed),
         (on_503, status(Pushback::Pause(Duration::from_secs(60)))),
         (Setup { retries_per_second: 0, ..PLAIN }, closed),
-        (Setup { scope: Scope::Target, ..PLAIN }, closed),
+        (Setup { scope: PlanScope::Target, ..PLAIN }, closed),
     ];
 
     let reasons = cases.map(|(setup, (cause, delivery))| {
         let rule = Rule::new(setup);
         let mut request = rule.request();
         request.fail(cause, delivery);
-        let Step::Stop(reason, _) = request.step else { panic!("{setup:?} goes on") };
+        let PlanStep::Stop(reason, _) = request.step else { panic!("{setup:?} goes on") };
         reason
     });
     assert_eq!(reasons, StopReason::ALL);
@@ -148,20 +155,23 @@ fn a_plan_says_why_it_stops() {
 #[test]
 fn a_hedged_request_that_its_relay_has_not_sent_is_retried_like_a_refused_stream() {
     let rule = Rule::new(Setup {
-        reach: Reach::Relays,
+        reach: TargetReach::Relays,
         relays: 1,
         on: &[RetryOn::RefusedStream],
         ..PLAIN
     });
-    let failure =
-        SendFailure::new(Cause::ConnectRefused, Delivery::Unsent, http::StatusCode::BAD_GATEWAY);
-    for (path, is_retried) in [(relay(0), true), (Path::Direct, false)] {
+    let failure = SendFailure::new(
+        FailureCause::ConnectRefused,
+        RequestDelivery::Unsent,
+        http::StatusCode::BAD_GATEWAY,
+    );
+    for (path, is_retried) in [(relay(0), true), (ForwardingPath::Direct, false)] {
         let mut request = rule.request();
-        let Step::Send(first) = request.step else { panic!() };
+        let PlanStep::Send(first) = request.step else { panic!() };
         request.node.sends.push(first);
         let step =
             request.plan.after_hedge(path, failure, request.node.timing(), &mut request.node);
-        assert_eq!(matches!(step, Step::Send(_)), is_retried);
+        assert_eq!(matches!(step, PlanStep::Send(_)), is_retried);
     }
 }
 
@@ -180,9 +190,9 @@ fn a_comparison_decides_where_a_late_connection_leads() {
         request.node.blame = Some(blame);
         request.node.proven_path = proven_path;
 
-        request.fail(Cause::ConnectTimeout, Unsent);
+        request.fail(FailureCause::ConnectTimeout, Unsent);
         let next =
-            if let Step::Send(it) = request.step { Some((it.target, it.path)) } else { None };
+            if let PlanStep::Send(it) = request.step { Some((it.target, it.path)) } else { None };
         assert_eq!(next, expected, "{blame:?}");
     }
 }
@@ -195,26 +205,29 @@ fn a_proven_path_repeats_a_read_but_no_post() {
         request.node.blame = Some(Blame::Path);
         request.node.proven_path = Some(relay(1));
 
-        request.fail(Cause::ResponseTimeout, PossiblyDelivered);
-        assert_eq!(matches!(request.step, Step::Send(_)), is_repeated);
+        request.fail(FailureCause::ResponseTimeout, PossiblyDelivered);
+        assert_eq!(matches!(request.step, PlanStep::Send(_)), is_repeated);
     }
 }
 
 #[test]
 fn only_an_unsent_request_waits_for_a_target_and_only_after_the_standby() {
     let waiting = Setup { waits_for_target: true, kind: RequestKind::Write, ..PLAIN };
-    let refused = (Cause::ConnectRefused, Delivery::Unsent);
-    let waits = |setup, failures: &[(Cause, Delivery)]| {
+    let refused = (FailureCause::ConnectRefused, RequestDelivery::Unsent);
+    let waits = |setup, failures: &[(FailureCause, RequestDelivery)]| {
         let rule = Rule::new(setup);
         let mut request = rule.request();
         failures.iter().for_each(|(cause, delivery)| request.fail(*cause, *delivery));
-        matches!(request.step, Step::AwaitTarget(_))
+        matches!(request.step, PlanStep::AwaitTarget(_))
     };
 
     assert!(waits(waiting, &[refused, refused]));
     assert!(waits(Setup { retries_per_second: 0, ..waiting }, &[refused]), "it needs no budget");
     assert!(!waits(waiting, &[refused]), "the standby is left");
-    assert!(!waits(waiting, &[(Cause::StaleConnection, PossiblyDelivered)]));
-    assert!(!waits(Setup { scope: Scope::Target, ..waiting }, &[refused]), "the other node waits");
+    assert!(!waits(waiting, &[(FailureCause::StaleConnection, PossiblyDelivered)]));
+    assert!(
+        !waits(Setup { scope: PlanScope::Target, ..waiting }, &[refused]),
+        "the other node waits"
+    );
     assert!(!waits(PLAIN, &[refused, refused]));
 }

@@ -15,7 +15,7 @@ use crate::balance::budget::Budget;
 use crate::balance::levels::{Level, Levels};
 use crate::balance::pick::{Candidate, Criteria, Picked, Steering, pick};
 use crate::balance::{Selector, TargetCell};
-use crate::path_health::{Evidence, Path, PathHealth, Subject};
+use crate::path_health::{AffectedRequests, ForwardingPath, PathFailure, PathHealth};
 use crate::plan::*;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -26,7 +26,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) struct Setup {
     /// The priority of each target, and the number of its replicas.
     pub(super) targets: &'static [(u8, usize)],
-    pub(super) reach: Reach,
+    pub(super) reach: TargetReach,
     pub(super) relays: u8,
     pub(super) detours: u8,
     pub(super) parents: u64,
@@ -38,14 +38,14 @@ pub(super) struct Setup {
     /// What is left of the body once a connection has taken it.
     pub(super) body: BodyState,
     pub(super) binding: Binding,
-    pub(super) scope: Scope,
+    pub(super) scope: PlanScope,
     pub(super) waits_for_target: bool,
 }
 
 /// A GET under a default rule with a primary and a standby.
 pub(super) const PLAIN: Setup = Setup {
     targets: &[(0, 1), (1, 1)],
-    reach: Reach::Direct,
+    reach: TargetReach::Direct,
     relays: 0,
     detours: 0,
     parents: 0,
@@ -56,7 +56,7 @@ pub(super) const PLAIN: Setup = Setup {
     kind: RequestKind::Read,
     body: BodyState::Kept,
     binding: Binding::Free,
-    scope: Scope::Rule,
+    scope: PlanScope::Rule,
 };
 
 /// The state of a rule, which outlives its requests.
@@ -78,12 +78,12 @@ pub(super) struct Node<'r> {
     pub(super) rule: &'r Rule,
     pub(super) sends: Vec<NextSend>,
     pub(super) failures: Vec<SendFailure>,
-    pub(super) verdicts: Vec<Verdict>,
+    pub(super) verdicts: Vec<PlanVerdict>,
     pub(super) waited: Duration,
     /// What a comparison says about the next failure.
-    pub(super) proven_path: Option<Path>,
+    pub(super) proven_path: Option<ForwardingPath>,
     pub(super) blame: Option<Blame>,
-    unreachable: Vec<Path>,
+    unreachable: Vec<ForwardingPath>,
     down: Vec<usize>,
     paths: Vec<PathHealth>,
 }
@@ -93,15 +93,15 @@ pub(super) struct Node<'r> {
 pub(super) struct Request<'r> {
     pub(super) plan: Plan<'r>,
     pub(super) node: Node<'r>,
-    pub(super) step: Step,
+    pub(super) step: PlanStep,
 }
 
-pub(super) fn relay(number: u8) -> Path {
-    Path::Relay(([192, 0, 2, number], 7600).into())
+pub(super) fn relay(number: u8) -> ForwardingPath {
+    ForwardingPath::Relay(([192, 0, 2, number], 7600).into())
 }
 
-pub(super) fn detour(number: u8) -> Path {
-    Path::Detour(([198, 51, 100, number], 7600).into(), 0)
+pub(super) fn detour(number: u8) -> ForwardingPath {
+    ForwardingPath::Detour(([198, 51, 100, number], 7600).into(), 0)
 }
 
 impl Rule {
@@ -187,94 +187,126 @@ impl Rule {
 
 impl Request<'_> {
     /// Lets the next send fail in this way, and goes on to the next send or to the end.
-    pub(super) fn fail(&mut self, cause: Cause, delivery: Delivery) {
-        let Step::Send(send) = self.step else { panic!("the plan has stopped: {:?}", self.step) };
+    pub(super) fn fail(&mut self, cause: FailureCause, delivery: RequestDelivery) {
+        let PlanStep::Send(send) = self.step else {
+            panic!("the plan has stopped: {:?}", self.step)
+        };
         let failure = self.node.send(send, cause, delivery);
 
         self.step = self.plan.next(failure, self.node.timing(), &mut self.node);
         self.node.proven_path = None;
-        while let Step::Wait(pause) = self.step {
+        while let PlanStep::Wait(pause) = self.step {
             self.node.waited += pause;
             self.step = self.plan.resume(self.node.timing(), &mut self.node);
         }
     }
 
     /// Every way in which the proxy can report that the next send has failed.
-    pub(super) fn possible_failures(&self) -> Vec<(Cause, Delivery)> {
-        let Step::Send(send) = self.step else { return Vec::new() };
-        let Some(path) = send.path else { return vec![(Cause::NoPath, Delivery::Unsent)] };
+    pub(super) fn possible_failures(&self) -> Vec<(FailureCause, RequestDelivery)> {
+        let PlanStep::Send(send) = self.step else { return Vec::new() };
+        let Some(path) = send.path else {
+            return vec![(FailureCause::NoPath, RequestDelivery::Unsent)];
+        };
 
-        let mut unsent = vec![Cause::RefusedStream];
-        let mut unknown = vec![Cause::Closed, Cause::BadResponse, Cause::ResponseTimeout];
-        let mut answered = vec![Cause::Status(Pushback::None)];
-        if send.connection == Connection::Any {
-            unsent.push(Cause::StaleConnection);
-            unknown.push(Cause::StaleConnection);
+        let mut unsent = vec![FailureCause::RefusedStream];
+        let mut unknown =
+            vec![FailureCause::Closed, FailureCause::BadResponse, FailureCause::ResponseTimeout];
+        let mut answered = vec![FailureCause::Status(Pushback::None)];
+        if send.connection == ConnectionReuse::Any {
+            unsent.push(FailureCause::StaleConnection);
+            unknown.push(FailureCause::StaleConnection);
         }
-        if path != Path::Direct {
-            unsent.extend([Cause::RelayBroken, Cause::RelaySilent, Cause::RelayRefused]);
-            unknown.extend([Cause::RelayBroken, Cause::RelaySilent]);
+        if path != ForwardingPath::Direct {
+            unsent.extend([
+                FailureCause::RelayBroken,
+                FailureCause::RelaySilent,
+                FailureCause::RelayRefused,
+            ]);
+            unknown.extend([FailureCause::RelayBroken, FailureCause::RelaySilent]);
         }
-        if !matches!(path, Path::Parent(_)) {
-            unsent.extend([Cause::ConnectRefused, Cause::ConnectTimeout, Cause::NameUnknown]);
-            unsent.extend([Cause::AddressUnusable, Cause::Overloaded]);
-            unknown.push(Cause::BadUpload);
+        if !matches!(path, ForwardingPath::Parent(_)) {
+            unsent.extend([
+                FailureCause::ConnectRefused,
+                FailureCause::ConnectTimeout,
+                FailureCause::NameUnknown,
+            ]);
+            unsent.extend([FailureCause::AddressUnusable, FailureCause::Overloaded]);
+            unknown.push(FailureCause::BadUpload);
         }
 
         match path {
-            Path::Direct => {
+            ForwardingPath::Direct => {
                 let mut siblings = self.node.replicas_of(send.target);
                 let winner =
                     siblings.find(|it| *it != send.target && !self.plan.tried().contains(it));
-                unsent.extend(winner.map(Cause::LostRace));
+                unsent.extend(winner.map(FailureCause::LostRace));
             }
-            Path::Relay(_) => unsent.push(Cause::CheckFails),
-            Path::Detour(..) => unsent.extend([Cause::CheckFails, Cause::DetourFull]),
-            Path::Parent(_) => {
-                unknown.push(Cause::ParentUnusable);
-                answered.push(Cause::StaleResponse);
+            ForwardingPath::Relay(_) => unsent.push(FailureCause::CheckFails),
+            ForwardingPath::Detour(..) => {
+                unsent.extend([FailureCause::CheckFails, FailureCause::DetourFull])
+            }
+            ForwardingPath::Parent(_) => {
+                unknown.push(FailureCause::ParentUnusable);
+                answered.push(FailureCause::StaleResponse);
             }
         }
 
-        let mut all = Vec::from_iter(unsent.into_iter().map(|it| (it, Delivery::Unsent)));
-        all.extend(unknown.into_iter().map(|it| (it, Delivery::PossiblyDelivered)));
+        let mut all = Vec::from_iter(unsent.into_iter().map(|it| (it, RequestDelivery::Unsent)));
+        all.extend(unknown.into_iter().map(|it| (it, RequestDelivery::PossiblyDelivered)));
         if self.node.rule.setup.kind == RequestKind::Idempotent {
-            let cause =
-                if path == Path::Direct { Cause::ResponseTimeout } else { Cause::RelaySilent };
-            all.push((cause, Delivery::InTransit));
+            let cause = if path == ForwardingPath::Direct {
+                FailureCause::ResponseTimeout
+            } else {
+                FailureCause::RelaySilent
+            };
+            all.push((cause, RequestDelivery::InTransit));
         }
-        all.extend(answered.into_iter().map(|it| (it, Delivery::Answered)));
+        all.extend(answered.into_iter().map(|it| (it, RequestDelivery::Answered)));
         all
     }
 }
 
 impl Node<'_> {
-    fn send(&mut self, send: NextSend, cause: Cause, delivery: Delivery) -> SendFailure {
+    fn send(
+        &mut self,
+        send: NextSend,
+        cause: FailureCause,
+        delivery: RequestDelivery,
+    ) -> SendFailure {
         let status = match cause {
-            Cause::ConnectTimeout | Cause::RelaySilent | Cause::ResponseTimeout => {
+            FailureCause::ConnectTimeout
+            | FailureCause::RelaySilent
+            | FailureCause::ResponseTimeout => {
                 self.waited += CONNECT_TIMEOUT;
                 StatusCode::GATEWAY_TIMEOUT
             }
-            Cause::Status(_) => StatusCode::SERVICE_UNAVAILABLE,
+            FailureCause::Status(_) => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::BAD_GATEWAY,
         };
         let mut failure = SendFailure::new(cause, delivery, status);
         failure.blame = self.blame.take().unwrap_or(failure.blame);
-        let is_reported = send.path != Some(Path::Direct) && failure.is_unreached();
-        let is_refused =
-            matches!(cause, Cause::RefusedStream | Cause::RelayRefused | Cause::CheckFails);
-        if delivery != Delivery::Unsent || is_reported || is_refused {
+        let is_reported = send.path != Some(ForwardingPath::Direct) && failure.is_unreached();
+        let is_refused = matches!(
+            cause,
+            FailureCause::RefusedStream | FailureCause::RelayRefused | FailureCause::CheckFails
+        );
+        if delivery != RequestDelivery::Unsent || is_reported || is_refused {
             failure.body = self.rule.setup.body;
         }
 
         let now = self.timing().now;
         let paths = &mut self.paths[send.target];
         match send.path {
-            Some(path) if cause == Cause::CheckFails => {
-                paths.failed(Subject::Check(0), path, Evidence::CheckFails(REQUEST_TIMEOUT), now);
+            Some(path) if cause == FailureCause::CheckFails => {
+                paths.failed(
+                    AffectedRequests::Check(0),
+                    path,
+                    PathFailure::CheckFails(REQUEST_TIMEOUT),
+                    now,
+                );
             }
             Some(path) if failure.is_unreached() && !path.is_detour() => {
-                paths.failed(Subject::Target, path, Evidence::NoConnection, now);
+                paths.failed(AffectedRequests::Target, path, PathFailure::NoConnection, now);
             }
             _ => {}
         }
@@ -284,9 +316,13 @@ impl Node<'_> {
         failure
     }
 
-    pub(super) fn timing(&self) -> Timing {
+    pub(super) fn timing(&self) -> PlanTiming {
         let waited = self.waited;
-        Timing { now: Moment::START + waited, waited, left: REQUEST_TIMEOUT.saturating_sub(waited) }
+        PlanTiming {
+            now: Moment::START + waited,
+            waited,
+            left: REQUEST_TIMEOUT.saturating_sub(waited),
+        }
     }
 }
 
@@ -322,9 +358,11 @@ impl Environment for Node<'_> {
         up.min_by_key(|it| tried.contains(it))
     }
 
-    fn reach(&self, target: usize) -> Reach {
+    fn reach(&self, target: usize) -> TargetReach {
         match self.rule.setup.reach {
-            Reach::DirectFirst if self.paths[target].avoids_direct() => Reach::RelaysFirst,
+            TargetReach::DirectFirst if self.paths[target].avoids_direct() => {
+                TargetReach::RelaysFirst
+            }
             reach => reach,
         }
     }
@@ -338,20 +376,22 @@ impl Environment for Node<'_> {
                 path,
                 is_reachable: !self.unreachable.contains(&path),
                 is_reserve: path.is_detour(),
-                fails_check: self.paths[target].standing(Subject::Check(0), path, now).is_avoided(),
-                standing: self.paths[target].standing(Subject::Target, path, now),
+                fails_check: self.paths[target]
+                    .standing(AffectedRequests::Check(0), path, now)
+                    .is_avoided(),
+                standing: self.paths[target].standing(AffectedRequests::Target, path, now),
             });
         }
         candidates.sort_by_key(|it| !it.is_reachable);
         candidates
     }
 
-    fn proven_path(&self) -> Option<Path> {
+    fn proven_path(&self) -> Option<ForwardingPath> {
         self.proven_path
     }
 
-    fn parents(&self, _: usize) -> Vec<Path> {
-        let all = (0..self.rule.setup.parents).map(Path::Parent);
+    fn parents(&self, _: usize) -> Vec<ForwardingPath> {
+        let all = (0..self.rule.setup.parents).map(ForwardingPath::Parent);
         all.filter(|it| !self.unreachable.contains(it)).collect()
     }
 
@@ -363,12 +403,12 @@ impl Environment for Node<'_> {
         0.5
     }
 
-    fn record(&mut self, verdict: Verdict) {
+    fn record(&mut self, verdict: PlanVerdict) {
         let last = self.sends.last().unwrap();
         match verdict {
-            Verdict::RelayUnreachable => self.unreachable.extend(last.path),
-            Verdict::TargetDown => self.down.push(last.target),
-            Verdict::AttemptFailed(_) => {}
+            PlanVerdict::RelayUnreachable => self.unreachable.extend(last.path),
+            PlanVerdict::TargetDown => self.down.push(last.target),
+            PlanVerdict::AttemptFailed(_) => {}
         }
         self.verdicts.push(verdict);
     }

@@ -4,7 +4,7 @@ use tradewind_model::rule::RetryOn;
 use tradewind_test_support::sized;
 
 use super::node::{PLAIN, Request, Rule, Setup, relay};
-use crate::path_health::Path;
+use crate::path_health::ForwardingPath;
 use crate::plan::*;
 
 const DEPTH: usize = sized(3, 4);
@@ -37,19 +37,19 @@ fn direct_requests_keep_the_invariants() {
 
 #[test]
 fn relayed_requests_keep_the_invariants() {
-    enumerate(Setup { reach: Reach::Relays, relays: 2, detours: 1, ..PLAIN });
+    enumerate(Setup { reach: TargetReach::Relays, relays: 2, detours: 1, ..PLAIN });
 }
 
 #[test]
 fn requests_with_one_relay_or_none_keep_the_invariants() {
     for relays in [0, 1] {
-        enumerate(Setup { reach: Reach::Relays, relays, ..PLAIN });
+        enumerate(Setup { reach: TargetReach::Relays, relays, ..PLAIN });
     }
 }
 
 #[test]
 fn requests_with_a_fallback_keep_the_invariants() {
-    for reach in [Reach::DirectFirst, Reach::RelaysFirst] {
+    for reach in [TargetReach::DirectFirst, TargetReach::RelaysFirst] {
         enumerate(Setup { reach, relays: 2, ..PLAIN });
     }
 }
@@ -57,19 +57,24 @@ fn requests_with_a_fallback_keep_the_invariants() {
 #[test]
 fn fetches_over_parents_keep_the_invariants() {
     enumerate(Setup { parents: 2, ..PLAIN });
-    enumerate(Setup { parents: 1, reach: Reach::Relays, relays: 1, ..PLAIN });
+    enumerate(Setup { parents: 1, reach: TargetReach::Relays, relays: 1, ..PLAIN });
 }
 
 #[test]
 fn relays_and_hedged_attempts_keep_the_invariants() {
-    enumerate(Setup { scope: Scope::Target, ..PLAIN });
-    enumerate(Setup { scope: Scope::Attempt, reach: Reach::DirectFirst, relays: 2, ..PLAIN });
+    enumerate(Setup { scope: PlanScope::Target, ..PLAIN });
+    enumerate(Setup {
+        scope: PlanScope::Attempt,
+        reach: TargetReach::DirectFirst,
+        relays: 2,
+        ..PLAIN
+    });
 }
 
 #[test]
 fn the_largest_rules_reach_the_limit_of_sends_and_end_there() {
     let large = Setup { targets: &[(0, 40); 10], attempts: 10, on: EVERYTHING, ..PLAIN };
-    let relayed = Setup { reach: Reach::Relays, relays: 16, detours: 3, parents: 2, ..large };
+    let relayed = Setup { reach: TargetReach::Relays, relays: 16, detours: 3, parents: 2, ..large };
     for setup in [large, relayed] {
         let rule = Rule::new(setup);
         let most = (0..20).map(|choice| sends_until_stop(rule.request(), choice)).max();
@@ -109,7 +114,7 @@ fn explore(request: &Request<'_>) {
 
 /// Lets every further send fail, with the possible failure of this number.
 fn sends_until_stop(mut request: Request<'_>, choice: usize) -> usize {
-    while let Step::Send(_) = request.step {
+    while let PlanStep::Send(_) = request.step {
         let possible = request.possible_failures();
         let (cause, delivery) = possible[choice % possible.len()];
         request.fail(cause, delivery);
@@ -119,7 +124,7 @@ fn sends_until_stop(mut request: Request<'_>, choice: usize) -> usize {
 }
 
 fn check_step(request: &Request<'_>) {
-    let Step::Send(next) = request.step else { return };
+    let PlanStep::Send(next) = request.step else { return };
     if let Some(violation) = violation(request, next) {
         let node = &request.node;
         let history: Vec<_> = node.sends.iter().zip(&node.failures).collect();
@@ -136,16 +141,16 @@ fn violation(request: &Request<'_>, next: NextSend) -> Option<&'static str> {
     if node.sends.len() >= (setup.attempts + MAX_FREE_SENDS) as usize {
         return Some("too many sends");
     }
-    if failure.delivery == Delivery::InTransit {
+    if failure.delivery == RequestDelivery::InTransit {
         return Some("a write is repeated while its first copy can arrive");
     }
     if failure.body == BodyState::Lost {
         return Some("a request is sent without its body");
     }
-    if failure.delivery != Delivery::Unsent && setup.kind == RequestKind::Write {
+    if failure.delivery != RequestDelivery::Unsent && setup.kind == RequestKind::Write {
         return Some("a possibly delivered POST is repeated");
     }
-    if failure.delivery != Delivery::Unsent && setup.attempts == 1 && setup.parents == 0 {
+    if failure.delivery != RequestDelivery::Unsent && setup.attempts == 1 && setup.parents == 0 {
         return Some("a possibly delivered request is repeated without a retry");
     }
 
@@ -153,10 +158,11 @@ fn violation(request: &Request<'_>, next: NextSend) -> Option<&'static str> {
         return None;
     }
     let stays_at_name = node.replicas_of(last.target).contains(&next.target);
-    if setup.scope == Scope::Attempt || setup.scope == Scope::Target && !stays_at_name {
+    if setup.scope == PlanScope::Attempt || setup.scope == PlanScope::Target && !stays_at_name {
         return Some("a request leaves the scope of its plan");
     }
-    let is_stale = failure.cause == Cause::StaleConnection && last.path == Some(Path::Direct);
+    let is_stale =
+        failure.cause == FailureCause::StaleConnection && last.path == Some(ForwardingPath::Direct);
     if is_stale && node.binding(last.target) != Binding::Free {
         return Some("a stale connection moves a bound request");
     }
@@ -171,11 +177,11 @@ fn violation(request: &Request<'_>, next: NextSend) -> Option<&'static str> {
 fn can_try_primary(request: &Request<'_>) -> bool {
     let node = &request.node;
     let setup = node.rule.setup;
-    let mut paths: Vec<Path> = (0..setup.relays).map(relay).collect();
-    if matches!(setup.reach, Reach::Direct | Reach::DirectFirst) {
-        paths.push(Path::Direct);
+    let mut paths: Vec<ForwardingPath> = (0..setup.relays).map(relay).collect();
+    if matches!(setup.reach, TargetReach::Direct | TargetReach::DirectFirst) {
+        paths.push(ForwardingPath::Direct);
     }
-    let only_refusals = node.failures.iter().all(|it| it.cause == Cause::ConnectRefused);
+    let only_refusals = node.failures.iter().all(|it| it.cause == FailureCause::ConnectRefused);
 
     for primary in (0..node.target_count()).filter(|it| node.level(*it).priority == 0) {
         let name = node.replicas_of(primary);

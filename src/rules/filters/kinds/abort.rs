@@ -5,15 +5,17 @@ use std::sync::Arc;
 use tradewind_model::rule::{Filter, FilterSettings, same};
 
 use crate::filters::active::Activation;
-use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
+use crate::filters::{
+    AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
+};
 use crate::schema::problems::Findings;
 use crate::schema::quantity::{Percent, show_share};
 use crate::schema::section::Section;
 
-pub const KIND: Kind = Kind {
+pub const KIND: FilterKind = FilterKind {
     name: "abort",
     format: 18,
-    effect: Effect::Responds,
+    effect: FilterEffect::Responds,
     inheritance: Inheritance::MostSpecific,
     allowed_in: AllowedIn::RulesWithTargets,
     with_passthrough: WithPassthrough::Applies,
@@ -31,7 +33,7 @@ pub struct Abort(f64);
 
 fn read(
     settings: &mut Section<'_>,
-    _: &mut Reading<'_>,
+    _: &mut ReadContext<'_>,
     findings: &mut Findings,
 ) -> Option<Filter> {
     settings.require("percent", findings);

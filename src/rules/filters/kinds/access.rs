@@ -7,23 +7,23 @@ use tradewind_model::limits::ALTERNATIVES_PER_RULE;
 use tradewind_model::rule::outline::ProtectionKind;
 use tradewind_model::rule::{Alternative, Filter, FilterSettings, same};
 use tradewind_routing::matching::matcher::MatchInput;
-use tradewind_routing::matching::protection::conditions::{
-    Expressions, ProtectingConditions, Sense,
-};
+use tradewind_routing::matching::protection::conditions::{ProtectingConditions, RegexMode, Sense};
 use tradewind_routing::matching::protection::evidence;
-use tradewind_routing::matching::protection::evidence::Evidence;
+use tradewind_routing::matching::protection::evidence::MatchEvidence;
 
-use crate::filters::active::{Activation, Answer, AnswerRequest};
+use crate::filters::active::{Activation, AnswerRequest, FilterAnswer};
 use crate::filters::condition_text;
-use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
+use crate::filters::{
+    AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
+};
 use crate::schema::conditions;
 use crate::schema::problems::{Findings, ProblemCode};
 use crate::schema::section::Section;
 
-pub(crate) const KIND: Kind = Kind {
+pub(crate) const KIND: FilterKind = FilterKind {
     name: "access",
     format: 1,
-    effect: Effect::Protects(ProtectionKind::Access, "access rule"),
+    effect: FilterEffect::Protects(ProtectionKind::Access, "access rule"),
     inheritance: Inheritance::All,
     allowed_in: AllowedIn::AllRules,
     with_passthrough: WithPassthrough::ByAddress,
@@ -37,15 +37,15 @@ pub(crate) const KIND: Kind = Kind {
 
 /// The settings of the `access` filter.
 #[derive(Debug, PartialEq)]
-struct Access {
+struct AccessSettings {
     allow: Vec<Alternative>,
     deny: Vec<Alternative>,
-    refusal: Refusal,
+    refusal: AccessRefusal,
 }
 
 /// How a denied request is refused.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Refusal {
+enum AccessRefusal {
     Status(StatusCode),
     Close,
 }
@@ -55,12 +55,12 @@ enum Refusal {
 struct ActiveAccess {
     allow: ProtectingConditions,
     deny: ProtectingConditions,
-    refusal: Refusal,
+    refusal: AccessRefusal,
 }
 
 fn read(
     settings: &mut Section<'_>,
-    reading: &mut Reading<'_>,
+    reading: &mut ReadContext<'_>,
     findings: &mut Findings,
 ) -> Option<Filter> {
     let [allow, deny] = ["allow", "deny"].map(|key| {
@@ -80,24 +80,24 @@ fn read(
 
     let status = status.and_then(|status| StatusCode::from_u16(u16::try_from(status).ok()?).ok());
     let refusal = if closes {
-        Refusal::Close
+        AccessRefusal::Close
     } else {
-        Refusal::Status(status.unwrap_or(StatusCode::FORBIDDEN))
+        AccessRefusal::Status(status.unwrap_or(StatusCode::FORBIDDEN))
     };
-    Some(Filter::Other(Arc::new(Access { allow, deny, refusal })))
+    Some(Filter::Other(Arc::new(AccessSettings { allow, deny, refusal })))
 }
 
 fn activate(filter: &Filter, activation: &mut Activation<'_>) {
-    let Some(Access { allow, deny, refusal }) = filter.settings() else { return };
+    let Some(AccessSettings { allow, deny, refusal }) = filter.settings() else { return };
 
-    let allow = ProtectingConditions::new(allow, Sense::Certainly, Expressions::Compiled);
-    let deny = ProtectingConditions::new(deny, Sense::Possibly, Expressions::Compiled);
+    let allow = ProtectingConditions::new(allow, Sense::Certainly, RegexMode::Compiled);
+    let deny = ProtectingConditions::new(deny, Sense::Possibly, RegexMode::Compiled);
     let access = ActiveAccess { allow, deny, refusal: *refusal };
     activation.answer(Arc::new(access));
 }
 
 fn describe(filter: &Filter) -> Option<String> {
-    let Access { allow, deny, .. } = filter.settings()?;
+    let AccessSettings { allow, deny, .. } = filter.settings()?;
     let denied = (!deny.is_empty()).then(|| format!("denies {}", condition_text::any_of(deny)));
     let allowed =
         (!allow.is_empty()).then(|| format!("allows only {}", condition_text::any_of(allow)));
@@ -106,47 +106,47 @@ fn describe(filter: &Filter) -> Option<String> {
 
 /// The `allow` and `deny` lists of an `access` filter.
 pub(crate) fn lists(filter: &Filter) -> Option<(&[Alternative], &[Alternative])> {
-    filter.settings::<Access>().map(|access| (&access.allow[..], &access.deny[..]))
+    filter.settings::<AccessSettings>().map(|access| (&access.allow[..], &access.deny[..]))
 }
 
 /// Returns the `deny` list of an `access` filter that has no `allow` list.
 pub fn only_denied(filter: &Filter) -> Option<&[Alternative]> {
-    let access = filter.settings::<Access>()?;
+    let access = filter.settings::<AccessSettings>()?;
     access.allow.is_empty().then_some(&access.deny[..])
 }
 
 /// Explains why an `access` filter allows or denies a request. Returns `None` for other filters.
 pub fn reason(filter: &Filter, request: &MatchInput<'_>) -> Option<String> {
-    let Access { allow, deny, .. } = filter.parts().0.settings()?;
+    let AccessSettings { allow, deny, .. } = filter.parts().0.settings()?;
     let matches = |list: &str, alternatives: &[Alternative], index: usize| {
         format!("it matches `{list}[{index}]` ({})", condition_text::of(&alternatives[index]))
     };
     let read_as = condition_text::read_as;
 
     match evidence::possibly(deny, request) {
-        Evidence::Met { alternative, reading } => {
+        MatchEvidence::Met { alternative, reading } => {
             return Some(matches("deny", deny, alternative) + &read_as(reading.as_deref()));
         }
-        Evidence::TooManyReadings => return Some(TOO_MANY_READINGS.to_owned()),
-        Evidence::Unmet { .. } if allow.is_empty() => {
+        MatchEvidence::TooManyReadings => return Some(TOO_MANY_READINGS.to_owned()),
+        MatchEvidence::Unmet { .. } if allow.is_empty() => {
             return Some("it matches nothing in `deny`".to_owned());
         }
-        Evidence::Unmet { .. } => {}
+        MatchEvidence::Unmet { .. } => {}
     }
 
     Some(match evidence::certainly(allow, request) {
-        Evidence::Met { alternative, .. } => matches("allow", allow, alternative),
-        Evidence::Unmet { reading } => {
+        MatchEvidence::Met { alternative, .. } => matches("allow", allow, alternative),
+        MatchEvidence::Unmet { reading } => {
             let allowed = condition_text::any_of(allow);
             format!("it matches nothing in `allow` ({allowed}){}", read_as(reading.as_deref()))
         }
-        Evidence::TooManyReadings => TOO_MANY_READINGS.to_owned(),
+        MatchEvidence::TooManyReadings => TOO_MANY_READINGS.to_owned(),
     })
 }
 
 const TOO_MANY_READINGS: &str = "its path is too long to check every way in which it can be read";
 
-impl FilterSettings for Access {
+impl FilterSettings for AccessSettings {
     fn equals(&self, other: &dyn FilterSettings) -> bool {
         same(self, other)
     }
@@ -161,7 +161,7 @@ impl FilterSettings for Access {
 }
 
 impl AnswerRequest for ActiveAccess {
-    fn answer(&self, request: &MatchInput<'_>) -> Option<Answer<'_>> {
+    fn answer(&self, request: &MatchInput<'_>) -> Option<FilterAnswer<'_>> {
         let is_let_in =
             !self.deny.hold(request) && (self.allow.is_empty() || self.allow.hold(request));
         if is_let_in {
@@ -169,8 +169,8 @@ impl AnswerRequest for ActiveAccess {
         }
 
         match self.refusal {
-            Refusal::Status(status) => Some(Answer::Refuse(status)),
-            Refusal::Close => Some(Answer::Close),
+            AccessRefusal::Status(status) => Some(FilterAnswer::Refuse(status)),
+            AccessRefusal::Close => Some(FilterAnswer::Close),
         }
     }
 

@@ -5,14 +5,16 @@ use std::sync::Arc;
 use tradewind_model::rule::{Filter, FilterSettings, same};
 
 use crate::filters::active::Activation;
-use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
+use crate::filters::{
+    AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
+};
 use crate::schema::problems::Findings;
 use crate::schema::section::Section;
 
-pub const KIND: Kind = Kind {
+pub const KIND: FilterKind = FilterKind {
     name: "accessLog",
     format: 14,
-    effect: Effect::Modifies,
+    effect: FilterEffect::Modifies,
     inheritance: Inheritance::MostSpecific,
     allowed_in: AllowedIn::AllRules,
     with_passthrough: WithPassthrough::Applies,
@@ -25,31 +27,31 @@ pub const KIND: Kind = Kind {
 };
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct AccessLog {
+pub struct AccessLogSettings {
     pub off: bool,
 }
 
 fn read(
     settings: &mut Section<'_>,
-    _: &mut Reading<'_>,
+    _: &mut ReadContext<'_>,
     findings: &mut Findings,
 ) -> Option<Filter> {
     let off = settings.flag("off", findings).unwrap_or_default();
-    Some(Filter::Other(Arc::new(AccessLog { off })))
+    Some(Filter::Other(Arc::new(AccessLogSettings { off })))
 }
 
 fn activate(filter: &Filter, activation: &mut Activation<'_>) {
-    if let Some(AccessLog { off }) = filter.settings() {
+    if let Some(AccessLogSettings { off }) = filter.settings() {
         activation.access_log(!off);
     }
 }
 
 fn describe(filter: &Filter) -> Option<String> {
-    let state = if filter.settings::<AccessLog>()?.off { "off" } else { "on" };
+    let state = if filter.settings::<AccessLogSettings>()?.off { "off" } else { "on" };
     Some(format!("turns the access log {state}"))
 }
 
-impl FilterSettings for AccessLog {
+impl FilterSettings for AccessLogSettings {
     fn equals(&self, other: &dyn FilterSettings) -> bool {
         same(self, other)
     }

@@ -7,15 +7,17 @@ use tradewind_model::rule::{Filter, FilterSettings, same};
 
 use super::passwords;
 use crate::filters::active::Activation;
-use crate::filters::auth::{AuthMethod, BasicAuth, file_name, header, some_text};
-use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
+use crate::filters::auth::{AuthMethod, BasicAuth, file_name, header, non_blank_text};
+use crate::filters::{
+    AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
+};
 use crate::schema::problems::{Findings, ProblemCode};
 use crate::schema::section::Section;
 
-pub(crate) const KIND: Kind = Kind {
+pub(crate) const KIND: FilterKind = FilterKind {
     name: "basicAuth",
     format: 1,
-    effect: Effect::Protects(ProtectionKind::Authentication, "Basic authentication"),
+    effect: FilterEffect::Protects(ProtectionKind::Authentication, "Basic authentication"),
     inheritance: Inheritance::All,
     allowed_in: AllowedIn::AllButReady,
     with_passthrough: WithPassthrough::Refused,
@@ -29,10 +31,10 @@ pub(crate) const KIND: Kind = Kind {
 
 fn read(
     settings: &mut Section<'_>,
-    reading: &mut Reading<'_>,
+    reading: &mut ReadContext<'_>,
     findings: &mut Findings,
 ) -> Option<Filter> {
-    let realm = settings.read("realm", some_text, findings);
+    let realm = settings.read("realm", non_blank_text, findings);
 
     let user = if reading.state.allows_hidden_passwords() {
         passwords::read_shown_line
@@ -41,7 +43,7 @@ fn read(
     } else {
         passwords::read_accepted_line
     };
-    let users = Arc::new(settings.read_list("users", USERS, user, findings));
+    let users = Arc::new(settings.read_list("users", MAX_USERS, user, findings));
     let file = settings.read("usersFile", file_name, findings);
     if !settings.has_content("users") && !settings.has("usersFile") {
         let detail = "needs users or usersFile";
@@ -77,4 +79,4 @@ impl FilterSettings for BasicAuth {
 }
 
 /// The most users that a rule can list. Longer lists belong in `usersFile`.
-const USERS: usize = 1_000;
+const MAX_USERS: usize = 1_000;

@@ -12,16 +12,18 @@ use tradewind_routing::cache::session_cookies::SessionCookies;
 use tradewind_routing::cache::settings::{CacheFilter, CacheSettings, ParentChoice};
 
 use crate::filters::active::Activation;
-use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
+use crate::filters::{
+    AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
+};
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::quantity::{parse_duration_for, show_duration};
 use crate::schema::section::Section;
 use crate::schema::{conditions, text};
 
-pub(crate) const KIND: Kind = Kind {
+pub(crate) const KIND: FilterKind = FilterKind {
     name: "cache",
     format: 6,
-    effect: Effect::Modifies,
+    effect: FilterEffect::Modifies,
     inheritance: Inheritance::MostSpecific,
     allowed_in: AllowedIn::RulesWithTargets,
     with_passthrough: WithPassthrough::Refused,
@@ -39,7 +41,7 @@ const NO_COOKIE: &str = "none";
 
 fn read(
     settings: &mut Section<'_>,
-    _: &mut Reading<'_>,
+    _: &mut ReadContext<'_>,
     findings: &mut Findings,
 ) -> Option<Filter> {
     let ttl = settings.read("ttl", ttl, findings);

@@ -9,14 +9,16 @@ use tradewind_model::rule::{Filter, FilterSettings, same};
 use super::authorities::{certificates, is_whole};
 use crate::filters::active::Activation;
 use crate::filters::auth::{AuthMethod, CertificateAuth, CertificateField, header};
-use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
+use crate::filters::{
+    AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
+};
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::section::Section;
 
-pub const KIND: Kind = Kind {
+pub const KIND: FilterKind = FilterKind {
     name: "clientCertificate",
     format: 12,
-    effect: Effect::Protects(ProtectionKind::Authentication, "client certificate"),
+    effect: FilterEffect::Protects(ProtectionKind::Authentication, "client certificate"),
     inheritance: Inheritance::All,
     allowed_in: AllowedIn::AllButReady,
     with_passthrough: WithPassthrough::Handshake,
@@ -42,7 +44,7 @@ const FIELDS: [(&str, CertificateField); 5] = [
 
 fn read(
     settings: &mut Section<'_>,
-    reading: &mut Reading<'_>,
+    reading: &mut ReadContext<'_>,
     findings: &mut Findings,
 ) -> Option<Filter> {
     if !reading.matching.has_hosts_or_own_ports && !reading.matching.has_problems {

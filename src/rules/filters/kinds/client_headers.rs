@@ -7,16 +7,18 @@ use tradewind_model::rule::{Filter, FilterSettings, RequestValue, same};
 
 use crate::filters::active::{Activation, EditHead};
 use crate::filters::received_request::ReceivedRequest;
-use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, WithPassthrough};
+use crate::filters::{
+    AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, WithPassthrough,
+};
 
 pub(crate) const NAMES: [&str; 2] = ["x-real-ip", "x-forwarded-port"];
 const REAL_IP: HeaderName = HeaderName::from_static(NAMES[0]);
 const FORWARDED_PORT: HeaderName = HeaderName::from_static(NAMES[1]);
 
-pub const KIND: Kind = Kind {
+pub const KIND: FilterKind = FilterKind {
     name: "clientHeaders",
     format: 11,
-    effect: Effect::Modifies,
+    effect: FilterEffect::Modifies,
     inheritance: Inheritance::ByRequestHeader,
     allowed_in: AllowedIn::RulesWithTargets,
     with_passthrough: WithPassthrough::Refused,

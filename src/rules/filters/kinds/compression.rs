@@ -12,15 +12,17 @@ use tradewind_model::rule::{Filter, FilterSettings, same};
 
 use crate::filters::active::Activation;
 use crate::filters::coding::{Coding, CompressResponse};
-use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
+use crate::filters::{
+    AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
+};
 use crate::schema::problems::{Findings, Flaw, quoted};
 use crate::schema::quantity::Size;
 use crate::schema::section::{Normal, Section};
 
-pub(crate) const KIND: Kind = Kind {
+pub(crate) const KIND: FilterKind = FilterKind {
     name: "compression",
     format: 1,
-    effect: Effect::Modifies,
+    effect: FilterEffect::Modifies,
     inheritance: Inheritance::MostSpecific,
     allowed_in: AllowedIn::AllButReady,
     with_passthrough: WithPassthrough::Refused,
@@ -45,11 +47,12 @@ struct Compression {
 
 fn read(
     settings: &mut Section<'_>,
-    _: &mut Reading<'_>,
+    _: &mut ReadContext<'_>,
     findings: &mut Findings,
 ) -> Option<Filter> {
     let types = settings.read_list("types", CONDITIONS, media_type, findings);
-    let least = settings.read("minSize", Size::parse, findings).map_or(LEAST, |size| size.0);
+    let least =
+        settings.read("minSize", Size::parse, findings).map_or(DEFAULT_MIN_BYTES, |size| size.0);
     let codings = settings.read_words("codings", Coding::ALL.len(), coding, findings);
     let codings = if codings.is_empty() { Coding::ALL.to_vec() } else { codings };
     Some(Filter::Other(Arc::new(Compression { types, least, codings })))
@@ -118,7 +121,10 @@ impl Compression {
             return false;
         }
         if self.types.is_empty() {
-            return begins("text/") || ends("+json") || ends("+xml") || USUAL.into_iter().any(is);
+            return begins("text/")
+                || ends("+json")
+                || ends("+xml")
+                || DEFAULT_TYPES.into_iter().any(is);
         }
         self.types.iter().any(|known| known.strip_suffix('*').map_or_else(|| is(known), begins))
     }
@@ -162,9 +168,9 @@ fn media_type(text: &str) -> Result<String, Flaw> {
 
 const NO_TRANSFORM: &[u8] = b"no-transform";
 /// The default of `minSize`. Compressing a smaller body hardly saves any packets.
-const LEAST: u64 = 1_024;
+const DEFAULT_MIN_BYTES: u64 = 1_024;
 /// The media types that are compressed by default, besides `text/*`, `*+json` and `*+xml`.
-const USUAL: [&str; 9] = [
+const DEFAULT_TYPES: [&str; 9] = [
     "application/javascript",
     "application/json",
     "application/vnd.ms-fontobject",
@@ -184,7 +190,11 @@ mod tests {
 
     #[test]
     fn only_suitable_responses_are_compressed() {
-        let usual = Compression { types: Vec::new(), least: LEAST, codings: Coding::ALL.to_vec() };
+        let usual = Compression {
+            types: Vec::new(),
+            least: DEFAULT_MIN_BYTES,
+            codings: Coding::ALL.to_vec(),
+        };
         let html = ("content-type", "text/html; charset=utf-8");
         for (status, fields, length, expected) in [
             (200, vec![html], Some(5_000), true),

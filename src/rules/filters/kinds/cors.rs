@@ -22,20 +22,22 @@ use tradewind_model::rule::{Filter, FilterSettings, same};
 use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_routing::matching::preflight::Preflight;
 
-use crate::filters::active::{Activation, Answer, AnswerRequest, CrossOrigin};
+use crate::filters::active::{Activation, AnswerRequest, CrossOrigin, FilterAnswer};
 use crate::filters::header_removal::remove_matching;
-use crate::filters::origin::Origin;
+use crate::filters::origin::OriginPattern;
 use crate::filters::vary::vary_by;
-use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
+use crate::filters::{
+    AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
+};
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::quantity::parse_duration_for;
 use crate::schema::section::Section;
 use crate::schema::text;
 
-pub(crate) const KIND: Kind = Kind {
+pub(crate) const KIND: FilterKind = FilterKind {
     name: "cors",
     format: 1,
-    effect: Effect::Modifies,
+    effect: FilterEffect::Modifies,
     inheritance: Inheritance::MostSpecific,
     allowed_in: AllowedIn::AllButReady,
     with_passthrough: WithPassthrough::Refused,
@@ -49,8 +51,8 @@ pub(crate) const KIND: Kind = Kind {
 
 /// The settings of the `cors` filter.
 #[derive(Clone, Debug, PartialEq)]
-struct Cors {
-    origins: Vec<Origin>,
+struct CorsSettings {
+    origins: Vec<OriginPattern>,
     methods: Vec<String>,
     headers: Vec<String>,
     exposed_headers: Vec<String>,
@@ -61,7 +63,7 @@ struct Cors {
 /// A `cors` filter with precomputed header values.
 #[derive(Debug)]
 struct ActiveCors {
-    settings: Cors,
+    settings: CorsSettings,
     allows_any_origin: bool,
     methods: Option<HeaderValue>,
     headers: Option<HeaderValue>,
@@ -70,11 +72,11 @@ struct ActiveCors {
 
 fn read(
     settings: &mut Section<'_>,
-    _: &mut Reading<'_>,
+    _: &mut ReadContext<'_>,
     findings: &mut Findings,
 ) -> Option<Filter> {
     settings.require("origins", findings);
-    let origins = settings.read_list("origins", CONDITIONS, Origin::parse, findings);
+    let origins = settings.read_list("origins", CONDITIONS, OriginPattern::parse, findings);
     if settings.has_empty_list("origins") {
         let flaw = Flaw::new("names no origin").hint("\"*\" stands for any");
         findings.add(&settings.pointer_to("origins"), flaw);
@@ -86,14 +88,14 @@ fn read(
         settings.read_list("exposedHeaders", CONDITIONS, text::header_name, findings);
 
     let credentials = settings.flag("credentials", findings).unwrap_or_default();
-    if credentials && origins.contains(&Origin::Any) {
+    if credentials && origins.contains(&OriginPattern::Any) {
         let flaw = Flaw::new("would let every site act in the name of its visitors");
         let flaw = flaw.code(ProblemCode::Conflict).hint("name the origins instead of \"*\"");
         findings.add(&settings.pointer_to("credentials"), flaw);
     }
 
     let max_age = settings.read("maxAge", max_age, findings);
-    Some(Filter::Other(Arc::new(Cors {
+    Some(Filter::Other(Arc::new(CorsSettings {
         origins,
         methods,
         headers,
@@ -104,24 +106,24 @@ fn read(
 }
 
 fn activate(filter: &Filter, activation: &mut Activation<'_>) {
-    let Some(settings) = filter.settings::<Cors>() else { return };
+    let Some(settings) = filter.settings::<CorsSettings>() else { return };
     let cors = Arc::new(ActiveCors::of(settings));
     activation.answer(cors.clone());
     activation.cors(cors);
 }
 
 fn describe(filter: &Filter) -> Option<String> {
-    filter.settings::<Cors>().map(|_| "sets the CORS headers of the response".to_owned())
+    filter.settings::<CorsSettings>().map(|_| "sets the CORS headers of the response".to_owned())
 }
 
-impl FilterSettings for Cors {
+impl FilterSettings for CorsSettings {
     fn equals(&self, other: &dyn FilterSettings) -> bool {
         same(self, other)
     }
 }
 
 impl ActiveCors {
-    fn of(settings: &Cors) -> ActiveCors {
+    fn of(settings: &CorsSettings) -> ActiveCors {
         let list = |names: &[String]| {
             if names.is_empty() {
                 return None;
@@ -133,7 +135,7 @@ impl ActiveCors {
             methods: list(&settings.methods),
             headers: list(&settings.headers),
             exposed_headers: list(&settings.exposed_headers),
-            allows_any_origin: settings.origins.contains(&Origin::Any),
+            allows_any_origin: settings.origins.contains(&OriginPattern::Any),
             settings: settings.clone(),
         }
     }
@@ -153,7 +155,7 @@ impl ActiveCors {
 impl AnswerRequest for ActiveCors {
     /// Responds to a preflight. `edit` adds `Access-Control-Allow-Origin` later, as for every
     /// response.
-    fn answer(&self, request: &MatchInput<'_>) -> Option<Answer<'_>> {
+    fn answer(&self, request: &MatchInput<'_>) -> Option<FilterAnswer<'_>> {
         let sent = Preflight::headers_of(request)?;
         let method = sent.get(ACCESS_CONTROL_REQUEST_METHOD)?;
 
@@ -174,7 +176,7 @@ impl AnswerRequest for ActiveCors {
             }
         }
 
-        Some(Answer::Head(response))
+        Some(FilterAnswer::Head(response))
     }
 
     fn may_answer(&self, method: &Method) -> bool {
@@ -185,7 +187,7 @@ impl AnswerRequest for ActiveCors {
 impl CrossOrigin for ActiveCors {
     /// Checks the preflight as a browser would check its response (Fetch standard, section 4.8).
     fn allows(&self, preflight: &Preflight<'_>) -> bool {
-        let Cors { methods, headers, credentials, .. } = &self.settings;
+        let CorsSettings { methods, headers, credentials, .. } = &self.settings;
         let lists = |list: &[String], name: &str| {
             list.is_empty() || list.iter().any(|it| it == name || it == "*" && !credentials)
         };

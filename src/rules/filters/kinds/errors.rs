@@ -7,15 +7,17 @@ use tradewind_model::limits::{CONDITIONS, ERROR_PAGES, RESPOND_BODY_BYTES};
 use tradewind_model::rule::{Filter, FilterSettings, same};
 
 use crate::filters::active::Activation;
-use crate::filters::error_response::{ErrorResponse, Page, ReplaceError};
-use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
+use crate::filters::error_response::{ErrorResponse, RenderedErrorPage, ReplaceError};
+use crate::filters::{
+    AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
+};
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::section::{Normal, Section};
 
-pub(crate) const KIND: Kind = Kind {
+pub(crate) const KIND: FilterKind = FilterKind {
     name: "errors",
     format: 1,
-    effect: Effect::Modifies,
+    effect: FilterEffect::Modifies,
     // If a filter has no page for the status, the next filter is tried.
     inheritance: Inheritance::All,
     allowed_in: AllowedIn::AllButReady,
@@ -30,18 +32,18 @@ pub(crate) const KIND: Kind = Kind {
 
 /// The settings of the `errors` filter.
 #[derive(Clone, Debug, PartialEq)]
-struct Errors(Vec<ErrorPage>);
+struct ErrorPages(Vec<ErrorPage>);
 
 #[derive(Clone, Debug, PartialEq)]
 struct ErrorPage {
-    statuses: Vec<Statuses>,
+    statuses: Vec<ErrorStatuses>,
     html: String,
     replace_targets: bool,
 }
 
 /// One status code, or the whole class 4xx or 5xx.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Statuses {
+enum ErrorStatuses {
     One(u16),
     Client,
     Server,
@@ -49,7 +51,7 @@ enum Statuses {
 
 fn read(
     settings: &mut Section<'_>,
-    _: &mut Reading<'_>,
+    _: &mut ReadContext<'_>,
     findings: &mut Findings,
 ) -> Option<Filter> {
     settings.require("pages", findings);
@@ -62,7 +64,10 @@ fn read(
 
         let statuses = page.read_words("statuses", CONDITIONS, statuses, findings);
         if page.has_empty_list("statuses") {
-            findings.add(&page.pointer_to("statuses"), Flaw::new("names no status").hint(STATUSES));
+            findings.add(
+                &page.pointer_to("statuses"),
+                Flaw::new("names no status").hint(STATUSES_HINT),
+            );
         }
 
         let html = page.text("html", findings).unwrap_or_default().to_owned();
@@ -78,35 +83,35 @@ fn read(
     if settings.has_empty_list("pages") {
         findings.add(&settings.pointer_to("pages"), Flaw::new("has no page"));
     }
-    Some(Filter::Other(Arc::new(Errors(pages))))
+    Some(Filter::Other(Arc::new(ErrorPages(pages))))
 }
 
 fn activate(filter: &Filter, activation: &mut Activation<'_>) {
-    if let Some(errors) = filter.settings::<Errors>() {
+    if let Some(errors) = filter.settings::<ErrorPages>() {
         activation.replace_error(Arc::new(errors.clone()));
     }
 }
 
 fn describe(filter: &Filter) -> Option<String> {
-    let Errors(pages) = filter.settings()?;
+    let ErrorPages(pages) = filter.settings()?;
     let statuses: Vec<_> =
         pages.iter().flat_map(|page| &page.statuses).map(Normal::normal).collect();
     Some(format!("has error pages for {}", statuses.join(", ")))
 }
 
-impl FilterSettings for Errors {
+impl FilterSettings for ErrorPages {
     fn equals(&self, other: &dyn FilterSettings) -> bool {
         same(self, other)
     }
 }
 
-impl ReplaceError for Errors {
-    fn page(&self, error: &ErrorResponse<'_>) -> Option<Page> {
+impl ReplaceError for ErrorPages {
+    fn page(&self, error: &ErrorResponse<'_>) -> Option<RenderedErrorPage> {
         let status = error.status.as_u16();
-        let names = |statuses: &Statuses| match statuses {
-            Statuses::One(one) => *one == status,
-            Statuses::Client => (400..500).contains(&status),
-            Statuses::Server => (500..600).contains(&status),
+        let names = |statuses: &ErrorStatuses| match statuses {
+            ErrorStatuses::One(one) => *one == status,
+            ErrorStatuses::Client => (400..500).contains(&status),
+            ErrorStatuses::Server => (500..600).contains(&status),
         };
 
         let page = self.0.iter().find(|page| {
@@ -116,30 +121,30 @@ impl ReplaceError for Errors {
     }
 }
 
-fn statuses(text: &str) -> Result<Statuses, Flaw> {
+fn statuses(text: &str) -> Result<ErrorStatuses, Flaw> {
     let one = || text.parse().ok().filter(|code| text.len() == 3 && (400..600).contains(code));
     match text {
-        "4xx" => Ok(Statuses::Client),
-        "5xx" => Ok(Statuses::Server),
-        _ => one().map(Statuses::One).ok_or_else(|| {
+        "4xx" => Ok(ErrorStatuses::Client),
+        "5xx" => Ok(ErrorStatuses::Server),
+        _ => one().map(ErrorStatuses::One).ok_or_else(|| {
             let flaw = Flaw::new(format!("{} is no status of an error", quoted(text)));
             let ranges = [("400-499", "4xx"), ("500-599", "5xx")];
-            flaw.hint(STATUSES).suggest(text, &["4xx", "5xx"], &ranges)
+            flaw.hint(STATUSES_HINT).suggest(text, &["4xx", "5xx"], &ranges)
         }),
     }
 }
 
-impl Normal for Statuses {
+impl Normal for ErrorStatuses {
     fn normal(&self) -> Cow<'_, str> {
         match self {
-            Statuses::One(code) => Cow::Owned(code.to_string()),
-            Statuses::Client => Cow::Borrowed("4xx"),
-            Statuses::Server => Cow::Borrowed("5xx"),
+            ErrorStatuses::One(code) => Cow::Owned(code.to_string()),
+            ErrorStatuses::Client => Cow::Borrowed("4xx"),
+            ErrorStatuses::Server => Cow::Borrowed("5xx"),
         }
     }
 }
 
-const STATUSES: &str = "400 to 599, 4xx or 5xx";
+const STATUSES_HINT: &str = "400 to 599, 4xx or 5xx";
 
 #[cfg(test)]
 mod tests {
@@ -157,7 +162,7 @@ mod tests {
         }
     }
 
-    fn page(statuses: Statuses, html: &str, replace_targets: bool) -> ErrorPage {
+    fn page(statuses: ErrorStatuses, html: &str, replace_targets: bool) -> ErrorPage {
         ErrorPage { statuses: vec![statuses], html: html.to_owned(), replace_targets }
     }
 
@@ -172,9 +177,9 @@ mod tests {
 
     #[test]
     fn the_first_page_for_a_status_counts_and_errors_of_targets_only_where_that_is_said() {
-        let errors = Errors(vec![
-            page(Statuses::One(502), "one", false),
-            page(Statuses::Server, "all", true),
+        let errors = ErrorPages(vec![
+            page(ErrorStatuses::One(502), "one", false),
+            page(ErrorStatuses::Server, "all", true),
         ]);
         let of = |status, of_target| {
             let error = ErrorResponse { status, of_target, ..error("7") };

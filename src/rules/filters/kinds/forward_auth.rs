@@ -13,17 +13,18 @@ use tradewind_model::rule::{Filter, FilterSettings, same};
 use crate::filters::active::Activation;
 use crate::filters::auth::{AuthMethod, ForwardAuth, RememberBy, header};
 use crate::filters::{
-    AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, SignInUrl, WithPassthrough,
+    AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, SignInUrl,
+    WithPassthrough,
 };
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::quantity::parse_duration_for;
 use crate::schema::section::Section;
 use crate::schema::text;
 
-pub(crate) const KIND: Kind = Kind {
+pub(crate) const KIND: FilterKind = FilterKind {
     name: "forwardAuth",
     format: 1,
-    effect: Effect::Protects(ProtectionKind::Authentication, "forward authentication"),
+    effect: FilterEffect::Protects(ProtectionKind::Authentication, "forward authentication"),
     inheritance: Inheritance::All,
     allowed_in: AllowedIn::AllButReady,
     with_passthrough: WithPassthrough::Refused,
@@ -37,7 +38,7 @@ pub(crate) const KIND: Kind = Kind {
 
 fn read(
     settings: &mut Section<'_>,
-    _: &mut Reading<'_>,
+    _: &mut ReadContext<'_>,
     findings: &mut Findings,
 ) -> Option<Filter> {
     settings.require("rule", findings);
@@ -126,11 +127,11 @@ fn rule_id(text: &str) -> Result<String, Flaw> {
 }
 
 fn remembered(text: &str) -> Result<Duration, Flaw> {
-    let time = parse_duration_for(text, |time| time <= LONGEST)?;
-    if time > LONGEST {
+    let time = parse_duration_for(text, |time| time <= MAX_REMEMBER_TIME)?;
+    if time > MAX_REMEMBER_TIME {
         return Err(Flaw::new("who logs out stays logged in for so long").hint("at most 5m"));
     }
     Ok(time)
 }
 
-const LONGEST: Duration = Duration::from_secs(300);
+const MAX_REMEMBER_TIME: Duration = Duration::from_secs(300);

@@ -9,12 +9,12 @@ use super::header_edits::{self, ActiveEdits};
 use super::request_headers;
 use crate::filters::active::{Activation, EditHead};
 use crate::filters::received_request::ReceivedRequest;
-use crate::filters::{Inheritance, Kind, Reading};
+use crate::filters::{FilterKind, Inheritance, ReadContext};
 use crate::schema::problems::Findings;
 use crate::schema::section::Section;
 use crate::schema::text;
 
-pub const KIND: Kind = Kind {
+pub const KIND: FilterKind = FilterKind {
     name: "groupHeaders",
     format: 18,
     inheritance: Inheritance::All,
@@ -42,7 +42,7 @@ struct GroupEdits {
 
 fn read(
     settings: &mut Section<'_>,
-    reading: &mut Reading<'_>,
+    reading: &mut ReadContext<'_>,
     findings: &mut Findings,
 ) -> Option<Filter> {
     let edits = request_headers::read_edits(settings, reading, findings);

@@ -279,7 +279,7 @@ impl EditHead for ActiveEdits {
 fn add_security(head: &mut HeaderMap, scheme: &str) {
     // HSTS, the first entry, is valid only over TLS (RFC 6797, section 7.2).
     let skipped = usize::from(scheme != "https");
-    for (name, value) in &SECURITY[skipped..] {
+    for (name, value) in &SECURITY_HEADERS[skipped..] {
         head.entry(name).or_insert_with(|| value.clone());
     }
 }
@@ -299,7 +299,7 @@ impl ActiveText {
 const REMOVED: &[u8] = b"\0";
 
 /// The headers that `security: true` adds. HSTS must be first, because it is skipped without TLS.
-static SECURITY: [(HeaderName, HeaderValue); 4] = [
+static SECURITY_HEADERS: [(HeaderName, HeaderValue); 4] = [
     (STRICT_TRANSPORT_SECURITY, HeaderValue::from_static("max-age=31536000")),
     (X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),
     (X_FRAME_OPTIONS, HeaderValue::from_static("SAMEORIGIN")),

@@ -9,17 +9,21 @@ use tradewind_model::rule::outline::ProtectionKind;
 use tradewind_model::rule::{Filter, FilterSettings, same};
 
 use crate::filters::active::Activation;
-use crate::filters::auth::{AuthMethod, TokenAuth, TokenSource, file_name, header, some_text};
+use crate::filters::auth::{
+    AuthMethod, TokenAuth, TokenLocation, file_name, header, non_blank_text,
+};
 use crate::filters::header_spelling::is_read_as;
-use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
+use crate::filters::{
+    AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
+};
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::section::Section;
 use crate::schema::text;
 
-pub(crate) const KIND: Kind = Kind {
+pub(crate) const KIND: FilterKind = FilterKind {
     name: "jwt",
     format: 1,
-    effect: Effect::Protects(ProtectionKind::Authentication, "JWT"),
+    effect: FilterEffect::Protects(ProtectionKind::Authentication, "JWT"),
     inheritance: Inheritance::All,
     allowed_in: AllowedIn::AllButReady,
     with_passthrough: WithPassthrough::Refused,
@@ -33,7 +37,7 @@ pub(crate) const KIND: Kind = Kind {
 
 fn read(
     settings: &mut Section<'_>,
-    _: &mut Reading<'_>,
+    _: &mut ReadContext<'_>,
     findings: &mut Findings,
 ) -> Option<Filter> {
     let keys = match settings.choice(&["keysUrl", "keysFile"], findings) {
@@ -42,13 +46,13 @@ fn read(
         None => None,
     };
 
-    let mut issuers = Vec::from_iter(settings.read("issuer", some_text, findings));
-    issuers.extend(settings.read_list("issuers", CONDITIONS, some_text, findings));
-    let audience = settings.read_list("audience", CONDITIONS, some_text, findings);
-    let readers = (some_text as fn(&str) -> _, some_text as fn(&str) -> _);
+    let mut issuers = Vec::from_iter(settings.read("issuer", non_blank_text, findings));
+    issuers.extend(settings.read_list("issuers", CONDITIONS, non_blank_text, findings));
+    let audience = settings.read_list("audience", CONDITIONS, non_blank_text, findings);
+    let readers = (non_blank_text as fn(&str) -> _, non_blank_text as fn(&str) -> _);
     let claims = settings.read_pairs("claims", CONDITIONS, "claim", readers, findings);
 
-    let readers = (some_text as fn(&str) -> _, header as fn(&str) -> _);
+    let readers = (non_blank_text as fn(&str) -> _, header as fn(&str) -> _);
     let copied = settings.read_pairs("copyClaims", CONDITIONS, "claim", readers, findings);
     let copied = copied.into_iter().filter_map(|(claim, name)| Some((claim, name.parse().ok()?)));
     let copied: Vec<(String, HeaderName)> = copied.collect();
@@ -77,13 +81,13 @@ fn read(
     })))
 }
 
-fn read_source(settings: &mut Section<'_>, findings: &mut Findings) -> TokenSource {
+fn read_source(settings: &mut Section<'_>, findings: &mut Findings) -> TokenLocation {
     let header = settings.read("tokenHeader", token_header, findings);
     let cookie = settings.read("tokenCookie", text::cookie_name, findings);
     if header.is_none() && cookie.is_none() {
-        return TokenSource::default();
+        return TokenLocation::default();
     }
-    TokenSource { header: header.and_then(|name| name.parse().ok()), cookie }
+    TokenLocation { header: header.and_then(|name| name.parse().ok()), cookie }
 }
 
 fn token_header(name: &str) -> Result<String, Flaw> {

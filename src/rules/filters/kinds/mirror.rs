@@ -7,15 +7,17 @@ use tradewind_model::rule::{Filter, FilterSettings, same};
 
 use crate::filters::active::Activation;
 use crate::filters::mirror::Mirror;
-use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
+use crate::filters::{
+    AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
+};
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::quantity::{Percent, Size, show_share};
 use crate::schema::section::Section;
 
-pub const KIND: Kind = Kind {
+pub const KIND: FilterKind = FilterKind {
     name: "mirror",
     format: 18,
-    effect: Effect::Modifies,
+    effect: FilterEffect::Modifies,
     inheritance: Inheritance::All,
     allowed_in: AllowedIn::RulesWithTargets,
     with_passthrough: WithPassthrough::Refused,
@@ -31,7 +33,7 @@ const DEFAULT_MAX_BODY: u64 = 1 << 20;
 
 fn read(
     settings: &mut Section<'_>,
-    _: &mut Reading<'_>,
+    _: &mut ReadContext<'_>,
     findings: &mut Findings,
 ) -> Option<Filter> {
     settings.require("rule", findings);

@@ -29,10 +29,10 @@ pub(super) mod header_edits;
 pub mod passwords;
 mod url_templates;
 
-use super::Kind;
+use super::FilterKind;
 
 /// Every kind of filter, in the order in which requests pass them.
-pub static KINDS: &[Kind] = &[
+pub static KINDS: &[FilterKind] = &[
     access::KIND,
     redirect::KIND,
     cors::KIND,

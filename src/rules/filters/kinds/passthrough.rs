@@ -5,14 +5,16 @@ use std::sync::Arc;
 use tradewind_model::rule::Filter;
 use tradewind_model::rule::passthrough::{Carried, Passthrough};
 
-use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
+use crate::filters::{
+    AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
+};
 use crate::schema::problems::{Findings, Flaw, quoted};
 use crate::schema::section::Section;
 
-pub const KIND: Kind = Kind {
+pub const KIND: FilterKind = FilterKind {
     name: "passthrough",
     format: 13,
-    effect: Effect::Modifies,
+    effect: FilterEffect::Modifies,
     inheritance: Inheritance::Never,
     allowed_in: AllowedIn::RulesWithTargets,
     with_passthrough: WithPassthrough::Applies,
@@ -26,7 +28,7 @@ pub const KIND: Kind = Kind {
 
 fn read(
     settings: &mut Section<'_>,
-    _: &mut Reading<'_>,
+    _: &mut ReadContext<'_>,
     findings: &mut Findings,
 ) -> Option<Filter> {
     let proxy_protocol = settings.flag("proxyProtocol", findings).unwrap_or_default();

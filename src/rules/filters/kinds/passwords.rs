@@ -52,7 +52,7 @@ pub(crate) fn read_accepted_line(line: &str) -> Result<User, Flaw> {
         return Err(flaw.hint("read the rule with a token that may write it, or give a new hash"));
     }
 
-    if !KINDS.iter().any(|kind| hash.starts_with(kind)) || !hash.is_ascii() {
+    if !HASH_PREFIXES.iter().any(|kind| hash.starts_with(kind)) || !hash.is_ascii() {
         let detail = format!("the hash of {} is neither bcrypt, apr1 nor SHA crypt", quoted(name));
         return Err(Flaw::new(detail).hint(USAGE));
     }
@@ -186,7 +186,7 @@ fn apr1(password: &[u8], salt: &[u8]) -> String {
 /// The placeholder for a hash that the reader of a rule may not see.
 pub(crate) const HIDDEN: &str = "…";
 const USAGE: &str = "make a line with: tradewind password NAME";
-const KINDS: [&str; 7] = ["$2y$", "$2b$", "$2a$", "$2x$", "$apr1$", "$5$", "$6$"];
+const HASH_PREFIXES: [&str; 7] = ["$2y$", "$2b$", "$2a$", "$2x$", "$apr1$", "$5$", "$6$"];
 const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
 #[cfg(test)]

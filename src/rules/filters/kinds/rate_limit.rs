@@ -15,16 +15,17 @@ use crate::filters::active::Activation;
 use crate::filters::active_limit::{ActiveLimit, ClientKey};
 use crate::filters::template;
 use crate::filters::{
-    AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, RuleMatch, WithPassthrough,
+    AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, RuleMatch,
+    WithPassthrough,
 };
 use crate::schema::problems::{Findings, Flaw, quoted};
 use crate::schema::section::{Normal, Section};
 use crate::schema::text;
 
-pub(crate) const KIND: Kind = Kind {
+pub(crate) const KIND: FilterKind = FilterKind {
     name: "rateLimit",
     format: 1,
-    effect: Effect::Protects(ProtectionKind::RateLimit, "rate limit"),
+    effect: FilterEffect::Protects(ProtectionKind::RateLimit, "rate limit"),
     inheritance: Inheritance::All,
     allowed_in: AllowedIn::AllButReady,
     with_passthrough: WithPassthrough::ByAddress,
@@ -39,7 +40,7 @@ pub(crate) const KIND: Kind = Kind {
 /// The settings of the `rateLimit` filter.
 #[derive(Clone, Debug, PartialEq)]
 struct LimitSettings {
-    rate: Rate,
+    rate: RequestRate,
     burst: u32,
     key: ClientKey,
     is_shared: bool,
@@ -48,14 +49,14 @@ struct LimitSettings {
 
 /// A number of requests per unit of time.
 #[derive(Clone, Copy, Debug, PartialEq)]
-struct Rate {
+struct RequestRate {
     count: u32,
     unit: &'static (&'static str, u64),
 }
 
 fn read(
     settings: &mut Section<'_>,
-    reading: &mut Reading<'_>,
+    reading: &mut ReadContext<'_>,
     findings: &mut Findings,
 ) -> Option<Filter> {
     settings.require("rate", findings);
@@ -69,7 +70,7 @@ fn read(
 
     let rate = rate?;
     let burst = burst.unwrap_or(rate.count);
-    let is_shared = scope == Some(Scope::Fleet);
+    let is_shared = scope == Some(LimitScope::Fleet);
     Some(Filter::Other(Arc::new(LimitSettings { rate, burst, key, is_shared, is_dry_run })))
 }
 
@@ -139,15 +140,15 @@ impl FilterSettings for LimitSettings {
 
 /// Whether requests are counted on each node or across the fleet.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Scope {
+enum LimitScope {
     Node,
     Fleet,
 }
 
-fn scope(text: &str) -> Result<Scope, Flaw> {
+fn scope(text: &str) -> Result<LimitScope, Flaw> {
     match text {
-        "node" => Ok(Scope::Node),
-        "fleet" => Ok(Scope::Fleet),
+        "node" => Ok(LimitScope::Node),
+        "fleet" => Ok(LimitScope::Fleet),
         _ => {
             let others = [("global", "fleet"), ("cluster", "fleet"), ("local", "node")];
             let flaw = Flaw::new(format!("{} is not node or fleet", quoted(text)));
@@ -156,14 +157,14 @@ fn scope(text: &str) -> Result<Scope, Flaw> {
     }
 }
 
-impl Normal for Scope {
+impl Normal for LimitScope {
     fn normal(&self) -> Cow<'_, str> {
-        Cow::Borrowed(if *self == Scope::Fleet { "fleet" } else { "node" })
+        Cow::Borrowed(if *self == LimitScope::Fleet { "fleet" } else { "node" })
     }
 }
 
 /// Reads a rate such as `10/s`.
-fn rate(text: &str) -> Result<Rate, Flaw> {
+fn rate(text: &str) -> Result<RequestRate, Flaw> {
     let wrong = || Flaw::new(format!("{} is not a rate", quoted(text)));
     let usage = "write it such as 10/s, 100/min, 1000/h or 5000/day";
 
@@ -175,7 +176,7 @@ fn rate(text: &str) -> Result<Rate, Flaw> {
     if let Some(unit) = known
         && let Some(count) = count.parse().ok().filter(|count| (1..=MAX_COUNT).contains(count))
     {
-        return Ok(Rate { count, unit });
+        return Ok(RequestRate { count, unit });
     }
 
     // The rate may be in another notation, such as nginx's `5r/m`, so suggest the equivalent.
@@ -190,7 +191,7 @@ fn rate(text: &str) -> Result<Rate, Flaw> {
     })
 }
 
-impl Normal for Rate {
+impl Normal for RequestRate {
     fn normal(&self) -> Cow<'_, str> {
         Cow::Owned(format!("{}/{}", self.count, self.unit.0))
     }

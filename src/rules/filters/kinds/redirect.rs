@@ -7,20 +7,21 @@ use tradewind_model::rule::extensions::REQUESTED_PORT;
 use tradewind_model::rule::{Filter, PathRewrite, Redirect};
 use tradewind_routing::matching::matcher::MatchInput;
 
-use super::rewrite::refuse_prefix;
+use super::rewrite::check_url_conflicts;
 use super::url_templates;
-use crate::filters::active::{Activation, Answer, AnswerRequest};
+use crate::filters::active::{Activation, AnswerRequest, FilterAnswer};
 use crate::filters::{
-    AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, RuleMatch, WithPassthrough,
+    AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, RuleMatch,
+    WithPassthrough,
 };
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::section::Section;
 use crate::schema::text;
 
-pub(crate) const KIND: Kind = Kind {
+pub(crate) const KIND: FilterKind = FilterKind {
     name: "redirect",
     format: 1,
-    effect: Effect::Responds,
+    effect: FilterEffect::Responds,
     // A redirect to the requested URL does nothing, and then the next redirect applies.
     inheritance: Inheritance::All,
     allowed_in: AllowedIn::AllButReady,
@@ -35,7 +36,7 @@ pub(crate) const KIND: Kind = Kind {
 
 fn read(
     settings: &mut Section<'_>,
-    reading: &mut Reading<'_>,
+    reading: &mut ReadContext<'_>,
     findings: &mut Findings,
 ) -> Option<Filter> {
     Some(Filter::Other(Arc::new(read_redirect(settings, reading.matching, findings))))
@@ -53,8 +54,8 @@ fn describe(filter: &Filter) -> Option<String> {
 }
 
 impl AnswerRequest for Redirect {
-    fn answer(&self, _: &MatchInput<'_>) -> Option<Answer<'_>> {
-        Some(Answer::Redirect(self))
+    fn answer(&self, _: &MatchInput<'_>) -> Option<FilterAnswer<'_>> {
+        Some(FilterAnswer::Redirect(self))
     }
 }
 
@@ -64,7 +65,7 @@ pub(crate) fn read_redirect(
     findings: &mut Findings,
 ) -> Redirect {
     section.require_any(findings);
-    refuse_prefix(section, matching, findings);
+    check_url_conflicts(section, matching, findings);
 
     let templates = url_templates::read(section, matching, findings);
     let scheme = section.read("scheme", text::client_scheme, findings);

@@ -6,14 +6,16 @@ use tradewind_model::rule::{Filter, HeaderEdits};
 
 use super::header_edits::{self, ActiveEdits};
 use crate::filters::active::Activation;
-use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
+use crate::filters::{
+    AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
+};
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::section::Section;
 
-pub(crate) const KIND: Kind = Kind {
+pub(crate) const KIND: FilterKind = FilterKind {
     name: "requestHeaders",
     format: 0,
-    effect: Effect::Modifies,
+    effect: FilterEffect::Modifies,
     inheritance: Inheritance::ByRequestHeader,
     allowed_in: AllowedIn::RulesWithTargets,
     with_passthrough: WithPassthrough::Refused,
@@ -27,7 +29,7 @@ pub(crate) const KIND: Kind = Kind {
 
 fn read(
     settings: &mut Section<'_>,
-    reading: &mut Reading<'_>,
+    reading: &mut ReadContext<'_>,
     findings: &mut Findings,
 ) -> Option<Filter> {
     Some(Filter::RequestHeaders(read_edits(settings, reading, findings)))
@@ -36,7 +38,7 @@ fn read(
 /// Reads header edits, and refuses those that are not allowed on requests.
 pub(super) fn read_edits(
     settings: &mut Section<'_>,
-    reading: &Reading<'_>,
+    reading: &ReadContext<'_>,
     findings: &mut Findings,
 ) -> HeaderEdits {
     let edits = header_edits::read(settings, reading.matching, findings);

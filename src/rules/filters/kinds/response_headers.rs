@@ -7,14 +7,16 @@ use tradewind_model::rule::Filter;
 
 use super::header_edits::{self, ActiveEdits};
 use crate::filters::active::Activation;
-use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
+use crate::filters::{
+    AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
+};
 use crate::schema::problems::Findings;
 use crate::schema::section::Section;
 
-pub(crate) const KIND: Kind = Kind {
+pub(crate) const KIND: FilterKind = FilterKind {
     name: "responseHeaders",
     format: 0,
-    effect: Effect::Modifies,
+    effect: FilterEffect::Modifies,
     inheritance: Inheritance::ByResponseHeader,
     allowed_in: AllowedIn::AllButReady,
     with_passthrough: WithPassthrough::Refused,
@@ -28,7 +30,7 @@ pub(crate) const KIND: Kind = Kind {
 
 fn read(
     settings: &mut Section<'_>,
-    reading: &mut Reading<'_>,
+    reading: &mut ReadContext<'_>,
     findings: &mut Findings,
 ) -> Option<Filter> {
     let edits = header_edits::read(settings, reading.matching, findings);

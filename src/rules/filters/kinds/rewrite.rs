@@ -9,16 +9,17 @@ use tradewind_routing::matching::path_prefix;
 use super::url_templates;
 use crate::filters::active::Activation;
 use crate::filters::{
-    AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, RuleMatch, WithPassthrough,
+    AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, RuleMatch,
+    WithPassthrough,
 };
 use crate::schema::problems::{Findings, ProblemCode};
 use crate::schema::section::Section;
 use crate::schema::text;
 
-pub(crate) const KIND: Kind = Kind {
+pub(crate) const KIND: FilterKind = FilterKind {
     name: "rewrite",
     format: 0,
-    effect: Effect::Modifies,
+    effect: FilterEffect::Modifies,
     inheritance: Inheritance::MostSpecific,
     allowed_in: AllowedIn::RulesWithTargets,
     with_passthrough: WithPassthrough::Refused,
@@ -32,11 +33,11 @@ pub(crate) const KIND: Kind = Kind {
 
 fn read(
     settings: &mut Section<'_>,
-    reading: &mut Reading<'_>,
+    reading: &mut ReadContext<'_>,
     findings: &mut Findings,
 ) -> Option<Filter> {
     settings.require_any(findings);
-    refuse_prefix(settings, reading.matching, findings);
+    check_url_conflicts(settings, reading.matching, findings);
 
     let templates = url_templates::read(settings, reading.matching, findings);
     let host = settings.read("host", url_templates::fixed_host, findings);
@@ -65,7 +66,11 @@ fn describe(filter: &Filter) -> Option<String> {
 
 /// Refuses more than one setting for the path or for the host. Also refuses `prefix` unless every
 /// alternative of the rule matches a path prefix.
-pub(crate) fn refuse_prefix(section: &Section<'_>, matching: &RuleMatch, findings: &mut Findings) {
+pub(crate) fn check_url_conflicts(
+    section: &Section<'_>,
+    matching: &RuleMatch,
+    findings: &mut Findings,
+) {
     for keys in [&["path", "prefix", "pathTemplate"][..], &["host", "hostTemplate"]] {
         let given: Vec<&str> = keys.iter().copied().filter(|key| section.has(key)).collect();
         if given.len() > 1 {

@@ -8,14 +8,16 @@ use tradewind_model::rule::Filter;
 use tradewind_model::rule::target_trust::TargetTrust;
 
 use super::authorities::certificates;
-use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
+use crate::filters::{
+    AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
+};
 use crate::schema::problems::Findings;
 use crate::schema::section::Section;
 
-pub const KIND: Kind = Kind {
+pub const KIND: FilterKind = FilterKind {
     name: "targetTls",
     format: 8,
-    effect: Effect::Modifies,
+    effect: FilterEffect::Modifies,
     inheritance: Inheritance::Never,
     allowed_in: AllowedIn::RulesWithTargets,
     with_passthrough: WithPassthrough::HealthChecks,
@@ -29,7 +31,7 @@ pub const KIND: Kind = Kind {
 
 fn read(
     settings: &mut Section<'_>,
-    _: &mut Reading<'_>,
+    _: &mut ReadContext<'_>,
     findings: &mut Findings,
 ) -> Option<Filter> {
     let trust = match settings.choice(&["ca", "insecureSkipVerify"], findings)? {

@@ -7,11 +7,11 @@ use tradewind_model::rule::Filter;
 use tradewind_model::rule::passthrough::{Carried, Passthrough};
 
 use super::passthrough;
-use crate::filters::{Kind, Reading};
+use crate::filters::{FilterKind, ReadContext};
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::section::Section;
 
-pub const KIND: Kind = Kind {
+pub const KIND: FilterKind = FilterKind {
     name: "tcp",
     format: 17,
     read,
@@ -20,11 +20,11 @@ pub const KIND: Kind = Kind {
 };
 
 /// The longest ALPN protocol name (RFC 7301, section 3.1).
-const PROTOCOL_BYTES: usize = 255;
+const MAX_PROTOCOL_BYTES: usize = 255;
 
 fn read(
     settings: &mut Section<'_>,
-    _: &mut Reading<'_>,
+    _: &mut ReadContext<'_>,
     findings: &mut Findings,
 ) -> Option<Filter> {
     let proxy_protocol = settings.flag("proxyProtocol", findings).unwrap_or_default();
@@ -44,7 +44,9 @@ fn read(
 }
 
 fn protocol(text: &str) -> Result<String, Flaw> {
-    if (1..=PROTOCOL_BYTES).contains(&text.len()) && text.bytes().all(|it| it.is_ascii_graphic()) {
+    if (1..=MAX_PROTOCOL_BYTES).contains(&text.len())
+        && text.bytes().all(|it| it.is_ascii_graphic())
+    {
         return Ok(text.to_owned());
     }
     let flaw = Flaw::new(format!("{} is not the name of a protocol", quoted(text)));

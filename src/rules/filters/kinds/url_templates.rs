@@ -65,13 +65,13 @@ fn host(parts: Vec<TemplatePart>, template: &str) -> Result<Vec<TemplatePart>, F
         return Err(flaw.hint("a host template can contain only {host} and captured parts"));
     }
 
-    text::authority(&example(&parts, "a")).map_err(|flaw| wrong(template, &flaw))?;
+    text::authority(&example(&parts, "a")).map_err(|flaw| invalid_url(template, &flaw))?;
     Ok(parts)
 }
 
 fn path(parts: Vec<TemplatePart>, template: &str) -> Result<Vec<TemplatePart>, Flaw> {
     let example = example(&parts, "/a");
-    text::target_path(&example).map_err(|flaw| wrong(template, &flaw))?;
+    text::target_path(&example).map_err(|flaw| invalid_url(template, &flaw))?;
     if example.starts_with("//") {
         return Err(Flaw::new(format!("{} would be read as another host", quoted(template))));
     }
@@ -88,6 +88,6 @@ fn example(parts: &[TemplatePart], path: &str) -> String {
     parts.iter().map(part).collect()
 }
 
-fn wrong(template: &str, example: &Flaw) -> Flaw {
+fn invalid_url(template: &str, example: &Flaw) -> Flaw {
     Flaw::new(format!("{} gives no valid URL: {}", quoted(template), example.detail))
 }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: an edit overwrites nothing but the place of the mistake.
 
-use super::location::Location;
+use super::location::ProblemLocation;
 use crate::schema::section::pointer_to;
 use crate::schema::tree::Tree;
 
@@ -16,13 +16,13 @@ pub(super) struct Edit {
     /// The pointer to the value into which `patch` is merged.
     to: String,
     patch: Tree,
-    placement: Placement,
+    placement: MergeMode,
     wording: Wording,
 }
 
 /// How a patch is merged with the existing value.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Placement {
+pub(super) enum MergeMode {
     /// The patch replaces the existing value.
     Replace,
     /// Mappings are merged, and list items are appended.
@@ -64,7 +64,7 @@ impl Wording {
 
 impl Edit {
     /// Creates an edit that replaces the value at the location.
-    pub(super) fn replace(location: &Location, value: Tree, wording: Wording) -> Edit {
+    pub(super) fn replace(location: &ProblemLocation, value: Tree, wording: Wording) -> Edit {
         let removal = Edit::remove(location, wording);
         match location.index {
             None => Edit { patch: Tree::entry(&location.key, value), ..removal },
@@ -72,27 +72,27 @@ impl Edit {
                 removed: Vec::new(),
                 to: format!("{}/{index}", pointer_to(&removal.from, &location.key)),
                 patch: value,
-                placement: Placement::Replace,
+                placement: MergeMode::Replace,
                 ..removal
             },
         }
     }
 
     /// Creates an edit that removes the key at the location.
-    pub(super) fn remove(location: &Location, wording: Wording) -> Edit {
+    pub(super) fn remove(location: &ProblemLocation, wording: Wording) -> Edit {
         let at = &location.mapping().at;
         Edit {
             from: at.clone(),
             removed: vec![location.key.clone()],
             to: at.clone(),
             patch: Tree::Map(Vec::new()),
-            placement: Placement::Append,
+            placement: MergeMode::Append,
             wording,
         }
     }
 
     /// Makes the edit also add the entries of `patch` to the mapping at `to`.
-    pub(super) fn adding(self, to: &str, patch: Tree, placement: Placement) -> Edit {
+    pub(super) fn adding(self, to: &str, patch: Tree, placement: MergeMode) -> Edit {
         Edit { to: to.to_owned(), patch, placement, ..self }
     }
 
@@ -130,7 +130,7 @@ impl Edit {
                 // The braces are dropped, because the entries are added to an existing mapping.
                 let entries = shown.strip_prefix("{ ").and_then(|rest| rest.strip_suffix(" }"));
                 let shown = match entries {
-                    Some(entries) if self.placement != Placement::Replace => entries,
+                    Some(entries) if self.placement != MergeMode::Replace => entries,
                     _ => &shown,
                 };
                 Some(format!("{before}{shown}{after}"))
@@ -139,8 +139,8 @@ impl Edit {
     }
 }
 
-fn merge(target: &mut Tree, patch: &Tree, placement: Placement) -> Option<()> {
-    if placement == Placement::Replace || *target == Tree::Null {
+fn merge(target: &mut Tree, patch: &Tree, placement: MergeMode) -> Option<()> {
+    if placement == MergeMode::Replace || *target == Tree::Null {
         *target = patch.clone();
         return Some(());
     }
@@ -155,7 +155,7 @@ fn merge(target: &mut Tree, patch: &Tree, placement: Placement) -> Option<()> {
             }
         }
         (Tree::List(items), Tree::List(added)) => match &added[..] {
-            [item @ Tree::Map(entries)] if placement == Placement::IntoItems => {
+            [item @ Tree::Map(entries)] if placement == MergeMode::IntoItems => {
                 // A filter's setting belongs only in the entries that have this filter.
                 let has_key = |it: &Tree| entries.iter().any(|(key, _)| it.get(key).is_some());
                 let is_for_all = !items.iter().any(has_key);

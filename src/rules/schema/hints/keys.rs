@@ -3,11 +3,11 @@
 //!
 //! The likeliest guess comes first. The caller checks each guess by validating the edited document.
 
-use super::edit::{Edit, Placement, Wording};
-use super::location::{Level, Location};
+use super::edit::{Edit, MergeMode, Wording};
+use super::location::{EnclosingMapping, ProblemLocation};
 use super::{values, vocabulary};
 use crate::schema::comments;
-use crate::schema::descriptor::{Field, MessageType};
+use crate::schema::descriptor::{FieldDescriptor, MessageType};
 use crate::schema::problems::closest;
 use crate::schema::tree::Tree;
 
@@ -19,19 +19,19 @@ const MAX_DEPTH: usize = 3;
 const SHARED_FIELDS: [&str; 3] = ["match", "filters", "when"];
 
 /// A field that the author may have meant by an unknown key.
-struct Destination<'l> {
+struct CandidateField<'l> {
     /// The mapping at which `route` begins.
-    level: &'l Level,
+    level: &'l EnclosingMapping,
     /// The fields that lead from `level` to `message`.
-    route: Vec<&'static Field>,
+    route: Vec<&'static FieldDescriptor>,
     message: &'static MessageType,
-    field: &'static Field,
+    field: &'static FieldDescriptor,
     /// Whether the unknown key is a misspelling of the field's name.
     is_misspelt: bool,
 }
 
 /// The edits that may correct the unknown key at this location.
-pub(super) fn guesses(document: &Tree, location: &Location) -> Vec<Edit> {
+pub(super) fn guesses(document: &Tree, location: &ProblemLocation) -> Vec<Edit> {
     let own = location.mapping();
     let Some(value) = location.value(document) else { return Vec::new() };
     if vocabulary::advice(own.message, &location.key).is_some() {
@@ -41,7 +41,7 @@ pub(super) fn guesses(document: &Tree, location: &Location) -> Vec<Edit> {
     let mut edits = Vec::new();
     for patch in entries_in_place_of(own.message, &location.key, value) {
         let edit = Edit::remove(location, Wording::write());
-        edits.push(edit.adding(&own.at, patch, Placement::Append));
+        edits.push(edit.adding(&own.at, patch, MergeMode::Append));
     }
 
     // Edits that keep the written value come before edits with an example value.
@@ -80,32 +80,32 @@ fn entries_in_place_of(message: &MessageType, key: &str, value: &Tree) -> Vec<Tr
     }
 }
 
-fn destinations<'l>(document: &Tree, location: &'l Location) -> Vec<Destination<'l>> {
+fn destinations<'l>(document: &Tree, location: &'l ProblemLocation) -> Vec<CandidateField<'l>> {
     let own = location.mapping();
     let key = location.key.as_str();
 
     let mut found = Vec::new();
-    found.extend(Destination::of_alias(own, Vec::new(), key));
+    found.extend(CandidateField::of_alias(own, Vec::new(), key));
     if let Some(close) = closest(key, &own.message.keys()) {
-        let destination = Destination::of(own, Vec::new(), close);
-        found.extend(destination.map(|it| Destination { is_misspelt: true, ..it }));
+        let destination = CandidateField::of(own, Vec::new(), close);
+        found.extend(destination.map(|it| CandidateField { is_misspelt: true, ..it }));
     }
-    found.extend(further_in(document, own, key));
+    found.extend(nested_fields(document, own, key));
 
     for level in location.outer_mappings() {
-        found.extend(Destination::of(level, Vec::new(), key));
+        found.extend(CandidateField::of(level, Vec::new(), key));
         if own.message.declared().next().is_none() {
             // A message without fields has no valid keys, so its keys belong to an outer mapping.
-            found.extend(Destination::of_alias(level, Vec::new(), key));
+            found.extend(CandidateField::of_alias(level, Vec::new(), key));
         }
         for field in SHARED_FIELDS.iter().filter_map(|name| level.message.field(name)) {
-            found.extend(Destination::of(level, vec![field], key));
+            found.extend(CandidateField::of(level, vec![field], key));
         }
     }
 
     for level in [own].into_iter().chain(location.outer_mappings()) {
         if let Some(filters) = level.message.field("filters") {
-            found.extend(Destination::of_alias(level, vec![filters], key));
+            found.extend(CandidateField::of_alias(level, vec![filters], key));
         }
     }
 
@@ -114,7 +114,11 @@ fn destinations<'l>(document: &Tree, location: &'l Location) -> Vec<Destination<
 
 /// Finds nested fields with this name: one level down, or deeper if the name means the same
 /// everywhere. Fields under keys that the mapping already has come first.
-fn further_in<'l>(document: &Tree, level: &'l Level, key: &str) -> Vec<Destination<'l>> {
+fn nested_fields<'l>(
+    document: &Tree,
+    level: &'l EnclosingMapping,
+    key: &str,
+) -> Vec<CandidateField<'l>> {
     let mut found = Vec::new();
     let mut routes = vec![(Vec::new(), level.message)];
     for _ in 0..MAX_DEPTH {
@@ -123,14 +127,14 @@ fn further_in<'l>(document: &Tree, level: &'l Level, key: &str) -> Vec<Destinati
             for field in message.in_order() {
                 let Some(inner) = field.message() else { continue };
                 let route = [&route[..], &[field]].concat();
-                found.extend(Destination::of(level, route.clone(), key));
+                found.extend(CandidateField::of(level, route.clone(), key));
                 longer.push((route, inner));
             }
         }
         routes = longer;
     }
 
-    let meaning = |destination: &Destination<'_>| vocabulary::name_of(destination.message);
+    let meaning = |destination: &CandidateField<'_>| vocabulary::name_of(destination.message);
     let is_unique = found.windows(2).all(|pair| meaning(&pair[0]) == meaning(&pair[1]));
     found.retain(|destination| is_unique || destination.route.len() == 1);
 
@@ -139,19 +143,29 @@ fn further_in<'l>(document: &Tree, level: &'l Level, key: &str) -> Vec<Destinati
     found
 }
 
-impl<'l> Destination<'l> {
+impl<'l> CandidateField<'l> {
     /// Looks up `key` in the message at the end of `route`.
-    fn of(level: &'l Level, route: Vec<&'static Field>, key: &str) -> Option<Destination<'l>> {
+    fn of(
+        level: &'l EnclosingMapping,
+        route: Vec<&'static FieldDescriptor>,
+        key: &str,
+    ) -> Option<CandidateField<'l>> {
         let message = route.last().map_or(Some(level.message), |field| field.message())?;
-        Some(Destination { level, route, message, field: message.field(key)?, is_misspelt: false })
+        Some(CandidateField {
+            level,
+            route,
+            message,
+            field: message.field(key)?,
+            is_misspelt: false,
+        })
     }
 
     /// Looks up `key` as another proxy's name for a field of the message at the end of `route`.
     fn of_alias(
-        level: &'l Level,
-        mut route: Vec<&'static Field>,
+        level: &'l EnclosingMapping,
+        mut route: Vec<&'static FieldDescriptor>,
         key: &str,
-    ) -> Option<Destination<'l>> {
+    ) -> Option<CandidateField<'l>> {
         let mut message = route.last().map_or(Some(level.message), |field| field.message())?;
         let mut names = vocabulary::alias(message, key)?.split('.');
         let last = names.next_back()?;
@@ -161,7 +175,7 @@ impl<'l> Destination<'l> {
             route.push(field);
             message = field.message()?;
         }
-        Destination::of(level, route, last)
+        CandidateField::of(level, route, last)
     }
 
     /// Returns the edits that move `value` to this field. Without an `introduction`, the problem
@@ -172,7 +186,7 @@ impl<'l> Destination<'l> {
     fn edits(
         &self,
         document: &Tree,
-        location: &Location,
+        location: &ProblemLocation,
         value: Tree,
         introduction: Option<&str>,
     ) -> Vec<Edit> {
@@ -183,9 +197,9 @@ impl<'l> Destination<'l> {
             groups.insert(0, [alone, companions].concat());
         }
 
-        let mut placements = vec![Placement::Append];
+        let mut placements = vec![MergeMode::Append];
         if self.has_items(document) {
-            placements.insert(0, Placement::IntoItems);
+            placements.insert(0, MergeMode::IntoItems);
         }
 
         let mut edits = Vec::new();
@@ -209,7 +223,7 @@ impl<'l> Destination<'l> {
     }
 
     /// Returns the location's siblings whose keys are unknown there, but valid in `self.message`.
-    fn companions(&self, document: &Tree, location: &Location) -> Vec<(String, Tree)> {
+    fn companions(&self, document: &Tree, location: &ProblemLocation) -> Vec<(String, Tree)> {
         let own = location.mapping();
         let Some(Tree::Map(entries)) = document.at(&own.at) else { return Vec::new() };
 
@@ -235,11 +249,16 @@ impl<'l> Destination<'l> {
     }
 
     /// Words a hint that says where the key belongs. `introduction` precedes the suggested YAML.
-    fn wording(&self, location: &Location, introduction: &str, placement: Placement) -> Wording {
+    fn wording(
+        &self,
+        location: &ProblemLocation,
+        introduction: &str,
+        placement: MergeMode,
+    ) -> Wording {
         let names: Vec<&str> = self.route.iter().map(|field| field.name.as_str()).collect();
         let route = names.join(".");
 
-        if placement == Placement::IntoItems {
+        if placement == MergeMode::IntoItems {
             let is_list = self.route.last().is_some_and(|field| field.repeated);
             let entries = if is_list { "the entries of " } else { "" };
             return Wording::Around {
@@ -269,8 +288,9 @@ impl<'l> Destination<'l> {
 }
 
 /// The JSON pointer along a route, through the first item of each list.
-fn pointer(route: &[&Field]) -> String {
-    let step =
-        |field: &&Field| format!("/{}{}", field.name, if field.repeated { "/0" } else { "" });
+fn pointer(route: &[&FieldDescriptor]) -> String {
+    let step = |field: &&FieldDescriptor| {
+        format!("/{}{}", field.name, if field.repeated { "/0" } else { "" })
+    };
     route.iter().map(step).collect()
 }

@@ -2,20 +2,20 @@
 //!
 //! A location is found by following a JSON pointer through the descriptors, without the document.
 
-use crate::schema::descriptor::{Field, MessageType};
+use crate::schema::descriptor::{FieldDescriptor, MessageType};
 use crate::schema::section::pointer_to;
 use crate::schema::tree::{Tree, pointer_keys};
 
 /// A key of a mapping, or an item of the list under that key.
-pub(super) struct Location {
+pub(super) struct ProblemLocation {
     /// The mappings from the root down to the one that has `key`. Invariant: never empty.
-    levels: Vec<Level>,
+    levels: Vec<EnclosingMapping>,
     pub(super) key: String,
     pub(super) index: Option<usize>,
 }
 
 /// A mapping on the way to a location.
-pub(super) struct Level {
+pub(super) struct EnclosingMapping {
     /// A JSON pointer from the root of the document.
     pub(super) at: String,
     pub(super) message: &'static MessageType,
@@ -23,10 +23,10 @@ pub(super) struct Level {
     pub(super) key: String,
 }
 
-impl Location {
+impl ProblemLocation {
     /// Resolves a JSON pointer. Returns `None` for the root, for entries of a protobuf map, and for
     /// anything below an unknown key.
-    pub(super) fn of(root: &'static MessageType, pointer: &str) -> Option<Location> {
+    pub(super) fn of(root: &'static MessageType, pointer: &str) -> Option<ProblemLocation> {
         let mut keys = pointer_keys(pointer).peekable();
         let mut levels = Vec::new();
         let mut at = String::new();
@@ -34,9 +34,9 @@ impl Location {
 
         loop {
             let key = keys.next()?;
-            levels.push(Level { at: at.clone(), message, key: key.clone() });
+            levels.push(EnclosingMapping { at: at.clone(), message, key: key.clone() });
             if keys.peek().is_none() {
-                return Some(Location { levels, key, index: None });
+                return Some(ProblemLocation { levels, key, index: None });
             }
 
             let field = message.field(&key)?;
@@ -44,7 +44,7 @@ impl Location {
             if field.is_list() {
                 let index = keys.next()?.parse().ok()?;
                 if keys.peek().is_none() {
-                    return Some(Location { levels, key, index: Some(index) });
+                    return Some(ProblemLocation { levels, key, index: Some(index) });
                 }
                 at = format!("{at}/{index}");
             }
@@ -53,12 +53,12 @@ impl Location {
     }
 
     /// The mapping that has the key.
-    pub(super) fn mapping(&self) -> &Level {
+    pub(super) fn mapping(&self) -> &EnclosingMapping {
         self.levels.last().expect("a location has at least the root around it")
     }
 
     /// The mappings that enclose `mapping()`, from the innermost to the root.
-    pub(super) fn outer_mappings(&self) -> impl Iterator<Item = &Level> {
+    pub(super) fn outer_mappings(&self) -> impl Iterator<Item = &EnclosingMapping> {
         self.levels.iter().rev().skip(1)
     }
 
@@ -68,7 +68,7 @@ impl Location {
     }
 
     /// The field that the key names, if it is known.
-    pub(super) fn field(&self) -> Option<&'static Field> {
+    pub(super) fn field(&self) -> Option<&'static FieldDescriptor> {
         self.mapping().message.field(&self.key)
     }
 

@@ -17,7 +17,7 @@ mod values;
 mod vocabulary;
 
 use self::edit::Edit;
-use self::location::Location;
+use self::location::ProblemLocation;
 use crate::schema::comments;
 use crate::schema::descriptor::MessageType;
 use crate::schema::problems::{Problem, ProblemCode, Problems};
@@ -27,7 +27,7 @@ use crate::schema::tree::Tree;
 pub(crate) type Reader<'r> = &'r mut dyn FnMut(Tree) -> Option<Vec<Problem>>;
 
 /// A document whose problems get hints.
-pub(crate) struct Document<'d> {
+pub(crate) struct InvalidDocument<'d> {
     pub(crate) tree: Tree,
     /// The JSON pointer to the document, which is a prefix of each problem's pointer.
     pub(crate) at: &'d str,
@@ -35,7 +35,7 @@ pub(crate) struct Document<'d> {
     pub(crate) read: Reader<'d>,
 }
 
-impl Document<'_> {
+impl InvalidDocument<'_> {
     /// Adds hints to the problems, and keeps only one problem for each mistake.
     pub(crate) fn explain(mut self, problems: Problems) -> Problems {
         let mut open = problems.list().to_vec();
@@ -161,8 +161,8 @@ impl Document<'_> {
         self.tree.at(pointer.strip_prefix(self.at)?)
     }
 
-    fn locate(&self, problem: &Problem) -> Option<Location> {
-        Location::of(self.message, problem.pointer.strip_prefix(self.at)?)
+    fn locate(&self, problem: &Problem) -> Option<ProblemLocation> {
+        ProblemLocation::of(self.message, problem.pointer.strip_prefix(self.at)?)
     }
 }
 

@@ -3,9 +3,9 @@
 //! The likeliest guess comes first. The caller checks each guess by validating the edited document.
 
 use super::edit::{Edit, Wording};
-use super::location::Location;
+use super::location::ProblemLocation;
 use super::vocabulary;
-use crate::schema::descriptor::{Field, Kind, MESSAGES, MessageType};
+use crate::schema::descriptor::{FieldDescriptor, FieldKind, MESSAGES, MessageType};
 use crate::schema::tree::Tree;
 use crate::schema::{comments, variable};
 
@@ -14,7 +14,7 @@ use crate::schema::{comments, variable};
 const MAX_VALUE_BYTES: usize = 64 << 10;
 
 /// The edits that may correct the value at this location.
-pub(super) fn guesses(document: &Tree, location: &Location) -> Vec<Edit> {
+pub(super) fn guesses(document: &Tree, location: &ProblemLocation) -> Vec<Edit> {
     let Some(field) = location.field() else { return Vec::new() };
     let Some(value) = location.value(document) else { return Vec::new() };
     if is_explained(location, field, value) {
@@ -46,7 +46,7 @@ pub(super) fn guesses(document: &Tree, location: &Location) -> Vec<Edit> {
 }
 
 /// The hint for a value that no guess corrects.
-pub(super) fn general_hint(document: &Tree, location: &Location) -> Option<String> {
+pub(super) fn general_hint(document: &Tree, location: &ProblemLocation) -> Option<String> {
     let field = location.field()?;
     let value = location.value(document)?;
     if is_explained(location, field, value) {
@@ -60,7 +60,7 @@ pub(super) fn general_hint(document: &Tree, location: &Location) -> Option<Strin
 }
 
 /// Returns the edit that replaces the value at the location with the field's example.
-pub(super) fn example(document: &Tree, location: &Location) -> Option<Edit> {
+pub(super) fn example(document: &Tree, location: &ProblemLocation) -> Option<Edit> {
     let mut example = comments::field_example(location.mapping().message, location.field()?)?;
     if location.index.is_some() {
         example = example.at("/0")?.clone();
@@ -75,18 +75,22 @@ pub(super) fn example(document: &Tree, location: &Location) -> Option<Edit> {
 
 /// Whether the problem already has a better hint from the parser of a text field, which knows the
 /// field's units and keywords.
-fn is_explained(location: &Location, field: &Field, value: &Tree) -> bool {
+fn is_explained(location: &ProblemLocation, field: &FieldDescriptor, value: &Tree) -> bool {
     let is_one_text =
-        matches!(field.kind, Kind::Text) && (!field.repeated || location.index.is_some());
+        matches!(field.kind, FieldKind::Text) && (!field.repeated || location.index.is_some());
     is_one_text && matches!(value, Tree::Number(_) | Tree::Flag(_))
 }
 
 /// Whether the value is `false` for a mapping whose presence enables a feature.
-fn is_switched_off(field: &Field, value: &Tree) -> bool {
+fn is_switched_off(field: &FieldDescriptor, value: &Tree) -> bool {
     field.optional && field.message().is_some() && flag(value) == Some(false)
 }
 
-fn advice(location: &Location, field: &Field, value: &Tree) -> Option<&'static str> {
+fn advice(
+    location: &ProblemLocation,
+    field: &FieldDescriptor,
+    value: &Tree,
+) -> Option<&'static str> {
     let message = location.mapping().message;
     if message.name == "Filter" && is_switched_off(field, value) {
         return Some("leave this entry of filters out");
@@ -96,15 +100,17 @@ fn advice(location: &Location, field: &Field, value: &Tree) -> Option<&'static s
 
 /// Returns the possible conversions of a value to the type of `field`. A value that already has
 /// that type is returned unchanged.
-pub(super) fn forms(field: &Field, value: &Tree) -> Vec<Tree> {
+pub(super) fn forms(field: &FieldDescriptor, value: &Tree) -> Vec<Tree> {
     match (&field.kind, value) {
         _ if value.size() > MAX_VALUE_BYTES => vec![value.clone()],
 
-        (Kind::Map(_), Tree::Map(_)) => vec![value.clone()],
-        (Kind::Map(_), Tree::List(items)) => {
+        (FieldKind::Map(_), Tree::Map(_)) => vec![value.clone()],
+        (FieldKind::Map(_), Tree::List(items)) => {
             items.iter().map(pair).collect::<Option<_>>().map(Tree::Map).into_iter().collect()
         }
-        (Kind::Map(_), _) => pair(value).map(|pair| Tree::Map(vec![pair])).into_iter().collect(),
+        (FieldKind::Map(_), _) => {
+            pair(value).map(|pair| Tree::Map(vec![pair])).into_iter().collect()
+        }
 
         _ if !field.repeated => single(field, value),
         (_, Tree::List(items)) => lists(field, items),
@@ -126,7 +132,7 @@ pub(super) fn forms(field: &Field, value: &Tree) -> Vec<Tree> {
 }
 
 /// Converts items for a list field: either into one mapping with all items, or item by item.
-fn lists(field: &Field, items: &[Tree]) -> Vec<Tree> {
+fn lists(field: &FieldDescriptor, items: &[Tree]) -> Vec<Tree> {
     let mut lists = Vec::new();
     if let Some(inner) = field.message()
         && !items.is_empty()
@@ -142,21 +148,25 @@ fn lists(field: &Field, items: &[Tree]) -> Vec<Tree> {
 }
 
 /// Returns the possible conversions of a value to one item of the field's type.
-fn single(field: &Field, value: &Tree) -> Vec<Tree> {
+fn single(field: &FieldDescriptor, value: &Tree) -> Vec<Tree> {
     let mut forms = match (&field.kind, value) {
-        (Kind::Text, Tree::Text(_)) | (Kind::Number, Tree::Number(_)) => vec![value.clone()],
-        (Kind::Message(inner), Tree::Map(entries)) => {
+        (FieldKind::Text, Tree::Text(_)) | (FieldKind::Number, Tree::Number(_)) => {
+            vec![value.clone()]
+        }
+        (FieldKind::Message(inner), Tree::Map(entries)) => {
             let entries = entries.iter().map(|entry| converted(MESSAGES.at(*inner), entry));
             vec![Tree::Map(entries.collect())]
         }
-        (Kind::Text, Tree::Number(number)) => vec![Tree::Text(number.to_string())],
+        (FieldKind::Text, Tree::Number(number)) => vec![Tree::Text(number.to_string())],
         // Without quotes, YAML reads the template {host} as a mapping.
-        (Kind::Text, Tree::Map(entries)) => match &entries[..] {
+        (FieldKind::Text, Tree::Map(entries)) => match &entries[..] {
             [(name, Tree::Null)] => vec![Tree::Text(format!("{{{name}}}"))],
             _ => Vec::new(),
         },
-        (Kind::Number, Tree::Text(text)) => text.parse().map(Tree::Number).into_iter().collect(),
-        (Kind::Flag, _) => flag(value).map(Tree::Flag).into_iter().collect(),
+        (FieldKind::Number, Tree::Text(text)) => {
+            text.parse().map(Tree::Number).into_iter().collect()
+        }
+        (FieldKind::Flag, _) => flag(value).map(Tree::Flag).into_iter().collect(),
         _ => field.message().map(|inner| mappings(inner, value)).unwrap_or_default(),
     };
 
@@ -172,7 +182,9 @@ fn single(field: &Field, value: &Tree) -> Vec<Tree> {
 /// that is not possible.
 fn converted(message: &MessageType, (key, value): &(String, Tree)) -> (String, Tree) {
     let field = message.field(key).or_else(|| message.field(vocabulary::alias(message, key)?));
-    let form = |field: &Field| Some((field.name.clone(), forms(field, value).into_iter().next()?));
+    let form = |field: &FieldDescriptor| {
+        Some((field.name.clone(), forms(field, value).into_iter().next()?))
+    };
     field.and_then(form).unwrap_or_else(|| (key.clone(), value.clone()))
 }
 
@@ -198,7 +210,7 @@ pub(super) fn mappings(message: &MessageType, value: &Tree) -> Vec<Tree> {
     for (field, fits) in vocabulary::shorthands(message) {
         let is_meant = |item: &Tree| match item {
             Tree::Text(text) => flag(item).is_none() && fits(text),
-            Tree::Number(_) => matches!(field.kind, Kind::Number) || field.name == "on",
+            Tree::Number(_) => matches!(field.kind, FieldKind::Number) || field.name == "on",
             Tree::Map(_) => field.repeated,
             _ => false,
         };

@@ -3,7 +3,7 @@
 //!
 //! Keys are compared without regard to case, `_` and `-`.
 
-use crate::schema::descriptor::{Field, MessageType};
+use crate::schema::descriptor::{FieldDescriptor, MessageType};
 use crate::schema::problems::plain_key;
 
 /// A rough test of whether a text looks like a value of a field. Validation decides later.
@@ -199,7 +199,7 @@ const ADVICE: &[(&str, &str, &str)] = &[
       for example allow: [{ clientAddress: [10.0.0.0/8] }]",
     ),
     ("Access", "default", "with allow, all other requests are refused: leave this key out"),
-    ("BasicAuth", "user username password", USERS),
+    ("BasicAuth", "user username password", USERS_ADVICE),
     (
         "ForwardAuth",
         "address url service",
@@ -284,7 +284,7 @@ const VALUE_ADVICE: &[(&str, &str, &str)] = &[
         "with allow, all other requests are refused without a deny; otherwise name \
       conditions, for example deny: [{ clientAddress: [192.0.2.0/24] }]",
     ),
-    ("BasicAuth", "users", USERS),
+    ("BasicAuth", "users", USERS_ADVICE),
     ("RuleData", "site", "the hosts and the filters of a site stand beside it: write site: {}"),
     (
         "RuleData",
@@ -312,7 +312,8 @@ const VALUE_ADVICE: &[(&str, &str, &str)] = &[
     ),
 ];
 
-const USERS: &str = "users is a list of lines NAME:HASH; make a line with: tradewind password NAME";
+const USERS_ADVICE: &str =
+    "users is a list of lines NAME:HASH; make a line with: tradewind password NAME";
 
 /// The name under which the tables list a message. `Condition`, the type inside `not`, shares the
 /// rows of `Alternative`.
@@ -321,7 +322,7 @@ pub(super) fn name_of(message: &MessageType) -> &str {
 }
 
 /// The fields that may be meant if a scalar or a list is written in place of this message.
-pub(super) fn shorthands(message: &MessageType) -> impl Iterator<Item = (&Field, Shape)> {
+pub(super) fn shorthands(message: &MessageType) -> impl Iterator<Item = (&FieldDescriptor, Shape)> {
     let rows = SHORTHANDS.iter().filter(|(name, _, _)| *name == name_of(message));
     rows.filter_map(|(_, key, shape)| Some((message.field(key)?, *shape)))
 }
@@ -337,7 +338,7 @@ pub(super) fn advice(message: &MessageType, key: &str) -> Option<&'static str> {
 }
 
 /// The advice for a value of the wrong type in this field.
-pub(super) fn value_advice(message: &MessageType, field: &Field) -> Option<&'static str> {
+pub(super) fn value_advice(message: &MessageType, field: &FieldDescriptor) -> Option<&'static str> {
     look_up(VALUE_ADVICE, message, &field.name)
 }
 

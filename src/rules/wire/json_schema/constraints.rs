@@ -10,7 +10,7 @@ use tradewind_model::limits::{MAX_PRIORITY, RETRY_ATTEMPTS, TARGET_WEIGHT};
 use tradewind_model::rule::balance::SameSite;
 
 use crate::filters;
-use crate::schema::descriptor::{Field, MessageType};
+use crate::schema::descriptor::{FieldDescriptor, MessageType};
 use crate::wire::schema::{ACTIONS, GRPC_STATUSES, Policy, RETRY_WORDS};
 
 const DURATION: &str = "^([0-9]{1,5}(ms|s|m|h|d)){1,4}$";
@@ -70,7 +70,7 @@ pub(super) fn of_message(message: &MessageType) -> Option<Value> {
 }
 
 /// The JSON Schema keywords for a field's value, or for each item if the field is a list.
-pub(super) fn of_value(message: &MessageType, field: &Field) -> Option<Value> {
+pub(super) fn of_value(message: &MessageType, field: &FieldDescriptor) -> Option<Value> {
     Some(match (message.name.as_str(), field.name.as_str()) {
         ("Rule", "id") | ("ForwardAuth" | "Mirror", "rule") | ("Ready", "rules") => {
             pattern(RULE_ID)
@@ -142,7 +142,7 @@ pub(super) fn of_value(message: &MessageType, field: &Field) -> Option<Value> {
 }
 
 /// Whether this field's list must have at least one item.
-pub(super) fn needs_items(message: &MessageType, field: &Field) -> bool {
+pub(super) fn needs_items(message: &MessageType, field: &FieldDescriptor) -> bool {
     matches!(
         (message.name.as_str(), field.name.as_str()),
         ("Filter", "when")

@@ -12,8 +12,8 @@ mod constraints;
 use serde_json::{Map, Value, json};
 
 use crate::schema::comments;
-use crate::schema::descriptor::{self, Field, Kind, MessageType};
-use crate::wire::document::SHOWN_BESIDE;
+use crate::schema::descriptor::{self, FieldDescriptor, FieldKind, MessageType};
+use crate::wire::document::METADATA_KEYS;
 
 /// The schema of one YAML or JSON document with rules.
 pub fn json_schema() -> Value {
@@ -58,7 +58,7 @@ fn entry(keys: &[&str]) -> Value {
         "description": comments::description(rule, None),
         "properties": properties,
         // A pattern allows the metadata keys without making editors suggest them.
-        "patternProperties": { format!("^({})$", SHOWN_BESIDE.join("|")): {} },
+        "patternProperties": { format!("^({})$", METADATA_KEYS.join("|")): {} },
         "additionalProperties": false,
         // A node also shows its temporary rules, which are ignored.
         "if": { "required": ["overlay"], "not": { "required": ["data"] } },
@@ -93,20 +93,20 @@ fn define(message: &MessageType, definitions: &mut Map<String, Value>) {
 
     definitions
         .insert(message.name.clone(), extended(definition, constraints::of_message(message)));
-    for inner in message.declared().filter_map(Field::message) {
+    for inner in message.declared().filter_map(FieldDescriptor::message) {
         define(inner, definitions);
     }
 }
 
-fn property(message: &MessageType, field: &Field) -> Value {
+fn property(message: &MessageType, field: &FieldDescriptor) -> Value {
     let one = match (field.message(), &field.kind) {
         // Draft 7 ignores keywords beside a `$ref`, so the reference is wrapped in `allOf`.
         (Some(inner), _) => json!({ "allOf": [reference(&inner.name)] }),
-        (_, Kind::Map(_)) => {
+        (_, FieldKind::Map(_)) => {
             json!({ "type": "object", "additionalProperties": { "type": "string" } })
         }
-        (_, Kind::Number) => json!({ "type": "integer", "minimum": 0, "maximum": u32::MAX }),
-        (_, Kind::Flag) => json!({ "type": "boolean" }),
+        (_, FieldKind::Number) => json!({ "type": "integer", "minimum": 0, "maximum": u32::MAX }),
+        (_, FieldKind::Flag) => json!({ "type": "boolean" }),
         _ => json!({ "type": "string" }),
     };
     let one = extended(one, constraints::of_value(message, field));
@@ -118,7 +118,7 @@ fn property(message: &MessageType, field: &Field) -> Value {
 
     property["description"] = json!(comments::description(message, Some(field)));
     // Mappings and booleans need no example, because editors complete them anyway.
-    if field.message().is_none() && !matches!(field.kind, Kind::Flag) {
+    if field.message().is_none() && !matches!(field.kind, FieldKind::Flag) {
         let example = comments::field_example(message, field);
         property = extended(property, example.map(|it| json!({ "examples": [Value::from(it)] })));
     }

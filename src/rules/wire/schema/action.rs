@@ -222,7 +222,7 @@ fn server_name(text: &str) -> Result<Arc<str>, Flaw> {
     if text == NAME_OF_HOST {
         return Ok(text.into());
     }
-    if let text::Host::Name(name) = text::Host::parse(text)? {
+    if let text::UrlHost::Name(name) = text::UrlHost::parse(text)? {
         return Ok(name.into());
     }
 

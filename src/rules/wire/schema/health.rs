@@ -118,7 +118,7 @@ fn check_options(active: &mut Section<'_>, findings: &mut Findings) -> CheckOpti
     CheckOptions {
         port: port.and_then(|port| port.try_into().ok()),
         scheme,
-        statuses: statuses.into_iter().map(|Statuses(first, last)| (first, last)).collect(),
+        statuses: statuses.into_iter().map(|StatusRange(first, last)| (first, last)).collect(),
         announces: false,
         headers: active.read_pairs(
             "headers",
@@ -171,24 +171,24 @@ fn dialogue_text(text: &str) -> Result<String, Flaw> {
 
 /// The first and the last status of a range.
 #[derive(PartialEq)]
-struct Statuses(u16, u16);
+struct StatusRange(u16, u16);
 
-fn statuses(text: &str) -> Result<Statuses, Flaw> {
+fn statuses(text: &str) -> Result<StatusRange, Flaw> {
     let code = |digits: &str| {
         let digits =
             text.strip_suffix("xx").map_or(text.to_owned(), |class| class.to_owned() + digits);
         digits.parse().ok().filter(|code| digits.len() == 3 && (200..600).contains(code))
     };
 
-    code("00").zip(code("99")).map(|(first, last)| Statuses(first, last)).ok_or_else(|| {
+    code("00").zip(code("99")).map(|(first, last)| StatusRange(first, last)).ok_or_else(|| {
         let flaw = Flaw::new(format!("{} is not a status from 200 to 599", quoted(text)));
         flaw.hint("list single statuses and classes, such as [2xx, 401]")
     })
 }
 
-impl Normal for Statuses {
+impl Normal for StatusRange {
     fn normal(&self) -> Cow<'_, str> {
-        let Statuses(first, last) = *self;
+        let StatusRange(first, last) = *self;
         Cow::Owned(if first == last { first.to_string() } else { format!("{}xx", first / 100) })
     }
 }

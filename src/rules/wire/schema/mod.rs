@@ -27,7 +27,7 @@ pub(super) use self::action::ACTIONS;
 pub(super) use self::balance::Policy;
 pub(super) use self::policies::{GRPC_STATUSES, RETRY_WORDS};
 pub(super) use self::readiness::check_drain_id;
-use crate::filters::{self, AllowedIn, Reading};
+use crate::filters::{self, AllowedIn, ReadContext};
 use crate::schema::descriptor::rule_data;
 use crate::schema::problems::{Findings, Flaw, ProblemCode};
 use crate::schema::read_state::ReadState;
@@ -56,7 +56,7 @@ pub(crate) fn read_data(
     let known_problems = findings.count();
 
     let matching = matching::read(&mut data, state, findings);
-    let mut reading = Reading { matching: &matching.for_filters, state };
+    let mut reading = ReadContext { matching: &matching.for_filters, state };
     let mut filters = filters::read(&mut data, &mut reading, findings);
 
     let mut extras = action::TargetExtras::default();

@@ -1,7 +1,7 @@
 //! Validates rules with `passthrough` or `tcp`, which cannot have settings that need a request.
 
 use tradewind_model::rule::passthrough::{Carried, Passthrough};
-use tradewind_model::rule::ports::Ports;
+use tradewind_model::rule::ports::RulePorts;
 use tradewind_model::rule::{Filter, Rule, Scheme};
 
 use crate::filters::connections::{decides_on_connections, decides_on_handshakes};
@@ -55,7 +55,7 @@ fn unfit_match(rule: &Rule, carried: Carried) -> Option<(&'static str, &'static 
             "a plain tcp connection names no host",
             "replace match.hosts with match.ports; for TLS, use terminateTls or passthrough",
         ),
-        (_, true) if Ports::of(rule).has(None) => (
+        (_, true) if RulePorts::of(rule).has(None) => (
             "tcp without match.hosts takes a whole port, which cannot be an ordinary one",
             "start nodes with --port NAME=ADDRESS, and write match: { ports: [NAME] }",
         ),

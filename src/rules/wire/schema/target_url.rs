@@ -11,7 +11,7 @@ use tradewind_model::rule::{Scheme, TargetAddress};
 
 use crate::schema::problems::{Flaw, did_you_mean, quoted};
 use crate::schema::section::Normal;
-use crate::schema::text::{Host, parse_port, split_port};
+use crate::schema::text::{UrlHost, parse_port, split_port};
 
 impl Normal for TargetAddress {
     fn normal(&self) -> Cow<'_, str> {
@@ -62,9 +62,9 @@ pub(in crate::wire) fn target_address(text: &str) -> Result<TargetAddress, Flaw>
     }
 
     let (host, port) = match split_port(authority) {
-        Some((host, port)) => (Host::parse(host)?, parse_port(port)?),
+        Some((host, port)) => (UrlHost::parse(host)?, parse_port(port)?),
         None if is_tcp => return Err(wrong("TCP has no default port").hint("add one, such as :22")),
-        None => (Host::parse(authority)?, default_port(scheme)),
+        None => (UrlHost::parse(authority)?, default_port(scheme)),
     };
     if let Some(why) = refusal(&host) {
         return Err(wrong(why));
@@ -122,13 +122,13 @@ fn never_v6(address: Ipv6Addr) -> Option<&'static str> {
     }
 }
 
-fn refusal(host: &Host) -> Option<&'static str> {
+fn refusal(host: &UrlHost) -> Option<&'static str> {
     match host {
-        Host::Name(name) => METADATA_NAMES
+        UrlHost::Name(name) => METADATA_NAMES
             .contains(&name.as_str())
             .then_some("link-local and metadata addresses are not allowed as targets"),
-        Host::V4(address) => never_a_target(IpAddr::V4(*address)),
-        Host::V6(address) => never_a_target(IpAddr::V6(*address)),
+        UrlHost::V4(address) => never_a_target(IpAddr::V4(*address)),
+        UrlHost::V6(address) => never_a_target(IpAddr::V6(*address)),
     }
 }
 

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tradewind_engine::fleet::problem::{Finding, Role, Urgency};
+use tradewind_engine::fleet::problem::{ClauseRole, Finding, Urgency};
 use tradewind_engine::problems::assessment::presentation::headline;
 use tradewind_model::moment::Moment;
 use tradewind_proto::codecs::AsIs;
@@ -157,7 +157,7 @@ impl ProblemEntry {
     /// Converts a finding to an entry. `wall_at` converts a moment to milliseconds since 1970.
     pub fn of(found: &Finding, wall_at: impl FnOnce(Moment) -> u64) -> ProblemEntry {
         let (subject, title) = headline(found).unzip();
-        let clauses = |roles: &[Role]| {
+        let clauses = |roles: &[ClauseRole]| {
             found
                 .clauses
                 .iter()
@@ -171,9 +171,9 @@ impl ProblemEntry {
             subject,
             title: title.or_else(|| Some(found.what.clone())),
             what: Some(found.what.clone()),
-            places: clauses(&[Role::Place]),
-            evidence: clauses(&[Role::Evidence, Role::Effect]),
-            causes: clauses(&[Role::Commit, Role::Cause]),
+            places: clauses(&[ClauseRole::Place]),
+            evidence: clauses(&[ClauseRole::Evidence, ClauseRole::Effect]),
+            causes: clauses(&[ClauseRole::Commit, ClauseRole::Cause]),
             host: found.host.clone(),
             part_of: found.part_of.clone(),
             severity: found.severity.as_str().to_owned(),

@@ -22,7 +22,7 @@ use tradewind_rules::wire::document::rules_from_yaml_or_json;
 use super::*;
 use crate::wire::fleet::document::Source;
 use crate::wire::fleet::document::nodes::NodeEntry;
-use crate::wire::fleet::selection::{MAX_LISTED, Selection};
+use crate::wire::fleet::selection::{FleetSelection, MAX_LISTED};
 
 const SHOP: &str = "
 id: shop
@@ -87,7 +87,7 @@ fn selected(
     nodes: usize,
     now: Moment,
 ) -> Value {
-    let selection = serde_json::from_value::<Selection>(query).unwrap().checked().unwrap();
+    let selection = serde_json::from_value::<FleetSelection>(query).unwrap().checked().unwrap();
     let overview = Overview::new(traffic, rules, now);
     let problems = traffic_problems(&overview, traffic, rules, &Default::default(), now);
     let node = |number: usize| NodeEntry {
@@ -340,7 +340,7 @@ fn a_selection_that_cannot_be_applied_is_refused() {
         json!({ "list": "targets", "limit": 1_000_000 }),
     ] {
         assert!(
-            serde_json::from_value::<Selection>(query.clone()).unwrap().checked().is_err(),
+            serde_json::from_value::<FleetSelection>(query.clone()).unwrap().checked().is_err(),
             "{query}"
         );
     }

@@ -16,7 +16,9 @@ use tradewind_model::reports::latencies::{BUCKETS, Latencies};
 use tradewind_model::reports::outcome_counts::{
     OtherAttempts, OutcomeSummary, Outcomes, RuleOutcomes, Symptom, TargetError,
 };
-use tradewind_model::reports::places::{Dimension, Place, ReplicaFault, ReplicaSet, RulePlaces};
+use tradewind_model::reports::places::{
+    Dimension, ReplicaFault, ReplicaSet, RuleSymptomPlaces, SymptomPlace,
+};
 use tradewind_model::reports::refusal::{
     RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals, SiteRequests,
     StatusClasses,
@@ -222,9 +224,9 @@ fn full_outcomes() -> OutcomeSummary {
             sent: 4,
         }],
         lists_all_checks: true,
-        places: vec![RulePlaces {
+        places: vec![RuleSymptomPlaces {
             rule: RuleId::parse("shop").unwrap(),
-            places: vec![Place {
+            places: vec![SymptomPlace {
                 symptom: Symptom::Failed,
                 dimension: Dimension::Path,
                 value: "POST /checkout".to_owned(),

@@ -17,7 +17,7 @@ use crate::cli::servers::node::{drain_pace, node_options};
 use crate::cli::servers::node_arguments::{CommonArguments, NodeArguments};
 use crate::cli::servers::notify::NotifyArguments;
 use crate::cli::values::{advertised, listener};
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::local_data;
 
 #[derive(Debug, Args)]
@@ -81,7 +81,7 @@ pub(crate) struct ServeArguments {
 }
 
 /// The validated settings of `tradewind serve`.
-pub(super) struct Settings {
+pub(super) struct ServeSettings {
     pub(super) orchestrator: OrchestratorOptions,
     /// The options of the node. Its membership is added later, once the orchestrator runs.
     pub(super) node: NodeOptions,
@@ -97,7 +97,7 @@ pub(super) struct Settings {
 impl ServeArguments {
     /// Validates the flags and converts them to settings. The only file that this creates is the
     /// access log.
-    pub(super) fn settings(mut self) -> Result<Settings, Failure> {
+    pub(super) fn settings(mut self) -> Result<ServeSettings, CommandFailure> {
         let acme = self.acme.settings()?.map(|acme| AcmeSettings { from_rules: true, ..acme });
         self.choose_https(acme.is_some())?;
         let source = RuleSource::new(
@@ -109,7 +109,8 @@ impl ServeArguments {
         )?;
 
         let data = self.data.or_else(local_data::of_user).ok_or_else(|| {
-            Failure::usage("there is no home directory for the data").next("name one with --data")
+            CommandFailure::usage("there is no home directory for the data")
+                .next("name one with --data")
         })?;
         let is_advertised = self.advertise.is_some();
         let control = if is_advertised { all_interfaces() } else { LOOPBACK };
@@ -136,18 +137,18 @@ impl ServeArguments {
             ..local_orchestrator(data)
         };
 
-        Ok(Settings { orchestrator, node, is_named, is_advertised, source, drain })
+        Ok(ServeSettings { orchestrator, node, is_named, is_advertised, source, drain })
     }
 
     /// Enables HTTPS if there is a source of certificates, or a TLS port for uploaded certificates.
     /// Otherwise, refuses flags that need HTTPS.
-    fn choose_https(&mut self, has_acme: bool) -> Result<(), Failure> {
+    fn choose_https(&mut self, has_acme: bool) -> Result<(), CommandFailure> {
         let traffic = &mut self.node.traffic;
         if has_acme || traffic.asks_for_https() {
             let addresses = self.listen.iter().map(|plain| SocketAddr::new(plain.ip(), 443));
             traffic.default_to_https(addresses.collect());
         } else if let Some(flag) = traffic.flag_for_https() {
-            return Err(Failure::configuration(format!("{flag} needs certificates")).next(
+            return Err(CommandFailure::configuration(format!("{flag} needs certificates")).next(
                 "order them with --acme letsencrypt, name files with --certificate, or add \
                  --listen-tls and upload them",
             ));
@@ -194,13 +195,13 @@ mod tests {
         serve: ServeArguments,
     }
 
-    fn settings(words: &str) -> Result<Settings, String> {
+    fn settings(words: &str) -> Result<ServeSettings, String> {
         let words = format!("serve --data unused --access-log off {words}");
         let arguments = Command::parse_from(words.split_whitespace()).serve;
         arguments.settings().map_err(|failure| failure.to_string())
     }
 
-    fn control_ports(settings: &Settings) -> [SocketAddr; 3] {
+    fn control_ports(settings: &ServeSettings) -> [SocketAddr; 3] {
         let OrchestratorOptions { grpc_listen, http_listen, .. } = settings.orchestrator;
         [grpc_listen, http_listen, settings.node.peer_listen]
     }

@@ -19,7 +19,7 @@ const NOT_WRITTEN: &str = "the rules of `tradewind serve` cannot be written; its
 const NOT_LOADED: &str = "the file of --rules cannot be loaded, so its last valid rules stay; \
                           `tradewind validate FILE` says why";
 
-pub(super) struct Keeper<'o> {
+pub(super) struct RuleKeeper<'o> {
     pub(super) source: RuleSource,
     pub(super) writer: RuleWriter,
     pub(super) orchestrator: &'o Orchestrator,
@@ -27,7 +27,7 @@ pub(super) struct Keeper<'o> {
     pub(super) identity: Identity,
 }
 
-impl Keeper<'_> {
+impl RuleKeeper<'_> {
     /// Applies the initial rules, and then each change of the rules file. Never returns.
     pub(super) async fn run(
         mut self,

@@ -12,27 +12,27 @@ use tradewind_node::joined::Joined;
 use tradewind_node::{Node, NodeError, NodeOptions};
 use tradewind_orchestrator::{Orchestrator, OrchestratorError, OrchestratorOptions};
 use tradewind_platform::identity::name::Identity;
-use tradewind_platform::net::sockets::Inherited;
+use tradewind_platform::net::sockets::InheritedSockets;
 use tradewind_platform::telemetry::service;
 use tradewind_rules::wire::document::ParsedRule;
 
-use super::arguments::{ServeArguments, Settings, own_host};
-use super::keeper::Keeper;
+use super::arguments::{ServeArguments, ServeSettings, own_host};
+use super::keeper::RuleKeeper;
 use super::source::loopback_targets;
 use super::writer::{RuleWriter, connect};
 use crate::build_info::begin_server_log;
 use crate::cli::servers::node::{run_to_end, serve};
 use crate::console::clusters::Clusters;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::local_data;
 use crate::console::runtime::Signals;
 
-pub(crate) fn run(arguments: ServeArguments) -> Result<(), Failure> {
+pub(crate) fn run(arguments: ServeArguments) -> Result<(), CommandFailure> {
     begin_server_log();
-    let Settings { orchestrator, node, is_named, is_advertised, mut source, drain } =
+    let ServeSettings { orchestrator, node, is_named, is_advertised, mut source, drain } =
         arguments.settings()?;
-    let inherited = Inherited::from_service_manager().map_err(|error| {
-        Failure::configuration(format!("the sockets in LISTEN_FDS are unusable: {error}"))
+    let inherited = InheritedSockets::from_service_manager().map_err(|error| {
+        CommandFailure::configuration(format!("the sockets in LISTEN_FDS are unusable: {error}"))
     })?;
 
     let data = orchestrator.data.clone();
@@ -66,7 +66,7 @@ pub(crate) fn run(arguments: ServeArguments) -> Result<(), Failure> {
             let node = node.map_err(node_failure)?;
             announce(&node, &orchestrator, &data);
 
-            let keeper = Keeper { source, writer, orchestrator: &orchestrator, identity };
+            let keeper = RuleKeeper { source, writer, orchestrator: &orchestrator, identity };
             let keeping = keeper.run(rules, is_written, node.alarm());
             tokio::select! {
                 () = serve(node, None, signals, drain, std::future::pending()) => {}
@@ -81,9 +81,9 @@ pub(crate) fn run(arguments: ServeArguments) -> Result<(), Failure> {
     })
 }
 
-async fn start_orchestrator(options: OrchestratorOptions) -> Result<Orchestrator, Failure> {
+async fn start_orchestrator(options: OrchestratorOptions) -> Result<Orchestrator, CommandFailure> {
     Orchestrator::start(options).await.map_err(|error| {
-        let failure = Failure::failed(format!("the orchestrator cannot start: {error}"));
+        let failure = CommandFailure::failed(format!("the orchestrator cannot start: {error}"));
         match error {
             OrchestratorError::Listen(..) => failure.next(OTHER_CONTROL_PORTS),
             _ => failure,
@@ -100,14 +100,14 @@ fn with_membership(
     is_named: bool,
     orchestrator: &Orchestrator,
     data: &Path,
-) -> Result<(NodeOptions, Identity), Failure> {
+) -> Result<(NodeOptions, Identity), CommandFailure> {
     // Only the name and the region of an earlier membership are used, so a damaged one is replaced.
     let known = Joined::read(&options.data).ok().flatten().map(|known| known.identity);
     let known_id = known.as_ref().and_then(|known| NodeId::parse(&known.name));
     let id = known_id.unwrap_or_else(|| options.id.clone());
     if is_named && id != options.id {
         let cause = format!("--id {}: the node of {} is {id}", options.id, data.display());
-        return Err(Failure::configuration(cause).next("leave out --id"));
+        return Err(CommandFailure::configuration(cause).next("leave out --id"));
     }
     let region = match known {
         Some(known) if options.region.is_empty() => known.region,
@@ -118,8 +118,9 @@ fn with_membership(
     let address = format!("{}:{}", own_host(grpc.ip()), grpc.port());
     let orchestrators = vec![format!("http://{address}")];
     let certify = |key: &[u8]| orchestrator.certify_node(&id, &region, key);
-    let joined = Joined::certified_by(&options.data, address, orchestrator.public_key(), certify)
-        .map_err(|why| Failure::failed("the node gets no certificate").evidence(why))?;
+    let joined =
+        Joined::certified_by(&options.data, address, orchestrator.public_key(), certify)
+            .map_err(|why| CommandFailure::failed("the node gets no certificate").evidence(why))?;
 
     let identity = joined.identity.clone();
     let trusted = vec![orchestrator.first_key()];
@@ -129,10 +130,10 @@ fn with_membership(
     ))
 }
 
-fn node_failure(error: NodeError) -> Failure {
-    let failure = Failure::failed(format!("the node cannot start: {error}"));
+fn node_failure(error: NodeError) -> CommandFailure {
+    let failure = CommandFailure::failed(format!("the node cannot start: {error}"));
     match error {
-        NodeError::Settings(_) => Failure::configuration(error.to_string()),
+        NodeError::Settings(_) => CommandFailure::configuration(error.to_string()),
         NodeError::Listen { .. } => failure.next(OTHER_CONTROL_PORTS),
         NodeError::Traffic(_) => failure.next(
             "ports 80 and 443 have to be free, and need root or CAP_NET_BIND_SERVICE; name others \
@@ -151,7 +152,7 @@ async fn wait_for_node(data: &Path, name: &str) {
             let is_behind = state.waiting.iter().any(|node| node == name)
                 || state.unreachable.iter().any(|away| away.node == name);
             if state.connected > 0 && !is_behind {
-                return Ok::<(), Failure>(());
+                return Ok::<(), CommandFailure>(());
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }

@@ -14,7 +14,7 @@ use tradewind_rules::schema::section::Normal;
 use tradewind_rules::wire::document::{ParsedRule, rule_data_from_json};
 
 use crate::cli::rules::rule_files;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 
 /// The sources of the rules of `serve`: the flags `--from` and `--to`, and the file of `--rules`.
 pub(super) struct RuleSource {
@@ -30,15 +30,17 @@ impl RuleSource {
         host_header: Option<&str>,
         file: Option<PathBuf>,
         acme: Option<&AcmeSettings>,
-    ) -> Result<RuleSource, Failure> {
+    ) -> Result<RuleSource, CommandFailure> {
         let of_flags = rule_of_flags(from, to, host_header)?;
         if let (Some(flags), Some(acme)) = (&of_flags, acme) {
             check_hosts(&flags.rule.hosts, acme)?;
         }
         if let Some(directory) = file.as_ref().filter(|path| path.is_dir()) {
             let directory = directory.display();
-            return Err(Failure::configuration(format!("--rules {directory} is a directory"))
-                .next(format!("name one file, or run `tradewind apply {directory}` afterwards")));
+            return Err(CommandFailure::configuration(format!(
+                "--rules {directory} is a directory"
+            ))
+            .next(format!("name one file, or run `tradewind apply {directory}` afterwards")));
         }
 
         let file = file.map(|path| (path.clone(), WatchedFile::new(path)));
@@ -50,22 +52,29 @@ impl RuleSource {
     }
 
     /// Returns the initial rules.
-    pub(super) async fn first(&mut self, is_stored: IsStored) -> Result<Vec<ParsedRule>, Failure> {
+    pub(super) async fn first(
+        &mut self,
+        is_stored: IsStored,
+    ) -> Result<Vec<ParsedRule>, CommandFailure> {
         if self.file.is_some() { self.next(is_stored).await } else { self.with_flags(Vec::new()) }
     }
 
     /// Waits for the rules file to change, and returns all rules. Never returns if there is no
     /// file.
-    pub(super) async fn next(&mut self, is_stored: IsStored) -> Result<Vec<ParsedRule>, Failure> {
+    pub(super) async fn next(
+        &mut self,
+        is_stored: IsStored,
+    ) -> Result<Vec<ParsedRule>, CommandFailure> {
         let Some((path, file)) = &mut self.file else { return std::future::pending().await };
         let rules = rule_files::read_content(path, file.next_content().await, &is_stored)?;
         self.with_flags(rules)
     }
 
-    fn with_flags(&self, mut rules: Vec<ParsedRule>) -> Result<Vec<ParsedRule>, Failure> {
-        if self.of_flags.is_some() && rules.iter().any(|rule| rule.id.as_str() == ID) {
-            let cause = format!("--rules has a rule with the id {ID}, which is that of --to");
-            return Err(Failure::configuration(cause).next("give the rule another id"));
+    fn with_flags(&self, mut rules: Vec<ParsedRule>) -> Result<Vec<ParsedRule>, CommandFailure> {
+        if self.of_flags.is_some() && rules.iter().any(|rule| rule.id.as_str() == FLAGS_RULE_ID) {
+            let cause =
+                format!("--rules has a rule with the id {FLAGS_RULE_ID}, which is that of --to");
+            return Err(CommandFailure::configuration(cause).next("give the rule another id"));
         }
 
         rules.extend(self.of_flags.clone());
@@ -124,10 +133,10 @@ fn rule_of_flags(
     from: &[String],
     to: &[String],
     host_header: Option<&str>,
-) -> Result<Option<ParsedRule>, Failure> {
+) -> Result<Option<ParsedRule>, CommandFailure> {
     if from.len() > 1 && to.len() > 1 {
         let cause = "--from and --to make one rule, and cannot be repeated in pairs";
-        return Err(Failure::usage(cause).next(
+        return Err(CommandFailure::usage(cause).next(
             "for hosts with targets of their own, write a rules file and give --rules FILE; for hosts \
              that share their targets, write lists with commas: --from A,B --to X,Y",
         ));
@@ -137,13 +146,13 @@ fn rule_of_flags(
     let targets = entries(to);
     if targets.is_empty() {
         if host_header.is_some() {
-            return Err(Failure::usage("--host-header applies only to --to")
+            return Err(CommandFailure::usage("--host-header applies only to --to")
                 .next("write hostHeader in the rules of the file"));
         }
         if hosts.is_empty() {
             return Ok(None);
         }
-        return Err(Failure::usage("--from needs a target").next("add --to 127.0.0.1:PORT"));
+        return Err(CommandFailure::usage("--from needs a target").next("add --to 127.0.0.1:PORT"));
     }
 
     let targets = targets.iter().map(|target| json!({ "url": target_url(target) }));
@@ -155,13 +164,13 @@ fn rule_of_flags(
         data["hostHeader"] = json!(whose);
     }
 
-    rule_data_from_json(ID, &data).map(Some).map_err(|problems| {
+    rule_data_from_json(FLAGS_RULE_ID, &data).map(Some).map_err(|problems| {
         let lines = problems.list().iter().map(|problem| {
             let flag = if problem.pointer.contains("/match") { "--from" } else { "--to" };
             let hint = problem.hint.as_ref().map_or(String::new(), |hint| format!(" ({hint})"));
             format!("{flag}: {}{hint}", problem.detail)
         });
-        Failure::configuration(lines.collect::<Vec<String>>().join("\n"))
+        CommandFailure::configuration(lines.collect::<Vec<String>>().join("\n"))
     })
 }
 
@@ -184,15 +193,15 @@ fn target_url(target: &str) -> String {
 }
 
 /// Refuses hosts of `--from` that would be redirected to HTTPS and never get a certificate.
-fn check_hosts(hosts: &[HostPattern], acme: &AcmeSettings) -> Result<(), Failure> {
+fn check_hosts(hosts: &[HostPattern], acme: &AcmeSettings) -> Result<(), CommandFailure> {
     if hosts.is_empty() && acme.ask.is_none() {
-        return Err(Failure::usage("--acme needs the name of the site for its certificate")
+        return Err(CommandFailure::usage("--acme needs the name of the site for its certificate")
             .next("add --from shop.example.com"));
     }
 
     for host in hosts {
         certified_name(&host.normal(), acme).map_err(|why| {
-            Failure::configuration(format!("--from {why}"))
+            CommandFailure::configuration(format!("--from {why}"))
                 .next("without --acme it is served over plain HTTP, or with your own --certificate")
         })?;
     }
@@ -213,7 +222,7 @@ fn certified_name(host: &str, acme: &AcmeSettings) -> Result<Option<String>, Str
 }
 
 /// The id of the rule that `--from` and `--to` define.
-const ID: &str = "serve";
+const FLAGS_RULE_ID: &str = "serve";
 
 #[cfg(test)]
 mod tests {

@@ -22,9 +22,9 @@ use tradewind_rules::schema::read_state::IsStored;
 use tradewind_rules::wire::document::{ParsedRule, decode_rule_data};
 
 use super::source::loopback_targets;
-use crate::console::client::{Client, Write};
+use crate::console::client::{ClientWrite, OrchestratorClient};
 use crate::console::credential::OPERATOR_TOKEN;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 
 pub(super) struct RuleWriter {
     /// The orchestrator's directory.
@@ -44,7 +44,7 @@ type Held = BTreeMap<RuleId, (u64, Bytes)>;
 impl RuleWriter {
     /// Writes the changed rules. Rules that are no longer configured are deleted if `deletes` is
     /// set.
-    pub(super) async fn write(&self, rules: &[ParsedRule]) -> Result<(), Failure> {
+    pub(super) async fn write(&self, rules: &[ParsedRule]) -> Result<(), CommandFailure> {
         self.allow(rules.iter().flat_map(|rule| loopback_targets(&rule.rule)));
 
         let client = connect(&self.data).await?;
@@ -81,13 +81,13 @@ impl RuleWriter {
         }
 
         let lines = hashes.iter().map(|(id, hash)| format!("{id} {hash}\n"));
-        deferred::write(&self.data.join(WRITTEN), lines.collect::<String>().as_bytes());
+        deferred::write(&self.data.join(HASHES_FILE), lines.collect::<String>().as_bytes());
         Ok(())
     }
 
     /// Allows the loopback targets of these rules. Also allows those of previously configured rules
     /// that the orchestrator still has, because the node starts with these rules.
-    pub(super) async fn allow_targets(&self, rules: &[ParsedRule]) -> Result<(), Failure> {
+    pub(super) async fn allow_targets(&self, rules: &[ParsedRule]) -> Result<(), CommandFailure> {
         self.allow(rules.iter().flat_map(|rule| loopback_targets(&rule.rule)));
 
         let held = held_rules(&connect(&self.data).await?).await?;
@@ -115,7 +115,7 @@ impl RuleWriter {
     /// Reads the recorded hashes. If the file is missing, every rule is written and none is
     /// deleted.
     fn written(&self) -> Written {
-        let text = deferred::read(&self.data.join(WRITTEN)).unwrap_or_default();
+        let text = deferred::read(&self.data.join(HASHES_FILE)).unwrap_or_default();
         let text = String::from_utf8_lossy(&text);
         let entries = text.lines().filter_map(|line| {
             let (id, hash) = line.split_once(' ')?;
@@ -127,27 +127,29 @@ impl RuleWriter {
 
 /// Connects as the operator to the orchestrator of a data directory. Reads the token on each call,
 /// because the orchestrator replaces it daily.
-pub(super) async fn connect(data: &Path) -> Result<Client, Failure> {
-    let token = deferred::read(&data.join(OPERATOR_TOKEN))
-        .map_err(|error| Failure::failed(format!("{OPERATOR_TOKEN} cannot be read: {error}")))?;
+pub(super) async fn connect(data: &Path) -> Result<OrchestratorClient, CommandFailure> {
+    let token = deferred::read(&data.join(OPERATOR_TOKEN)).map_err(|error| {
+        CommandFailure::failed(format!("{OPERATOR_TOKEN} cannot be read: {error}"))
+    })?;
     let token = String::from_utf8(token).ok();
     let grant = token.as_deref().and_then(Grant::parse);
-    let grant = grant.ok_or_else(|| Failure::failed(format!("{OPERATOR_TOKEN} is damaged")))?;
-    Client::connect(&format!("http://{}", grant.address), token.as_deref()).await
+    let grant =
+        grant.ok_or_else(|| CommandFailure::failed(format!("{OPERATOR_TOKEN} is damaged")))?;
+    OrchestratorClient::connect(&format!("http://{}", grant.address), token.as_deref()).await
 }
 
-async fn held_rules(client: &Client) -> Result<Held, Failure> {
+async fn held_rules(client: &OrchestratorClient) -> Result<Held, CommandFailure> {
     let rules = client.list("").await?.into_iter();
     Ok(rules.filter_map(|it| Some((RuleId::parse(&it.id)?, (it.version, it.data?)))).collect())
 }
 
 /// Plans the writes that apply the changes of the configured rules. Each write is conditional on
 /// the version in `held`.
-fn plan(wanted: &BTreeMap<RuleId, Bytes>, written: &Written, held: &Held) -> Vec<Write> {
+fn plan(wanted: &BTreeMap<RuleId, Bytes>, written: &Written, held: &Held) -> Vec<ClientWrite> {
     let is_as_written = |id: &RuleId, data: &Bytes| written.get(id) == Some(&blake3::hash(data));
-    let write = |id: &RuleId, data: Option<&Bytes>, version: u64| Write {
+    let write = |id: &RuleId, data: Option<&Bytes>, version: u64| ClientWrite {
         expected: Some(version),
-        ..Write::new(id.clone(), data.cloned())
+        ..ClientWrite::new(id.clone(), data.cloned())
     };
 
     let mut writes = Vec::new();
@@ -184,7 +186,7 @@ fn plan(wanted: &BTreeMap<RuleId, Bytes>, written: &Written, held: &Held) -> Vec
 
 /// The file in the data directory that records the configured rules, with a line `ID HASH` for
 /// each.
-const WRITTEN: &str = "serve.rules";
+const HASHES_FILE: &str = "serve.rules";
 
 #[cfg(test)]
 mod tests {

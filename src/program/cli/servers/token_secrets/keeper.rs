@@ -20,12 +20,12 @@ use tradewind_platform::identity::name::Role;
 use tradewind_platform::telemetry::clock::Clock;
 
 use super::plan::{StoredToken, TOKEN_LIFETIME, plan};
-use super::setting::{Holder, Rights, TokenSecret};
-use crate::console::client::{Client, GroupTokenRequest, TokenRequest};
+use super::setting::{TokenHolder, TokenRights, TokenSecret};
+use crate::console::client::{GroupTokenRequest, OrchestratorClient, TokenRequest};
 use crate::console::credential::OPERATOR_TOKEN;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::token;
-use crate::sync::api::{Api, Refused};
+use crate::sync::api::{Api, ApiRequestError};
 use crate::sync::kubernetes::access;
 
 /// How often each Secret is read. The interval is short, because new pods cannot start while their
@@ -41,7 +41,10 @@ pub(crate) struct TokenKeeper {
 impl TokenKeeper {
     /// Creates a keeper for the orchestrator with this data directory. Without a kubeconfig, it
     /// uses the pod's service account.
-    pub(crate) fn new(data: &Path, kubeconfig: Option<&Path>) -> Result<TokenKeeper, Failure> {
+    pub(crate) fn new(
+        data: &Path,
+        kubeconfig: Option<&Path>,
+    ) -> Result<TokenKeeper, CommandFailure> {
         let api = access::find(kubeconfig).map_err(|failure| {
             failure.next("--token-secret needs a pod with the token of a service account")
         })?;
@@ -82,7 +85,7 @@ impl TokenKeeper {
         setting: &TokenSecret,
         orchestrator: &Orchestrator,
         now: WallTime,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CommandFailure> {
         let TokenSecret { namespace, name, key, rights } = setting;
         check_not_revoked(&rights.holder, orchestrator)?;
 
@@ -90,13 +93,14 @@ impl TokenKeeper {
         let secret = self.api.get(&path).await.map_err(inaccessible)?;
         let secret = AnyObject::of_kind("Secret", secret);
         let secret = secret.as_ref().and_then(AnyObject::typed::<Secret>);
-        let secret = secret.ok_or_else(|| Failure::failed("the API server has sent no Secret"))?;
+        let secret =
+            secret.ok_or_else(|| CommandFailure::failed("the API server has sent no Secret"))?;
         let stored = stored_tokens(&secret.spec);
 
         // An orchestrator that has lost its volume starts a new fleet. Replacing the token would
         // move `sync` to that fleet, away from the running nodes.
         if stored.values().any(|token| token.cluster != orchestrator.cluster()) {
-            return Err(Failure::failed("it has the token of another fleet").next(
+            return Err(CommandFailure::failed("it has the token of another fleet").next(
                 "restore the orchestrator's data; for a new fleet, remove the data of the Secret \
                  and restart the pods that use it",
             ));
@@ -129,17 +133,18 @@ impl TokenKeeper {
     }
 
     /// Connects as the operator to the orchestrator in this process.
-    pub(super) async fn client(&self) -> Result<Client, Failure> {
+    pub(super) async fn client(&self) -> Result<OrchestratorClient, CommandFailure> {
         let token = token::read(Some(&self.operator_token))?;
         let grant = token.as_deref().and_then(Grant::parse);
-        let grant = grant.ok_or_else(|| Failure::failed(format!("{OPERATOR_TOKEN} is damaged")))?;
-        Client::connect(&format!("http://{}", grant.address), token.as_deref()).await
+        let grant =
+            grant.ok_or_else(|| CommandFailure::failed(format!("{OPERATOR_TOKEN} is damaged")))?;
+        OrchestratorClient::connect(&format!("http://{}", grant.address), token.as_deref()).await
     }
 
-    async fn issue(&self, rights: Rights) -> Result<String, Failure> {
+    async fn issue(&self, rights: TokenRights) -> Result<String, CommandFailure> {
         let client = self.client().await?;
         let (token, _) = match rights.holder {
-            Holder::Group { name, region } => {
+            TokenHolder::Group { name, region } => {
                 let request = GroupTokenRequest {
                     group: name.to_string(),
                     region,
@@ -149,7 +154,7 @@ impl TokenKeeper {
                 };
                 client.create_group_token(request).await?
             }
-            Holder::Writer { name, ports } => {
+            TokenHolder::Writer { name, ports } => {
                 let request = TokenRequest {
                     name,
                     role: Role::Writer.as_str().to_owned(),
@@ -168,12 +173,15 @@ impl TokenKeeper {
     }
 }
 
-fn check_not_revoked(holder: &Holder, orchestrator: &Orchestrator) -> Result<(), Failure> {
+fn check_not_revoked(
+    holder: &TokenHolder,
+    orchestrator: &Orchestrator,
+) -> Result<(), CommandFailure> {
     if let Some(why) = orchestrator.fenced() {
-        return Err(Failure::failed("the revocations are not known").evidence(why));
+        return Err(CommandFailure::failed("the revocations are not known").evidence(why));
     }
     if holder.revocations().iter().any(|id| orchestrator.has_record(id)) {
-        return Err(Failure::failed(format!("the name {} was revoked", holder.name())).next(
+        return Err(CommandFailure::failed(format!("the name {} was revoked", holder.name())).next(
             "choose another name in --token-secret; with Helm, set nodes.group or sync.tokenName",
         ));
     }
@@ -189,8 +197,8 @@ pub(super) fn stored_tokens(secret: &SecretData) -> BTreeMap<String, StoredToken
     secret.data.iter().filter_map(parse).collect()
 }
 
-fn inaccessible(refused: Refused) -> Failure {
-    Failure::failed("the request to Kubernetes failed")
+fn inaccessible(refused: ApiRequestError) -> CommandFailure {
+    CommandFailure::failed("the request to Kubernetes failed")
         .evidence(refused.why)
         .next("check that the Secret exists, and that the pod's account may get and patch it")
 }

@@ -14,7 +14,7 @@ use tradewind_platform::identity::grant::Grant;
 use tradewind_platform::identity::group_token::GroupToken;
 use tradewind_platform::identity::name::Role;
 
-use super::setting::{Holder, Rights, TokenSecret};
+use super::setting::{TokenHolder, TokenRights, TokenSecret};
 
 pub(super) const TOKEN_LIFETIME: Duration = Duration::from_secs(90 * 86_400);
 /// A token is renewed when less than this remains, so it outlasts an outage of this length.
@@ -25,16 +25,16 @@ const REMOVAL_MARGIN: Duration = Duration::from_secs(59 * 86_400);
 
 /// The parsed contents of a token in a Secret.
 pub(super) struct StoredToken {
-    pub(super) rights: Rights,
+    pub(super) rights: TokenRights,
     pub(super) cluster: ClusterId,
     signed_by: PublicKey,
     expires: WallTime,
 }
 
 /// An update of a Secret: the token to issue, and the keys to remove.
-pub(super) struct Plan {
+pub(super) struct SecretUpdate {
     /// The rights of the new token.
-    pub(super) rights: Rights,
+    pub(super) rights: TokenRights,
     pub(super) removed_keys: Vec<String>,
 }
 
@@ -42,12 +42,12 @@ impl StoredToken {
     /// Parses the token of a group or of a writer. Returns `None` for any other text.
     pub(super) fn parse(text: &str) -> Option<StoredToken> {
         if let Some(GroupToken { cluster, group, region, writes, .. }) = GroupToken::parse(text) {
-            let holder = Holder::Group { name: group.name, region };
+            let holder = TokenHolder::Group { name: group.name, region };
             // The token of a group stores `*` as an empty prefix.
             let spelt = |prefix: String| if prefix.is_empty() { "*".to_owned() } else { prefix };
             let prefixes = writes.into_iter().map(spelt).collect();
             return Some(StoredToken {
-                rights: Rights { holder, prefixes, pools: Vec::new() },
+                rights: TokenRights { holder, prefixes, pools: Vec::new() },
                 cluster,
                 signed_by: group.token_key,
                 expires: group.token_expires,
@@ -58,8 +58,8 @@ impl StoredToken {
             Grant::parse(text).filter(|grant| grant.identity.role == Role::Writer)?;
         let pools = identity.pools().map(str::to_owned).collect();
         let ports = identity.ports().map(str::to_owned).collect();
-        let holder = Holder::Writer { name: identity.name, ports };
-        let rights = Rights { holder, prefixes: identity.writes, pools };
+        let holder = TokenHolder::Writer { name: identity.name, ports };
+        let rights = TokenRights { holder, prefixes: identity.writes, pools };
         Some(StoredToken { rights, cluster: identity.cluster, signed_by: key, expires })
     }
 
@@ -74,13 +74,13 @@ pub(super) fn plan(
     mut stored: BTreeMap<String, StoredToken>,
     cluster_key: PublicKey,
     now: WallTime,
-) -> Option<Plan> {
+) -> Option<SecretUpdate> {
     let current = stored.remove(&setting.key);
-    let mut plan = Plan { rights: setting.rights.clone(), removed_keys: Vec::new() };
+    let mut plan = SecretUpdate { rights: setting.rights.clone(), removed_keys: Vec::new() };
 
     // The holder's tokens of former settings are either removed, or pass their rights on to a
     // writer.
-    let is_writer = matches!(setting.rights.holder, Holder::Writer { .. });
+    let is_writer = matches!(setting.rights.holder, TokenHolder::Writer { .. });
     for (key, former) in stored {
         if former.rights.holder.name() != setting.rights.holder.name() {
             continue;

@@ -18,13 +18,13 @@ pub(crate) struct TokenSecret {
     pub(super) name: String,
     /// The key in the data of the Secret.
     pub(super) key: String,
-    pub(super) rights: Rights,
+    pub(super) rights: TokenRights,
 }
 
 /// The holder of a token, and the rules and pools that the token may write.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Rights {
-    pub(super) holder: Holder,
+pub(super) struct TokenRights {
+    pub(super) holder: TokenHolder,
     /// The prefixes of the rule ids that the token may write. Invariant: a writer has at least one,
     /// because an empty list would allow every rule.
     pub(super) prefixes: Vec<String>,
@@ -33,26 +33,26 @@ pub(super) struct Rights {
 
 /// The holder of a token: a node group or a writer. Neither can issue tokens.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Holder {
+pub(super) enum TokenHolder {
     Group { name: GroupName, region: String },
     Writer { name: String, ports: BTreeSet<String> },
 }
 
-impl Holder {
+impl TokenHolder {
     pub(super) fn name(&self) -> &str {
         match self {
-            Holder::Group { name, .. } => name.as_str(),
-            Holder::Writer { name, .. } => name,
+            TokenHolder::Group { name, .. } => name.as_str(),
+            TokenHolder::Writer { name, .. } => name,
         }
     }
 
     /// Returns the ids of the revocation records that would apply to this holder's tokens.
     pub(super) fn revocations(&self) -> Vec<RuleId> {
         match self {
-            Holder::Group { name, .. } => {
+            TokenHolder::Group { name, .. } => {
                 name.revocation().into_iter().chain(name.revocation_of_tokens()).collect()
             }
-            Holder::Writer { name, .. } => revocation_of_person(name).into_iter().collect(),
+            TokenHolder::Writer { name, .. } => revocation_of_person(name).into_iter().collect(),
         }
     }
 }
@@ -91,7 +91,7 @@ impl FromStr for TokenSecret {
 fn take_rights(
     fields: &mut BTreeMap<&str, &str>,
     ports: BTreeSet<String>,
-) -> Result<Rights, String> {
+) -> Result<TokenRights, String> {
     let prefixes = Vec::from_iter(fields.remove("prefix").map(str::to_owned));
     if let Some(group) = fields.remove("group") {
         if !ports.is_empty() {
@@ -99,7 +99,11 @@ fn take_rights(
         }
         let name = GroupName::parse(group).ok_or("group= takes 1 to 52 of a-z, 0-9 and -")?;
         let region = fields.remove("region").unwrap_or_default().to_owned();
-        return Ok(Rights { holder: Holder::Group { name, region }, prefixes, pools: Vec::new() });
+        return Ok(TokenRights {
+            holder: TokenHolder::Group { name, region },
+            prefixes,
+            pools: Vec::new(),
+        });
     }
 
     let writer = fields.remove("writer").ok_or(FORM)?;
@@ -116,7 +120,7 @@ fn take_rights(
         return Err("port= takes the name of a port, or a pattern such as spare-*".to_owned());
     }
 
-    Ok(Rights { holder: Holder::Writer { name, ports }, prefixes, pools })
+    Ok(TokenRights { holder: TokenHolder::Writer { name, ports }, prefixes, pools })
 }
 
 fn kubernetes_name(name: &str) -> Result<String, String> {

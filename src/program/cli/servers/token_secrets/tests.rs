@@ -12,7 +12,7 @@ use tradewind_platform::telemetry::clock::Clock;
 
 use super::keeper::{TokenKeeper, stored_tokens};
 use super::plan::plan;
-use super::setting::{Rights, TokenSecret};
+use super::setting::{TokenRights, TokenSecret};
 use tradewind_import::kubernetes::api::checked::Checked;
 use tradewind_import::kubernetes::api::object::SecretData;
 
@@ -74,7 +74,7 @@ impl Fixture {
         Checked::<SecretData>::read(self.secret()).into_inner()
     }
 
-    fn rights(&self, key: &str) -> Option<Rights> {
+    fn rights(&self, key: &str) -> Option<TokenRights> {
         stored_tokens(&self.data()).remove(key).map(|token| token.rights)
     }
 }

@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 use tradewind_control::port::background;
 
 use super::proxies::OwnNode;
-use super::scenario::{Plan, WARM_UP, load, requests};
-use super::targets::Target;
+use super::scenario::{LatencyPlan, WARM_UP, load, requests};
+use super::targets::SimulatedTarget;
 use crate::console::http::Http;
-use crate::lab::bench::peers::Peer;
+use crate::lab::bench::peers::RunningProxy;
 use crate::lab::bench::statistics::mean;
-use crate::lab::load::{AnyError, Clients, Sample};
+use crate::lab::load::{AnyError, LoadClientPool, TimedRequest};
 
 /// The results of one cold start.
 #[derive(Clone, Copy, Debug)]
@@ -31,21 +31,21 @@ pub(super) struct Cold {
 
 /// One independent setup: its targets, its first node, and that node's peer port.
 struct World {
-    plan: Plan,
+    plan: LatencyPlan,
     directory: PathBuf,
-    targets: Vec<Target>,
-    first: Peer,
+    targets: Vec<SimulatedTarget>,
+    first: RunningProxy,
     control: SocketAddr,
 }
 
 /// Runs `PAIRS` cold starts with a peer and as many without, all at the same time. Both starts of a
 /// pair use the same seed.
-pub(super) async fn run(plan: &Plan, directory: &Path) -> Result<Vec<Cold>, AnyError> {
+pub(super) async fn run(plan: &LatencyPlan, directory: &Path) -> Result<Vec<Cold>, AnyError> {
     // All ports are bound first, because an outgoing connection could otherwise take one of them.
     let mut opened = Vec::new();
     for number in 0..2 * PAIRS {
         let seed = plan.seed.wrapping_mul(PAIRS).wrapping_add(number / 2);
-        opened.push((Plan { seed, ..plan.clone() }, Target::all(seed).await?));
+        opened.push((LatencyPlan { seed, ..plan.clone() }, SimulatedTarget::all(seed).await?));
     }
 
     let mut worlds = Vec::new();
@@ -53,11 +53,11 @@ pub(super) async fn run(plan: &Plan, directory: &Path) -> Result<Vec<Cold>, AnyE
         let directory = directory.join(number.to_string());
         let first = plan.ours.start(&directory.join("first"), &targets, OwnNode::DEFAULT, None);
         let (first, control) = first?;
-        first.process.answers(&Clients::new(first.at, &requests())).await?;
+        first.process.wait_until_up(&LoadClientPool::new(first.at, &requests())).await?;
         worlds.push(World { plan, directory, targets, first, control });
     }
 
-    let start = |(number, world)| background::spawn(one(world, number % 2 == 0));
+    let start = |(number, world)| background::spawn(measure_cold_start(world, number % 2 == 0));
     let starting: Vec<_> = worlds.into_iter().enumerate().map(start).collect();
 
     // The nodes are kept running until all measurements have finished.
@@ -73,16 +73,19 @@ pub(super) async fn run(plan: &Plan, directory: &Path) -> Result<Vec<Cold>, AnyE
 }
 
 /// Measures one cold start. Also returns both nodes, which keep running.
-async fn one(world: World, with_peer: bool) -> Result<(Cold, [Peer; 2]), AnyError> {
+async fn measure_cold_start(
+    world: World,
+    with_peer: bool,
+) -> Result<(Cold, [RunningProxy; 2]), AnyError> {
     let World { plan, directory, targets, first, control } = world;
 
     // Once the second node has joined, each node gets half of the traffic, so the load on the
     // targets stays the same.
-    let rate = plan.rate * SHARE;
-    let joined = WARM_UP + JOINING;
-    let after = SETTLING + plan.lasting;
+    let rate = plan.rate * RATE_SHARE;
+    let joined = WARM_UP + JOIN_DELAY;
+    let after = SETTLING_TIME + plan.lasting;
     let begun = Instant::now();
-    let clients = Clients::new(first.at, &requests());
+    let clients = LoadClientPool::new(first.at, &requests());
 
     let known = async {
         load(rate, joined, plan.seed).measure(clients.clone()).await;
@@ -98,7 +101,7 @@ async fn one(world: World, with_peer: bool) -> Result<(Cold, [Peer; 2]), AnyErro
         tokio::time::sleep_until((begun + joined).into()).await;
 
         // The comparison is only valid if the node knows latencies exactly when it has a peer. A
-        // slow machine needs longer than `JOINING` for that.
+        // slow machine needs longer than `JOIN_DELAY` for that.
         let knows = async || {
             let info = node.get("/v1/latency-info").await.ok()?;
             Some(!info["targets"].as_object()?.is_empty())
@@ -112,21 +115,21 @@ async fn one(world: World, with_peer: bool) -> Result<(Cold, [Peer; 2]), AnyErro
 
         // A different seed gives the second node its own arrival times.
         let load = load(rate / 2.0, after, plan.seed ^ 0x5eed);
-        Ok::<_, AnyError>((load.measure(Clients::new(second.at, &requests())).await, second))
+        Ok::<_, AnyError>((load.measure(LoadClientPool::new(second.at, &requests())).await, second))
     };
 
     let ((), second) = tokio::join!(known, second);
     let (outcome, second) = second?;
 
-    let times = |samples: &[Sample]| {
+    let times = |samples: &[TimedRequest]| {
         let good = samples.iter().filter(|sample| sample.good);
         mean(&good.map(|sample| sample.ms).collect::<Vec<f64>>())
     };
     let samples = &outcome.samples;
-    let settled = samples.partition_point(|sample| sample.due < SETTLING);
+    let settled = samples.partition_point(|sample| sample.due < SETTLING_TIME);
     let cold = Cold {
         with_peer,
-        first: times(&samples[..FIRST.min(samples.len())]),
+        first: times(&samples[..COLD_REQUESTS.min(samples.len())]),
         settled: times(&samples[settled..]),
         errors: outcome.errors(),
     };
@@ -136,14 +139,14 @@ async fn one(world: World, with_peer: bool) -> Result<(Cold, [Peer; 2]), AnyErro
 /// The request rate of a cold start, as a share of the rate in other scenarios. It is low enough
 /// that two nodes do not interfere, although neither sees the other's queues. Only their knowledge
 /// of latencies then matters.
-pub(super) const SHARE: f64 = 0.4;
+pub(super) const RATE_SHARE: f64 = 0.4;
 /// The number of concurrent cold starts of each kind. Together they get about as many requests as
 /// three proxies do in the other scenarios.
 const PAIRS: u64 = 4;
 /// The number of requests that are measured as the cold phase.
-pub(super) const FIRST: usize = 50;
+pub(super) const COLD_REQUESTS: usize = 50;
 /// The time from the second node's start to its first request, with or without a peer. A load
 /// balancer needs about this long to see that the node is ready.
-const JOINING: Duration = Duration::from_secs(3);
+const JOIN_DELAY: Duration = Duration::from_secs(3);
 /// The time from the second node's first request until it is considered settled.
-const SETTLING: Duration = Duration::from_secs(5);
+const SETTLING_TIME: Duration = Duration::from_secs(5);

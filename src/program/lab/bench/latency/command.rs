@@ -6,11 +6,11 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 
-use super::proxies::{Contender, Distance, NodeSetup};
-use super::scenario::{self, Plan, Run, Scenario, WARM_UP};
+use super::proxies::{DistanceSimulation, LatencyContender, NodeSetup};
+use super::scenario::{self, LatencyPlan, LatencyRun, Scenario, WARM_UP};
 use super::workload::{self, Workload};
 use super::{cold, pods, report, targets};
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::console::output::say;
 use crate::lab::bench::machine::load;
 use crate::lab::load::AnyError;
@@ -33,8 +33,8 @@ pub(crate) struct LatencyArguments {
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Where the distance to the targets is simulated
-    #[arg(long, value_enum, default_value_t = Distance::Node)]
-    distance: Distance,
+    #[arg(long, value_enum, default_value_t = DistanceSimulation::Node)]
+    distance: DistanceSimulation,
     /// Also measure the policies least_requests and round_robin
     #[arg(long)]
     references: bool,
@@ -49,7 +49,7 @@ pub(crate) struct LatencyArguments {
 pub(crate) async fn run(arguments: LatencyArguments, directory: &Path) -> Result<(), AnyError> {
     if !(1.0..=5_000.0).contains(&arguments.rate) || arguments.runs == 0 || arguments.seconds < 5 {
         let need = "--rate is from 1 to 5000, --runs at least 1, --seconds at least 5";
-        return Err(Failure::usage(need).into());
+        return Err(CommandFailure::usage(need).into());
     }
 
     let LatencyArguments { scenario, runs, seconds, rate, seed, distance, .. } = arguments;
@@ -59,8 +59,8 @@ pub(crate) async fn run(arguments: LatencyArguments, directory: &Path) -> Result
     }
 
     let ours = NodeSetup { program: arguments.program, distance };
-    let contenders = Contender::all(arguments.references, &ours)?;
-    let plan = Plan { ours, rate, lasting: Duration::from_secs(seconds), seed };
+    let contenders = LatencyContender::all(arguments.references, &ours)?;
+    let plan = LatencyPlan { ours, rate, lasting: Duration::from_secs(seconds), seed };
 
     let save = |results: &[Value]| {
         let Some(path) = &arguments.json else { return Ok(()) };
@@ -90,8 +90,8 @@ pub(crate) async fn run(arguments: LatencyArguments, directory: &Path) -> Result
 
 async fn with_pods(
     workloads: &[Workload],
-    contenders: &[Contender],
-    plan: &Plan,
+    contenders: &[LatencyContender],
+    plan: &LatencyPlan,
     runs: usize,
     directory: &Path,
 ) -> Result<Vec<Value>, AnyError> {
@@ -110,7 +110,7 @@ async fn with_pods(
     let mut all = vec![Vec::new(); workloads.len() * contenders.len()];
     for number in 0..runs {
         let own = directory.join(format!("pods-{number}"));
-        let plan = Plan { seed: plan.seed + number as u64, ..plan.clone() };
+        let plan = LatencyPlan { seed: plan.seed + number as u64, ..plan.clone() };
         let ended = workload::run(workloads, contenders, &plan, &own).await?;
         for (runs, run) in all.iter_mut().zip(ended) {
             runs.push(run);
@@ -128,12 +128,12 @@ async fn with_pods(
 
 async fn at_distances(
     scenarios: &[Scenario],
-    contenders: &[Contender],
-    plan: &Plan,
+    contenders: &[LatencyContender],
+    plan: &LatencyPlan,
     runs: usize,
     directory: &Path,
 ) -> Result<Vec<Value>, AnyError> {
-    let Plan { rate, seed, .. } = *plan;
+    let LatencyPlan { rate, seed, .. } = *plan;
     let seconds = plan.lasting.as_secs();
     let (from, to) = plan.trouble();
     say!(
@@ -153,10 +153,10 @@ async fn at_distances(
     for scenario in scenarios {
         let before = load();
         let mut starts = Vec::new();
-        let mut all: Vec<Vec<Run>> = contenders.iter().map(|_| Vec::new()).collect();
+        let mut all: Vec<Vec<LatencyRun>> = contenders.iter().map(|_| Vec::new()).collect();
         for number in 0..runs {
             let own = directory.join(format!("{scenario:?}-{number}"));
-            let plan = Plan { seed: plan.seed + number as u64, ..plan.clone() };
+            let plan = LatencyPlan { seed: plan.seed + number as u64, ..plan.clone() };
             if *scenario == Scenario::Cold {
                 starts.extend(cold::run(&plan, &own).await?);
                 continue;

@@ -26,7 +26,7 @@ use tradewind_control::port::background;
 use tradewind_model::lock::Locked;
 
 use super::scenario::Scenario;
-use super::targets::SIZE;
+use super::targets::RESPONSE_BYTES;
 use crate::lab::load::AnyError;
 use crate::lab::ports::accept;
 
@@ -112,7 +112,7 @@ impl Pod {
         let application = self.application.clone();
         let (tx, rx) = mpsc::channel(1);
         let mut response = Response::new(StreamBody::new(ReceiverStream::new(rx)));
-        response.headers_mut().insert(CONTENT_LENGTH, SIZE.into());
+        response.headers_mut().insert(CONTENT_LENGTH, RESPONSE_BYTES.into());
 
         let path = request.uri().path();
         if path != "/health" && application.measured_for().is_some() {
@@ -138,7 +138,7 @@ impl Pod {
             }
 
             // The proxy may have disconnected.
-            let _ = tx.try_send(Ok(Frame::data(Bytes::from_static(&[b'x'; SIZE]))));
+            let _ = tx.try_send(Ok(Frame::data(Bytes::from_static(&[b'x'; RESPONSE_BYTES]))));
         });
 
         if application.scenario != Scenario::Streams {

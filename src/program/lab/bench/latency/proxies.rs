@@ -9,13 +9,13 @@ use std::process::Command;
 
 use clap::ValueEnum;
 
-use super::targets::{ROUND_TRIPS_MS, Target};
-use crate::lab::bench::peers::{Description, Peer, rule};
+use super::targets::{ROUND_TRIPS_MS, SimulatedTarget};
+use crate::lab::bench::peers::{Description, RunningProxy, rule};
 use crate::lab::load::AnyError;
 
 /// Where the distance to the targets is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(super) enum Distance {
+pub(super) enum DistanceSimulation {
     /// In the Tradewind node, where connecting is delayed too; for other proxies in the targets
     Node,
     /// In the targets for every proxy, so that connecting takes no time
@@ -23,7 +23,7 @@ pub(super) enum Distance {
 }
 
 /// A proxy in the comparison.
-pub(super) enum Contender {
+pub(super) enum LatencyContender {
     OwnNode(OwnNode),
     /// Another proxy, with the TOML text of its description.
     Other {
@@ -44,26 +44,33 @@ pub(super) struct OwnNode {
 #[derive(Clone, Debug)]
 pub(super) struct NodeSetup {
     pub(super) program: Option<PathBuf>,
-    pub(super) distance: Distance,
+    pub(super) distance: DistanceSimulation,
 }
 
-impl Contender {
+impl LatencyContender {
     /// Returns the Tradewind nodes and the other installed proxies. The default node comes first.
-    pub(super) fn all(references: bool, ours: &NodeSetup) -> Result<Vec<Contender>, AnyError> {
+    pub(super) fn all(
+        references: bool,
+        ours: &NodeSetup,
+    ) -> Result<Vec<LatencyContender>, AnyError> {
         let hedged = OwnNode { name: "tradewind-hedged", hedges: true, ..OwnNode::DEFAULT };
-        let mut all = vec![Contender::OwnNode(OwnNode::DEFAULT)];
+        let mut all = vec![LatencyContender::OwnNode(OwnNode::DEFAULT)];
         if ours.knows_hedging() {
-            all.push(Contender::OwnNode(hedged));
+            all.push(LatencyContender::OwnNode(hedged));
         }
 
         for text in OTHERS {
             let installed = Description::installed(vec![describe(text, PER_TRY)?]).pop();
-            all.extend(installed.map(|it| Contender::Other { name: it.name, text }));
+            all.extend(installed.map(|it| LatencyContender::Other { name: it.name, text }));
         }
 
         if references {
             for policy in ["least_requests", "round_robin"] {
-                all.push(Contender::OwnNode(OwnNode { name: policy, policy, hedges: false }));
+                all.push(LatencyContender::OwnNode(OwnNode {
+                    name: policy,
+                    policy,
+                    hedges: false,
+                }));
             }
         }
 
@@ -72,8 +79,8 @@ impl Contender {
 
     pub(super) fn name(&self) -> &str {
         match self {
-            Contender::OwnNode(node) => node.name,
-            Contender::Other { name, .. } => name,
+            LatencyContender::OwnNode(node) => node.name,
+            LatencyContender::Other { name, .. } => name,
         }
     }
 
@@ -81,14 +88,14 @@ impl Contender {
     pub(super) fn start(
         &self,
         directory: &Path,
-        targets: &[Target],
+        targets: &[SimulatedTarget],
         ours: &NodeSetup,
-    ) -> Result<Peer, AnyError> {
+    ) -> Result<RunningProxy, AnyError> {
         match self {
-            Contender::OwnNode(node) => {
+            LatencyContender::OwnNode(node) => {
                 ours.start(&directory.join(self.name()), targets, *node, None).map(|(node, _)| node)
             }
-            Contender::Other { text, .. } => {
+            LatencyContender::Other { text, .. } => {
                 let far: Vec<SocketAddr> = targets.iter().map(|target| target.far).collect();
                 describe(text, PER_TRY)?.start(directory, &far)
             }
@@ -101,14 +108,14 @@ impl Contender {
         directory: &Path,
         pods: &[SocketAddr],
         ours: &NodeSetup,
-    ) -> Result<Peer, AnyError> {
+    ) -> Result<RunningProxy, AnyError> {
         match self {
-            Contender::OwnNode(node) => {
+            LatencyContender::OwnNode(node) => {
                 let own = directory.join(node.name);
                 let rule = node.rule(pods, PER_TRY_OF_PODS);
-                Ok(Peer::node(ours.program.as_deref(), &own, &rule, &NODE_FLAGS)?.0)
+                Ok(RunningProxy::node(ours.program.as_deref(), &own, &rule, &NODE_FLAGS)?.0)
             }
-            Contender::Other { text, .. } => {
+            LatencyContender::Other { text, .. } => {
                 describe(text, PER_TRY_OF_PODS)?.start(directory, pods)
             }
         }
@@ -147,12 +154,12 @@ impl NodeSetup {
     pub(super) fn start(
         &self,
         directory: &Path,
-        targets: &[Target],
+        targets: &[SimulatedTarget],
         node: OwnNode,
         seed: Option<SocketAddr>,
-    ) -> Result<(Peer, SocketAddr), AnyError> {
-        let at_node = self.distance == Distance::Node;
-        let address = |target: &Target| if at_node { target.near } else { target.far };
+    ) -> Result<(RunningProxy, SocketAddr), AnyError> {
+        let at_node = self.distance == DistanceSimulation::Node;
+        let address = |target: &SimulatedTarget| if at_node { target.near } else { target.far };
         let addresses: Vec<SocketAddr> = targets.iter().map(address).collect();
         let rule = node.rule(&addresses, PER_TRY);
 
@@ -168,7 +175,7 @@ impl NodeSetup {
         }
         settings.extend(seed.iter().flat_map(|seed| ["--seed", seed]));
 
-        Peer::node(self.program.as_deref(), directory, &rule, &settings)
+        RunningProxy::node(self.program.as_deref(), directory, &rule, &settings)
     }
 }
 

@@ -3,16 +3,20 @@
 use clap::ValueEnum;
 use serde_json::{Value, json};
 
-use super::cold::{Cold, FIRST, SHARE};
-use super::proxies::Contender;
-use super::scenario::{LEFT, Run, Scenario};
-use super::targets::Fault;
+use super::cold::{COLD_REQUESTS, Cold, RATE_SHARE};
+use super::proxies::LatencyContender;
+use super::scenario::{LEFT_SHARE, LatencyRun, Scenario};
+use super::targets::InjectedFault;
 use crate::console::output::{say, table};
-use crate::lab::bench::statistics::{Spread, mean, standard_error};
+use crate::lab::bench::statistics::{MedianRange, mean, standard_error};
 
 /// Prints the table of one scenario. The first entry of `all` has the runs of Tradewind.
-pub(super) fn scenario(scenario: Scenario, contenders: &[Contender], all: &[Vec<Run>]) {
-    let troubled = scenario.fault() != Fault::None;
+pub(super) fn scenario(
+    scenario: Scenario,
+    contenders: &[LatencyContender],
+    all: &[Vec<LatencyRun>],
+) {
+    let troubled = scenario.fault() != InjectedFault::None;
     let mut heading = vec![
         "PROXY",
         "MEAN MS",
@@ -29,10 +33,10 @@ pub(super) fn scenario(scenario: Scenario, contenders: &[Contender], all: &[Vec<
     }
 
     let rows = contenders.iter().zip(all).map(|(contender, runs)| {
-        let of = |figure: fn(&Run) -> f64| shown(runs.iter().map(figure), 1);
-        let sum = |figure: fn(&Run) -> usize| runs.iter().map(figure).sum::<usize>();
+        let of = |figure: fn(&LatencyRun) -> f64| shown(runs.iter().map(figure), 1);
+        let sum = |figure: fn(&LatencyRun) -> usize| runs.iter().map(figure).sum::<usize>();
         // Runs are compared in pairs, because simultaneous runs suffer the same disturbances.
-        let below = |figure: fn(&Run) -> f64| {
+        let below = |figure: fn(&LatencyRun) -> f64| {
             all[0].iter().zip(runs).filter(|(ours, other)| figure(ours) < figure(other)).count()
         };
 
@@ -55,23 +59,28 @@ pub(super) fn scenario(scenario: Scenario, contenders: &[Contender], all: &[Vec<
 
     say!("{}", table(&heading, rows.collect()));
     if troubled {
-        let left = LEFT * 100.0;
+        let left = LEFT_SHARE * 100.0;
         say!("SHARE: before the trouble; LEFT: below {left} %; BACK: half of SHARE; inf: never");
     }
 }
 
 /// Returns the results of one scenario as JSON: medians of the times and shares, and sums of the
 /// counts.
-pub(super) fn json(scenario: Scenario, contenders: &[Contender], all: &[Vec<Run>]) -> Value {
+pub(super) fn json(
+    scenario: Scenario,
+    contenders: &[LatencyContender],
+    all: &[Vec<LatencyRun>],
+) -> Value {
     let proxies = contenders.iter().zip(all).map(|(contender, runs)| {
-        let median = |figure: fn(&Run) -> f64| Spread::of(runs.iter().map(figure)).middle;
+        let median =
+            |figure: fn(&LatencyRun) -> f64| MedianRange::of(runs.iter().map(figure)).middle;
         json!({
             "name": contender.name(),
             "meanMs": median(|run| run.mean),
             "p50Ms": median(|run| run.median),
             "p99Ms": median(|run| run.p99),
             "p99MsOfRuns": runs.iter().map(|run| run.p99).collect::<Vec<_>>(),
-            "extraRequestShare": median(Run::extra_share),
+            "extraRequestShare": median(LatencyRun::extra_share),
             "requests": runs.iter().map(|run| run.requests).sum::<usize>(),
             "failures": runs.iter().map(|run| run.errors).sum::<usize>(),
         })
@@ -98,10 +107,12 @@ pub(super) fn cold(starts: &[Cold]) {
     });
 
     say!("{}", table(&heading, rows.to_vec()));
-    let share = SHARE * 100.0;
-    say!("FIRST: the mean of {FIRST} requests, at {share} % of the traffic; RATIO: to SETTLED");
+    let share = RATE_SHARE * 100.0;
+    say!(
+        "FIRST: the mean of {COLD_REQUESTS} requests, at {share} % of the traffic; RATIO: to SETTLED"
+    );
 }
 
 fn shown(values: impl Iterator<Item = f64>, digits: usize) -> String {
-    Spread::of(values).shown(digits).trim().to_string()
+    MedianRange::of(values).shown(digits).trim().to_string()
 }

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 use clap::ValueEnum;
 use tradewind_control::port::background;
 
-use super::proxies::{Contender, NodeSetup};
+use super::proxies::{LatencyContender, NodeSetup};
 use super::shares::Shares;
-use super::targets::{self, Fault, Target};
+use super::targets::{self, InjectedFault, SimulatedTarget};
 use crate::lab::bench::certificate::NAME;
 use crate::lab::bench::statistics::{mean, quantile};
-use crate::lab::load::{AnyError, Arrivals, Clients, Load, Outcome, Requests};
+use crate::lab::load::{AnyError, Arrivals, LoadClientPool, LoadProfile, LoadResults, RequestSet};
 
 /// What happens to one of the nearest targets, or to the pods of one region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -54,7 +54,7 @@ pub(super) enum Scenario {
 
 /// The settings of a run.
 #[derive(Clone, Debug)]
-pub(super) struct Plan {
+pub(super) struct LatencyPlan {
     pub(super) ours: NodeSetup,
     /// The average number of requests per second.
     pub(super) rate: f64,
@@ -65,7 +65,7 @@ pub(super) struct Plan {
 
 /// The results of one run of one proxy.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Run {
+pub(super) struct LatencyRun {
     /// The mean latency of good responses, in milliseconds.
     pub(super) mean: f64,
     pub(super) median: f64,
@@ -76,7 +76,7 @@ pub(super) struct Run {
     pub(super) attempts: usize,
     /// The faulty target's share of the traffic before its fault.
     pub(super) before: f64,
-    /// The seconds until the faulty target had less than `LEFT` of the traffic. Infinite if that
+    /// The seconds until the faulty target had less than `LEFT_SHARE` of the traffic. Infinite if that
     /// never happened.
     pub(super) left: f64,
     /// The seconds from the target's recovery until it had regained half of its share. Infinite if
@@ -84,18 +84,18 @@ pub(super) struct Run {
     pub(super) back: f64,
 }
 
-impl Run {
+impl LatencyRun {
     /// Summarises `outcome`. The figures about the faulty target are left at 0.
-    pub(super) fn of(outcome: &Outcome, attempts: usize) -> Run {
+    pub(super) fn of(outcome: &LoadResults, attempts: usize) -> LatencyRun {
         let times = outcome.times();
-        Run {
+        LatencyRun {
             mean: mean(&times),
             median: quantile(&times, 0.5),
             p99: quantile(&times, 0.99),
             requests: outcome.samples.len(),
             errors: outcome.errors(),
             attempts,
-            ..Run::default()
+            ..LatencyRun::default()
         }
     }
 
@@ -111,19 +111,19 @@ impl Scenario {
     }
 
     /// The fault that the scenario injects.
-    pub(super) fn fault(self) -> Fault {
+    pub(super) fn fault(self) -> InjectedFault {
         match self {
-            Scenario::Slowed => Fault::Slow(10.0),
-            Scenario::Stalling => Fault::Stalling,
-            Scenario::Failing => Fault::Failing,
-            Scenario::Hanging => Fault::Hanging,
-            Scenario::Dead => Fault::Dead,
-            _ => Fault::None,
+            Scenario::Slowed => InjectedFault::Slow(10.0),
+            Scenario::Stalling => InjectedFault::Stalling,
+            Scenario::Failing => InjectedFault::Failing,
+            Scenario::Hanging => InjectedFault::Hanging,
+            Scenario::Dead => InjectedFault::Dead,
+            _ => InjectedFault::None,
         }
     }
 }
 
-impl Plan {
+impl LatencyPlan {
     /// When the fault begins and ends, relative to the start of the run.
     pub(super) fn trouble(&self) -> (Duration, Duration) {
         (WARM_UP + self.lasting.mul_f64(0.2), WARM_UP + self.lasting.mul_f64(0.6))
@@ -132,34 +132,36 @@ impl Plan {
 
 /// Builds a load of independent clients, with `rate` requests per second on average. Connections
 /// are opened on demand, so hanging requests do not delay new ones.
-pub(super) fn load(rate: f64, lasting: Duration, seed: u64) -> Load {
+pub(super) fn load(rate: f64, lasting: Duration, seed: u64) -> LoadProfile {
     let arrivals = Arrivals::Random(rate, seed);
-    Load { arrivals, connections: CONNECTIONS, lasting, ..Load::default() }
+    LoadProfile { arrivals, connections: CONNECTIONS, lasting, ..LoadProfile::default() }
 }
 
-pub(super) fn requests() -> Requests {
-    Requests::get(NAME, "/", Some(targets::SIZE))
+pub(super) fn requests() -> RequestSet {
+    RequestSet::get(NAME, "/", Some(targets::RESPONSE_BYTES))
 }
 
 /// Runs one scenario for all proxies at the same time, so that disturbances of the machine affect
 /// all alike. Each proxy has its own targets. The seed determines the arrival and service times.
 pub(super) async fn run(
     scenario: Scenario,
-    contenders: &[Contender],
-    plan: &Plan,
+    contenders: &[LatencyContender],
+    plan: &LatencyPlan,
     directory: &Path,
-) -> Result<Vec<Run>, AnyError> {
+) -> Result<Vec<LatencyRun>, AnyError> {
     // All ports are bound first, because an outgoing connection could otherwise take one of them.
     let mut worlds = Vec::new();
     for _ in contenders {
-        worlds.push(Target::all(plan.seed).await?);
+        worlds.push(SimulatedTarget::all(plan.seed).await?);
     }
 
     for targets in &worlds {
         match scenario {
-            Scenario::Mixed => targets.iter().for_each(Target::mix_durations),
-            Scenario::Stalling => targets.iter().for_each(Target::add_servers),
-            Scenario::Overloaded => targets[NEAR..].iter().for_each(Target::add_servers),
+            Scenario::Mixed => targets.iter().for_each(SimulatedTarget::mix_durations),
+            Scenario::Stalling => targets.iter().for_each(SimulatedTarget::add_servers),
+            Scenario::Overloaded => {
+                targets[NEAR_TARGETS..].iter().for_each(SimulatedTarget::add_servers)
+            }
             _ => {}
         }
     }
@@ -167,12 +169,12 @@ pub(super) async fn run(
     let mut running = Vec::new();
     for (contender, targets) in contenders.iter().zip(&worlds) {
         let proxy = contender.start(directory, targets, &plan.ours)?;
-        proxy.process.answers(&Clients::new(proxy.at, &requests())).await?;
+        proxy.process.wait_until_up(&LoadClientPool::new(proxy.at, &requests())).await?;
         running.push(proxy);
     }
 
-    let start = |(proxy, targets): (_, Vec<Target>)| {
-        background::spawn(one(scenario, proxy, targets, plan.clone()))
+    let start = |(proxy, targets): (_, Vec<SimulatedTarget>)| {
+        background::spawn(measure_proxy(scenario, proxy, targets, plan.clone()))
     };
     let at = running.iter().map(|proxy| proxy.at);
     let ending: Vec<_> = at.zip(worlds).map(start).collect();
@@ -186,10 +188,15 @@ pub(super) async fn run(
     Ok(runs)
 }
 
-async fn one(scenario: Scenario, at: SocketAddr, targets: Vec<Target>, plan: Plan) -> Run {
+async fn measure_proxy(
+    scenario: Scenario,
+    at: SocketAddr,
+    targets: Vec<SimulatedTarget>,
+    plan: LatencyPlan,
+) -> LatencyRun {
     let begun = Instant::now();
     let (from, to) = plan.trouble();
-    let troubled = &targets[..if scenario == Scenario::Stalling { NEAR } else { 1 }];
+    let troubled = &targets[..if scenario == Scenario::Stalling { NEAR_TARGETS } else { 1 }];
     let troubles = async {
         tokio::time::sleep_until((begun + from).into()).await;
         for target in troubled {
@@ -198,42 +205,41 @@ async fn one(scenario: Scenario, at: SocketAddr, targets: Vec<Target>, plan: Pla
 
         tokio::time::sleep_until((begun + to).into()).await;
         for target in troubled {
-            target.set(Fault::None);
+            target.set(InjectedFault::None);
         }
     };
 
-    let near_capacity = targets::capacity() * NEAR as f64 / targets.len() as f64;
+    let near_capacity = targets::capacity() * NEAR_TARGETS as f64 / targets.len() as f64;
     let rate = if scenario == Scenario::Overloaded { OVERLOAD * near_capacity } else { plan.rate };
     let end = WARM_UP + plan.lasting;
-    let asking = load(rate, end, plan.seed).measure(Clients::new(at, &requests()));
+    let asking = load(rate, end, plan.seed).measure(LoadClientPool::new(at, &requests()));
     let (mut outcome, ()) = tokio::join!(asking, troubles);
     outcome.samples.retain(|sample| sample.due >= WARM_UP);
 
-    let came = targets
-        .iter()
-        .enumerate()
-        .flat_map(|(number, target)| target.came(begun).into_iter().map(move |at| (at, number)));
+    let came = targets.iter().enumerate().flat_map(|(number, target)| {
+        target.arrival_times(begun).into_iter().map(move |at| (at, number))
+    });
     let attempts = came.clone().filter(|(at, _)| *at >= WARM_UP.as_secs_f64()).count();
     let shares = Shares::new(came.collect());
 
     let [warm, from, to, end] = [WARM_UP, from, to, end].map(|at| at.as_secs_f64());
-    let before = shares.of(TROUBLED, warm, from).unwrap_or(0.0);
-    Run {
+    let before = shares.of(FAULTY_TARGET, warm, from).unwrap_or(0.0);
+    LatencyRun {
         before,
-        left: shares.until(TROUBLED, (from, to), |share| share < LEFT),
-        back: shares.until(TROUBLED, (to, end), |share| share >= before / 2.0),
-        ..Run::of(&outcome, attempts)
+        left: shares.until(FAULTY_TARGET, (from, to), |share| share < LEFT_SHARE),
+        back: shares.until(FAULTY_TARGET, (to, end), |share| share >= before / 2.0),
+        ..LatencyRun::of(&outcome, attempts)
     }
 }
 
 /// The index of the faulty target, which is one of the two nearest.
-const TROUBLED: usize = 0;
+const FAULTY_TARGET: usize = 0;
 /// The number of targets in the proxy's region.
-const NEAR: usize = 4;
+const NEAR_TARGETS: usize = 4;
 /// The load in the scenario `Overloaded`, relative to the capacity of the near targets.
 const OVERLOAD: f64 = 1.3;
 /// The share of the traffic below which a proxy is considered to have left a target.
-pub(super) const LEFT: f64 = 0.05;
+pub(super) const LEFT_SHARE: f64 = 0.05;
 /// The unmeasured time in which the proxies learn about their targets.
 pub(super) const WARM_UP: Duration = Duration::from_secs(5);
 /// The maximum number of concurrent connections to one proxy.

@@ -24,14 +24,14 @@ use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
 use tradewind_control::port::background;
 use tradewind_model::lock::Locked;
-use tradewind_platform::http_client::stream::Stream;
+use tradewind_platform::http_client::stream::IoStream;
 use tradewind_proxy::upstream::distance::Delayed;
 
 use crate::lab::load::AnyError;
 use crate::lab::ports::accept;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Fault {
+pub(super) enum InjectedFault {
     None,
     /// Every request takes longer by the given factor.
     Slow(f64),
@@ -47,7 +47,7 @@ pub(super) enum Fault {
 
 /// A simulated target, which runs until the process ends.
 #[derive(Clone)]
-pub(super) struct Target {
+pub(super) struct SimulatedTarget {
     /// The address that delays traffic according to the distance.
     pub(super) far: SocketAddr,
     /// The address without a delay.
@@ -60,20 +60,20 @@ struct State {
     /// Whether some requests are slow reports, which take `REPORT_MS`.
     is_mixed: AtomicBool,
     rng: Mutex<SmallRng>,
-    fault: watch::Sender<Fault>,
+    fault: watch::Sender<InjectedFault>,
     came: Mutex<Vec<Instant>>,
 }
 
-impl Target {
+impl SimulatedTarget {
     /// Starts one target for each entry of `ROUND_TRIPS_MS`.
-    pub(super) async fn all(seed: u64) -> Result<Vec<Target>, AnyError> {
+    pub(super) async fn all(seed: u64) -> Result<Vec<SimulatedTarget>, AnyError> {
         let mut targets = Vec::new();
         for (number, ms) in (0..).zip(ROUND_TRIPS_MS) {
             let state = Arc::new(State {
                 servers: Semaphore::new(SERVERS),
                 is_mixed: AtomicBool::new(false),
                 rng: Mutex::new(SmallRng::seed_from_u64(seed.wrapping_mul(100) + number)),
-                fault: watch::Sender::new(Fault::None),
+                fault: watch::Sender::new(InjectedFault::None),
                 came: Mutex::default(),
             });
 
@@ -87,7 +87,7 @@ impl Target {
             }
 
             let [far, near] = addresses;
-            targets.push(Target { far, near, state });
+            targets.push(SimulatedTarget { far, near, state });
         }
         Ok(targets)
     }
@@ -103,12 +103,12 @@ impl Target {
         self.state.servers.add_permits(MIXED_SERVERS - SERVERS);
     }
 
-    pub(super) fn set(&self, fault: Fault) {
+    pub(super) fn set(&self, fault: InjectedFault) {
         self.state.fault.send_replace(fault);
     }
 
     /// The arrival times of the requests, in seconds since `begun`.
-    pub(super) fn came(&self, begun: Instant) -> Vec<f64> {
+    pub(super) fn arrival_times(&self, begun: Instant) -> Vec<f64> {
         let came = self.state.came.locked();
         let since = came.iter().filter_map(|at| at.checked_duration_since(begun));
         since.map(|since| since.as_secs_f64()).collect()
@@ -118,7 +118,7 @@ impl Target {
 async fn listen(listener: TcpListener, state: Arc<State>, one_way: Duration) {
     loop {
         let stream = accept(&listener).await;
-        if *state.fault.borrow() == Fault::Dead {
+        if *state.fault.borrow() == InjectedFault::Dead {
             continue;
         }
 
@@ -126,7 +126,7 @@ async fn listen(listener: TcpListener, state: Arc<State>, one_way: Duration) {
         let mut fault = state.fault.subscribe();
         background::spawn(async move {
             let service = service_fn(move |request| answer(state.clone(), request));
-            let stream: Box<dyn Stream> = match one_way {
+            let stream: Box<dyn IoStream> = match one_way {
                 Duration::ZERO => Box::new(stream),
                 one_way => Box::new(Delayed::new(stream, one_way)),
             };
@@ -134,7 +134,7 @@ async fn listen(listener: TcpListener, state: Arc<State>, one_way: Duration) {
             tokio::select! {
                 // Connection errors are ignored, because the proxy may close at any time.
                 _ = http1::Builder::new().serve_connection(TokioIo::new(stream), service) => {}
-                _ = fault.wait_for(|fault| *fault == Fault::Dead) => {}
+                _ = fault.wait_for(|fault| *fault == InjectedFault::Dead) => {}
             }
         });
     }
@@ -151,18 +151,20 @@ async fn answer(
 
     let mut faults = state.fault.subscribe();
     // This cannot fail, because the sender lives as long as the target.
-    let _ = faults.wait_for(|fault| *fault != Fault::Hanging).await;
+    let _ = faults.wait_for(|fault| *fault != InjectedFault::Hanging).await;
 
-    let mut response = Response::new(Full::new(Bytes::from_static(&[b'x'; SIZE])));
-    if *faults.borrow() == Fault::Failing {
-        tokio::time::sleep(FAILING).await;
+    let mut response = Response::new(Full::new(Bytes::from_static(&[b'x'; RESPONSE_BYTES])));
+    if *faults.borrow() == InjectedFault::Failing {
+        tokio::time::sleep(FAILURE_DELAY).await;
         *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
     } else if !probed {
         // The semaphore is never closed. A server is also released when the proxy disconnects.
         let _server = state.servers.acquire().await;
         let slowness = match *faults.borrow() {
-            Fault::Slow(slowness) => slowness,
-            Fault::Stalling if state.rng.locked().random_bool(STALLING_SHARE) => STALLING_SLOWNESS,
+            InjectedFault::Slow(slowness) => slowness,
+            InjectedFault::Stalling if state.rng.locked().random_bool(STALLING_SHARE) => {
+                STALLING_SLOWNESS
+            }
             _ => 1.0,
         };
         let ms = {
@@ -207,8 +209,8 @@ const REPORT_MS: f64 = 1_500.0;
 const STALLING_SHARE: f64 = 0.25;
 /// The factor by which a stalling request takes longer.
 const STALLING_SLOWNESS: f64 = 20.0;
-pub(super) const SIZE: usize = 256;
-const FAILING: Duration = Duration::from_millis(1);
+pub(super) const RESPONSE_BYTES: usize = 256;
+const FAILURE_DELAY: Duration = Duration::from_millis(1);
 
 #[cfg(test)]
 mod tests {

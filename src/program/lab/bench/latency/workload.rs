@@ -11,11 +11,11 @@ use rand::{RngExt, SeedableRng};
 use tradewind_control::port::background;
 
 use super::pods::{self, Application, REPORT_PATH};
-use super::proxies::Contender;
-use super::scenario::{Plan, Run, Scenario, load, requests};
-use super::targets::SIZE;
+use super::proxies::LatencyContender;
+use super::scenario::{LatencyPlan, LatencyRun, Scenario, load, requests};
+use super::targets::RESPONSE_BYTES;
 use crate::lab::bench::certificate::NAME;
-use crate::lab::load::{AnyError, Clients, Requests};
+use crate::lab::load::{AnyError, LoadClientPool, RequestSet};
 
 /// The size and the traffic of a scenario with pods.
 #[derive(Clone, Copy)]
@@ -48,16 +48,19 @@ impl Workload {
         self,
         proxies: Vec<SocketAddr>,
         application: Arc<Application>,
-        plan: Plan,
-    ) -> Run {
+        plan: LatencyPlan,
+    ) -> LatencyRun {
         let is_report = move |number: usize| {
             self.scenario == Scenario::Reports
                 && SmallRng::seed_from_u64(plan.seed << 32 ^ number as u64)
                     .random_bool(REPORT_SHARE)
         };
 
-        let pages: Vec<_> = proxies.iter().map(|at| Clients::new(at, &requests())).collect();
-        let reports = Clients::new(proxies[0], &Requests::get(NAME, REPORT_PATH, Some(SIZE)));
+        let pages: Vec<_> = proxies.iter().map(|at| LoadClientPool::new(at, &requests())).collect();
+        let reports = LoadClientPool::new(
+            proxies[0],
+            &RequestSet::get(NAME, REPORT_PATH, Some(RESPONSE_BYTES)),
+        );
         let ask = move |number| {
             let clients = if is_report(number) { &reports } else { &pages[number % pages.len()] };
             let clients = clients.clone();
@@ -76,17 +79,17 @@ impl Workload {
         });
         outcome.samples = measured.map(|(_, sample)| sample).collect();
 
-        Run { requests, ..Run::of(&outcome, application.received.load(Relaxed)) }
+        LatencyRun { requests, ..LatencyRun::of(&outcome, application.received.load(Relaxed)) }
     }
 }
 
 /// Runs each workload once for each proxy. The results are ordered by workload, and then by proxy.
 pub(super) async fn run(
     workloads: &[Workload],
-    contenders: &[Contender],
-    plan: &Plan,
+    contenders: &[LatencyContender],
+    plan: &LatencyPlan,
     directory: &Path,
-) -> Result<Vec<Run>, AnyError> {
+) -> Result<Vec<LatencyRun>, AnyError> {
     let mut running = Vec::new();
     let mut measurements = Vec::new();
     for workload in workloads {
@@ -106,7 +109,7 @@ pub(super) async fn run(
     }
 
     for proxy in &running {
-        proxy.process.answers(&Clients::new(proxy.at, &requests())).await?;
+        proxy.process.wait_until_up(&LoadClientPool::new(proxy.at, &requests())).await?;
     }
 
     let measuring: Vec<_> = measurements.into_iter().map(background::spawn).collect();

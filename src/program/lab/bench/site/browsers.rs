@@ -14,7 +14,7 @@ use tradewind_control::port::background;
 
 use super::checks::{self, LogReader};
 use super::content::{PAGE_VIEW, Resource};
-use crate::lab::load::{AnyError, Load, Outcome, PATIENCE, Tls, connect};
+use crate::lab::load::{AnyError, LoadProfile, LoadResults, RESPONSE_TIMEOUT, Tls, connect};
 
 /// The flow-control windows of Chrome, in bytes.
 const STREAM_WINDOW: u32 = 6 << 20;
@@ -86,8 +86,8 @@ impl Browsers {
     /// so that the CPU time for a buffered log is included.
     pub(in crate::lab::bench) async fn measure(
         self: Arc<Browsers>,
-        load: Load,
-    ) -> Result<Outcome, AnyError> {
+        load: LoadProfile,
+    ) -> Result<LoadResults, AnyError> {
         let browsers = self.clone();
         let request = move |number: usize| {
             let browsers = browsers.clone();
@@ -134,7 +134,7 @@ impl Browsers {
             Ok::<_, AnyError>(parts)
         };
 
-        tokio::time::timeout(PATIENCE, exchange).await.map_err(|_| "no response")?
+        tokio::time::timeout(RESPONSE_TIMEOUT, exchange).await.map_err(|_| "no response")?
     }
 
     /// Returns the connection for a page view, and reconnects if the proxy has closed it.

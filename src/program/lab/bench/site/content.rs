@@ -50,12 +50,12 @@ const BROWSER_HEADERS: [(&str, &str); 10] = [
 /// One response of the site.
 pub(in crate::lab::bench) struct Resource {
     pub(in crate::lab::bench) path: String,
-    kind: Kind,
+    kind: ResourceKind,
     pub(super) body: Bytes,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum ResourceKind {
     Html,
     Css,
     JavaScript,
@@ -66,17 +66,19 @@ enum Kind {
 impl Resource {
     /// Whether the resource is text, which a proxy has to compress.
     pub(super) fn is_text(&self) -> bool {
-        self.kind != Kind::Image
+        self.kind != ResourceKind::Image
     }
 
     /// Builds the request that a browser would send for this resource.
     pub(super) fn request(&self) -> http::Result<Request<()>> {
         let (accept, mode, destination) = match self.kind {
-            Kind::Html => ("text/html,application/xhtml+xml,*/*;q=0.8", "navigate", "document"),
-            Kind::Css => ("text/css,*/*;q=0.1", "no-cors", "style"),
-            Kind::JavaScript => ("*/*", "no-cors", "script"),
-            Kind::Json => ("application/json", "cors", "empty"),
-            Kind::Image => ("image/avif,image/webp,image/*,*/*;q=0.8", "no-cors", "image"),
+            ResourceKind::Html => {
+                ("text/html,application/xhtml+xml,*/*;q=0.8", "navigate", "document")
+            }
+            ResourceKind::Css => ("text/css,*/*;q=0.1", "no-cors", "style"),
+            ResourceKind::JavaScript => ("*/*", "no-cors", "script"),
+            ResourceKind::Json => ("application/json", "cors", "empty"),
+            ResourceKind::Image => ("image/avif,image/webp,image/*,*/*;q=0.8", "no-cors", "image"),
         };
 
         let mut request = Request::get(format!("https://{NAME}{}", self.path))
@@ -93,11 +95,11 @@ impl Resource {
     /// The whole response of the origin, in HTTP/1.1.
     pub(in crate::lab::bench) fn response(&self) -> Vec<u8> {
         let (media_type, caching) = match self.kind {
-            Kind::Html => ("text/html; charset=utf-8", "private, no-cache"),
-            Kind::Css => ("text/css", "max-age=86400"),
-            Kind::JavaScript => ("text/javascript", "max-age=86400"),
-            Kind::Json => ("application/json", "private, no-cache"),
-            Kind::Image => ("image/webp", "max-age=86400"),
+            ResourceKind::Html => ("text/html; charset=utf-8", "private, no-cache"),
+            ResourceKind::Css => ("text/css", "max-age=86400"),
+            ResourceKind::JavaScript => ("text/javascript", "max-age=86400"),
+            ResourceKind::Json => ("application/json", "private, no-cache"),
+            ResourceKind::Image => ("image/webp", "max-age=86400"),
         };
 
         let head = format!(
@@ -128,15 +130,15 @@ fn page_view() -> Vec<Resource> {
         all.push(Resource { path: format!("{PREFIX}{name}"), kind, body: body.into() });
     };
 
-    add("index.html", Kind::Html, html(&mut rng, 16).into());
-    add("style.css", Kind::Css, STYLE.as_str().into());
-    add("app.js", Kind::JavaScript, SCRIPT.as_str().into());
-    add("cart.json", Kind::Json, json(&mut rng, 2).into());
-    add("offers.json", Kind::Json, json(&mut rng, 4).into());
+    add("index.html", ResourceKind::Html, html(&mut rng, 16).into());
+    add("style.css", ResourceKind::Css, STYLE.as_str().into());
+    add("app.js", ResourceKind::JavaScript, SCRIPT.as_str().into());
+    add("cart.json", ResourceKind::Json, json(&mut rng, 2).into());
+    add("offers.json", ResourceKind::Json, json(&mut rng, 4).into());
 
     for (number, kib) in [2, 8, 16, 32, 48].into_iter().enumerate() {
         let image = (0..kib << 10).map(|_| rng.random::<u8>()).collect();
-        add(&format!("{number}.webp"), Kind::Image, image);
+        add(&format!("{number}.webp"), ResourceKind::Image, image);
     }
     all
 }

@@ -11,15 +11,16 @@ use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 use tradewind_control::port::background;
 
-use super::Site;
+use super::SoakSetup;
 use crate::lab::bench::certificate::NAME;
-use crate::lab::bench::changes::{changing, is_at};
+use crate::lab::bench::changes::{changing, serves_value};
 use crate::lab::bench::origin;
 use crate::lab::bench::process::Process;
 use crate::lab::bench::push::Operator;
 use crate::lab::bench::websockets::{Http2Connection, WebSocket};
 use crate::lab::load::{
-    AnyError, Arrivals, Client, Clients, Load, Requests, connect, read_head, request,
+    AnyError, Arrivals, LoadClient, LoadClientPool, LoadProfile, RequestSet, connect, read_head,
+    request,
 };
 
 type Task = JoinHandle<Result<(), AnyError>>;
@@ -27,17 +28,17 @@ type Task = JoinHandle<Result<(), AnyError>>;
 /// Starts all kinds of load. The `target` process is stopped periodically, and restarted in
 /// `directory`.
 pub(super) fn start(
-    site: &Arc<Site>,
+    site: &Arc<SoakSetup>,
     target: Process,
     directory: &Path,
 ) -> Result<Vec<Task>, AnyError> {
     let mut tasks = Vec::new();
-    let plain = Requests::get(HOST, "/", Some(SIZE));
+    let plain = RequestSet::get(HOST, "/", Some(RESPONSE_BYTES));
     // A request over TLS must use the host name in the certificate.
     let tls = Some(site.identity.clients()?);
-    let secure = Requests { tls, ..Requests::get(NAME, "/", Some(SIZE)) };
-    let restarting = Requests::get(RESTARTING, "/", Some(SIZE));
-    let fresh = |requests: &Requests| Requests { fresh: true, ..requests.clone() };
+    let secure = RequestSet { tls, ..RequestSet::get(NAME, "/", Some(RESPONSE_BYTES)) };
+    let restarting = RequestSet::get(RESTARTING_HOST, "/", Some(RESPONSE_BYTES));
+    let fresh = |requests: &RequestSet| RequestSet { fresh: true, ..requests.clone() };
 
     for (kind, at, requests, rate) in [
         ("over kept connections", site.plain, plain.clone(), 250.0),
@@ -46,12 +47,12 @@ pub(super) fn start(
         ("a TLS connection each", site.secure, fresh(&secure), 25.0),
         (RESTARTS_TARGET, site.plain, restarting, 50.0),
     ] {
-        let clients = Clients::new(at, &requests);
+        let clients = LoadClientPool::new(at, &requests);
         let ask = move |number| {
             let clients = clients.clone();
             async move { clients.ask(number, |_| ()).await }
         };
-        tasks.push(repeat(site, kind, rate, KEPT, ask));
+        tasks.push(repeat(site, kind, rate, CLIENTS_PER_KIND, ask));
     }
 
     let at = site.plain;
@@ -59,7 +60,7 @@ pub(super) fn start(
     tasks.push(repeat(site, "slow readers", 3.0, 30, move |_| read_slowly(at)));
     tasks.push(repeat(site, "WebSockets", 10.0, 100, move |n| talk(at, n)));
 
-    let operator = (Operator::new(site.control), Client::new(at.to_string(), None));
+    let operator = (Operator::new(site.control), LoadClient::new(at.to_string(), None));
     let operator = Arc::new(Mutex::new(operator));
     let steady = site.steady;
     let change = move |number| change(operator.clone(), steady, number);
@@ -74,7 +75,7 @@ pub(super) fn start(
 /// concurrently, so that a slow call does not delay the others. Both numbers scale with the
 /// intensity, except for an `at_once` of 1.
 fn repeat<F>(
-    site: &Arc<Site>,
+    site: &Arc<SoakSetup>,
     kind: &'static str,
     rate: f64,
     at_once: usize,
@@ -89,7 +90,7 @@ where
         1 => 1,
         more => (more as f64 * site.intensity).ceil() as usize,
     };
-    let load = Load { arrivals, connections, lasting, ..Load::default() };
+    let load = LoadProfile { arrivals, connections, lasting, ..LoadProfile::default() };
 
     let site = site.clone();
     background::spawn(async move {
@@ -105,7 +106,7 @@ where
                     Ok(()) => 0,
                     Err(_) if lost && kind == RESTARTS_TARGET => 2,
                     Err(why) => {
-                        if tally.wrong.len() < SHOWN {
+                        if tally.wrong.len() < MAX_SHOWN_FAILURES {
                             tally.wrong.push(format!("{kind}: {why}"));
                         }
                         1
@@ -124,14 +125,18 @@ where
 async fn leave(at: SocketAddr, number: usize) -> Result<(), AnyError> {
     let mut stream = connect(&at.to_string(), None).await?;
     if number.is_multiple_of(2) {
-        let upload = request("POST", "/", HOST, &"x".repeat(LARGE));
+        let upload = request("POST", "/", HOST, &"x".repeat(LARGE_BODY_BYTES));
         return Ok(stream.write_all(&upload[..256 + number % 5 * 32_768]).await?);
     }
 
-    stream.write_all(&request("GET", &format!("/?bytes={LARGE}"), HOST, "")).await?;
+    stream.write_all(&request("GET", &format!("/?bytes={LARGE_BODY_BYTES}"), HOST, "")).await?;
     let mut some = vec![0; number % 3 * 16_384];
     stream.read_exact(&mut some).await?;
-    if some.is_empty() || some.starts_with(GOOD) { Ok(()) } else { Err("no good answer".into()) }
+    if some.is_empty() || some.starts_with(OK_STATUS_LINE) {
+        Ok(())
+    } else {
+        Err("no good answer".into())
+    }
 }
 
 /// Simulates a client that reads its response slowly, with a small receive buffer.
@@ -139,21 +144,21 @@ async fn read_slowly(at: SocketAddr) -> Result<(), AnyError> {
     let socket = TcpSocket::new_v4()?;
     socket.set_recv_buffer_size(SLOW_PART as u32)?;
     let mut stream = socket.connect(at).await?;
-    stream.write_all(&request("GET", &format!("/?bytes={LARGE}"), HOST, "")).await?;
+    stream.write_all(&request("GET", &format!("/?bytes={LARGE_BODY_BYTES}"), HOST, "")).await?;
 
     let mut answer = Vec::new();
     let head = read_head(&mut stream, &mut answer).await?;
     let mut part = vec![0; SLOW_PART];
-    while answer.len() < head + LARGE {
+    while answer.len() < head + LARGE_BODY_BYTES {
         let read = stream.read(&mut part).await?;
         if read == 0 {
-            return Err(format!("{} bytes of {LARGE}", answer.len() - head).into());
+            return Err(format!("{} bytes of {LARGE_BODY_BYTES}", answer.len() - head).into());
         }
         answer.extend(&part[..read]);
         tokio::time::sleep(SLOW_PAUSE).await;
     }
 
-    if answer.starts_with(GOOD) { Ok(()) } else { Err("no good answer".into()) }
+    if answer.starts_with(OK_STATUS_LINE) { Ok(()) } else { Err("no good answer".into()) }
 }
 
 /// A WebSocket, sometimes over HTTP/2, that exchanges messages and ends, sometimes without a close
@@ -180,12 +185,12 @@ async fn talk(at: SocketAddr, number: usize) -> Result<(), AnyError> {
 
 /// Changes a rule or adds a temporary one, and checks that the change applies to the next request.
 async fn change(
-    operator: Arc<Mutex<(Operator, Client)>>,
+    operator: Arc<Mutex<(Operator, LoadClient)>>,
     target: SocketAddr,
     number: usize,
 ) -> Result<(), AnyError> {
     let (id, host, ttl) = if number.is_multiple_of(2) {
-        let which = number / 2 % CHANGING;
+        let which = number / 2 % CHANGING_RULES;
         (format!("changing-{which}"), format!("c{which}.example"), "1h")
     } else {
         (format!("passing-{number}"), format!("p{number}.example"), "10s")
@@ -195,14 +200,18 @@ async fn change(
     let rule = format!("{{{}}}", changing(&id, &host, number, target));
     operator.push(&rule, ttl).await.map_err(|failure| failure.to_string())?;
 
-    let is_in_force = is_at(client, &host, number).await;
+    let is_in_force = serves_value(client, &host, number).await;
     if is_in_force { Ok(()) } else { Err(format!("change {number} is not in force").into()) }
 }
 
 /// Restarts the target from time to time, alternately with SIGTERM and SIGKILL.
-async fn restart(site: Arc<Site>, mut target: Process, directory: PathBuf) -> Result<(), AnyError> {
+async fn restart(
+    site: Arc<SoakSetup>,
+    mut target: Process,
+    directory: PathBuf,
+) -> Result<(), AnyError> {
     let length = site.until.saturating_duration_since(Instant::now());
-    let every = RESTARTS.min(length / 5);
+    let every = RESTART_INTERVAL.min(length / 5);
 
     loop {
         tokio::time::sleep_until((Instant::now() + every).min(site.until).into()).await;
@@ -213,37 +222,37 @@ async fn restart(site: Arc<Site>, mut target: Process, directory: PathBuf) -> Re
         let number = site.tally().endings;
         site.tally().endings += 1;
         // After SIGTERM a process runs on for a moment.
-        site.tally().interrupted_until = Some(Instant::now() + PATIENCE);
+        site.tally().interrupted_until = Some(Instant::now() + MAX_STOP_TIME);
         tokio::task::block_in_place(|| {
             if number.is_multiple_of(2) { target.end() } else { target.kill() }
         });
         site.tally().interrupted_until = Some(Instant::now() + INTERRUPTION);
 
-        tokio::time::sleep(AWAY.min(every / 4)).await;
-        target = origin::spawn(&directory, site.restarting, SIZE).await?;
+        tokio::time::sleep(RESTART_DOWNTIME.min(every / 4)).await;
+        target = origin::spawn(&directory, site.restarting, RESPONSE_BYTES).await?;
     }
 }
 
 /// The host that most kinds of load request.
 pub(super) const HOST: &str = "soak.example";
 /// The host of the rule whose target restarts.
-pub(super) const RESTARTING: &str = "restarting.example";
+pub(super) const RESTARTING_HOST: &str = "restarting.example";
 const RESTARTS_TARGET: &str = "to a target that restarts";
-pub(super) const SIZE: usize = 1024;
+pub(super) const RESPONSE_BYTES: usize = 1024;
 /// The number of rules that are changed in turn.
-pub(super) const CHANGING: usize = 100;
+pub(super) const CHANGING_RULES: usize = 100;
 /// The number of concurrent clients for each kind of ordinary request.
-const KEPT: usize = 8;
+const CLIENTS_PER_KIND: usize = 8;
 /// The size of a large response or upload.
-const LARGE: usize = 1 << 20;
-const GOOD: &[u8] = b"HTTP/1.1 200 ";
+const LARGE_BODY_BYTES: usize = 1 << 20;
+const OK_STATUS_LINE: &[u8] = b"HTTP/1.1 200 ";
 /// The bytes that a slow reader takes at a time. It needs about three seconds for 1 MiB.
 const SLOW_PART: usize = 16 << 10;
 const SLOW_PAUSE: Duration = Duration::from_millis(50);
-const RESTARTS: Duration = Duration::from_secs(30);
-const AWAY: Duration = Duration::from_secs(2);
+const RESTART_INTERVAL: Duration = Duration::from_secs(30);
+const RESTART_DOWNTIME: Duration = Duration::from_secs(2);
 /// For how long after the target has stopped a failed response is attributed to the stop.
 const INTERRUPTION: Duration = Duration::from_millis(1_500);
 /// An upper bound on the time that stopping the target takes.
-const PATIENCE: Duration = Duration::from_secs(10);
-const SHOWN: usize = 10;
+const MAX_STOP_TIME: Duration = Duration::from_secs(10);
+const MAX_SHOWN_FAILURES: usize = 10;

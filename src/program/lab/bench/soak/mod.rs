@@ -15,14 +15,14 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use tradewind_model::lock::Locked;
 
-use self::verdict::Sample;
-use super::certificate::{Identity, NAME};
+use self::verdict::ResourceSample;
+use super::certificate::{BenchCertificate, NAME};
 use super::machine::load as machine_load;
 use super::origin;
-use super::peers::{Peer, rule};
-use crate::console::failure::Failure;
+use super::peers::{RunningProxy, rule};
+use crate::console::failure::CommandFailure;
 use crate::console::output::say;
-use crate::lab::load::{AnyError, Clients, Requests};
+use crate::lab::load::{AnyError, LoadClientPool, RequestSet};
 use crate::lab::ports::free_ports;
 
 #[derive(Debug, Args)]
@@ -36,25 +36,25 @@ pub(crate) struct SoakArguments {
 }
 
 /// The node and its targets.
-struct Site {
+struct SoakSetup {
     /// The node's address for plain HTTP.
     plain: SocketAddr,
     secure: SocketAddr,
     /// The node's peer port.
     control: SocketAddr,
-    identity: Identity,
+    identity: BenchCertificate,
     /// The target that keeps running.
     steady: SocketAddr,
     /// The target that is restarted periodically.
     restarting: SocketAddr,
     intensity: f64,
     until: Instant,
-    tally: Mutex<Tally>,
+    tally: Mutex<SoakTally>,
 }
 
 /// The results of the load.
 #[derive(Default)]
-struct Tally {
+struct SoakTally {
     /// The counts `[done, failed, interrupted]` for each kind of load. Interrupted requests were
     /// lost to a restart of the target, which is not the node's fault.
     counts: BTreeMap<&'static str, [usize; 3]>,
@@ -66,13 +66,13 @@ struct Tally {
     interrupted_until: Option<Instant>,
 }
 
-impl Site {
-    fn tally(&self) -> MutexGuard<'_, Tally> {
+impl SoakSetup {
+    fn tally(&self) -> MutexGuard<'_, SoakTally> {
         self.tally.locked()
     }
 }
 
-impl Tally {
+impl SoakTally {
     fn sums(&self) -> [usize; 3] {
         [0, 1, 2].map(|which| self.counts.values().map(|counts| counts[which]).sum())
     }
@@ -83,31 +83,36 @@ impl Tally {
 pub(super) async fn run(arguments: &SoakArguments, directory: &Path) -> Result<(), AnyError> {
     let &SoakArguments { minutes, intensity } = arguments;
     if minutes <= 0.0 || intensity <= 0.0 {
-        return Err(Failure::usage("--minutes and --intensity must be more than nothing").into());
+        return Err(
+            CommandFailure::usage("--minutes and --intensity must be more than nothing").into()
+        );
     }
 
     let length = Duration::from_secs_f64(minutes * 60.0);
     let [steady, restarting, secure] = free_ports()?;
-    let _steady = origin::spawn(&directory.join("steady"), steady, load::SIZE).await?;
-    let target = origin::spawn(&directory.join("restarting"), restarting, load::SIZE).await?;
+    let _steady = origin::spawn(&directory.join("steady"), steady, load::RESPONSE_BYTES).await?;
+    let target =
+        origin::spawn(&directory.join("restarting"), restarting, load::RESPONSE_BYTES).await?;
 
-    let identity = Identity::within(directory)?;
+    let identity = BenchCertificate::within(directory)?;
     let at = secure.to_string();
     let certificate = identity.both.display().to_string();
     let settings = ["--access-log", "off", "--listen-tls", &at, "--certificate", &certificate];
     let rules = rules(steady, restarting);
-    let (mut node, control) = Peer::node(None, &directory.join("node"), &rules, &settings)?;
+    let (mut node, control) = RunningProxy::node(None, &directory.join("node"), &rules, &settings)?;
     let plain = node.at;
-    node.process.answers(&Clients::new(plain, &Requests::get(load::HOST, "/", None))).await?;
+    node.process
+        .wait_until_up(&LoadClientPool::new(plain, &RequestSet::get(load::HOST, "/", None)))
+        .await?;
 
     let until = Instant::now() + length;
     let tally = Mutex::default();
     let site =
-        Site { plain, secure, control, identity, steady, restarting, intensity, until, tally };
+        SoakSetup { plain, secure, control, identity, steady, restarting, intensity, until, tally };
     let site = Arc::new(site);
 
     say!("\nsoak: {minutes} minutes at intensity {intensity}");
-    let before = Sample::of(&node.process, Duration::ZERO);
+    let before = ResourceSample::of(&node.process, Duration::ZERO);
     let tasks = load::start(&site, target, &directory.join("restarting"))?;
     let samples = watch(&mut node, &site, length).await?;
     for task in tasks {
@@ -123,47 +128,51 @@ pub(super) async fn run(arguments: &SoakArguments, directory: &Path) -> Result<(
         say!("failed     {wrong}");
     }
 
-    tokio::time::sleep(SETTLED.min(length)).await;
-    let after = Sample::of(&node.process, length);
+    tokio::time::sleep(SETTLING_TIME.min(length)).await;
+    let after = ResourceSample::of(&node.process, length);
     say!(
         "at rest    {:.1} MiB and {:.0} descriptors before, {:.1} and {:.0} after {:.0} s of quiet",
         before.resident_mib,
         before.descriptors,
         after.resident_mib,
         after.descriptors,
-        SETTLED.min(length).as_secs_f64()
+        SETTLING_TIME.min(length).as_secs_f64()
     );
 
-    let said = node.process.said();
+    let said = node.process.read_log();
     say!("log        {} lines, load {} at the end", said.lines().count(), machine_load());
     let [_, failed, _] = site.tally().sums();
     verdict::judge(&samples, failed, said.matches(PANIC).count())
 }
 
 /// Samples the node's resources until the test ends, and prints a line every minute.
-async fn watch(node: &mut Peer, site: &Site, length: Duration) -> Result<Vec<Sample>, AnyError> {
+async fn watch(
+    node: &mut RunningProxy,
+    site: &SoakSetup,
+    length: Duration,
+) -> Result<Vec<ResourceSample>, AnyError> {
     let begun = Instant::now();
     let mut samples = Vec::new();
     let mut lines = 0;
     say!(" minute   RSS MiB  descriptors  threads      done  failed  interrupted  panics   load");
 
     while begun.elapsed() < length {
-        let every = SAMPLES.min(length / 30);
+        let every = SAMPLE_INTERVAL.min(length / 30);
         tokio::time::sleep(every.min(length.saturating_sub(begun.elapsed()))).await;
 
-        let said = node.process.said();
-        if !node.process.runs() {
+        let said = node.process.read_log();
+        if !node.process.is_running() {
             let last = said.lines().next_back().unwrap_or_default();
-            return Err(Failure::failed("the node has ended").evidence(last).into());
+            return Err(CommandFailure::failed("the node has ended").evidence(last).into());
         }
 
-        let sample = Sample::of(&node.process, begun.elapsed());
+        let sample = ResourceSample::of(&node.process, begun.elapsed());
         // All clients disconnect at the end, so later samples would show a misleading decrease.
         if Instant::now() < site.until {
             samples.push(sample);
         }
 
-        if begun.elapsed() >= LINES.min(length / 5) * (lines + 1) {
+        if begun.elapsed() >= PROGRESS_INTERVAL.min(length / 5) * (lines + 1) {
             lines += 1;
             let [done, failed, interrupted] = site.tally().sums();
             say!(
@@ -184,21 +193,21 @@ async fn watch(node: &mut Peer, site: &Site, length: Duration) -> Result<Vec<Sam
 /// Builds the rules for the steady and the restarting target, and the rules that will change.
 fn rules(steady: SocketAddr, restarting: SocketAddr) -> String {
     let retry = "retry: { attempts: 2, on: [connect_failure, \"502\"] }, targets";
-    let changing = (0..load::CHANGING)
+    let changing = (0..load::CHANGING_RULES)
         .map(|which| rule(&format!("changing-{which}"), &format!("c{which}.example"), &[steady]));
     let others = [
         rule("steady", &format!("{}, {NAME}", load::HOST), &[steady]),
-        rule("restarting", load::RESTARTING, &[restarting, steady]).replace("targets", retry),
+        rule("restarting", load::RESTARTING_HOST, &[restarting, steady]).replace("targets", retry),
     ];
     others.into_iter().chain(changing).collect()
 }
 
 /// The text that marks a panic in the node's log.
 const PANIC: &str = "panicked at";
-const SAMPLES: Duration = Duration::from_secs(10);
-const LINES: Duration = Duration::from_secs(60);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 /// The time in which the node releases the resources of clients that have disconnected.
-const SETTLED: Duration = Duration::from_secs(25);
+const SETTLING_TIME: Duration = Duration::from_secs(25);
 
 #[cfg(test)]
 mod tests {
@@ -210,6 +219,6 @@ mod tests {
     fn the_rules_are_rules() {
         let at = "127.0.0.1:80".parse().unwrap();
         let all = rules_from_yaml_or_json(&rules(at, "127.0.0.1:81".parse().unwrap())).unwrap();
-        assert_eq!(all.len(), load::CHANGING + 2);
+        assert_eq!(all.len(), load::CHANGING_RULES + 2);
     }
 }

@@ -9,16 +9,16 @@ use crate::lab::load::AnyError;
 
 /// The node's resource usage at one moment.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Sample {
+pub(super) struct ResourceSample {
     pub(super) at: Duration,
     pub(super) resident_mib: f64,
     pub(super) descriptors: f64,
     pub(super) threads: f64,
 }
 
-impl Sample {
-    pub(super) fn of(process: &Process, at: Duration) -> Sample {
-        Sample {
+impl ResourceSample {
+    pub(super) fn of(process: &Process, at: Duration) -> ResourceSample {
+        ResourceSample {
             at,
             resident_mib: process.resident_kib() / 1024.0,
             descriptors: process.descriptors(),
@@ -29,12 +29,16 @@ impl Sample {
 
 /// Prints the verdict. Returns an error if a resource has grown, a request has failed or the node
 /// has panicked.
-pub(super) fn judge(samples: &[Sample], failed: usize, panics: usize) -> Result<(), AnyError> {
+pub(super) fn judge(
+    samples: &[ResourceSample],
+    failed: usize,
+    panics: usize,
+) -> Result<(), AnyError> {
     let second = &samples[samples.len() / 2..];
     let mut wrong = Vec::new();
 
     for (name, figure, limit) in JUDGED {
-        let point = |sample: &Sample| (sample.at.as_secs_f64() / 3600.0, figure(sample));
+        let point = |sample: &ResourceSample| (sample.at.as_secs_f64() / 3600.0, figure(sample));
         let points: Vec<(f64, f64)> = second.iter().map(point).collect();
         let Some(Slope { rise, error }) = Slope::through(&points) else {
             wrong.push(format!("{name}: too few samples"));
@@ -42,10 +46,10 @@ pub(super) fn judge(samples: &[Sample], failed: usize, panics: usize) -> Result<
         };
 
         // Only growth beyond the scatter of the samples is compared with the limit.
-        let grew = rise - SURE * error > limit;
+        let grew = rise - STANDARD_ERRORS * error > limit;
         let word = if grew { "GREW" } else { "has not grown" };
         let what = format!("{name} {word}: {rise:+.1} an hour over the second half");
-        say!("{what}, give or take {:.1}; may be {limit}", SURE * error);
+        say!("{what}, give or take {:.1}; may be {limit}", STANDARD_ERRORS * error);
         if grew {
             wrong.push(what);
         }
@@ -64,41 +68,41 @@ pub(super) fn judge(samples: &[Sample], failed: usize, panics: usize) -> Result<
     Err(format!("the soak was not passed: {}", wrong.join(", ")).into())
 }
 
-type Figure = fn(&Sample) -> f64;
+type Figure = fn(&ResourceSample) -> f64;
 
 /// The resources that must not grow, each with the growth per hour that is tolerated as measurement
 /// error.
 const JUDGED: [(&str, Figure, f64); 3] = [
-    ("memory in MiB", |at| at.resident_mib, MEMORY),
-    ("descriptors", |at| at.descriptors, DESCRIPTORS),
-    ("threads", |at| at.threads, THREADS),
+    ("memory in MiB", |at| at.resident_mib, MAX_MEMORY_GROWTH),
+    ("descriptors", |at| at.descriptors, MAX_DESCRIPTOR_GROWTH),
+    ("threads", |at| at.threads, MAX_THREAD_GROWTH),
 ];
 /// The number of standard errors by which a rise must exceed its limit.
 ///
 /// With three, one soak test in 700 reports growth by chance. It happens somewhat more often in
 /// practice, because consecutive samples are correlated, for example while a target is down. Repeat
 /// the test in that case.
-const SURE: f64 = 3.0;
+const STANDARD_ERRORS: f64 = 3.0;
 /// The tolerated memory growth, in MiB per hour.
 ///
 /// An hour at the default intensity has about two million requests, 180,000 connections and 140,000
 /// aborting clients. 4 MiB is 2 bytes per request, 23 per connection or 30 per abort. Any real leak
 /// is larger, and the memory that the allocator retains is smaller.
-const MEMORY: f64 = 4.0;
+const MAX_MEMORY_GROWTH: f64 = 4.0;
 /// The tolerated growth in file descriptors per hour. An hour has 120 target restarts and 36,000
 /// WebSockets, so a leak in one of four restarts reaches this limit.
-const DESCRIPTORS: f64 = 30.0;
+const MAX_DESCRIPTOR_GROWTH: f64 = 30.0;
 /// The tolerated growth in threads per hour. No growth is expected.
-const THREADS: f64 = 2.0;
+const MAX_THREAD_GROWTH: f64 = 2.0;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     /// A half hour, a sample each ten seconds, with scatter.
-    fn samples(rise: f64, descriptors: f64) -> Vec<Sample> {
+    fn samples(rise: f64, descriptors: f64) -> Vec<ResourceSample> {
         (0..180u32)
-            .map(|n| Sample {
+            .map(|n| ResourceSample {
                 at: Duration::from_secs(u64::from(n) * 10),
                 resident_mib: 60.0 + rise * f64::from(n) / 360.0 + f64::from(n * 37 % 11) / 10.0,
                 descriptors: 200.0 + descriptors * f64::from(n) / 360.0 + f64::from(n * 53 % 23),
@@ -109,10 +113,11 @@ mod tests {
 
     #[test]
     fn a_level_is_flat_and_a_rise_is_growth() {
-        let judged = |samples: &[Sample], failed, panics| match judge(samples, failed, panics) {
-            Ok(()) => String::new(),
-            Err(failure) => failure.to_string(),
-        };
+        let judged =
+            |samples: &[ResourceSample], failed, panics| match judge(samples, failed, panics) {
+                Ok(()) => String::new(),
+                Err(failure) => failure.to_string(),
+            };
         assert_eq!(judged(&samples(0.0, 0.0), 0, 0), "");
         assert!(judged(&samples(20.0, 0.0), 0, 0).contains("memory in MiB GREW"));
         assert!(judged(&samples(0.0, 200.0), 0, 0).contains("descriptors GREW"));

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use tradewind_import::choices::Choices;
 use tradewind_import::kubernetes::Cluster;
 use tradewind_import::kubernetes::api::object::{Gateway, Service};
-use tradewind_import::kubernetes::api::service::{Port, ServicePort};
+use tradewind_import::kubernetes::api::service::{PortReference, ServicePort};
 
 use super::leases::Leases;
 use super::settings::GatewayServices;
@@ -17,7 +17,7 @@ pub(super) const OWNER_LABEL: &str = "tradewind.dev/gateway-of";
 pub(super) const UID_LABEL: &str = "tradewind.dev/gateway-uid";
 /// The name of a `containerPort`, without its index. Services refer to ports by name, so that a pod
 /// that lacks the port does not become an endpoint.
-pub(super) const CONTAINER_PORT: &str = "gateway-";
+pub(super) const CONTAINER_PORT_PREFIX: &str = "gateway-";
 
 /// The holder of a lease: the UID of a Gateway, and one of its ports.
 pub(super) type Holder = (String, u16);
@@ -105,9 +105,9 @@ pub(super) fn ports(service: &Service) -> impl Iterator<Item = (u16, usize)> {
 /// Returns the port number and the index of its target, or `None` if the target is not a spare
 /// port.
 pub(super) fn spare_port(port: &ServicePort) -> Option<(u16, usize)> {
-    let Port::Name(target) = &port.target_port else { return None };
+    let PortReference::Name(target) = &port.target_port else { return None };
     if !port.is_tcp() {
         return None;
     }
-    Some((port.port?.try_into().ok()?, target.strip_prefix(CONTAINER_PORT)?.parse().ok()?))
+    Some((port.port?.try_into().ok()?, target.strip_prefix(CONTAINER_PORT_PREFIX)?.parse().ok()?))
 }

@@ -17,14 +17,14 @@ use super::assignment::{Holder, Ports};
 
 pub(super) const ANNOTATION: &str = "tradewind.dev/gateway-ports";
 /// How long a freed port is not reassigned, because its former clients may still be connected.
-const REST_MS: u64 = 5 * 60_000;
+const REUSE_DELAY_MS: u64 = 5 * 60_000;
 
 /// The lease of each spare port, keyed by the port's index.
 #[derive(Clone, Default, PartialEq, Deserialize, Serialize)]
-pub(super) struct Leases(BTreeMap<usize, Lease>);
+pub(super) struct Leases(BTreeMap<usize, PortLease>);
 
 #[derive(Clone, PartialEq, Deserialize, Serialize)]
-struct Lease {
+struct PortLease {
     holder: Holder,
     /// When the port was freed, in milliseconds since the Unix epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -45,7 +45,7 @@ impl Leases {
     /// Service `claims` the port wins, or else the most recent holder.
     pub(super) fn restore(&mut self, copy: Leases, claims: &[(usize, Holder)]) {
         for (index, copied) in copy.0 {
-            let rank = |lease: &Lease| {
+            let rank = |lease: &PortLease| {
                 let is_claimed = claims.iter().any(|(at, it)| *at == index && *it == lease.holder);
                 (is_claimed, lease.freed.unwrap_or(u64::MAX))
             };
@@ -109,13 +109,13 @@ impl Leases {
     }
 
     fn grant(&mut self, index: usize, holder: &Holder) {
-        self.0.insert(index, Lease { holder: holder.clone(), freed: None });
+        self.0.insert(index, PortLease { holder: holder.clone(), freed: None });
     }
 
     fn longest_unused(&self, count: usize, now: WallTime) -> Option<usize> {
         let free_from = |index| match self.0.get(&index) {
             None => Some((0, index)),
-            Some(lease) => Some((lease.freed?.saturating_add(REST_MS), index)),
+            Some(lease) => Some((lease.freed?.saturating_add(REUSE_DELAY_MS), index)),
         };
         let (from, index) = (0..count).filter_map(free_from).min()?;
         (from <= now.0).then_some(index)

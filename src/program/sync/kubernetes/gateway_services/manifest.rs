@@ -11,7 +11,7 @@ use tradewind_import::kubernetes::api::object::{Gateway, Service};
 use tradewind_import::kubernetes::api::service::ServicePort;
 use tradewind_import::missing::Note;
 
-use super::assignment::{CONTAINER_PORT, OWNER_LABEL, Ports, UID_LABEL, ports, spare_port};
+use super::assignment::{CONTAINER_PORT_PREFIX, OWNER_LABEL, Ports, UID_LABEL, ports, spare_port};
 use super::owners::references;
 use super::settings::GatewayServices;
 use super::source_ranges;
@@ -225,7 +225,7 @@ fn has_number(port: &ServicePort, number: u16) -> bool {
 }
 
 fn port(number: u16, index: usize) -> Value {
-    let target = format!("{CONTAINER_PORT}{index}");
+    let target = format!("{CONTAINER_PORT_PREFIX}{index}");
     json!({ "name": port_name(number), "protocol": "TCP", "port": number, "targetPort": target })
 }
 

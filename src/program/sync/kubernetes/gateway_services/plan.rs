@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::json;
 use tradewind_import::choices::Choices;
 use tradewind_import::kubernetes::api::object::{Gateway, Service};
-use tradewind_import::kubernetes::{Cluster, Condition, Listeners};
+use tradewind_import::kubernetes::{Cluster, Listeners, RouteCondition};
 use tradewind_import::missing::Note;
 use tradewind_model::moment::WallTime;
 
@@ -25,7 +25,7 @@ const NO_PORT: &str = "the nodes have no spare port left, and a freed one rests 
 
 /// The changes to Services that have to be sent to the API server.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Plan {
+pub(crate) struct ServicePlan {
     /// The update of the leases in the nodes' Service, which must succeed before any other change
     /// is sent.
     pub(crate) leases: Option<ServiceChange>,
@@ -34,7 +34,7 @@ pub(crate) struct Plan {
     pub(crate) writes: BTreeMap<String, ServiceChange>,
     pub(crate) removals: Vec<Removal>,
     /// The Gateways that cannot get all their ports, with their condition `Programmed`.
-    pub(crate) obstacles: BTreeMap<String, Condition>,
+    pub(crate) obstacles: BTreeMap<String, RouteCondition>,
     /// Warnings about Gateways whose Service works, but cannot be updated to match the template.
     pub(crate) notes: BTreeMap<String, Note>,
 }
@@ -49,7 +49,7 @@ pub(crate) struct Removal {
     pub(crate) missing: Option<(String, String)>,
 }
 
-impl Plan {
+impl ServicePlan {
     pub(super) fn changes_nothing(&self) -> bool {
         self.leases.is_none()
             && self.anchor.is_none()
@@ -59,8 +59,8 @@ impl Plan {
 }
 
 impl GatewayServices {
-    pub(crate) fn plan(&self, cluster: &Cluster, choices: &Choices, now: WallTime) -> Plan {
-        let mut plan = Plan::default();
+    pub(crate) fn plan(&self, cluster: &Cluster, choices: &Choices, now: WallTime) -> ServicePlan {
+        let mut plan = ServicePlan::default();
         if ["Gateway", "GatewayClass"].iter().any(|kind| cluster.unreadable.contains(kind)) {
             return plan;
         }
@@ -91,7 +91,7 @@ impl GatewayServices {
             let ports = Ports::from_iter(numbers.iter().filter_map(with_index));
 
             if ports.len() < numbers.len() {
-                plan.obstacles.insert(name.clone(), Condition::fails("NoResources", NO_PORT));
+                plan.obstacles.insert(name.clone(), RouteCondition::fails("NoResources", NO_PORT));
             }
             if let Some(note) = self.service_of(gateway, cluster).and_then(|it| self.class_note(it))
             {
@@ -121,7 +121,7 @@ impl GatewayServices {
         &self,
         wanted: &[(&Gateway, BTreeSet<u16>)],
         cluster: &Cluster,
-    ) -> BTreeMap<String, Condition> {
+    ) -> BTreeMap<String, RouteCondition> {
         let Template { namespace, owner, .. } = &self.template;
         let why = format!("--gateway-services: there is no Service {namespace}/{owner}");
 
@@ -130,7 +130,8 @@ impl GatewayServices {
             let held: Ports =
                 self.service_of(gateway, cluster).into_iter().flat_map(ports).collect();
             if !held.keys().eq(numbers) || self.lacks_new_settings(gateway, cluster) {
-                obstacles.insert(gateway.full_name(), Condition::fails("AddressNotAssigned", &why));
+                obstacles
+                    .insert(gateway.full_name(), RouteCondition::fails("AddressNotAssigned", &why));
             }
         }
         obstacles

@@ -6,14 +6,14 @@ use std::time::Duration;
 use http::StatusCode;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
-use tradewind_import::kubernetes::api::object::Page;
+use tradewind_import::kubernetes::api::object::ObjectList;
 
-use super::plan::{Plan, Removal, ServiceChange};
-use crate::sync::api::{Api, Refused};
+use super::plan::{Removal, ServiceChange, ServicePlan};
+use crate::sync::api::{Api, ApiRequestError};
 use crate::sync::docker::encoded;
 use crate::sync::kubernetes::backoff::Backoff;
 use crate::sync::kubernetes::resources::version_path;
-use crate::sync::kubernetes::watch::Change;
+use crate::sync::kubernetes::watch::ObjectChange;
 
 /// The pause after applying a plan. It limits the request rate while another controller keeps
 /// undoing the changes.
@@ -21,7 +21,7 @@ const MIN_PAUSE: Duration = Duration::from_millis(200);
 
 /// Why Services could not be written.
 #[derive(Clone, Default, PartialEq)]
-pub(crate) struct Failures {
+pub(crate) struct ServiceFailures {
     /// The error for each Gateway's Service, keyed by the Gateway's `NAMESPACE/NAME`.
     pub(crate) gateways: BTreeMap<String, String>,
     pub(crate) anchor: Option<String>,
@@ -31,16 +31,16 @@ pub(crate) struct Failures {
 /// `failures` changes.
 pub(crate) async fn run(
     api: Api,
-    mut plans: watch::Receiver<Plan>,
-    failures: watch::Sender<Failures>,
-    wake: mpsc::Sender<Change>,
+    mut plans: watch::Receiver<ServicePlan>,
+    failures: watch::Sender<ServiceFailures>,
+    wake: mpsc::Sender<ObjectChange>,
 ) {
     let mut backoff = Backoff::default();
     let mut logged = String::new();
     let mut failed_plan = None;
     while plans.changed().await.is_ok() {
         let plan = plans.borrow_and_update().clone();
-        let mut found = Failures::default();
+        let mut found = ServiceFailures::default();
         let written = write(&api, &plan, &mut found).await;
 
         // A conflict usually means that a newer plan is on its way, so it is reported only if the
@@ -51,7 +51,7 @@ pub(crate) async fn run(
             let previous = failures.send_replace(found.clone());
             if previous != found {
                 // A full channel wakes its receiver anyway.
-                let _ = wake.try_send(Change::DutyDone);
+                let _ = wake.try_send(ObjectChange::DutyDone);
             }
         }
 
@@ -80,7 +80,11 @@ pub(crate) async fn run(
 }
 
 /// Tries every change, and returns the first failure.
-async fn write(api: &Api, plan: &Plan, failures: &mut Failures) -> Result<(), Refused> {
+async fn write(
+    api: &Api,
+    plan: &ServicePlan,
+    failures: &mut ServiceFailures,
+) -> Result<(), ApiRequestError> {
     if let Some(change) = &plan.leases
         && let Err(refused) = send(api, change).await
     {
@@ -111,7 +115,7 @@ async fn write(api: &Api, plan: &Plan, failures: &mut Failures) -> Result<(), Re
     result
 }
 
-async fn send(api: &Api, change: &ServiceChange) -> Result<(), Refused> {
+async fn send(api: &Api, change: &ServiceChange) -> Result<(), ApiRequestError> {
     match change {
         ServiceChange::Apply { path, manifest } => api.apply(path, manifest).await,
         ServiceChange::Merge { path, patch } => api.patch(path, patch).await.map(drop),
@@ -119,16 +123,19 @@ async fn send(api: &Api, change: &ServiceChange) -> Result<(), Refused> {
 }
 
 /// Whether the object may have been changed or deleted meanwhile. A ResourceQuota causes conflicts too.
-fn may_be_outdated(refused: &Refused) -> bool {
+fn may_be_outdated(refused: &ApiRequestError) -> bool {
     matches!(refused.status, Some(StatusCode::CONFLICT | StatusCode::NOT_FOUND))
 }
 
-async fn remove(api: &Api, Removal { path, uid, missing }: &Removal) -> Result<(), Refused> {
+async fn remove(
+    api: &Api,
+    Removal { path, uid, missing }: &Removal,
+) -> Result<(), ApiRequestError> {
     if let Some((gateway, uid)) = missing {
         let name = gateway.rsplit('/').next().unwrap_or_default();
         let selector = encoded(&format!("metadata.name={name}")).to_string();
         let list = format!("{}/gateways?fieldSelector={selector}", version_path("Gateway"));
-        let namesakes = api.get::<Page>(&list).await?.objects("Gateway");
+        let namesakes = api.get::<ObjectList>(&list).await?.objects("Gateway");
         if namesakes.iter().any(|it| it.metadata.uid.as_ref() == Some(uid)) {
             return Ok(());
         }

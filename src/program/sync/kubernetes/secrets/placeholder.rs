@@ -7,14 +7,17 @@ use rcgen::{CertificateParams, KeyPair};
 use tradewind_model::ledger::certificate::DEFAULT_SOURCE;
 
 use crate::console::client::UploadRow;
-use crate::console::failure::Failure;
+use crate::console::failure::CommandFailure;
 use crate::sync::prefix::SharedPrefix;
 
 const NAME: &str = "default.tradewind.invalid";
 
 /// Uploads the placeholder certificate unless `held` has a usable one. Also removes the placeholder
 /// from `held`, so that it is not deleted as obsolete.
-pub(super) async fn keep(prefix: &SharedPrefix, held: &mut Vec<UploadRow>) -> Result<(), Failure> {
+pub(super) async fn ensure_uploaded(
+    prefix: &SharedPrefix,
+    held: &mut Vec<UploadRow>,
+) -> Result<(), CommandFailure> {
     let source = format!("{}{DEFAULT_SOURCE}", prefix.text);
     let known = held.extract_if(.., |row| row.source == source && row.name == NAME).next();
     if known.is_some_and(|row| !row.exposed) {
@@ -22,7 +25,7 @@ pub(super) async fn keep(prefix: &SharedPrefix, held: &mut Vec<UploadRow>) -> Re
     }
 
     let names = [NAME.to_owned()];
-    let failed = |error: rcgen::Error| Failure::failed(error.to_string());
+    let failed = |error: rcgen::Error| CommandFailure::failed(error.to_string());
     let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failed)?;
     let parameters = CertificateParams::new(names.clone()).map_err(failed)?;
     let certificate = parameters.self_signed(&pair).map_err(failed)?;

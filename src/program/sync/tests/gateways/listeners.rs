@@ -4,7 +4,7 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
-use tradewind_import::kubernetes::Served;
+use tradewind_import::kubernetes::ServedObjects;
 use tradewind_test_support::seeds;
 
 use super::world::{SHARED, World, listener};
@@ -123,7 +123,7 @@ fn a_listener_is_programmed_once_its_secret_is_served_and_stays_so_over_a_restar
     let mut https = listener("https", 443, "");
     https["tls"] = json!({ "certificateRefs": [{ "name": "tls" }] });
     world.gateway("web", &[https]);
-    let references = Served::of(&world.cluster, &world.flags).tls_references();
+    let references = ServedObjects::of(&world.cluster, &world.flags).tls_references();
     let faults = [(references[0].secret.clone(), "it does not exist".to_owned())].into();
     let good = CheckedSecrets { references: references.into_iter().collect(), faults: [].into() };
     for (checked, expected) in [

@@ -20,7 +20,7 @@ use crate::sync::kubernetes::gateway_services::plan::ServiceChange;
 use crate::sync::kubernetes::resources::object_path;
 use crate::sync::kubernetes::tests::state;
 use crate::sync::kubernetes::warnings::Warnings;
-use crate::sync::kubernetes::{Address, gateway_verdicts, status, translator};
+use crate::sync::kubernetes::{PublishedAddress, gateway_verdicts, status, translator};
 
 pub(super) const SHARED: &str = "203.0.113.7";
 
@@ -199,7 +199,7 @@ impl World {
     /// Lets the process with these entrances write once.
     pub(super) fn round(&mut self, entrances: &mut Entrances) {
         let mut choices = entrances.update(&self.cluster);
-        let shared = [Address::parse(SHARED).unwrap()];
+        let shared = [PublishedAddress::parse(SHARED).unwrap()];
         gateway_verdicts::decide(&mut choices, &self.cluster, self.services.as_ref(), &shared);
         self.write_rules_and_statuses(&choices);
         self.write_services(&choices);

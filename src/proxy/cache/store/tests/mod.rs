@@ -17,7 +17,7 @@ use tradewind_routing::cache::resource::Resource;
 use tradewind_routing::cache::terms::{CacheRequest, Terms};
 use tradewind_routing::cache::unstored::Unstored;
 
-use super::{CacheKey, CacheStore, Entry, FetchTicket, Found, Lookup, NewEntry};
+use super::{CacheEntry, CacheKey, CacheLookup, CacheStore, FetchTicket, FoundEntry, NewEntry};
 
 const HOST: &str = "shop.example";
 
@@ -80,7 +80,7 @@ impl Page {
             status: StatusCode::OK,
             headers: self.response.clone(),
             terms: self.terms(at(0)),
-            target: super::Source {
+            target: super::SourceTarget {
                 address: TargetAddress { scheme: Scheme::Http, host, port: self.port, via: None },
                 pool: None,
             },
@@ -89,18 +89,22 @@ impl Page {
         })
     }
 
-    fn finish(&self, store: &CacheStore, ticket: &FetchTicket) -> Result<Arc<Entry>, Unstored> {
+    fn finish(
+        &self,
+        store: &CacheStore,
+        ticket: &FetchTicket,
+    ) -> Result<Arc<CacheEntry>, Unstored> {
         store.insert(ticket, self.key(), self.new_entry(store)?, |it| it.address.port == self.port)
     }
 
-    fn fetch(&self, store: &CacheStore) -> Result<Arc<Entry>, Unstored> {
+    fn fetch(&self, store: &CacheStore) -> Result<Arc<CacheEntry>, Unstored> {
         self.finish(store, &self.begin(store))
     }
 
-    fn find_at(&self, store: &CacheStore, now: Moment) -> Option<Found> {
+    fn find_at(&self, store: &CacheStore, now: Moment) -> Option<FoundEntry> {
         match store.lookup(&self.key(), &self.request(), now, |it| it.address.port == self.port) {
-            Lookup::Found(found) => Some(found),
-            Lookup::UriMiss | Lookup::VaryMiss => None,
+            CacheLookup::Found(found) => Some(found),
+            CacheLookup::UriMiss | CacheLookup::VaryMiss => None,
         }
     }
 

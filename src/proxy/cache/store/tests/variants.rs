@@ -18,8 +18,8 @@ fn a_key_has_at_most_32_variants_and_keeps_those_in_use() {
     let stored: Vec<usize> = (0..100).filter(|it| variant(*it).is_stored(&store)).collect();
     assert_eq!(stored, [0].into_iter().chain(69..100).collect::<Vec<_>>());
     let miss = |page: Page| store.peek(&page.key(), &page.request(), at(0), |_| true);
-    assert!(matches!(miss(variant(1)), Lookup::VaryMiss));
-    assert!(matches!(miss(page("/b")), Lookup::UriMiss));
+    assert!(matches!(miss(variant(1)), CacheLookup::VaryMiss));
+    assert!(matches!(miss(page("/b")), CacheLookup::UriMiss));
 }
 
 #[test]

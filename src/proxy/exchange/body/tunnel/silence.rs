@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::Running;
 use crate::transport::body::BodyTimeouts;
 use crate::transport::cuts::{self, Cut};
-use crate::transport::half_closed::Listed;
+use crate::transport::half_closed::HalfClosedEntry;
 use crate::transport::reused_timer::Timer;
 use crate::transport::splice::tunnel::SharedEnd;
 
@@ -46,7 +46,7 @@ pub(super) struct SilenceWatch<'w, 't, 'e> {
     since: Instant,
     /// The undelivered bytes of both sockets at the last check.
     undelivered: Option<u32>,
-    listed: Option<Box<Listed>>,
+    listed: Option<Box<HalfClosedEntry>>,
 }
 
 impl<'w, 't, 'e> SilenceWatch<'w, 't, 'e> {

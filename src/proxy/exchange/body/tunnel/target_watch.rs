@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tradewind_model::ids::RuleId;
 
 use crate::exchange::worker::Worker;
-use crate::routes::active::{ActiveRoute, TargetState, Upstream};
+use crate::routes::active::{ActiveRoute, KnownTarget, Upstream};
 use crate::routes::relay_routes::settings_digest;
 use crate::routes::sites::Routes;
 
@@ -78,14 +78,14 @@ impl TargetWatch {
     }
 }
 
-async fn run(worker: Rc<Worker>, key: Key, target: Arc<TargetState>, tunnels: watch::Sender<()>) {
+async fn run(worker: Rc<Worker>, key: Key, target: Arc<KnownTarget>, tunnels: watch::Sender<()>) {
     while !tunnels.is_closed() && !is_gone(&worker.routes.load(), &key, &target) {
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
     WATCHED.with_borrow_mut(|watched| watched.remove(&key));
 }
 
-fn is_gone(routes: &Routes, key: &Key, target: &TargetState) -> bool {
+fn is_gone(routes: &Routes, key: &Key, target: &KnownTarget) -> bool {
     let current = match (&routes.relay_routes, key.relayed_settings) {
         (Some(served), Some(settings)) => {
             served.find(&key.rule, &target.text, Some(settings)).map(|(route, _)| route)

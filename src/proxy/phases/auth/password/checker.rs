@@ -9,9 +9,9 @@ use tradewind_platform::auth_failure::AuthFailure;
 use tradewind_rules::filters::kinds::hash_cost::MAX_PASSWORD_BYTES;
 
 use super::equal_time;
-use super::pool::{Check, HashPool, Requester};
+use super::pool::{HashPool, PasswordCheck, Requester};
 use crate::exchange::Exchange;
-use crate::phases::auth::results::{Digest, Key, Results};
+use crate::phases::auth::results::{AuthCache, AuthCacheKey, KeyDigest};
 
 /// How long a correct password is remembered after its last use. Active users therefore never wait
 /// in the queue again. A changed hash takes effect at once, because it is part of the key.
@@ -25,10 +25,10 @@ pub(crate) struct PasswordChecker {
     /// The random key of the digests. Without it, no password can be recovered from the remembered
     /// results.
     secret: [u8; 32],
-    right: Arc<Results<()>>,
+    right: Arc<AuthCache<()>>,
     /// The wrong passwords. They are stored separately, so that guesses cannot evict the correct
     /// ones.
-    wrong: Arc<Results<()>>,
+    wrong: Arc<AuthCache<()>>,
     pool: HashPool,
 }
 
@@ -94,7 +94,7 @@ impl PasswordChecker {
         });
 
         let requester = self.requester(exchange, name);
-        match self.pool.submit(Check { key, requester, work }).result().await {
+        match self.pool.submit(PasswordCheck { key, requester, work }).result().await {
             Some(true) => Ok(()),
             Some(false) => Err(failure),
             None => Err(AuthFailure::TooManyChecks),
@@ -110,8 +110,8 @@ impl PasswordChecker {
         }
     }
 
-    fn key(&self, value: &impl std::hash::Hash) -> Key {
-        let mut digest = Digest::new(&self.secret);
+    fn key(&self, value: &impl std::hash::Hash) -> AuthCacheKey {
+        let mut digest = KeyDigest::new(&self.secret);
         digest.add(value);
         digest.finish()
     }

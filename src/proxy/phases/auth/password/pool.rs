@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tradewind_model::lock::Locked;
 
 use super::fair_queue::FairQueue;
-use crate::phases::auth::results::Key;
+use crate::phases::auth::results::AuthCacheKey;
 
 /// The maximum number of queued checks. With bcrypt's usual cost, one thread needs half a minute
 /// for that many.
@@ -26,9 +26,9 @@ const MAX_WAITING: usize = 512;
 pub(super) struct HashPool(Arc<Mutex<State>>);
 
 /// A password check for the pool to run.
-pub(super) struct Check {
+pub(super) struct PasswordCheck {
     /// Identifies the check. Checks with the same key have the same result, and run only once.
-    pub(super) key: Key,
+    pub(super) key: AuthCacheKey,
     pub(super) requester: Requester,
     /// Returns whether the password is right.
     pub(super) work: Box<dyn FnOnce() -> bool + Send>,
@@ -39,24 +39,24 @@ pub(super) struct Check {
 pub(super) struct Requester {
     /// The rule is the widest group, because a client can invent any number of hosts for a
     /// wildcard.
-    pub(super) rule: Key,
-    pub(super) host: Key,
-    pub(super) client: Key,
+    pub(super) rule: AuthCacheKey,
+    pub(super) host: AuthCacheKey,
+    pub(super) client: AuthCacheKey,
     /// The user name separates users who share one address behind a NAT.
-    pub(super) user: Key,
+    pub(super) user: AuthCacheKey,
 }
 
 /// A handle to the result of a queued or running check. A check whose tickets are all dropped is
 /// skipped.
-pub(super) struct Ticket(watch::Receiver<Option<bool>>);
+pub(super) struct CheckTicket(watch::Receiver<Option<bool>>);
 
 struct State {
     threads_per_host: usize,
-    waiting: FairQueue<Key, Check>,
+    waiting: FairQueue<AuthCacheKey, PasswordCheck>,
     /// For each thread, the host of the check that it runs.
-    running: Vec<Key>,
+    running: Vec<AuthCacheKey>,
     /// Where the result of each waiting or running check is sent.
-    results: HashMap<Key, watch::Sender<Option<bool>>>,
+    results: HashMap<AuthCacheKey, watch::Sender<Option<bool>>>,
 }
 
 impl HashPool {
@@ -71,10 +71,10 @@ impl HashPool {
     }
 
     /// Queues a check, unless one with the same key is already queued or running.
-    pub(super) fn submit(&self, check: Check) -> Ticket {
+    pub(super) fn submit(&self, check: PasswordCheck) -> CheckTicket {
         let mut state = self.state();
         if let Some(result) = state.results.get(&check.key) {
-            return Ticket(result.subscribe());
+            return CheckTicket(result.subscribe());
         }
 
         let (sender, receiver) = watch::channel(None);
@@ -93,10 +93,10 @@ impl HashPool {
         if let Some(first) = first {
             self.spawn(first);
         }
-        Ticket(receiver)
+        CheckTicket(receiver)
     }
 
-    fn spawn(&self, first: Check) {
+    fn spawn(&self, first: PasswordCheck) {
         let key = first.key;
         let host = first.requester.host;
 
@@ -109,9 +109,9 @@ impl HashPool {
     }
 
     /// Runs checks until none is left that may start.
-    fn run(&self, first: Check) {
+    fn run(&self, first: PasswordCheck) {
         let mut next = Some(first);
-        while let Some(Check { key, requester, work }) = next {
+        while let Some(PasswordCheck { key, requester, work }) = next {
             let is_right = catch_unwind(AssertUnwindSafe(work)).unwrap_or(false);
             let mut state = self.state();
             state.finish(key, requester.host, Some(is_right));
@@ -130,7 +130,7 @@ impl fmt::Debug for HashPool {
     }
 }
 
-impl Ticket {
+impl CheckTicket {
     /// Waits for the check and returns whether the password is correct. Returns `None` if the check
     /// was dropped because the queue was full.
     pub(super) async fn result(mut self) -> Option<bool> {
@@ -140,7 +140,7 @@ impl Ticket {
 
 impl State {
     /// Takes the next check that may run now, and counts it as running.
-    fn start_next(&mut self) -> Option<Check> {
+    fn start_next(&mut self) -> Option<PasswordCheck> {
         if self.running.len() > self.threads_per_host {
             return None;
         }
@@ -159,7 +159,7 @@ impl State {
         }
     }
 
-    fn finish(&mut self, key: Key, host: Key, result: Option<bool>) {
+    fn finish(&mut self, key: AuthCacheKey, host: AuthCacheKey, result: Option<bool>) {
         if let Some(index) = self.running.iter().position(|running| *running == host) {
             self.running.swap_remove(index);
         }
@@ -174,7 +174,7 @@ mod tests {
     use std::sync::mpsc::{Receiver, Sender, channel};
 
     use super::*;
-    use crate::phases::auth::results::Digest;
+    use crate::phases::auth::results::KeyDigest;
 
     /// A pool with one thread per host, in which a check of the host `blog` runs until `release`.
     struct BusyPool {
@@ -184,8 +184,8 @@ mod tests {
         ran: (Sender<String>, Receiver<String>),
     }
 
-    fn key(text: &str) -> Key {
-        let mut digest = Digest::new(&[0; 32]);
+    fn key(text: &str) -> AuthCacheKey {
+        let mut digest = KeyDigest::new(&[0; 32]);
         digest.add(text);
         digest.finish()
     }
@@ -199,14 +199,22 @@ mod tests {
             let pool = HashPool::new(1);
             let (gate, opened) = channel();
             let work = Box::new(move || opened.recv().is_ok());
-            pool.submit(Check { key: key("slow"), requester: requester("blog", "a"), work });
+            pool.submit(PasswordCheck {
+                key: key("slow"),
+                requester: requester("blog", "a"),
+                work,
+            });
             BusyPool { pool, gate, ran: channel() }
         }
 
-        fn submit(&self, host: &str, client: &str, password: &str) -> Ticket {
+        fn submit(&self, host: &str, client: &str, password: &str) -> CheckTicket {
             let (ran, own) = (self.ran.0.clone(), password.to_owned());
             let work = Box::new(move || ran.send(own.clone()).is_ok() && own == "right");
-            self.pool.submit(Check { key: key(password), requester: requester(host, client), work })
+            self.pool.submit(PasswordCheck {
+                key: key(password),
+                requester: requester(host, client),
+                work,
+            })
         }
 
         fn release(&self) {
@@ -230,7 +238,8 @@ mod tests {
     async fn equal_checks_are_computed_once_and_abandoned_ones_never() {
         let busy = BusyPool::start();
         drop(busy.submit("blog", "a", "abandoned"));
-        let mut tickets: Vec<Ticket> = (0..40).map(|_| busy.submit("blog", "a", "right")).collect();
+        let mut tickets: Vec<CheckTicket> =
+            (0..40).map(|_| busy.submit("blog", "a", "right")).collect();
         // The request that has queued the check leaves, and the others still need it.
         tickets.remove(0);
         busy.release();
@@ -244,7 +253,7 @@ mod tests {
     async fn a_client_that_fills_the_queue_loses_its_own_checks() {
         let busy = BusyPool::start();
         let guess = |number: usize| busy.submit("blog", "a", &number.to_string());
-        let mut guesses: Vec<Ticket> = (0..MAX_WAITING).map(guess).collect();
+        let mut guesses: Vec<CheckTicket> = (0..MAX_WAITING).map(guess).collect();
         let other = busy.submit("blog", "b", "right");
         assert_eq!(guesses.pop().unwrap().result().await, None);
         busy.release();
@@ -257,9 +266,10 @@ mod tests {
     async fn a_check_that_panics_is_a_refusal_and_frees_its_thread() {
         let pool = HashPool::new(1);
         let requester = requester("blog", "a");
-        let broken = Check { key: key("a"), requester, work: Box::new(|| panic!("on purpose")) };
+        let broken =
+            PasswordCheck { key: key("a"), requester, work: Box::new(|| panic!("on purpose")) };
         assert_eq!(pool.submit(broken).result().await, Some(false));
-        let next = Check { key: key("a"), requester, work: Box::new(|| true) };
+        let next = PasswordCheck { key: key("a"), requester, work: Box::new(|| true) };
         assert_eq!(pool.submit(next).result().await, Some(true));
     }
 }

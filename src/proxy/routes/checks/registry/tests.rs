@@ -7,7 +7,7 @@ use tradewind_model::rule::TargetAddress;
 use tradewind_platform::telemetry::clock::Clock;
 
 use super::*;
-use crate::routes::checks::rounds::{MAX_SEPARATE_PROBES, MAX_SHARED_PROBES, Round};
+use crate::routes::checks::rounds::{MAX_SEPARATE_PROBES, MAX_SHARED_PROBES, ProbeRound};
 use crate::routes::health_report::FailingChecks;
 use crate::routes::probe_failure::ProbeFailure;
 
@@ -16,7 +16,7 @@ impl Checks {
         let (health, options) = (health.clone(), CheckOptions::default());
         self.find_or_start(
             endpoint,
-            &Settings { health, options, sends_target_host: false, is_host_given: false },
+            &CheckSettings { health, options, sends_target_host: false, is_host_given: false },
             true,
         )
     }
@@ -85,7 +85,7 @@ async fn only_first_results_are_awaited() {
     let mut checks = Checks::default();
     let waited = async |checks: &Checks, most| {
         let begun = tokio::time::Instant::now();
-        checks.pending().looked_at(Duration::from_secs(most)).await;
+        checks.pending().wait_for_results(Duration::from_secs(most)).await;
         begun.elapsed().as_millis()
     };
     assert_eq!(waited(&checks, 60).await, 0, "there are none");
@@ -169,14 +169,14 @@ fn four_hosts_and_the_given_ones_are_judged_separately_and_all_further_ones_toge
     assert_eq!(hosts[149].id, alone.id, "a node that judges it separately means the same check");
 
     let health = ActiveHealth { host: Some("shop149.example".to_owned()), ..health("/") };
-    let given = Settings {
+    let given = CheckSettings {
         health,
         options: CheckOptions::default(),
         sends_target_host: false,
         is_host_given: true,
     };
     assert!(!checks.find_or_start(&endpoint(1), &given, true).is_down());
-    let remote = Settings { sends_target_host: false, is_host_given: false, ..given };
+    let remote = CheckSettings { sends_target_host: false, is_host_given: false, ..given };
     assert!(!checks.find_or_start(&endpoint(1), &remote, false).is_down(), "its relay decides");
 }
 
@@ -197,7 +197,7 @@ fn after_a_change_of_the_host_only_the_healthy_targets_count_as_checked() {
 struct Sites {
     checks: Checks,
     hosts: Vec<Arc<HostCheck>>,
-    round: Round,
+    round: ProbeRound,
 }
 
 impl Sites {
@@ -206,8 +206,11 @@ impl Sites {
     fn new() -> Sites {
         let mut checks = Checks::default();
         let hosts = Sites::hosts(&mut checks, &health("/"));
-        let round =
-            Round { check: hosts[SEPARATE_HOSTS].check.clone(), number: 0, clock: Clock::new() };
+        let round = ProbeRound {
+            check: hosts[SEPARATE_HOSTS].check.clone(),
+            number: 0,
+            clock: Clock::new(),
+        };
         Sites { checks, hosts, round }
     }
 

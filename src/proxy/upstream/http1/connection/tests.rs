@@ -10,14 +10,14 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::*;
 
-impl Stream for DuplexStream {}
+impl TargetStream for DuplexStream {}
 
-type Tested = Connection<BoxBody<Bytes, Infallible>>;
+type Tested = Http1Connection<BoxBody<Bytes, Infallible>>;
 type Giving = mpsc::Sender<Result<Frame<Bytes>, Infallible>>;
 
 fn connected(room: usize) -> (Tested, DuplexStream) {
     let (near, far) = tokio::io::duplex(room);
-    (Connection::new(Box::new(near)), far)
+    (Http1Connection::new(Box::new(near)), far)
 }
 
 /// A body that is given frame by frame.

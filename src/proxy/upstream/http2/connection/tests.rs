@@ -7,8 +7,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tradewind_platform::telemetry::clock::Clock;
 
 use super::*;
-use crate::transport::body::{Progress, RequestBody};
-use crate::upstream::http2::exchange::Exchange;
+use crate::transport::body::{BodyProgress, RequestBody};
+use crate::upstream::http2::exchange::Http2Exchange;
 
 async fn open(stream: DuplexStream) -> Rc<Multiplexed> {
     let Ok(connection) = Multiplexed::open(Box::new(stream), Remote::default()).await else {
@@ -17,15 +17,15 @@ async fn open(stream: DuplexStream) -> Rc<Multiplexed> {
     Rc::new(connection)
 }
 
-fn post(connection: &Rc<Multiplexed>, body: Vec<u8>) -> Exchange {
-    let progress = Progress::new(Clock::new(), tokio::time::Instant::now());
+fn post(connection: &Rc<Multiplexed>, body: Vec<u8>) -> Http2Exchange {
+    let progress = BodyProgress::new(Clock::new(), tokio::time::Instant::now());
     let body = if body.is_empty() {
         RequestBody::empty(&progress)
     } else {
         RequestBody::own(body.into(), &progress)
     };
-    let mut exchange = Exchange::begin(connection.clone());
-    exchange.ask(Request::post("http://a/").body(body).unwrap());
+    let mut exchange = Http2Exchange::begin(connection.clone());
+    exchange.send(Request::post("http://a/").body(body).unwrap());
     exchange
 }
 
@@ -58,7 +58,7 @@ async fn a_connection_carries_as_many_exchanges_as_allowed_and_one_before_the_li
         };
         let connection = Rc::new(connection);
         assert!(connection.has_capacity());
-        let first = Exchange::begin(connection.clone());
+        let first = Http2Exchange::begin(connection.clone());
         assert!(!connection.has_capacity() && connection.max_streams().is_none());
         let brief = Duration::from_secs(1);
         assert!(tokio::time::timeout(brief, connection.settled()).await.is_err());
@@ -71,7 +71,7 @@ async fn a_connection_carries_as_many_exchanges_as_allowed_and_one_before_the_li
         let (_, written) = tokio::join!(settled, far.write_all(&settings[12..]));
         written.unwrap();
         assert!(connection.has_capacity() && connection.max_streams() == Some(2), "at once");
-        let second = Exchange::begin(connection.clone());
+        let second = Http2Exchange::begin(connection.clone());
         assert!(!connection.has_capacity());
         drop((first, second));
         assert!(connection.has_capacity());
@@ -82,7 +82,7 @@ async fn a_connection_carries_as_many_exchanges_as_allowed_and_one_before_the_li
             panic!("no h2")
         };
         let given_up = Rc::new(given_up);
-        Exchange::begin(given_up.clone()).spoil();
+        Http2Exchange::begin(given_up.clone()).spoil();
         given_up.settled().await;
         assert!(!given_up.has_capacity() && !given_up.is_good(), "no request waits for it");
 
@@ -106,11 +106,11 @@ async fn after_a_goaway_only_existing_exchanges_continue() {
             panic!("no h2")
         };
         let connection = Rc::new(connection);
-        let mut exchange = Exchange::begin(connection.clone());
-        let progress = Progress::new(Clock::new(), tokio::time::Instant::now());
+        let mut exchange = Http2Exchange::begin(connection.clone());
+        let progress = BodyProgress::new(Clock::new(), tokio::time::Instant::now());
         let mut request = Request::get("http://a/").body(RequestBody::empty(&progress)).unwrap();
         *request.version_mut() = http::Version::HTTP_2;
-        exchange.ask(request);
+        exchange.send(request);
         let brief = Duration::from_secs(1);
         assert!(tokio::time::timeout(brief, poll_fn(|cx| exchange.poll_head(cx))).await.is_err());
         // Settings, and :status 200 without an end (RFC 7541, appendix A).
@@ -138,11 +138,11 @@ async fn a_silent_call_continues_and_pings_are_rare_enough_for_grpc_servers() {
         let Ok(connection) = Multiplexed::open(Box::new(near), Remote::default()).await else {
             panic!("no h2")
         };
-        let mut exchange = Exchange::begin(Rc::new(connection));
-        let progress = Progress::new(Clock::new(), tokio::time::Instant::now());
+        let mut exchange = Http2Exchange::begin(Rc::new(connection));
+        let progress = BodyProgress::new(Clock::new(), tokio::time::Instant::now());
         let mut request = Request::get("http://a/").body(RequestBody::empty(&progress)).unwrap();
         *request.version_mut() = http::Version::HTTP_2;
-        exchange.ask(request);
+        exchange.send(request);
         let pings = Rc::new(RefCell::new(vec![tokio::time::Instant::now()]));
         let presence = pings.clone();
         let target = spawn_local(async move {
@@ -214,12 +214,12 @@ async fn lasts(told: impl Future<Output = ()> + 'static) -> bool {
     };
     let connection = Rc::new(connection);
     connection.settled().await;
-    let mut exchange = Exchange::begin(connection.clone());
-    let progress = Progress::new(Clock::new(), tokio::time::Instant::now());
+    let mut exchange = Http2Exchange::begin(connection.clone());
+    let progress = BodyProgress::new(Clock::new(), tokio::time::Instant::now());
     let body = RequestBody::own(Bytes::from_static(&[b'x'; 20]), &progress);
     let mut request = Request::post("http://a/").body(body).unwrap();
     *request.version_mut() = http::Version::HTTP_2;
-    exchange.ask(request);
+    exchange.send(request);
     let answer = poll_fn(|cx| exchange.poll_head(cx)).await.unwrap();
     assert_eq!(answer.status(), 200);
     assert!(exchange.is_sent() && exchange.is_end_stream(), "h2 has the rest of the request");
@@ -263,10 +263,10 @@ async fn a_response_gets_the_window_of_its_stream_after_cancelled_and_rejected_r
             panic!("no HTTP/2")
         };
         let connection = Rc::new(connection);
-        let progress = Progress::new(Clock::new(), tokio::time::Instant::now());
+        let progress = BodyProgress::new(Clock::new(), tokio::time::Instant::now());
         let ask = |uri: &str, body: RequestBody| {
-            let mut exchange = Exchange::begin(connection.clone());
-            exchange.ask(Request::post(uri).version(http::Version::HTTP_2).body(body).unwrap());
+            let mut exchange = Http2Exchange::begin(connection.clone());
+            exchange.send(Request::post(uri).version(http::Version::HTTP_2).body(body).unwrap());
             exchange
         };
         drop(ask("http://a/cancelled", RequestBody::empty(&progress)));

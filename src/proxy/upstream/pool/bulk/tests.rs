@@ -14,7 +14,7 @@ use tradewind_platform::telemetry::clock::Clock;
 
 use super::*;
 use crate::tests::upstream::dialling::named;
-use crate::transport::body::{Progress, RequestBody};
+use crate::transport::body::{BodyProgress, RequestBody};
 use crate::upstream::idle_budget::IdleBudget;
 use crate::upstream::pool::Lease;
 use crate::upstream::remote::Remote;
@@ -42,7 +42,7 @@ async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin) {
 
 /// Sends a request, and waits for the head of its response.
 async fn ask(mut lease: Lease, piece_bytes: usize) -> Lease {
-    let body = RequestBody::empty(&Progress::new(Clock::new(), tokio::time::Instant::now()));
+    let body = RequestBody::empty(&BodyProgress::new(Clock::new(), tokio::time::Instant::now()));
     lease.begin_http2(Request::get(format!("http://a/{piece_bytes}")).body(body).unwrap());
     poll_fn(|cx| lease.poll_head(cx)).await.unwrap();
     lease
@@ -63,7 +63,7 @@ async fn occupies(is_distant: bool, piece_bytes: usize, pause: Duration) -> bool
     spawn_local(serve(far));
 
     let (to, dialer) = named(Scheme::H2c, 1, &[]);
-    let pool = Pool::new(dialer, IdleBudget::unlimited());
+    let pool = ConnectionPool::new(dialer, IdleBudget::unlimited());
     let mut lease = ask(pool.lease_shared(connection.clone(), &to), piece_bytes).await;
     assert!(timeout(Duration::from_secs(60), read(&mut lease)).await.is_err());
     sleep(pause).await;
@@ -98,7 +98,7 @@ async fn downloads_get_connections_of_their_own_up_to_a_limit_and_leave_one_behi
         });
         let (to, mut dialer) = named(Scheme::H2c, port, &[Ipv4Addr::LOCALHOST.into()]);
         dialer.distance = Some(Arc::new(|_| Duration::from_millis(10)));
-        let pool = Pool::new(dialer, IdleBudget::unlimited());
+        let pool = ConnectionPool::new(dialer, IdleBudget::unlimited());
         let occupants = || -> Vec<_> {
             let shared = pool.shared.borrow();
             let accepted = shared[&to].connections.iter().filter(|it| is_accepted(it));

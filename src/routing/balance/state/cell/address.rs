@@ -2,7 +2,7 @@
 //! whether it accepts connections.
 //!
 //! The mean latency is a moving average that decays with both samples and time (`mean_weight`). Its
-//! initial value may come from peers (`Address::import`).
+//! initial value may come from peers (`AddressState::import`).
 //!
 //! Counters are exact under every interleaving. The estimates may lose a sample when two threads
 //! finish at once.
@@ -15,22 +15,22 @@ use tradewind_model::reports::latency::LatencySource;
 
 use super::TargetCell;
 use super::ages::Ages;
-use super::health::Health;
+use super::health::PassiveHealth;
 use crate::balance::estimate::distance::Distance;
-use crate::balance::estimate::errors::Errors;
+use crate::balance::estimate::errors::RecentErrors;
 use crate::balance::estimate::place::Place;
-use crate::balance::estimate::shared::{Float, SharedMoment, Tally, ms_between};
+use crate::balance::estimate::shared::{DecayingCount, Float, SharedMoment, ms_between};
 use crate::balance::estimate::{MIN_MS, TTL};
 use crate::balance::state::prior::Prior;
 use crate::balance::state::readings::Readings;
 
 /// The shared state of one target.
 #[derive(Debug, Default)]
-pub(crate) struct Address {
+pub(crate) struct AddressState {
     pub(crate) distance: Distance,
     /// A hash of the region's name, or 0 if the target has no region.
     pub(crate) region: AtomicU32,
-    pub(crate) health: Health,
+    pub(crate) health: PassiveHealth,
     /// The cell of the host name, if the target is a replica.
     pub(super) name: Option<TargetCell>,
     /// The round-robin counter for the replicas, if the target is a host name.
@@ -47,11 +47,11 @@ pub(crate) struct Address {
     pub(crate) bodies: AtomicU32,
     pub(crate) ages: Ages,
     /// The recent requests of all rules that choose by latency.
-    pub(crate) requests: Tally,
+    pub(crate) requests: DecayingCount,
     /// The moving average of the time to the response head, over all rules. It is shown to
     /// operators and reported to peers.
     pub(crate) mean_ms: Float,
-    pub(crate) failures: Errors,
+    pub(crate) failures: RecentErrors,
     samples: AtomicU64,
     /// When the latest sample was taken, by this node or by the peer that reported it.
     pub(crate) sampled: SharedMoment,
@@ -68,7 +68,7 @@ pub(crate) struct Address {
     pub(crate) explored_ms: Float,
 }
 
-impl Address {
+impl AddressState {
     /// Whether the target recently joined an existing place, and may still be warming up.
     pub(crate) fn is_cold(&self, place: &Place, now: Moment) -> bool {
         self.joined.load() > place.created.load()
@@ -77,7 +77,7 @@ impl Address {
 
     /// Updates the slowness of the target and its place, from a response's service time and the
     /// median of its rule.
-    pub(crate) fn compare(&self, service_ms: f64, median_ms: f64, place: &Place) {
+    pub(crate) fn record_slowness(&self, service_ms: f64, median_ms: f64, place: &Place) {
         let ratio = if median_ms > 0.0 { service_ms / median_ms } else { 1.0 };
         for slowness in [&self.slowness, &place.slowness] {
             slowness.blend(ratio.ln().clamp(-MAX_SLOWNESS, MAX_SLOWNESS), SLOWNESS_WEIGHT);

@@ -1,7 +1,7 @@
 //! Whether a target works: for all rules, or for one rule that has had errors there.
 //!
 //! A target hangs when three requests are overdue and it has answered nothing since they began, or
-//! when its `Silence` shows a hang.
+//! when its `RequestSilence` shows a hang.
 //!
 //! When a stuck target is explored, its requests in progress are considered **lost**. They add no
 //! load, and their results are ignored once the target has recovered.
@@ -11,16 +11,16 @@ use std::sync::atomic::{AtomicBool, AtomicU32};
 
 use tradewind_model::moment::Moment;
 
-use crate::balance::estimate::errors::Errors;
+use crate::balance::estimate::errors::RecentErrors;
 use crate::balance::estimate::shared::SharedMoment;
-use crate::balance::estimate::silence::{Silence, Unanswered};
-use crate::balance::state::ejection::{Ejection, State};
+use crate::balance::estimate::silence::{RequestSilence, UnansweredCount};
+use crate::balance::state::ejection::{Ejection, EjectionState};
 
 #[derive(Debug, Default)]
-pub(crate) struct Health {
+pub(crate) struct PassiveHealth {
     pub(crate) ejection: Ejection,
     /// Failures and refusals.
-    pub(crate) errors: Errors,
+    pub(crate) errors: RecentErrors,
     /// When a request last ended in an error.
     pub(crate) troubled: SharedMoment,
     /// Whether the last failure came after a good head, so that a good head proves nothing.
@@ -38,8 +38,8 @@ pub(crate) struct Health {
     /// When the last response head came, whatever its status.
     pub(crate) answered: SharedMoment,
     /// The requests that began since the last response head.
-    unanswered: Unanswered<HANG_REQUESTS>,
-    pub(crate) silence: Silence,
+    unanswered: UnansweredCount<HANG_REQUESTS>,
+    pub(crate) silence: RequestSilence,
     /// Until when the target is probably still working on an abandoned late request. Any response
     /// resets this.
     pub(crate) occupied: SharedMoment,
@@ -52,7 +52,7 @@ pub(crate) struct Health {
     pub(super) failed_replicas: AtomicU32,
 }
 
-impl Health {
+impl PassiveHealth {
     /// Records that a request begins to wait for its response head.
     pub(crate) fn begin(&self, now: Moment) {
         self.asked.store(now);
@@ -126,7 +126,7 @@ impl Health {
     /// Whether the target has been healthy for long enough that a rule can forget its errors.
     pub(crate) fn is_at_rest(&self, now: Moment) -> bool {
         let is_well = || {
-            self.ejection.state(now) == State::InService
+            self.ejection.state(now) == EjectionState::InService
                 && !self.ejection.is_recent(now)
                 && !self.ejection.has_failures()
                 && self.unanswered.is_empty()

@@ -12,9 +12,9 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use tradewind_model::moment::Moment;
 
-use super::address::Address;
-use super::{Health, Standing, TargetCell};
-use crate::balance::state::ejection::{Ejected, Ejection, Failure, State};
+use super::address::AddressState;
+use super::{PassiveHealth, Standing, TargetCell};
+use crate::balance::state::ejection::{Ejected, Ejection, EjectionState, FailedRequest};
 
 /// Once this many replicas have failed without any success, the remaining replicas are not tried.
 /// If half of all replicas work, this happens by chance once in 65,000 times.
@@ -23,7 +23,7 @@ const MAX_FAILED_REPLICAS: u32 = 16;
 impl TargetCell {
     /// Creates the cell for a new replica of this host name.
     pub fn new_replica(&self) -> TargetCell {
-        let mut address = Address::default();
+        let mut address = AddressState::default();
         address.name = Some(self.share());
         TargetCell { address: Arc::new(address), own: None }
     }
@@ -48,8 +48,8 @@ impl TargetCell {
         }
 
         match self.ejections_in(name, now).map(|ejection| ejection.state(now)).max() {
-            Some(State::Ejected) => Standing::Ejected,
-            Some(State::HalfOpen) => Standing::HalfOpen,
+            Some(EjectionState::Ejected) => Standing::Ejected,
+            Some(EjectionState::HalfOpen) => Standing::HalfOpen,
             _ => self.standing(now),
         }
     }
@@ -60,8 +60,8 @@ impl TargetCell {
         name: Option<&'a TargetCell>,
         now: Moment,
     ) -> impl Iterator<Item = &'a Ejection> {
-        let applies = move |name: &&Health| {
-            matches!(name.ejection.state(now), State::Ejected | State::HalfOpen)
+        let applies = move |name: &&PassiveHealth| {
+            matches!(name.ejection.state(now), EjectionState::Ejected | EjectionState::HalfOpen)
                 && !self.is_spared_by(name)
         };
 
@@ -69,7 +69,7 @@ impl TargetCell {
         self.healths().chain(of_name).map(|health| &health.ejection)
     }
 
-    fn is_spared_by(&self, name: &Health) -> bool {
+    fn is_spared_by(&self, name: &PassiveHealth) -> bool {
         let joined = self.address.joined.load();
         let was_there = joined != Moment::START && joined <= name.failing_since.load();
         let has_answered = self.address.health.answered.load() != Moment::START;
@@ -79,13 +79,13 @@ impl TargetCell {
     }
 }
 
-impl Health {
+impl PassiveHealth {
     /// Records the failure of a replica in the health of its host name. `had_worked` is `false` if
     /// the replica was already failing.
     pub(crate) fn replica_failed(
         &self,
         had_worked: bool,
-        failure: &Failure<'_>,
+        failure: &FailedRequest<'_>,
         now: Moment,
     ) -> Option<Ejected> {
         if !self.ejection.has_failures() {
