@@ -16,7 +16,8 @@ pub const RULE_BYTES: usize = 1 << 20;
 /// Maximum rules in one commit: enough to `apply` a whole configuration.
 pub const COMMIT_RULES: usize = 200_000;
 
-/// Maximum rules in one rollout. Their figures have to share the traffic summaries of nodes.
+/// Maximum rules in one rollout. The statistics of all these rules have to share the space in each
+/// node's traffic summaries.
 pub const ROLLOUT_RULES: usize = 1_000;
 
 /// Maximum branch points that a ledger keeps. Each recovery adds one.
@@ -25,35 +26,39 @@ pub const BRANCHES: usize = 1_024;
 /// Maximum amount by which one write may raise a rule's version.
 pub const VERSION_JUMP: u64 = 1_024;
 
-/// Maximum overrides at a node. In open mode, overrides make up the whole configuration.
+/// Maximum overrides at a node. The limit is high because overrides make up the whole configuration
+/// of nodes that know no fleet (open mode).
 pub const OVERRIDES: usize = 100_000;
 
 /// Maximum ordering dependencies between the changes of one write: enough for 1,400 protecting
 /// rules that share a host.
 pub const WRITE_PREREQUISITES: usize = 2_000_000;
 
-/// Maximum override marks in one message. The rest follow in later rounds.
+/// Maximum overrides that one gossip message lists by id and version. The rest follow in later
+/// rounds.
 pub const OVERRIDE_MARKS: usize = 4_096;
 
 /// Maximum bucket hashes with which two nodes compare their overrides.
 pub const OVERRIDE_BUCKETS: usize = 256;
 
-/// Maximum node names that are pinned to a key in open mode.
+/// Maximum nodes whose first key is remembered, to verify their later overrides. This applies in
+/// open mode, in which nodes have no certificates.
 pub const PINNED_AUTHORS: usize = 10_000;
 
-/// Maximum rule versions in one digest. Further changes show only in the digest's head.
+/// Maximum rule versions that one gossip digest lists. A neighbour notices any further changes from
+/// the ledger head in the digest.
 pub const DIGEST_VERSIONS: usize = 1_000;
 
 /// Maximum rules that one pull requests by id.
 pub const PULL_RULES: usize = 256;
 
-/// Maximum overlays on one node.
+/// Maximum overlays (temporary local rules) on one node.
 pub const OVERLAYS: usize = 10_000;
 
 /// Maximum lifetime of an overlay.
 pub const OVERLAY_TTL: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// Maximum retired rules in a ledger. Beyond this, the ledger forgets the older half.
+/// Maximum tombstones of deleted rules in a ledger. Beyond this, the ledger forgets the older half.
 pub const RETIRED: usize = 20_000;
 /// Maximum revocations and similar records that are preserved when retired rules are forgotten.
 pub const KEPT_MARKS: usize = 5_000;
@@ -86,8 +91,8 @@ pub const NEIGHBOUR_LIST: usize = 64;
 /// Maximum new addresses that a node accepts from one peer's list.
 pub const NEW_ADDRESSES_PER_LIST: usize = 16;
 
-/// Maximum unverified addresses, and peers that supplied them, that a node tracks to avoid
-/// contacting an address too often.
+/// Maximum unverified peer addresses that a node tracks, so that it does not contact one too often.
+/// The peers that supplied them have the same limit.
 pub const UNVERIFIED_ADDRESSES: usize = 1_024;
 
 /// Maximum neighbours of a node, including inbound ones.
@@ -240,8 +245,8 @@ pub const FOLLOWERS: usize = 20_000;
 /// Maximum commits whose propagation through the fleet is timed.
 pub const TIMED_COMMITS: usize = 1_024;
 
-/// Maximum reports of all nodes that are kept to time propagation, at 32 bytes each. Each node is
-/// still allowed at least 64.
+/// Maximum node reports that are kept in total to measure how fast commits spread, at 32 bytes
+/// each. Each node may keep at least 64, even beyond this limit.
 pub const TIMED_REPORTS: usize = 1 << 20;
 
 /// Maximum bytes of a commit's author: enough for a user and host name, or an address.

@@ -11,15 +11,17 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 pub struct Network {
     // Invariant: the host bits of the address are zero.
     pub(crate) range: IpNet,
-    /// Whether `FurtherConditions` lists the range under `peerAddress`. That released type has a
-    /// single list of networks, and adding a second list would require a copy of `Rule`.
+    /// Whether the range belongs to a `peerAddress` condition, and not to `clientAddress`.
+    /// `FurtherConditions` keeps both in one list, because that type is released API. A second list
+    /// would require a copy of `Rule`.
     pub(crate) is_for_peers: bool,
 }
 
 /// A set of networks that looks up addresses by binary search.
 #[derive(Clone, Debug, Default)]
 pub struct NetworkSet {
-    // Invariant: the first and last address of each range, sorted, and no two ranges overlap.
+    // The first and last address of each IPv4 range. Invariant: the ranges are sorted and do not
+    // overlap. The same holds for `v6`.
     v4: Vec<(u128, u128)>,
     v6: Vec<(u128, u128)>,
 }

@@ -51,7 +51,8 @@ pub struct NotReady {
 /// The id of the rule that drains a region. Returns `None` if the region's name does not yield a
 /// valid id.
 ///
-/// A drain has no effect under any other id, so the right to drain is a right to write these ids.
+/// A drain has no effect under any other id. A token may therefore drain a region only if it may
+/// write this id.
 pub fn drain_rule_id(region: &str) -> Option<RuleId> {
     RuleId::parse(&format!("{DRAIN_PREFIX}{}", region.to_ascii_lowercase().replace('/', "--")))
 }

@@ -3,7 +3,7 @@
 /// The version, such as `0.2.0`.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Splits a release into its version and its commit.
+/// Splits a release of the form `VERSION+COMMIT` into its version and its optional commit.
 pub fn split(release: &str) -> (&str, Option<&str>) {
     release.split_once('+').map_or((release, None), |(version, commit)| (version, Some(commit)))
 }

@@ -46,8 +46,8 @@ pub struct Rule {
     /// The match conditions, of which a request must meet at least one. Invariant: never empty. A
     /// rule for all requests has one empty alternative.
     pub alternatives: Vec<Alternative>,
-    /// The rule's filters. One entry may instead hold the `RuleExtensions`. Invariant: at most one
-    /// unconditional filter of each kind.
+    /// The rule's filters. One entry may hold the `RuleExtensions` (fields that were added later)
+    /// instead of a filter. Invariant: at most one unconditional filter of each kind.
     pub filters: Vec<Filter>,
     /// How matching requests are answered.
     pub action: Action,
@@ -274,7 +274,8 @@ pub struct Rewrite {
     pub host: Option<String>,
     /// New path; the query stays.
     pub path: Option<PathRewrite>,
-    /// Whether relative paths in responses, and the paths of cookies, get the old prefix back.
+    /// Whether a rewritten prefix is mapped back in responses: in relative paths, and in the paths
+    /// of cookies.
     pub map_paths: bool,
     /// Templates for the host and path. Invariant: a part with a template is not also set in `host`
     /// or `path`.

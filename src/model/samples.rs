@@ -1,6 +1,7 @@
 //! Sample values for the tests of all crates.
 //!
-//! Always compiled, because a feature for tests would compile every crate a second time.
+//! The module is always compiled, because a Cargo feature for tests would compile every crate a
+//! second time.
 
 #![allow(clippy::unwrap_used, reason = "only tests call these")]
 

@@ -20,8 +20,8 @@ pub const CA_UNAVAILABLE: &str = "the certificate authority cannot be used";
 
 /// The source of the certificates that operators upload with `certificate put`.
 pub const MANUAL_SOURCE: &str = "upload";
-/// The upload source of a `sync --default-certificate`, after the prefix of that `sync`. It cannot
-/// collide with a Secret, because their names have no underscore.
+/// The source name of a certificate that `sync --default-certificate` uploads. It follows the
+/// prefix of that `sync`. It cannot collide with a Kubernetes Secret, whose name has no underscore.
 pub const DEFAULT_SOURCE: &str = "secret/_default";
 /// The placeholder name under which a certificate without DNS names is uploaded as the default for
 /// all hosts. The token of every `sync` allows this name.
@@ -38,7 +38,8 @@ pub enum CertificateRecord {
     Certificate(FleetCertificate),
     /// A certificate that was issued elsewhere.
     Upload(Upload),
-    /// The generation of the key that seals the next uploads; there is one such record.
+    /// The generation of the key that encrypts the private keys of future uploads. The ledger has
+    /// one such record.
     UploadKey(u64),
 }
 
@@ -51,7 +52,7 @@ pub struct Upload {
     /// The source that keeps the upload current: `MANUAL_SOURCE`, or the prefix of a `sync`
     /// followed by one of its Secrets.
     pub source: String,
-    /// The generation of the key that seals the certificate's private key.
+    /// The generation of the key that encrypts the certificate's private key.
     pub generation: u64,
     /// Whether the certificate is self-signed. Any other valid certificate then takes precedence.
     pub is_self_signed: bool,
@@ -64,9 +65,10 @@ pub struct AcmeAccount {
     pub thumbprint: String,
     /// The URL of the CA's ACME directory.
     pub directory: String,
-    /// How many times the sealing key was replaced because a node that held it was revoked.
+    /// How many times the key that encrypts private keys was replaced, because a node that held it
+    /// was revoked.
     pub generation: u64,
-    /// The key that seals the next private keys. Nodes fetch it in advance.
+    /// The id of the key that will encrypt future private keys. Nodes fetch that key in advance.
     pub next_key: SealingKeyId,
     /// Whether nodes request certificates on demand, for the names that clients connect with.
     pub on_demand: bool,
@@ -83,7 +85,7 @@ pub struct Sealed {
     pub content: Bytes,
 }
 
-/// Identifies a sealing key without revealing it.
+/// Identifies a key that encrypts secrets in the ledger, without revealing it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SealingKeyId(pub [u8; 8]);
 
@@ -155,7 +157,7 @@ pub struct FleetCertificate {
     pub name: String,
     /// The certificate and its issuers, in DER.
     pub chain: Vec<Bytes>,
-    /// The sealed private key, in DER.
+    /// The private key in DER, encrypted.
     pub key: Sealed,
     /// When the certificate becomes valid.
     pub begins: WallTime,
@@ -274,7 +276,7 @@ pub fn covers(certified: &str, name: &str) -> bool {
     certified == name || parent.is_some_and(|parent| certified.strip_prefix("*.") == Some(parent))
 }
 
-/// Identifies a certificate together with its issuers.
+/// A hash that identifies a certificate together with its issuers.
 pub fn chain_digest(chain: &[Bytes]) -> [u8; 32] {
     let mut hasher = blake3::Hasher::new();
     for der in chain {
@@ -291,8 +293,8 @@ fn id(kind: &str, name: &str) -> RuleId {
     RuleId::parse(&text).expect("the prefix and hexadecimal digits are an id")
 }
 
-/// Certificates with a shorter lifetime are renewed halfway through. A third of their lifetime
-/// would be too little time to notice a failing renewal.
+/// The lifetime below which a certificate is renewed halfway through. The usual last third would be
+/// too little time to notice a failing renewal.
 const SHORT_LIFETIME: Duration = Duration::from_secs(10 * 86_400);
 
 #[cfg(test)]

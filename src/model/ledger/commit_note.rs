@@ -43,7 +43,8 @@ impl CommitNote {
         CommitNote { is_forced, ..self }
     }
 
-    /// Whether to write protecting rules even though some nodes are too old to enforce them.
+    /// Whether the write uses `--force`. It may then store rules that restrict access, even though
+    /// some nodes are too old to enforce them.
     pub fn is_forced(&self) -> bool {
         self.is_forced
     }

@@ -41,8 +41,8 @@ pub struct Ledger {
 pub struct Change {
     /// The rule to change.
     pub id: RuleId,
-    /// The new version. It must be above the rule's current version, or above `top` for an unknown
-    /// id.
+    /// The new version. It must be above the rule's current version. For an unknown id, it must be
+    /// above `top`, the highest version of any forgotten rule.
     pub version: Version,
     /// The rule's new data, or `Retired` to delete the rule.
     pub body: Body,
@@ -57,9 +57,10 @@ struct LedgerContent {
     // Invariant: exactly one entry per retired rule.
     retired: OrdSet<(Revision, RuleId)>,
     lattice: Arc<Lattice>,
-    /// The highest version among the forgotten records.
+    /// The highest version among the deleted rules whose tombstones were dropped.
     top: u64,
-    // Invariant: no timestamp in `rules` is later. It is not signed, because only commits need it.
+    // Invariant: no timestamp in `rules` is later than this. The value is not part of the signed
+    // head, because only commits need it.
     newest: WallTime,
 }
 
@@ -90,6 +91,7 @@ impl Ledger {
 
         let head = &delta.to.head;
         check_branches(&delta.branches, head, trust)?;
+
         // The branch points must reach back to the first epoch, unless the list is full and the
         // oldest were dropped.
         let is_complete = match delta.branches.first() {
@@ -100,6 +102,7 @@ impl Ledger {
             return Err(Refusal::Malformed);
         }
 
+        // Insert the records. Refuse duplicates, and tombstones that should have been dropped.
         check_records(&delta.records, Revision(0), head.revision)?;
         let mut content = LedgerContent::empty();
         content.top = head.top;
@@ -122,8 +125,8 @@ impl Ledger {
 
     /// Returns the changes that a ledger at `position` lacks, in O(changes).
     ///
-    /// The result is a replacement if `position` is `None`, is not part of this history, or lies
-    /// below the floor.
+    /// The result contains the whole ledger if `position` is `None`, is not part of this history,
+    /// or lies below the floor, up to which deletions are forgotten.
     pub fn changes_since(&self, position: Option<Position>) -> Changes {
         let head = &self.signed.head;
         if position.is_some_and(|at| at >= head.position()) {
@@ -152,8 +155,8 @@ impl Ledger {
         }
     }
 
-    /// Whether `head` may be part of this ledger's history: its position is, and no branch point
-    /// contradicts its fingerprint.
+    /// Whether `head` may be an earlier or the current state of this ledger. Its position must be
+    /// part of this history, and no branch point may contradict its fingerprint.
     pub fn may_pass_through(&self, head: &Head) -> bool {
         let closing = self.branches.iter().find(|branch| branch.parent == head.epoch);
         let is_contradicted = closing.is_some_and(|branch| {
@@ -214,8 +217,8 @@ impl Ledger {
     fn apply_replace(&self, delta: &Delta, trust: &Trust) -> Result<Ledger, Refusal> {
         let next = Ledger::from_replace(delta, trust)?;
 
-        // A new epoch is exempt from this check. It resolves a fork, so it may drop commits that
-        // came after its branch point.
+        // Check for lost writes only within one epoch. A new epoch resolves a fork, so it may drop
+        // commits that came after its branch point.
         if next.signed.head.epoch == self.signed.head.epoch {
             self.check_continued(&next)?;
         }
@@ -235,7 +238,8 @@ impl Ledger {
             self.content.check_record(record, mine.revision)?;
         }
 
-        // A rule may be missing only if it was retired and forgotten, which raises `top`.
+        // A rule may be missing only if it was deleted and its tombstone dropped. `top` is then at
+        // least that rule's version.
         for record in self.content.rules.values() {
             let kept = next.content.rules.contains_key(&record.id);
             if !kept && record.version.get() > to.top {
@@ -255,8 +259,8 @@ impl Ledger {
         let mine = self.signed.head;
         let to = delta.to.head;
 
-        // Signatures are checked first, so that a forged delta is blamed on its sender and cannot
-        // trigger a request for a replacement.
+        // Check the signatures first, so that a forged delta is blamed on its sender, and cannot
+        // make this node request the whole ledger.
         if !trust.accepts_head(&delta.to) {
             return Err(Refusal::BadSignature);
         }
@@ -276,19 +280,22 @@ impl Ledger {
             return Err(Refusal::NeedsReplace);
         }
 
+        // Refuse a head that moves backwards, and malformed records.
         if to.floor < mine.floor || to.top < mine.top || to.revision < mine.revision {
             return Err(Refusal::Malformed);
         }
         check_records(&delta.records, from.revision, to.revision)?;
 
+        // Apply the records to a copy.
         let mut content = self.content.clone();
         for record in &delta.records {
             content.apply_record(record, mine.revision)?;
         }
         content.drop_retired(to.floor);
 
-        // The signed `top` may exceed the computed one: if a rule was retired, forgotten and
-        // created again between the two heads, the delta does not show the forgotten version.
+        // Compare the result with the signed head, whose `top` may exceed the computed one. If a
+        // rule was deleted, forgotten and created again between the two heads, the delta does not
+        // show the forgotten version.
         if content.top > to.top || content.fingerprint() != to.fingerprint {
             return Err(Refusal::WrongFingerprint);
         }
@@ -338,8 +345,8 @@ impl Ledger {
         self.commit_keeping(limits::RETIRED, changes, created, now, sign)
     }
 
-    /// Commits `changes`, and raises the floor if the ledger then has more than `retired` retired
-    /// records.
+    /// Commits `changes`. If the ledger then has more than `retired` tombstones, the older ones are
+    /// dropped.
     fn commit_keeping(
         &self,
         retired: usize,
@@ -357,6 +364,7 @@ impl Ledger {
         let mut content = self.content.clone();
         let changed = content.next_time(now);
 
+        // Turn each change into a record. A live rule keeps its creation time.
         let mut seen = std::collections::BTreeSet::new();
         for change in changes {
             let is_duplicate = !seen.insert(&change.id);
@@ -382,8 +390,8 @@ impl Ledger {
             return Err(Refusal::Malformed);
         }
 
-        // The floor never passes the previous revision, so that a node that is one commit behind
-        // needs no replacement.
+        // Drop old tombstones, but never those of this commit. A node that is one commit behind
+        // would otherwise need the whole ledger.
         let floor = content.next_floor(mine.floor, retired).min(mine.revision);
         content.drop_retired(floor);
 
@@ -404,7 +412,8 @@ impl Ledger {
     }
 
     /// Opens a new epoch that also supersedes the history whose head is `other`. The new revision
-    /// is above those of both histories, and `top` is the higher of the two.
+    /// is above those of both histories. `top`, the highest forgotten version, is the greater of
+    /// their two values.
     pub fn open_epoch_after(
         &self,
         other: &Head,
@@ -518,7 +527,7 @@ impl Ledger {
         self.content.rules.len() - self.content.retired.len() - certificates.count()
     }
 
-    /// How many retired rules are remembered.
+    /// How many tombstones of deleted rules the ledger holds.
     pub fn retired_count(&self) -> usize {
         self.content.retired.len()
     }
@@ -528,8 +537,8 @@ impl Ledger {
         Version::new(self.last_version(id) + 1)
     }
 
-    /// The highest version that a rule may have had. For an unknown id this is `top`, because the
-    /// rule may have been retired and forgotten.
+    /// The highest version that a rule may have had. An unknown id may belong to a deleted rule
+    /// that was forgotten, so it gets the highest forgotten version (`top`).
     pub fn last_version(&self, id: &RuleId) -> u64 {
         self.record(id).map_or(self.content.top, |record| record.version.get())
     }
@@ -591,7 +600,8 @@ impl LedgerContent {
         now.max(WallTime(self.newest.0.saturating_add(1)))
     }
 
-    /// Inserts a record, and updates the indexes and the lattice. Returns the replaced record.
+    /// Inserts a record, and updates the indexes and the incremental hash. Returns the replaced
+    /// record.
     fn insert(&mut self, record: Arc<Record>) -> Option<Arc<Record>> {
         self.newest = self.newest.max(record.created).max(record.changed);
 
@@ -615,7 +625,8 @@ impl LedgerContent {
         old
     }
 
-    /// Forgets the retired records at or below `floor`, and raises `top`. Costs O(dropped).
+    /// Drops the tombstones up to the revision `floor`, and raises `top` to their highest version.
+    /// Costs O(dropped).
     fn drop_retired(&mut self, floor: Revision) {
         while let Some(key) = self.retired.get_min().filter(|(at, _)| *at <= floor).cloned() {
             self.retired.remove(&key);
@@ -627,8 +638,8 @@ impl LedgerContent {
         }
     }
 
-    /// The floor after a commit. With more than `most` retired records, the floor rises so that the
-    /// older half is forgotten.
+    /// The revision up to which tombstones are dropped after a commit. It stays at `floor` until
+    /// there are more than `most` tombstones, and then rises to drop the older half.
     fn next_floor(&self, floor: Revision, most: usize) -> Revision {
         if self.retired.len() <= most {
             return floor;

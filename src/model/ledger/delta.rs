@@ -15,7 +15,8 @@ pub struct Delta {
     pub basis: Basis,
     /// The head of the resulting ledger.
     pub to: SignedHead,
-    /// The branch points since the basis, oldest first. A replacement has all branch points.
+    /// The points at which new epochs began since `basis`, oldest first. A delta with the whole
+    /// ledger has all of them.
     pub branches: Vec<Branch>,
     /// The changed records, sorted by revision and id, with each id at most once. `Ledger::apply`
     /// checks this.

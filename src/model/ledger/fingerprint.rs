@@ -13,7 +13,7 @@ use crate::text::hex::hex;
 #[derive(Clone, PartialEq, Eq)]
 pub struct Lattice(Box<[u16; LANES]>);
 
-/// The BLAKE3 hash of a lattice, which identifies the content of a ledger.
+/// Identifies the content of a ledger. It is the BLAKE3 hash of the `Lattice` of all records.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Fingerprint(pub [u8; 32]);
 
@@ -77,7 +77,8 @@ impl fmt::Debug for Fingerprint {
     }
 }
 
-/// 1,024 lanes of 16 bits give at least 128 bits of security (Lewi et al., section 4).
+/// The number of 16-bit sums in a `Lattice`. 1,024 give at least 128 bits of security (Lewi et al.,
+/// section 4).
 const LANES: usize = 1024;
 
 /// Counts the elements added or removed on this thread, so that tests can check the cost of an

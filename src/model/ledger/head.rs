@@ -25,9 +25,10 @@ pub struct Head {
     pub epoch: Epoch,
     /// The ledger's last commit.
     pub revision: Revision,
-    /// The revision at or below which the ledger has forgotten retired rules.
+    /// The revision up to which the ledger has dropped the tombstones of deleted rules.
     pub floor: Revision,
-    /// The highest version among the forgotten rules, or 0 if there are none.
+    /// The highest version among the deleted rules whose tombstones were dropped, or 0 if there are
+    /// none.
     pub top: u64,
     /// The hash of all records.
     pub fingerprint: Fingerprint,
@@ -113,7 +114,7 @@ impl SignedHead {
 }
 
 impl Beacon {
-    /// Signs a head with a tick.
+    /// Creates a signed heartbeat for this head. `tick` must increase with every heartbeat.
     pub fn sign(head: Head, tick: u64, key: &PrivateKey) -> Beacon {
         let signature = key.sign(Domain::Beacon, &beacon_statement(&head, tick));
         Beacon { head, tick, key: key.public(), signature }

@@ -27,13 +27,13 @@ pub struct PrivateKey(SigningKey);
 pub enum Domain {
     /// A ledger's head.
     Head,
-    /// A head with a tick.
+    /// An orchestrator's heartbeat, which consists of its ledger head and a counter.
     Beacon,
     /// A branch point between epochs.
     Branch,
     /// A link from one cluster key to the next.
     Link,
-    /// An author certificate.
+    /// A certificate that permits a node to write overrides.
     Author,
     /// An override, signed by its node.
     Override,

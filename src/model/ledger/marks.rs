@@ -33,8 +33,8 @@ pub fn revocation_of_writer(key: &PublicKey) -> Option<RuleId> {
     RuleId::parse(&format!("{REVOKED}writer.{}", hex(&key.0[..16])))
 }
 
-/// The id of the record that adds a drain to `revocation`: the revoked nodes then report that they
-/// are not ready.
+/// The id of a record that accompanies `revocation` and drains the revoked nodes, so that they
+/// report that they are not ready.
 pub fn drain_with(revocation: &RuleId) -> Option<RuleId> {
     RuleId::parse(&format!("{revocation}.drain"))
 }

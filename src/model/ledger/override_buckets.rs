@@ -25,8 +25,8 @@ impl OverrideBuckets {
         OverrideBuckets(hashes)
     }
 
-    /// Returns the marks of the overrides in `set` whose bucket has a different hash in `self`. If
-    /// `self` has no buckets, returns all marks.
+    /// Lists the overrides in `set` whose bucket has a different hash in `self`. If `self` has no
+    /// buckets, lists all of them.
     pub fn differing<'a>(&'a self, set: &'a OverrideSet) -> impl Iterator<Item = OverrideMark> {
         let own = OverrideBuckets::of(set, self.0.len());
         let differs = move |at: usize| own.0[at] != self.0[at];
@@ -38,8 +38,8 @@ impl OverrideBuckets {
 
 /// The bucket of a rule, or `None` if `count` is 0.
 ///
-/// FNV-1a is used for speed, because every comparison hashes all ids. Collisions only make the list
-/// of marks longer.
+/// FNV-1a is used for speed, because every comparison hashes all ids. A collision is harmless: it
+/// only makes the nodes list more overrides to each other.
 fn bucket(id: &RuleId, count: usize) -> Option<usize> {
     let step = |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
     (id.as_str().bytes().fold(0x811c_9dc5, step) as usize).checked_rem(count)
@@ -51,8 +51,8 @@ fn content_hash(one: &Override) -> u64 {
     u64::from_be_bytes(std::array::from_fn(|at| one.signature.0[at]))
 }
 
-/// The intended number of overrides in a bucket. The marks of one bucket then take about as many
-/// bytes as the bucket hashes for 500 overrides.
+/// The intended number of overrides in a bucket. It balances two costs: with 500 overrides, sending
+/// all bucket hashes takes about as many bytes as listing the contents of one bucket.
 const OVERRIDES_PER_BUCKET: u64 = 8;
 
 #[cfg(test)]

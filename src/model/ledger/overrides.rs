@@ -41,7 +41,8 @@ pub struct Override {
     pub key: PublicKey,
     /// The node's signature over `Override::hash`.
     pub signature: Signature,
-    /// The certificate that permits the node to write overrides. `None` in open mode.
+    /// The certificate that permits the node to write overrides. `None` in open mode, in which the
+    /// node knows no fleet yet.
     pub certificate: Option<AuthorCertificate>,
     /// The signature of the person or program that requested the write. `None` if the node wrote in
     /// its own name.
@@ -152,7 +153,7 @@ impl Override {
         *hasher.finalize().as_bytes()
     }
 
-    /// The mark that identifies this override.
+    /// Identifies this override by its rule id, version and node.
     pub fn mark(&self) -> OverrideMark {
         OverrideMark { id: self.id.clone(), version: self.version, node: self.node.clone() }
     }

@@ -67,7 +67,7 @@ impl Record {
         !self.body.is_retired() && self.id.kind() == RecordKind::Rule
     }
 
-    /// Hashes the record into the element that represents it in the ledger's `Lattice`.
+    /// Hashes the record, as its contribution to the ledger's fingerprint (see `Lattice`).
     pub fn element(&self) -> blake3::Hasher {
         let mut hasher = blake3::Hasher::new();
         hash_bytes(&mut hasher, b"rule");

@@ -23,14 +23,15 @@ pub struct RuleSet {
     /// The ledger of the fleet that the node followed before, which stays in use until the new
     /// fleet has rules. Invariant: `None` once `ledger` has a commit.
     pub former: Option<Ledger>,
-    /// The rule versions that nodes wrote without an orchestrator. Invariant: `ledger` makes none
-    /// of them void.
+    /// The rule versions that nodes wrote without an orchestrator. Invariant: each is newer than
+    /// its rule in `ledger`, and not too far ahead (`Override::void_beside`).
     pub overrides: OverrideSet,
     /// Temporary rules for this node only, which have the highest precedence.
     pub overlays: OrdMap<RuleId, Overlay>,
     /// The rules from the rules file, which have the lowest precedence.
     pub file: OrdMap<RuleId, FileRule>,
-    /// The number of changes to `overlays` and `file`, which no fingerprint covers.
+    /// The number of changes to `overlays` and `file`. No hash covers these two, so `tag` relies on
+    /// this counter to notice a change.
     pub local_changes: u64,
 }
 
@@ -55,7 +56,7 @@ pub struct FileRule {
     pub created: WallTime,
 }
 
-/// The version of a rule that is in force, apart from overlays.
+/// The version of a rule that is in force, ignoring the node's temporary overlays.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Effective {
     /// The id of the rule.

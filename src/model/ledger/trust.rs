@@ -22,7 +22,7 @@ pub struct Trust {
 }
 
 words! {
-    /// The source of a node's trust anchors, from the weakest to the strongest.
+    /// Where a node's initially trusted keys came from. The least reliable source sorts first.
     #[derive(Default)]
     pub enum TrustSource {
         /// No key is trusted yet.
@@ -71,12 +71,13 @@ impl Trust {
         let is_configured = |link: &KeyLink| keys.contains(&link.old) || keys.contains(&link.new);
         let links = if self.links.iter().any(is_configured) { self.links } else { Vec::new() };
 
-        // The chain of links has to start at an anchor.
+        // Also trust the oldest key of the kept rotations, because their chain must start at a
+        // directly trusted key.
         let first = links.first().map(|link| link.old).filter(|first| !keys.contains(first));
         Trust { links, ..Trust::configured(first.into_iter().chain(keys).collect()) }
     }
 
-    /// Where the anchors came from.
+    /// Where the directly trusted keys came from.
     pub fn source(&self) -> TrustSource {
         self.source
     }
@@ -91,8 +92,8 @@ impl Trust {
         &self.links
     }
 
-    /// Makes the key of an orchestrator or a peer the only anchor, if `source` is stronger than the
-    /// current source.
+    /// Replaces all trusted keys with the key of an orchestrator or a peer, if `source` is more
+    /// reliable than the current source.
     ///
     /// Returns whether the key was accepted.
     pub fn learn(&mut self, key: PublicKey, source: TrustSource) -> bool {
@@ -120,7 +121,8 @@ impl Trust {
                     && last.cluster == link.cluster
                     && last.first_epoch <= link.first_epoch
             }
-            // Any serial may start the chain, because the anchor need not be the fleet's first key.
+            // The first link may have any serial, because the node may have begun with a later key
+            // than the fleet's first.
             None => self.anchors.contains(&link.old),
         };
         if self.links.len() >= limits::KEY_LINKS || !continues_chain || !link.holds() {
@@ -182,9 +184,10 @@ impl Trust {
 
     /// Verifies the signatures of a chain of branch points, given oldest first.
     ///
-    /// A node that joined after a key rotation does not know the earlier keys. Once its anchor has
-    /// signed a branch point, it therefore accepts older branch points from any unknown key. This
-    /// is safe because branch points only locate old positions in the history. The rules are
+    /// A node that joined after a key rotation does not know the earlier keys. It therefore accepts
+    /// an unknown key on branch points that precede one signed by its own first trusted key.
+    ///
+    /// This is safe because branch points only locate old positions in the history. The rules are
     /// verified against the head, which a trusted key has to sign.
     pub fn accepts_branches(&self, branches: &[Branch]) -> bool {
         let mut precedes_anchor = false;
@@ -200,7 +203,8 @@ impl Trust {
 
     /// Whether this trusted key replaced another one, in a rotation that is not known here.
     fn has_unknown_predecessor(&self, key: &PublicKey, cluster: ClusterId) -> bool {
-        // The id of a cluster is derived from its first key.
+        // The cluster id is derived from the first key, so a key that yields another id has a
+        // predecessor.
         key.cluster() != cluster && self.first_epoch(key).is_none()
     }
 

@@ -24,8 +24,8 @@ pub struct WriterCertificate {
     pub writes: Vec<String>,
     /// The hosts for which the holder may write rules. Empty allows all hosts.
     pub hosts: Vec<String>,
-    /// The time of issue, on the ledger's timeline. A revocation at or after this time invalidates
-    /// the certificate.
+    /// The time of issue, derived from the ledger's timestamps and not from a clock. A revocation
+    /// at or after this time invalidates the certificate.
     pub issued: WallTime,
     /// When the certificate expires.
     pub expires: WallTime,

@@ -18,14 +18,15 @@ pub struct Digest {
     pub cluster: Option<ClusterId>,
     /// The head of the sender's ledger.
     pub head: Option<SignedHead>,
-    /// The newest beacon the sender holds.
+    /// The newest signed heartbeat of an orchestrator that the sender holds.
     pub beacon: Option<Beacon>,
     /// The checksum of the sender's overrides. `None` from a minimal peer, which sends only `from`
     /// and `versions`.
     pub overrides: Option<OverrideSummary>,
     /// The effective versions of the rules that just changed, up to `limits::DIGEST_VERSIONS`.
     pub versions: Vec<(RuleId, Version)>,
-    /// The marks of the sender's overrides, sent when the last exchange showed a difference.
+    /// The ids and versions of the sender's overrides, sent when the last exchange showed a
+    /// difference.
     pub marks: Vec<OverrideMark>,
     /// The URL of the orchestrator that the sender follows, for display. Empty if there is none.
     pub orchestrator: String,
@@ -38,7 +39,7 @@ pub struct Digest {
 pub struct DigestReply {
     /// The head of the receiver's ledger.
     pub head: Option<SignedHead>,
-    /// The newest beacon the receiver holds.
+    /// The newest signed heartbeat of an orchestrator that the receiver holds.
     pub beacon: Option<Beacon>,
     /// The checksum of the receiver's overrides.
     pub overrides: Option<OverrideSummary>,
@@ -46,7 +47,7 @@ pub struct DigestReply {
     pub want: Vec<RuleId>,
     /// The newer rule versions that the sender of the digest can pull.
     pub newer: Vec<(RuleId, Version)>,
-    /// The marks of the receiver's overrides, sent if the checksums differ.
+    /// The ids and versions of the receiver's overrides, sent if the checksums differ.
     pub marks: Vec<OverrideMark>,
     /// The URL of the orchestrator that the receiver follows, for display. Empty if there is none.
     pub orchestrator: String,
@@ -59,14 +60,14 @@ pub struct DigestReply {
 /// gain fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DigestDetails {
-    /// Whether the sender's stream delivers every change on time. A peer that sets this field also
-    /// understands `buckets` and short messages.
+    /// Whether the sender's stream from the orchestrator delivers every change on time. A peer that
+    /// sets this field also understands `buckets`, and messages that omit fields (`is_short`).
     pub is_live: Option<bool>,
     /// The state of nodes whose own reports may not reach the orchestrator. `None` from releases
     /// that do not forward sightings.
     pub sightings: Option<Vec<Sighting>>,
-    /// The bucket hashes of the sender's overrides. They ask for the receiver's marks in the
-    /// buckets that differ.
+    /// One hash for each bucket of the sender's overrides. The receiver responds by listing its own
+    /// overrides in the buckets that differ.
     pub buckets: Option<OverrideBuckets>,
     /// Whether the encoder may omit fields that the receiver can derive. This flag itself is not
     /// sent.

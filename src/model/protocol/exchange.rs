@@ -77,7 +77,7 @@ pub enum PullFrame {
     Link(KeyLink),
     /// The ledger changes that the requester lacks.
     Delta(Delta),
-    /// The newest beacon that the responding peer holds.
+    /// The newest signed heartbeat of an orchestrator that the responding peer holds.
     Beacon(Beacon),
     /// A requested override.
     Override(Override),

@@ -32,7 +32,7 @@ pub struct Hello {
     pub beside_orchestrator: bool,
     /// The head of the node's ledger, or `None` if it has no ledger yet.
     pub head: Option<SignedHead>,
-    /// The node's public key, for which the orchestrator issues an author certificate.
+    /// The node's public key. The orchestrator certifies it, so that the node can write overrides.
     pub key: PublicKey,
     /// The release of Tradewind that the node runs.
     pub program_version: String,
@@ -40,7 +40,8 @@ pub struct Hello {
     pub link_serial: u64,
     /// Whether the node understands `FromOrchestrator::Drain`.
     pub takes_drain_order: bool,
-    /// The highest beacon tick that the node has accepted, or 0 for none.
+    /// The highest `tick` among the orchestrators' heartbeats that the node has accepted, or 0 for
+    /// none.
     pub beacon_tick: u64,
     /// The prefixes of the rule ids that may be written at the node. Empty allows all ids. The
     /// orchestrator fills this in from the node's certificate.
@@ -111,7 +112,7 @@ pub struct Welcome {
     pub certificate: Option<AuthorCertificate>,
     /// Whether the orchestrator refuses writes, because nodes hold rules that it lacks.
     pub fenced: bool,
-    /// The time between two beacons.
+    /// The time between two of the orchestrator's signed heartbeats.
     pub beacon_interval: Duration,
     /// The addresses of some connected nodes, for a node that knows no peer yet.
     pub peers: Vec<PeerAddr>,

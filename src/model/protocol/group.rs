@@ -1,9 +1,9 @@
 //! Node groups: machines that join with one shared token, and come and go without an operator.
 //!
-//! A node's certificate encodes its group as one of its write prefixes, in a form that matches no
-//! rule id. Releases without node groups therefore accept the certificate, and grant only the other
-//! prefixes. They also preserve the group when they store, report or renew the certificate's
-//! contents.
+//! A node's certificate lists the prefixes of the rule ids that the node may write. The group is
+//! encoded as one more prefix, which matches no rule id. Releases without node groups therefore
+//! accept the certificate, and grant only the other prefixes. They also preserve the group when
+//! they store, report or renew the certificate's contents.
 
 use std::fmt;
 use std::time::Duration;
@@ -24,7 +24,8 @@ pub const MAX_NAME_LENGTH: usize = 63 - 1 - KEY_CHARACTERS;
 const KEY_CHARACTERS: usize = 10;
 /// Crockford's Base32, which has no letters that look like digits.
 const ALPHABET: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
-/// The start of the write prefix that encodes a group. No rule id contains `@`.
+/// Marks the entry that encodes a group, among a certificate's writable rule id prefixes. The entry
+/// grants nothing, because no rule id contains `@`.
 pub const GROUP_PREFIX: &str = "@group:";
 
 /// The name of a group: `[a-z0-9-]{1,52}`, which neither begins nor ends with a dash.
@@ -36,8 +37,8 @@ pub struct GroupName(String);
 pub struct GroupMembership {
     /// The name of the group.
     pub name: GroupName,
-    /// When the token was issued, on the ledger's timeline. A revocation at or after this time
-    /// invalidates the token.
+    /// When the token was issued, derived from the ledger's timestamps and not from a clock. A
+    /// revocation at or after this time invalidates the token.
     pub token_issued: WallTime,
     /// When the token expires.
     pub token_expires: WallTime,
@@ -128,7 +129,7 @@ impl GroupMembership {
         self.is_older_than(self.name.revocation(), written)
     }
 
-    /// Whether the token was revoked, alone or with the certificates.
+    /// Whether the join token was revoked, either alone or together with the group's certificates.
     pub fn is_token_revoked(&self, written: impl Fn(&RuleId) -> Option<WallTime>) -> bool {
         self.is_revoked(&written) || self.is_older_than(self.name.revocation_of_tokens(), &written)
     }

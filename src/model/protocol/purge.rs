@@ -82,8 +82,8 @@ pub struct AppliedPurges {
 impl Purge {
     /// Whether this purge covers a cached response.
     ///
-    /// The cache's index must cover the same responses. It also covers other spellings of a URL
-    /// (`routing::cache::spelling`).
+    /// The cache's own purge table must cover at least the same responses. It also covers other
+    /// spellings of a URL (`routing::cache::spelling`).
     pub fn covers(&self, subject: &PurgeSubject<'_>) -> bool {
         let in_scope = match &self.scope {
             PurgeScope::Url { path, query } => {

@@ -59,7 +59,8 @@ pub struct PurgeBatch {
 pub struct PurgeUpdate {
     /// The batches that the receiver lacks, in order within each log.
     pub batches: Vec<Arc<PurgeBatch>>,
-    /// The sender's positions. On the follow stream, they are a request for all later batches.
+    /// The last batch that the sender has applied in each log. On the stream between a node and its
+    /// orchestrator, this requests all later batches.
     pub positions: Option<PurgePositions>,
 }
 

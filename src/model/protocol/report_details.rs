@@ -21,7 +21,8 @@ pub struct ReportDetails {
     pub sightings: Vec<Sighting>,
     /// Whether the node stays drained after a restart.
     pub keeps_drain: Option<bool>,
-    /// How far the node's clock was ahead of the newest beacon when the beacon arrived.
+    /// How far the node's clock was ahead of the time in the orchestrator's newest heartbeat, when
+    /// that arrived.
     pub ahead_of_beacon_ms: Option<i64>,
     /// The node's neighbours and targets. They are included only once every few seconds.
     pub links: Option<Arc<NodeLinks>>,
@@ -126,10 +127,11 @@ pub struct Sighting {
     pub node: NodeId,
     /// The time since the node announced this status.
     pub age: Duration,
-    /// The node's active position. If `rejected` is `None`, the position is only known to be
-    /// stored.
+    /// The ledger position that the node uses for requests. If `rejected` is `None`, the node is
+    /// only known to have stored this position.
     pub position: Position,
-    /// The rules that the node has rejected. A sighting without this list is unconfirmed.
+    /// The rules that the node has rejected. `None` leaves it unconfirmed whether the node has
+    /// activated `position`.
     pub rejected: Option<Vec<RejectedRule>>,
     /// Whether the node has raised an alarm.
     pub has_alarm: bool,
@@ -169,19 +171,19 @@ fn statement(node: &NodeId, made: WallTime, encoded: &[u8]) -> Vec<u8> {
         .concat()
 }
 
-/// Maximum traffic summaries in one sighting. Consecutive sightings repeat summaries, because a
-/// newer sighting replaces an older one.
+/// Maximum traffic summaries in one `Sighting`. Each sighting repeats recent summaries, which would
+/// otherwise be lost when it replaces an older sighting.
 pub const MAX_SIGHTED_SUMMARIES: usize = 3;
 /// Maximum bytes of one `SignedSummary`.
 pub const MAX_SUMMARY_BYTES: usize = 16 << 10;
 
 /// Maximum entries in each list of `NodeLinks`.
 pub const MAX_LINKS: usize = 32;
-/// Maximum sightings in one message.
+/// Maximum statuses of other nodes that one message forwards.
 pub const MAX_SIGHTINGS: usize = 256;
-/// Maximum rejected rules in all sightings of one message. Sightings that exceed the limit become
-/// unconfirmed.
+/// Maximum rejected rules in all sightings of one message. A `Sighting` beyond the limit loses its
+/// `rejected` list, and so does not confirm that its rules are active.
 pub const MAX_SIGHTED_REJECTIONS: usize = 64;
-/// The age after which a sighting is ignored. A node without a stream sends a new sighting about
-/// once a second.
+/// The age after which a node's forwarded status is ignored. A node without a stream to an
+/// orchestrator announces its status about once a second.
 pub const SIGHTING_TTL: Duration = Duration::from_secs(10);

@@ -79,7 +79,8 @@ pub struct SyncReport {
     pub heartbeat: Heartbeat,
     /// Up to `MAX_WARNINGS` problems of the source that do not prevent updates of the rules.
     pub warnings: Vec<SyncFailure>,
-    /// The load balancer settings on which the source's lists of client addresses depend.
+    /// The load balancer settings that nodes need, so that the source's lists of client addresses
+    /// see the real client.
     pub balancer: BalancerSettings,
 }
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// The number of summaries per second that a whole fleet may send, as long as each node can still
-/// report within `MAX_INTERVAL`.
+/// The number of summaries per second that a whole fleet should send at most. A very large fleet
+/// sends more, because each node still reports within `MAX_INTERVAL`.
 const FLEET_SUMMARIES_PER_SECOND: usize = 500;
 /// The longest time between two summaries of a node. Rates are computed over ten seconds, which
 /// must include a summary from every node.

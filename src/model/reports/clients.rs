@@ -20,8 +20,10 @@ pub struct ClientSet(pub u64);
 /// A uniform sample of clients, which estimates the share of clients that were refused.
 ///
 /// This is one-permutation MinHash, so busy clients have no extra weight. Each slot holds the
-/// lowest hash among its clients. The lowest bit is 0 if that client was refused, so a single
-/// refusal takes precedence over the client's admitted requests.
+/// lowest hash among its clients.
+///
+/// The lowest bit is 0 for a refused request, and 1 otherwise. As the lower value is kept, a single
+/// refusal marks the client as refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClientSample(pub [u16; SAMPLE_SLOTS]);
 
@@ -52,8 +54,9 @@ impl ClientSet {
 }
 
 impl ClientSample {
-    /// Returns a client's slot and its value. The slot keeps the lowest value. `key` is anything
-    /// besides the address that identifies the client, such as an API key.
+    /// Returns the slot for a client, and the value to store there if it is lower than the slot's
+    /// current value. `key` is anything besides the address that identifies the client, such as an
+    /// API key.
     pub fn entry(address: IpAddr, key: u64, is_refused: bool) -> (usize, u16) {
         let hash = mix(address_hash(address) ^ key);
         let value = ((hash >> 48) as u16).min(EMPTY_SLOT - 2) & !1;

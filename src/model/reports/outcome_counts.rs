@@ -136,7 +136,8 @@ pub struct OutcomeSummary {
     pub auth_failures: Vec<(RuleId, String)>,
     /// Whether a traffic thread has hardly been idle lately.
     pub lacks_cpu: bool,
-    /// The relays that reach none of the targets which other relays reach, each with its region.
+    /// The relays that are cut off from their targets: they reach none of those that other relays
+    /// reach. Each is listed with its region.
     pub cut_off_relays: Vec<(String, String)>,
     /// The symptoms that the node's release cannot detect. The node counts such requests as good.
     pub unknown_symptoms: &'static [Symptom],
@@ -152,7 +153,8 @@ pub struct RuleOutcomes {
     /// The number of requests that have ended. In contrast, `outcomes` counts a request at its
     /// response head.
     pub ended: u64,
-    /// The status of the last rejection; 0 if there was none, or it was a gRPC status.
+    /// The status with which a target last rejected a request (4xx). It is 0 if there was none, or
+    /// it was a gRPC status.
     pub rejected_with: u16,
     /// The number of rejections by each target since the last summary, keyed by target index. Empty
     /// unless the rule has several targets.
@@ -161,7 +163,7 @@ pub struct RuleOutcomes {
     pub hedges: HedgeCounts,
 }
 
-/// Attempts at one target, whichever rules have made them.
+/// The attempts at one target that are not reported under any listed rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OtherAttempts {
     /// The URL of the target.
@@ -192,7 +194,8 @@ pub struct ObservedTraffic {
 
 impl Symptom {
     /// The symptoms that always make a request unsuccessful. Their strings are metric labels. The
-    /// other symptoms indicate a fault only if they replace good responses.
+    /// other symptoms, such as redirects, can be normal, and indicate a fault only if they replace
+    /// good responses.
     pub const UNSUCCESSFUL: &[Symptom] = Symptom::ALL.split_at(Symptom::Unfinished as usize).0;
 
     /// The symptoms that a release cannot detect if it supports only the first `known` symptoms.
@@ -220,7 +223,7 @@ impl Outcomes {
     }
 
     /// The number of requests that were neither refused by a node nor rejected by a target. This
-    /// excludes scanners.
+    /// leaves out the traffic of scanners, which is refused or rejected.
     pub fn accepted(&self) -> u64 {
         self.requests.saturating_sub(self[Symptom::Refused] + self[Symptom::Rejected])
     }

@@ -10,7 +10,8 @@ use crate::words;
 const MAX_SEGMENTS: usize = 3;
 /// The longest segment that a path pattern keeps: enough for the name of a gRPC service.
 const MAX_SEGMENT_BYTES: usize = 60;
-/// The longest run of letters that is still taken for a word.
+/// The longest run of letters that a path pattern keeps as a word. A longer run may be an id or a
+/// secret.
 const MAX_WORD_BYTES: usize = 16;
 
 words! {

@@ -7,7 +7,7 @@ use super::clients::{ClientSample, ClientSet};
 use crate::ids::RuleId;
 use crate::words;
 
-/// The `auth_failure` of a client whose certificate has expired.
+/// The value of the access log's field `auth_failure` for a client whose certificate has expired.
 pub const CERTIFICATE_EXPIRED: &str = "certificate_expired";
 
 words! {
@@ -134,7 +134,8 @@ impl RuleRefusals {
         self.causes.iter().map(|one| one.requests).sum()
     }
 
-    /// The requests that the rule no longer matches.
+    /// The number of requests that found no rule, but that this rule would have matched before it
+    /// was changed or deleted.
     pub fn unmatched(&self) -> u64 {
         let unmatched = self.causes.iter().filter(|one| one.reason.cause == RefusalCause::NoRule);
         unmatched.map(|one| one.requests).sum()

@@ -85,7 +85,8 @@ pub struct Requests {
 pub struct RuleTraffic {
     /// The id of the rule.
     pub rule: RuleId,
-    /// The version that is active at the node. `None` if the rule exists only as an overlay.
+    /// The version that is active at the node. `None` if the rule exists only as a temporary
+    /// overlay there.
     pub version: Option<Version>,
     /// All requests that the rule matched.
     pub requests: Requests,

@@ -37,8 +37,8 @@ pub struct BalanceOptions {
     /// The region preferences. A node uses the first entry that matches its region. If the list is
     /// empty, no region is preferred.
     pub regions: Vec<RegionPreference>,
-    /// A threshold from 0.0 to 1.0. If less than this share of a level's weight is available,
-    /// traffic spills over to the next level.
+    /// A threshold from 0.0 to 1.0. If less than this share of the weight of a priority or region
+    /// step is available, traffic spills over to the next one.
     pub spill_below: Option<f64>,
     /// The sticky cookie. Invariant: `None` with the hash policy.
     pub sticky: Option<Sticky>,

@@ -19,7 +19,8 @@ pub const VIA_FALLBACK: &str = "fallback";
 /// The value of `Redirect::port` that represents `keepPort`. A rule cannot specify port 0 itself.
 pub const REQUESTED_PORT: u16 = 0;
 
-/// The fields that were added after `Rule` was released, as one rule or site sets them itself.
+/// The fields that were added after `Rule` was released. They hold only what one rule or site sets
+/// itself, without inherited values.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RuleExtensions {
     /// Whether late requests are hedged (`retry.hedge`).
@@ -86,8 +87,8 @@ pub struct CheckOptions {
     pub send: String,
     /// What the answer to a TCP probe has to contain.
     pub expect: String,
-    /// Whether the check selects a role, such as a database's primary. A target with a different
-    /// response is then unused, but not unhealthy.
+    /// Whether the check selects the targets with a certain role, such as a database's primary. A
+    /// target that responds with another role is unused, but not unhealthy.
     pub selects_role: bool,
 }
 

@@ -12,11 +12,13 @@ use crate::rule::ports::RulePorts;
 use crate::rule::{HostPattern, NodeSelector};
 use crate::words;
 
-/// A prefix that tags extra data in the encoded fields of `Outline` and `Protection`, which are
-/// released and cannot gain fields. No protobuf message begins with a zero byte.
+/// A prefix that marks extra data within the encoded fields of `Outline` and `Protection`. Those
+/// types are released API, so they cannot gain fields. The prefix is unambiguous, because no
+/// protobuf message begins with a zero byte.
 const EXTENSION_TAG: [u8; 1] = [0];
 
-/// The parts of a rule or site that the control plane needs to reason about protection.
+/// The parts of a rule or site that show which requests it matches, and which of them it may
+/// refuse.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outline {
     /// The hosts that the rule matches. Empty means every host.

@@ -34,8 +34,8 @@ pub enum Carried {
 }
 
 impl Carried {
-    /// Whether the target receives an unknown protocol rather than TLS. A silent target may then be
-    /// normal.
+    /// Whether the target receives an unknown protocol rather than TLS. Unlike in a TLS handshake,
+    /// it may then be normal that the target sends nothing.
     pub fn is_tcp(self) -> bool {
         self != Carried::Tls
     }

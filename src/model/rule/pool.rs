@@ -22,8 +22,8 @@ pub const POOLS_FORMAT: u32 = 6;
 /// it is never contacted. Nodes of all releases count the resulting 503 as a failure.
 pub const NO_ENDPOINTS_HOST: &str = "no-endpoints.invalid";
 
-/// The prefix of the target group that a pool's targets form. It cannot collide with a group in a
-/// rule, whose name has no spaces.
+/// The prefix of the group name that a pool's targets get. The space prevents collisions, because
+/// the group names in rules cannot contain one.
 const GROUP_PREFIX: &str = "pool ";
 
 /// The name of a pool. Invariant: it consists of lower-case letters, digits and `-_./`, and starts
@@ -47,7 +47,8 @@ pub struct UsedPools {
     /// The entries of the rule's `targets` that name a pool, in order. Invariant: names are unique,
     /// and a parsed rule has at least one entry.
     pub entries: Vec<PoolEntry>,
-    /// Where each of the rule's targets comes from. It is empty until the pools are joined.
+    /// Where each of the rule's targets comes from. It is empty until the references to pools are
+    /// replaced by their targets.
     pub origins: Vec<TargetOrigin>,
     /// How many targets of the pools were left out, because the rule would have too many.
     pub omitted: usize,
@@ -70,7 +71,7 @@ pub struct PoolEntry {
     pub position: usize,
 }
 
-/// Where a target of a joined rule comes from.
+/// Where a target comes from, in a rule whose pools were replaced by their targets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TargetOrigin {
     /// The target's pool, and the rule that added it to the pool. `None` for the rule's own
@@ -106,7 +107,7 @@ impl PoolName {
         &self.0
     }
 
-    /// The name of the group that the pool's targets form in a joined rule.
+    /// The group name that the pool's targets get when they are inserted into a rule.
     pub fn group(&self) -> Arc<str> {
         format!("{GROUP_PREFIX}{self}").into()
     }

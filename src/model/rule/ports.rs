@@ -124,6 +124,7 @@ impl NamedPort {
         let form = "write NAME=ADDRESS, such as ssh=:2222 or internal=10.0.0.5:8443";
         let (name, rest) = text.trim().split_once('=').ok_or(form)?;
 
+        // Split off the protocol.
         let (rest, only) = match rest.split_once('/') {
             Some((rest, word)) => {
                 let unknown = "only /http or /tls can follow the address; a TCP rule needs neither";
@@ -132,11 +133,13 @@ impl NamedPort {
             None => (rest, None),
         };
 
+        // Split off the end of a range, and parse the address.
         let range =
             rest.rsplit_once('-').and_then(|(first, last)| Some((first, last.parse().ok()?)));
         let address = read_address(range.map_or(rest, |(first, _)| first))?;
         let port = NamedPort { name: name.to_owned(), address, last: range.map(|it| it.1), only };
 
+        // Validate the range and the name, including the longest name that a range generates.
         if port.last.is_some_and(|last| address.port() == 0 || last < address.port()) {
             return Err(
                 "write a range from its first port to its last, such as :20000-20063".to_owned()

@@ -69,7 +69,8 @@ pub enum Stage {
 pub struct Scope {
     /// Individually selected nodes.
     pub nodes: Vec<NodeId>,
-    /// Selects the nodes whose `place` hash is at most this value. 0 selects none.
+    /// Selects a share of the nodes: those whose hash (see `place`) is at most this value. 0
+    /// selects none.
     pub share: u64,
     /// Selects all nodes in these regions.
     pub regions: Vec<String>,

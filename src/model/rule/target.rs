@@ -12,8 +12,8 @@ pub const NAME_OF_HOST: &str = "{host}";
 /// The prefix of `TargetAddress::host` that marks a TCP target. Only the methods of that type
 /// interpret it.
 ///
-/// `Scheme` is released and cannot gain a variant. A new type would require a copy of `Rule`, and
-/// of everything that holds a rule.
+/// A prefix is used because `Scheme` is released API, and cannot gain a variant. A new scheme type
+/// would require a copy of `Rule`, and of everything that holds a rule.
 const TCP_PREFIX: &str = "tcp://";
 
 /// An upstream address that a rule forwards to.
@@ -57,7 +57,7 @@ pub struct TargetAddress {
     pub host: String,
     /// The port. If the URL has none, `wire` fills in the scheme's default.
     pub port: u16,
-    /// The only region whose nodes connect to the target, and relay the requests of all other
+    /// The only region whose nodes connect to the target. They relay the requests of all other
     /// nodes. `None` if every node connects directly.
     ///
     /// This is part of the target's identity, because regions reuse private addresses.

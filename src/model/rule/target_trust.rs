@@ -19,7 +19,7 @@ impl TargetTrust {
         rule.filters.iter().find_map(|filter| filter.settings())
     }
 
-    /// A text that identifies these settings in the hashes that nodes compare.
+    /// The settings as text, for use in hashes that nodes compare with each other.
     pub fn as_str(&self) -> &str {
         match self {
             TargetTrust::Any => "any",

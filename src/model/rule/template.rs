@@ -11,8 +11,8 @@ pub enum TemplatePart {
     Value(RequestValue),
     /// The text that the rule's conditions captured under this name.
     ///
-    /// A capture group in the filter's own `when` is written `NAME SCOPE`, because other filters
-    /// may use the same name.
+    /// For a capture group in the filter's own `when`, the name is followed by a space and a scope.
+    /// The scope distinguishes it from groups of the same name in other filters.
     Captured(String),
     /// The first value of the request header with this name, which is in lower case.
     Header(String),
@@ -48,7 +48,7 @@ pub struct UrlTemplates {
 }
 
 impl TemplatePart {
-    /// The scope of a capture group from the filter's own `when`. Returns `None` for any other
+    /// The suffix that ties a capture group to its filter's `when`. Returns `None` for any other
     /// part.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn scope(&self) -> Option<&str> {
