@@ -15,13 +15,15 @@ use tradewind_model::moment::Moment;
 const TRIAL_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a parent is avoided for a target that it failed to serve.
 const UNSERVED_TTL: Duration = Duration::from_secs(30);
-/// How long a refusal by all relays is reported: as long as failed requests are shown.
+/// How long reports show that all relays refused a request. Failed requests are shown for the same
+/// time.
 const REFUSAL_TTL: Duration = Duration::from_secs(10);
 /// A failed path is forgotten if no request tries it for this long after its avoidance ends,
 /// because its node may be gone.
 const FORGET_AFTER: Duration = Duration::from_secs(3_600);
-/// After a relay or parent has recovered, their failures are not logged for this long, so that a flapping
-/// target cannot fill the log. The direct path changes only with its probes.
+/// How long failures of relays and parents are not logged after one has recovered, so that a
+/// flapping target cannot fill the log. The direct path needs no pause, because it changes only
+/// with its probes.
 const LOG_PAUSE: Duration = Duration::from_secs(10);
 /// The most failed paths of one target. Beyond this, the entry whose avoidance ends first is
 /// evicted.
@@ -34,9 +36,11 @@ pub enum ForwardingPath {
     Direct,
     /// The relay at this address connects to the target.
     Relay(SocketAddr),
-    /// A tunnel leads to a relay: the address of the transit relay, and the generation of the detour.
+    /// A tunnel through a third region leads to a relay. The fields are the address of the transit
+    /// relay in that region, and the generation of the detour.
     Detour(SocketAddr, u32),
-    /// The parent with this hash of its name answers from its cache, or connects to the target.
+    /// A cache parent answers from its cache, or connects to the target. The field is a hash of its
+    /// name.
     Parent(u64),
 }
 
@@ -59,7 +63,7 @@ pub enum PathFailure {
     NoAnswer,
     /// There was no connection to the target.
     NoConnection,
-    /// A parent lacks the rule, or has not reached a target that answered on another path.
+    /// A cache parent lacks the rule, or failed to reach the target although another path did.
     Unserved,
     /// The relay reports that the target fails its health check. The report is valid for this long.
     CheckFails(Duration),
@@ -144,7 +148,7 @@ impl PathHealth {
         })
     }
 
-    /// The paths that are avoided for a subject.
+    /// The paths that the requests in `subject` currently avoid.
     pub fn avoided(&self, subject: AffectedRequests, now: Moment) -> Vec<ForwardingPath> {
         let mut avoided = Vec::new();
         for ((of, path), entry) in &self.failed {
@@ -164,7 +168,8 @@ impl PathHealth {
         now: Moment,
     ) {
         let avoidance = match evidence {
-            // Probes test the direct path, so no request has to.
+            // Avoid the direct path indefinitely. Probes detect its recovery, so no request has to
+            // try it.
             _ if path == ForwardingPath::Direct => Duration::MAX,
             PathFailure::NoAnswer => Duration::ZERO,
             PathFailure::NoConnection => TRIAL_INTERVAL,

@@ -148,7 +148,8 @@ impl Bucket {
         shared.count_attempts(tried, now);
         shared.other_attempts.add(tried, now);
 
-        // Nodes that may each admit a small fraction of a request must not all round the same way.
+        // Randomise the credit. If each node may admit only a fraction of a request, they would
+        // otherwise all admit or all refuse together.
         shared.credit = chance;
     }
 
@@ -173,9 +174,9 @@ impl Bucket {
     /// Carries over the capacity that was `used` under the previous version of the limit, which
     /// ended at `replaced_at`. Calling this again changes nothing.
     pub fn inherit(&mut self, replaced_at: Moment, used: Duration) {
-        // Requests that other nodes have admitted since the replacement are added, but only for a
-        // new bucket. An older bucket, as during a rollout or after a revert, also counts requests
-        // that are already repaid or included in `used`.
+        // Add the requests that other nodes have admitted since the replacement, but only for a new
+        // bucket. A bucket can be older during a rollout or after a revert. Its count then includes
+        // requests that have expired, or are already part of `used`.
         let since = self.shared.as_ref().filter(|it| it.created + REPORT_DELAY_MAX >= replaced_at);
         let since = since.map_or(Duration::ZERO, |it| it.limit.interval() * it.admitted);
         self.restore(replaced_at + used + since);
@@ -231,7 +232,8 @@ impl FleetBucket {
 
     fn count_attempts(&mut self, count: u32, now: Moment) {
         let interval = self.limit.interval();
-        // The cap ends the throttling soon after the client has slowed down.
+        // Cap the backlog of attempts, so that throttling ends soon after the client has slowed
+        // down.
         let cap = now + self.capacity() + REPORT_DELAY_MAX.max(interval * 2);
         self.attempts_full_at = (self.attempts_full_at.max(now) + interval * count).min(cap);
     }

@@ -42,8 +42,9 @@ impl Hysteresis {
 
     /// Records the usability of the rule's best target, and returns whether the rule counts as failed.
     ///
-    /// The first result applies at once. A node that starts without usable targets thus attracts no
-    /// clients, and a node with usable targets does not wait for `RECOVERY_DELAY`.
+    /// The first result applies without a delay. A node that starts without usable targets is
+    /// therefore never reported as ready, and one with usable targets does not wait for
+    /// `RECOVERY_DELAY`.
     pub fn observe(&mut self, best: Usability, now: Moment) -> bool {
         if !self.has_result && best != Usability::Unknown {
             self.has_result = true;

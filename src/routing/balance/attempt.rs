@@ -46,7 +46,7 @@ pub struct Attempt {
     stage: AttemptStage,
     /// The rule's usual response times when the attempt began.
     profile: Profile,
-    /// The place of the target, if the rule chooses by latency.
+    /// The target's place (its group of equally distant targets), if the rule chooses by latency.
     place: Option<PlaceLocation>,
     /// The attempt's entry in the history of its place, if it was sampled.
     entry: Option<SampleIndex>,
@@ -61,8 +61,8 @@ pub struct Attempt {
     pub(crate) witness: Option<Witness>,
     /// Whether the attempt is sampled for the rule's distribution of service times.
     is_measured: bool,
-    /// Whether another attempt answered the request first. The time of this attempt is then a
-    /// sample for its target, but not for the rule's usual times.
+    /// Whether another attempt answered the request first. If so, this attempt's time is recorded
+    /// for its target, but is left out of the rule's usual response times.
     has_lost: bool,
     /// Whether the response body was abandoned before its end.
     is_left: bool,
@@ -123,7 +123,8 @@ impl Attempt {
         self.has_lost = true;
     }
 
-    /// Whether the attempt is used to detect hangs, and adds more load to its target as it ages.
+    /// Whether the wait for the response is tracked. A tracked attempt helps to detect hangs, and
+    /// adds more load to its target the longer it waits.
     #[inline]
     pub fn is_watched(&self) -> bool {
         self.has_choice && self.profile.is_known()
@@ -170,7 +171,8 @@ impl TargetCell {
         attempt
     }
 
-    /// Whether the attempt is the latest exploration of this target.
+    /// Whether the attempt is this target's latest exploration: a request that tests whether an
+    /// avoided target is better than its estimate.
     pub fn is_explored_by(&self, attempt: &Attempt) -> bool {
         self.address.is_exploration(attempt.begun)
     }
@@ -244,25 +246,29 @@ impl TargetCell {
 
     /// Records a response head without an error. The outcome still depends on the body.
     pub fn respond(&self, attempt: &mut Attempt, now: Moment, selector: &Selector) {
+        // Split the latency into the round trip and the service time.
         let took = attempt.took_ms(now);
         self.address.distance.responded(took, now);
         let service_ms = (took - self.net_ms()).max(MIN_SERVICE_MS);
 
         let place = selector.place_at(attempt.place);
-        // The sample keeps ageing only if the rule streams. Otherwise its age might measure a slow
-        // client.
+
+        // End the wait for the head. If the rule streams, a bound of 0 lets the sampled time grow
+        // until the body ends. In other rules, that growth might only measure a slow client.
         let streams = attempt.entry.is_some() && selector.streams();
         let time = Time::AtLeast(if streams { 0.0 } else { service_ms });
         self.stop_waiting(attempt, place.as_deref(), time);
         attempt.stage = AttemptStage::Responding;
         attempt.service_ms = service_ms as f32;
 
+        // Learn nothing from a request that was stuck in a fault which has since ended.
         let cells = selector.cells();
         let cell = cells.of(self);
         if cell.health().is_outdated(attempt.begun) {
             return attempt.leave_body();
         }
 
+        // Update the latency samples and the detection of hangs.
         if attempt.has_choice {
             cell.learn_from_head(attempt, place.as_deref(), selector, now);
         }
@@ -271,11 +277,13 @@ impl TargetCell {
         }
         cell.answered(attempt, place.as_deref(), selector, now);
 
+        // Record the success, which may end an ejection.
         for health in cell.healths() {
-            // A stream may last for hours, so its head has to end a trial.
+            // If the last failure came after a good head, only a complete body is a success. The
+            // trial after an ejection is an exception, because a stream may last for hours.
             let head_is_success =
                 !health.fails_late.load(Relaxed) || health.ejection.is_half_open(now);
-            // The response to a lost request does not show that the target works again.
+            // A request that was written off as lost does not show that the target works again.
             if !head_is_success || health.is_lost(attempt.begun) {
                 continue;
             }
@@ -305,6 +313,8 @@ impl TargetCell {
         unit: f64,
     ) -> Option<Ejected> {
         let place = selector.place_at(attempt.place);
+
+        // If the caller gave up, decide whether that is the target's failure.
         let hopeless = || selector.profile().hopeless_after(self.net_ms());
         let outcome = match outcome {
             RequestOutcome::Abandoned | RequestOutcome::Failed(AttemptFault::CutShort)
@@ -321,6 +331,7 @@ impl TargetCell {
             outcome => outcome,
         };
 
+        // End the wait for the head, unless `respond` has already done so.
         let ending = Ending { selector, place: place.as_deref(), outcome, outlier, unit, now };
         match (attempt.stage, outcome) {
             (AttemptStage::Responding, _) => {}
@@ -357,7 +368,8 @@ impl TargetCell {
         }
 
         let health = &self.address.health;
-        // A response in the meantime shows that this request blocks no others.
+        // Assume that the abandoned request keeps the target busy for a while, unless the target
+        // has answered another request since this one became overdue.
         if health.answered.load() < self.overdue_at(attempt) {
             health.occupied.advance(at.now + remaining_work(at.now.since(attempt.sent)));
         }
@@ -365,8 +377,9 @@ impl TargetCell {
         self.learn_from_silence(attempt, service_ms, at);
     }
 
-    /// Returns a shorter timeout for the next request, if the target is on trial after an ejection
-    /// or is explored after being late.
+    /// Returns a shorter timeout for the next request, if that request tests a suspect target. A
+    /// target is suspect after an ejection, or if it is explored although a late response is
+    /// expected.
     ///
     /// The caller applies the timeout only if the request can be retried at another target.
     pub fn trial(&self, selector: &Selector, now: Moment) -> Option<Duration> {
@@ -401,7 +414,8 @@ pub fn remaining_work(waited: Duration) -> Duration {
     (waited * REMAINING_WORK_FACTOR).min(MAX_REMAINING_WORK)
 }
 
-/// The assumed remaining work, as a multiple of the time waited. It is generous: too short a guess
-/// fails the next request, while too long a guess only idles a target that is not needed.
+/// How long a target is assumed to keep working on an abandoned request, as a multiple of the time
+/// waited. The factor is generous: too short a guess fails the next request, while too long a guess
+/// only idles a target that is not needed.
 const REMAINING_WORK_FACTOR: u32 = 4;
 const MAX_REMAINING_WORK: Duration = Duration::from_secs(10);

@@ -45,8 +45,8 @@ impl Budget {
 
         if allowed {
             self.repeats[slot].fetch_add(1, Relaxed);
-            // The flag is set last, because a thread that advances the slot in between does not see
-            // the retry yet.
+            // Set the flag after counting the retry. If it were set first, a thread that advances
+            // the window in between could clear it.
             self.number.fetch_or(REPEATED, Relaxed);
         }
         allowed
@@ -98,8 +98,9 @@ impl Budget {
         let before = found >> 1;
         let repeated = found & REPEATED;
 
-        // A thread's time may lag a little behind that of another thread. A lag of more than a
-        // window means that the length of the window has changed.
+        // Move the window if a new period has begun. A slightly older period only means that this
+        // thread's time lags behind another's. A period that is more than a window older means that
+        // the window's length has changed, which resets all slots.
         if number > before || number + (SLOTS as u64) < before {
             let gone = number.checked_sub(before).unwrap_or(u64::MAX).min(SLOTS as u64);
             let kept = if gone < SLOTS as u64 { repeated } else { 0 };
@@ -108,8 +109,8 @@ impl Budget {
             if self.number.compare_exchange(found, next, Relaxed, Relaxed).is_ok() {
                 for left in (number + 1 - gone..=number).map(slot) {
                     self.successes[left].store(0, Relaxed);
-                    // Retries are rare, and with very many rules these counters are not in the CPU
-                    // cache.
+                    // Clear these counters only if they were used. Retries are rare, and with very
+                    // many rules the counters are not in the CPU cache.
                     if repeated != 0 {
                         self.repeats[left].store(0, Relaxed);
                         self.timeouts[left].store(0, Relaxed);
@@ -148,7 +149,7 @@ fn period_number(terms: &RetryBudget, now: Moment) -> u64 {
 
 /// The number of periods into which the window is divided.
 const SLOTS: usize = 10;
-/// Fewer timeouts in a window do not indicate an overload, however few requests a rule has.
+/// How many timeouts a window must have to indicate an overload, however few requests the rule has.
 const MIN_TIMEOUTS: u32 = 3;
 /// The bit of `Budget::number` that is set while the window may contain retries or timeouts.
 const REPEATED: u64 = 1;

@@ -70,6 +70,7 @@ pub fn explain(
     selector: &Selector,
     now: Moment,
 ) -> BalanceExplanation {
+    // Describe each target, at first without a share.
     let explained = |candidate @ Candidate { cell, .. }: &Candidate<'_>| {
         let standing = candidate.standing(now);
         let net_ms = cell.net_ms();
@@ -79,13 +80,16 @@ pub fn explain(
     let targets = candidates.iter().map(explained).collect();
     let mut explanation = BalanceExplanation { targets, places: Vec::new() };
 
-    // A trial is a single request, so its target is left out as if it had already been tried.
+    // Leave out the targets on trial by passing them as already tried. A trial is a single request,
+    // and not a share of the traffic.
     let is_on_trial = |index: &usize| explanation.targets[*index].standing == Standing::HalfOpen;
     let on_trial: Vec<usize> = (0..candidates.len()).filter(is_on_trial).collect();
     let Ok(choice) = BalanceChoice::new(criteria, levels, candidates, &on_trial, now) else {
         return explanation;
     };
 
+    // Divide the share of each set among its targets: by place under the latency policy, and
+    // otherwise by weight.
     for (set, share) in choice.shares() {
         let eligible = choice.narrow(set, false);
         if *criteria.balance == Balance::Latency && candidates.len() > 1 {
@@ -116,25 +120,28 @@ impl BalanceExplanation {
         let load = |index: &usize| (cell(*index).errors(now).certain > 0.0, cell(*index).open());
         let places = Places::survey(eligible, selector, |all| all.iter().copied().min_by_key(load));
 
+        // Find the targets that would receive the next request.
         let cheapest = Cheapest::of(&places);
         let mut in_use = places.best_targets(|at| cheapest.includes(&places.offers[at]));
         if in_use.is_empty() {
             in_use = eligible.usable().collect();
         }
 
+        // Compute their expected shares from their weights.
         let total: f64 = in_use.iter().map(|index| eligible.weight(*index)).sum();
         let mut expected = vec![0.0; self.targets.len()];
         for index in &in_use {
             expected[*index] = eligible.weight(*index) / total;
         }
 
+        // Describe each place, blending the expected shares with its recent requests.
         let requests: f64 = places.offers.iter().map(|it| it.place.requests.count(now)).sum();
         for (at, offer) in places.offers.iter().enumerate() {
             let members = places.members().filter(|(.., offer)| *offer == at);
             let targets: Vec<usize> = members.map(|(index, ..)| index).collect();
 
-            // A target's count includes all rules, so it serves only to apportion the requests of
-            // the place.
+            // Divide the place's requests among its targets, in proportion to their own counts.
+            // Those counts cannot be used directly, because they include other rules.
             let count = |index: &usize| cell(*index).address.requests.count(now);
             let all = targets.iter().map(count).sum::<f64>().max(f64::MIN_POSITIVE);
             for index in &targets {

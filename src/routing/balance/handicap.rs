@@ -156,7 +156,8 @@ impl fmt::Display for Handicap {
 /// A target is reported as slow if its responses take more than this multiple of their rule's
 /// median.
 const NOTABLE_SLOWNESS: f64 = 3.0;
-/// A target needs an explanation if it receives less than this fraction of a sibling's share.
+/// A target's share is reported as reduced if it is below this fraction of an equally near target's
+/// share.
 const REDUCED_SHARE: f64 = 0.7;
-/// Smaller surcharges are not reported.
+/// The smallest addition to a target's cost that is reported as a handicap.
 const MIN_ADDED_MS: f64 = 5.0;

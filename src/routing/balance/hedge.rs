@@ -59,7 +59,7 @@ impl Hedging<'_> {
         balance_us.fetch_min(micros(MAX_SAVED * late), Relaxed);
     }
 
-    /// Why copies are withheld at present, in words for `explain`.
+    /// The reason why no hedged copies are sent at present, as text for `explain`.
     pub fn obstacle(self) -> Option<&'static str> {
         let state = &self.0.history().hedge;
         if state.slow.load(Relaxed).count_ones() > MAX_SLOW_RESPONSES {
@@ -129,8 +129,8 @@ fn micros(ms: f64) -> i64 {
 /// The fraction of its service time that a response adds to the budget. The time is capped at
 /// `Profile::late_after`, so that one slow request cannot pay for many copies.
 const EARNED_SHARE: f64 = 0.05;
-/// The largest budget, in multiples of `Profile::late_after`. It covers the requests that one pause
-/// of a target delays.
+/// The largest hedging budget, in multiples of `Profile::late_after`. It is enough to copy the
+/// requests that are delayed when a target pauses once.
 const MAX_SAVED: f64 = 15.0;
 /// Hedging stops if more than this many of the last 16 responses were slow, because the cause is
 /// then common to all targets.

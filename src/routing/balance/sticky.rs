@@ -19,22 +19,22 @@ use tradewind_model::rule::balance::{SameSite, Sticky};
 
 /// The number of hexadecimal digits that identify the target in a cookie value.
 const NAME_BYTES: usize = 24;
-/// The factor that moves a tag in front of the ten digits of the time.
+/// The factor that shifts a replica's tag in front of the ten digits of the time in a cookie value.
 const TAG_UNIT: u64 = 10_000_000_000;
-/// The largest tag. The combined number must still fit when it is read as a time and converted to
-/// milliseconds.
+/// The largest replica tag. Older releases read tag and time together as seconds, and that number
+/// must not overflow when they convert it to milliseconds.
 const MAX_TAG: u32 = 999_999;
 
 /// Identifies one replica of a target. The default value means no replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReplicaTag(pub u32);
 
-/// The hash key that hides target addresses in cookies. Without a key, a client could simply try
-/// all private addresses.
+/// The hash key that hides target addresses in cookies. Without a key, a client could find the
+/// address by hashing all private addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CookieKey([u8; 32]);
 
-/// The values that name the targets of one rule.
+/// The sticky cookie values of one rule's targets.
 #[derive(Debug)]
 pub struct CookieValues {
     /// The hashed address and the replica tag of each target, in the rule's order.
@@ -56,7 +56,8 @@ pub struct Visit {
 }
 
 impl CookieKey {
-    /// The key of a cluster's nodes. Nodes that have only rules files share a fixed one.
+    /// Derives the key that all nodes of a cluster share. Nodes without a cluster, which have only
+    /// rules files, use a fixed key.
     pub fn of(cluster: Option<ClusterId>) -> CookieKey {
         let material = cluster.map_or([0; 32], |cluster| cluster.0);
         CookieKey(blake3::derive_key("tradewind sticky cookie v1", &material))
@@ -142,7 +143,8 @@ impl CookieValues {
         self.set_cookie_with_tag(sticky, (index, self.tag(index)), https, now)
     }
 
-    /// Like `set_cookie`, with an explicit replica tag, because only a relay may know the replica.
+    /// Like `set_cookie`, with an explicit replica tag. For a target behind a relay, the replica
+    /// may be known only to that relay.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn set_cookie_with_tag(
         &self,
@@ -176,7 +178,8 @@ impl CookieValues {
 impl Visit {
     /// Whether a cookie with this `maxAge` is set again: half of it has passed, or its age is unknown.
     pub fn needs_renewal(&self, max_age: Duration, now: WallTime) -> bool {
-        // A time in the future comes from a node with a wrong clock.
+        // Use the absolute difference, because a node with a wrong clock may have issued a time in
+        // the future.
         let age = |issued: WallTime| Duration::from_millis(now.0.abs_diff(issued.0));
         self.issued.is_none_or(|issued| age(issued) >= max_age / 2)
     }

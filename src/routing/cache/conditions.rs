@@ -57,7 +57,8 @@ pub fn confirms(stored: &HeaderMap, not_modified: &HeaderMap) -> bool {
         return true;
     };
 
-    // Apache appends `-gzip` to the tag of a compressed response, but not to that of its 304.
+    // Ignore a `-gzip` suffix. Apache appends it to the tag of a compressed response, but not to
+    // that of its 304.
     let [stored, named] = [stored, named].map(|tag| opaque(tag.as_bytes()));
     let uncompressed = stored.strip_suffix(b"-gzip\"");
     stored == named || uncompressed.is_some_and(|tag| named.strip_suffix(b"\"") == Some(tag))

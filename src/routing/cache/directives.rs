@@ -41,8 +41,9 @@ impl Directives {
         let (mut general, _) = Directives::parse(response, &CACHE_CONTROL);
 
         if is_valid {
-            // Stricter than RFC 9213: middleware often adds `CDN-Cache-Control` to every page, also
-            // to one that its handler has marked as personal.
+            // Respect `private` in either header, which is stricter than RFC 9213. Middleware often
+            // adds `CDN-Cache-Control` to every page, even one that its handler has marked as
+            // personal.
             let private = targeted.private || general.private;
             return Directives { is_targeted: true, private, ..targeted };
         }
@@ -67,8 +68,8 @@ impl Directives {
             is_valid &= directives.add(&name.to_ascii_lowercase(), rest);
         }
 
-        // An unclosed quote, or a semicolon in place of a comma, must not hide `private` or
-        // `no-store`.
+        // Search the raw text for `private` and `no-store`. An unclosed quote, or a semicolon in
+        // place of a comma, must not hide them.
         for line in response.get_all(field) {
             for word in line.as_bytes().split(|byte| !is_name_byte(*byte)) {
                 directives.private |= word.eq_ignore_ascii_case(b"private");

@@ -81,8 +81,9 @@ impl Freshness {
         let stale_while_revalidate =
             if forbids_stale { Some(Duration::ZERO) } else { directives.stale_while_revalidate };
 
-        // The delay is added only to the age of a response from another cache. Otherwise, a page
-        // that takes two seconds to generate could never be cached for one second.
+        // Add the time of the request only if the response has an `Age`, and so comes from another
+        // cache. Otherwise, a page that takes two seconds to generate could never be cached for one
+        // second.
         let stated_age = members(response, &AGE).next().and_then(seconds);
         let delay = timing.received.since(timing.requested);
 
@@ -189,7 +190,8 @@ impl Freshness {
         }
     }
 
-    /// Whether the response has been unconfirmed for so long that it must not be used at all.
+    /// Whether the response has gone without revalidation for so long that it must not be used at
+    /// all.
     pub fn is_too_old(&self, now: Moment) -> bool {
         now.since(self.received) >= MAX_UNCONFIRMED
     }

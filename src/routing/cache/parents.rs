@@ -45,7 +45,7 @@ pub enum RegionChoice<'a> {
 pub enum NoParent {
     /// The filter has `parent: none`.
     Off,
-    /// No region that is named or allowed has parents.
+    /// No region that is named or allowed has any cache parents.
     NoneInRegion,
     /// `parent` names a region that does not reach the target.
     OtherRegion,
@@ -91,7 +91,8 @@ impl<'a> Placement<'a> {
         let named = match (self.choice, self.via) {
             (ParentChoice::None, _) => return RegionChoice::Direct(NoParent::Off),
             (ParentChoice::Region(region), Some(via)) if **region != *via => {
-                // A parent does not use a relay.
+                // Only the `via` region reaches the target, and a parent elsewhere cannot use a
+                // relay to get there.
                 return RegionChoice::Direct(NoParent::OtherRegion);
             }
             (ParentChoice::Region(region), _) => &**region,
@@ -162,8 +163,8 @@ impl Distances {
             return regions.first().copied().ok_or(NoParent::Unmeasured);
         };
 
-        // The current region is kept unless another is clearly nearer, because a change moves all
-        // keys.
+        // Keep the current region unless another is clearly nearer, because a change sends every
+        // cache key to a different parent.
         let mut near = measured.iter().filter(|(_, legs)| !is_gain(legs.to_target, shortest));
         let kept = near.clone().find(|(region, _)| self.current.as_deref() == Some(*region));
         let &(region, legs) = kept.or_else(|| near.next()).ok_or(NoParent::Unmeasured)?;
@@ -192,7 +193,8 @@ pub fn rank<T>(
     ranked
 }
 
-/// Whether a round trip of `shorter` instead of `current` is worth moving all keys of a target.
+/// Whether a round trip of `shorter` instead of `current` is worth switching a target to the
+/// parents of another region.
 fn is_gain(current: Duration, shorter: Duration) -> bool {
     current.saturating_sub(shorter) >= (current / 5).max(MIN_GAIN)
 }
@@ -207,7 +209,7 @@ fn is_detour(direct: Duration, legs: Legs) -> bool {
 const MEASURE_INTERVAL: Duration = Duration::from_secs(60);
 /// The time after which a failed measurement is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_secs(15);
-/// How long an overdue measurement is kept.
+/// How long a measurement is kept after it was due to be repeated.
 const MEASUREMENT_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
 /// The smallest difference between round trips that is not treated as noise.
 const MIN_GAIN: Duration = Duration::from_millis(2);

@@ -13,7 +13,8 @@ use super::session_cookies::SessionCookies;
 /// All settings of a `cache` filter. The default equals `cache: {}`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CacheFilter {
-    /// The settings that are part of the released API.
+    /// The settings of `CacheSettings`, which is a separate type because it is part of the released
+    /// API.
     pub basic: CacheSettings,
     /// The cookies that make a response personal, if the rule specifies them.
     pub session_cookies: Option<SessionCookies>,

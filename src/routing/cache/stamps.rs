@@ -26,8 +26,8 @@ use super::tags::Tags;
 const ROW_OVERHEAD: usize = 256;
 /// The estimated memory of a host's table, in bytes. Its first row allocates a B-tree node.
 const HOST_OVERHEAD: usize = 768;
-/// Maximum purged queries of one path that are compared with a response. Any further queries are
-/// assumed to match.
+/// The most purged query strings of one path that are compared with a response's query. If there
+/// are more, they are assumed to match.
 pub(super) const MAX_COMPARED_QUERIES: usize = 1_000;
 
 /// A logical time: the number of purge batches that a node has applied.
@@ -90,7 +90,7 @@ struct RowOwner {
 }
 
 impl Stamps {
-    /// The stamp for a fetch that begins now.
+    /// The number of purge batches so far. A fetch that begins now carries this stamp.
     pub fn current(&self) -> Stamp {
         self.current
     }
@@ -138,8 +138,8 @@ impl Stamps {
         *self = Stamps { current, floor: current, ..Stamps::default() };
     }
 
-    /// Shrinks the table towards `size` bytes. For the hosts that use the most memory, one hard
-    /// purge of the whole host replaces the rows. It keeps their `rule_prefixes`.
+    /// Shrinks the table towards `size` bytes. The rows of the hosts that use the most memory are
+    /// replaced with one hard purge of the whole host, limited to the same `rule_prefixes`.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn shrink_to(&mut self, size: usize) {
         let mut excess = self.size.saturating_sub(size);
@@ -195,14 +195,17 @@ impl Stamps {
             return Verdict::Current;
         }
 
+        // Find the purges for this host, for all hosts, and for the wildcards that cover it.
         let host = &*subject.resource.host;
         let suffixes = host.match_indices('.').map(|(at, _)| &host[at..]);
         let tables = [host, ""].into_iter().chain(suffixes).filter_map(|it| self.hosts.get(it));
 
+        // Normalise the URL in the same way as those of the purges.
         let resource = subject.resource;
         let path = spelling::path(&resource.path);
         let query = spelling::query(resource.query.as_deref().unwrap_or_default());
 
+        // Look up each scope that covers the response, and keep the strictest verdict.
         let mut verdict = Verdict::Current;
         let mut key = String::new();
         for scopes in tables {
@@ -220,7 +223,7 @@ impl Stamps {
         verdict
     }
 
-    /// The bytes of each owner's rows, in descending order.
+    /// The memory that the rows of each host and list of rule prefixes take, largest first.
     fn largest_owners(&self) -> Vec<(RowOwner, usize)> {
         let mut sizes = BTreeMap::new();
         for (host, scopes) in &self.hosts {
@@ -302,9 +305,11 @@ fn verdict_of_other_queries(scopes: &HostRows, resource: &Resource, since: Stamp
     let ignored = spelling::query(&resource.ignored);
     let query = spelling::query(resource.query.as_deref().unwrap_or_default());
 
-    // A purged URL with an ignored parameter has at least one parameter more than the resource.
+    // Choose the kinds of keys to scan. A matching purge has the resource's parameters plus an
+    // ignored one, so it can have a single parameter only if the resource has none.
     let kinds: &[char] = if query.is_empty() { &[URL, LONG_URL] } else { &[LONG_URL] };
 
+    // Scan the purged queries of this path, and compare only those that would change the verdict.
     let mut verdict = Verdict::Current;
     let mut compared = 0;
     let mut start = String::new();

@@ -50,7 +50,8 @@ pub fn updated(stored: &HeaderMap, not_modified: &HeaderMap, wall: WallTime) -> 
         head.remove(name);
     }
 
-    // Some targets weaken or extend the tag of a compressed response, but not that of its 304.
+    // Keep the stored `ETag`. Some targets weaken or extend the tag of a compressed response, but
+    // not that of its 304.
     if stored.contains_key(ETAG) {
         head.remove(ETAG);
     }

@@ -56,6 +56,7 @@ impl Terms {
         check_response(&directives, status, response)?;
         let variant = Variant::of(request.headers, response)?;
 
+        // Decide for how long, and for which requests, the response is valid.
         let stated = stated_lifetime(&directives, response, timing.wall);
         let is_shared = directives.public
             || directives.s_maxage.is_some()
@@ -77,8 +78,8 @@ impl Terms {
             return Err(Unstored::Credentials);
         }
 
-        // The default `staleIfError` alone does not justify storing a response that is already
-        // stale.
+        // Refuse a response that could neither be served nor revalidated. The default
+        // `staleIfError` is left out, because it alone does not justify storing a stale response.
         let has_use = has_validator(response)
             || freshness.may_serve_while_revalidating(timing.received)
             || freshness.may_serve_on_error(timing.received, Some(Duration::ZERO));
@@ -117,7 +118,8 @@ fn check_response(
         return Err(Unstored::Private);
     }
 
-    // `must-understand` replaces the `no-store` that accompanies it (RFC 9111, section 5.2.2.3).
+    // With `must-understand`, ignore `no-store` and refuse only unknown statuses (RFC 9111, section
+    // 5.2.2.3).
     let is_forbidden =
         if directives.must_understand { !is_understood } else { directives.no_store };
     if is_forbidden {
@@ -137,7 +139,8 @@ fn check_response(
     Ok(())
 }
 
-/// The rule's `ttl`, if it applies to this response. Old applications forbid caching with `Pragma`.
+/// The rule's `ttl`, if it applies to this response. It does not apply with `Pragma: no-cache`, by
+/// which old applications forbid caching.
 fn rule_lifetime(
     request: &CacheRequest<'_>,
     status: StatusCode,

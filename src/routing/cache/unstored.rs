@@ -85,9 +85,9 @@ impl Unstored {
         }
     }
 
-    /// Whether the next response for the same key will probably not be stored either, so that
-    /// requests should not be collapsed. This excludes reasons that one client could trigger for
-    /// others.
+    /// Whether the next response for the same cache key will probably not be stored either.
+    /// Requests for that key should then not wait for each other's responses. Reasons that one
+    /// client could trigger for others are excluded.
     pub fn marks_key(self) -> bool {
         !matches!(
             self,

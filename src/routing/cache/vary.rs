@@ -28,7 +28,8 @@ pub trait RequestFields {
 /// every request, as for a response without `Vary`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Variant {
-    /// Invariant: sorted, and without duplicates.
+    /// The names of the headers that the response varies on. Invariant: sorted, and without
+    /// duplicates.
     names: Box<[HeaderName]>,
     digest: [u8; 32],
 }
@@ -61,7 +62,8 @@ impl Variant {
             return Err(Unstored::VaryCookie);
         }
 
-        // Some targets compress without sending `Vary`, as nginx does by default.
+        // Treat a compressed response as varying on `Accept-Encoding`. Some targets compress
+        // without sending `Vary`, as nginx does by default.
         if response.contains_key(CONTENT_ENCODING) && !names.contains(&ACCEPT_ENCODING) {
             names.push(ACCEPT_ENCODING);
         }

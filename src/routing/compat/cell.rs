@@ -120,8 +120,8 @@ impl TargetCell {
         }
     }
 
-    /// The timeout for a trial request, which another target can answer afterwards. A target is on
-    /// trial after an ejection, or when it is explored after being late.
+    /// A shorter timeout for a request that tests this target, so that another target can still
+    /// answer it. A target is tested after an ejection, or when it is explored after being late.
     pub fn trial(&self, selector: &Selector, now: Moment) -> Option<Duration> {
         self.inner.trial(&selector.inner, now)
     }

@@ -18,7 +18,7 @@ pub struct Candidate<'a> {
     pub cell: &'a TargetCell,
     /// The target's relative share of the traffic. With 0, it receives none.
     pub weight: u32,
-    /// The set with which the target shares its traffic. `None` if the rule has only one set.
+    /// The target's set in a traffic split, or `None` if the rule has only one set.
     pub set: Option<SetNumber>,
     /// A hash of the target's address, which is equal at every node.
     pub identity: u64,

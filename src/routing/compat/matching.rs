@@ -76,7 +76,8 @@ pub fn rejected<'t, 'h, T: 't>(
 }
 
 impl<T> Table<T> {
-    /// The sites of a host at the ordinary ports, the most specific one first.
+    /// The site rules that apply to a host on the ordinary HTTP and HTTPS ports, the most specific
+    /// one first.
     pub fn sites(&self, host: &str) -> Vec<&Arc<Route<T>>> {
         self.sites_at(None, host)
     }

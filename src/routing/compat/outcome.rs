@@ -26,8 +26,8 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// Converts to the internal outcome. A witnessed failure is an application error, because no
-    /// other failure has a witness.
+    /// Converts to the internal outcome. `is_witnessed` means that the client which received the
+    /// error was recorded, which happens only for application errors.
     pub(super) fn convert(self, is_witnessed: bool) -> RequestOutcome {
         RequestOutcome::Failed(match self {
             Outcome::Success => return RequestOutcome::Good,

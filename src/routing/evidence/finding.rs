@@ -2,7 +2,8 @@
 
 use crate::path_health::ForwardingPath;
 
-/// What a comparison has shown about its suspect, which is one path to one target.
+/// The result of testing a suspect against its alternatives. The suspect is one forwarding path to
+/// one target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ComparisonResult {
     /// The suspect works.
@@ -13,6 +14,7 @@ pub enum ComparisonResult {
     OtherTarget(usize),
     /// Nothing works, so the node waits.
     NothingPasses,
-    /// The suspect has left its rule, or its relay answers but does not run the test.
+    /// The suspect cannot be tested: its target was removed from the rule, or its relay answers but
+    /// does not run the test.
     Untestable,
 }

@@ -8,7 +8,8 @@ use crate::balance::{Standing, TargetCell};
 
 /// How long a request waits for a silent target: as long as HAProxy's usual four tries of 5 s.
 const MAX_WAIT: Duration = Duration::from_secs(20);
-/// After a longer outage, requests fail quickly instead of piling up.
+/// The longest outage during which requests keep waiting for a connection. After it, they fail
+/// quickly instead of piling up.
 const MAX_GAP: Duration = Duration::from_secs(60);
 /// How long connections must keep being late before the target is reported. A shorter period may be
 /// a few lost packets.
@@ -17,7 +18,8 @@ const REPORTED_GAP: Duration = Duration::from_secs(1);
 /// Whether a request keeps waiting for a connection that is late.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Patience {
-    /// The target is not known to work, so a timeout is its failure.
+    /// The request gets no extra time, because the target is not known to work. The timeout is the
+    /// target's failure.
     Undeserved,
     /// The target answers other requests. The waiting request moves only to an equally good target.
     Busy,
@@ -29,7 +31,8 @@ pub enum Patience {
 }
 
 impl TargetCell {
-    /// Whether the target has answered before, is in service, and has not just lost a comparison.
+    /// Whether the target has answered before, is in service, and has not just failed a test that
+    /// another target passed.
     pub fn has_worked(&self, now: Moment) -> bool {
         self.address.health.answered.load() != Moment::START
             && matches!(self.standing_in(self.name(), now), Standing::Ready | Standing::Unknown)
@@ -49,8 +52,8 @@ impl TargetCell {
     /// Records that the connection attempt from `begun` is late, and decides whether to keep
     /// waiting.
     ///
-    /// A gRPC call (`is_call`) waits for up to `MAX_GAP`, as it would survive the outage on the
-    /// open connection of another proxy.
+    /// A gRPC call (`is_call`) waits for up to `MAX_GAP`. Other proxies would send it on a
+    /// connection that is already open, where it would survive the outage.
     pub fn patience(&self, begun: Moment, is_call: bool, now: Moment) -> Patience {
         let answered = self.address.health.answered.load();
         let unreached = &self.address.unreached_since;

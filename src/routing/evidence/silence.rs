@@ -14,8 +14,8 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(20);
 const RELAY_SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A silent connection is closed after this time, even without an alternative.
 pub const MAX_SILENCE: Duration = Duration::from_secs(120);
-/// How long a connection to a target is silent before the first comparison. An earlier comparison
-/// would not close it any sooner.
+/// How long a connection to a target is silent before the target is tested against its
+/// alternatives. An earlier test would not close the connection any sooner.
 const FIRST_COMPARISON: Duration = Duration::from_secs(6);
 /// A silence may have begun this much earlier than it was noticed.
 const AGE_MARGIN: Duration = Duration::from_secs(4);
@@ -27,11 +27,12 @@ const MIN_MISSES: u32 = 2;
 pub struct Signs {
     /// The retransmissions or keep-alive probes in a row that the peer has not acknowledged.
     pub misses: u32,
-    /// Whether the peer's process owes an answer, although its machine may acknowledge packets.
+    /// Whether an answer of the peer's process is outstanding. Its kernel may still acknowledge
+    /// packets.
     pub owes_answer: bool,
 }
 
-/// The silence of one connection.
+/// A period in which the peer of one connection has not answered.
 #[derive(Clone, Copy, Debug)]
 pub struct ConnectionSilence {
     age: Duration,
@@ -91,8 +92,8 @@ impl ConnectionSilence {
         };
     }
 
-    /// Whether requests should leave this silent relay, provided that they are retryable or still
-    /// unconfirmed.
+    /// Whether requests should stop waiting for this silent relay. The caller applies this only to
+    /// requests that are retryable, or that the relay has not confirmed yet.
     pub fn is_hopeless(&self, has_failed_probe: bool) -> bool {
         match self.finding {
             ComparisonResult::OtherPath(_) if has_failed_probe => true,
@@ -105,7 +106,8 @@ impl ConnectionSilence {
 
     /// Whether the connection has to end.
     pub fn is_fatal(&self) -> bool {
-        // Only new misses are evidence, because the probes of a closed TCP window may be minutes
+        // Keep the connection unless it has missed further packets since the silence began. The
+        // earlier misses may be old, because the probes of a closed TCP window can be minutes
         // apart.
         if self.signs.misses <= self.first_misses && !self.signs.owes_answer {
             return false;
@@ -115,8 +117,9 @@ impl ConnectionSilence {
             (ComparisonResult::OtherPath(_) | ComparisonResult::OtherTarget(_), _) => {
                 SILENCE_TIMEOUT
             }
-            // TCP doubles its retransmission timeout, so both sides have retransmitted by twice the
-            // age at which the peer worked again.
+            // New connections work again, so give this one time to retransmit. TCP doubles its
+            // timeout each time, so both sides have retransmitted once the silence is twice as old
+            // as `since`.
             (_, Some(since)) if self.is_to_relay => {
                 RELAY_SILENCE_TIMEOUT.max(2 * since + AGE_MARGIN)
             }

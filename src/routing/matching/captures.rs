@@ -15,11 +15,11 @@ use super::matcher::MatchInput;
 /// The name of the capture that holds the part of the host that `*.` matches.
 pub const SUBDOMAIN: &str = "subdomain";
 
-/// Finds the parts that the alternatives of a rule capture.
+/// The compiled capturing expressions of a rule, with one entry for each of its alternatives.
 #[derive(Debug)]
 pub struct Capturing(Vec<CaptureGroups>);
 
-/// Finds the parts that the `when` of one filter captures.
+/// The compiled capturing expressions in the `when` of one filter.
 #[derive(Debug)]
 pub struct FilterGroups {
     /// The suffix for each capture name: a space and the filter's scope.
@@ -40,7 +40,7 @@ pub struct Captured(Vec<(String, String)>);
 
 /// The names of the groups of an expression.
 pub fn names(pattern: &str) -> Vec<String> {
-    // Compiling is slow, and few expressions have named groups.
+    // Skip the slow compilation if the expression has no named groups, as most do not.
     if !pattern.contains("(?<") && !pattern.contains("(?P<") {
         return Vec::new();
     }

@@ -55,13 +55,13 @@ struct TextMatcher {
 /// The first further condition that a request does not meet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unmet<'m> {
-    /// The address of the client or of the peer.
+    /// The address of the client or of the peer is outside the required networks.
     ClientAddress,
-    /// The host.
+    /// The host does not match the host expression.
     Host,
-    /// The header of this name.
+    /// The header with this name does not meet its condition.
     Header(&'m str),
-    /// The query parameter of this name.
+    /// The query parameter with this name does not meet its condition.
     Query(&'m str),
     /// The request matches a condition in `not`.
     Not,

@@ -98,7 +98,8 @@ pub fn compiled_search_bytes(pattern: &str, ignore_case: bool) -> Result<usize, 
 }
 
 fn bytes_of(pattern: &str, text: &str) -> Result<usize, RegexRefused> {
-    // The bare pattern is parsed first, because ")(" would be well-formed inside a group.
+    // Parse the bare pattern first. An invalid pattern such as ")(" would become valid inside the
+    // group that `text` wraps around it.
     syntax::parse(pattern).map_err(|error| refused(pattern, &error, false))?;
 
     let config = thompson::Config::new()

@@ -20,7 +20,7 @@ use super::table::{Matched, Route, Table};
 const UNANNOUNCED: [&str; 6] =
     ["accept", "accept-language", "content-language", "content-type", "cookie", "range"];
 
-/// A preflight, and what it says about the request that follows.
+/// A CORS preflight, and what it announces about the request that follows.
 pub struct Preflight<'r> {
     /// The method of the request that follows.
     pub method: Method,
@@ -29,7 +29,8 @@ pub struct Preflight<'r> {
     /// The headers of the preflight itself.
     pub headers: &'r HeaderMap,
     input: MatchInput<'r>,
-    /// Further headers that the request is assumed to have with any value, or not at all.
+    /// Headers that the announced request may have although the preflight does not name them. Their
+    /// presence and values are unknown.
     unannounced: &'static [&'static str],
 }
 
@@ -99,7 +100,8 @@ impl<'r> Preflight<'r> {
         let request = self.next_request();
         let is_possible = sense == Sense::Possibly;
 
-        // A header whose value is unknown possibly has the expected value, but never certainly.
+        // Treat a header of unknown value as matching for `Sense::Possibly`, and as missing for
+        // `Sense::Certainly`.
         let header = |name: &str| {
             if !self.is_unknown(name) {
                 return self.headers.get(name)?.to_str().ok();
@@ -113,6 +115,8 @@ impl<'r> Preflight<'r> {
             _ => self.is_unknown(&condition.name).then_some(is_possible),
         };
 
+        // Evaluate `not` in the opposite sense: a request possibly matches unless it is certainly
+        // excluded.
         let opposite = if is_possible { Sense::Certainly } else { Sense::Possibly };
         let excludes = |not: &Condition| {
             not.has_path(&request) && self.meets(&not.alternative, not.further.as_deref(), opposite)

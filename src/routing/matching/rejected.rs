@@ -78,7 +78,7 @@ fn nearest_mismatch<'h, T>(
 ) -> Option<Mismatch> {
     let ports = RulePorts::of(&route.rule);
     if !ports.has(request.port) {
-        // A TCP rule without hosts would be listed for every request.
+        // Do not list a TCP rule without hosts, which would otherwise appear for every request.
         if Passthrough::takes_whole_ports(&route.rule) || request.host.is_empty() {
             return None;
         }

@@ -12,7 +12,7 @@ use super::expression;
 /// A part of a path, in lower case.
 pub(super) type Text = Arc<[u8]>;
 
-/// Every matching path contains at least one of these texts.
+/// A set of texts, at least one of which occurs in every path that an expression matches.
 #[derive(Debug)]
 pub(super) struct RequiredText(Vec<Text>);
 
@@ -47,7 +47,7 @@ fn of(expression: &Hir) -> Vec<RequiredText> {
 
 #[derive(Default)]
 struct TextCollector {
-    /// The text that the next literal continues.
+    /// The run of literal characters that is being collected.
     text: Vec<u8>,
     found: Vec<RequiredText>,
 }
@@ -77,6 +77,7 @@ impl TextCollector {
             HirKind::Alternation(branches) => {
                 self.end_text();
 
+                // A match contains the best required text of at least one branch.
                 let best = branches.iter().flat_map(|branch| of(branch).into_iter().take(1));
                 let either = RequiredText(best.flat_map(|requirement| requirement.0).collect());
                 if either.shortest() > 0 {

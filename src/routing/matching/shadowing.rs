@@ -62,7 +62,8 @@ impl Shadowing {
         self.remove(id);
 
         if matches!(rule.action, Action::Maintenance(_) | Action::Site) {
-            // Maintenance shadows other rules deliberately and temporarily. A site shadows no rule.
+            // Ignore these rules. Maintenance shadows others deliberately and temporarily, and a
+            // site shadows none.
             return;
         }
         if matches!(rule.action, Action::Ready(_) | Action::Drain(_) | Action::Pool(_)) {
@@ -75,6 +76,7 @@ impl Shadowing {
             return;
         }
 
+        // Hash each combination of port, alternative and host.
         let hosts: Vec<Option<&HostPattern>> = match rule.hosts.as_slice() {
             [] => vec![None],
             hosts => hosts.iter().map(Some).collect(),
@@ -87,6 +89,7 @@ impl Shadowing {
             }
         }
 
+        // Index the rule under each of those hashes.
         let partial = rule.nodes != NodeSelector::default();
         let home = rule.home.as_ref().map(|home| home.region.clone());
         let holder = ConditionHolder { partial, created, id: id.clone(), home };
@@ -184,6 +187,7 @@ impl ConditionHash {
         path: Option<&PathMatch>,
         further: &Alternative,
     ) -> ConditionHash {
+        // Prefix each part with its kind and length, so that parts cannot run into each other.
         let mut hash = blake3::Hasher::new();
         let mut part = |kind: u8, text: &str| {
             hash.update(&[kind]);
@@ -206,6 +210,7 @@ impl ConditionHash {
             Some(PathMatch::Regex(pattern)) => part(5, pattern),
         }
 
+        // Sort the lists, because their order does not affect matching.
         let mut methods: Vec<&String> = further.methods.iter().collect();
         methods.sort();
         for method in methods {
@@ -240,7 +245,7 @@ fn covering(pattern: &str) -> Vec<PathMatch> {
     let mut covering = Vec::new();
     if is_all {
         covering.push(PathMatch::Exact(beginning.clone()));
-        // The prefix `/` matches every path, but has lower precedence than expressions.
+        // Leave out the prefix `/`. It matches every path, but expressions take precedence over it.
         if beginning != "/" {
             covering.push(PathMatch::Prefix(beginning.clone()));
         }

@@ -62,7 +62,8 @@ use super::regex_sizes::RegexSizes;
 pub struct Table<T> {
     routes: OrdMap<RuleId, Arc<Route<T>>>,
     ordinary: PortRules<T>,
-    // Each port is behind a pointer, so that a change copies only the rules of its own ports.
+    // The rules of each named port. Each port is behind a pointer, so that a change copies only the
+    // rules of the affected ports.
     named: OrdMap<String, Arc<PortRules<T>>>,
     // Sites and maintenance rules that name no port apply at every port.
     everywhere: PortRules<T>,
@@ -193,6 +194,7 @@ impl<T> Table<T> {
         };
         let Some(rules) = self.at(request.port) else { return find(&self.everywhere.maintenance) };
 
+        // Readiness checks take precedence, followed by maintenance.
         if self.readiness.may_match(request.path)
             && let found @ Some(_) = find(&rules.ready)
         {
@@ -205,6 +207,7 @@ impl<T> Table<T> {
             }
         }
 
+        // Next comes a `passthrough` or `tcp` rule that takes the whole connection.
         if rules.takes_connections() {
             let server_name = (request.scheme == "https").then_some(request.host);
             if let Some(route) = rules.for_connection(self.seed, server_name) {
@@ -263,9 +266,11 @@ impl<T> Table<T> {
 
     /// Returns the sites of a host, most specific first.
     ///
-    /// If several sites have the same pattern, only the oldest is returned; the others contribute
-    /// only their protection. A site that names the port is more specific than a site with the same
-    /// pattern for every port.
+    /// Of several sites with the same host pattern, only the oldest is returned. The others
+    /// contribute only their protection.
+    ///
+    /// For the same pattern, a site that names the port is more specific than a site for every
+    /// port.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn sites_at(&self, port: Option<&str>, host: &str) -> Vec<&Arc<Route<T>>> {
         let common = &self.everywhere.sites;
@@ -295,6 +300,8 @@ impl<T> Table<T> {
         }
     }
 
+    /// Applies `change`, an insertion or a removal, to the host index of each port that the rule
+    /// uses.
     fn change_hosts(
         &mut self,
         route: &Arc<Route<T>>,
@@ -320,6 +327,7 @@ impl<T> Table<T> {
                 continue;
             }
 
+            // Change a named port, and drop it if no rule is left.
             let mut rules = self.named.remove(name).unwrap_or_default();
             change_port(Arc::make_mut(&mut rules));
             if !rules.is_empty() {

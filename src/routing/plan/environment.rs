@@ -38,10 +38,12 @@ pub trait Environment {
     /// The relays and detours of the target's region, in the order in which this thread prefers them.
     fn relays(&self, target: usize) -> Vec<RelayCandidate>;
 
-    /// Another path that passed a test which the path of the last send failed.
+    /// Another path that is known to work, because it passed a test that the last send's path
+    /// failed.
     fn proven_path(&self) -> Option<ForwardingPath>;
 
-    /// The usable parents for a fetch of the cache, the best first. Other requests have none.
+    /// The usable cache parents, best first. The list is empty unless the request fetches a
+    /// response for the cache.
     fn parents(&self, target: usize) -> Vec<ForwardingPath>;
 
     /// Whether the node's rules have changed so recently that relays may still lack the change.
@@ -61,7 +63,7 @@ pub enum PlanVerdict {
     RelayUnreachable,
     /// No relay is left at which the target may pass its health check.
     TargetDown,
-    /// The attempt is over, and this failure has its final blame.
+    /// The attempt is over. The failure's `blame` is final, and names the component at fault.
     AttemptFailed(SendFailure),
 }
 
@@ -81,9 +83,9 @@ pub struct PlanTiming {
 pub enum Binding {
     /// Any target of the same level is as good.
     Free,
-    /// The policy `hash` or `first`.
+    /// The policy `hash` or `first` determines the target.
     Policy,
-    /// A sticky cookie.
+    /// A sticky cookie names the target.
     Cookie,
 }
 
@@ -94,9 +96,9 @@ pub enum TargetReach {
     Direct,
     /// Only relays connect to the target: it has `via: region`, and this node is in another region.
     Relays,
-    /// `via: fallback`, while the direct path works.
+    /// The target has `via: fallback` and the direct path works, so relays are tried second.
     DirectFirst,
-    /// `via: fallback`, after the direct path has failed.
+    /// The target has `via: fallback` and the direct path has failed, so relays are tried first.
     RelaysFirst,
 }
 

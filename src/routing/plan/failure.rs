@@ -9,8 +9,9 @@ use http::StatusCode;
 pub struct SendFailure {
     /// The event that ended the send.
     pub cause: FailureCause,
-    /// The component at fault. It starts as the smallest component that explains the cause, and the
-    /// plan widens it if that component has no alternative.
+    /// The component at fault. At first, this is the smallest component that explains the cause. If
+    /// that has no alternative, the plan blames the next larger one: connection, path, replica,
+    /// then target.
     pub blame: Blame,
     /// How far the request got.
     pub delivery: RequestDelivery,
@@ -39,7 +40,7 @@ pub enum Blame {
     Replica,
     /// The target as a whole.
     Target,
-    /// Neither the target nor any alternative has worked, so none is worse than another.
+    /// The network. Neither the target nor any alternative has worked, so no target is blamed.
     Network,
 }
 
@@ -98,7 +99,8 @@ pub enum FailureCause {
     /// The target's host name has no address at this node or at the relay.
     NameUnknown,
 
-    /// The replica or equal target with this index has accepted a connection first.
+    /// Another replica or an equally good target accepted a connection first. The field is its
+    /// index.
     LostRace(usize),
     /// The address is forbidden, or the TLS handshake with it has failed.
     AddressUnusable,

@@ -16,7 +16,8 @@
 //! | replica | another address of the same host name | no | `targets` |
 //! | target | another target, or the same one after a pause | yes | `targets`, `retries` |
 //!
-//! The proxy reports a late connection only after a comparison ([`crate::evidence`]), which sets its blame.
+//! If a connection is slow to open, the proxy first tests the target against its alternatives
+//! ([`crate::evidence`]). The result sets the blame of the failure that it then reports.
 //!
 //! # Invariants
 //!

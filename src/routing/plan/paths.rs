@@ -14,13 +14,13 @@ use super::step::{ConnectionReuse, PathStep};
 use crate::cache::parents::TRIED_PARENTS;
 use crate::path_health::ForwardingPath;
 
-/// How often a stream may be refused on one path. A connection that closes costs one refusal, and the next
-/// connection may be as old as that one.
+/// How often a refused HTTP/2 stream is sent again on the same path. Each closing connection causes
+/// one refusal, and the next connection may be just as old, and closing too.
 const MAX_REFUSED_STREAMS: u8 = 3;
 /// How often a late connection is dialled again because a test connection has succeeded.
 const MAX_REDIALS: u8 = 16;
 
-/// The paths of one attempt.
+/// The forwarding path that one attempt is using, and the paths that have failed it.
 #[derive(Clone, Debug)]
 pub(super) struct AttemptPaths {
     pub(super) target: usize,
@@ -76,6 +76,7 @@ impl AttemptPaths {
     ) -> PathStep {
         let Some(path) = self.path else { return PathStep::Failed(failure) };
 
+        // Try another connection on the same path, or else blame a larger component.
         if failure.blame == Blame::Connection {
             if retries.allows_free_send(&failure) {
                 let is_replaced = self.replace_connection(path, &failure);
@@ -89,6 +90,7 @@ impl AttemptPaths {
             return PathStep::Failed(failure);
         }
 
+        // Prefer a path that a test has just shown to work.
         if let Some(proven) = env.proven_path() {
             self.give_up_path(path, failure, env);
             let may_go_on = retries.allows_free_send(&failure) && !time.left.is_zero();
@@ -149,7 +151,9 @@ impl AttemptPaths {
             return self.redials <= MAX_REDIALS;
         }
 
-        // The request itself may have made the target close, so repeating it needs the budget.
+        // Do not resend for free if the target may have received the request. The request itself
+        // may have made the target close the connection, so repeating it is charged to the retry
+        // budget.
         if path == ForwardingPath::Direct && !failure.is_intact() {
             return false;
         }
@@ -266,7 +270,8 @@ impl AttemptPaths {
             return !time.left.is_zero();
         }
 
-        // A target that accepts no connection may simply be dead, and another target then needs time too.
+        // After a connect timeout, try another path only if that leaves time for another target,
+        // because this target may simply be dead.
         let has_other_target = env.replicas_of(self.target).len() < env.target_count();
         if failure.cause == FailureCause::ConnectTimeout && has_other_target {
             let two_timeouts = retries.rule.connect_timeout.saturating_mul(2);
@@ -297,8 +302,8 @@ fn blame_beyond_connection(
         return SendFailure { cause: FailureCause::RelayBroken, blame: Blame::Path, ..failure };
     }
 
-    // A target may close an idle connection, so it is not blamed if the request can safely be sent
-    // again.
+    // Keep the blame on a stale connection if the request can safely be sent again. A target is
+    // allowed to close an idle connection.
     if failure.cause == FailureCause::StaleConnection && retries.is_safe_after(&failure) {
         return failure;
     }

@@ -14,8 +14,9 @@ use crate::path_health::{ForwardingPath, PathStanding};
 /// After this many relays have failed or refused, only detours are tried. This bounds how long a
 /// request waits for a region that is down.
 pub const MAX_FAILED_RELAYS: usize = 4;
-/// How often an attempt connects again to the last address of a region. The address may be a load balancer
-/// (`--relay-advertise`), which can send the new connection to another relay.
+/// How often an attempt reconnects to a failed relay address when the region has no other left. The
+/// address may be a load balancer (`--relay-advertise`), which can send the new connection to
+/// another relay.
 const MAX_RECONNECTS: u8 = 3;
 /// The pauses before relays that lack the rule are asked again. Most changes reach all nodes within them.
 const PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(250)];
@@ -45,7 +46,7 @@ impl RelayChoice {
 
         match failure.cause {
             FailureCause::RelayRefused => Continue(()),
-            // A request that had little time left says nothing about the relay.
+            // Do not mark the relay as unreachable if the request only had too little time left.
             FailureCause::RelaySilent if failure.is_cut_short => Continue(()),
             FailureCause::RelayBroken | FailureCause::RelaySilent => {
                 if self.is_worth_reconnecting(relay, failure.cause, candidates) {
@@ -56,7 +57,8 @@ impl RelayChoice {
                 }
                 Continue(())
             }
-            // The tunnels that are open work, so the target stays in service.
+            // Try another path, but do not blame the target. The detour's open tunnels still reach
+            // it.
             FailureCause::DetourFull => match self.best(candidates) {
                 Some(other) if other.is_reachable => Continue(()),
                 _ => Break(failure),
@@ -82,7 +84,8 @@ impl RelayChoice {
             return Some(PathStep::Failed(confirm(report, env)));
         }
 
-        // The rule may be new here, and on its way to the relays that have refused the request.
+        // Wait, and then ask the relays that refused again. The rule may be so new that it has not
+        // reached them yet.
         if self.failed.iter().any(|(_, failure)| failure.cause == FailureCause::RelayRefused)
             && let Some(pause) = self.next_pause(env)
         {
@@ -96,7 +99,8 @@ impl RelayChoice {
 
     /// The best of the relays that this attempt may still try.
     pub(super) fn best<'c>(&self, candidates: &'c [RelayCandidate]) -> Option<&'c RelayCandidate> {
-        // Only a request can show that the thread's usual relay reaches the target again.
+        // Use the thread's preferred relay if it is due for a trial. Only a request can show that
+        // it reaches the target again.
         let usual = candidates.first()?;
         if matches!(usual.standing, PathStanding::DueForTrial(_))
             && !usual.fails_check
@@ -114,7 +118,7 @@ impl RelayChoice {
         self.failed.is_empty() && candidates.iter().any(may_connect)
     }
 
-    /// Records a failure that a comparison has already attributed to this relay.
+    /// Records a failure that tests of other paths have already attributed to this relay.
     pub(super) fn give_up(&mut self, relay: ForwardingPath, failure: SendFailure) {
         self.failed.push((relay, failure));
     }
@@ -132,7 +136,9 @@ impl RelayChoice {
         candidates: &[RelayCandidate],
         env: &mut impl Environment,
     ) -> ControlFlow<SendFailure> {
-        // The target has passed its check at a relay that tried to connect, so it is not down everywhere.
+        // Keep the earlier report, unless the new one is a failure to connect. A relay connects
+        // only if the target passes its health check there, so such a report shows that it is not
+        // down everywhere.
         let report = match self.report {
             Some(earlier) if !failure.is_unreached() => {
                 SendFailure { body: failure.body, ..earlier }
@@ -141,8 +147,8 @@ impl RelayChoice {
         };
         self.report = Some(report);
 
-        // The transit relay of a detour chooses the final relay, so another path may lead to the
-        // same relay.
+        // Give up if no relay is left, or if a detour could not connect to the target. A detour's
+        // transit relay chooses the final relay, so another path might lead to the same one.
         if relay.is_detour() && failure.is_unreached() || self.best(candidates).is_none() {
             return Break(confirm(report, env));
         }
@@ -183,7 +189,8 @@ impl RelayChoice {
 
         let mut others = candidates.iter().filter(|it| it.is_reachable && self.may_try(it));
         if cause == FailureCause::RelayBroken {
-            // Another node behind the same address is better than a detour.
+            // Reconnect if only detours are left. The address may lead to another relay, which is
+            // better than a detour.
             return others.all(|other| other.path.is_detour());
         }
 

@@ -80,6 +80,8 @@ impl<'r> Plan<'r> {
         }
         env.record(PlanVerdict::AttemptFailed(failure));
 
+        // Begin the next attempt, at once or after a pause. If there is none, wait for a target or
+        // stop.
         let failed =
             FailedAttempt { target: self.attempt.target, path: self.attempt.path, failure };
         match self.targets.next(&failed, &mut self.retries, time, env) {
@@ -92,7 +94,8 @@ impl<'r> Plan<'r> {
                 PlanStep::AwaitTarget(failure)
             }
             Err(reason) => {
-                // Only a request that asked for a retry shows whether retries help.
+                // Record the timeout as a sign of overload, but only if the request asked for a
+                // retry. Other requests do not show whether retries help.
                 if failure.is_timeout_under_load() && !self.tried().is_empty() {
                     let rule = self.retries.rule;
                     rule.budget.timed_out(&rule.retry.budget, time.now);

@@ -11,27 +11,28 @@ use super::step::StopReason;
 use crate::balance::budget::Budget;
 use crate::path_health::ForwardingPath;
 
-/// After this many sends, each further send uses a retry.
+/// How often a request may be sent without using a retry, such as over other connections and
+/// relays.
 ///
 /// The limit covers the longest ordinary case: four relays and three detours are each tried nine
 /// times while a new rule is on its way to them.
 pub const MAX_FREE_SENDS: u32 = 64;
 
-/// The upper limit of the first backoff. Other proxies use the same value, since a crashed target
-/// is not back sooner.
+/// The longest pause before the first retry at a target that has just failed. Other proxies use the
+/// same value, since a crashed target is not back sooner.
 const FIRST_BACKOFF: Duration = Duration::from_millis(25);
 const MAX_BACKOFF: Duration = Duration::from_millis(250);
 
 /// The settings of a rule that control retries.
 #[derive(Clone, Copy, Debug)]
 pub struct RetryRule<'r> {
-    /// `retry.attempts`, `retry.on` and `retry.budget`.
+    /// The rule's `retry.attempts`, `retry.on` and `retry.budget`.
     pub retry: &'r Retry,
     /// Whether neither the rule nor one of its sites has `retry.on`.
     pub has_default_on: bool,
     /// `retry.grpcStatuses` for a gRPC call, and empty for other requests.
     pub grpc_statuses: &'r [u16],
-    /// `timeouts.connect`.
+    /// The rule's `timeouts.connect`.
     pub connect_timeout: Duration,
     /// Whether the rule has `waitForTarget`.
     pub waits_for_target: bool,
@@ -62,7 +63,7 @@ pub struct Retries<'r> {
 }
 
 impl<'r> Retries<'r> {
-    /// All retries that the rule allows.
+    /// Creates the counters for a new request, with all retries that the rule allows.
     #[inline]
     pub fn new(rule: RetryRule<'r>, kind: RequestKind) -> Retries<'r> {
         Retries { rule, kind, left: rule.retry.attempts.saturating_sub(1), sends: 0 }
@@ -148,6 +149,7 @@ impl<'r> Retries<'r> {
             return Err(StopReason::NotInRetryOn);
         }
 
+        // Never repeat a write that may have arrived, or may still arrive.
         if failure.delivery != RequestDelivery::Unsent && self.kind == RequestKind::Write {
             return Err(StopReason::NotIdempotent);
         }
@@ -165,8 +167,8 @@ impl<'r> Retries<'r> {
             return Err(StopReason::BodyNotKept);
         }
 
-        // This check comes last, because a stale connection would have been replaced regardless of
-        // `retry.on`.
+        // Check `retry.on` last, so that the reported reason is accurate. A stale connection is
+        // replaced regardless of `retry.on`, unless one of the reasons above prevents it.
         if !self.is_retried_by_rule(failure, path) && !self.is_retried_by_default(failure) {
             return Err(StopReason::NotInRetryOn);
         }
@@ -181,7 +183,8 @@ impl<'r> Retries<'r> {
     ) -> bool {
         let on = &self.rule.retry.on;
         if failure.delivery == RequestDelivery::Unsent {
-            // A relay does not report whether a connection or a stream was refused.
+            // Assume a refused stream on any indirect path, because a relay does not report whether
+            // it was the connection or the stream that was refused.
             let may_be_refused_stream = failure.cause == FailureCause::RefusedStream
                 || path.is_some_and(|it| it != ForwardingPath::Direct);
             if on.contains(&RetryOn::ConnectFailure)

@@ -93,6 +93,6 @@ pub(super) enum PathStep {
     SamePath,
     NextPath(ForwardingPath),
     Wait(Duration),
-    /// The attempt is over, and this failure has its final blame.
+    /// The attempt is over. The failure's `blame` is final, and names the component at fault.
     Failed(SendFailure),
 }

@@ -19,7 +19,8 @@ pub enum PlanScope {
     Rule,
     /// The request stays among the replicas of its target, which another node has chosen.
     Target,
-    /// The request has a single attempt, which races with another attempt.
+    /// The request has a single attempt, because it is one of the racing copies of a hedged
+    /// request.
     Attempt,
 }
 
@@ -52,8 +53,10 @@ pub(super) struct NextAttempt {
     cost: AttemptCost,
 }
 
-/// Whether an attempt uses one of `retry.attempts`. Independently of this, every further attempt
-/// except a `replacement` is charged to the retry budget.
+/// Whether an attempt uses one of `retry.attempts`.
+///
+/// The retry budget is separate. It is charged for every further attempt, unless `replacement`
+/// moves a request that was never sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AttemptCost {
     Free,
@@ -92,6 +95,7 @@ impl TargetChoice {
             return Err(StopReason::NoOtherTarget);
         }
 
+        // A request that was never sent may move to a replacement for free.
         if failure.is_intact() {
             if self.cost == AttemptCost::RefundableRetry {
                 retries.refund();
@@ -104,6 +108,7 @@ impl TargetChoice {
             }
         }
 
+        // Otherwise repeat it on a new connection, or as an ordinary retry.
         let next = if self.is_worth_new_connection(failed, retries, env) {
             self.connection = ConnectionReuse::New;
             self.after_broken_connection(failed, retries, env)
@@ -111,6 +116,7 @@ impl TargetChoice {
             self.retry(failed, retries, time, env)?
         };
 
+        // Charge the attempt.
         retries.spend_budget(failure, time.now)?;
         if next.cost != AttemptCost::Free {
             retries.take();
@@ -127,7 +133,8 @@ impl TargetChoice {
 
     /// Finds a target that can take an unsent request without using a retry.
     fn replacement(&mut self, failed: &FailedAttempt, env: &impl Environment) -> Option<usize> {
-        // A node in the target's region would not have chosen a target that fails its check.
+        // Choose again for free if relays report a failed health check. A node in the target's
+        // region would have known that, and never chosen this target.
         if failed.failure.cause == FailureCause::CheckFails && self.replaced < env.target_count() {
             self.replaced += 1;
             return env.pick_target(&self.tried);
@@ -149,6 +156,8 @@ impl TargetChoice {
         }
         self.mark_tried(failed.target);
 
+        // Weigh the failure. A timeout uses half of the limit, and a failure that another replica
+        // cannot mend uses all of it.
         self.replica_failures += match failed.failure.cause {
             FailureCause::ConnectTimeout | FailureCause::RelaySilent
                 if failed.failure.is_cut_short =>
@@ -161,6 +170,7 @@ impl TargetChoice {
             }
             _ => 1,
         };
+
         if self.replica_failures < MAX_REPLICA_FAILURES
             && let Some(other) = env.pick_replica(failed.target, &self.tried)
             && !self.tried.contains(&other)
@@ -168,6 +178,7 @@ impl TargetChoice {
             return Some(other);
         }
 
+        // Give up on the whole host name.
         self.replica_failures = 0;
         for replica in replicas {
             self.mark_tried(replica);
@@ -195,14 +206,16 @@ impl TargetChoice {
             return true;
         }
 
-        // An ordinary retry would lose the visitor's session, or abandon a host name although only
-        // one replica has stopped.
+        // Also try a new connection for a sticky visitor, or for a host name with several replicas.
+        // An ordinary retry would lose the session, or abandon the name although only one replica
+        // has stopped.
         retries.is_retried_by_default(failure)
             && (env.binding(*target) == Binding::Cookie || env.replicas_of(*target).len() > 1)
     }
 
-    /// Chooses where to repeat a request, without a pause, after its connection broke. A stale
-    /// connection neither moves a bound request nor puts a standby into use.
+    /// Chooses where to repeat a request, without a pause, after its connection broke. If a pooled
+    /// connection was merely stale, a bound request stays at its target, and no standby is put into
+    /// use.
     fn after_broken_connection(
         &mut self,
         failed: &FailedAttempt,
@@ -214,13 +227,15 @@ impl TargetChoice {
         let binding = env.binding(own);
         let replicas = env.replicas_of(own);
 
-        // A request that stays although the rule has other targets keeps its retry for them.
+        // Staying at the same host name is free if the rule has other targets, so that the retry is
+        // left for them.
         let cost_of_staying = if replicas.len() < env.target_count() {
             AttemptCost::Free
         } else {
             AttemptCost::RefundableRetry
         };
 
+        // Stay if the request is bound to its target, or may not be retried elsewhere.
         if is_stale && binding != Binding::Free {
             return NextAttempt::at_once(own, cost_of_staying);
         }
@@ -228,6 +243,7 @@ impl TargetChoice {
             return NextAttempt::at_once(own, AttemptCost::RefundableRetry);
         }
 
+        // Look for another replica, and then for another target.
         self.mark_tried(own);
         let other = match env.pick_replica(own, &self.tried) {
             Some(sibling) if sibling != own => sibling,
@@ -235,6 +251,7 @@ impl TargetChoice {
             _ => own,
         };
 
+        // Move there, unless a mere stale connection would put a later level into use.
         if other == own {
             NextAttempt::at_once(own, AttemptCost::RefundableRetry)
         } else if replicas.contains(&other) {
@@ -273,7 +290,8 @@ impl TargetChoice {
             _ => Duration::ZERO,
         };
 
-        // Without time left, the next target would be blamed for the slowness of the last one.
+        // Stop if no time would be left. The next target would time out at once, and be blamed for
+        // the slowness of the last one.
         if pause >= time.left {
             return Err(StopReason::NoTimeLeft);
         }

@@ -49,6 +49,8 @@ impl Pools {
         let own = rule.targets();
         let (mut members, mut repeated) = self.members(entries, own, region);
 
+        // Drop the members that exceed the limit: first the unused ones, then those in other
+        // regions.
         let room = TARGETS_PER_RULE.saturating_sub(own.len());
         let omitted = members.len().saturating_sub(room);
         if omitted > 0 {
@@ -58,7 +60,8 @@ impl Pools {
         }
         members.sort_by_key(|it| (it.entry, it.added_by, it.index));
 
-        // An address that occurs in several pools also gets its weight from the other pools.
+        // Scale the weights, and add up the extra weight of each address that occurs in several
+        // pools.
         retain_weighted_repeats(&mut repeated, &members, own);
         let totals = totals(members.iter().chain(&repeated));
         let factor = scale_factor(entries, own, &totals);
@@ -68,8 +71,8 @@ impl Pools {
             *sum = sum.saturating_add(member.weight(&entries[member.entry], &totals, factor));
         }
 
-        // A pool's targets take the position of its entry, because the policy `first` depends on
-        // the order.
+        // Put each pool's targets at the position of its entry, because the policy `first` depends
+        // on the order.
         let mut joined = Vec::with_capacity(own.len() + members.len());
         let groups: Vec<_> = entries.iter().map(|entry| entry.name.group()).collect();
         for member in &members {
@@ -82,10 +85,12 @@ impl Pools {
             joined.push((entry.position, target, added_by));
         }
 
+        // Merge in the rule's own targets.
         let scaled = own.iter().map(|target| scaled(target, factor));
         joined.extend(scaled.enumerate().map(|(position, target)| (position, target, None)));
         joined.sort_by_key(|(position, ..)| *position);
 
+        // Add the extra weights, and record where each target came from.
         let mut targets = Vec::new();
         let mut origins = Vec::new();
         for (_, mut target, added_by) in joined {
@@ -130,6 +135,7 @@ impl Pools {
             }
         }
 
+        // Sort the preferred occurrence of each address first.
         members.sort_by_key(|it| {
             let share = Reverse(entries[it.entry].weight);
             (!it.is_used, it.is_remote(region), it.target.leaving, it.priority, share)
@@ -199,7 +205,8 @@ fn scale_factor(entries: &[PoolEntry], own: &[Target], totals: &Totals) -> Optio
         return None;
     }
 
-    // The limit allows for one address that receives the whole weight of every pool.
+    // Limit the factor so that no weight exceeds `MAX_WEIGHT`, even if one address receives the
+    // whole weight of every pool.
     let of_pools: u64 = used.iter().map(|entry| u64::from(entries[*entry].weight)).sum();
     Some(common_factor(totals.values().copied(), MAX_WEIGHT / (of_pools + u64::from(heaviest_own))))
 }

@@ -20,6 +20,9 @@ use crate::balance::state::rule_cells::RuleCells;
 impl TargetCell {
     pub(super) fn record_outcome(&self, attempt: &Attempt, at: &Ending<'_>) -> Option<Ejected> {
         let Ending { selector, outcome, now, .. } = *at;
+
+        // Find the cell that records the outcome. An error that may affect only this rule gets a
+        // cell of the rule's own.
         let cells = match outcome {
             RequestOutcome::Abandoned => return None,
             RequestOutcome::Good | RequestOutcome::Failed(AttemptFault::Unreachable) => {
@@ -33,6 +36,7 @@ impl TargetCell {
             return None;
         }
 
+        // Update the error rates of the target and its place.
         let has_failed = matches!(outcome, RequestOutcome::Failed(_));
         if !has_failed {
             self.address.failing_rules.store(0, Relaxed);
@@ -43,6 +47,7 @@ impl TargetCell {
             place.refusals.add(outcome == RequestOutcome::Refused, now);
         }
 
+        // Update the target's health, which may eject it.
         match outcome {
             RequestOutcome::Failed(fault) => return cell.failed(attempt, fault, at),
             RequestOutcome::Refused => {
@@ -98,8 +103,8 @@ impl TargetCell {
 
     /// Records that a TCP target closed a connection immediately.
     ///
-    /// This is normal for some protocols, so it is not a failure. It only keeps the target from
-    /// looking idle beside targets whose connections last.
+    /// This is normal for some protocols, so it never ejects the target. It only raises the error
+    /// rate, because the target would otherwise look idle beside targets whose connections last.
     pub fn closed_at_once(&self, now: Moment) {
         self.address.health.errors.add(true, now);
     }
@@ -128,12 +133,14 @@ impl TargetCell {
         let address = &self.address;
         let is_late = attempt.stage == AttemptStage::Responding;
 
-        // A fault that many rules share is treated as a fault of the whole target.
+        // Decide whether the fault belongs to this rule. If many rules share it, it is treated as a
+        // fault of the whole target.
         let is_of_rule = self.has_own_health() && fault != AttemptFault::Unreachable;
         let is_first = is_of_rule && !self.health().ejection.has_failures();
         address.failing_rules.fetch_add(is_first.into(), Relaxed);
         let is_common = is_of_rule && address.failing_rules.load(Relaxed) >= MANY_RULES;
 
+        // Record what the failure reveals. An error response shows that the target still answers.
         match fault {
             AttemptFault::Unavailable { .. } | AttemptFault::Application if !is_late => {
                 self.answered(attempt, at.place, selector, now);
@@ -152,8 +159,9 @@ impl TargetCell {
         let health =
             if fault == AttemptFault::Unreachable { &address.health } else { self.health() };
 
-        // Frequent trials cost failed requests. They are worthwhile only if no other target of the
-        // place has taken over, or if they are a tiny share of the rule's requests.
+        // Decide whether the target should get frequent trials once it is ejected. Trials cost
+        // failed requests, so this is worthwhile only if no other target of the place has taken
+        // over, or if they are a tiny share of the rule's requests.
         let of_name = self.name().map(|name| selector.cells().of(name).last_error());
         let troubled = of_name.into_iter().fold(health.troubled.load(), Moment::min);
         let has_sibling = at.place.is_some_and(|it| it.worked.load() > troubled);
@@ -163,12 +171,12 @@ impl TargetCell {
         self.count_error(health, now);
         health.fails_late.store(is_late, Relaxed);
         if health.is_lost(attempt.begun) && health.ejection.is_half_open(now) {
-            // A later request decides the trial.
+            // This request was written off as lost, so a later request decides the trial.
             return None;
         }
 
-        // One request may be the trial of both a replica and its host name, but it is charged to
-        // the exploration budget only once.
+        // Charge a failed trial to the exploration budget at most once, even if the request is the
+        // trial of both a replica and its host name.
         let is_paid = LazyCell::new(|| {
             address.is_exploration(attempt.begun) || is_urgent && selector.spend(0.0)
         });
@@ -176,6 +184,7 @@ impl TargetCell {
         let outlier = if is_common { &Outlier { consecutive: 1, ..*outlier } } else { outlier };
         let failure = FailedRequest { fault, outlier, unit, witness: attempt.witness, pay: &pay };
 
+        // Count the failure towards an ejection for this rule.
         let name = self.name();
         let mut for_rule = None;
         if is_of_rule {
@@ -190,8 +199,9 @@ impl TargetCell {
             for_rule = of_target.or(of_name);
         }
 
-        // Each rule adds only its first failure to the shared health. Rules that keep failing thus
-        // leave the trial to a rule that may work.
+        // Count the failure towards an ejection for all rules. Each rule adds only its first
+        // failure. A rule that keeps failing then cannot renew the ejection, and a rule that works
+        // can end it.
         if !is_of_rule || is_common && is_first {
             let of_target = address.health.ejection.failed(&failure, now);
             let of_name = name.and_then(|it| it.health().replica_failed(had_worked, &failure, now));

@@ -2,8 +2,10 @@
 //!
 //! Requests that may go to any target avoid a hanging target at once. Requests that are bound to
 //! their target by a hash, a cookie, `first`, a weight or a priority move only after an ejection.
-//! An ejection needs more evidence: the hang must have lasted, and either the target has lost a
-//! comparison or its clients give up.
+//!
+//! An ejection needs more evidence: the hang must have lasted, and either the target's clients give
+//! up or it has lost a comparison. It loses a comparison if it fails a test that another target
+//! passes.
 
 use std::time::Duration;
 
@@ -20,15 +22,17 @@ use crate::balance::state::ejection::Ejected;
 use crate::balance::state::selector::Selector;
 use crate::balance::state::witnesses::Stake;
 
-/// A hang of this duration is more than a pause of the garbage collector.
+/// How long a hang must last before it can eject a target. A shorter hang may be a pause of the
+/// garbage collector.
 const LASTING_HANG: Duration = Duration::from_secs(5);
-/// A request that its client abandons after this time may have been a long poll.
+/// The wait after which an abandoned request no longer confirms a hang, because it may have been a
+/// long poll.
 const LONG_POLL_MS: f64 = 20_000.0;
 /// A response is expected within this multiple of the slowest known response for its path.
 const LONGEST_MARGIN: f64 = 1.5;
-/// The minimum time between two comparisons of one target.
+/// The minimum time between two comparisons, in which one target is tested against the others.
 const COMPARISON_INTERVAL_MS: f64 = 4_000.0;
-/// How long a lost comparison remains evidence against a target.
+/// How long a target stays suspect after failing a test that another target passed.
 const COMPARISON_TTL_MS: f64 = 10_000.0;
 
 /// The consequence of sending a request to a target that has hung for a while.
@@ -43,8 +47,8 @@ pub enum HangStep {
 impl TargetCell {
     /// Records the request path of an attempt that has just begun.
     ///
-    /// If the target is certain to hang, a failure is recorded at once. A patient client would
-    /// otherwise delay the failure by a minute.
+    /// If the target is certain to hang, a failure is recorded at once. Waiting for the request to
+    /// fail could take a minute if its client is patient.
     pub fn ask_for(
         &self,
         attempt: &mut Attempt,
@@ -61,6 +65,8 @@ impl TargetCell {
             attempt.path = Some(PathKeys::of(path));
         }
 
+        // Record the path of a request that is sent during a hang. Go on only if the hang has
+        // lasted.
         let (since, path) = hang.zip(attempt.path)?;
         for silence in self.silences(place) {
             silence.add_path(path.whole);
@@ -69,11 +75,13 @@ impl TargetCell {
             return None;
         }
 
+        // Let this request confirm the hang if it stays unanswered for longer than its path needs.
         let expected = self.expected_by(attempt, place, selector)?;
         for silence in self.silences(place) {
             silence.confirming.add(expected.max(self.due_at(attempt)));
         }
 
+        // Stop if the target is already out of service, or the rule ejects no targets.
         let cells = selector.cells();
         let standing = self.standing_in(self.name().map(|name| cells.of(name)), now);
         let is_in_service = matches!(standing, Standing::Ready | Standing::Unknown);
@@ -81,8 +89,8 @@ impl TargetCell {
             return None;
         }
 
-        // Slow requests look like a hang, so bound requests move only after a comparison. It runs
-        // while further requests confirm the hang.
+        // Before an ejection moves bound requests, test the target against the others, because slow
+        // requests can look like a hang. Further requests confirm the hang in the meantime.
         if !self.has_lost_comparison(now) && stake() == Stake::Moving {
             return self.claim_comparison(now).then_some(HangStep::Compare);
         }
@@ -90,11 +98,13 @@ impl TargetCell {
             return None;
         }
 
+        // Record the confirmed hang as a timeout.
         let outcome = RequestOutcome::Failed(AttemptFault::TimedOut);
         let ejected = self
             .record_outcome(attempt, &Ending { selector, place, outcome, outlier, unit: 0.5, now });
 
-        // The trial must not wait for the requests that hang.
+        // Write off the hanging requests, so that the trial after the ejection does not wait for
+        // them.
         selector.cells().of(self).health().restart(now);
         ejected.map(HangStep::Ejected)
     }
@@ -107,8 +117,8 @@ impl TargetCell {
 
     /// Whether the target answered other requests long after this attempt began.
     ///
-    /// If so, the end of a kept-alive connection is not the target's fault, however many requests
-    /// piled up on it during a network outage.
+    /// If so, the target is not blamed when this attempt's kept-alive connection ends. Many
+    /// requests may have piled up on that one connection during a network outage.
     pub fn has_worked_beside(&self, attempt: &Attempt) -> bool {
         self.health().answered.load().since(attempt.begun) >= LASTING_HANG
     }
@@ -127,7 +137,8 @@ impl TargetCell {
         }
     }
 
-    /// Whether the target has lost a comparison lately, and has answered nothing since.
+    /// Whether the target has recently failed a test that another target passed, and has answered
+    /// nothing since.
     pub fn has_lost_comparison(&self, now: Moment) -> bool {
         self.healths().any(|health| {
             let lost = &health.lost_comparison;
@@ -149,8 +160,9 @@ impl TargetCell {
             health.silence.expect_answer(due);
         }
 
-        // The latency policy uses only the near replicas of a host name. Their silence is therefore
-        // recorded for their place, and not for the whole name.
+        // Record the request for the place if there is one, and otherwise for the host name. The
+        // latency policy uses only a name's near replicas, so their silence must not apply to the
+        // whole name.
         let of_name = self.name().map(|name| &name.health().silence);
         if let Some(silence) = place.map(|place| &place.silence).or(of_name) {
             silence.expect_answer_from(self.key(), due);
@@ -238,7 +250,8 @@ impl TargetCell {
         Some(attempt.after(LONGEST_MARGIN * slowest_ms))
     }
 
-    /// When the attempt becomes overdue. Few requests of its rule take that long.
+    /// When the attempt becomes overdue, which means that it has taken longer than nearly all
+    /// requests of its rule.
     pub(super) fn overdue_at(&self, attempt: &Attempt) -> Moment {
         attempt.after(attempt.profile.overdue_after(self.net_ms()))
     }

@@ -65,7 +65,7 @@ impl TargetCell {
         }
 
         if hang.is_some() && self.address.is_exploration(of.begun) {
-            // Other targets may have recovered too, and each needs an exploration to show it.
+            // Grant an extra exploration, because other hanging targets may have recovered too.
             rule.add_to_budget(1.0);
         }
     }
@@ -74,6 +74,8 @@ impl TargetCell {
     pub(super) fn learn_from_body(&self, attempt: &Attempt, place: &Place, at: &Ending<'_>) {
         let Ending { selector: rule, now, outcome, .. } = *at;
         let service_ms = f64::from(attempt.service_ms);
+
+        // Complete the request's sample in the history of its place.
         let time = match (outcome, attempt.is_left) {
             (RequestOutcome::Good, false) => Time::Exactly(service_ms),
             (RequestOutcome::Good, true) if rule.streams() => Time::AtLeast(service_ms),
@@ -85,6 +87,7 @@ impl TargetCell {
             return;
         }
 
+        // Update how slow the target is, relative to the rule's median.
         if !rule.total_durations().is_long_poll(service_ms) {
             self.address.record_slowness(
                 service_ms,
@@ -93,7 +96,8 @@ impl TargetCell {
             );
         }
 
-        // An exploration that is much faster than the place's samples shows a recovery.
+        // Discard the place's samples if an exploration is much faster than they are, because the
+        // place has then recovered.
         let is_exploration = self.address.is_exploration(attempt.begun);
         if is_exploration
             && service_ms < place.fit(rule.by_latency(), rule.memory_ms(), now).refuted_below
@@ -109,7 +113,8 @@ impl TargetCell {
     /// Records an attempt that was abandoned after an unusually long time without a response.
     pub(super) fn learn_from_silence(&self, attempt: &Attempt, service_ms: f64, at: &Ending<'_>) {
         if !attempt.is_of_all && !self.has_own_health() {
-            // Responses for other rules may hide that the target hangs for this rule.
+            // Track the unanswered request for this rule alone. The target may hang for this rule
+            // while it still answers other rules.
             let cells = at.selector.cells_with(self, at.now);
             let health = cells.of(self).health();
             if attempt.begun >= health.answered.load() && !self.health().is_outdated(attempt.begun)
@@ -117,7 +122,8 @@ impl TargetCell {
                 health.expect_answer(self.overdue_at(attempt));
             }
         } else if attempt.is_measured && self.health().worked.load() > attempt.begun {
-            // The target has answered later requests, so the rule has requests that take this long.
+            // Add the wait to the rule's usual times. The target has answered later requests, so it
+            // works, and some of the rule's requests simply take this long.
             if !self.health().is_lost(attempt.begun) && !attempt.has_lost {
                 at.selector.sample(service_ms, at.now);
                 at.selector.total_durations().add(service_ms, at.now);

@@ -1,4 +1,5 @@
-//! The latency policy: the cheapest places share the requests, and a few requests explore the others.
+//! The latency policy: the cheapest places (groups of equally distant targets) share the requests,
+//! and a few requests explore the other places.
 //!
 //! `places` computes the costs, and `by_load` chooses the target.
 
@@ -19,8 +20,9 @@ use crate::balance::state::selector::Selector;
 pub(crate) struct Cheapest {
     cost: f64,
     net: f64,
-    /// How much more than usual the cheapest open place costs. A place at its slow start limit
-    /// receives further requests only if its whole cost is below this delay.
+    /// The extra time beyond its usual cost at the cheapest place whose fitness is `Open`. A place
+    /// at its slow start limit receives further requests only if its whole cost is below this
+    /// delay.
     delay: f64,
     /// The longest acceptable round trip. Targets that are notably farther receive no requests at
     /// all.
@@ -32,8 +34,8 @@ impl Cheapest {
         let offers = places.offers.iter().filter(|it| it.fitness < Fitness::DueForTrial);
         let by_cost = |a: &&PlaceOffer, b: &&PlaceOffer| a.cost.total_cmp(&b.cost);
 
-        // Places of unknown distance do not limit the reach, because only a first request measures
-        // them.
+        // If the choice must stay near, limit the reach to the round trip of the cheapest place.
+        // Ignore places whose round trip is still 0, because only a first request measures it.
         let placed =
             offers.clone().filter(|it| places.eligible.stays_near && it.estimate.net > 0.0);
         let reach = placed.min_by(by_cost).map_or(f64::INFINITY, |offer| offer.estimate.net);
@@ -47,12 +49,14 @@ impl Cheapest {
         cheapest.map_or(none, |it| Cheapest { cost: it.cost, net: it.estimate.net, ..none })
     }
 
-    /// Whether a place gets ordinary requests.
+    /// Whether a place is near and cheap enough to receive ordinary requests, and not only
+    /// explorations.
     pub(crate) fn includes(&self, offer: &PlaceOffer) -> bool {
         self.admits(offer) && self.is_as_good(offer.cost, offer.estimate.net)
     }
 
-    /// A hang is part of the cost, so a hanging place need not be ruled out.
+    /// Whether a place is within reach and can take a request. A hanging place is admitted too,
+    /// because the hang already raises its cost.
     fn admits(&self, offer: &PlaceOffer) -> bool {
         is_nearby(offer.estimate.net, self.reach)
             && match offer.fitness {
@@ -89,7 +93,7 @@ impl Eligible<'_> {
             return Some(first);
         }
 
-        // The last exploration of the budget is kept for a trial.
+        // Explore an unused target, but leave enough budget for one trial of an ejected target.
         if !self.is_retry
             && selector.can_spend(1.0)
             && let Some(explored) = places.explore(&cheapest, rng)
@@ -140,6 +144,7 @@ impl Places<'_> {
             asked.age_ms(*now) >= pause.max(rule.exploration_pause_ms())
         };
 
+        // Find the unused places and the stuck targets whose pause is over.
         let unused = self.offers.iter().filter(|offer @ PlaceOffer { place, .. }| {
             !cheapest.includes(offer) && is_due(&place.history.newest, &place.worked, MAX_PAUSE_MS)
         });
@@ -150,6 +155,7 @@ impl Places<'_> {
             is_due(&cell.health().asked, &cell.health().worked, longest_ms)
         });
 
+        // Prefer a target that would be in use if it were as fast as the rule's mean.
         let promising = unused.clone().filter(|offer| cheapest.would_use(&offer.estimate, 1.0));
         let index = match draw(promising.map(|offer| offer.target).chain(stuck), |_| 1.0, rng) {
             Some(index) => {
@@ -160,7 +166,8 @@ impl Places<'_> {
                 index
             }
             None => {
-                // Only requests show whether a farther place is faster by more than its distance.
+                // Otherwise try a place that could win only by being unusually fast, at growing
+                // intervals. Only a request can show whether its speed makes up for its distance.
                 let PlaceOffer { place, target, .. } = unused.into_iter().find(|it| {
                     cheapest.would_use(&it.estimate, BEST_CASE_FRACTION)
                         && it.place.history.newest.age_ms(*now) >= it.place.backoff_ms.load()
@@ -176,6 +183,7 @@ impl Places<'_> {
             }
         };
 
+        // Mark the request as an exploration.
         let offer = self.offers.iter().find(|offer| offer.target == index);
         let cell = candidates[index].cell;
         cell.explore(&offer.map_or_else(|| cell.own_estimate(*now), |it| it.estimate), *now);
@@ -204,7 +212,8 @@ impl Places<'_> {
 const MIN_PAUSE_MS: f64 = 100.0;
 /// The limit to which the pause before an exploration grows.
 const MAX_PAUSE_MS: f64 = 2_000.0;
-/// Replaces `MAX_PAUSE_MS` for a stuck target whose requests are served by equally near targets.
+/// The longest pause before a stuck target is explored, if equally near targets have taken over its
+/// requests. It replaces `MAX_PAUSE_MS`.
 const MAX_SPARE_PAUSE_MS: f64 = 15_000.0;
 /// The best case for an unknown place: its service time as a fraction of the rule's mean.
 const BEST_CASE_FRACTION: f64 = 0.25;
@@ -212,6 +221,7 @@ const BEST_CASE_FRACTION: f64 = 0.25;
 /// triples each time, up to `MAX_BACKOFF_MS`.
 const MIN_BACKOFF_MS: f64 = 10_000.0;
 const MAX_BACKOFF_MS: f64 = 600_000.0;
-/// Places that cost at most this share more than the cheapest, plus `TOLERANCE_MS`, are as good.
+/// The share by which a place may cost more than the cheapest place and still be treated as equal.
+/// `TOLERANCE_MS` is allowed on top.
 const TOLERANCE: f64 = 0.15;
 const TOLERANCE_MS: f64 = 0.5;

@@ -38,6 +38,7 @@ impl Eligible<'_> {
             return targets.first().copied();
         }
 
+        // Set aside the targets that have clearly more errors than the others.
         let all: SmallVec<[TargetLoad; FEW_TARGETS]> =
             targets.iter().map(|index| self.loaded(*index, streams)).collect();
         let errors: f64 = all.iter().map(|one| one.errors.likely).sum();
@@ -46,8 +47,9 @@ impl Eligible<'_> {
 
         let mut best = self.least(trusted.clone(), rng)?;
         if best.transfers > 0.0 {
-            // Only two targets are compared by their transfers. A new target beside others with many
-            // idle WebSockets would otherwise get every request.
+            // Let open transfers decide only between the two least loaded targets. If they decided
+            // among all, a new target would get every request while the others hold many idle
+            // WebSockets.
             let second = self.least(trusted.filter(|one| one.index != best.index), rng);
             let is_better = |it: &&TargetLoad| it.load + it.transfers < best.load + best.transfers;
             best = second.filter(is_better).unwrap_or(best);
@@ -128,7 +130,8 @@ impl TargetLoad {
     }
 }
 
-/// Whether a target has clearly more errors than the others; `sum` includes its own share.
+/// Whether a target has clearly more errors than the others. `sum` is the total of the error shares
+/// of all `count` targets, including this one.
 fn is_suspect(own: ErrorShare, sum: f64, count: usize) -> bool {
     own.certain > TOLERATED_ERRORS
         && count > 1
@@ -140,8 +143,8 @@ fn is_suspect(own: ErrorShare, sum: f64, count: usize) -> bool {
 const GIVEN_UP_LOAD: f64 = 2.0;
 /// A slow or failing target keeps this part of its chance, so that it can warm up or recover.
 const MIN_CHANCE: f64 = 0.2;
-/// The difference in slowness up to which a target keeps its full chance: the logarithm of about
-/// 1.35.
+/// How much slower than the fastest target a target may be without losing traffic. Slowness is a
+/// logarithm, so this is a factor of about 1.35.
 const TOLERATED_SLOWNESS: f64 = 0.3;
 /// The difference in error rates up to which a target keeps its full share.
 const TOLERATED_ERRORS: f64 = 0.05;

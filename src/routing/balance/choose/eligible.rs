@@ -40,7 +40,8 @@ pub(crate) struct Eligible<'a> {
     /// For each candidate, how many usable replicas share the weight of its host name. Empty if no
     /// weight is shared.
     pub(crate) replica_counts: Vec<u16>,
-    /// The target that gets the request as its trial, whatever the policy would choose.
+    /// An ejected target that must receive this request as its trial, whatever the policy would
+    /// choose.
     pub(crate) trial: Option<usize>,
     /// The targets whose trial is under way.
     pub(crate) on_trial: Vec<usize>,
@@ -63,7 +64,7 @@ impl Eligible<'_> {
         f64::from(self.candidates[index].weight) * self.part_of_name(index)
     }
 
-    /// The replicas of the target that is first in the rule.
+    /// The usable replicas of the target that the rule lists first.
     pub(crate) fn first_name(&self) -> &[Usable] {
         self.names(&self.targets).min_by_key(|name| name[0].0).unwrap_or_default()
     }
@@ -86,6 +87,7 @@ impl Eligible<'_> {
             _ => &self.targets,
         };
 
+        // Avoid hanging targets, apart from an occasional request that tests one of them.
         let answering = answering(among);
         if !self.is_retry
             && answering.len() < among.len()
@@ -96,10 +98,11 @@ impl Eligible<'_> {
 
         let among = &*answering;
         let chosen = match criteria.balance {
-            // A retry takes no turn, because the next request would then skip a target.
+            // Draw at random for a retry. If it advanced the rotation, the next request would skip
+            // a target.
             Balance::RoundRobin if self.is_retry => self.draw(among, |_| true, rng)?,
             Balance::RoundRobin => self.in_turn(among, turn, selector)?,
-            // Mitzenmacher, The Power of Two Choices.
+            // Take the less loaded of two random targets (Mitzenmacher, The Power of Two Choices).
             _ => {
                 let one = self.draw(among, |_| true, rng)?;
                 self.draw(among, |at| at != one, rng)
@@ -220,7 +223,8 @@ pub(crate) fn answering(among: &[Usable]) -> Cow<'_, [Usable]> {
     among.iter().copied().filter(|target| !hangs(target)).collect()
 }
 
-/// A number near 0.618 of the total that shares no factor with it.
+/// The stride of weighted round robin: a number near 0.618 times `total` that shares no factor with
+/// it.
 fn spread_step(total: u64) -> u64 {
     let begin = (total.saturating_mul(618) / 1000).max(1);
     (begin..).find(|step| gcd(*step, total) == 1).unwrap_or(1)

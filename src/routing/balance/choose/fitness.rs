@@ -24,8 +24,8 @@ pub(crate) enum Fitness {
     /// The replica is in service, but this request was already sent to another replica of its host
     /// name.
     SiblingTried,
-    /// The target would have a better fitness, but it is leaving. Only the choice of a level uses
-    /// this value.
+    /// The target is marked as `leaving`, and would otherwise have a better fitness. This value is
+    /// used only to choose a level (a priority and region step).
     Leaving,
     /// The target needs a trial, but one is already in progress or this request is a retry. Retries
     /// are not used as trials.
@@ -85,6 +85,6 @@ impl Fitness {
     }
 }
 
-/// How long after an ejection a target can be `Returning`. The time is limited so that a later
-/// burst does not send requests to a standby.
+/// How long after an ejection a target can be `Returning`, which lets its excess requests go to
+/// other sets and levels. Without this limit, a later burst could send requests to a standby.
 const RETURN_PERIOD: Duration = Duration::from_secs(3);

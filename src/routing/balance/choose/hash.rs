@@ -84,7 +84,8 @@ pub(crate) fn mix(mut bits: u64) -> u64 {
 
 /// With bounded load, a target may have this multiple of its share of the open requests.
 const LOAD_BOUND_FACTOR: f64 = 1.25;
-/// A target may always have this many open requests, because shares of a small total are noise.
+/// The number of open requests that a target may always have under bounded load. With few requests,
+/// a target would exceed its share by mere chance.
 const MIN_LOAD_BOUND: f64 = 8.0;
 
 #[cfg(test)]

@@ -25,7 +25,8 @@ pub struct Level {
     pub leaving: bool,
     /// The target's priority in the rule.
     pub priority: u8,
-    /// The index of the first step of `use` that includes the target's region.
+    /// The target's rank by region: the index of the first step in `balance.regions[].use` that
+    /// includes its region.
     pub step: u8,
 }
 
@@ -34,9 +35,10 @@ pub struct Level {
 pub enum LeftOut {
     /// No entry of `balance.regions` is for the node's region.
     NoEntry,
-    /// No step of the node's entry has the target's region.
+    /// The entry of `balance.regions` for this node does not list the target's region.
     NoStep,
-    /// The target has no region, and the node's entry has no step with `any`.
+    /// The target has no region, and the entry of `balance.regions` for this node does not list
+    /// `any`.
     NoRegion,
 }
 
@@ -222,9 +224,10 @@ pub fn keeps_client<'c>(
     let is_in_service = match own.standing(now) {
         Standing::Down => false,
         Standing::Ejected if !own.fails_for_everybody(now) => true,
-        // Moving from one ejected target to another would only lose the session.
+        // Stay if no other target is available, because moving would only lose the session.
         Standing::Ejected => outlier.max_ejected <= 0.0 || !has_alternative(),
-        // The trial of a hanging target may never end, and all of its visitors would wait too.
+        // Leave a target that hangs during its trial. The trial may never end, and all of the
+        // target's visitors would wait too.
         Standing::HalfOpen if own.cell.hangs(now) => {
             outlier.max_ejected <= 0.0 || !has_alternative()
         }
@@ -263,8 +266,8 @@ impl Weights {
 
     /// Whether the available share of the weight is less than `below`.
     pub(crate) fn spills(self, below: f64) -> bool {
-        // Shares are configured in hundredths of a percent, so a smaller difference is a rounding
-        // error.
+        // Subtract a tolerance for rounding errors. It is far below the hundredths of a percent in
+        // which shares are configured.
         (self.available as f64 / self.all as f64) < below - 1e-6
     }
 }

@@ -25,7 +25,7 @@ pub(super) fn is_one_name(candidates: &[Candidate<'_>]) -> bool {
     matches!(candidates, [first, .., last] if first.is_sibling_of(last))
 }
 
-/// The candidate that represents each target.
+/// Returns one candidate for each target: the target itself, or the best replica of a host name.
 pub(super) fn representatives(
     candidates: &[Candidate<'_>],
     fitness: &mut [Fitness],
@@ -48,8 +48,8 @@ pub(super) fn representatives(
     found
 }
 
-/// Marks the siblings of a tried replica, so that a retry prefers another host name. They stay
-/// unmarked if the tried replica is itself known to be faulty.
+/// If a replica was already tried, marks the other replicas of its host name, so that a retry
+/// prefers another name. They stay unmarked if the tried replica is itself known to be faulty.
 fn mark_tried(replicas: &[Candidate<'_>], fitness: &mut [Fitness], now: Moment) {
     let is_unexplained = |(replica, fitness): (&Candidate<'_>, &Fitness)| {
         *fitness == Fitness::Tried

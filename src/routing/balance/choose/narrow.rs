@@ -5,8 +5,8 @@
 //! only while every earlier level has no target for the request, or less available weight than
 //! `spillBelow`.
 //!
-//! Ejections are counted over all levels together. However many there are, a level with only ejected
-//! targets gives way to a later one that has an available target.
+//! Ejections are counted over all levels together. Even if they exceed `maxEjected`, a level with
+//! only ejected targets gives way to a later level that has an available target.
 //!
 //! A host name is counted as one target (`names`). Replicas are counted separately only if the name
 //! is the rule's sole target, so that `maxEjected` protects the last replicas from overload.
@@ -42,7 +42,7 @@ pub(crate) struct BalanceChoice<'a> {
 }
 
 impl<'a> BalanceChoice<'a> {
-    /// Finds the priorities in use.
+    /// Rates the candidates, and finds the priorities that may receive the request.
     pub(crate) fn new(
         criteria: Criteria<'a>,
         levels: Option<&'a Levels>,
@@ -50,10 +50,12 @@ impl<'a> BalanceChoice<'a> {
         tried: &'a [usize],
         now: Moment,
     ) -> Result<BalanceChoice<'a>, NoneReady> {
+        // Record when each replica was first a candidate.
         for replica in candidates.iter().filter(|it| it.name.is_some()) {
             replica.cell.address.joined.replace(Moment::START, now);
         }
 
+        // Rate all candidates, and reduce each host name to its best replica.
         let of = |(at, one)| Fitness::of(one, &criteria, (at, tried), now);
         let mut fitness: SmallVec<_> = candidates.iter().enumerate().map(of).collect();
         let is_one_name = is_one_name(candidates);
@@ -76,12 +78,14 @@ impl<'a> BalanceChoice<'a> {
             spills: false,
         };
 
+        // Give up if no target has a weight and passes its health check.
         let mut in_use: Targets = choice.members(None).collect();
         let best = choice.best(&in_use).ok_or(NoneReady::NoWeight)?;
         if best == Fitness::Down {
             return Err(NoneReady::AllDown);
         }
 
+        // Keep the first usable priority, and any priorities that it spills into.
         let spills = choice.keep_first_levels(&mut in_use, best, Level::rank);
         let scope = if is_one_name { LastResortScope::Name } else { LastResortScope::Priority };
         choice.skip_last_resorts(&mut in_use, best, scope);
@@ -96,8 +100,8 @@ impl<'a> BalanceChoice<'a> {
         let best = self.best(&members).unwrap_or(Fitness::Down);
         self.skip_last_resorts(&mut members, best, LastResortScope::Set);
 
-        // Within each priority, only the first usable step and the steps that it spills into
-        // remain.
+        // Within each priority, keep the first usable region step, and any steps that it spills
+        // into.
         let mut spills = self.spills;
         if self.levels.is_some() {
             members.sort_by_key(|index| self.level(*index).rank());
@@ -110,8 +114,9 @@ impl<'a> BalanceChoice<'a> {
         }
 
         let with = |fitness| members.iter().copied().filter(move |at| self.fitness[*at] == fitness);
-        // While a later level is in use, the policy might never choose a target that is due for a
-        // trial, so the trial is forced.
+
+        // Force a due trial if no target is in service, or if a later level is in use. The policy
+        // might otherwise never choose the target that needs the trial.
         let is_alone = || members.iter().all(|index| self.fitness[*index] >= Fitness::DueForTrial);
         let needs_trial = || spills && self.criteria.hash_key().is_none() || is_alone();
         let trial = match with(Fitness::DueForTrial).next() {
@@ -119,9 +124,11 @@ impl<'a> BalanceChoice<'a> {
             _ => None,
         };
 
+        // Decide which ejections to ignore.
         let is_retry = !self.tried.is_empty();
         let readmitted = if is_retry { Targets::new() } else { self.readmitted(set) };
-        // A target that was already tried is no worse than an ejected target.
+        // If the best target is ejected, also admit targets that were already tried, as they are no
+        // worse.
         let worst = if best == Fitness::Ejected { Fitness::Tried } else { best };
 
         let on_trial = with(Fitness::OnTrial).collect();
@@ -135,6 +142,7 @@ impl<'a> BalanceChoice<'a> {
             ..Eligible::default()
         };
 
+        // Add each target that is fit enough, with its replicas.
         for index in &members {
             match (self.fitness[*index], readmitted.contains(index)) {
                 (_, true) => self.admit(*index, worst.max(Fitness::Ejected), &mut eligible),
@@ -188,8 +196,9 @@ impl<'a> BalanceChoice<'a> {
     /// Whether this request must add to the exploration budget, so that the rule can pay for
     /// trials.
     ///
-    /// Trials decide when traffic returns from a later level, and paid trials are at most a few
-    /// seconds apart. The latency policy fills the budget by itself.
+    /// Traffic returns from a later level only after an ejected target passes a trial. Trials that
+    /// the budget pays for are at most a few seconds apart. The latency policy is exempt, because
+    /// it fills the budget by itself.
     pub(super) fn is_paying_for_trials(&self) -> bool {
         let is_out = |it: &Fitness| matches!(it, Fitness::OnTrial | Fitness::Ejected);
         self.levels.is_some()
@@ -197,7 +206,7 @@ impl<'a> BalanceChoice<'a> {
             && self.counted.iter().any(|index| is_out(&self.fitness[*index]))
     }
 
-    /// The targets with a weight, of one set or of all.
+    /// The indexes of the targets in `set` whose weight is above 0. `None` selects all sets.
     pub(super) fn members(&self, set: Option<SetNumber>) -> impl Iterator<Item = usize> + Clone {
         self.counted.iter().copied().filter(move |index| self.candidates[*index].counts_in(set))
     }
@@ -222,8 +231,9 @@ impl<'a> BalanceChoice<'a> {
         self.levels.map_or(Level::default(), |levels| levels.of_target[index])
     }
 
-    /// Reduces `targets` to the first level that has a target of the tier `best`, and the levels
-    /// that it spills into. Returns whether it spills.
+    /// Reduces `targets` to the first level that has a target as fit as `best`. If too little of
+    /// that level's weight is available (`spillBelow`), later levels are kept too. Returns whether
+    /// any were kept.
     fn keep_first_levels(
         &self,
         targets: &mut Targets,
@@ -232,10 +242,12 @@ impl<'a> BalanceChoice<'a> {
     ) -> bool {
         let Some(Levels { spill_below, .. }) = self.levels else { return false };
 
+        // Find the first level with a suitable target.
         let level = |index: &usize| of(self.level(*index));
         let suitable = targets.iter().filter(|index| self.tier(**index) == best);
         let first = suitable.map(level).min().unwrap_or(usize::MAX);
 
+        // A level spills if too little of its weight is available. Leaving targets are ignored.
         let staying = targets.iter().filter(|index| !self.level(**index).leaving);
         let spills = |from: usize| {
             let mut weights = Weights::default();
@@ -247,6 +259,7 @@ impl<'a> BalanceChoice<'a> {
             weights.spills(*spill_below)
         };
 
+        // Add further levels until one does not spill.
         let mut last = first;
         while *spill_below > 0.0
             && best <= Fitness::Returning
@@ -282,8 +295,8 @@ impl<'a> BalanceChoice<'a> {
             return with(|it| (Fitness::DueForTrial..Fitness::Down).contains(&it)).collect();
         }
 
-        // Shares are configured in hundredths of a percent, so a product just below a whole number
-        // is a rounding error.
+        // Compute how many targets may stay ejected. Shares are configured in hundredths of a
+        // percent, so a product just below a whole number is a rounding error, which 1e-6 corrects.
         let most = ((outlier.max_ejected * all + 1e-6) as usize).max(1);
         ejected.sort_by_key(|index| Reverse(self.candidates[*index].pause(self.now)));
         ejected.into_iter().skip(most).collect()

@@ -117,7 +117,8 @@ pub fn stops_before_priority(
 /// Without these measurements, an unused target would keep its guessed distance, and a target with
 /// pooled connections would keep its first measurement.
 ///
-/// Unknown targets get a request instead, unless the rule `is_steered` by levels or a sticky cookie.
+/// A target without any estimate is normally left out, because it soon receives a request. It is
+/// included if the rule `is_steered` by levels or a sticky cookie, as that request may never come.
 pub fn unmeasured<'c>(
     (count, candidate): (usize, impl Fn(usize) -> Candidate<'c>),
     chosen: usize,
@@ -132,7 +133,7 @@ pub fn unmeasured<'c>(
 
     let is_due = |index: &usize| {
         let candidate @ Candidate { cell, weight, .. } = candidate(*index);
-        // The first request to a target opens a connection itself.
+        // Skip the chosen target if this is its first request, which opens a connection anyway.
         let is_first = *index == chosen && !cell.is_sampled(now);
         let standing = candidate.standing(now);
         let is_ready = standing == Standing::Ready || is_steered && standing == Standing::Unknown;

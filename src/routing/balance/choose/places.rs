@@ -30,7 +30,7 @@ pub(crate) struct PlaceOffer {
     pub(crate) cost: f64,
 }
 
-/// The places of one choice.
+/// The eligible targets of one choice, grouped into places by set, region and distance.
 pub(crate) struct Places<'a> {
     pub(crate) eligible: &'a Eligible<'a>,
     pub(crate) selector: &'a Selector,
@@ -54,6 +54,7 @@ impl<'a> Places<'a> {
             offers: SmallVec::default(),
         };
 
+        // Assign each target to its place, and create the places that are missing.
         let mut known = selector.places();
         for &(index, fitness) in &eligible.targets {
             let Candidate { cell, set, .. } = eligible.candidates[index];
@@ -67,6 +68,7 @@ impl<'a> Places<'a> {
             }
         }
 
+        // Choose one target in each place, and use its cost as that of the place.
         for at in 0..places.offers.len() {
             let best = places.best_targets(|offer| offer == at);
             let target = choose(&best).unwrap_or(places.offers[at].target);
@@ -115,7 +117,8 @@ impl<'a> Places<'a> {
         let place = &self.offers[offer].place;
         let mut estimate = cell.estimate(place, self.selector, now);
 
-        // The errors of one target are no reason to leave its healthy siblings.
+        // Cap the target's error rate at that of its whole place, so that one failing target does
+        // not drive traffic away from the healthy targets beside it.
         let own = cell.errors(now).likely;
         if own > 0.0 {
             estimate.errors = own.min(self.excess_errors(place));
@@ -155,8 +158,8 @@ impl TargetCell {
         let own = self.own_estimate(now);
 
         let (service, queue) = if self.address.imported.load(Relaxed) {
-            // A mean from peers may describe other kinds of requests, so it is used only until the
-            // first response.
+            // Use the mean that peers reported, but only until the first response, because it may
+            // describe other kinds of requests.
             (usual.max(own.service), 0.0)
         } else if fit.samples > 0 {
             (fit.time(in_flight), fit.delay_of_others(in_flight))
@@ -169,8 +172,8 @@ impl TargetCell {
             is_compared && fit.samples < FEW_SAMPLES && (service - usual).abs() < MIN_MS;
 
         let hang = self.hang_in(Some(place), now).map(|since| ms_between(since, now));
-        // A hang is charged like a queue. Otherwise it would look cheaper than the place that takes
-        // over its load.
+        // Add the surcharge for queues to a hang too. A hanging place would otherwise look cheaper
+        // than the place that takes over its load and builds up a queue.
         let queue = queue.max(QUEUE_SURCHARGE * hang.unwrap_or(0.0));
 
         Estimate { usual, service, is_assumed, queue, in_flight, hang, ..own }

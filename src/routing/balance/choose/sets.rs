@@ -108,8 +108,8 @@ impl SharePosition {
     }
 }
 
-/// Returns a target of the set that owns `key`. A pool claims keys as a whole, whichever members it
-/// has.
+/// Returns a target of the set to which `key` hashes. A pool is hashed as a whole, so its keys do
+/// not depend on which members it has.
 fn owner_of_key(candidates: &[Candidate<'_>], among: &[usize], key: u64) -> Option<usize> {
     let pool = |index: &usize| candidates[*index].pool_identity;
     let claim = |members: &[usize]| HashClaim {
@@ -143,10 +143,13 @@ impl BalanceChoice<'_> {
             return (None, None);
         }
         if is_one_name(self.candidates) {
-            // The rule's turns are reserved for choices between host names.
+            // Do not advance the rule's round robin. It rotates between host names, and all
+            // candidates are replicas of one name.
             return (self.candidates[0].set, None);
         }
 
+        // Find the request's position among the weights. A retry stays in its set if that is
+        // available.
         let takes = self.set_availability();
         let in_use = self.in_use.iter().copied();
         let position = match (self.criteria.hash_key(), self.tried.last()) {
@@ -155,12 +158,13 @@ impl BalanceChoice<'_> {
             (None, None) => SharePosition::Turn(
                 turn.unwrap_or_else(|| selector.turn()).wrapping_mul(GOLDEN_RATIO),
             ),
-            // A retry takes no turn, because the next request would then skip a position.
+            // Draw at random for a retry. If it advanced the rotation, the next request would skip
+            // a position.
             (None, Some(_)) => SharePosition::Turn(rng.random()),
         };
 
-        // Only the requests of an unavailable set move. They are divided by weight among the other
-        // sets.
+        // Find the target at that position. If its set is unavailable, choose among the other sets
+        // by weight.
         let turn = position.find(self.candidates, in_use.clone()).and_then(|(index, rest)| {
             let other = || rest.find(self.candidates, in_use.filter(&takes));
             if takes(&index) { Some((index, rest)) } else { other() }
@@ -196,7 +200,8 @@ impl BalanceChoice<'_> {
     /// Whether so many sets, by weight, are ejected or down that the rest could not bear their
     /// traffic.
     ///
-    /// A single set may always be out, so that a failing release is never put back into use.
+    /// This is never true while only one set is out, so that a failing release is not put back into
+    /// use.
     fn in_panic(&self) -> bool {
         let members = self.members(None);
         let best = self.best_of_sets(members.clone().map(|index| (index, self.fitness[index])));

@@ -64,11 +64,13 @@ impl Shortlist {
         let needs_all = has_key || *criteria.balance == Balance::First || !tried.is_empty();
         let mut is_stale = count > FEW_TARGETS && !needs_all;
 
-        // A valid list needs only a sample of the targets.
+        // While the cached list is valid, choose among a small sample of it.
         if is_stale && let Some(listed) = self.0.load().as_deref().filter(|it| now < it.until) {
             let drawn = listed.draw(criteria, steering.set, selector, rng);
             let few: SmallVec<[_; FEW_TARGETS]> =
                 drawn.iter().map(|index| candidate(*index)).collect();
+
+            // The list is stale if a sampled target is no longer in service.
             let choice = BalanceChoice::new(criteria, None, &few, &[], now).ok();
             let choice =
                 choice.filter(|it| it.fitness.iter().all(|it| *it <= Fitness::DueForTrial));
@@ -82,6 +84,7 @@ impl Shortlist {
             }
         }
 
+        // Otherwise examine all targets, and rebuild the list if it is stale.
         let all: SmallVec<[_; FEW_TARGETS]> = (0..count).map(candidate).collect();
         if is_stale
             && let Ok(choice) = BalanceChoice::new(criteria, steering.levels, &all, &[], now)
@@ -117,6 +120,7 @@ impl Shortlist {
 
 impl ShortlistedTargets {
     fn of(choice: &BalanceChoice<'_>, now: Moment) -> ShortlistedTargets {
+        // Let the list expire soon while any target is out of service or a last resort.
         let is_calm = choice.fitness.iter().all(|fitness| *fitness <= Fitness::Hanging)
             && !choice.candidates.iter().any(|candidate| candidate.last_resort.is_some());
         let until = now + if is_calm { LIST_TTL } else { CHANGING_LIST_TTL };
@@ -126,11 +130,12 @@ impl ShortlistedTargets {
         for (set, share) in choice.shares() {
             let eligible = choice.narrow(set, false);
             if eligible.usable().any(|index| choice.fitness[index] > Fitness::DueForTrial) {
-                // Ejections are being ignored, which only a full scan can decide. An empty list
-                // forces that scan.
+                // Return an empty list, which makes each choice examine all targets. Some ejections
+                // are being ignored, and a sample cannot show which.
                 return ShortlistedTargets { until, targets: vec![], places: vec![] };
             }
 
+            // Sort the set's targets, so that those of one place are adjacent.
             let location = |index: usize| match choice.criteria.balance {
                 Balance::Latency => choice.candidates[index].cell.location(set),
                 _ => PlaceLocation { set, ..PlaceLocation::default() },
@@ -138,6 +143,7 @@ impl ShortlistedTargets {
             let mut all: Vec<_> = eligible.usable().map(|at| (location(at), at)).collect();
             all.sort_by_key(|(location, _)| (location.region, location.net.to_bits()));
 
+            // Append each target with its cumulative share, and extend the range of its place.
             let total: f64 = eligible.usable().map(|index| eligible.weight(index)).sum();
             for (location, index) in all {
                 let at = listed.targets.len();
@@ -158,7 +164,7 @@ impl ShortlistedTargets {
         listed
     }
 
-    /// The position in `targets` on which a turn falls, and its set.
+    /// Maps a round-robin turn to a position in `targets`, and to the set of that target.
     fn at_turn(&self, turn: u64) -> Option<(usize, Option<SetNumber>)> {
         let position = turn.wrapping_mul(GOLDEN_RATIO) as f32 / u64::MAX as f32;
         let at = self.targets.partition_point(|entry| entry.share < position);
@@ -175,10 +181,12 @@ impl ShortlistedTargets {
         selector: &Selector,
         rng: &mut impl Rng,
     ) -> Targets {
+        // Find the request's set.
         let turn = chosen.map_or_else(|| selector.turn(), |set| set.turn);
         let Some((at, set)) = self.at_turn(turn) else { return Targets::new() };
         let set = chosen.map_or(set, |chosen| Some(chosen.number));
 
+        // Divide the sample equally among the places of that set.
         let mut drawn = Targets::new();
         let places = self.places.iter().filter(|(place, _)| place.set == set);
         let sampled = (SAMPLE_SIZE / places.clone().count().max(1)).max(2);
@@ -188,7 +196,8 @@ impl ShortlistedTargets {
             }
 
             let members = &self.targets[range.clone()];
-            // Each host name is equally likely to be sampled, however many replicas it has.
+            // Sample at even gaps from a random start. Gaps are measured in host names, so that
+            // each name is equally likely, however many replicas it has.
             let count = members.len().min(sampled);
             let gap = members[members.len() - 1].names / count as f32;
             let first = rng.random_range(0.0..gap);

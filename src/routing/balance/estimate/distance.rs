@@ -28,8 +28,8 @@ pub(crate) struct Distance {
     /// When a connection was last opened, or a measurement was last requested.
     checked: SharedMoment,
     is_from_connection: AtomicBool,
-    /// The growing pause before a long distance is measured again. The first connections may have been
-    /// delayed by a busy start of the node or the target.
+    /// The pause before a long distance is measured again, which grows with each measurement. The
+    /// first connections may have been slow only because the node or the target was busy starting.
     confirm_after_ms: Float,
     is_from_peer: AtomicBool,
     /// The rule's latency hint, or NaN if there is none.
@@ -151,7 +151,8 @@ pub(crate) fn is_nearby(net: f64, other: f64) -> bool {
     net <= other * NEARBY_FACTOR + NEARBY_MS
 }
 
-/// The extra round trip that is still nearby, which covers another zone of the same region.
+/// How much longer a round trip may be and still be considered nearby. The margin is enough for
+/// another zone of the same region.
 const NEARBY_MS: f64 = 10.0;
 const NEARBY_FACTOR: f64 = 1.15;
 /// The length of a measurement window. The distance is the minimum of the current and the previous

@@ -72,7 +72,8 @@ impl Profile {
         ROUND_TRIPS * net_ms + MIN_OVERDUE_MS.max(OVERDUE_FACTOR * self.longest_usual())
     }
 
-    /// The time within which a response is prompt. At least half of all responses are prompt.
+    /// The time within which a response is considered prompt. It is at least twice the median, so
+    /// at least half of all responses are prompt.
     pub(crate) fn prompt_within(&self, net_ms: f64) -> f64 {
         ROUND_TRIPS * net_ms + MIN_PROMPT_MS.max(2.0 * self.median())
     }
@@ -132,8 +133,8 @@ impl Durations {
         ms > LONG_POLL_MS + LONG_POLL_MEDIANS * self.profile.load().median()
     }
 
-    /// Whether long polls are normal for the rule. They must be more frequent than the slow samples
-    /// that a faulty place adds before it is noticed.
+    /// Whether long polls are normal for the rule, which means more than 1.5 % of its samples. A
+    /// smaller share may come from a faulty place that has not been noticed yet.
     pub(super) fn has_long_polls(&self) -> bool {
         self.is_long_poll(self.quantile(0.985))
     }
@@ -149,7 +150,8 @@ impl Durations {
         let mut hazard = 0.0;
         let hazards = counts.map(|count| {
             longer -= count;
-            // One extra request at each end represents the times that have not been seen yet.
+            // Add one imaginary request at each end of the histogram, for times that have not been
+            // seen yet.
             let share = (longer + count / 2.0 + 1.0) / (total + 2.0);
             if share != last_share {
                 last_share = share;
@@ -215,14 +217,16 @@ pub(crate) const MIN_SERVICE_MS: f64 = 0.25;
 /// The round trips that a request may need on a new connection: one for TCP, two for TLS 1.2, and
 /// one for the request itself.
 pub(super) const ROUND_TRIPS: f64 = 4.0;
-/// The bits of an `f32` that a bucket spans, which makes four buckets for each doubling.
+/// How many low bits of an `f32` are dropped to find its bucket. Two bits of the mantissa remain,
+/// which makes four buckets for each doubling.
 const BUCKET_BITS: u32 = 21;
 /// The number of buckets. They cover the times from `MIN_SERVICE_MS` to more than ten minutes.
 const BUCKETS: usize = 88;
-/// The total at which the counts are halved. It is large, so that a slow target is noticed long
-/// before its samples become the norm.
+/// The number of samples at which the histogram's counts are halved. It is large, so that a slow
+/// target is noticed long before its samples become the norm.
 const MAX_SAMPLES: u32 = 1_024;
-/// From this total on, the counts are also halved after `HALF_LIFE_MS`.
+/// The number of samples that the histogram needs before age alone (`HALF_LIFE_MS`) halves its
+/// counts.
 const MIN_SAMPLES: u32 = 128;
 const HALF_LIFE_MS: f64 = 60_000.0;
 /// Samples between two computations of the profile.
@@ -243,8 +247,8 @@ pub(crate) const JITTER_MS: f64 = 1.0;
 const OVERDUE_FACTOR: f64 = 1.5;
 /// No request is overdue before this time, because a shorter delay may be a pause of the machine.
 const MIN_OVERDUE_MS: f64 = 100.0;
-/// A response within this time is always prompt. A web page may start a dozen calls at once that
-/// all take far longer than its static files.
+/// The time within which a response is always prompt, however low the rule's median is. The median
+/// may reflect static files, while a web page starts a dozen much slower calls at once.
 const MIN_PROMPT_MS: f64 = 500.0;
-/// Waiting is hopeless after this multiple of the median latency.
+/// The multiple of the median latency after which a response is no longer expected.
 const HOPELESS_FACTOR: f64 = 10.0;

@@ -13,7 +13,8 @@ pub(crate) struct Fit {
     pub(crate) samples: usize,
     /// The measured mean of the samples' service times.
     pub(super) mean: f64,
-    /// The service time at `load`. It is `mean`, moved towards the assumed time to discount noise.
+    /// The estimated service time at the mean `load`. As far as noise could explain the measured
+    /// `mean`, this value stays at the time that is assumed from the rule's mean.
     pub(crate) level: f64,
     /// The mean load of the samples.
     load: f64,
@@ -24,18 +25,19 @@ pub(crate) struct Fit {
     /// The lowest time that is predicted. It limits extrapolation to low loads, for which there are
     /// no samples.
     floor: f64,
-    /// If the place has become slow, a response within this time shows that it has recovered.
-    /// Otherwise the value is 0.
+    /// The service time below which a response shows that a slow place has recovered. It is 0
+    /// unless the place has become slow.
     pub(crate) refuted_below: f64,
     /// Whether the samples hint at a change of the service times, but do not prove it yet.
     pub(super) is_undecided: bool,
 }
 
 impl Fit {
-    /// Fits a line to `samples`, which are only the samples since the change if the place
-    /// `has_changed`.
+    /// Fits a line to `samples`. If the place's service time `has_changed`, the caller passes only
+    /// the samples since the change.
     ///
-    /// `elsewhere` is the level of the best other place, and `before` is the previous fit.
+    /// `elsewhere` is the service time (`level`) of the best other place, and `before` is the
+    /// previous fit.
     pub(super) fn of(
         (samples, has_changed): (&[LatencySample], bool),
         rule: &Durations,
@@ -45,13 +47,13 @@ impl Fit {
         let usual = rule.mean();
         let median = rule.profile.load().median();
 
-        // Young requests are left out: only the short ones have ended, which would bias the fit.
+        // Leave out recent requests. Only the short ones have ended, which would bias the fit.
         let watched_ms = usual.max(before.level);
         let is_old = |it: &LatencySample| it.age_ms >= watched_ms;
         let evidence = queue_evidence(samples.iter().filter(|it| is_old(it)), watched_ms, median);
 
-        // Open requests and long polls are used only after a change, in a rule that normally has no
-        // long polls.
+        // Leave out open requests and long polls too. They are kept only after a change, in a rule
+        // that normally has no long polls.
         let counts_all = has_changed && !rule.has_long_polls();
         let counts =
             |it: &LatencySample| counts_all || it.ms < it.age_ms && !rule.is_long_poll(it.ms);
@@ -70,14 +72,14 @@ impl Fit {
             sample.ms
         };
 
-        // The median shows the size of a change much sooner than the mean, which depends on rare
-        // slow requests.
+        // Estimate the size of a change from the median. The mean would show it much later, because
+        // it depends on rare slow requests.
         let ratio = if has_changed { quantile(0.5) / median } else { 1.0 };
         let errors = if has_changed { 1.0 } else { DOUBTED_ERRORS };
         let refuted_below = if ratio > 2.0 { quantile(0.25) / 2.0 } else { 0.0 };
 
-        // A small sample, or one with a low mean, may just lack the long requests that the rule is
-        // known to have. Both cases therefore add to the noise.
+        // Estimate the level, discounting noise. Assume extra noise if the sample is small or its
+        // mean is low, because it may just lack the long requests that the rule is known to have.
         let unseen_variance = rule.variance() * (FEW_SAMPLES as f64 / 2.0 / count).min(1.0);
         let noise = (squared - mean * mean + unseen_variance) / count;
         let lacking = if mean < ratio * usual {
@@ -87,8 +89,7 @@ impl Fit {
         };
         let level = discount_noise(ratio * usual, mean, errors * errors * (noise + lacking));
 
-        // The measured slope is the covariance of time and load, divided by the variance of the
-        // load.
+        // Measure the slope: the covariance of time and load, divided by the variance of the load.
         let spread = (load_squared - load * load).max(f32::EPSILON.into());
         let slope = |assumed, errors: f64| {
             discount_noise(
@@ -98,8 +99,8 @@ impl Fit {
             )
         };
 
-        // Once requests avoid a queue, the samples no longer show it, so a proven slope is
-        // remembered.
+        // Find the part of the slope that proves a queue. Keep an earlier proof, because the
+        // samples stop showing a queue once requests avoid it.
         let proven = if evidence > QUEUE_EVIDENCE[usize::from(has_changed)] {
             slope(0.0, PROVEN_ERRORS)
         } else {
@@ -107,8 +108,8 @@ impl Fit {
         };
         let proven_slope = proven.min(level / load).max(before.proven_slope);
 
-        // Until samples at other loads show otherwise, load is assumed to be why this place is
-        // slower than the best other place.
+        // Estimate the final slope. If this place is slower than the best other place, assume that
+        // load is the cause, until samples at other loads show otherwise.
         let assumed = (level - TOLERANCE * elsewhere).max(0.0) / load;
         let slope = slope(assumed, DOUBTED_ERRORS).max(proven_slope);
         let floor = (level - slope * (2.0 * spread.sqrt()).min(load - 1.0)).clamp(0.0, elsewhere);
@@ -171,7 +172,7 @@ pub(super) fn since_change(newest_first: &[LatencySample], rule: &Durations) -> 
         expected += hazard(sample.ms);
         let gap = expected - ended;
 
-        // This bound on the log-likelihood ratio saves most logarithms.
+        // Test a cheap upper bound of the log-likelihood ratio first, which avoids most logarithms.
         if gap * gap / 2.0 > strongest * expected.min(ended) {
             let evidence = gap + ended * (ended.max(1.0) / expected).ln();
             if evidence > strongest {
@@ -186,10 +187,12 @@ pub(super) fn since_change(newest_first: &[LatencySample], rule: &Durations) -> 
 
 /// Measures how strongly service times rise with load, in standard errors.
 ///
-/// A queue delays every request. The regression line, however, is also tilted by a few slow
-/// requests at high loads, and by young requests of which only the short ones have ended. This test
-/// therefore gives long times little weight, and caps them at `watched_ms`, for which all samples
-/// were observed.
+/// The slope of the regression alone does not prove a queue, which would delay every request. A few
+/// slow requests at high loads also tilt the line, and so do recent requests of which only the
+/// short ones have ended.
+///
+/// This test therefore gives long times little weight. It also caps them at `watched_ms`, the time
+/// for which every sample was observed.
 fn queue_evidence<'a>(
     samples: impl Iterator<Item = &'a LatencySample>,
     watched_ms: f64,
@@ -213,7 +216,7 @@ fn queue_evidence<'a>(
 /// difference is within `noise`, and approaches `measured` as the difference grows.
 fn discount_noise(assumed: f64, measured: f64, noise: f64) -> f64 {
     let gap = measured - assumed;
-    // Rounding can make the noise of equal times negative.
+    // Clamp the noise at 0, because rounding can make it negative when all times are equal.
     if gap * gap > noise.max(0.0) { measured - noise.max(0.0) / gap } else { assumed }
 }
 
@@ -221,15 +224,18 @@ fn discount_noise(assumed: f64, measured: f64, noise: f64) -> f64 {
 const HINT_EVIDENCE: f64 = 3.0;
 /// The log-likelihood ratio that proves a change of a place's service times.
 pub(super) const CHANGE_EVIDENCE: f64 = 7.5;
-/// A measurement within this many standard errors of the assumption is ignored.
+/// The number of standard errors by which a measured level or slope must differ from the assumed
+/// value to have any effect.
 const DOUBTED_ERRORS: f64 = 2.0;
 /// A slope must exceed this many standard errors to prove a queue.
 const PROVEN_ERRORS: f64 = 2.5;
-/// The thresholds for `queue_evidence`, without and with a change. The second is higher, because
-/// the samples since a change were selected for being slow.
+/// The value that `queue_evidence` must exceed to prove a queue: normally the first, and the second
+/// after a change of the service times. The second is higher, because the samples since a change
+/// were selected for being slow.
 const QUEUE_EVIDENCE: [f64; 2] = [1.0, 1.5];
-/// The delay that a request causes for others, as a multiple of its own wait in a proven queue. A
-/// further quarter of this surcharge applies with or without proof.
+/// The delay that a request causes for others, as a multiple of its own wait in a queue. A quarter
+/// of this factor always applies, and the whole factor is added once the queue is statistically
+/// proven.
 pub(crate) const QUEUE_SURCHARGE: f64 = 4.0;
 /// The fit of a place with fewer samples than this is unreliable.
 pub(crate) const FEW_SAMPLES: usize = 8;

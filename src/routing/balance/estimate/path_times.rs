@@ -48,7 +48,8 @@ impl PathKeys {
         };
 
         let (directory, _) = path.trim_matches('/').split_once('/').unwrap_or_default();
-        // Paths have the even slots, so that they displace no directories.
+        // Give whole paths even keys and directories odd keys, so that they never compete for a
+        // slot.
         PathKeys { whole: hash(path) << 1, directory: hash(directory) << 1 | 1 }
     }
 }

@@ -91,6 +91,7 @@ impl Place {
     /// Returns the current regression line of the place, based on the samples of the last
     /// `memory_ms`. The result is cached for two sample intervals.
     pub(crate) fn fit(&self, rule: &LatencyState, memory_ms: f64, now: Moment) -> Fit {
+        // Reuse the previous fit if there are no samples, or if it is recent.
         let mut before = **self.fit.load();
         let elapsed_ms = self.fitted.age_ms(now);
         let usual = rule.durations.mean();
@@ -104,22 +105,23 @@ impl Place {
             return before;
         }
 
-        // A proven queue decays exponentially, unless new samples prove it again.
+        // Let the slope of a proven queue decay exponentially. New samples may prove it again.
         before.proven_slope *= (-elapsed_ms / (memory_ms / 3.0)).exp();
 
-        // A promising place keeps its samples for longer. Proving it faster takes many
-        // explorations, while too good an estimate is soon corrected.
+        // Collect the samples, looking further back if the place may be the fastest. Proving that
+        // takes many explorations, while too good an estimate is soon corrected.
         let memory_ms = memory_ms * if self.may_be_fastest(&before, usual) { 3.0 } else { 1.0 };
         let samples = self.history.samples(self.location.net.into(), memory_ms, now);
 
-        // If the service times have changed, only the samples since the change are fitted.
+        // Fit the line. If the service times have changed, use only the samples since the change.
         let (count, evidence) = since_change(&samples, &rule.durations);
         let has_changed = evidence > CHANGE_EVIDENCE;
         let (newer, older) = samples.split_at(if has_changed { count } else { samples.len() });
         let elsewhere = self.best_other(rule).unwrap_or(usual);
         let mut fit = Fit::of((newer, has_changed), &rule.durations, elsewhere, &before);
 
-        // Hints are ignored at first, because only the short requests of a new rule have ended.
+        // Note a change that is hinted at but not proven. Ignore such hints in a new place, where
+        // only the short requests have ended so far.
         let is_settled = self.created.age_ms(now) > 20.0 * usual;
         fit.is_undecided = is_settled
             && count > 0
@@ -129,11 +131,13 @@ impl Place {
         if let Some(last) = older.first()
             && has_common_cause(fit.level, elsewhere, usual)
         {
-            // The new times will soon be the usual ones. Beside the older samples, they would then
-            // look like a queue.
+            // All places have slowed down, so discard the samples from before the change. The new
+            // times will soon be the usual ones, and would look like a queue beside the older
+            // samples.
             self.history.forgotten.advance(now - Duration::from_secs_f64(last.age_ms / 1e3));
         }
 
+        // Explore a promising place without backoff.
         if self.may_be_fastest(&fit, usual) {
             self.backoff_ms.store(0.0);
         }
@@ -157,7 +161,8 @@ impl Place {
         let weight = match self.best_other(rule) {
             Some(other) if has_common_cause(level, other, rule.durations.mean()) => 6,
             Some(other) if level > TOLERANCE * other => 0,
-            // A rule with few samples would otherwise accept a change as usual before it is proven.
+            // Skip the sample while a change is suspected. A rule with few samples would otherwise
+            // accept the new times as usual before the change is proven.
             _ => usize::from(!is_undecided),
         };
 
@@ -183,7 +188,8 @@ impl Place {
     }
 }
 
-/// Whether the best places are all slow, as with a slow database, so that their times become the usual ones.
+/// Whether both this place (`level`) and the best other place (`elsewhere`) are slower than usual,
+/// as with a slow shared database. Their times then become the usual ones.
 fn has_common_cause(level: f64, elsewhere: f64, usual: f64) -> bool {
     level.min(elsewhere) > TOLERANCE * usual
 }

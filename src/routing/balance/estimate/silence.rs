@@ -12,10 +12,10 @@ use tradewind_model::moment::Moment;
 
 use super::shared::SharedMoment;
 
-/// The number of late responses that end a silence. Fewer may belong to slow requests that were
-/// accepted just before a hang.
+/// The number of late responses that reset the count of unanswered requests. A few prove nothing,
+/// because they may belong to slow requests that were accepted just before a hang.
 const LATE_ANSWERS: u32 = 5;
-/// Unanswered requests for this many different paths are unlikely to be all long polls.
+/// How many different paths must be unanswered before long polls are an unlikely explanation.
 const MANY_PATHS: u32 = 6;
 
 /// A count of unanswered requests, and when the first `N` of them are all overdue.
@@ -40,7 +40,8 @@ pub(crate) struct RequestSilence {
     /// The start of the latest request that was answered promptly.
     newest_prompt: SharedMoment,
     late_answers: AtomicU32,
-    /// The key of the last request's target. Only host names and places use it.
+    /// The key of the last request's target. It is set only in the record of a host name or a
+    /// place, which covers several targets.
     last_target: AtomicUsize,
 }
 
@@ -135,7 +136,8 @@ impl RequestSilence {
         self.paths.load(Relaxed).count_ones() >= MANY_PATHS
     }
 
-    /// Whether neither long polls nor a pause can explain the hang.
+    /// Whether further unanswered requests have confirmed the hang, so that neither long polls nor
+    /// a brief pause can explain it.
     pub(crate) fn is_confirmed(&self, now: Moment) -> bool {
         self.hangs_since(now).is_some() && self.confirming.overdue_since(now).is_some()
     }

@@ -114,15 +114,16 @@ impl TargetCell {
         PlaceLocation { set, region: self.address.region.load(Relaxed), net: self.net_ms() as f32 }
     }
 
-    /// Records a passed health check, which replaces the trial after failures to connect. If the
-    /// check `had_failed` before, all ejections end.
+    /// Records a passed health check. If the target was ejected for failures to connect, the check
+    /// serves as its trial. If the check `had_failed` before, all ejections end.
     pub fn passed_check(&self, had_failed: bool, now: Moment) {
         if let Some(name) = self.name() {
             name.passed_check(had_failed, now);
         }
 
         let health = &self.address.health;
-        // The probe has connected. Without requests, nothing else would show that the failures have ended.
+        // Reset the failures, because the probe has connected. At a target without requests,
+        // nothing else would reset them.
         health.ejection.failures_in_a_row.store(0, Relaxed);
 
         if had_failed {
@@ -139,7 +140,7 @@ impl TargetCell {
         }
     }
 
-    /// Whether a health check has recovered since the last error.
+    /// Whether a failing health check has begun to pass again since the target's last error.
     pub(crate) fn has_recovered(&self) -> bool {
         self.address.recovered.load() > self.health().troubled.load()
     }
@@ -173,7 +174,7 @@ impl TargetCell {
         self.hangs_since(now).is_some()
     }
 
-    /// Whether the target is shown to operators as ejected although it is not.
+    /// Whether operators should see the target as ejected, even without an actual ejection.
     ///
     /// Either it has hung for a long time and receives only explorations, or it accepts no
     /// connections while no other target is better.
@@ -191,8 +192,8 @@ impl TargetCell {
         self.address.explored.store(now);
         self.address.explored_ms.store(estimate.cost().est);
 
-        // Only requests that are not written off as lost raise the slow start limit, so they get
-        // time to finish.
+        // Write off the open requests of a stuck target as lost. At the slow start limit, give them
+        // twice the usual time first, because a lost request cannot raise that limit.
         let is_stuck = self.is_full() && self.health().restarted.age_ms(now) > 2.0 * estimate.usual;
         if estimate.hang.is_some() || is_stuck || self.standing(now) == Standing::HalfOpen {
             for health in self.healths() {
@@ -202,7 +203,8 @@ impl TargetCell {
         }
 
         if estimate.hang.is_some() {
-            // This limits the damage if the target only seems to have recovered.
+            // Begin a slow start, which limits the damage if the target only seems to have
+            // recovered.
             self.health().ejection.slow_start(4);
         }
     }
@@ -244,7 +246,8 @@ impl TargetCell {
         self.health().ejection.witnesses.doubted()
     }
 
-    /// Whether `request` resembles the requests that have failed for only one client.
+    /// Whether `request` is expected to fail here: it comes from the only client that has received
+    /// errors, for a path that fails.
     pub fn would_fail(&self, request: Witness) -> bool {
         self.health().ejection.witnesses.would_fail(request)
     }
@@ -295,7 +298,7 @@ impl TargetCell {
         self.in_flight().saturating_add(self.transfers())
     }
 
-    /// Uploads, response bodies and tunnels.
+    /// The number of open uploads, response bodies and tunnels.
     pub(crate) fn transfers(&self) -> u32 {
         let AddressState { bodies, health, .. } = &*self.address;
         bodies.load(Relaxed).saturating_add(health.ejection.sending.load(Relaxed))

@@ -104,8 +104,8 @@ impl Ejection {
         EjectionState::of_phase(self.phase.load(Relaxed), now)
     }
 
-    /// Records a success. Returns whether it passed the trial of an ejected target, or made the
-    /// trial unnecessary.
+    /// Records a success. Returns `true` if the target was ejected or on trial, and may now return
+    /// to service.
     pub(crate) fn succeeded(&self, now: Moment) -> bool {
         self.failures_in_a_row.store(0, Relaxed);
         if self.has_failures() {
@@ -155,6 +155,7 @@ impl Ejection {
     /// Records a failure. Returns the details if this takes the target out of service, but not if
     /// it only prolongs an ejection.
     pub(crate) fn failed(&self, failure: &FailedRequest<'_>, now: Moment) -> Option<Ejected> {
+        // Count the failure, unless it may be the fault of a single client.
         let counted =
             self.witnesses.add(failure.witness, failure.fault, self.is_half_open(now), now);
         if counted == 0 {
@@ -166,6 +167,7 @@ impl Ejection {
             return None;
         }
 
+        // Decide whether to eject the target, and for how long.
         let retry_after = match failure.fault {
             AttemptFault::Unavailable { retry_after } => retry_after,
             _ => None,
@@ -182,16 +184,19 @@ impl Ejection {
             (EjectionState::HalfOpen, _) => self.next_pause(failure.unit, (failure.pay)()),
         };
 
+        // Begin the pause, or prolong it.
         let pause = pause.min(failure.outlier.eject_for);
         let until = (now + pause).as_nanos();
         let longer = |phase: u64| Some((phase >> 1).max(until) << 1 | NEEDS_SUCCESS);
         let (Ok(before) | Err(before)) = self.phase.fetch_update(Relaxed, Relaxed, longer);
 
+        // Reset the counters for the trial and the slow start that follow.
         self.sending_before.store(self.sending.load(Relaxed), Relaxed);
         self.more_at_once.store(0, Relaxed);
         self.failures_in_a_row.store(0, Relaxed);
 
-        // Of several threads that fail at once, only the first finds the target in service.
+        // Report only a new ejection. If several threads fail at once, only the first finds the
+        // target in service.
         if EjectionState::of_phase(before, now) != EjectionState::InService {
             return None;
         }
@@ -206,7 +211,8 @@ impl Ejection {
         })
     }
 
-    /// Attributes the doubted errors, and all further errors, to the target.
+    /// Blames the target for the errors that only one client has received so far, and for all
+    /// further errors.
     pub(crate) fn confirm(&self) {
         self.failures_in_a_row.fetch_add(self.witnesses.confirm(), Relaxed);
     }

@@ -47,6 +47,7 @@ pub fn triangulate(reports: &[PeerReport<'_>]) -> Option<Prior> {
     let mut min_net_ms: f64 = 0.0;
     let mut age = TTL;
 
+    // Add up the valid reports by weight.
     for report in reports {
         let Some(reported) = validate_report(report.row) else { continue };
         let peer_rtt_ms = report.rtt.as_secs_f64() * 1e3;
@@ -67,6 +68,7 @@ pub fn triangulate(reports: &[PeerReport<'_>]) -> Option<Prior> {
         }
     }
 
+    // Prefer the round trip of peers in the same zone to the lower bound from other peers.
     let net_ms = same_zone_net_ms.mean().unwrap_or(min_net_ms);
     Some(Prior {
         net_ms: net_ms.clamp(MIN_MS, MAX_PRIOR_MS),

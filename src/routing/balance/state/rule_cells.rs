@@ -20,7 +20,7 @@ pub(crate) struct SharedRuleCells(ArcSwap<Vec<TargetCell>>);
 pub struct RuleCells(Option<Guard<Arc<Vec<TargetCell>>>>);
 
 impl RuleCells {
-    /// Whether the rule sees all of its targets as other rules do.
+    /// Whether the rule has no cells of its own, and so uses the shared health of every target.
     pub fn is_empty(&self) -> bool {
         self.0.as_ref().is_none_or(|cells| cells.is_empty())
     }

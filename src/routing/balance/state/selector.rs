@@ -49,17 +49,18 @@ pub(crate) struct RuleTrafficState {
     asked: SharedMoment,
     /// The mean time between requests, in ms.
     request_interval: Float,
-    /// The exploration budget, relative to its initial two explorations.
+    /// The number of explorations that the rule can afford, minus 2. A new rule has the default of
+    /// 0, and so begins with two explorations.
     saved: Float,
     /// When the distances of the targets were checked last.
     pub(crate) surveyed: SharedMoment,
     cells: SharedRuleCells,
     pub(crate) hedge: HedgeState,
-    /// Allocated with the first choice by latency.
+    /// The state of the latency policy, which is allocated on first use.
     by_latency: OnceLock<Box<LatencyState>>,
 }
 
-/// What `hedge` keeps for a rule.
+/// The hedging budget of a rule, and the statistics of its recent responses.
 #[derive(Debug, Default)]
 pub(crate) struct HedgeState {
     pub(crate) balance_us: AtomicI64,
@@ -141,8 +142,8 @@ impl Selector {
         self.history().request_interval.load() / MAX_EXPLORED
     }
 
-    /// Whether the rule has so much traffic that one request a second is at most the share
-    /// `MIN_EXPLORED`.
+    /// Whether the rule has so much traffic that one trial a second is a negligible share of it (at
+    /// most `MIN_EXPLORED`).
     pub(crate) fn is_busy(&self) -> bool {
         self.history().request_interval.load() / MIN_EXPLORED <= 1e3
     }
@@ -165,7 +166,7 @@ impl Selector {
     /// Sets the first round-robin turn of a new rule. If all nodes began at the same turn, they
     /// would send their first requests to the same targets.
     pub fn start_at(&self, turn: u32) {
-        // The exchange fails if turns have already been taken, and the count then continues.
+        // Ignore a failed exchange: the rotation has then already begun, and simply continues.
         let _ = self.turn.compare_exchange(0, turn, Relaxed, Relaxed);
     }
 
@@ -236,7 +237,6 @@ impl Selector {
         self.places().iter().find(|place| place.location.includes(target)).cloned()
     }
 
-    /// The place with exactly this location.
     #[inline]
     pub(crate) fn place_at(&self, location: Option<PlaceLocation>) -> Option<Arc<Place>> {
         let location = location?;

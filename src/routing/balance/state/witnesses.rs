@@ -25,8 +25,8 @@ const MIN_DOUBTED: u32 = 15;
 /// How many failed paths are remembered. After this many errors without a repeated path, every path
 /// is assumed to fail.
 const MAX_PATHS: u32 = 64;
-/// If errors continue for this long, `MIN_DOUBTED` different paths suffice to assume that every
-/// path fails. The calls of a single web page end sooner.
+/// How long one client's errors must continue before `MIN_DOUBTED` different paths suffice to
+/// assume that every path fails. A shorter burst may be the calls of a single web page.
 const LASTING_ERROR_TIME: Duration = Duration::from_secs(5);
 
 /// The value of `Witnesses::last` if there was no error response since the last success.
@@ -44,30 +44,35 @@ const CLIENT_BITS: u64 = 61;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Witness(u64);
 
-/// What it costs to keep requests away from a target or a path.
+/// How costly it would be to avoid a target or a path. The higher the cost, the more evidence is
+/// needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stake {
-    /// Requests may go elsewhere just as well.
+    /// Avoiding the target or path is cheap, because its requests may go elsewhere just as well.
     Steering,
-    /// Bound requests would move, a standby would open, or open work would end.
+    /// Avoiding the target or path is costly. It would move requests that are bound to it, put a
+    /// standby into use, or end open requests.
     Moving,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Witnesses {
-    /// `NOBODY`, `SEVERAL`, or the last error of the only client.
+    /// The `Witness` of the last error, if only one client has received errors. Otherwise `NOBODY`
+    /// or `SEVERAL`.
     last: AtomicU64,
-    /// A bit for each client, chosen by its hash; `EVERYBODY` once there is no doubt.
+    /// A bit for each client that has received an error, chosen by its hash. The value is
+    /// `EVERYBODY` once the target's fault is proven.
     affected: AtomicU64,
-    /// The errors of the only client.
+    /// The number of errors while only one client was affected. They are doubted, because the
+    /// client may be their cause.
     doubted: AtomicU32,
     first_doubted: SharedMoment,
     last_doubted: SharedMoment,
-    /// The doubted errors that are not yet recorded as failures.
+    /// How many of a single client's errors are not yet counted towards an ejection.
     withheld: AtomicU32,
-    /// The value of `doubted` at the last trial of another target.
+    /// The value of `doubted` when the affected client was last sent to another target as a test.
     compared: AtomicU32,
-    /// A ring with the paths of the doubted errors.
+    /// A ring buffer with the hashed paths that have failed for the only affected client.
     paths: OnceLock<Box<[AtomicU32]>>,
 }
 
@@ -131,7 +136,8 @@ impl Witnesses {
 
         self.last.store(SEVERAL, Relaxed);
         if is_trial {
-            // Nobody has had a success during a whole pause.
+            // Assume that all clients are affected, because none has had a success during the whole
+            // pause of the ejection.
             self.affected.store(EVERYBODY, Relaxed);
         }
         self.withheld.swap(0, Relaxed) + 1
@@ -145,8 +151,8 @@ impl Witnesses {
         }
     }
 
-    /// Whether this request should try another target. Returns `true` once for every few doubted
-    /// errors.
+    /// Whether this request should go to another target, to test whether it works there. Returns
+    /// `true` once for every few errors of the only affected client.
     pub(crate) fn claim_trial(&self, request: Witness, outlier: &Outlier) -> bool {
         let doubted = self.doubted.load(Relaxed);
         let is_due = doubted.saturating_sub(self.compared.load(Relaxed))
@@ -159,7 +165,7 @@ impl Witnesses {
         true
     }
 
-    /// Whether a `success` at another target proves that the doubted errors are this target's
+    /// Whether a `success` at another target proves that a single client's errors are this target's
     /// fault.
     pub(crate) fn are_confirmed_by(&self, success: Witness, stake: Stake) -> bool {
         let Some(last) = self.doubted() else { return false };

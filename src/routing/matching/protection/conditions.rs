@@ -1,4 +1,5 @@
-//! The conditions of protecting filters and rules, evaluated for all readings of a request.
+//! The conditions of protecting filters and rules. They are evaluated for all readings of a
+//! request, which are the ways in which a target may interpret it.
 //!
 //! Invariant: ambiguity is resolved against the request. A restricting condition (`deny`, `when`,
 //! the match of a protected rule) applies if it possibly holds. A permitting condition (`allow`)
@@ -21,7 +22,8 @@ pub struct ProtectingConditions {
     has_paths: bool,
 }
 
-/// For how many readings of a request a condition has to hold.
+/// Whether a condition has to hold for any or for all readings of a request. A reading is one way
+/// in which a target may interpret it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sense {
     /// The condition holds for at least one reading.
@@ -59,7 +61,8 @@ enum ProtectedPath {
     Certain(CertainPath),
 }
 
-/// The further conditions, without `not`.
+/// The compiled conditions on addresses, the host expression, and header and query texts. `not` is
+/// kept separately.
 #[derive(Debug)]
 enum Further {
     /// The conditions have this result for every request.

@@ -9,19 +9,21 @@ use super::conditions::{ProtectingCondition, RegexMode, Sense};
 use super::readings::{PathReadings, Reading};
 use crate::matching::matcher::MatchInput;
 
-/// Why conditions hold or not. A `reading` is present if it differs from the request's own path.
+/// Why protecting conditions hold or not. `reading` is the interpretation of the path that decided,
+/// and is set only if it differs from the request's own path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MatchEvidence {
     /// An alternative holds.
     Met {
         /// The index of the alternative.
         alternative: usize,
-        /// The reading of the path that decides.
+        /// The interpretation of the path that meets the alternative, unless it is the path itself.
         reading: Option<String>,
     },
     /// No alternative holds.
     Unmet {
-        /// The reading of the path that decides.
+        /// The interpretation of the path that meets no alternative, if the path itself does meet
+        /// one.
         reading: Option<String>,
     },
     /// The path is too long to compare all its readings, so the condition is decided against the
@@ -40,7 +42,8 @@ pub fn possibly(alternatives: &[Alternative], request: &MatchInput<'_>) -> Match
         let Some(alternative) = first_met(&conditions, request, &reading) else { continue };
 
         let as_written = compile(&alternatives[alternative..=alternative], Sense::Certainly);
-        // A match that is not literal relies on ignoring case, encoding or a trailing slash.
+        // Report the folded path if the match relies on ignoring case, encoding or a trailing
+        // slash.
         let is_literal = first_met(&as_written, request, &reading).is_some();
         let path =
             if is_literal || reading.folded.is_empty() { reading.path } else { &reading.folded };
@@ -63,7 +66,8 @@ pub fn certainly(alternatives: &[Alternative], request: &MatchInput<'_>) -> Matc
     for reading in readings.iter() {
         match first_met(&conditions, request, &reading) {
             Some(alternative) => met = met.or(Some(alternative)),
-            // The first reading is the path itself.
+            // Name the reading only if an earlier one was met, because the first reading is the
+            // path itself.
             None => return MatchEvidence::Unmet { reading: met.map(|_| reading.path.to_owned()) },
         }
     }

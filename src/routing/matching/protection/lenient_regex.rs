@@ -10,7 +10,8 @@ use regex_syntax::hir::{Hir, HirKind, Repetition};
 use super::readings::decode;
 use crate::matching::expression;
 
-/// The lenient form of an expression; `None` if it is too large.
+/// Compiles an expression so that its literal text ignores case and percent-encoding. Returns
+/// `None` if it is too large.
 pub(super) fn compile(pattern: &str) -> Option<Regex> {
     expression::compile_parsed(&lenient(&expression::parse(pattern)?))
 }

@@ -1,4 +1,5 @@
-//! A condition on the path, compared with one reading of it.
+//! Compares a path condition with one reading of a request's path: one way in which a target may
+//! interpret it.
 
 use regex_automata::meta::Regex;
 use tradewind_model::rule::PathMatch;

@@ -15,19 +15,19 @@ const MAX_BYTES: usize = 256 << 10;
 
 static NO_READINGS: PathReadings<'static> = PathReadings { path: "", others: Vec::new() };
 
-/// All readings of a path.
+/// All ways in which targets may interpret a path.
 #[derive(Debug)]
 pub(crate) struct PathReadings<'p> {
     path: &'p str,
-    /// The result of each non-empty combination of steps.
+    /// The path after each non-empty combination of normalisation steps.
     others: Vec<Resolved>,
 }
 
-/// One reading of a path.
+/// One way in which a target may interpret a path.
 #[derive(Debug)]
 pub(crate) struct Reading<'r> {
     pub(crate) path: &'r str,
-    /// The result of `fold` for the path.
+    /// The path decoded, in lower case and without trailing slashes (`fold`).
     pub(crate) folded: Cow<'r, str>,
     resolved: Option<&'r Resolved>,
     all: &'r PathReadings<'r>,
@@ -83,8 +83,8 @@ impl Reading<'_> {
     pub(crate) const UNUSED: Reading<'static> =
         Reading { path: "", folded: Cow::Borrowed(""), resolved: None, all: &NO_READINGS };
 
-    /// Returns this reading without the `spelled` steps, which would change the text of the
-    /// condition itself.
+    /// Returns this reading's path as it would be without the normalisation steps in `spelled`.
+    /// Those are the steps that would change the text of the condition itself.
     ///
     /// A rule for `/caf%C3%A9` refers to the same page whether or not the target decodes it, so
     /// decoding is left out. A reading with `..` leads to another page, and is returned unchanged.
@@ -111,10 +111,11 @@ impl Steps {
     const DECODED_PARAMETERS: Steps = Steps(8);
     /// Merges consecutive slashes.
     const MERGE: Steps = Steps(16);
-    /// Decodes everything else.
+    /// Decodes the remaining percent-escapes.
     const DECODE: Steps = Steps(32);
 
-    /// The steps that would change the text of a condition itself.
+    /// The normalisation steps that would change a condition's own path, such as decoding for
+    /// `/caf%C3%A9`.
     pub(crate) fn spelled_by(condition: Option<&PathMatch>) -> Steps {
         let Some(PathMatch::Exact(text) | PathMatch::Prefix(text) | PathMatch::Regex(text)) =
             condition
@@ -132,7 +133,7 @@ impl Steps {
 
         let mut possible = if splits || drops { steps | Steps::MERGE } else { steps };
         if drops && !splits && !path.contains("%3B") {
-            // This step would give the same result as `PARAMETERS`.
+            // Skip `DECODED_PARAMETERS`, which would give the same result as `PARAMETERS` here.
             possible.0 &= !Steps::DECODED_PARAMETERS.0;
         }
         possible
@@ -178,7 +179,8 @@ pub fn climbs(path: &str) -> bool {
 /// Whether any target might resolve a normalised path to a location outside its prefix. `prefix` is
 /// a length in bytes that ends at a segment boundary.
 pub fn leaves_prefix(path: &str, prefix: usize) -> bool {
-    /// A placeholder for the prefix. No reading of a request contains a control character.
+    /// A placeholder for the prefix. No request can imitate it, because its path never resolves to
+    /// a control character.
     const PREFIX: &str = "/\0";
     if !climbs(path) {
         return false;
@@ -247,7 +249,8 @@ fn resolve(path: &str, steps: Steps) -> (String, bool) {
         path = without_parameters(&path.replace("%3B", ";")).into();
     }
 
-    // The steps above may have uncovered dot segments and empty segments.
+    // Remove the dot segments and, with `MERGE`, the empty segments. The steps above may have
+    // uncovered new ones.
     let mut kept = Vec::new();
     let mut climbs = false;
     let mut segments = path.split('/').skip(1).peekable();
@@ -265,6 +268,7 @@ fn resolve(path: &str, steps: Steps) -> (String, bool) {
         if !is_dropped {
             kept.push(segment);
         } else if segments.peek().is_none() {
+            // Keep the trailing slash.
             kept.push("");
         }
     }

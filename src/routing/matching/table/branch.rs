@@ -46,7 +46,8 @@ impl<T> HostBranch<T> {
         self.each_bucket(seed, route, from_bucket, |expressions, entry| expressions.remove(&entry));
     }
 
-    /// Whether any rule is meant for HTTPS, unlike a redirect from HTTP or the solver of an ACME challenge.
+    /// Whether any rule is meant to serve HTTPS. Rules only for HTTP, such as redirects, and
+    /// solvers of ACME challenges are ignored.
     pub(super) fn serves_https(&self) -> bool {
         let is_meant = |matched: &Matched<'_, T>| {
             let alternative = &matched.route.rule.alternatives[matched.alternative];
@@ -73,6 +74,7 @@ impl<T> HostBranch<T> {
         [&self.any].into_iter().chain(regex).chain(by_path)
     }
 
+    /// Applies an insertion or a removal to the bucket of each of the rule's alternatives.
     fn each_bucket(
         &mut self,
         seed: Seed,
@@ -104,6 +106,7 @@ impl<T> HostBranch<T> {
             }
         }
 
+        // Let look-ups take a short cut if no rule has a path condition.
         let alone = self.exact.is_empty() && self.prefix.is_empty() && self.rest.is_none();
         self.any.note_alone(alone);
     }
@@ -166,7 +169,6 @@ impl<T> HostBranch<T> {
         if highest < LAST_LENGTH_BIT { Some(highest) } else { counted() }
     }
 
-    /// Whether there is a prefix of this length.
     fn has_prefix_length(&self, length: usize) -> bool {
         let counted = || self.rest.as_ref().is_some_and(|rest| rest.position(length).is_ok());
         self.lengths & bit(length) != 0 && (length < LAST_LENGTH_BIT || counted())

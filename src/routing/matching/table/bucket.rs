@@ -20,7 +20,7 @@ pub(super) enum PathBucket<T> {
     #[default]
     None,
     One(BucketEntry<T>),
-    /// Invariant: the map has at least two entries.
+    /// Several entries, in the order of precedence. Invariant: the map has at least two.
     Many(Box<OrdMap<Rank, BucketEntry<T>>>),
 }
 
@@ -45,7 +45,7 @@ impl<T> BucketEntry<T> {
             && conditions.scheme.is_none()
             && conditions.further.is_none();
 
-        // The cast is safe because of `limits::ALTERNATIVES_PER_RULE`.
+        // The index fits into a `u32`, because it is below `limits::ALTERNATIVES_PER_RULE`.
         BucketEntry { route: route.clone(), alternative: alternative as u32, open, alone: false }
     }
 

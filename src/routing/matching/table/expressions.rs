@@ -28,8 +28,8 @@ impl<T> ExpressionIndex<T> {
         &self.all
     }
 
-    /// Adds an entry under the requirement that it shares with the fewest other entries. Adding the
-    /// same entry again has no effect.
+    /// Adds an entry. If its expression requires several texts, it is indexed by those that the
+    /// fewest other entries share. Adding the same entry again has no effect.
     pub(super) fn insert(&mut self, entry: BucketEntry<T>) {
         self.remove(&entry);
 
@@ -82,7 +82,8 @@ impl<T> ExpressionIndex<T> {
         let path = path.as_bytes().to_ascii_lowercase();
         let starts = (0..=path.len()).map(|start| &path[start..]);
         let mut buckets = BTreeMap::new();
-        // Unlike `collect`, this keeps one bucket for a text that a path repeats a thousand times.
+        // `extend` drops duplicates as it goes. `collect` would first buffer them all, and a path
+        // may repeat a text a thousand times.
         buckets.extend(starts.flat_map(|rest| self.texts_that_begin(rest)));
         buckets.into_values().collect()
     }
@@ -95,8 +96,9 @@ impl<T> ExpressionIndex<T> {
         let mut next = Some(rest);
         std::iter::from_fn(move || {
             loop {
-                // Every indexed prefix of `rest` is also a prefix of the last text that sorts at or
-                // before `rest`.
+                // Look at the last indexed text that sorts at or before `rest`. Any indexed prefix
+                // of `rest` is also a prefix of that text, so the search continues with their
+                // common part.
                 let rest = next?;
                 let (text, bucket) = self.by_text.get_prev(rest)?;
 

@@ -24,7 +24,8 @@ use crate::matching::protection::conditions::{
 };
 use crate::matching::protection::readings::{PathReadings, Reading, Steps, fold};
 
-/// The guards, indexed by host and by folded path. Cloning copies only a few pointers.
+/// The protecting rules and sites, indexed by host and by decoded, lower-case path. Cloning copies
+/// only a few pointers.
 #[derive(Debug)]
 pub struct Guards<T> {
     by_id: OrdMap<RuleId, Arc<Guard<T>>>,
@@ -45,7 +46,7 @@ pub struct Guard<T> {
     ports: RulePorts,
     /// When the rule was created, or `None` if no rule can take precedence over this guard.
     created: Option<WallTime>,
-    /// One for each alternative of the rule.
+    /// The compiled conditions, one for each alternative of the rule.
     conditions: Vec<ProtectingCondition>,
 }
 
@@ -64,7 +65,8 @@ pub struct MatchedRequest<'r, R> {
 /// The guards of one host pattern.
 #[derive(Debug)]
 struct HostGuards<T> {
-    /// The alternatives with an exact path or a prefix, indexed by the folded path.
+    /// The alternatives with an exact path or a prefix, indexed by that path after `fold` (decoded
+    /// and in lower case).
     literal: Trie<GuardEntries<T>>,
     /// An upper bound for the length of the keys in `literal`.
     longest: usize,
@@ -95,9 +97,9 @@ impl<T> Guard<T> {
     /// Whether the matching rule `other` takes precedence over this alternative, in the order of
     /// `Table::first_match`.
     ///
-    /// With `home`, this fails closed. A rule of another region never lifts the protection of a
-    /// local rule. A local rule lifts the protection of another region's rule only if it is at
-    /// least as specific.
+    /// If the rules differ in their `home` region, doubt is resolved in favour of the protection. A
+    /// rule of another region never lifts the protection of a local rule. A local rule lifts the
+    /// protection of another region's rule only if it is at least as specific.
     fn yields_to<R>(&self, alternative: usize, other: &Matched<'_, R>, host: &str) -> bool {
         let Some(created) = self.created else { return false };
         let route = other.route;
@@ -116,7 +118,8 @@ impl<T> Guard<T> {
             Ordering::Equal => {
                 let own_rank = Rank::of(own, alternative, created, &self.id);
                 let rank = Rank::of(theirs, other.alternative, route.created, &route.id);
-                // Age does not decide between `/admin` and `/Admin`: the table never compares them.
+                // An older rule for `/Admin` must not lift the guard of `/admin`. To the route
+                // table these are different paths, so age never decides between them.
                 let is_other_spelling = literal(own.path.as_ref()) != literal(theirs.path.as_ref());
                 if !rank.ties_with(&own_rank) {
                     return rank < own_rank;
@@ -171,11 +174,13 @@ impl<T> Guards<T> {
         let wanted = &|guard: &Guard<T>| wanted(guard) && guard.ports.has(routed.request.port);
 
         self.visit_host(routed.request.host, |paths| {
-            // Usually the only guards are the request's own rule and sites, and the path need not be read.
+            // Skip the analysis of the path if no guard can apply. That is the usual case: the only
+            // guards are the request's own rule and sites, which are not `wanted`.
             if paths.literal.is_empty() && !paths.others.iter().any(|(guard, _)| wanted(guard)) {
                 return;
             }
 
+            // Check each way in which a target may interpret the path.
             match readings.get_or_insert_with(|| PathReadings::of(routed.request.path)) {
                 Some(readings) => {
                     for reading in readings.iter() {
@@ -281,15 +286,15 @@ impl<'r, R> MatchedRequest<'r, R> {
         }
 
         let request = MatchInput { path: reading.path, ..*self.request };
-        // A redirect may pass the request on to the next rule.
+        // Skip redirects, because a redirect rule may pass the request on to the next rule.
         let found = self.table.first_wanted(&request, &|found| {
             self.is_certain(found) && !matches!(found.route.rule.action, Action::Redirect(_))
         });
         [taken, found]
     }
 
-    /// Whether a rule is current, and matches regardless of which value of a repeated header or
-    /// parameter a target uses.
+    /// Whether a rule may exempt the request from a guard. It must pass `is_current`, and match
+    /// whichever value of a repeated header or parameter a target uses.
     fn is_certain(&self, matched: &Matched<'_, R>) -> bool {
         let Matched { route, alternative, .. } = *matched;
         let further = route.further(alternative);

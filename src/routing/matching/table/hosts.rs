@@ -68,7 +68,7 @@ impl<T> HostBranches<T> {
     pub(super) fn levels<'t>(&'t self, seed: Seed, host: &str) -> Vec<&'t Arc<Route<T>>> {
         let mut found: Vec<&Arc<Route<T>>> = Vec::new();
         let mut add = |branch: &'t HostBranch<T>| {
-            // One rule may have several of these patterns.
+            // Add each rule only once, even if several of its patterns match the host.
             if let Some(first) = branch.first()
                 && !found.iter().any(|known| Arc::ptr_eq(known, first))
             {

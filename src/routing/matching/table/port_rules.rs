@@ -24,7 +24,7 @@ pub(super) struct PortRules<T> {
     pub(super) hosts: HostBranches<T>,
     /// The sites, which handle no requests themselves.
     pub(super) sites: HostBranches<T>,
-    /// The rules with `startTls: postgres`, each of which is also in another part.
+    /// The rules with `startTls: postgres`. Each of them is also stored in one of the other fields.
     pub(super) postgres: HostBranches<T>,
 }
 

@@ -1,7 +1,7 @@
 //! The `ready` rules and the drains of a route table.
 //!
-//! `ready` rules are looked up before all others. They match exact paths only, so one bit for the
-//! length of the path rules out that look-up for nearly all other requests.
+//! `ready` rules are looked up before all others. They match only exact paths, so a bit set of
+//! their path lengths lets nearly all other requests skip that look-up.
 
 use std::sync::Arc;
 

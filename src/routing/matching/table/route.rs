@@ -130,7 +130,8 @@ impl<T> Route<T> {
         self.further(alternative)?.first_unmet(request)
     }
 
-    /// The further conditions of this alternative, if it has any.
+    /// The alternative's compiled conditions on addresses, the host expression, texts and `not`, if
+    /// it has any.
     pub(in crate::matching) fn further(&self, alternative: usize) -> Option<&FurtherMatcher> {
         let further = &self.regexes.as_ref()?.further;
         let at = further.binary_search_by_key(&alternative, |it| it.0).ok()?;

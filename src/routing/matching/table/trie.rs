@@ -38,9 +38,10 @@ pub(super) trait IsEmpty {
 enum TrieSlot<V, const M: usize> {
     #[default]
     Empty,
-    /// The entries, and one byte of each entry's hash, so that a look-up reads few other entries.
+    /// A leaf, with one byte of each entry's hash and the entries. A look-up reads only the entries
+    /// whose byte matches.
     Leaf([u8; M], Arc<[Entry<V>]>),
-    /// Invariant: there are more entries below than a leaf holds.
+    /// An inner node. Invariant: it has more entries below it than a leaf can hold.
     Node(Arc<Node<V>>),
 }
 
@@ -81,8 +82,8 @@ impl Seed {
 
     /// Hashes a key by multiplying and folding, eight bytes at a time (as in wyhash).
     ///
-    /// A guessed collision only makes a look-up compare two keys, because deeper nodes separate all
-    /// keys that differ.
+    /// The hash need not resist attacks. A collision only makes a look-up compare two keys, because
+    /// deeper nodes separate all keys that differ.
     fn key(self, text: &[u8]) -> Key<'_> {
         let mut hash = self.start ^ text.len() as u64;
         let mut rest = text;
@@ -224,7 +225,6 @@ impl<V, const M: usize> TrieSlot<V, M> {
         }
     }
 
-    /// Looks up a key in this slot, if it is a leaf.
     fn find_in_leaf(&self, key: Key<'_>) -> Option<&V> {
         let TrieSlot::Leaf(tags, entries) = self else { return None };
         let mut tagged = entries.iter().zip(tags).filter(|(_, tag)| **tag == key.tag());
@@ -308,10 +308,11 @@ impl_default!(Trie { root });
 
 /// The number of children of a node. Four bits of the hash select one.
 const CHILDREN: usize = 16;
-/// The capacity of a leaf at the root: as many tags as fit beside the enum's discriminant.
+/// The capacity of a leaf at the root. Each entry needs one byte of its hash, and this many fit
+/// beside the enum's discriminant.
 const ROOT_ENTRIES: usize = 7;
-/// The capacity of a leaf below a node: as many tags as keep a slot within one cache line. A change
-/// copies all entries of a leaf, at two cache lines each.
+/// The capacity of a leaf below a node. Each entry needs one byte of its hash, and this many keep a
+/// slot within one cache line. A change copies all entries of a leaf, at two cache lines each.
 const LEAF_ENTRIES: usize = 47;
 /// The longest key that is stored inline, which covers most hosts and prefixes. The rest of the
 /// cache line holds the part of the value that most look-ups need.

@@ -39,9 +39,9 @@ pub(crate) struct AddressState {
     pub(crate) failing_rules: AtomicU32,
     /// When a health check that had failed passed again.
     pub(crate) recovered: SharedMoment,
-    /// When the first connection since the last response was late.
+    /// When a connection first took too long to open, since the target's last response.
     pub(crate) unreached_since: SharedMoment,
-    /// When a connection was last late.
+    /// When a connection last took too long to open.
     pub(crate) last_unreached: SharedMoment,
     /// Response bodies and tunnels that are open.
     pub(crate) bodies: AtomicU32,
@@ -62,7 +62,8 @@ pub(crate) struct AddressState {
     pub(crate) slowness: Float,
     /// When the target was first a candidate in a choice by latency or among replicas.
     pub(crate) joined: SharedMoment,
-    /// When the last exploration began.
+    /// When the last exploration began. That is a request which tests whether an avoided target is
+    /// better than its estimate.
     pub(crate) explored: SharedMoment,
     /// The latency that was expected of the last exploration.
     pub(crate) explored_ms: Float,
@@ -84,7 +85,6 @@ impl AddressState {
         }
     }
 
-    /// Whether the request that began at `begun` is an exploration.
     pub(crate) fn is_exploration(&self, begun: Moment) -> bool {
         self.explored.load() == begun && begun != Moment::START
     }
@@ -122,21 +122,22 @@ impl AddressState {
         }
     }
 
-    /// Initialises the estimate from a prior, unless the target has a valid sample. Returns whether
-    /// the prior was used.
+    /// Initialises the estimate from the reports of peers, unless the target has a valid sample.
+    /// Returns whether `prior` was used.
     pub(crate) fn import(&self, prior: &Prior, now: Moment) -> bool {
         if self.is_sampled(now) {
             return false;
         }
 
-        // The prior keeps its age, so it expires when the peer's measurement does.
+        // Backdate the estimate, so that it expires when the peer's measurement does.
         let reported = now - prior.age.min(TTL);
         self.distance.import(prior.net_ms, now);
         self.mean_ms.store(self.distance.ms() + prior.svc_ms);
         self.failures.set(prior.err.min(0.5), reported);
         self.sampled.store(reported);
 
-        // The slow start of a target that peers know begins with four requests at once.
+        // Let the slow start begin with four concurrent requests (the first plus three), as peers
+        // know the target.
         self.health.ejection.more_at_once.store(3, Relaxed);
 
         self.imported.store(true, Relaxed);
@@ -191,7 +192,6 @@ const COLD_RESPONSES: u64 = 64;
 /// The limit of one slowness sample: about twelve times as slow, or as fast, as the rule's median.
 const MAX_SLOWNESS: f64 = 2.5;
 const SLOWNESS_WEIGHT: f64 = 0.125;
-/// The number of samples that a prior is worth. After four local samples, the prior makes up at
-/// most a fifth of the mean (1/2 * 2/3 * 3/4 * 4/5). With a value of 2 it would still make up a
-/// third.
+/// How many samples an estimate from peers is worth. After four local samples, it makes up at most
+/// a fifth of the mean (1/2 * 2/3 * 3/4 * 4/5). With a value of 2 it would still make up a third.
 const IMPORTED_SAMPLES: u64 = 1;

@@ -23,7 +23,7 @@ impl Ages {
     }
 
     pub(crate) fn remove(&self, begun: Moment) {
-        // The request may not have got a slot.
+        // Ignore the result, because all slots may have been taken when the request began.
         let _ = self.begun.iter().any(|slot| slot.replace(begun, Moment::START));
     }
 
@@ -33,7 +33,7 @@ impl Ages {
         }
     }
 
-    /// The load that the ages of the waiting requests add to their number.
+    /// The extra load of old waiting requests, on top of the load of 1 that each request has.
     ///
     /// This is a mean, not a sum. When all targets have become slow, a sum would make two old
     /// requests outweigh four new requests that occupy all workers of another target.

@@ -19,11 +19,12 @@ use crate::balance::state::ejection::{Ejection, EjectionState};
 #[derive(Debug, Default)]
 pub(crate) struct PassiveHealth {
     pub(crate) ejection: Ejection,
-    /// Failures and refusals.
+    /// The recent share of requests that failed or were refused, such as with a status 4xx.
     pub(crate) errors: RecentErrors,
     /// When a request last ended in an error.
     pub(crate) troubled: SharedMoment,
-    /// Whether the last failure came after a good head, so that a good head proves nothing.
+    /// Whether the last failure happened in the response body. If so, a good response head does not
+    /// show that the target works.
     pub(crate) fails_late: AtomicBool,
     /// The requests that wait for a response head.
     in_flight: AtomicU32,
@@ -31,7 +32,8 @@ pub(crate) struct PassiveHealth {
     lost: AtomicU32,
     /// When the last request began.
     pub(crate) asked: SharedMoment,
-    /// When the last exploration of the stuck target began.
+    /// When the requests in flight were last written off as lost, such as for the exploration of a
+    /// stuck target.
     pub(crate) restarted: SharedMoment,
     /// The start of the latest request that was answered within the usual time.
     pub(crate) worked: SharedMoment,
@@ -74,7 +76,7 @@ impl PassiveHealth {
         self.in_flight.load(Relaxed)
     }
 
-    /// The requests in flight that are not lost.
+    /// The number of requests in flight, without those that were written off as lost.
     pub(crate) fn waiting(&self) -> u32 {
         self.in_flight().saturating_sub(self.lost.load(Relaxed))
     }
@@ -102,7 +104,7 @@ impl PassiveHealth {
         self.unanswered.overdue_since(now).into_iter().chain(self.silence.hangs_since(now)).min()
     }
 
-    /// Marks all requests in progress as lost.
+    /// Writes off all requests in progress as lost, so that they no longer add load.
     pub(crate) fn restart(&self, now: Moment) {
         self.restarted.store(now);
         self.lost.store(self.in_flight(), Relaxed);

@@ -34,7 +34,8 @@ impl TargetCell {
         self.address.name.as_ref()
     }
 
-    /// The next turn among the replicas of this name.
+    /// Advances the round-robin counter for the replicas of this host name, and returns its former
+    /// value.
     pub(crate) fn next_turn(&self) -> usize {
         self.address.turn.fetch_add(1, Relaxed) as usize
     }
