@@ -143,10 +143,11 @@ impl BalanceExplanation {
             // Divide the place's requests among its targets, in proportion to their own counts.
             // Those counts cannot be used directly, because they include other rules.
             let count = |index: &usize| cell(*index).address.requests.count(now);
-            let all = targets.iter().map(count).sum::<f64>().max(f64::MIN_POSITIVE);
+            let count_sum = targets.iter().map(count).sum::<f64>().max(f64::MIN_POSITIVE);
             for index in &targets {
-                let had = offer.place.requests.count(now) * (count(index) / all);
-                self.targets[*index].share = share * (had + expected[*index]) / (requests + 1.0);
+                let received = offer.place.requests.count(now) * (count(index) / count_sum);
+                self.targets[*index].share =
+                    share * (received + expected[*index]) / (requests + 1.0);
                 self.targets[*index].cost = places.estimate(*index, at).cost();
             }
 

@@ -222,10 +222,10 @@ impl TargetChoice {
         retries: &Retries<'_>,
         env: &impl Environment,
     ) -> NextAttempt {
-        let FailedAttempt { target: own, path, failure } = *failed;
+        let FailedAttempt { target: current, path, failure } = *failed;
         let is_stale = failure.blame == Blame::Connection;
-        let binding = env.binding(own);
-        let replicas = env.replicas_of(own);
+        let binding = env.binding(current);
+        let replicas = env.replicas_of(current);
 
         // Staying at the same host name is free if the rule has other targets, so that the retry is
         // left for them.
@@ -237,27 +237,27 @@ impl TargetChoice {
 
         // Stay if the request is bound to its target, or may not be retried elsewhere.
         if is_stale && binding != Binding::Free {
-            return NextAttempt::at_once(own, cost_of_staying);
+            return NextAttempt::at_once(current, cost_of_staying);
         }
         if binding == Binding::Cookie || retries.check(&failure, path).is_err() {
-            return NextAttempt::at_once(own, AttemptCost::RefundableRetry);
+            return NextAttempt::at_once(current, AttemptCost::RefundableRetry);
         }
 
         // Look for another replica, and then for another target.
-        self.mark_tried(own);
-        let other = match env.pick_replica(own, &self.tried) {
-            Some(sibling) if sibling != own => sibling,
-            _ if self.scope == PlanScope::Rule => env.pick_target(&self.tried).unwrap_or(own),
-            _ => own,
+        self.mark_tried(current);
+        let other = match env.pick_replica(current, &self.tried) {
+            Some(sibling) if sibling != current => sibling,
+            _ if self.scope == PlanScope::Rule => env.pick_target(&self.tried).unwrap_or(current),
+            _ => current,
         };
 
         // Move there, unless a mere stale connection would put a later level into use.
-        if other == own {
-            NextAttempt::at_once(own, AttemptCost::RefundableRetry)
+        if other == current {
+            NextAttempt::at_once(current, AttemptCost::RefundableRetry)
         } else if replicas.contains(&other) {
             NextAttempt::at_once(other, cost_of_staying)
-        } else if is_stale && env.level(other) > env.level(own) {
-            NextAttempt::at_once(own, cost_of_staying)
+        } else if is_stale && env.level(other) > env.level(current) {
+            NextAttempt::at_once(current, cost_of_staying)
         } else {
             NextAttempt::at_once(other, AttemptCost::Retry)
         }

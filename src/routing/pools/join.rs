@@ -46,12 +46,12 @@ impl Pools {
     /// `None` if the rule uses no pool.
     pub fn join(&self, rule: &Rule, region: &str) -> Option<Rule> {
         let entries = &rule.pools.as_ref()?.entries;
-        let own = rule.targets();
-        let (mut members, mut repeated) = self.members(entries, own, region);
+        let own_targets = rule.targets();
+        let (mut members, mut repeated) = self.members(entries, own_targets, region);
 
         // Drop the members that exceed the limit: first the unused ones, then those in other
         // regions.
-        let room = TARGETS_PER_RULE.saturating_sub(own.len());
+        let room = TARGETS_PER_RULE.saturating_sub(own_targets.len());
         let omitted = members.len().saturating_sub(room);
         if omitted > 0 {
             // Sorting by index keeps about the same number of targets from each contributing rule.
@@ -62,9 +62,9 @@ impl Pools {
 
         // Scale the weights, and add up the extra weight of each address that occurs in several
         // pools.
-        retain_weighted_repeats(&mut repeated, &members, own);
+        retain_weighted_repeats(&mut repeated, &members, own_targets);
         let totals = totals(members.iter().chain(&repeated));
-        let factor = scale_factor(entries, own, &totals);
+        let factor = scale_factor(entries, own_targets, &totals);
         let mut further_weights: BTreeMap<&TargetAddress, u32> = BTreeMap::new();
         for member in &repeated {
             let sum = further_weights.entry(&member.target.address).or_default();
@@ -73,7 +73,7 @@ impl Pools {
 
         // Put each pool's targets at the position of its entry, because the policy `first` depends
         // on the order.
-        let mut joined = Vec::with_capacity(own.len() + members.len());
+        let mut joined = Vec::with_capacity(own_targets.len() + members.len());
         let groups: Vec<_> = entries.iter().map(|entry| entry.name.group()).collect();
         for member in &members {
             let entry = &entries[member.entry];
@@ -86,7 +86,7 @@ impl Pools {
         }
 
         // Merge in the rule's own targets.
-        let scaled = own.iter().map(|target| scaled(target, factor));
+        let scaled = own_targets.iter().map(|target| scaled(target, factor));
         joined.extend(scaled.enumerate().map(|(position, target)| (position, target, None)));
         joined.sort_by_key(|(position, ..)| *position);
 

@@ -162,9 +162,9 @@ impl TargetCell {
         // Decide whether the target should get frequent trials once it is ejected. Trials cost
         // failed requests, so this is worthwhile only if no other target of the place has taken
         // over, or if they are a tiny share of the rule's requests.
-        let of_name = self.name().map(|name| selector.cells().of(name).last_error());
-        let troubled = of_name.into_iter().fold(health.troubled.load(), Moment::min);
-        let has_sibling = at.place.is_some_and(|it| it.worked.load() > troubled);
+        let name_troubled = self.name().map(|name| selector.cells().of(name).last_error());
+        let troubled = name_troubled.into_iter().fold(health.troubled.load(), Moment::min);
+        let has_sibling = at.place.is_some_and(|place| place.worked.load() > troubled);
         let had_worked = !health.ejection.has_failures();
         let is_urgent = !has_sibling || selector.is_busy();
 

@@ -39,11 +39,11 @@ impl Eligible<'_> {
         }
 
         // Set aside the targets that have clearly more errors than the others.
-        let all: SmallVec<[TargetLoad; FEW_TARGETS]> =
+        let loads: SmallVec<[TargetLoad; FEW_TARGETS]> =
             targets.iter().map(|index| self.loaded(*index, streams)).collect();
-        let errors: f64 = all.iter().map(|one| one.errors.likely).sum();
-        let is_suspect = |one: &&TargetLoad| is_suspect(one.errors, errors, all.len());
-        let trusted = all.iter().filter(|one| !is_suspect(one));
+        let errors: f64 = loads.iter().map(|one| one.errors.likely).sum();
+        let is_suspect = |one: &&TargetLoad| is_suspect(one.errors, errors, loads.len());
+        let trusted = loads.iter().filter(|one| !is_suspect(one));
 
         let mut best = self.least(trusted.clone(), rng)?;
         if best.transfers > 0.0 {
@@ -56,8 +56,8 @@ impl Eligible<'_> {
         }
 
         // A target with many errors still receives a few requests, so that it can recover.
-        if all.iter().any(|one| is_suspect(&one)) {
-            let drawn = &all[draw(0..all.len(), |at| self.weight(all[at].index), rng)?];
+        if loads.iter().any(|one| is_suspect(&one)) {
+            let drawn = &loads[draw(0..loads.len(), |at| self.weight(loads[at].index), rng)?];
             if is_suspect(&drawn) && rng.random_bool(drawn.chance_beside(best)) {
                 best = drawn;
             }

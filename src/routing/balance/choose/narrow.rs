@@ -56,8 +56,8 @@ impl<'a> BalanceChoice<'a> {
         }
 
         // Rate all candidates, and reduce each host name to its best replica.
-        let of = |(at, one)| Fitness::of(one, &criteria, (at, tried), now);
-        let mut fitness: SmallVec<_> = candidates.iter().enumerate().map(of).collect();
+        let rate = |(at, candidate)| Fitness::of(candidate, &criteria, (at, tried), now);
+        let mut fitness: SmallVec<_> = candidates.iter().enumerate().map(rate).collect();
         let is_one_name = is_one_name(candidates);
         let counted = if is_one_name {
             (0..candidates.len()).collect()

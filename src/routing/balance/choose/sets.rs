@@ -150,10 +150,10 @@ impl BalanceChoice<'_> {
 
         // Find the request's position among the weights. A retry stays in its set if that is
         // available.
-        let takes = self.set_availability();
+        let is_available = self.set_availability();
         let in_use = self.in_use.iter().copied();
         let position = match (self.criteria.hash_key(), self.tried.last()) {
-            (_, Some(last)) if takes(last) => return (self.candidates[*last].set, None),
+            (_, Some(last)) if is_available(last) => return (self.candidates[*last].set, None),
             (Some(key), _) => SharePosition::Key(key),
             (None, None) => SharePosition::Turn(
                 turn.unwrap_or_else(|| selector.turn()).wrapping_mul(GOLDEN_RATIO),
@@ -166,8 +166,8 @@ impl BalanceChoice<'_> {
         // Find the target at that position. If its set is unavailable, choose among the other sets
         // by weight.
         let turn = position.find(self.candidates, in_use.clone()).and_then(|(index, rest)| {
-            let other = || rest.find(self.candidates, in_use.filter(&takes));
-            if takes(&index) { Some((index, rest)) } else { other() }
+            let other = || rest.find(self.candidates, in_use.filter(&is_available));
+            if is_available(&index) { Some((index, rest)) } else { other() }
         });
 
         (turn.and_then(|(index, _)| self.candidates[index].set), turn)

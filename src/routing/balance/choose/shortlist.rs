@@ -67,13 +67,13 @@ impl Shortlist {
         // While the cached list is valid, choose among a small sample of it.
         if is_stale && let Some(listed) = self.0.load().as_deref().filter(|it| now < it.until) {
             let drawn = listed.draw(criteria, steering.set, selector, rng);
-            let few: SmallVec<[_; FEW_TARGETS]> =
+            let sample: SmallVec<[_; FEW_TARGETS]> =
                 drawn.iter().map(|index| candidate(*index)).collect();
 
             // The list is stale if a sampled target is no longer in service.
-            let choice = BalanceChoice::new(criteria, None, &few, &[], now).ok();
+            let choice = BalanceChoice::new(criteria, None, &sample, &[], now).ok();
             let choice =
-                choice.filter(|it| it.fitness.iter().all(|it| *it <= Fitness::DueForTrial));
+                choice.filter(|choice| choice.fitness.iter().all(|it| *it <= Fitness::DueForTrial));
             is_stale = choice.is_none() && !drawn.is_empty();
 
             // If the turn falls on a hanging target, only a full scan can find a substitute.
@@ -126,7 +126,7 @@ impl ShortlistedTargets {
         let until = now + if is_calm { LIST_TTL } else { CHANGING_LIST_TTL };
 
         let mut listed = ShortlistedTargets { until, targets: vec![], places: vec![] };
-        let mut passed = 0.0;
+        let mut share_sum = 0.0;
         for (set, share) in choice.shares() {
             let eligible = choice.narrow(set, false);
             if eligible.usable().any(|index| choice.fitness[index] > Fitness::DueForTrial) {
@@ -140,12 +140,12 @@ impl ShortlistedTargets {
                 Balance::Latency => choice.candidates[index].cell.location(set),
                 _ => PlaceLocation { set, ..PlaceLocation::default() },
             };
-            let mut all: Vec<_> = eligible.usable().map(|at| (location(at), at)).collect();
-            all.sort_by_key(|(location, _)| (location.region, location.net.to_bits()));
+            let mut located: Vec<_> = eligible.usable().map(|at| (location(at), at)).collect();
+            located.sort_by_key(|(location, _)| (location.region, location.net.to_bits()));
 
             // Append each target with its cumulative share, and extend the range of its place.
             let total: f64 = eligible.usable().map(|index| eligible.weight(index)).sum();
-            for (location, index) in all {
+            for (location, index) in located {
                 let at = listed.targets.len();
                 let mut names = eligible.part_of_name(index) as f32;
                 match listed.places.last_mut() {
@@ -156,8 +156,8 @@ impl ShortlistedTargets {
                     _ => listed.places.push((location, at..at + 1)),
                 }
 
-                passed += share * eligible.weight(index) / total;
-                listed.targets.push(Entry { index: index as u32, share: passed as f32, names });
+                share_sum += share * eligible.weight(index) / total;
+                listed.targets.push(Entry { index: index as u32, share: share_sum as f32, names });
             }
         }
 

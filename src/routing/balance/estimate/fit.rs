@@ -75,7 +75,7 @@ impl Fit {
         // Estimate the size of a change from the median. The mean would show it much later, because
         // it depends on rare slow requests.
         let ratio = if has_changed { quantile(0.5) / median } else { 1.0 };
-        let errors = if has_changed { 1.0 } else { DOUBTED_ERRORS };
+        let standard_errors = if has_changed { 1.0 } else { DOUBTED_ERRORS };
         let refuted_below = if ratio > 2.0 { quantile(0.25) / 2.0 } else { 0.0 };
 
         // Estimate the level, discounting noise. Assume extra noise if the sample is small or its
@@ -87,22 +87,26 @@ impl Fit {
         } else {
             0.0
         };
-        let level = discount_noise(ratio * usual, mean, errors * errors * (noise + lacking));
+        let level = discount_noise(
+            ratio * usual,
+            mean,
+            standard_errors * standard_errors * (noise + lacking),
+        );
 
         // Measure the slope: the covariance of time and load, divided by the variance of the load.
         let spread = (load_squared - load * load).max(f32::EPSILON.into());
-        let slope = |assumed, errors: f64| {
+        let slope_from = |assumed, standard_errors: f64| {
             discount_noise(
                 assumed,
                 (product - mean * load) / spread,
-                errors * errors * noise / spread,
+                standard_errors * standard_errors * noise / spread,
             )
         };
 
         // Find the part of the slope that proves a queue. Keep an earlier proof, because the
         // samples stop showing a queue once requests avoid it.
         let proven = if evidence > QUEUE_EVIDENCE[usize::from(has_changed)] {
-            slope(0.0, PROVEN_ERRORS)
+            slope_from(0.0, PROVEN_ERRORS)
         } else {
             0.0
         };
@@ -111,7 +115,7 @@ impl Fit {
         // Estimate the final slope. If this place is slower than the best other place, assume that
         // load is the cause, until samples at other loads show otherwise.
         let assumed = (level - TOLERANCE * elsewhere).max(0.0) / load;
-        let slope = slope(assumed, DOUBTED_ERRORS).max(proven_slope);
+        let slope = slope_from(assumed, DOUBTED_ERRORS).max(proven_slope);
         let floor = (level - slope * (2.0 * spread.sqrt()).min(load - 1.0)).clamp(0.0, elsewhere);
 
         let samples = samples.len();

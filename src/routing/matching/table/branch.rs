@@ -96,11 +96,11 @@ impl<T> HostBranch<T> {
                     self.exact.change(seed, path, |bucket| change(bucket, entry));
                 }
                 Some(PathMatch::Prefix(path)) => {
-                    let before = self.prefix.find(seed, path).is_some();
+                    let had_prefix = self.prefix.find(seed, path).is_some();
                     self.prefix.change(seed, path, |bucket| change(bucket, entry));
-                    let after = self.prefix.find(seed, path).is_some();
-                    if before != after {
-                        self.change_rest(|rest| rest.count(path.len(), after));
+                    let has_prefix = self.prefix.find(seed, path).is_some();
+                    if had_prefix != has_prefix {
+                        self.change_rest(|rest| rest.count(path.len(), has_prefix));
                     }
                 }
             }
