@@ -76,9 +76,10 @@ pub struct StoredState {
     pub certificate: Option<AuthorCertificate>,
     /// The cluster keys whose signatures are accepted.
     pub trust: Trust,
-    /// The first key that was seen for each author in open mode.
+    /// The first key that was seen for each author of overrides, while the node trusted no cluster
+    /// key (open mode).
     pub pins: BTreeMap<NodeId, PublicKey>,
-    /// The newest beacon seen.
+    /// The newest beacon, an orchestrator's signed heartbeat, that the node has seen.
     pub beacon: Option<Beacon>,
     /// The latest list of orchestrators that an orchestrator has announced.
     pub orchestrators: Option<NamedOrchestrators>,
@@ -103,9 +104,9 @@ pub struct Status {
     pub accepted: Option<Position>,
     /// The position of the ledger that requests use.
     pub active: Option<Position>,
-    /// The path by which the accepted position arrived.
+    /// How the stored ledger arrived: on the stream, from a peer or from disk.
     pub path: tradewind_model::protocol::follow::Path,
-    /// The highest position that a valid signature vouches for.
+    /// The highest ledger position that the node has seen with a valid signature.
     pub known: Option<Position>,
     /// How long the node has known of a revision that it lacks. Zero if it is up to date.
     pub behind: Duration,

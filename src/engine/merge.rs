@@ -105,8 +105,9 @@ impl Judge<'_> {
         let is_dated = matches!(mine.id.kind(), RecordKind::Revocation | RecordKind::Join);
 
         if is_dated && earlier.created < later.created && earlier.version >= later.version {
-            // A revocation or join record invalidates credentials that were issued before it, so
-            // the later time must win.
+            // Take the later record, although its version is not higher. A revocation or join
+            // record invalidates credentials that were issued before it, so the later time must
+            // win.
             merge.take(later, earlier.version.next().unwrap_or(earlier.version));
         } else if mine.version != theirs.version {
             let mine_wins = mine.version > theirs.version;
@@ -137,7 +138,8 @@ impl Judge<'_> {
             return;
         }
 
-        // The other side may have retired the rule and forgotten the record since.
+        // Retire the rule. It is so old that the other side may have retired it and forgotten the
+        // record since.
         merge.retire(record, self.above_both(record));
         self.archive_unless_shared(record, merge);
     }
@@ -152,8 +154,9 @@ impl Judge<'_> {
             return;
         }
 
-        // The base may have retired the rule and forgotten the record since. A new retirement is
-        // only needed if the base's `top` does not cover this version.
+        // Treat the rule as retired. It is so old that the base may have retired it and forgotten
+        // the record since. A new record is only needed above `top`, the highest version that the
+        // base has forgotten.
         if version > mine.top {
             merge.retire(record, self.above_both(record));
         }
@@ -194,10 +197,12 @@ impl Merge {
 
 /// The latest revision that both histories provably share; they may share more.
 ///
-/// Two things prove a shared commit: a record that both sides hold, and a rule with the same
-/// creation time that one side holds unchanged and the other in a later version. The time
-/// identifies the commit, because it increases with every commit. Histories that share a commit
-/// also share all earlier commits.
+/// Histories that share a commit also share all earlier commits. Either of these proves a shared
+/// commit:
+///
+/// - Both sides hold the same record.
+/// - One side holds a rule as it was created, and the other holds a later version with the same
+///   creation time. That time identifies the commit, because it increases with every commit.
 fn shared_revision(one: &Ledger, other: &Ledger) -> Revision {
     let pairs = one.records().filter_map(|mine| Some((mine, other.record(&mine.id)?)));
     let shared = pairs.filter_map(|(mine, theirs)| {

@@ -122,13 +122,14 @@ pub enum Input {
         ticket: Ticket,
         /// The writes, which are applied atomically.
         writes: Vec<OverrideWrite>,
-        /// The key that signs for the token holder. `None` if the node writes in its own name.
+        /// The key that signs on behalf of the client whose token authorised the write. `None` if
+        /// the node writes in its own name.
         writer: Option<WriterKey>,
         /// The current wall-clock time.
         wall: WallTime,
     },
-    /// A client sets or removes overlays. The engine answers with an `AnswerWrite` without
-    /// versions.
+    /// A client sets or removes overlays. The engine answers with an `AnswerWrite` whose list of
+    /// versions is empty.
     SetOverlays {
         /// A ticket that the driver chooses, and that `AnswerWrite` repeats.
         ticket: Ticket,
@@ -165,7 +166,7 @@ pub enum Input {
         /// The addresses of the fixed neighbours. Ignored unless the topology is fixed.
         fixed: Vec<PeerAddr>,
     },
-    /// A provisional node has read rules from a seed.
+    /// A node that has no certificate yet has read rules from a seed.
     Seeded {
         /// The address of the seed.
         from: PeerAddr,
@@ -185,8 +186,7 @@ pub enum Input {
 /// A message on the stream from the orchestrator.
 #[derive(Clone, Debug)]
 pub enum StreamMessage {
-    /// Part of a message has arrived after a while without a complete one, so the stream is still
-    /// alive.
+    /// A slow message is still arriving, which shows that the stream is alive.
     Part,
     /// The next changes of the ledger.
     Delta(Delta),
@@ -238,7 +238,7 @@ pub struct OverrideWrite {
     pub requires: Vec<RuleId>,
 }
 
-/// A precondition on the effective version.
+/// A write's precondition on the version of the rule that is in force at this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Expected {
     /// There is no precondition.
@@ -409,7 +409,8 @@ pub enum Event {
     },
     /// An override took effect here.
     OverrideTaken(RuleId, Version, NodeId),
-    /// An override was dropped, because the ledger has overtaken it.
+    /// An override was dropped, because the ledger now has the rule at that version or a higher
+    /// one.
     OverrideVoid(RuleId, Version),
     /// The state of the stream changed.
     Feed(tradewind_model::protocol::follow::FeedState),

@@ -1,4 +1,4 @@
-//! Chooses the relays that an orchestrator lists to each node. A relay forwards the requests of
+//! Chooses the relays that an orchestrator announces to each node. A relay forwards the requests of
 //! other regions.
 //!
 //! A relay that has lost its stream may still serve, so it stays listed until it shuts down, is
@@ -141,14 +141,15 @@ fn chosen(
 ) -> Vec<RelayNode> {
     let here = here.map(|ip| ip.to_canonical()).filter(|ip| !ip.is_loopback());
 
-    // The list starts after the node's own name and wraps around, so different nodes get different
-    // relays.
+    // Rank the relays by availability. Among equals, start after the node's own name and wrap
+    // around, so that different nodes get different relays.
     let next = all.partition_point(|one| one.relay.node <= *node);
     let (before, after) = all.split_at(next);
     let wanted = after.iter().chain(before).filter(|one| is_wanted(&one.relay));
     let mut candidates: Vec<_> = wanted.enumerate().collect();
     candidates.sort_by_key(|(_, one)| (one.presence, one.is_draining));
 
+    // Take the best relays of each region, up to the limits.
     let mut addresses: BTreeMap<&str, BTreeSet<SocketAddr>> = BTreeMap::new();
     // The result keeps the order of names, which does not change when a relay reconnects.
     let mut listed = BTreeMap::new();
@@ -160,7 +161,7 @@ fn chosen(
 
         let of_region = addresses.entry(&relay.region).or_default();
         let has_room = of_region.len() < limits::RELAYS_PER_REGION && listed.len() < limits::RELAYS;
-        // A new node may have the address of one that is gone.
+        // List each address only once, because a new node may have the address of one that is gone.
         if has_room && of_region.insert(address) {
             listed.insert(index, RelayNode { address, ..relay.clone() });
         }

@@ -21,7 +21,7 @@ times! {
     /// The intervals of a node's periodic work, which are part of its configuration.
     Pace PACE
 
-    /// The interval between comparisons with a neighbour while nothing differs.
+    /// The interval between periodic digests to a neighbour while their states are equal.
     compare_calm: Duration = secs(5),
     /// The interval between comparisons while something differs. Twice this applies if only the
     /// stream is lost.
@@ -34,7 +34,8 @@ times! {
     explore: Duration = secs(20),
     /// The shortest interval between two replacements of a far neighbour.
     redraw: Duration = secs(90),
-    /// The least time between two returns to the bootstrap addresses.
+    /// The shortest interval at which a node that may be cut off contacts its seeds and other
+    /// initial peers again.
     bootstrap: Duration = secs(30),
     /// The first and the longest wait before a stream is opened again.
     reopen: (Duration, Duration) = (ms(100), secs(5)),
@@ -83,20 +84,20 @@ times! {
     /// How long a forwarded write waits for the next stream. This covers a reconnect, except in
     /// large fleets.
     next_stream: Duration = secs(6),
-    /// How long a stopping node waits for the orchestrator to read its goodbye.
+    /// How long a stopping node waits for the orchestrator to read its shutdown notice.
     goodbye: Duration = ms(500),
     /// How long the side that closes a stream gives the other side to read the last messages.
     close_stream: Duration = secs(1),
-    /// How long a node waits for measurements before it chooses an orchestrator. This covers a
-    /// handshake between regions.
+    /// How long a node waits for the orchestrators' connect times before it chooses one. This
+    /// covers a handshake between regions.
     answer: Duration = ms(500),
-    /// How long a measurement stays valid. One that arrives later than `answer` is thus used in the
-    /// next attempt.
+    /// How long a measured connect time stays valid. This is longer than `answer`, so that a
+    /// measurement that is too late for one choice of orchestrator can serve the next.
     answer_counts: Duration = secs(4),
     /// The average interval between measurements of the orchestrators' connect times.
     measure: Duration = secs(60),
-    /// How long an orchestrator must have answered before nodes move to it. Two measurements span
-    /// this time, which doubles with each failure.
+    /// How long an orchestrator must have answered before nodes move to it. Two consecutive
+    /// measurements are enough for that. The time doubles with each failure.
     steady: Duration = secs(20),
     /// How long an orchestrator must have answered before its failures are forgotten.
     forgiven: Duration = secs(900),
@@ -133,13 +134,13 @@ times! {
     /// The interval at which a peer may introduce further unverified addresses, after its first
     /// list.
     name_address: Duration = secs(10),
-    /// How long an alarm lasts after its cause was last seen. This bridges the seconds between
-    /// comparisons.
+    /// How long an alarm lasts after its cause was last seen. It must outlast the pause between two
+    /// digests, which reveal the cause again.
     alarm: Duration = secs(10),
     /// How long an orchestrator waits for its first nodes after a start, before it accepts writes.
     first_nodes: Duration = secs(5),
-    /// How long overrides of any node are adopted after the first hand-in to an empty ledger. In
-    /// this time, the other nodes' hand-ins and the rest of a long one arrive.
+    /// How long an orchestrator adopts overrides from any node, after the first ones have reached
+    /// its empty ledger. This leaves time for the remaining overrides of all nodes to arrive.
     founding: Duration = secs(60),
     /// How long writes wait for nodes to send their ledgers; then they are refused.
     merge: Duration = secs(10),
@@ -170,8 +171,8 @@ const fn secs(seconds: u64) -> Duration {
 
 // These are separate constants, because `Times` is part of the stable API and cannot get new
 // fields.
-/// How long a node collects the sightings of other nodes before it forwards them. It is short, so
-/// that sightings survive many hops.
+/// How long a node collects sightings (the status reports of other nodes) before it forwards them.
+/// The delay is short, so that they do not expire over many hops.
 pub(crate) const SIGHTING_FORWARD_DELAY: Duration = ms(250);
 /// How long overrides must differ from a peer's before the difference is examined. A shorter
 /// difference may be an edit that is still spreading.

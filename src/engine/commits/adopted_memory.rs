@@ -1,4 +1,4 @@
-//! Remembers the overrides that were settled recently.
+//! Remembers the overrides that were settled recently: adopted, or recorded as losing a conflict.
 //!
 //! An override that is handed in a second time is then neither adopted again nor reported as a
 //! conflict.

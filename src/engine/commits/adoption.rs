@@ -1,7 +1,7 @@
 //! Adopts overrides, which nodes wrote while they had no orchestrator, into the ledger.
 //!
-//! An override that is not void keeps its version and its bytes, so the rules that nodes use do not
-//! change. Invariants:
+//! An adopted override keeps its version and its bytes, so the rules that nodes use do not change.
+//! Invariants:
 //!
 //! - An invalid override changes nothing.
 //! - An override that is handed in twice is adopted once.
@@ -29,7 +29,7 @@ use crate::times::TIMES;
 /// The commit message in the history entry of an override.
 const ADOPTED_MESSAGE: &str = "written at a node while it had no orchestrator";
 
-/// The result of settling the overrides that a node handed in.
+/// The result of adopting or rejecting the overrides that a node handed in.
 #[derive(Clone, Debug, Default)]
 pub struct Adoption {
     /// The outcome of each override, in the order of the hand-in.
@@ -43,14 +43,15 @@ pub struct Adoption {
 }
 
 impl Commits {
-    /// Settles the overrides that a node handed in, and commits the adopted ones to the ledger.
+    /// Decides the outcome of each override that a node handed in, and commits the adopted ones to
+    /// the ledger.
     ///
     /// Overrides are settled in the order in which nodes rank them. Within a rule, the winning
     /// override comes first. Rules are ordered by the time at which their winning override was
     /// written.
     ///
-    /// A fenced orchestrator settles nothing, because any outcome would let the author forget its
-    /// override.
+    /// An orchestrator that is fenced (refuses writes) returns no outcomes, because any outcome
+    /// would let the author forget its override.
     pub fn adopt(&mut self, handed_in: &[Override], now: WallTime) -> Adoption {
         let mut adoption = Adoption::default();
         if self.fence.is_some() {
@@ -92,31 +93,34 @@ impl Commits {
         }
     }
 
-    /// Adopts one valid override, unless the ledger has overtaken it.
+    /// Adopts one valid override, unless the ledger already has the rule at that version or a
+    /// higher one.
     fn settle(&mut self, offered: &Override, now: WallTime, adoption: &mut Adoption) -> Settled {
         let mark = offered.mark();
         let answer = |outcome, why: &str| Settled { mark, outcome, why: why.to_owned() };
         let held = self.ledger.record(&offered.id).cloned();
         let known = held.as_ref().map_or(0, |record| record.version.get());
 
-        // Two edits by one author during one outage have the same base, and the later one
-        // deliberately replaces the earlier. With two authors the intent is unknown, so both edits
-        // are filed.
+        // Check whether someone else has changed the rule since the override's base version. The
+        // author's own edit on the same base is no conflict, because within one outage the later
+        // edit deliberately replaces the earlier.
         let moved_on =
             known != offered.base && !self.adopted.has_same_author_and_base(offered, known);
         let is_in_sequence = self.adopted.is_in_sequence(offered, known);
 
-        // Forgotten rules may have used any version up to `top`, so the version of a new rule is
-        // raised above `top`.
+        // Raise the version of a new rule above the versions of all forgotten rules, because one of
+        // those may have had the same id.
         let is_new = held.is_none() && offered.base == 0 && !offered.body.is_retired();
         let may_raise = is_new && !self.adopted.knows(offered);
         let raised = if may_raise { self.ledger.next_version(&offered.id) } else { None };
 
+        // Reject an override whose version the ledger has already reached.
         match offered.void_beside(Some(&self.ledger)) {
             Some(Void::Overtaken) if raised.is_some() => {}
             Some(Void::Overtaken) => {
                 let same = held.as_ref().is_some_and(|record| record.body == offered.body);
-                // A copied machine writes under the same name as the original.
+                // An equal version can be a conflict even with the same author, because a cloned
+                // machine writes under the name of the original.
                 let is_twin = known == offered.version.get();
                 if same || self.adopted.knows(offered) || !moved_on && !is_twin {
                     return answer(SettledOutcome::Void, "");
@@ -139,6 +143,7 @@ impl Commits {
             adoption.pinned = true;
         }
 
+        // Commit the override, and add it to the rule's history.
         let version = raised.map_or(offered.version, |raised| raised.max(offered.version));
         let change = Change { id: offered.id.clone(), version, body: offered.body.clone() };
         let created = BTreeMap::from([(offered.id.clone(), offered.written)]);
@@ -155,8 +160,8 @@ impl Commits {
             return answer(SettledOutcome::Adopted, "");
         }
 
-        // Nodes already use the override, so it had to be adopted despite the conflict. The version
-        // that it displaced is filed again, as the loser.
+        // Record the displaced version as the loser of the conflict. The override had to win,
+        // because nodes already use it.
         if let Some(displaced) = held.filter(|held| held.body != offered.body && !is_in_sequence) {
             let why =
                 format!("replaced by {version}, which {} wrote without knowing it", offered.node);
@@ -211,8 +216,8 @@ impl Commits {
             return Some("its certificate is not of this fleet");
         }
 
-        // A holder of a retired cluster key can certify any node, so such a certificate is only
-        // accepted for a node that has connected since.
+        // Accept a certificate from a retired cluster key only if its node has connected since.
+        // Anyone who still holds that key could certify any node.
         let retired = retirement_of_key(&certificate.issuer);
         let is_retired = retired.is_some_and(|id| self.ledger.record(&id).is_some());
         let is_member = self.members.get(&certificate.node) == Some(&certificate.key);
@@ -250,7 +255,6 @@ impl Commits {
         }
     }
 
-    /// Builds the history entry of an override.
     fn history_entry(&self, offered: &Override, kind: FiledKind, now: WallTime) -> Filed {
         let adopted = (kind == FiledKind::Adopted).then(|| self.ledger.record(&offered.id));
         let record = match adopted.flatten() {

@@ -1,8 +1,8 @@
 //! The reasons for which an orchestrator refuses writes, and the classification of followers'
 //! heads.
 //!
-//! Other modules raise and lift fences. Invariant: only a head with a trusted signature can fence
-//! an orchestrator.
+//! Such a reason is called a fence, and other modules raise and lift it. Invariant: only a head
+//! with a trusted signature can fence an orchestrator.
 
 use tradewind_model::ids::{Epoch, NodeId, Revision};
 use tradewind_model::ledger::Ledger;
@@ -129,7 +129,7 @@ pub enum HeadVerdict {
 }
 
 impl HeadVerdict {
-    /// Whether the follower may hold something that this orchestrator does not.
+    /// Whether the follower's ledger may contain changes that this orchestrator lacks.
     pub fn is_news(self) -> bool {
         matches!(self, HeadVerdict::Ahead | HeadVerdict::Forked)
     }

@@ -14,7 +14,8 @@ pub(super) const SUPERSEDED: &str = "replaced by a later edit at another node";
 /// One entry in the history of a rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Filed {
-    /// The record as it was committed, or as it would have been if it had not lost.
+    /// The record as it was committed. For a version that lost a conflict, this is the record that
+    /// it would have become.
     pub record: Record,
     /// How the version entered the history.
     pub kind: FiledKind,
@@ -36,7 +37,7 @@ words! {
         Adopted = "adopted",
         /// The version lost against an edit on the other side of a partition, and is not in force.
         Conflict = "conflict",
-        /// The version came after the point from which a recovery continued.
+        /// A recovery left this version behind, by continuing from an earlier point of the history.
         Orphaned = "orphaned",
         /// A merge took the version from another history.
         Merged = "merged",

@@ -24,7 +24,8 @@ pub struct KnownHeads {
 pub enum Line {
     /// The ledger once had this head. A node that holds it can continue with a delta.
     Own,
-    /// The head was merged from another history. A node that holds it needs a replacement.
+    /// The head was merged from another history. A node that holds it needs the whole ledger
+    /// instead of a delta.
     Merged,
 }
 
@@ -47,8 +48,8 @@ impl KnownHeads {
         self.heads = merged.collect();
     }
 
-    /// Adds the heads that another orchestrator knew. `last` is how its newest head relates to this
-    /// ledger.
+    /// Adds the heads that another orchestrator knew. `last` says how the newest of them relates to
+    /// this ledger. If it is `Merged`, all of them are added as merged.
     pub(super) fn join(&mut self, other: &KnownHeads, last: Line) {
         for (key, line) in &other.heads {
             let line = if last == Line::Own { *line } else { Line::Merged };

@@ -43,7 +43,8 @@ impl Commits {
         let offer = Offer { from: None, ledger: copy.ledger.clone() };
         let filed = self.merge(&offer, key, now)?;
 
-        // If the copy's newest head can be continued with a delta, so can its earlier heads.
+        // Take over the copy's known heads. If its newest head is part of this history, so are the
+        // heads that led to it.
         let line = self.known.line(copy.ledger.head()).unwrap_or(Line::Merged);
         self.known.join(&copy.known, line);
 
@@ -66,7 +67,7 @@ impl Commits {
             Commits { members: self.members.clone(), unmerged: self.unmerged.clone(), ..log };
         next.unmerged.opened = None;
 
-        // The log replaces a lost store.
+        // Keep the fence, unless it is for a lost store: the log has now supplied the rules.
         next.fence = self.fence.clone().filter(|fence| *fence != Fence::LostStore);
         next.has_read();
         next.end_fence();

@@ -24,7 +24,8 @@ pub struct LogEntry {
     pub answers: Vec<(WriteId, Remembered)>,
     /// Authors that may write without a certificate.
     pub pinned: Vec<(NodeId, PublicKey)>,
-    /// All known heads. Present only if another history was merged.
+    /// All heads whose content the ledger contains, or once contained. Present only if another
+    /// history was merged.
     pub known: Option<KnownHeads>,
     /// Nodes that an operator removed.
     pub dismissed: Vec<NodeId>,
@@ -41,7 +42,8 @@ impl LogEntry {
         let from = before.ledger();
         let to = after.ledger();
 
-        // A merge may continue the other history, which only a replacement can reach.
+        // Use the whole ledger if the delta does not apply to `from`. This can happen after a
+        // merge, whose result may build on the other history.
         let leads_on = |delta: &Delta| {
             from.head().epoch == to.head().epoch || from.apply(delta, &before.trust).is_ok()
         };
@@ -86,8 +88,8 @@ impl Commits {
             trust.follow(link);
         }
 
-        // The delta is skipped if the ledger already has its head, as can happen with a base of the
-        // log.
+        // Apply the delta, unless the ledger already has its head. That can happen if the entry
+        // comes from the log's base, a snapshot that replaces older entries.
         if let Some(delta) =
             entry.delta.as_ref().filter(|delta| delta.to.head != *self.ledger.head())
         {
@@ -98,11 +100,13 @@ impl Commits {
             self.ledger = next;
         }
 
+        // Refuse writes if this orchestrator's cluster key has been replaced.
         self.trust = trust;
         if self.trust.is_replaced(&self.key, self.ledger.head().epoch) {
             self.fence = Some(Fence::KeyReplaced);
         }
 
+        // Update the state that is kept beside the ledger.
         match &entry.known {
             Some(known) => self.restore_known(known.clone()),
             None => drop(self.known.insert(self.ledger.head(), Line::Own)),

@@ -1,7 +1,7 @@
 //! Recovers rules that only the fleet has, by merging the ledgers of nodes into the orchestrator's.
 //!
-//! Each node reports its head. A head that is ahead or forked fences the orchestrator until the
-//! node's ledger is merged, so that no new write loses against that ledger. Invariants:
+//! Each node reports its head. If a head is ahead or forked, the orchestrator refuses writes until
+//! that node's ledger is merged. A new write could otherwise lose in the merge. Invariants:
 //!
 //! - Each head is merged once.
 //! - A merge that changes anything opens a new epoch.
@@ -143,6 +143,8 @@ impl Commits {
             self.end_fence();
             return Ok(Vec::new());
         }
+
+        // Refuse writes instead of merging if a second orchestrator runs with the same key.
         if self.is_continued_by(&offer.ledger) {
             self.fence =
                 Some(Fence::Twin { node: offer.from.clone(), position: theirs.position() });
@@ -154,7 +156,8 @@ impl Commits {
             merged.archived.iter().filter_map(|lost| offer.archived(lost)).collect();
 
         let goes_on = merged.base.head() == self.ledger.head();
-        // Nodes of an earlier epoch that add nothing can follow without a new epoch.
+        // Commit the merge in a new epoch. This is unnecessary if the offered ledger is from an
+        // earlier epoch and adds nothing.
         let same_epoch = theirs.head.epoch == self.ledger.head().epoch;
         if !goes_on || same_epoch || !merged.changes.is_empty() {
             self.commit_merge(&merged, key, now)?;
@@ -217,14 +220,15 @@ impl Commits {
         theirs.branches().iter().filter(left_here).any(|branch| !mine.contains(branch))
     }
 
-    /// Stops waiting for the ledger with this head, because the node that was asked for it has
-    /// moved on. Any other node that holds the head reports it again.
+    /// Stops waiting for the ledger with this head, because the node that was asked for it now has
+    /// a different head. Any other node that holds the head reports it again.
     pub fn forget_head(&mut self, head: &Head) {
         self.unmerged.retain(|held| held != head);
         self.end_fence();
     }
 
-    /// Drops the awaited heads that have been merged, and lifts their fence if none remains.
+    /// Stops waiting for the heads that have been merged. If none remains, lifts the fence that
+    /// made writes wait for them.
     pub(super) fn end_fence(&mut self) {
         self.unmerged.retain(|head| {
             if head.fingerprint == UNKNOWN_FINGERPRINT {
@@ -251,12 +255,14 @@ impl Commits {
         key: &PrivateKey,
         now: WallTime,
     ) -> Result<Recovered, RecoverError> {
+        // Work on a copy, so that an error leaves the state unchanged.
         let mut next = self.clone();
         if matches!(next.fence, Some(Fence::Twin { .. })) {
             next.fence = None;
             next.unmerged.opened = None;
         }
 
+        // Merge the offers, starting with the highest position.
         offers.sort_by_key(|offer| std::cmp::Reverse(offer.ledger.position()));
         let mut filed = Vec::new();
         let mut found = false;
@@ -287,12 +293,14 @@ impl Commits {
             return Err(RecoverError::NothingFound);
         }
 
+        // Accept writes again.
         if !lacking.is_empty() {
             next.go_on_without(key);
         }
         next.fence = None;
         next.seal(key);
 
+        // Report where the new epoch branches off.
         let has_moved = next.ledger.position() != self.ledger.position();
         let branch = match next.ledger.branches().last() {
             Some(last) if has_moved => Position { epoch: last.parent, revision: last.revision },

@@ -30,10 +30,10 @@ pub use super::write::{Answer, Intent, IntentResult, Outcome, Write};
 use super::write_error::{Fault, FaultKind, Faults, WriteError};
 use super::write_memory::{Remembered, WriteMemory, WritePrint};
 
-/// The placeholder signature of a head that has not been sealed yet.
+/// The placeholder signature of a head that `Commits::seal` has not signed yet.
 const UNSIGNED: Signature = Signature([0; 64]);
 
-/// The orchestrator's ledger and its memory of writes.
+/// The orchestrator's ledger, and the answers to its recent writes.
 #[derive(Clone, Debug)]
 pub struct Commits {
     pub(super) ledger: Ledger,
@@ -103,7 +103,8 @@ impl Commits {
         self.trust.first_epoch(&self.key)
     }
 
-    /// Restores a stored answer. Answers must be restored oldest first.
+    /// Restores the stored answer to a write after a restart. Answers must be restored oldest
+    /// first.
     pub fn remember(&mut self, id: WriteId, remembered: Remembered) {
         self.memory.insert(id, remembered);
     }
@@ -128,7 +129,8 @@ impl Commits {
         self.members.remove(node);
     }
 
-    /// Remembers that `record`, an override written by `node`, has already been settled.
+    /// Remembers that `record`, an override written by `node`, has already been adopted or has lost
+    /// a conflict.
     pub fn settled_before(&mut self, record: &Record, node: &str) {
         self.adopted.insert_hash(settled_hash(&record.id, record.version, node, &record.body));
     }
@@ -177,6 +179,7 @@ impl Commits {
             return Ok(Decision { answer, repeated: true, ..Decision::default() });
         }
 
+        // Check the conditions that apply to the write as a whole.
         if let Some(fence) = &self.fence {
             return Err(WriteError::Fenced(fence.clone()));
         }
@@ -188,6 +191,7 @@ impl Commits {
             return Err(WriteError::Marked);
         }
 
+        // Plan a change for each rule and each mark.
         let has_only_marks = write.intents.is_empty() && !write.marks.is_empty();
         let (mut changes, results) =
             if has_only_marks { (Vec::new(), Vec::new()) } else { self.plan(&write.intents)? };
@@ -196,6 +200,7 @@ impl Commits {
             Some(Change { id: id.clone(), version, body: Body::Retired })
         }));
 
+        // Build the next ledger, without using it yet.
         let ledger = if changes.is_empty() {
             self.ledger.clone()
         } else {
@@ -211,6 +216,7 @@ impl Commits {
             return Ok(Decision { answer, repeated: true, ..Decision::default() });
         }
 
+        // Switch to the new ledger, and remember the answer for retries.
         let written = changes.iter().filter_map(|change| ledger.record(&change.id));
         let filed = written.map(|record| Filed::committed((**record).clone(), write.note.clone()));
         let filed = filed.collect();
@@ -234,8 +240,11 @@ impl Commits {
         }
     }
 
-    /// Returns changes that write the still needed marks again, if this commit could make the
-    /// ledger forget old retired records. Adds the marks' original creation times to `created`.
+    /// Returns changes that rewrite the marks which are still needed, if this commit could exceed
+    /// the limit on retired records.
+    ///
+    /// Marks are stored as retired records, of which the ledger forgets the oldest. Their original
+    /// creation times are added to `created`.
     fn kept_marks(
         &self,
         changes: &[Change],
@@ -316,6 +325,7 @@ impl Commits {
         let live = self.ledger.record(&id).filter(|record| !record.body.is_retired());
         let current = live.map_or(0, |record| record.version.get());
 
+        // Check the precondition. Continue after a mismatch, so that other faults are reported too.
         let mismatch = intent.expected.filter(|expected| *expected != current);
         if let Some(expected) = mismatch {
             fault(FaultKind::Mismatch { expected, current });
@@ -324,6 +334,7 @@ impl Commits {
             return None;
         }
 
+        // Skip a write that changes nothing.
         let same = live.is_some_and(|record| record.body == intent.body);
         if same && intent.version.is_none_or(|named| named.get() == current) {
             let outcome = Outcome::Unchanged;
@@ -331,6 +342,7 @@ impl Commits {
             return mismatch.is_none().then_some((None, result));
         }
 
+        // Choose the version, and check its range.
         let Some(next) = self.ledger.next_version(&id) else {
             fault(FaultKind::Exhausted);
             return None;

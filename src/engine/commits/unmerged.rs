@@ -28,7 +28,8 @@ pub(super) struct Unmerged {
 type Key = (Position, Fingerprint);
 
 impl Unmerged {
-    /// Restores the awaited head from a stored fence, which records only the head's position.
+    /// Restores the head that writes were waiting for before a restart. The stored fence records
+    /// only the head's position.
     pub(super) fn from_fence(fence: Option<&Fence>, own: &Head) -> Unmerged {
         let mut unmerged = Unmerged::default();
         if let Some(Fence::Ahead { node, position } | Fence::Forked { node, position }) = fence {

@@ -25,7 +25,7 @@ pub enum WriteError {
     /// Some rules cannot be written as requested.
     #[error("{0}")]
     Faults(Faults),
-    /// A mark that must be new already exists.
+    /// One of the write's marks was already added at `Write::unmarked_since` or later.
     #[error("this was written already")]
     Marked,
     /// The write contains no changes.

@@ -1,7 +1,7 @@
 //! Remembers the answers to recent writes, so that a retry receives the original answer.
 //!
-//! The memory is bounded, and the orchestrator keeps the same answers on disk. Invariant: both
-//! evict the oldest answers first.
+//! The memory is bounded, and the orchestrator keeps the same answers on disk. Invariant: memory
+//! and disk both evict the oldest answers first.
 
 use imbl::{OrdMap, Vector};
 use tradewind_model::ids::WriteId;
@@ -31,8 +31,9 @@ pub struct Remembered {
 
 /// A hash of the rule ids and bodies in a write.
 ///
-/// Preconditions and requested versions are not hashed. A node that retries a write for a client
-/// computes them again, possibly after it has received the result of the first attempt.
+/// Preconditions and requested versions are not hashed, because they may differ in a retry. A node
+/// that retries a write for a client computes them again, possibly after it has received the result
+/// of the first attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WritePrint(pub [u8; 32]);
 

@@ -1,4 +1,5 @@
-//! The released check of formats, which sees only the outline of a rule.
+//! The released function that checks whether nodes understand a rule. It sees only the rule's
+//! outline, the part that the control plane reads.
 
 use tradewind_model::rule::outline::{Outline, RuleChange};
 

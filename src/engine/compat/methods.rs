@@ -44,8 +44,8 @@ impl Group<'_> {
 }
 
 impl RelayRegions<'_> {
-    /// Corrects problems that blame a target although no relay of its region is connected. Nodes of
-    /// earlier releases do not report that they reach no relay.
+    /// Corrects problems that blame a target when the likely cause is that its region has no
+    /// connected relay. Nodes of earlier releases do not report this cause themselves.
     pub fn suspect_lost_relays(&self, overview: &Overview, problems: &mut [Problem]) {
         let mut findings: Vec<_> = problems.iter().map(Problem::to_finding).collect();
         self.correct_blame(overview, &mut findings);
@@ -56,7 +56,8 @@ impl RelayRegions<'_> {
 }
 
 impl SyncSources {
-    /// Records a heartbeat, unless the `markers` of its prefix name another owner.
+    /// Records the heartbeat of a sync source, unless `markers` show that another source owns its
+    /// prefix.
     ///
     /// # Errors
     /// The source is new, and there is no room for it.

@@ -24,7 +24,7 @@ use crate::refusals::changes::Versions;
 use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::overview::{Overview, Rules};
 
-/// A problem for each source that is failing or silent.
+/// Returns a problem for each sync source that is failing or silent.
 pub fn source_problems(statuses: &[SourceStatus], now: Moment) -> Vec<Problem> {
     Problem::list(sync_sources::source_problems(statuses, now))
 }
@@ -99,7 +99,8 @@ pub fn drain_notices(
     Problem::list(readiness::drain_notices(drains, overview, uncounted, now, wall))
 }
 
-/// Drains that do not move the clients of all their nodes, or leave no region in service.
+/// Reports drains that do not move clients away from every node of their region, or that leave no
+/// region in service.
 pub fn drain_problems(
     drains: &[DrainedRegion],
     ready: &[ReadyRule],
@@ -118,7 +119,8 @@ pub fn ordered_certificate_problems<'a>(
     Problem::list(fleet_certificates::certificate_problems(names, orders, now))
 }
 
-/// Reports certificates that have not been replaced yet by the CA with this ACME directory.
+/// Reports certificates from a former CA that have not been replaced yet. `directory` is the ACME
+/// directory of the current CA.
 pub fn of_other_ca<'a>(
     names: impl Iterator<Item = &'a ManagedName>,
     directory: &str,
@@ -179,12 +181,13 @@ pub fn skipped_hosts(causes: &[(&str, &str)]) -> Option<Problem> {
     fleet_certificates::skipped_hosts(causes).map(Problem::of)
 }
 
-/// Nodes of earlier releases, which neither answer for the fleet's names nor serve their certificates.
+/// Reports nodes of earlier releases, which neither answer the fleet's ACME challenges nor serve
+/// its certificates.
 pub fn older_nodes(nodes: &[&NodeId]) -> Option<Problem> {
     fleet_certificates::older_nodes(nodes).map(Problem::of)
 }
 
-/// Warnings about rules that `ready` rules name, but that readiness does not depend on.
+/// Warns about rules that have no effect on readiness, although a `ready` rule names them.
 pub fn ignored_rule_problems(
     ready: &[ReadyRule],
     required: impl Fn(&RuleId) -> Option<RequiredRule>,
@@ -215,8 +218,8 @@ pub fn mixed_releases(own: &str, followers: &Followers) -> Option<Problem> {
     releases::mixed_releases(own, followers).map(Problem::of)
 }
 
-/// Reports the names for which a Secret is served instead of the operator's valid certificate.
-/// Clients may not trust the issuer of the Secret's certificate.
+/// Reports the names for which a Kubernetes Secret is served instead of the operator's valid
+/// certificate. Clients may not trust the issuer of the Secret's certificate.
 pub fn displaced_problem(
     uploads: &[&Upload],
     ordered: &[&FleetCertificate],
@@ -230,7 +233,7 @@ pub fn older_nodes_problem(followers: &Followers) -> Option<Problem> {
     uploads::older_nodes_problem(followers).map(Problem::of)
 }
 
-/// A warning for each rule whose valid tokens some nodes may refuse.
+/// Returns a warning for each rule for which some nodes may refuse valid JWTs.
 pub fn refused_tokens<'a>(
     rules: impl Iterator<Item = &'a Held>,
     followers: &Followers,
@@ -259,7 +262,8 @@ pub fn traffic_problems(
     ))
 }
 
-/// The refusals that need attention, the worst first. Without `versions`, no commit is named.
+/// Returns the problems about refused requests, worst first. If `versions` is empty, no commit is
+/// named as the cause.
 pub fn refusal_problems(traffic: &FleetTraffic, versions: &Versions, now: Moment) -> Vec<Problem> {
     Problem::list(refusal_problems::refusal_problems(traffic, versions, now))
 }

@@ -27,11 +27,11 @@ pub fn worse(groups: &Groups) -> Option<String> {
 }
 
 /// Judges the new version by the outcomes of its responses. The more `rules` are judged at once,
-/// the lower the error rate that each verdict is allowed.
+/// the stronger the evidence that each verdict needs.
 ///
-/// The worst node is left out if the other nodes of its region contradict it. Unless `late` is set,
-/// it is also left out while they may still do so. If one node has most of the requests, the other
-/// nodes are also judged without it.
+/// The worst node is left out if the other nodes of its region do not share its failures. Unless
+/// `late` is set, it is also left out while that is still unclear. If one node has most of the
+/// requests, the other nodes are also judged without it.
 pub fn judge(groups: &Groups, rules: usize, late: bool) -> Verdict {
     VersionComparison::of(&groups.nodes()).endings(groups, rules, late)
 }

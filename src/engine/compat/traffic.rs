@@ -22,7 +22,7 @@ use crate::traffic::window::{STEP, step};
 pub struct Sums {
     /// All requests.
     pub requests: Requests,
-    /// The times until the response heads.
+    /// The latencies of all requests, measured up to the response head.
     pub latencies: Latencies,
     /// The requests and latencies of each region's nodes.
     pub regions: BTreeMap<String, (Requests, Latencies)>,
@@ -32,11 +32,13 @@ pub struct Sums {
     pub flows: BTreeMap<(String, TargetPlace), (Attempts, Latencies)>,
 }
 
-/// The refusals of the last seconds. `FleetTraffic` has the methods that read them.
+/// An empty placeholder for the recently refused requests. `FleetTraffic` has the methods that read
+/// them.
 #[derive(Clone, Debug, Default)]
 pub struct RefusalFigures(());
 
-/// The histories of all rules with requests. `refusal_problems` reads them.
+/// An empty placeholder for each rule's history of refused requests. `refusal_problems` reads that
+/// history.
 #[derive(Clone, Debug, Default)]
 pub struct RefusalHistory(());
 

@@ -26,7 +26,7 @@ use crate::times::TIMES;
 
 pub use fed::Fed;
 
-/// All nodes that have sent a hello and have not been forgotten.
+/// All nodes that have connected to an orchestrator and have not been forgotten.
 #[derive(Clone, Debug, Default)]
 pub struct Followers {
     known: BTreeMap<NodeId, Follower>,
@@ -60,11 +60,12 @@ pub struct Follower {
     pub since: Since,
     /// When the node fell behind the ledger's head.
     pub behind_since: Option<Moment>,
-    /// When another node last took this name over from an open stream.
+    /// When a different node with the same name last replaced this node's open stream.
     pub contested: Option<Moment>,
     /// When the node's stream was opened.
     opened: Option<Moment>,
-    /// The addresses of the node whose open stream was replaced by a stream with other addresses.
+    /// The addresses in the last open stream that was replaced by one with other addresses. If they
+    /// return, two machines share this name.
     replaced: Option<NodeAddresses>,
     /// The number of open streams that have replaced each other in quick succession.
     takeovers: u32,
@@ -207,6 +208,7 @@ impl Followers {
     ///
     /// Returns `None` if the table is full and all of its nodes are connected.
     pub fn hello(&mut self, hello: Hello, now: Moment) -> Option<(StreamId, bool)> {
+        // Make room by forgetting the disconnected node that was seen longest ago.
         if !self.known.contains_key(&hello.node) && self.known.len() >= limits::FOLLOWERS {
             let idle = self.known.values().filter(|follower| follower.stream.is_none());
             let oldest = idle.min_by_key(|follower| follower.last_seen)?.hello.node.clone();
@@ -214,12 +216,14 @@ impl Followers {
             self.propagation.forget(&oldest);
         }
 
+        // Track whether the node has stopped being a relay.
         if hello.is_relay() {
             self.former_relays.retain(|node| *node != hello.node);
         } else if self.known.get(&hello.node).is_some_and(|held| held.hello.is_relay()) {
             self.add_former_relay(hello.node.clone());
         }
 
+        // Number the stream, and find or create the node's entry.
         self.streams += 1;
         let stream = StreamId(self.streams);
         let is_same = |held: &Follower| !held.shut_down && is_same_node(&held.hello, &hello);
@@ -238,6 +242,7 @@ impl Followers {
             follower.replaced = Some(addresses(&follower.hello));
         }
 
+        // Mark the node as connected.
         follower.hello = hello;
         follower.stream = Some(stream);
         follower.via = None;
@@ -294,7 +299,8 @@ impl Followers {
             (report.feed != FeedState::Live).then(|| follower.lags_since.unwrap_or(now));
         follower.report = Some(report);
 
-        // A position beyond the head is ignored, because reports carry no signature.
+        // Ignore a position beyond the head. Reports are unsigned, so nothing proves that it
+        // exists.
         let active = active.filter(|active| *active <= head)?;
         self.propagation.reported(node, active, path, now)
     }
@@ -431,9 +437,10 @@ impl Follower {
         self.opened.is_some_and(|opened| now.since(opened) < TIMES.replaced_stream)
     }
 
-    /// Whether `hello` comes from a different node with the same name. Such a node has another key.
-    /// A machine that was cloned with its key is recognised by having the addresses of the replaced
-    /// stream.
+    /// Whether `hello` comes from a different node with the same name.
+    ///
+    /// Such a node normally has another key. A cloned machine has the same key, and is recognised
+    /// when the addresses of a replaced stream return.
     fn is_other_than(&self, hello: &Hello) -> bool {
         self.hello.key != hello.key || self.replaced.as_ref() == Some(&addresses(hello))
     }
@@ -507,11 +514,11 @@ pub fn reconnect_spread(nodes: usize) -> Duration {
 /// The number of nodes that may reconnect per second. An orchestrator can handle several times as
 /// many.
 const RECONNECTS_PER_SECOND: f64 = 1_000.0;
-/// The number of known followers that the gate waits for after a start.
+/// The number of known nodes that must reconnect after a start for `Gate` to let writes pass early.
 const AWAITED_NODES: usize = 3;
 /// The number of peers that are introduced to a new node, enough that some of them answer.
 const INTRODUCED_PEERS: usize = 16;
-/// The number of quick stream replacements after which a name is considered contested.
+/// The number of quick stream replacements after which two nodes are assumed to share a name.
 ///
 /// A bad connection or a hand-over causes fewer. During a hand-over, the two processes take the
 /// stream from each other every second, until the new process has its rules and health checks.

@@ -40,6 +40,7 @@ pub fn with_revocations(
     let mut alike: BTreeMap<(NodeState, String), SharedProblem<'_>> = BTreeMap::new();
     let mut rejected: BTreeMap<(&RuleId, Version), SharedProblem<'_>> = BTreeMap::new();
 
+    // Report the conditions of each node, but set aside those that several nodes may share.
     for follower in followers.iter() {
         if follower.stream.is_none() && is_revoked(follower) {
             problems.push(revoked(follower));
@@ -53,6 +54,8 @@ pub fn with_revocations(
 
             let Some(severity) = condition.state.severity() else { continue };
             let next = next_step(follower, condition.state, seen);
+
+            // Only warn about a node that still receives its rules from neighbours.
             if seen.fed(follower, condition.state).is_some_and(|fed| !fed.is_stuck()) {
                 let problem =
                     of_one(follower, Finding::new(Severity::Warning, FED, condition.detail, next))
@@ -95,6 +98,7 @@ pub fn with_revocations(
         }
     }
 
+    // Report the shared conditions, and then the rejected rules.
     for ((state, _), shared) in alike {
         problems.extend(Finding::each(&shared.nodes, |nodes| {
             shared.problem(state, nodes, format!("{}: {}", names(nodes), shared.why))
@@ -206,7 +210,7 @@ fn kind(state: NodeState) -> ProblemKind {
         NodeState::Behind => ProblemKind::NodeBehind,
         NodeState::Rejecting => ProblemKind::RuleRejected,
         NodeState::NoNeighbours => ProblemKind::NoNeighbours,
-        // The remaining states other than `Alarm` are not problems.
+        // Only `Alarm` reaches this arm, because the other remaining states are not problems.
         _ => ProblemKind::Alarm,
     }
 }

@@ -33,7 +33,7 @@ pub struct Observation {
 words! {
     /// The state of a node, the worst first.
     pub enum NodeState {
-        /// The node's stream ended without a goodbye.
+        /// The node's stream ended, although the node had not announced a shutdown.
         Gone = "gone",
         /// The node's stream is open, but no message has arrived for several beacon intervals.
         Silent = "silent",
@@ -65,7 +65,7 @@ words! {
     }
 }
 
-/// A state that holds for a node now.
+/// A state that a node is in now, with a description and advice.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Condition {
     /// The state that applies.
@@ -104,13 +104,14 @@ impl Observation {
         Observation { head, beacon_interval, connected: followers.connected(), now }
     }
 
-    /// Whether a node of a group is silent or gone, and no neighbour has sighted it either.
+    /// Whether a member of a node group is silent or gone, and no neighbour reports having seen it
+    /// either.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn has_lost(&self, node: &Follower, state: NodeState) -> bool {
         is_lost(node, state) && node.fed(self.now).is_none()
     }
 
-    /// Returns a neighbour's sighting of a node whose own stream shows it as gone, silent or
+    /// Returns what a neighbour reports about a node whose own stream shows it as gone, silent or
     /// behind.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn fed<'a>(&self, node: &'a Follower, state: NodeState) -> Option<&'a Fed> {
@@ -206,6 +207,7 @@ pub(super) fn next_step(follower: &Follower, state: NodeState, seen: &Observatio
 }
 
 fn by_own_stream(follower: &Follower, seen: &Observation) -> Vec<Condition> {
+    // A node without a current report has only one condition.
     if follower.stream.is_none() {
         return vec![disconnected(follower, seen.now)];
     }
@@ -222,6 +224,7 @@ fn by_own_stream(follower: &Follower, seen: &Observation) -> Vec<Condition> {
         )];
     }
 
+    // Collect the conditions from the node's report, the worst first.
     let mut found = Vec::new();
     found.extend(alarm(follower, seen.now));
     found.extend(rejecting(follower));
@@ -305,8 +308,10 @@ fn alarm(follower: &Follower, now: Moment) -> Option<Condition> {
     Some(Condition::new(NodeState::Alarm, detail, since))
 }
 
-/// Returns the reason why a node with the rule format `format` rejects a rule. An older node's
-/// parse error is replaced, because an orchestrator has already accepted the rule as valid.
+/// Returns the reason why a node with the rule format `format` rejects a rule.
+///
+/// An older node's parse error is replaced by `TOO_NEW`. An orchestrator has validated the rule, so
+/// the error only means that the node's release is too old.
 pub(crate) fn reason(rejected: &RejectedRule, format: u32) -> &str {
     if is_too_new(rejected, format) { TOO_NEW } else { &rejected.why }
 }
@@ -353,8 +358,8 @@ fn rejecting(follower: &Follower) -> Option<Condition> {
 fn behind(follower: &Follower, seen: &Observation) -> Option<Condition> {
     let behind = follower.behind(seen.head, seen.now);
 
-    // A node of a group may be starting, or may have been switched off without being silent yet.
-    // Only the lag up to its last message is therefore considered.
+    // For a member of a node group, consider only the lag up to its last message. The node may be
+    // starting, or may have been switched off too recently to be reported as silent.
     if behind > TIMES.catching_up && follower.hello.group().is_some() {
         let silence = follower.last_seen.map_or(Duration::ZERO, |at| seen.now.since(at));
         if behind.saturating_sub(silence) <= seen.longest_silence() {

@@ -26,7 +26,7 @@ words! {
     }
 }
 
-/// What a clause adds to a finding.
+/// The purpose of one clause in the text of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClauseRole {
     /// Where the problem occurs.
@@ -92,7 +92,7 @@ pub struct Finding {
     pub(crate) rules: Vec<RuleId>,
     /// The affected nodes, if `node` cannot name them all.
     pub(crate) nodes: Vec<NodeId>,
-    /// An explicit subject. With `None`, the subject is derived from the other fields.
+    /// The subject in the problem's id. With `None`, the rule, node or region is the subject.
     pub(crate) subject: Option<String>,
     /// The region whose relays the affected requests cannot reach.
     pub(crate) cut_off: Option<String>,

@@ -1,4 +1,5 @@
-//! The kinds of problems, and the facts of each. `docs/reference/problems.md` says what they mean.
+//! The kinds of problems, with their topics and headlines. `docs/reference/problems.md` says what
+//! they mean.
 
 use tradewind_model::words;
 

@@ -16,7 +16,8 @@ use tradewind_model::protocol::follow::Path;
 /// The recent commits, and each node's progress through them.
 #[derive(Clone, Debug, Default)]
 pub struct Propagation {
-    // Invariant: positions and moments increase. A head from before the start has no moment.
+    // Invariant: positions and times increase. The time is `None` for a head that was published
+    // before this orchestrator started.
     commits: VecDeque<(SignedHead, Option<Moment>)>,
     tracks: BTreeMap<NodeId, Track>,
 }
@@ -81,12 +82,14 @@ impl Propagation {
         path: Path,
         now: Moment,
     ) -> Option<Duration> {
+        // Bound the memory by dividing the limit on reports among the nodes.
         let share = limits::TIMED_REPORTS / self.tracks.len().max(1);
         let most = share.clamp(64, limits::TIMED_COMMITS);
         if self.tracks.len() >= limits::FOLLOWERS && !self.tracks.contains_key(node) {
             return None;
         }
 
+        // Record the position if it is new, and drop the oldest steps.
         let track = self.tracks.entry(node.clone()).or_default();
         if track.steps.back().is_some_and(|last| last.active >= active) {
             return None;
@@ -99,7 +102,8 @@ impl Propagation {
             track.cut = true;
         }
 
-        // A node's first report does not show when the position reached the node.
+        // Return no delay for a node's first report, which does not show when the position reached
+        // the node.
         if first {
             return None;
         }
@@ -124,12 +128,14 @@ impl Propagation {
         position: Position,
         nodes: impl Iterator<Item = &'a NodeId>,
     ) -> Spread {
-        // Commits that were published together share the time of their final head.
+        // Find when the commit was published. Commits that were published together share the time
+        // of the last one.
         let at = self.commits.partition_point(|(head, _)| head.position() < position);
         let is_recent = self.commits.front().is_some_and(|(head, _)| head.position() <= position);
         let published =
             if is_recent { self.commits.get(at).and_then(|(_, moment)| *moment) } else { None };
 
+        // Collect the nodes that have the commit, and how long it took to reach each.
         let mut spread = Spread { timed: published.is_some(), ..Spread::default() };
         let mut times: Vec<(Duration, &NodeId)> = Vec::new();
         for node in nodes {
@@ -150,6 +156,7 @@ impl Propagation {
             }
         }
 
+        // Compute the percentiles.
         times.sort_unstable();
         let rank = |percent: usize| {
             let index = (times.len() * percent).div_ceil(100).saturating_sub(1);

@@ -27,9 +27,10 @@ pub(super) struct Feed {
     pub(super) state: FeedState,
     pub(super) orchestrators: KnownOrchestrators,
     stream: Option<FeedStream>,
-    /// When the measurement began that chooses the orchestrator for the next stream.
+    /// When the node began to measure connect times, in order to choose the orchestrator for its
+    /// next stream.
     choosing: Option<Moment>,
-    /// When to measure the orchestrators next, while there is a stream.
+    /// When to measure the orchestrators' connect times next, while there is a stream.
     ask_at: Moment,
     /// Whether a measurement has arrived since the last search for a nearer orchestrator.
     has_news: bool,
@@ -56,7 +57,8 @@ struct FeedStream {
     last_beacon: Moment,
     /// Whether any beacon came over this stream.
     proven: bool,
-    /// When the last sign of life arrived: the welcome, a beacon or part of a message.
+    /// When the last sign of life arrived: the orchestrator's welcome message, a beacon or part of
+    /// a message.
     last_received: Moment,
     /// The end of a grace period in which the node reads what arrived while it was suspended.
     excused: Option<Moment>,
@@ -93,6 +95,8 @@ impl Feed {
     /// Returns the action that is due now, if any.
     pub(super) fn step(&mut self, now: Moment, rng: &mut ChaCha8Rng) -> Option<FeedAction> {
         let several = self.orchestrators.are_several();
+
+        // Without a stream, open one as soon as the backoff has passed.
         let Some(stream) = &self.stream else {
             if now < self.reopen_at {
                 return None;
@@ -107,6 +111,7 @@ impl Feed {
             return None;
         }
 
+        // Measure the connect times regularly.
         if now >= self.ask_at {
             let pause = if stream.open {
                 TIMES.measure.mul_f64(rng.random_range(0.75..1.25))
@@ -117,6 +122,7 @@ impl Feed {
             return Some(FeedAction::Ask(self.orchestrators.begin_measurement()));
         }
 
+        // Move to a nearer orchestrator if a new measurement shows one.
         if stream.open && self.state == FeedState::Live && self.has_news {
             self.has_news = false;
             return self.orchestrators.nearer(&stream.url, now).map(FeedAction::Open);
@@ -221,8 +227,8 @@ impl Feed {
         }
 
         if several && (stream.proven || self.orchestrators.has_better(&stream.url, now)) {
-            // A switch gets half the time of a reconnect, because the silence before it takes the
-            // other half.
+            // Switch to another orchestrator at a random time within half of the reconnect period.
+            // Noticing that the stream was silent takes the other half.
             let upto =
                 self.spread.map_or(TIMES.switch.1, |spread| (spread / 2).max(TIMES.switch.0));
             self.reopen_at = now + upto.mul_f64(rng.random_range(0.0..1.0));
@@ -234,8 +240,8 @@ impl Feed {
 
     /// Schedules the next attempt with decorrelated jitter.
     ///
-    /// Once the orchestrator has sent a spread, the nodes of a large fleet reconnect at a bounded
-    /// rate, and those of a small fleet reconnect quickly.
+    /// Once the orchestrator has sent a period over which to spread reconnects, the backoff adapts
+    /// to it. A large fleet then reconnects at a bounded rate, and a small fleet quickly.
     fn back_off(&mut self, now: Moment, rng: &mut ChaCha8Rng) {
         let (least, usual) = self.pace;
         let soon = if self.orchestrators.are_several() {
@@ -291,7 +297,8 @@ impl Feed {
 
         let at = stream.silent_at(several);
         if now >= at + TIMES.halted && stream.excused.is_none() {
-            // This node was suspended, and has yet to read what arrived meanwhile.
+            // Grant a grace period. Noticing the timeout this late means that this node was
+            // suspended, so it has yet to read what arrived meanwhile.
             stream.excused = Some(now + TIMES.halted);
             return None;
         }
@@ -305,6 +312,7 @@ impl Feed {
         behind_since: Option<Moment>,
         allowance: Duration,
     ) -> Option<FeedState> {
+        // Check whether beacons are missing or a revision is overdue.
         let silent = match &self.stream {
             Some(stream) if stream.open || stream.replaces => {
                 now.since(stream.last_beacon) >= stream.interval * 3
@@ -315,6 +323,7 @@ impl Feed {
         let calm = !silent && !lagging && behind_since.is_none();
         self.calm_since = if calm { self.calm_since.or(Some(now)) } else { None };
 
+        // Degrade at once, but return to `Live` only after the stream has recovered.
         let state = if silent {
             FeedState::Lost
         } else if lagging {
@@ -350,6 +359,8 @@ impl Feed {
         allowance: Duration,
     ) -> Option<Moment> {
         let several = self.orchestrators.are_several();
+
+        // Start with the next attempt to connect, or the stream's timeout.
         let mut next = match &self.stream {
             None if self.orchestrators.is_empty() => None,
             None => Some(self.choosing.map_or(self.reopen_at, |asked| asked + TIMES.answer)),
@@ -358,6 +369,7 @@ impl Feed {
         };
         let mut sooner = |at: Moment| next = Some(next.map_or(at, |held| held.min(at)));
 
+        // Wake for the next measurement, and when missing beacons would make the stream lost.
         if let Some(stream) = &self.stream {
             if several {
                 sooner(self.ask_at);
@@ -367,6 +379,7 @@ impl Feed {
             }
         }
 
+        // Wake when the stream would begin or cease to lag.
         if let (Some(since), FeedState::Live) = (behind_since, self.state) {
             sooner(since + allowance);
         }

@@ -31,8 +31,8 @@ const WHOLE_LEDGER_TIMEOUT_FACTOR: u32 = 10;
 const UNKNOWN_RTT: Duration = Duration::from_secs(1);
 
 impl Engine {
-    /// Records the details that accompany a peer's digest or reply, whose head is `head`. Call this
-    /// before passing the message itself to `handle`.
+    /// Records the extra fields of a peer's digest or reply. `head` is the ledger head in that
+    /// message. Call this before passing the message itself to `handle`.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn hear_details(
         &mut self,
@@ -90,6 +90,7 @@ impl Engine {
         let (want, newer) = self.receive_peer_state(peer, &remote, now);
         let ComparisonMessage { marks, buckets } = self.answer_comparison(peer, &remote);
 
+        // Reply with this node's own state.
         let is_news = |own: &Beacon| remote.beacon.is_none_or(|theirs| own.is_newer_than(&theirs));
         let reply = DigestReply {
             head: self.replica.set.ledger.as_ref().map(|ledger| *ledger.signed()),
@@ -141,6 +142,7 @@ impl Engine {
             return Default::default();
         }
 
+        // Record the peer's beacon, purges, overrides and ledger head.
         self.receive_beacon(remote.beacon.as_ref(), peer, now);
         self.purges_stated(peer, remote.purges, now);
         if remote.overrides.is_some() {
@@ -157,14 +159,16 @@ impl Engine {
 
         let is_ahead = remote.head.map(|head| head.position()) > self.replica.position();
         if is_ahead && self.replica.behind_since().is_some() && self.replica.may_pull() {
-            // The peer's ledger is pulled first, because it may contain the sites that protect the
-            // peer's overrides.
+            // Do not pull single rules yet. The peer's newer ledger must come first, because it may
+            // contain the sites that protect the peer's overrides.
             return (want, newer);
         }
 
+        // Choose what to pull: signed overrides, or unsigned rules.
         let mut what: fn(Vec<RuleId>) -> PullWhat = PullWhat::Overrides;
         if remote.head.is_none() && remote.overrides.is_none() {
-            // A plain peer implements only the minimal protocol, with unsigned rules and versions.
+            // This peer implements only the minimal protocol. Its rules are unsigned, so they are
+            // only pulled while this node trusts no cluster key.
             newer = self.newer_than(&remote.newer);
             if !self.replica.open_mode() {
                 return (want, newer);
@@ -172,7 +176,8 @@ impl Engine {
             what = PullWhat::Plain;
         }
 
-        // Versions that come with a newer ledger are already in `want`.
+        // Pull the missing rules. Skip the announced versions if they come with a newer ledger,
+        // because they are then already in `want`.
         let versions = if want.is_empty() { &remote.newer[..] } else { &[] };
         let lacking = self.lacking(versions, remote);
         want.extend(self.pull_rules(peer, &lacking, what, now));
@@ -241,8 +246,8 @@ impl Engine {
         is_foreign
     }
 
-    /// Returns the local versions of the rules for which a plain peer has announced a lower
-    /// version.
+    /// Returns the local versions of the rules for which `versions` has a lower one. This serves
+    /// peers that implement only the minimal protocol.
     fn newer_than(&self, versions: &[(RuleId, Version)]) -> Vec<(RuleId, Version)> {
         let named = versions.iter().take(limits::DIGEST_VERSIONS);
         let held = named.filter_map(|(id, theirs)| {
@@ -252,8 +257,8 @@ impl Engine {
         held.collect()
     }
 
-    /// Returns the rules for which `versions` or the peer's override marks name something that this
-    /// node lacks.
+    /// Returns the rules for which the peer has announced a version or an override that this node
+    /// lacks.
     fn lacking(&self, versions: &[(RuleId, Version)], remote: &DigestReply) -> Vec<RuleId> {
         let in_force = |id| self.replica.set.effective(id).map(|rule| rule.version);
         let mine = |id| in_force(id).max(self.replica.waiting.version(id));
@@ -266,8 +271,8 @@ impl Engine {
         let mine = self.replica.set.overrides.summary();
         let differs = |theirs: OverrideSummary| theirs.count == mine.count && theirs != mine;
         if lacking.is_empty() && remote.overrides.is_some_and(differs) {
-            // Equal marks with different content mean that two copies of one machine wrote the
-            // overrides.
+            // Pull all listed overrides, because their ids, versions and authors match but their
+            // content differs. This happens when two clones of one machine wrote them.
             return remote.marks.iter().map(|mark| mark.id.clone()).collect();
         }
         lacking
@@ -373,6 +378,7 @@ impl Engine {
     /// Exchanges a digest with one neighbour, preferably one that seems to differ, and schedules
     /// the next comparison.
     pub(super) fn compare(&mut self, now: Moment) {
+        // Find the neighbours whose ledger, overrides or purges differ from this node's.
         let neighbours: Vec<PeerAddr> = self.neighbourhood.addresses().collect();
         let position = self.replica.position();
         let overrides = self.replica.set.overrides.summary();
@@ -385,13 +391,14 @@ impl Engine {
         };
         let differing: Vec<PeerAddr> = neighbours.iter().copied().filter(differs).collect();
 
+        // Send a digest, usually to one of the differing neighbours.
         let preferred =
             if self.rng.random_bool(0.75) { differing.choose(&mut self.rng) } else { None };
         if let Some(peer) = preferred.or_else(|| neighbours.choose(&mut self.rng)).copied() {
             self.announce_to(peer, &[], now);
         }
 
-        // Comparisons are more frequent while something differs or the stream is lost.
+        // Schedule the next comparison, sooner while something differs or the stream is lost.
         let busy = !differing.is_empty()
             || self.replica.behind_since().is_some()
             || self.is_contact_overdue(now);
@@ -404,7 +411,8 @@ impl Engine {
         };
         self.compare_at = now + wait.mul_f64(self.rng.random_range(0.8..1.2));
 
-        // A node without beacons or without neighbours may be cut off from the fleet.
+        // Contact the seeds again if beacons or neighbours are missing, because the node may be cut
+        // off from the fleet.
         let stale = self.replica.staleness(now).is_none_or(|age| age > TIMES.cut_off);
         if alone && stale || neighbours.is_empty() {
             self.neighbourhood.return_to_seeds(now, &mut self.rng);
@@ -421,7 +429,8 @@ impl Engine {
         let Some(from) = self.best_source(now) else { return };
 
         let since = if self.replica.resync { None } else { self.replica.position() };
-        // A whole ledger needs more time, whereas a slow delta is better pulled from another peer.
+        // Allow more time for a whole ledger. A delta keeps the short timeout, so that another peer
+        // is tried soon.
         let deadline = self.config.pace.pull_deadline
             * if since.is_none() { WHOLE_LEDGER_TIMEOUT_FACTOR } else { 1 };
 

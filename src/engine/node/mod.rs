@@ -52,7 +52,7 @@ use super::config::{EngineConfig, Status, StoredState, Topology};
 use super::port::{Changed, Effect, Event, Input, Ticket, WriteRefused};
 use super::times::TIMES;
 
-/// A beacon's tick is in milliseconds.
+/// One hour in the unit of `Beacon::tick`, which is milliseconds.
 const TICKS_PER_HOUR: u64 = 3_600_000;
 
 /// The state machine that decides where a node gets its rules, which it accepts, and which peers it
@@ -121,7 +121,8 @@ const TICKS_PER_HOUR: u64 = 3_600_000;
 /// ```
 pub struct Engine {
     config: EngineConfig,
-    /// Takes the place of `config` when a provisional node is certified.
+    /// The full configuration of a node that still waits for its certificate. It replaces `config`
+    /// when the certificate arrives.
     once_certified: Option<EngineConfig>,
     rng: ChaCha8Rng,
     replica: RuleReplica,
@@ -145,7 +146,7 @@ pub struct Engine {
     polled_details: Option<DigestDetails>,
     /// The number of tickets issued so far.
     tickets: u64,
-    /// When to compare with a neighbour next.
+    /// When to exchange the next periodic digest with a neighbour.
     compare_at: Moment,
     /// When to send the delayed announcement of changes that came from the stream.
     lazy_at: Option<Moment>,
@@ -159,7 +160,8 @@ pub struct Engine {
     rejected: Vec<RejectedRule>,
     draining: bool,
     served: u64,
-    /// No overlay expires before this time. It saves scanning all overlays after every input.
+    /// The earliest time at which an overlay can expire. Knowing it avoids scanning all overlays
+    /// after every input.
     overlays_at: Option<Moment>,
     /// When a cause for the alarm was last seen.
     alarm_at: Moment,
@@ -171,6 +173,7 @@ impl Engine {
     /// That state was verified before it was stored. Its signatures are checked again, against the
     /// keys that are trusted now.
     pub fn new(config: EngineConfig, keep: StoredState, seed: u64, now: Moment) -> Engine {
+        // Restore the rules, neighbours and orchestrators from the stored state.
         let card = PeerCard {
             address: config.peer_address,
             node: Some(config.node.clone()),
@@ -225,6 +228,7 @@ impl Engine {
             engine.emit(Event::Alarm(alarm.to_string()));
         }
 
+        // Activate the stored rules, and begin to connect.
         engine.effects.push_back(Effect::Activate { changed: Changed::Everything });
         engine.run_due_work(now);
         engine
@@ -453,7 +457,8 @@ impl Engine {
     /// Offers a beacon to the replica, and returns whether it is new.
     ///
     /// The first beacon of each hour is stored, even if nothing changes in the fleet. After a
-    /// restart, the stored tick shows which expired certificates could have been renewed.
+    /// restart, its time shows when an orchestrator was last alive, and so which expired
+    /// certificates could have been renewed.
     fn offer_beacon(&mut self, beacon: &Beacon, now: Moment) -> Result<bool, ()> {
         let held_hour = self.replica.beacon().map(|held| held.tick / TICKS_PER_HOUR);
         let is_new = self.replica.offer_beacon(beacon, now)?;

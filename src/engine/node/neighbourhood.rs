@@ -2,9 +2,9 @@
 //!
 //! A node learns of *candidates* from its seeds, its orchestrator and the neighbour lists of other
 //! peers. Fetching a candidate's list also measures its round trip. The closest peers become *near*
-//! neighbours. These alone would split the fleet into islands once a location has more nodes than
-//! that, so a few random *far* neighbours keep it connected. Peers that have chosen this node are
-//! its *inbound* neighbours.
+//! neighbours. With only these, the nodes of a large location would all choose each other and form
+//! an island. A few random *far* neighbours therefore keep the fleet connected. Peers that have
+//! chosen this node are its *inbound* neighbours.
 //!
 //! This module only decides, and sends nothing. Invariant: there are at most `limits::NEIGHBOURS`
 //! neighbours and `limits::PASSIVE_VIEW` candidates.
@@ -40,7 +40,7 @@ const UNKNOWN_RTT: Duration = Duration::from_secs(60);
 
 /// A node's neighbours, the candidates to replace them, and the timers of discovery.
 pub(super) struct Neighbourhood {
-    /// The card that this node presents to its peers.
+    /// The address, name and region that this node presents to its peers.
     pub(super) own: PeerCard,
     topology: Topology,
     seeds: Vec<PeerAddr>,
@@ -95,6 +95,7 @@ impl Neighbourhood {
         pace: Pace,
         now: Moment,
     ) -> Neighbourhood {
+        // Make the fixed peers neighbours at once.
         let mut active = BTreeMap::new();
         if let Topology::Fixed(list) = &topology {
             for address in list.iter().filter(|address| **address != own.address) {
@@ -104,6 +105,7 @@ impl Neighbourhood {
             }
         }
 
+        // Use the seeds as the first candidates.
         let seeds: Vec<PeerAddr> = seeds.into_iter().filter(|at| *at != own.address).collect();
         let mut passive = BTreeMap::new();
         for seed in seeds.iter().take(limits::PASSIVE_VIEW) {
@@ -201,8 +203,8 @@ impl Neighbourhood {
         }
 
         if let Some(active) = self.active.get_mut(&card.address) {
-            // Any sender can claim this address, so only answers to this node's requests reset
-            // `failures`.
+            // Do not reset `failures` here, because any sender can claim this address. Only an
+            // answer to this node's own request resets it.
             active.last_received = now;
             active.card = card.clone();
             return;
@@ -297,7 +299,6 @@ impl Neighbourhood {
         }
     }
 
-    /// Updates the card of a neighbour or candidate.
     pub(super) fn update_card(&mut self, card: &PeerCard) {
         if let Some(active) = self.active.get_mut(&card.address) {
             active.card = card.clone();
@@ -326,6 +327,7 @@ impl Neighbourhood {
         let others = |list: Vec<PeerAddr>| list.into_iter().filter(move |at| *at != own);
         self.seeds = others(seeds).take(limits::PASSIVE_VIEW).collect();
 
+        // With a fixed topology, make the neighbours match the new list.
         if let Topology::Fixed(list) = &mut self.topology {
             let fixed: Vec<PeerAddr> = others(fixed).collect();
             for gone in list.iter().filter(|at| !fixed.contains(at)) {
@@ -348,6 +350,7 @@ impl Neighbourhood {
             return;
         }
 
+        // Otherwise, restart discovery with the new seeds as candidates.
         for seed in self.seeds.clone() {
             if !self.knows(&seed) {
                 self.add_candidate(NeighbourCandidate::new(PeerCard::unknown(seed)), rng);

@@ -34,7 +34,7 @@ struct OrchestratorHealth {
     answered: Option<Moment>,
     /// Since when every measurement has succeeded and no stream has failed.
     steady_since: Option<Moment>,
-    /// The number of failed streams. Reset once the orchestrator has been steady for
+    /// The number of failed streams. Reset once the orchestrator has answered every measurement for
     /// `TIMES.forgiven`.
     failures: u32,
 }
@@ -118,7 +118,8 @@ impl KnownOrchestrators {
         entry.is_asked = false;
 
         let Some(time) = time else {
-            // The failure of an earlier measurement may arrive after the success of a later one.
+            // Ignore the failure if the orchestrator has answered recently. The failure may belong
+            // to an older measurement that ended late.
             if !entry.answers(now) {
                 entry.answered = None;
                 entry.steady_since = None;
@@ -163,7 +164,7 @@ impl KnownOrchestrators {
         }
     }
 
-    /// Whether an orchestrator other than `url` answers, and has no more recent failures.
+    /// Whether another orchestrator answers, and has at most as many recent failures as `url`.
     pub(super) fn has_alternative(&self, url: &str, now: Moment) -> bool {
         let Some(this) = self.known.iter().find(|entry| *entry.url == *url) else { return true };
         let others = self.known.iter().filter(|entry| *entry.url != *url);
@@ -205,8 +206,8 @@ impl OrchestratorHealth {
         self.answered.is_some_and(|at| now.since(at) < TIMES.answer_counts)
     }
 
-    /// Whether the orchestrator has answered for long enough. The required time doubles with each
-    /// failure, up to five times.
+    /// Whether the orchestrator has answered without interruption for long enough. The required
+    /// time doubles with each of the first five failures.
     fn is_steady(&self, now: Moment) -> bool {
         let required = TIMES.steady * (1 << self.failures.min(5));
         self.steady_since.is_some_and(|since| now.since(since) >= required)

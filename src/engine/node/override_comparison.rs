@@ -16,17 +16,17 @@ use tradewind_model::protocol::digest::DigestReply;
 use super::super::times::LASTING_DIFFERENCE;
 use super::Engine;
 
-/// The state of the override comparison with one peer. A difference at the first contact is treated
-/// as lasting.
+/// The state of the override comparison with one peer. A difference at the first contact is
+/// examined at once, without waiting to see whether it lasts.
 #[derive(Default)]
 pub(super) struct OverrideComparison {
     /// Whether the summaries were seen to be equal since they last differed.
     pub(super) agrees: bool,
     /// When the summaries began to differ, or when the difference was last examined.
     differs_since: Moment,
-    /// The peer's buckets, from the message that is being handled.
+    /// The hashes of the peer's override buckets, from the message that is being handled.
     pub(super) theirs: Option<OverrideBuckets>,
-    /// The marks and buckets to send in the next digest.
+    /// The override list and bucket hashes to send in the next digest.
     pub(super) next: ComparisonMessage,
 }
 
@@ -56,7 +56,7 @@ pub(super) struct ComparisonMessage {
 }
 
 impl Engine {
-    /// Returns the marks and buckets for the reply to a peer's digest.
+    /// Returns the override list and bucket hashes for the reply to a peer's digest.
     pub(super) fn answer_comparison(
         &mut self,
         peer: PeerAddr,
@@ -68,7 +68,8 @@ impl Engine {
             return ComparisonMessage { marks: self.marks(&theirs), buckets: Some(own) };
         }
 
-        // A digest that only announces new versions is no request for a comparison.
+        // List all overrides for a peer of an earlier release whose summary differs, unless its
+        // digest only announces new versions.
         let compares = remote.newer.is_empty() || !remote.marks.is_empty();
         let differs =
             remote.overrides.is_some_and(|theirs| theirs != self.replica.set.overrides.summary());
@@ -91,8 +92,10 @@ impl Engine {
         let Some(summary) = reply.overrides else { return false };
 
         let next = match link.comparison.theirs.take() {
+            // The peer has sent its bucket hashes, so list the overrides in those that differ.
             Some(theirs) => ComparisonMessage { marks: self.marks(&theirs), buckets: None },
             None => {
+                // Start a comparison only for a lasting difference.
                 let overrides = &self.replica.set.overrides;
                 if summary == overrides.summary() || !reply.want.is_empty() {
                     return false;
@@ -102,7 +105,8 @@ impl Engine {
                     return false;
                 }
 
-                // Only a release that sends `is_live` understands buckets.
+                // Send bucket hashes if the peer understands them, or else list all overrides.
+                // Exactly the releases that send `is_live` understand them.
                 if link.is_live.is_some() {
                     let count =
                         OverrideBuckets::count_for(summary.count.max(overrides.summary().count));
@@ -122,8 +126,8 @@ impl Engine {
         is_asked
     }
 
-    /// Returns the marks of the local overrides in the buckets that differ from `theirs`. If they
-    /// do not fit into one message, each round draws a random sample.
+    /// Lists the local overrides in the buckets that differ from `theirs`. If they do not fit into
+    /// one message, each call returns a new random sample.
     fn marks(&mut self, theirs: &OverrideBuckets) -> Vec<OverrideMark> {
         theirs.differing(&self.replica.set.overrides).sample(&mut self.rng, limits::OVERRIDE_MARKS)
     }

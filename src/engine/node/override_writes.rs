@@ -64,6 +64,7 @@ pub(super) fn decide(
     node: &tradewind_model::ids::NodeId,
     batch: &OverrideBatch,
 ) -> Result<(Vec<Override>, Vec<Written>), WriteRefused> {
+    // Require an author certificate, unless the node belongs to no cluster yet.
     let open = replica.open_mode();
     let certificate = replica.certificate.clone().filter(|own| own.key == key.public());
     if !open && certificate.is_none() {
@@ -83,6 +84,7 @@ pub(super) fn decide(
         let held = replica.set.effective(&write.id).filter(|rule| rule.origin != Origin::File);
         check_preconditions(write, held.as_ref())?;
 
+        // Skip a write that changes neither the body nor the version.
         let current = held.as_ref().map(|rule| rule.version);
         let same = held.as_ref().is_some_and(|rule| rule.body == write.body);
         let raised = write.version.is_some_and(|named| Some(named) > current);
@@ -92,6 +94,7 @@ pub(super) fn decide(
             continue;
         }
 
+        // Build the override on top of the ledger's version.
         let version = next_version(replica, write, current)?;
         let base = replica
             .set
@@ -114,8 +117,10 @@ pub(super) fn decide(
             requires: Vec::new(),
         };
 
+        // Sign with the node's key, and then with the writer's.
         let own = unsigned.sign(key);
-        // In open mode there is no cluster yet, so no writer certificate is valid.
+        // Ignore a writer that is not certified for this cluster. Without a cluster, that is every
+        // writer.
         let writer = batch.writer.as_ref().filter(|writer| writer.certificate.cluster == cluster);
         overrides.push(match writer {
             Some(writer) => writer.sign(own),
@@ -147,6 +152,7 @@ fn name_prerequisites(
         writes.iter().map(|write| (&write.id, &write.requires[..])).collect();
 
     for signed in overrides {
+        // Add the prerequisites from this batch, which must all fit.
         let asked = asked[&signed.id];
         let mut requires: Vec<OverrideMark> =
             asked.iter().filter_map(|id| new.get(id)).cloned().collect();
@@ -155,7 +161,7 @@ fn name_prerequisites(
         let mut room =
             limits::RULE_BYTES.checked_sub(used).ok_or(WriteRefused::TooManyPrerequisites)?;
 
-        // Prerequisites from earlier writes fill the remaining room.
+        // Fill the remaining room with prerequisites from earlier writes.
         let mut named: BTreeSet<RuleId> = requires.iter().map(|mark| mark.id.clone()).collect();
         let held = asked.iter().filter_map(|id| set.overrides.of(id)).map(|held| held.mark());
         let inherited =
@@ -177,9 +183,9 @@ fn name_prerequisites(
 
 /// Returns the timestamp for a write.
 ///
-/// Of two otherwise equal rules the older one takes precedence, so the timestamp is later than that
-/// of every known rule, even if the local clock is behind. Times far in the future come from a
-/// wrong clock and are ignored.
+/// The timestamp is later than that of every known rule, even if the local clock is behind. This
+/// matters because the older of two otherwise equal rules takes precedence. Times far in the future
+/// come from a wrong clock and are ignored.
 fn next_time(replica: &RuleReplica, wall: WallTime) -> WallTime {
     let ledger = replica.set.ledger.as_ref().map(|ledger| ledger.newest_time());
     let known = replica.set.overrides.iter().map(|held| held.written).chain(ledger);
@@ -234,8 +240,8 @@ fn next_version(
         None => Version::new(floor + 1).ok_or_else(too_high)?,
     };
 
-    // Other nodes and the orchestrator refuse a version that is more than `OVERRIDE_JUMP` above the
-    // ledger's.
+    // Refuse a version that jumps too far. Other nodes and the orchestrator would refuse one that
+    // is more than `OVERRIDE_JUMP` above the ledger's.
     let is_far = version.get() - floor > limits::VERSION_JUMP
         || ledger.is_some() && version.get() - known > OVERRIDE_JUMP;
     if is_far { Err(too_high()) } else { Ok(version) }

@@ -1,7 +1,7 @@
 //! The engine of a node that no orchestrator has certified yet.
 //!
-//! Peers and orchestrators would refuse the requests of such a node, so its engine starts without
-//! any. The caller reads the rules from a seed and passes them in as `Input::Seeded`, and the
+//! The engine of such a node starts without peers and orchestrators, because they would refuse its
+//! requests. The caller reads the rules from a seed and passes them in as `Input::Seeded`, and the
 //! engine verifies them as usual. Once the node is certified, the same engine keeps these rules,
 //! opens a stream and begins to gossip.
 
@@ -42,8 +42,8 @@ impl Engine {
             self.apply(delta, Path::Peer, Some(from), now);
         }
 
-        // The seed has sent all its overrides, so no peer is named from which to pull
-        // prerequisites.
+        // Pass no peer from which to pull prerequisites, because the seed has already sent all its
+        // overrides.
         self.take_overrides(pulled.overrides, None, now);
     }
 

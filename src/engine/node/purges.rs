@@ -24,10 +24,10 @@ use super::super::purges::peers::PurgePeers;
 use super::super::purges::port::{PurgeEffect, PurgeInput, PurgeRefused};
 use super::Engine;
 
-/// A node that has reached no source of purges for this long is alone.
+/// How long a node may reach no source of purges before its cache begins to revalidate responses.
 const ALONE_TIMEOUT: Duration = Duration::from_secs(10);
-/// After this long without contact a node compares with its neighbours more often, so that one dead
-/// neighbour does not make it alone.
+/// How long a node may reach no source of purges before it sends digests more often. It then tries
+/// several neighbours within `ALONE_TIMEOUT`, in case one is dead.
 const CONTACT_OVERDUE: Duration = Duration::from_secs(3);
 
 /// A node's purge logs, and its contact with the sources of purges.
@@ -46,7 +46,8 @@ pub(super) struct NodePurges {
 impl NodePurges {
     /// Creates empty purge logs. `seed` is the engine's random seed, which differs at each start.
     pub(super) fn new(seed: u64, now: Moment) -> NodePurges {
-        // The salt is published, and must not reveal the engine's random choices.
+        // Hash the seed to get the salt. The salt is published, and the seed itself would reveal
+        // the engine's random choices.
         let mut salt = [0; 8];
         salt.copy_from_slice(&blake3::hash(&seed.to_be_bytes()).as_bytes()[..8]);
 
@@ -132,7 +133,8 @@ impl Engine {
         self.purges.has_met_peer && now.since(self.purges.contact_at) >= CONTACT_OVERDUE
     }
 
-    /// Issues and pulls the batches that are due, and updates whether the node is alone.
+    /// Issues and pulls the batches that are due, and updates whether the node is cut off from all
+    /// sources of purges.
     pub(super) fn settle_purges(&mut self, now: Moment) {
         self.leave_former_cluster();
         self.issue_batch(now);
@@ -181,6 +183,7 @@ impl Engine {
     ) -> bool {
         self.leave_former_cluster();
 
+        // Add the new, valid batches to the logs.
         let mut has_gap = false;
         let mut has_invalid = false;
         let mut new = Vec::new();
@@ -196,7 +199,8 @@ impl Engine {
             }
         }
 
-        // A new node trusts no key yet and cannot verify batches, which is not the sender's fault.
+        // Report invalid batches from the network, unless this node trusts no key yet and so cannot
+        // verify them.
         if has_invalid && path != Path::Disk && !self.replica.open_mode() {
             self.refused("bad_purge_signature", from);
         }
@@ -204,7 +208,8 @@ impl Engine {
             return false;
         }
 
-        // The report shows the orchestrator whether it lacks batches that arrived by another path.
+        // Apply and announce the batches. Report at once if they are awaited, or if they bypassed
+        // the stream, because the orchestrator may then lack them.
         self.report_due |= path != Path::Stream || new.iter().any(|batch| batch.is_awaited);
         self.positions_moved(has_gap, new);
         self.announce_purges(self.is_lazy(path), from, now);
@@ -251,7 +256,7 @@ impl Engine {
         }
     }
 
-    /// Seals the next batch of this node's own log, if it is due.
+    /// Signs and applies the next batch of this node's own purges, if it is due.
     fn issue_batch(&mut self, now: Moment) {
         if self.purges.issuer.deadline().is_none() {
             return;

@@ -1,8 +1,8 @@
 //! A node's verified copy of the rules, and the keys that it trusts.
 //!
 //! Every delta, head, beacon and override is verified here, whatever path it arrived by. A delta
-//! advances the ledger and voids the overrides that it overtakes. A head or beacon only proves that
-//! a revision exists, from which the node learns that it is behind.
+//! advances the ledger, and drops the overrides whose versions the ledger has then reached. A head
+//! or beacon only proves that a revision exists, from which the node learns that it is behind.
 //!
 //! The replica manages no peers, streams or timers. Invariants: it accepts nothing without a
 //! trusted signature, and no position or version decreases.
@@ -41,12 +41,13 @@ pub(super) struct RuleReplica {
     pub(super) alarm: String,
     /// Whether the next pull or stream must request the whole ledger.
     pub(super) resync: bool,
-    /// An epoch that was refused because it lacks local versions. It is not pulled again.
+    /// An epoch whose ledger was refused because it lacks rule versions that this node has. It is
+    /// not pulled again.
     unmerged: Option<Epoch>,
     /// A ledger that a peer's different history has replaced. It is kept until an orchestrator has
     /// seen it.
     set_aside: Option<Ledger>,
-    /// This node's own overrides that no orchestrator has settled yet.
+    /// This node's own overrides that no orchestrator has adopted or rejected yet.
     authored: OrdMap<(RuleId, Version), Arc<Override>>,
     pins: BTreeMap<NodeId, PublicKey>,
     high_water: Option<Position>,
@@ -100,10 +101,12 @@ pub(super) struct AppliedDelta {
 impl RuleReplica {
     /// Restores the stored state, and verifies it against the keys that are trusted now.
     pub(super) fn new(keep: StoredState, trusted: Vec<PublicKey>, now: Moment) -> RuleReplica {
-        // A configured key that has replaced the stored key by rotation is no change of trust.
+        // Add the configured keys to the stored ones. A key that is already known, for example from
+        // a rotation, is no change of trust.
         let is_new_trust = !trusted.iter().all(|key| keep.trust.knows(key));
         let trust = keep.trust.with_configured(trusted);
 
+        // Treat a ledger that is no longer trusted as that of a former cluster.
         let is_trusted = |ledger: &Ledger| trust.accepts_head(ledger.signed());
         let (ledger, former) = match keep.ledger {
             Some(ledger) if !is_trusted(&ledger) => (None, Some(ledger)),
@@ -111,11 +114,13 @@ impl RuleReplica {
         };
         let set_aside = keep.set_aside.filter(is_trusted);
 
-        // Positions are only comparable within one cluster.
+        // Forget the highest position if the cluster has changed, because positions are only
+        // comparable within one cluster.
         let is_other = former.is_some() || is_new_trust && ledger.is_none();
         let high_water = if is_other { None } else { keep.high_water };
         let high_water = high_water.max(ledger.as_ref().map(Ledger::position));
 
+        // Keep the certificate, the beacon and the overrides only if they are still valid.
         let certificate =
             keep.certificate.filter(|own| trust.accepts_certificate(own, own.cluster));
         let beacon = keep.beacon.filter(|beacon| trust.accepts_beacon(beacon));
@@ -152,8 +157,8 @@ impl RuleReplica {
 
     pub(super) fn stored_state(&self) -> StoredState {
         StoredState {
-            // The former cluster's ledger is stored while it serves, which is until the new ledger
-            // has rules.
+            // Store the former cluster's ledger for as long as requests use it, which is until the
+            // new ledger has rules.
             ledger: self.set.former.clone().or_else(|| self.set.ledger.clone()),
             set_aside: self.set_aside.clone(),
             high_water: self.high_water,
@@ -210,8 +215,8 @@ impl RuleReplica {
         self.known.map(|(signed, _)| signed.position()).max(self.position())
     }
 
-    /// Returns the ledger to present to an orchestrator. `Hello` has only one head, so a ledger
-    /// that was set aside takes precedence.
+    /// Returns the ledger to present to an orchestrator. `Hello` has room for only one head, so
+    /// `set_aside`, which no orchestrator has seen yet, comes first.
     pub(super) fn ledger_to_offer(&self) -> Option<&Ledger> {
         self.set_aside.as_ref().or(self.set.ledger.as_ref())
     }
@@ -224,8 +229,8 @@ impl RuleReplica {
         self.set_aside.take().is_some()
     }
 
-    /// Whether pulling the ledger can succeed. It cannot while the newest known epoch lacks local
-    /// versions.
+    /// Whether pulling the ledger can succeed. It cannot if the newest known epoch was already
+    /// refused for lacking rule versions that this node has.
     pub(super) fn may_pull(&self) -> bool {
         self.unmerged.is_none() || self.known().map(|known| known.epoch) > self.unmerged
     }
@@ -270,6 +275,7 @@ impl RuleReplica {
 
     /// Compares a received head with the local ledger, and remembers the head if it is ahead.
     pub(super) fn offer_head(&mut self, signed: &SignedHead, now: Moment) -> HeadNews {
+        // Classify a head that is not ahead of the local ledger.
         if let Some(ledger) = &self.set.ledger {
             if ledger.signed() == signed {
                 return HeadNews::Same;
@@ -292,6 +298,7 @@ impl RuleReplica {
             }
         }
 
+        // Verify and remember a newer head, unless that was already done.
         if self.known.is_some_and(|(known, _)| known == *signed) {
             return HeadNews::Ahead(signed.position());
         }
@@ -364,13 +371,14 @@ impl RuleReplica {
     /// Applies a delta to the ledger, and drops the overrides that become void. A refused delta
     /// leaves the rules unchanged.
     ///
-    /// An orchestrator merges this node's ledger before it streams a different history, whereas a
-    /// peer just passes on what it has. A peer's history is therefore only accepted if no version
-    /// decreases.
+    /// A different history from a peer is only accepted if no version decreases. The stream needs
+    /// no such check, because an orchestrator merges this node's ledger before it sends a different
+    /// history.
     pub(super) fn apply(&mut self, delta: &Delta, path: Path) -> Result<AppliedDelta, Refusal> {
         self.learn_provisionally(&delta.to);
         let next = self.ledger_after(delta, path)?;
 
+        // Compare the old ledger with the new one, and then replace it.
         let top_rose = self.set.ledger.as_ref().map_or(0, |old| old.head().top) < next.head().top;
         let had_no_rules = !self.has_rules();
         let rises_epoch = self.position().is_some_and(|old| old.epoch < next.position().epoch);
@@ -385,12 +393,14 @@ impl RuleReplica {
             self.unmerged = None;
         }
 
+        // Stop using a former cluster's rules once the new ledger has any.
         let former = if self.has_rules() { self.set.former.take() } else { None };
         let replaced = delta.is_replace() || former.is_some();
         let mut ids: Vec<RuleId> = delta.records.iter().map(|record| record.id.clone()).collect();
         let rules = ids.len();
 
-        // A replacement or a higher `top` can also void overrides that the delta does not name.
+        // Drop the overrides that the ledger has overtaken. Check all of them if the whole ledger
+        // was replaced, or if its highest forgotten version (`top`) rose.
         let mut void = if replaced || top_rose {
             let all: Vec<RuleId> = self.set.overrides.iter().map(|held| held.id.clone()).collect();
             self.drop_void(&all)
@@ -417,7 +427,8 @@ impl RuleReplica {
         };
         let next = ledger.apply(delta, &self.trust)?;
 
-        // Within an epoch, `Ledger::apply` already ensures that no version decreases.
+        // Refuse a peer's different history if it would lower a version. Within an epoch,
+        // `Ledger::apply` already checks this.
         let is_new_epoch = next.position().epoch != ledger.position().epoch;
         let is_other_history = delta.is_replace() && path == Path::Peer && is_new_epoch;
         if is_other_history && !next.keeps_versions_of(ledger) {
@@ -425,7 +436,8 @@ impl RuleReplica {
             return Err(Refusal::Unmerged);
         }
 
-        // The old ledger may hold the only copy of a version that lost.
+        // Keep the old ledger for an orchestrator, because it may hold the only copy of a version
+        // that lost.
         if is_other_history && self.set_aside.is_none() && !merge(&next, ledger).is_settled() {
             self.set_aside = Some(ledger.clone());
         }
@@ -435,8 +447,8 @@ impl RuleReplica {
     /// Drops the local ledger if it is damaged, and returns whether it was. Requests continue to
     /// use the active rules.
     ///
-    /// Called when a delta or a head contradicts the ledger. In either case, this sets `resync` to
-    /// request the whole ledger.
+    /// Called when a delta or a head contradicts the ledger. Even if the ledger is intact, this
+    /// sets `resync` to request the whole ledger.
     pub(super) fn drop_damaged_ledger(&mut self) -> bool {
         let damaged = self.set.ledger.as_ref().is_some_and(|ledger| !ledger.is_intact());
         if damaged {
@@ -467,9 +479,9 @@ impl RuleReplica {
     /// Drops the overrides whose authors have no certificate of this cluster, once the ledger has
     /// rules.
     ///
-    /// If this node has received a certificate since it wrote an override, that override stays in
-    /// force until the orchestrator settles it. Otherwise the node's own overrides only remain on
-    /// disk.
+    /// This node's own overrides are exempt if it has received a certificate since writing them.
+    /// They stay in force until the orchestrator adopts or rejects them. If the node has no
+    /// certificate, they only remain on disk.
     fn drop_uncertified(&mut self) -> Vec<(RuleId, Version)> {
         if !self.has_rules() {
             return Vec::new();
@@ -501,6 +513,7 @@ impl RuleReplica {
 
     /// Accepts a peer's override if it is valid and wins over the local version.
     pub(super) fn take_override(&mut self, offered: Override, now: Moment) -> OverrideOutcome {
+        // Check the version against the ledger.
         let ledger = self.set.ledger.as_ref();
         match offered.void_beside(ledger) {
             Some(Void::Overtaken) => return OverrideOutcome::Nothing,
@@ -508,8 +521,8 @@ impl RuleReplica {
             None => {}
         }
 
-        // Nodes of earlier releases strip `requires`, so a second copy of a waiting override must
-        // not activate it.
+        // Ignore an override that is already in force or waiting. A second copy could otherwise
+        // skip the wait, because nodes of earlier releases strip `requires`.
         let held = self.set.overrides.of(&offered.id);
         if held.is_some_and(|held| held.hash() == offered.hash()) || self.waiting.contains(&offered)
         {
@@ -523,6 +536,7 @@ impl RuleReplica {
             return OverrideOutcome::Refused(fault.as_str());
         }
 
+        // Put the override in force, or let it wait for its prerequisites.
         let (merged, taken) = if offered.requires.iter().all(|mark| self.set.has(mark)) {
             (self.set.overrides.merge(Arc::new(offered)), OverrideOutcome::Won)
         } else {
@@ -550,7 +564,8 @@ impl RuleReplica {
             return Err("no_author_certificate");
         }
 
-        // In open mode, each author is pinned to the first key that it is seen with.
+        // Without a cluster key to check against, pin each author to the first key that it is seen
+        // with.
         match self.pins.get(&offered.node) {
             Some(pinned) if *pinned == offered.key => Ok(()),
             Some(_) => Err("author_key_changed"),
@@ -562,15 +577,16 @@ impl RuleReplica {
         }
     }
 
-    /// Puts an override of this node in force, and keeps it until an orchestrator has settled it.
+    /// Puts an override of this node in force, and keeps it until an orchestrator has adopted or
+    /// rejected it.
     pub(super) fn add_own_override(&mut self, own: Override) {
         if own.certificate.is_none() {
             self.pins.insert(own.node.clone(), own.key);
         }
         let own = Arc::new(own);
 
-        // An author's next edit on the same base replaces its previous edit, which the orchestrator
-        // would only settle as void.
+        // Forget this author's previous edit on the same base version. The new edit replaces it, so
+        // the orchestrator would ignore it anyway.
         if let Some(last) = self.set.overrides.of(&own.id)
             && (last.base, &last.node, last.key) == (own.base, &own.node, own.key)
         {
@@ -581,7 +597,8 @@ impl RuleReplica {
         self.set.overrides.merge(own);
     }
 
-    /// Returns all overrides that, as far as this node knows, no orchestrator has settled yet.
+    /// Returns all overrides that, as far as this node knows, no orchestrator has adopted or
+    /// rejected yet.
     pub(super) fn to_hand_in(&self) -> Vec<Override> {
         let held = self.set.overrides.iter().map(|held| (**held).clone());
         let own = self.authored.values().filter(|own| {
@@ -589,14 +606,14 @@ impl RuleReplica {
         });
         let all = held.chain(own.map(|own| (**own).clone()));
 
-        // Overrides of a former cluster are left out. They would be refused, and so be withdrawn
-        // while that cluster's rules still serve.
+        // Leave out the overrides of a former cluster. The orchestrator would refuse them, and the
+        // node would then withdraw them while it still uses that cluster's rules.
         all.filter(|held| held.certificate.is_none() || Some(held.cluster) == self.cluster())
             .collect()
     }
 
-    /// Removes an override that an orchestrator has settled from `authored`. Returns whether it was
-    /// there.
+    /// Removes an override from `authored` after an orchestrator has adopted or rejected it.
+    /// Returns whether it was there.
     pub(super) fn settled(&mut self, id: &RuleId, version: Version, node: &NodeId) -> bool {
         let key = (id.clone(), version);
         let own = self.authored.get(&key).is_some_and(|own| own.node == *node);

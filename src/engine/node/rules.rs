@@ -57,6 +57,7 @@ impl Engine {
             replaced: delta.is_replace(),
         });
 
+        // Report the overrides that are no longer in force.
         if applied.uncertified > 0 {
             let ids = applied.void.iter().rev().take(applied.uncertified.min(MAX_RULES_IN_ALARM));
             let ids: Vec<&str> = ids.map(|(id, _)| id.as_str()).collect();
@@ -73,6 +74,7 @@ impl Engine {
             self.emit(Event::OverrideVoid(id, version));
         }
 
+        // Activate, store and announce the change.
         let ids = match &applied.changed {
             Changed::Rules(ids) if ids.len() <= limits::DIGEST_VERSIONS => ids.clone(),
             Changed::Rules(_) | Changed::Everything => Vec::new(),
@@ -86,7 +88,7 @@ impl Engine {
         }
         self.spread(&ids, path, now);
 
-        // The delta may contain the prerequisites of waiting overrides.
+        // Activate the waiting overrides whose prerequisites came with the delta.
         let released = self.release_overrides();
         self.overrides_won(released, None, now);
     }
@@ -119,6 +121,7 @@ impl Engine {
         from: Option<PeerAddr>,
         now: Moment,
     ) {
+        // Verify each override, and collect those that are now in force.
         let mut won = Vec::new();
         let mut has_news = false;
         for incoming in offered {
@@ -139,11 +142,13 @@ impl Engine {
             return;
         }
 
+        // Activate them, together with the overrides that were waiting for them.
         won.extend(self.release_overrides());
         self.overrides_won(won, from, now);
 
         if let Some(from) = from {
-            // The overrides are in force at the peer, so the peer also has their prerequisites.
+            // Pull missing prerequisites from the sender. It must have them, because the overrides
+            // are in force there.
             let missing = self.replica.waiting.missing(&self.replica.set);
             self.pull_rules(from, &missing, PullWhat::Overrides, now);
         }
@@ -179,8 +184,8 @@ impl Engine {
         self.report_due = true;
     }
 
-    /// Turns the unsigned rules of a plain peer into overrides of this node, with the same
-    /// versions. Does nothing outside open mode.
+    /// Turns the unsigned rules of a peer with the minimal protocol into overrides of this node,
+    /// with the same versions. Does nothing once the node trusts a cluster key or has a ledger.
     pub(super) fn take_plain(
         &mut self,
         rules: Vec<(RuleId, Version, Body)>,
@@ -206,7 +211,8 @@ impl Engine {
                 base: 0,
                 body,
                 node: self.config.node.clone(),
-                // A plain peer sends no times, and equal rules must produce equal overrides.
+                // Use a fixed time. The peer sends none, and equal rules must produce equal
+                // overrides.
                 written: WallTime(0),
                 key: PublicKey([0; 32]),
                 signature: Signature([0; 64]),

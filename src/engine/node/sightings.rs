@@ -39,7 +39,8 @@ pub(super) struct Sightings {
     /// Whether the active revision of this node or a sighted node has changed since the witnesses
     /// were last updated.
     pub(super) has_news: bool,
-    /// When to update the witnesses next. `None` while no witness is needed.
+    /// When to send the next sightings to the neighbours that report for this node (its witnesses).
+    /// `None` while no witness is needed.
     pub(super) tell_at: Option<Moment>,
 }
 
@@ -50,8 +51,8 @@ struct ReceivedSighting {
 }
 
 impl Engine {
-    /// Records the sightings in a peer's digest or reply. Earlier releases send none, so their
-    /// `head` is recorded as an unconfirmed sighting.
+    /// Records the sightings in a peer's digest or reply. Earlier releases send none, so a sighting
+    /// of the peer itself is derived from its `head`.
     pub(super) fn receive_sightings(
         &mut self,
         from: PeerAddr,
@@ -66,6 +67,7 @@ impl Engine {
         let received =
             received.unwrap_or_else(|| self.unconfirmed_sighting(from, head).into_iter().collect());
 
+        // Drop the expired sightings, and keep the newest one of each node.
         let Sightings { newest, last, has_news, tell_at, .. } = &mut self.sightings;
         newest.retain(|_, held| held.age(now) < SIGHTING_TTL);
 
@@ -79,7 +81,8 @@ impl Engine {
                 continue;
             }
 
-            // A confirmed new position is passed on at once. Other sightings are collected first.
+            // Pass a new position on at once if it comes with the list of rejected rules. Other
+            // sightings wait briefly, to be sent together.
             let has_moved = held.is_none_or(|held| held.sighting.position < sighting.position);
             let is_urgent = has_moved && sighting.rejected.is_some();
             self.report_due |= is_urgent;
@@ -127,7 +130,8 @@ impl Engine {
         fit_into_message(self.sightings.after(reported, now))
     }
 
-    /// Returns the sightings for a digest to `peer`. Only a witness receives any.
+    /// Returns the sightings for a digest to `peer`. The list is empty unless the peer is a
+    /// witness, which reports for this node.
     pub(super) fn sightings_for(&mut self, peer: PeerAddr, now: Moment) -> Vec<Sighting> {
         if !self.witnesses(now).contains(&peer) {
             return Vec::new();
@@ -166,8 +170,8 @@ impl Engine {
         }
     }
 
-    /// Returns one witness for each orchestrator that neighbours follow, because any of these
-    /// orchestrators may know this node.
+    /// Returns the neighbours that report for this node, one for each orchestrator that neighbours
+    /// follow. Any of these orchestrators may know this node.
     fn witnesses(&self, now: Moment) -> Vec<PeerAddr> {
         if !self.needs_witness(now) {
             return Vec::new();

@@ -29,6 +29,7 @@ impl Engine {
             self.close_stream(ticket, now);
         }
 
+        // Report a change of the stream's state, and turn to the neighbours if it is not live.
         let behind = self.replica.behind_since();
         if let Some(state) = self.feed.update_state(now, behind, self.lag_allowance()) {
             self.emit(Event::Feed(state));
@@ -38,14 +39,14 @@ impl Engine {
                 self.compare_at = now;
             }
             if state == FeedState::Lost {
-                // Neighbours only announce revisions to a node once they know that its stream is
-                // not live.
+                // Inform all neighbours, because they only announce revisions to a node whose
+                // stream they know is not live.
                 self.announce(&[], None, now);
             }
         }
 
-        // The second step can open a stream without waiting for the measurement, if an orchestrator
-        // has answered recently.
+        // Carry out up to two actions of the feed. After starting a measurement, it can open a
+        // stream at once if an orchestrator has answered recently.
         for _ in 0..2 {
             match self.feed.step(now, &mut self.rng) {
                 None => return,
@@ -104,7 +105,8 @@ impl Engine {
         }
         self.feed.spread_over(welcome.reconnect_spread);
 
-        // A key is only pinned from a URL that the operator has configured.
+        // Trust the orchestrator's key on first use, but only at a URL that the operator has
+        // configured.
         let followed = self.feed.followed();
         let is_configured = followed.is_some_and(|url| self.feed.orchestrators.is_configured(url));
         let is_newly_trusted = is_configured && self.replica.pin(welcome.key, welcome.cluster);
@@ -114,6 +116,7 @@ impl Engine {
             self.store();
         }
 
+        // Close the stream of an orchestrator that is not trusted.
         let foreign = self.replica.cluster().is_some_and(|own| own != welcome.cluster);
         if foreign || !self.replica.trust.allows(&welcome.key, Epoch(u64::MAX)) {
             let cluster = welcome.cluster.short();
@@ -126,6 +129,7 @@ impl Engine {
             return;
         }
 
+        // Store a new author certificate for this node.
         if let Some(certificate) = welcome.certificate {
             let own =
                 certificate.node == self.config.node && certificate.key == self.config.key.public();
@@ -136,16 +140,17 @@ impl Engine {
             }
         }
 
-        // An empty list is ignored. It comes from an earlier release, or from an orchestrator that
-        // is still starting.
+        // Note the announced orchestrators and peers. Ignore an empty list of orchestrators, which
+        // comes from an earlier release or from one that is still starting.
         self.offered = Some(welcome.orchestrators).filter(|urls| !urls.is_empty());
         self.neighbourhood.introduced(welcome.peers, now, &mut self.rng);
+
         self.report_due = true;
         self.hand_in();
     }
 
-    /// Hands in the overrides that no orchestrator has settled. The stream splits them into
-    /// messages.
+    /// Sends the orchestrator all overrides that have not been adopted or rejected yet. The stream
+    /// splits them into messages.
     pub(super) fn hand_in(&mut self) {
         if self.feed.open_ticket().is_none() {
             return;
@@ -167,6 +172,8 @@ impl Engine {
             return;
         }
 
+        // Drop the ledger that was kept for the orchestrator. A delta or a beacon shows that the
+        // orchestrator has its content.
         let of_ledger = matches!(message, StreamMessage::Delta(_) | StreamMessage::Beacon(_));
         let dropped_set_aside = of_ledger && self.replica.drop_set_aside();
         if dropped_set_aside {
@@ -204,8 +211,8 @@ impl Engine {
             return self.refused("bad_beacon", None);
         };
 
-        // A beacon that is not the newest can still show that the stream is alive. A peer may have
-        // delivered it first, or a later beacon of another orchestrator.
+        // Accept any beacon that is new on this stream as a sign of life. It need not be the newest
+        // overall, because a peer may have delivered the same or a later one first.
         if is_newest || rises && self.replica.accepts_beacon(beacon) {
             self.last_streamed = Some(*beacon);
             self.feed.record_beacon(now);
@@ -224,8 +231,8 @@ impl Engine {
         }
     }
 
-    /// Starts using the orchestrators that the stream has announced. The node will send them its
-    /// token, so a beacon must have proven `key` first.
+    /// Starts using the orchestrators that the stream has announced. Call this only after a beacon
+    /// has proven that the announcer holds `key`, because the node will send them its token.
     fn accept_announced_orchestrators(&mut self, key: PublicKey) {
         let Some(urls) = self.offered.take() else { return };
         if self.replica.name_orchestrators(NamedOrchestrators { key, urls }) {
@@ -285,6 +292,7 @@ impl Engine {
         from: Option<PeerAddr>,
         now: Moment,
     ) {
+        // React to the reason, and decide whether the sender is at fault.
         let is_invalid = match refusal {
             Refusal::Contradiction(..) if delta.is_replace() => {
                 // The replacement was complete and signed, so there really are two conflicting

@@ -25,7 +25,6 @@ pub(super) struct WaitingOverrides {
 }
 
 impl WaitingOverrides {
-    /// Adds a verified override.
     pub(super) fn add(&mut self, offered: Override, now: Moment) -> Merged {
         let merged = self.waiting.merge(Arc::new(offered));
         if matches!(merged, Merged::Won(_)) {
@@ -39,7 +38,6 @@ impl WaitingOverrides {
         self.waiting.of(&mark.id).is_some_and(|waiting| waiting.is_at_least(mark))
     }
 
-    /// Whether exactly this override is waiting.
     pub(super) fn contains(&self, offered: &Override) -> bool {
         self.waiting.of(&offered.id).is_some_and(|waiting| waiting.hash() == offered.hash())
     }

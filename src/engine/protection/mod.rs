@@ -1,7 +1,7 @@
 //! What the control plane decides about rules and sites that protect their hosts.
 //!
-//! Everything here works on outlines of rules, which `wire` reads from their bytes. Whether a
-//! request is let in is decided in `proxy`.
+//! Everything here works on outlines, the parts of rules that the control plane reads. `wire`
+//! extracts them from the rules' bytes. Whether a request is let in is decided in `proxy`.
 
 pub mod auth_services;
 pub mod older_jwt;

@@ -18,7 +18,7 @@ use crate::fleet::problem_kind::ProblemKind;
 /// The first rule format whose nodes find nested claims, and compare scopes word by word.
 const FLEXIBLE_CLAIMS: u32 = 3;
 
-/// A warning for each rule whose valid tokens some nodes may refuse.
+/// Returns a warning for each rule for which some nodes may refuse valid JWTs.
 pub fn refused_tokens<'a>(
     rules: impl Iterator<Item = &'a Held>,
     followers: &Followers,
@@ -34,7 +34,7 @@ pub fn refused_tokens<'a>(
 
     let problem = |Held { id, outline, .. }: &Held| {
         let claim = outline.newer_claim.as_ref()?;
-        // A node that does not understand the rule at all is reported as another problem.
+        // Skip nodes that do not understand the rule at all, because another problem reports them.
         let affected = older.iter().filter(|((format, region, labels), _)| {
             *format >= outline.format && outline.nodes.selects(region, labels)
         });

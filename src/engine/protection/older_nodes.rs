@@ -1,4 +1,5 @@
-//! Keeps hosts protected in a fleet with nodes of earlier releases, whose behaviour is fixed.
+//! Keeps hosts protected in a fleet with nodes of earlier releases, whose behaviour cannot be
+//! changed.
 //!
 //! A node with a rule format below `FAILS_CLOSED` keeps serving a host when it rejects the host's
 //! protecting rule or site. It also applies only the oldest of several sites with the same host
@@ -19,8 +20,8 @@ use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, named};
 use crate::fleet::problem_kind::ProblemKind;
 
-/// The first rule format whose nodes answer 503 for protection that they reject, and apply the
-/// protection of all sites of a host.
+/// The first rule format whose nodes answer 503 for a host if they reject its protecting rule.
+/// These nodes also apply the protection of all sites of a host.
 pub const FAILS_CLOSED: u32 = 2;
 /// The first rule format with `match.ports`.
 const NAMED_PORTS: u32 = 17;
@@ -55,7 +56,7 @@ pub struct Held {
     pub id: RuleId,
     /// When the rule was created.
     pub created: WallTime,
-    /// The outline of this version.
+    /// The part of this version that the control plane reads.
     pub outline: Outline,
 }
 
@@ -132,6 +133,7 @@ pub fn check_sites(
 
 /// An error for each host that a node of an earlier release serves without its protection.
 pub fn open_hosts(rules: &[&Held], followers: &Followers) -> Vec<Finding> {
+    // Collect the nodes at which each host lacks its protection.
     let mut open: BTreeMap<Gap<'_>, Vec<&str>> = BTreeMap::new();
     for nodes in classes(followers.iter().filter(|follower| !follower.shut_down)) {
         for gap in gaps(rules, nodes[0]) {
@@ -145,6 +147,7 @@ pub fn open_hosts(rules: &[&Held], followers: &Followers) -> Vec<Finding> {
         host == first_host && nodes == first_nodes
     });
 
+    // Describe the first hosts one by one, and group the rest under a summary.
     let rest = open.split_off(open.len().min(MAX_DESCRIBED_HOSTS));
     let mut problems: Vec<Finding> =
         open.iter().map(|(gap, nodes)| describe(*gap, rules[gap.1], nodes)).collect();
@@ -190,8 +193,8 @@ pub fn closed_hosts(rules: &[&Held], followers: &Followers) -> Option<Finding> {
     Some(Finding::new(Severity::Error, ProblemKind::HostClosed, text, next).with_rule(id.clone()))
 }
 
-/// Groups the nodes of earlier releases that have the same gaps, so that the rules are compared
-/// only once per group.
+/// Groups the nodes of earlier releases by rule format, region, labels and rejected rules. The
+/// rules then need checking only once per group.
 fn classes<'f>(followers: impl Iterator<Item = &'f Follower>) -> Vec<Vec<&'f Follower>> {
     let mut classes: BTreeMap<_, Vec<&Follower>> = BTreeMap::new();
     for follower in followers {
@@ -284,8 +287,8 @@ fn rejected(follower: &Follower) -> BTreeSet<&RuleId> {
 
 const PROTECTS: &str = "protects its hosts";
 const KIND: ProblemKind = ProblemKind::HostOpen;
-/// The number of open hosts that are shown as separate problems. The list of all problems holds
-/// 100.
+/// The number of open hosts that are shown as separate problems. This leaves room for others in the
+/// list of at most 100 problems.
 const MAX_DESCRIBED_HOSTS: usize = 50;
 /// The number of further open hosts that the summary problem names.
 const MAX_LISTED_HOSTS: usize = 200;

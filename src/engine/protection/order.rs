@@ -26,6 +26,7 @@ pub fn prerequisites<'a>(
     changes: &'a [RuleChange],
     earlier: &'a [RuleChange],
 ) -> Option<Vec<BTreeSet<&'a RuleId>>> {
+    // Index the changes by host, and separately those that tighten protection.
     let mut protecting = HostIndex::default();
     let mut changed = HostIndex::default();
     for change in changes.iter().chain(earlier) {
@@ -37,10 +38,12 @@ pub fn prerequisites<'a>(
         }
     }
 
+    // A rule waits for the protection of its hosts. Loosened protection waits for all other changes
+    // of its hosts.
     let mut total = 0;
     let of_one = |change: &RuleChange| {
         let mut first = BTreeSet::new();
-        // A site takes no requests, so it exposes nothing.
+        // Skip sites, which serve no requests themselves and so expose nothing.
         if let Some(after) = change.after.as_ref().filter(|after| !after.is_site) {
             first.extend(protecting.overlapping_rule(after));
         }
@@ -68,6 +71,7 @@ pub fn order_overrides(
     let protects = |data: Option<&Bytes>| data.is_some_and(|data| reader.protects(data));
     let outline = |data: Option<&Bytes>| reader.outline(data?);
 
+    // Collect the existing overrides that protect hosts.
     let protecting = set.overrides.iter().filter(|held| protects(held.body.data()));
     let mut earlier: Vec<RuleChange> = protecting
         .map(|held| RuleChange {
@@ -77,6 +81,7 @@ pub fn order_overrides(
         })
         .collect();
 
+    // Stop if no protection is involved.
     let is_relevant = |write: &OverrideWrite| {
         protects(write.body.data()) || protects(shared_data(set, &write.id).as_ref())
     };
@@ -98,7 +103,8 @@ pub fn order_overrides(
         }
     }
 
-    // Protection may be loosened only after earlier deletions of the rules that it covered.
+    // If protection is loosened, collect the earlier deletions too. A deleted rule must be gone
+    // before it loses its protection.
     let mut deleted = Deleted::default();
     if changes.iter().any(|change| change.loosened().is_some()) {
         for held in set.overrides.iter().filter(|held| held.body.is_retired()) {
@@ -111,6 +117,7 @@ pub fn order_overrides(
         }
     }
 
+    // Fill in the prerequisites of each write.
     let first = prerequisites(&changes, &earlier).ok_or(WriteRefused::TooManyPrerequisites)?;
     for ((write, change), first) in writes.iter_mut().zip(&changes).zip(first) {
         write.requires = first.into_iter().cloned().collect();
@@ -118,8 +125,8 @@ pub fn order_overrides(
             write.requires.extend(deleted.protected_by(&write.id, set).iter().cloned());
         }
         if let (Some(before), None) = (&change.before, &change.after) {
-            // A deletion carries no hosts. It names their protection instead, so that a later
-            // removal of that protection can find the deletion.
+            // Make a deletion require the overrides that protected the rule. A deletion has no
+            // hosts, so a later removal of that protection could not find it otherwise.
             write.requires.extend(held_protection.overlapping_rule(before));
         }
     }
@@ -142,8 +149,8 @@ impl Deleted {
         }
     }
 
-    /// Returns the deleted rules that the rule `id` may have protected. For a rule of the ledger
-    /// these are all of them, because no override names such a rule as a prerequisite.
+    /// Returns the deleted rules that the rule `id` may have protected. If `id` is in the ledger,
+    /// all are returned, because deletions only record the overrides that protected them.
     fn protected_by(&self, id: &RuleId, set: &RuleSet) -> &[RuleId] {
         if ledger_data(set, id).is_some() {
             return &self.all;

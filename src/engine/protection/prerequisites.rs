@@ -24,7 +24,8 @@ pub(crate) fn ready(
         by_id.entry(&one.id).or_default().push(at);
     }
 
-    // A candidate that is not ready may block others, so repeat until nothing changes.
+    // Rule out the candidates with an unmet prerequisite. Each may block others, so repeat until
+    // nothing changes.
     let mut has_changed = true;
     while has_changed {
         has_changed = false;

@@ -1,6 +1,7 @@
 //! Which sites affect which rules, judged by their hosts and their node selectors.
 //!
-//! `diff`, `apply` and the fleet document use this. A request finds its sites in the route table.
+//! `diff`, `apply` and the fleet document use this module. Requests do not: they find their sites
+//! in the route table.
 
 use std::cmp::Reverse;
 

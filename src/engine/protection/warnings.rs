@@ -75,8 +75,10 @@ pub fn lost_protection<'a>(
         return Vec::new();
     }
 
+    // Index the protection that remains after the write.
     let written: BTreeSet<&RuleId> = changes.iter().map(|change| &change.id).collect();
-    // An existing rule cannot replace lost protection, because it may never receive the requests.
+    // Of the unchanged rules, include only sites. An ordinary rule may never receive the requests
+    // that lose their protection.
     let sites = others.filter(|(id, other)| other.is_site && !written.contains(id));
     let new = changes.iter().filter_map(|change| change.after.as_ref());
     let mut remaining = HostIndex::default();
@@ -84,10 +86,11 @@ pub fn lost_protection<'a>(
         remaining.insert_rule(rule, rule);
     }
 
+    // For each host of a loosened rule, find the protection that nothing replaces.
     let mut losses = Vec::new();
     for change in changes {
         let Some(before) = change.loosened() else { continue };
-        // A rule that moves to other ports needs its protection there.
+        // Check the rule's new ports, because a rule that moves needs its protection there.
         let ports = change
             .after
             .as_ref()

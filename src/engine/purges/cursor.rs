@@ -13,8 +13,8 @@ use tradewind_model::protocol::purge_batch::{PurgeBatch, PurgeUpdate};
 
 use super::logs::PurgeLogs;
 
-/// If a node's positions have not moved for this long, the batches that were sent or requested are
-/// considered lost.
+/// How long a node's purge positions may stand still before the batches that were sent or requested
+/// are considered lost.
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The progress of one receiver through the purge logs.
@@ -61,13 +61,14 @@ impl Cursor {
         logs: &PurgeLogs,
         now: Moment,
     ) -> Option<PurgeUpdate> {
+        // Skip the batches that the node already has.
         let hash = positions.hash();
         let sent = self.sent.get_or_insert_default();
         for (log, number) in positions.iter() {
             sent.advance(log, number);
         }
 
-        // If the node stays behind, the cursor is rewound so that the batches are sent again.
+        // If the node stays behind, rewind the cursor so that the batches are sent again.
         self.stalled = match self.stalled {
             _ if positions.includes(sent) => None,
             Some((held, since)) if held == hash && now.since(since) >= RETRY_INTERVAL => {
@@ -78,6 +79,7 @@ impl Cursor {
             _ => Some((hash, now)),
         };
 
+        // Request the batches that only the node has, unless the same request was just sent.
         let hashes = (hash, logs.hash());
         let was_asked =
             self.asked.is_some_and(|(asked, at)| asked == hashes && now.since(at) < RETRY_INTERVAL);

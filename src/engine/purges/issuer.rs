@@ -22,11 +22,11 @@ use super::logs::PurgeLogs;
 pub const BATCH_INTERVAL: Duration = Duration::from_millis(50);
 /// The limit on the size of queued purges, which is about a second of full batches.
 pub const MAX_QUEUED_BYTES: usize = 8 << 20;
-/// A log that has been idle for this long is not continued. Other processes forget it after
-/// `LOG_RETENTION`, and would then see a gap before its next batch.
+/// How long a log may be idle before the issuer starts a new one. Other processes forget an idle
+/// log after `LOG_RETENTION`, and would then see a gap before its next batch.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(7 * 86_400);
 
-/// The open log of one process. `R` identifies a request that waits for its batch.
+/// Writes this process's purge log. `R` identifies a request that waits for its batch.
 #[derive(Debug)]
 pub struct Issuer<R> {
     salt: u64,
@@ -109,6 +109,7 @@ impl<R> Issuer<R> {
         }
         self.next_at = now + BATCH_INTERVAL;
 
+        // Take as many queued purges as fit into one batch.
         let mut purges = Vec::new();
         let mut requests = Vec::new();
         let mut bytes = 0;
@@ -125,6 +126,7 @@ impl<R> Issuer<R> {
         }
         self.queued_bytes -= bytes;
 
+        // Number and sign the batch.
         let key = signer.key.public();
         let number = self.next_number(logs, time);
         let log = LogId::derive(&key, self.salt);

@@ -16,13 +16,14 @@ use tradewind_model::protocol::purge_batch::{
     MAX_BATCH_BYTES, MAX_LOGS, MAX_PAGE_BATCHES, PurgeBatch,
 };
 
-/// The total size of the newest batches, which are kept for receivers that have missed them.
+/// The limit on the total size of the recent batches that are kept for receivers that have missed
+/// them.
 pub const RETAINED_BYTES: usize = 16 << 20;
 /// How long a log is remembered after its last batch. No cached response lives longer without being
 /// revalidated.
 pub const LOG_RETENTION: Duration = Duration::from_secs(30 * 86_400);
 
-/// All known logs.
+/// The recent batches of all known purge logs, and this process's position in each.
 #[derive(Clone, Debug, Default)]
 pub struct PurgeLogs {
     /// The newest batch of each log, without its purges.
@@ -93,7 +94,8 @@ impl PurgeLogs {
         let position = self.positions().get(batch.log);
         let mut is_complete = batch.number == position + 1 && !batch.purges.is_empty();
         if position == 0 && self.heads.len() + 1 >= MAX_LOGS {
-            // At the limit, other processes may have evicted a log, whose purges are then unknown.
+            // Report a gap at the limit on logs. Other processes may have evicted a log, whose
+            // purges this process would then never receive.
             is_complete = false;
             if let Some(oldest) = self.applied.recent.get(MAX_LOGS - 1).copied() {
                 self.remove(oldest);
@@ -164,8 +166,10 @@ impl PurgeLogs {
         purges.take(count).collect()
     }
 
-    /// Returns the time before which an idle log is forgotten. It only advances if both the local
-    /// clock and an issuer's clock do, so one wrong clock cannot make a node ignore purges.
+    /// Returns the cut-off for idle logs: a log whose last batch is older is forgotten.
+    ///
+    /// The cut-off only advances if both the local clock and an issuer's clock do, so one wrong
+    /// clock cannot make a node ignore purges.
     fn horizon(&self) -> WallTime {
         let newest = self.applied.recent.first().and_then(|log| self.heads.get(log));
         let now = newest.map_or(WallTime(0), |head| head.time).min(self.wall);

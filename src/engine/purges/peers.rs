@@ -16,7 +16,8 @@ use tradewind_model::moment::Moment;
 const MAX_OWN_HASHES: usize = 128;
 /// The limit on tracked peers: all neighbours, and as many other peers.
 const MAX_PEERS: usize = limits::NEIGHBOURS * 2;
-/// After an empty pull, the time for which a peer with an unchanged hash is not pulled from again.
+/// How long to wait after an empty pull before pulling from that peer again, unless its hash
+/// changes.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The position hashes that peers have reported, and the pull in flight.

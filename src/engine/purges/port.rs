@@ -31,7 +31,7 @@ pub enum PurgeInput {
     },
     /// Batches that an earlier process has stored.
     Restored(Vec<Arc<PurgeBatch>>),
-    /// The wall clock, by which old logs expire.
+    /// The current wall-clock time, which decides when old logs expire.
     Clock(WallTime),
 }
 
@@ -45,7 +45,7 @@ pub enum PurgeEffect {
         empty: bool,
         /// The batches whose purges to apply.
         batches: Vec<Arc<PurgeBatch>>,
-        /// The positions afterwards.
+        /// The position in each purge log after these batches.
         applied: Arc<AppliedPurges>,
     },
     /// The node has lost contact with all sources of purges (`true`), or has regained it (`false`).

@@ -8,8 +8,9 @@
 //! usable until its own probe is late. A broken link therefore does not activate standby targets,
 //! and detours delay the failover from a dead region by at most a second.
 //!
-//! For `ALARM_PAUSE` after a false alarm, the reserves are probed only when the direct path has
-//! failed, so that an overloaded node does not add to its own load.
+//! A late direct probe may be a false alarm. For `ALARM_PAUSE` after one, the reserves are probed
+//! only if the direct path fails. An overloaded node, whose probes are often late, then does not
+//! add to its own load.
 //!
 //! Cost: probing a reserve detour takes two TLS handshakes, about 25 kB over both links. These
 //! probes are rare and keep no connection, because the whole fleet would otherwise fill the transit
@@ -30,12 +31,13 @@ use super::health::RelayHealth;
 
 /// The number of detours to each region. Each uses a different transit region.
 const DETOURS_PER_REGION: usize = 3;
-/// The time between probes of a reserve detour.
+/// The time between probes of a detour that is kept in reserve.
 const RESERVE_INTERVAL: Duration = Duration::from_secs(300);
 /// The minimum time between two alarms. An alarm is a late direct probe that triggers probes of the
 /// reserves.
 const ALARM_PAUSE: Duration = Duration::from_secs(60);
-/// The time after a late probe within which all relays behind a broken link fail their probes.
+/// How long after a late probe all relays behind a broken link have failed their probes. A failure
+/// within this time does not probe the reserve detours a second time.
 const ALARM_LIFETIME: Duration = Duration::from_secs(5);
 /// How much nearer a region must be to replace a transit region. The margin exists because a new
 /// detour needs a probe.
@@ -48,7 +50,8 @@ const MIN_GAIN: Duration = Duration::from_millis(20);
 /// The number of consecutive clearly faster probes after which a detour is taken. The detour is
 /// left when it saves less than half of the required gain.
 const FASTER_PROBES: u8 = 3;
-/// The round trips of a probe through a new tunnel: two handshakes, the tunnel, and the probe itself.
+/// The number of round trips for a probe through a new tunnel: two handshakes, opening the tunnel,
+/// and the probe itself.
 const TUNNEL_ROUND_TRIPS: u32 = 4;
 
 /// The detours of a node.
@@ -151,6 +154,7 @@ impl Detours {
         let mut before = std::mem::take(&mut self.regions);
         let mut troubled = Vec::new();
 
+        // Update the direct path and the detours of each region.
         for (region, relays) in &all {
             let mut destination = before.remove(*region).unwrap_or_default();
             let direct = Direct::of(relays, &destination.detours, now);
@@ -160,7 +164,8 @@ impl Detours {
 
             destination.follow_direct(direct, now);
             destination.give_up_silent_reserves(now);
-            // Detours outlast a pause in the requests, so that each burst does not probe them anew.
+            // Maintain existing detours even without requests, so that they need no new probes for
+            // each burst.
             if direct.needs_detours() || !destination.detours.is_empty() {
                 destination.follow_transit_regions(region, &all, &mut self.rng, now);
             }
@@ -169,11 +174,13 @@ impl Detours {
         }
 
         if self.regions.values().any(|it| it.direct.fails || it.direct.is_late) {
-            // A node that has just started knows no distance to a transit region yet.
+            // Measure the distances to possible transit regions, which a node that has just started
+            // does not know yet.
             directory.survey();
         }
 
-        // If the link is broken, the idle relays of the region are not reachable either.
+        // Probe all relays of a region whose probe is late. If the link is broken, its idle relays
+        // are unreachable too.
         for region in &troubled {
             directory.watch_region(region, now);
         }
@@ -299,14 +306,15 @@ impl Direct {
         let is_in_use =
             all().chain(detours.iter().map(|it| &it.health)).any(|it| it.is_in_use(now));
 
-        // Watched and trusted relays come first, because other round trips may be minutes old or
-        // predate a failure.
+        // Prefer the round trips of relays that are probed often and have not failed recently. The
+        // others may be minutes old or predate a failure.
         let current = all().filter(|it| it.is_watched(now) && it.is_trusted());
         let current = current.filter_map(RelayHealth::round_trip).min();
         let round_trip = current.or_else(|| all().filter_map(RelayHealth::round_trip).min());
 
         let is_late = |it: &RelayHealth| {
-            // The first probe of a distant relay always seems late, so measured relays take precedence.
+            // Ignore unmeasured relays if any relay is measured, because the first probe of a
+            // distant relay always seems late.
             let is_telling = it.round_trip().is_some() || round_trip.is_none();
             is_telling && it.is_late(if it.has_connection(now) { 1 } else { 3 }, now)
         };
@@ -360,8 +368,8 @@ impl RegionPaths {
     /// service take precedence over regions with only drained relays. The detour that is taken
     /// stays, whatever its distance.
     ///
-    /// Any other detour stays while it is in use, because requests that wait on it move only when its
-    /// own probe fails.
+    /// Any other detour stays while it is in use. Requests that wait on it only move to another
+    /// path when its probe fails, so it must still be probed.
     fn follow_transit_regions(
         &mut self,
         destination: &str,
@@ -369,6 +377,8 @@ impl RegionPaths {
         rng: &mut ChaCha8Rng,
         now: Moment,
     ) {
+        // Rank the reachable regions: those in service first, then the one in use, then by
+        // distance.
         let mut transit_regions = Vec::new();
         for (region, relays) in all.iter().filter(|(region, _)| **region != destination) {
             let reached = relays.iter().filter(|(_, it)| it.is_reached());
@@ -397,7 +407,8 @@ impl RegionPaths {
             let mut any = || relays[rng.random_range(0..relays.len())].clone();
             let detour = match known.map(|at| before.remove(at)) {
                 Some(mut detour) => {
-                    // The relay must not change during a probe, because the result would be lost.
+                    // Try another relay after a failure, but not during a probe, whose result would
+                    // be lost.
                     if detour.needs_other_relay && detour.health.has_rested(Duration::ZERO, now) {
                         detour.through = any();
                         detour.needs_other_relay = false;

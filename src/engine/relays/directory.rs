@@ -69,8 +69,10 @@ struct Entry {
     is_named: bool,
     /// Whether the relay was draining in the latest list that contained it.
     is_listed_draining: bool,
-    /// Whether the relay is revoked. A listed relay is then only hidden, because this node's ledger
-    /// may not yet show that it has rejoined, and the list is not sent again.
+    /// Whether the relay is revoked.
+    ///
+    /// A revoked relay that the orchestrator still lists is hidden instead of dropped. It may have
+    /// rejoined without this node's ledger showing that yet, and the list is not sent again.
     is_revoked: bool,
     health: RelayHealth,
 }
@@ -126,8 +128,8 @@ impl RelayDirectory {
             let is_draining = list.draining.contains(&node);
             let entry = self.entry(RelayId { region, address }, FIRST_PROBE_SPREAD, now);
 
-            // Only a change is applied, because a probe may have seen a newer state than the
-            // orchestrator.
+            // Apply the drain state only if it differs from the previous list. A probe may have
+            // seen a newer state than the orchestrator.
             if entry.is_listed_draining != is_draining {
                 entry.is_listed_draining = is_draining;
                 entry.health.set_draining(is_draining);
@@ -399,9 +401,10 @@ impl RelayDirectory {
         entry.is_revoked || is_excluded || is_expired || has_moved
     }
 
-    /// The remembered relays beyond the limits. Listed relays take up room only while they serve, so
-    /// dead ones cannot displace a relay that works.
+    /// Returns the unlisted relays that exceed the limits. Relays in the orchestrator's list take
+    /// up room only while they serve, so dead ones cannot displace a relay that works.
     fn surplus(&self) -> BTreeSet<RelayId> {
+        // Count the listed relays that serve each region, and collect those that may be dropped.
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
         let mut remembered = Vec::new();
         for (id, entry) in &self.entries {
@@ -414,14 +417,16 @@ impl RelayDirectory {
             }
         }
 
-        // Among unreachable relays, those that worked last are kept.
+        // Sort the best relays first. Among unreachable relays, prefer those that worked last.
         remembered.sort_by_key(|(_, health)| (health.state(), Reverse(health.failure())));
 
+        // Keep relays while there is room.
         let mut kept = 0;
         let mut surplus = BTreeSet::new();
         for (id, health) in remembered {
             let count = counts.entry(&id.region).or_default();
-            // A relay that waits for its first probe may be the only one that works.
+            // Exempt an unprobed relay from the region's limit, because it may be the only one that
+            // works.
             let has_room =
                 *count < limits::RELAYS_PER_REGION || health.state() == RelayState::Unprobed;
             if has_room && kept < limits::RELAYS {

@@ -13,14 +13,13 @@ use std::time::Duration;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::relay::{ProbeSize, RelayState};
 
-/// The health of one relay.
 #[derive(Clone, Debug)]
 pub(super) struct RelayHealth {
     reach: Reachability,
     is_draining: bool,
     /// The number of failures since the relay last worked for `STABLE_AFTER`.
     failures: u32,
-    /// The start of the interval until the next probe.
+    /// When the last probe ended or the relay last failed. The wait for the next probe starts here.
     checked: Moment,
     first_probe_delay: Duration,
     probing_since: Option<Moment>,
@@ -38,7 +37,6 @@ pub(super) struct RelayHealth {
     is_newly_watched: bool,
     /// Whether the connection of the last successful probe is kept for the next probe.
     has_connection: bool,
-    /// The size of the latest probe.
     probe_size: ProbeSize,
     /// Intervals are multiplied by this, so that the nodes of a fleet probe at different times.
     jitter: f64,
@@ -150,8 +148,8 @@ impl RelayHealth {
         self.has_rested(interval, now)
     }
 
-    /// Whether the next probe of a reserve path is due. Its probes slow down to the interval
-    /// `longest`.
+    /// Whether a detour that is kept in reserve is due for a probe. `longest` is the interval while
+    /// it works, and the cap on the backoff while it fails.
     pub(super) fn is_reserve_probe_due(&self, longest: Duration, now: Moment) -> bool {
         let interval = match self.reach {
             Reachability::Unknown => self.first_probe_delay,
@@ -195,15 +193,16 @@ impl RelayHealth {
     pub(super) fn begin_probe(&mut self, now: Moment) {
         self.probing_since = Some(now);
 
-        // A small probe is only enough to confirm a trusted path that is currently idle.
+        // Send a small probe only if the path is trusted, connected, and unused since the last
+        // probe.
         let is_quiet = !std::mem::take(&mut self.is_newly_watched);
         let is_small = is_quiet && self.is_trusted() && self.has_connection(now);
         self.probe_size = if is_small { ProbeSize::Small } else { ProbeSize::Large };
     }
 
     pub(super) fn measured(&mut self, round_trip: Duration) {
-        // TCP retransmits lost segments, so most probes succeed even on a bad link. After a
-        // failure, probes must therefore also be on time.
+        // Distrust a recently failed relay again if its probe was slow enough for a retransmission.
+        // Success alone proves little, because TCP gets most probes through even a bad link.
         let was_repeated =
             self.round_trip().is_some_and(|least| round_trip > least + MIN_RETRANSMISSION);
         if let Reachability::Reached { since } = &mut self.reach
@@ -252,7 +251,8 @@ impl RelayHealth {
 
     fn distrust(&mut self) {
         if self.is_reached() && self.is_trusted() && self.failures > 0 {
-            // A path may pass every probe and still fail requests.
+            // Count a relapse, which doubles the probation. A path may pass every probe and still
+            // fail requests.
             self.relapses = (self.relapses + 1).min(MAX_RELAPSES);
         }
         self.probation = PROBATION << self.relapses;
@@ -282,8 +282,8 @@ const STABLE_AFTER: Duration = Duration::from_secs(60);
 const MAX_JITTER: f64 = 0.25;
 /// The number of consecutive successful probes after which a failed relay is trusted again.
 const PROBATION: u8 = 3;
-/// The maximum number of relapses that each double the probation. The longest probation stays below
-/// `STABLE_AFTER`.
+/// The limit on how often `PROBATION` doubles for a relay that keeps failing soon after it
+/// recovers. The longest probation then stays below `STABLE_AFTER`.
 const MAX_RELAPSES: u8 = 3;
 /// How many round trips are kept.
 const ROUND_TRIPS: usize = 5;

@@ -39,7 +39,7 @@ struct MeasureCounts {
     own: Part,
     /// The number of bad requests that the old version would have had.
     expected: f64,
-    /// The variance of `expected`, without the factor that depends on the share.
+    /// The variance of `expected`, divided by `p * (1 - p)` for the share `p` of bad requests.
     uncertainty: f64,
     /// An extra tolerance for nodes that have no baseline of their own, because their clients may
     /// differ.
@@ -61,9 +61,10 @@ impl<'a> VersionComparison<'a> {
     /// Assesses the new version by the outcomes of its requests. The more `rules` are assessed
     /// together, the stronger the evidence must be for each.
     ///
-    /// The worst node is left out if the other nodes of its region contradict it. While they have
-    /// too few requests, that node can only make the verdict unclear, unless the stage is `late`.
-    /// If one node has most of the requests, the other nodes are also assessed without it.
+    /// The worst node is left out if the new version works at the other nodes of its region. While
+    /// they have too few requests, that node can only make the verdict unclear, unless the stage's
+    /// time is over (`late`). If one node has most of the requests, the other nodes are also
+    /// assessed without it.
     pub(crate) fn endings(
         &self,
         Groups { worst, busiest, .. }: &Groups,
@@ -113,8 +114,8 @@ impl<'a> VersionComparison<'a> {
             let [new, old] = [&new, &old].map(|nodes| {
                 MeasureCounts::of(measure, nodes.iter().map(|node| (&node.now, &node.before)))
             });
-            // A minimum is needed because a version's first requests meet cold connections and
-            // caches.
+            // Require enough requests, because a version's first ones are slowed by cold
+            // connections and caches.
             new.own.1 >= MIN_TIMED_REQUESTS && new.evidence(measure, &old) >= CLEAR_EVIDENCE
         })?;
 
@@ -184,12 +185,14 @@ impl<'a> VersionComparison<'a> {
         let usual = |before: &ObservedTraffic| (measure.count)(before, before);
         let of_fleet = usual(&self.fleet);
 
+        // Pair each node with its own baseline, or add it to the nodes that borrow the fleet's.
         let mut borrowing = ObservedTraffic::default();
         let mut pairs = Vec::new();
         for node in nodes {
             let (part, whole) = usual(&node.before);
             let difference = (share(part, whole) - share(of_fleet.0, of_fleet.1)).abs();
-            // A deserted node is skipped, because only long polls and scanners remain there.
+            // Skip a node that has lost most of its clients and had such bad requests before. Only
+            // long polls and scanners remain there, which inflates the share.
             if node.is_deserted && share(part, whole) > measure.more {
                 continue;
             }
@@ -203,6 +206,7 @@ impl<'a> VersionComparison<'a> {
             }
         }
 
+        // Sum the pairs, with extra tolerance for the requests that use the fleet's baseline.
         let counts =
             MeasureCounts::of(measure, pairs.into_iter().chain([(&borrowing, &self.fleet)]));
         let borrowed = share(usual(&borrowing).1, counts.own.1);

@@ -54,6 +54,8 @@ pub fn lockout(nodes: &[NodeFigures]) -> Option<String> {
 /// Decides on one rollout. `nodes` has the figures of each node, for each rule of the situation.
 pub fn decide(rollout: &Rollout, situation: &Situation, nodes: &[Vec<NodeFigures>]) -> Decision {
     let Situation { elapsed, rules, members, rejected, .. } = situation;
+
+    // Revert a version that is rejected, is worse, or no longer matches its requests.
     if let Some((node, rule, why)) = rejected.first() {
         return Decision::Revert(format!("{rule} cannot be activated at {node}: {why}"));
     }
@@ -74,17 +76,19 @@ pub fn decide(rollout: &Rollout, situation: &Situation, nodes: &[Vec<NodeFigures
         return Decision::Wait("no connected node takes part in rollouts".to_owned());
     }
 
+    // Begin the first stage, or replace the nodes of a stage that has lost all of them.
     let goes_on = || next(rollout, members).map_or(Decision::Complete, Decision::Advance);
     if rollout.begun == 0 {
         return goes_on();
     }
     if included(&rollout.id, &rollout.scope, members) == 0 {
-        // The stage's nodes may only have lost their streams for a moment.
+        // Wait first, because the stage's nodes may only have lost their streams for a moment.
         let step = if *elapsed >= ABSENCE { replacement(rollout, members) } else { None };
         let waits = || Decision::Wait("its nodes are not connected".to_owned());
         return step.map_or_else(waits, Decision::Advance);
     }
 
+    // Advance if the stage is finished. If it stays unclear, apply the rollout's `unclear` setting.
     match unfinished(rollout, rules, nodes, *elapsed, doubt) {
         None => goes_on(),
         Some(Decision::Unclear(why)) => match rollout.unclear {
@@ -105,8 +109,8 @@ fn judge_all(
     let is_late = *elapsed >= rollout.stage_time;
     let verdicts = rules.iter().zip(nodes).map(|((rule, groups), nodes)| {
         let comparison = VersionComparison::of(nodes);
-        // Without a control group, an old baseline cannot show whether everything has become
-        // slower.
+        // Compare latencies only if some nodes use the old version or the baseline is recent.
+        // Otherwise a general slowdown would be blamed on the new version.
         let is_timed = groups.old.nodes > 0 || *age < LATENCY_BASELINE_LIFETIME;
         let found = match comparison.endings(groups, rules.len(), is_late) {
             worse @ Verdict::Worse(_) => worse,
@@ -134,27 +138,30 @@ fn misses_requests(
 ) -> Option<String> {
     let members = situation.members.iter();
     let mut included = members.filter(|one| rollout.includes(&one.node, &one.region));
-    // A node without any requests may have been taken out of service.
+    // Wait until the stage's nodes have traffic. A node without any requests may have been taken
+    // out of service.
     if situation.elapsed < LEAST_TIME || !included.any(|one| one.requests > 0) {
         return None;
     }
 
     situation.rules.iter().zip(nodes).find_map(|((rule, Groups { new, old, .. }), nodes)| {
-        // Requests that the rule no longer matches still arrive at the node.
+        // Estimate how many requests should have come. Skip nodes whose total traffic has dropped,
+        // because requests that the rule no longer matches would still arrive there.
         let visited = nodes.iter().filter(|node| node.uses_new && !node.is_deserted);
         let before: f64 = visited.map(|node| node.before.figures.requests.answered as f64).sum();
         let [others_before, others, came] =
             [&old.before, &old.comparable(), &new.now].map(|of| of.requests.answered as f64);
         let expected = others * before / others_before.max(1.0);
 
-        // The rate must also have fallen at these nodes, because traffic may have risen only at the
-        // others.
+        // Require that the rate has also fallen at these nodes, because traffic may have risen only
+        // at the others.
         let at_former_rate = before * situation.elapsed.div_duration_f64(BASELINE_PERIOD);
         let has_fallen = at_former_rate >= FEW as f64 && came < at_former_rate * MIN_ARRIVED_SHARE;
         let misses =
             has_fallen && expected >= MIN_EXPECTED_REQUESTS && came < expected * MIN_ARRIVED_SHARE;
 
-        // Requests that the node answers with a 404 are counted exactly, so a few are enough.
+        // Also check the requests that now match no rule and get a 404. They are counted exactly,
+        // so a few are enough.
         let unmatched: f64 =
             nodes.iter().filter(|it| it.uses_new).map(|it| it.unmatched as f64).sum();
         let is_unmatched = unmatched >= FEW as f64 && came < unmatched * MIN_ARRIVED_SHARE;
@@ -175,13 +182,15 @@ fn unfinished(
     doubt: Option<String>,
 ) -> Option<Decision> {
     let answered = |groups: &Groups| groups.new.now.requests.answered;
-    // Rules without traffic do not delay the other rules.
+    // Find the rule with the fewest requests. Ignore rules without any traffic, so that they do not
+    // delay the others.
     let used = rules.iter().filter(|(_, groups)| is_used(groups));
     let slowest = used.min_by_key(|(_, groups)| answered(groups)).or(rules.first());
     let (rule, groups) = slowest?;
     let came = answered(groups);
 
-    // If several nodes have the new version, the requests of the busiest node alone are not enough.
+    // Wait for enough requests, or for the stage's time. If several nodes have the new version, the
+    // requests of the busiest alone are not enough.
     let busiest = groups.busiest.as_ref().map_or(0, |one| one.now.requests.answered);
     let is_enough = came >= ENOUGH && (busiest == 0 || came - busiest >= ENOUGH / 10);
     if elapsed < LEAST_TIME || !is_enough && elapsed < rollout.stage_time {
@@ -197,6 +206,7 @@ fn unfinished(
         return Some(Decision::Wait("no node has reported on this stage".to_owned()));
     }
 
+    // Do not finish while requests hang or the verdict is in doubt.
     let mut by_rule = rules.iter().zip(nodes);
     let hanging = by_rule.find_map(|((rule, groups), nodes)| hangs(rule, groups, nodes, elapsed));
     if hanging.is_some() {
@@ -207,7 +217,8 @@ fn unfinished(
     }
 
     (came < FEW).then(|| {
-        // A rule's requests may arrive only at some nodes, so the stage adds one of them.
+        // Too few requests came, so add a node that receives some. A rule's requests may arrive
+        // only at certain nodes.
         let asked = groups.asked.as_ref().and_then(|node| with_node(rollout, node));
         let waits =
             || Decision::Unclear(format!("too few requests to tell: {came} of {FEW} of {rule}"));

@@ -46,8 +46,8 @@ fn log_likelihood((part, whole): Part, share: f64) -> f64 {
     of(part, share) + of(whole.saturating_sub(part), 1.0 - share)
 }
 
-/// The number of search steps, each of which keeps two thirds of the range. With millions of
-/// requests, a share of a millionth matters.
+/// The number of search steps, each of which keeps two thirds of the range. The search must be this
+/// precise because a share of a millionth matters with millions of requests.
 const SEARCH_STEPS: usize = 56;
 /// The lower bound for a share, which keeps its logarithm finite.
 const MIN_SHARE: f64 = 1e-9;

@@ -23,7 +23,7 @@ pub struct RolloutTraffic {
 #[derive(Clone, Debug)]
 struct NodeRollouts {
     at: Moment,
-    // This counts the requests of all rules in the node's last summary.
+    // The number of requests in the node's last summary, for all rules together.
     requests: u64,
     /// The node's requests per second for all rules, smoothed over the last few summaries.
     rate: f64,
@@ -135,6 +135,7 @@ impl RolloutTraffic {
             self.nodes.retain(|_, reported| now.since(reported.at) < TIMES.traffic_retention);
         }
 
+        // Update the node's request rate, and drop its expired reports.
         let requests = outcomes.map_or(summary.total.answered, |it| it.total.requests);
         let rate = requests as f64 / summary.window.as_secs_f64().max(1.0);
         let first = || NodeRollouts { at: now, rate, requests: 0, rules: BTreeMap::new() };
@@ -146,6 +147,7 @@ impl RolloutTraffic {
             reported.rules.retain(|_, stage| now.since(stage.at) < TIMES.traffic_retention);
         }
 
+        // Record the figures of each rule that is being rolled out.
         for figures in &summary.rollouts {
             if reported.rules.len() >= RULES && !reported.rules.contains_key(&figures.rule) {
                 continue;
@@ -192,6 +194,7 @@ impl RolloutTraffic {
         let mut asked = Vec::new();
         let mut former_control = Vec::new();
 
+        // Add each node's figures to the group of the version that it uses.
         for (node, reported) in &self.nodes {
             let stage = reported.rules.get(rule).filter(|stage| stage.version == version);
             let Some(StageReport { figures, as_control, .. }) = stage else { continue };
@@ -211,14 +214,17 @@ impl RolloutTraffic {
         }
 
         if groups.old.nodes == 0 {
-            // The last stage reuses the previous control group, because an unrelated cause such as
-            // a scanner is still present.
+            // No node uses the old version any more, so compare with those that did in the previous
+            // stage. An unrelated cause that they saw, such as a scanner, is still present.
             nodes.extend(former_control.into_iter().cloned());
         }
 
+        // Of the old version's nodes that receive requests, pick the median one for widening the
+        // stage.
         asked.sort_unstable();
         groups.asked = asked.get(asked.len() / 2).map(|(_, node)| (*node).clone());
 
+        // Find the worst and the busiest node with the new version.
         if new.len() > 1 {
             groups.worst = worst(&new);
             let answered = |one: &&Reporting<'_>| one.2.now.figures.requests.answered;
@@ -243,10 +249,12 @@ impl NodeRollouts {
         let now = ObservedTraffic { figures: new.now, outcomes: now };
         let before = ObservedTraffic { figures: new.before, outcomes: before };
 
+        // Find the node's request rate from before the rollout.
         let earlier = self.rules.get(&new.rule).filter(|stage| stage.figures.before == before);
         let of_rule = new.before.requests.answered as f64 / MAX_BASELINE_SECONDS;
         let rate_before = earlier.map_or(self.rate.max(of_rule), |stage| stage.rate_before);
 
+        // Check whether the node has lost most of its clients in this stage.
         let same_stage = earlier.filter(|it| it.version == new.version);
         let was_deserted = same_stage.is_some_and(|it| it.figures.is_deserted);
         let is_deserted = was_deserted || self.rate < rate_before * DESERTED_SHARE;
@@ -261,6 +269,7 @@ impl NodeRollouts {
             unmatched: unmatched + same_stage.map_or(0, |it| it.figures.unmatched),
         };
 
+        // Keep the previous stage's figures for comparison, if the node used the old version then.
         let as_control = match same_stage {
             Some(stage) => stage.as_control.clone(),
             None => {
@@ -339,5 +348,6 @@ const OUTLIER_RISE: f64 = 0.2;
 const MAX_BASELINE_SECONDS: f64 = 120.0;
 /// The weight of the newest summary in a node's smoothed request rate.
 const RATE_GAIN: f64 = 0.25;
-/// The share of its earlier request rate below which a node is deserted, as after a drain.
+/// The share of its earlier request rate below which a node is considered to have lost its clients,
+/// as after a drain.
 const DESERTED_SHARE: f64 = 0.4;

@@ -92,13 +92,14 @@ fn grow(scope: &mut Scope, stage: &Stage, rollout: &str, members: &[Member]) {
                 left.retain(|one| one.requests > 0);
             }
 
-            // The median node is chosen, because the busiest has the most to lose, and a quiet one
-            // yields evidence slowly.
+            // Choose the node with the median traffic. The busiest has the most to lose, and a
+            // quiet one yields evidence slowly.
             left.sort_by_key(|one| (one.requests, place(rollout, &one.node)));
             scope.nodes.extend(left.get(left.len() / 2).map(|one| one.node.clone()));
         }
         Stage::Share(100) => scope.share = u64::MAX,
         Stage::Share(percent) => {
+            // Raise the threshold just enough to include the wanted number of nodes.
             let mut ranks: Vec<u64> = left().map(|one| place(rollout, &one.node)).collect();
             ranks.sort_unstable();
 
@@ -109,6 +110,7 @@ fn grow(scope: &mut Scope, stage: &Stage, rollout: &str, members: &[Member]) {
         }
         Stage::Region(region) => scope.regions.push(region.clone()),
         Stage::Regions => {
+            // Add the region with the fewest remaining nodes.
             let mut sizes: BTreeMap<&str, usize> = BTreeMap::new();
             for member in left() {
                 *sizes.entry(&member.region).or_default() += 1;

@@ -1,5 +1,5 @@
-//! Tracks nodes that receive their rules from neighbours, using the sightings that these neighbours
-//! report.
+//! Tracks nodes that receive their rules from neighbours. The orchestrator learns their state from
+//! sightings, which are the neighbours' reports about them.
 //!
 //! A sighting applies only while it is fresh, and newer than the node's own reports.
 
@@ -16,7 +16,7 @@ use tradewind_model::rule::ports::NamedPort;
 use super::{Follower, Followers, StreamId};
 use crate::times::TIMES;
 
-/// The newest sighting of a node.
+/// The newest report by a neighbour about a node's state.
 #[derive(Clone, Debug)]
 pub struct Fed {
     /// The node that reported the sighting.
@@ -60,17 +60,20 @@ impl Followers {
             reporter.links = Some((now, links));
         }
 
+        // Keep the newest sighting of each node.
         for sighting in details.sightings.into_iter().filter(|it| it.position <= head) {
             let Some(follower) = self.known.get_mut(&sighting.node) else { continue };
             let at = now - sighting.age;
             let position = sighting.position;
 
-            // A neighbour's reports may be delayed too, so an older sighting is ignored.
+            // Ignore a sighting that is older than the stored one. Reports from neighbours can be
+            // delayed.
             let held = follower.sighted.as_ref().filter(|held| now.since(held.at) < SIGHTING_TTL);
             if held.is_some_and(|held| (held.sighting.position, held.at) > (position, at)) {
                 continue;
             }
 
+            // Track how long the node has been stuck at an outdated position.
             let since = held
                 .filter(|held| held.sighting.position == position)
                 .and_then(|held| held.behind_since);
@@ -153,7 +156,7 @@ impl Follower {
     }
 }
 
-/// Neighbours deliver a revision within this time, also over several hops.
+/// The time within which neighbours are expected to deliver a revision, even over several hops.
 const MAX_DELIVERY_TIME: Duration = Duration::from_secs(10);
 /// The shortest lag that is reported as a problem. A single large commit can cause a shorter one.
 const MIN_REPORTED_LAG: Duration = Duration::from_secs(15);

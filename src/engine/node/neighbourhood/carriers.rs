@@ -15,7 +15,7 @@ use super::Neighbourhood;
 const MIN_CARRIERS: usize = 2;
 
 impl Neighbourhood {
-    /// Records whether a peer's release carries purges, as its digest has shown.
+    /// Records whether a peer's release can pass on purges, as its digest has shown.
     pub(crate) fn note_carrier(&mut self, peer: PeerAddr, carries: bool) {
         if carries {
             self.without_purges.remove(&peer);
