@@ -155,11 +155,12 @@ impl Commits {
         let mut filed: Vec<Filed> =
             merged.archived.iter().filter_map(|lost| offer.archived(lost)).collect();
 
-        let goes_on = merged.base.head() == self.ledger.head();
+        let keeps_own_history = merged.base.head() == self.ledger.head();
+
         // Commit the merge in a new epoch. This is unnecessary if the offered ledger is from an
         // earlier epoch and adds nothing.
         let same_epoch = theirs.head.epoch == self.ledger.head().epoch;
-        if !goes_on || same_epoch || !merged.changes.is_empty() {
+        if !keeps_own_history || same_epoch || !merged.changes.is_empty() {
             self.commit_merge(&merged, key, now)?;
             let taken = merged.changes.iter().filter_map(|change| self.ledger.record(&change.id));
             filed.extend(taken.map(|record| Filed {
@@ -170,7 +171,7 @@ impl Commits {
             }));
         }
 
-        self.known.insert(&theirs.head, if goes_on { Line::Merged } else { Line::Own });
+        self.known.insert(&theirs.head, if keeps_own_history { Line::Merged } else { Line::Own });
         self.end_fence();
         Ok(filed)
     }

@@ -85,18 +85,7 @@ pub fn with_revocations(
         }
     }
 
-    // Merge the findings of many nodes in the same state.
-    for (kind, what) in [
-        (ProblemKind::NodeGone, "have lost their streams"),
-        (ProblemKind::NodeSilent, "have stopped sending reports"),
-        (ProblemKind::NodeBehind, "do not have the newest rules"),
-        (FED, "get their rules from neighbours instead of their streams"),
-    ] {
-        if problems.iter().filter(|it| it.kind == kind).count() >= MIN_MERGED_NODES {
-            let same: Vec<Finding> = problems.extract_if(.., |it| it.kind == kind).collect();
-            problems.extend(Finding::each(&same, |some| of_many(some, what)));
-        }
-    }
+    merge_widespread(&mut problems);
 
     // Report the shared conditions, and then the rejected rules.
     for ((state, _), shared) in alike {
@@ -113,6 +102,21 @@ pub fn with_revocations(
     }));
 
     problems
+}
+
+/// Merges the findings of many nodes in the same state.
+fn merge_widespread(problems: &mut Vec<Finding>) {
+    for (kind, what) in [
+        (ProblemKind::NodeGone, "have lost their streams"),
+        (ProblemKind::NodeSilent, "have stopped sending reports"),
+        (ProblemKind::NodeBehind, "do not have the newest rules"),
+        (FED, "get their rules from neighbours instead of their streams"),
+    ] {
+        if problems.iter().filter(|found| found.kind == kind).count() >= MIN_MERGED_NODES {
+            let same: Vec<Finding> = problems.extract_if(.., |found| found.kind == kind).collect();
+            problems.extend(Finding::each(&same, |some| of_many(some, what)));
+        }
+    }
 }
 
 fn revoked(follower: &Follower) -> Finding {

@@ -84,7 +84,7 @@ impl Propagation {
     ) -> Option<Duration> {
         // Bound the memory by dividing the limit on reports among the nodes.
         let share = limits::TIMED_REPORTS / self.tracks.len().max(1);
-        let most = share.clamp(64, limits::TIMED_COMMITS);
+        let max_steps = share.clamp(64, limits::TIMED_COMMITS);
         if self.tracks.len() >= limits::FOLLOWERS && !self.tracks.contains_key(node) {
             return None;
         }
@@ -97,7 +97,7 @@ impl Propagation {
 
         let first = track.steps.is_empty();
         track.steps.push_back(TrackStep { active, at: now, path });
-        while track.steps.len() > most {
+        while track.steps.len() > max_steps {
             track.steps.pop_front();
             track.cut = true;
         }

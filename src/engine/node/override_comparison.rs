@@ -121,9 +121,9 @@ impl Engine {
             }
         };
 
-        let is_asked = !next.marks.is_empty() || next.buckets.is_some();
+        let needs_digest = !next.marks.is_empty() || next.buckets.is_some();
         self.peers.link(peer).comparison.next = next;
-        is_asked
+        needs_digest
     }
 
     /// Lists the local overrides in the buckets that differ from `theirs`. If they do not fit into

@@ -41,7 +41,7 @@ pub fn prerequisites<'a>(
     // A rule waits for the protection of its hosts. Loosened protection waits for all other changes
     // of its hosts.
     let mut total = 0;
-    let of_one = |change: &RuleChange| {
+    let prerequisites_of = |change: &RuleChange| {
         let mut first = BTreeSet::new();
         // Skip sites, which serve no requests themselves and so expose nothing.
         if let Some(after) = change.after.as_ref().filter(|after| !after.is_site) {
@@ -55,7 +55,7 @@ pub fn prerequisites<'a>(
         total += first.len();
         (total <= limits::WRITE_PREREQUISITES).then_some(first)
     };
-    changes.iter().map(of_one).collect()
+    changes.iter().map(prerequisites_of).collect()
 }
 
 /// Fills in `requires` for writes at a node. The node's existing overrides can be prerequisites

@@ -150,12 +150,12 @@ impl Detours {
 
     /// Updates the detours from the relay directory, and decides which of them are taken.
     pub fn update(&mut self, directory: &mut RelayDirectory, now: Moment) {
-        let all = directory.by_region();
+        let relays_by_region = directory.by_region();
         let mut before = std::mem::take(&mut self.regions);
         let mut troubled = Vec::new();
 
         // Update the direct path and the detours of each region.
-        for (region, relays) in &all {
+        for (region, relays) in &relays_by_region {
             let mut destination = before.remove(*region).unwrap_or_default();
             let direct = Direct::of(relays, &destination.detours, now);
             if direct.is_late && !destination.direct.is_late {
@@ -167,7 +167,7 @@ impl Detours {
             // Maintain existing detours even without requests, so that they need no new probes for
             // each burst.
             if direct.needs_detours() || !destination.detours.is_empty() {
-                destination.follow_transit_regions(region, &all, &mut self.rng, now);
+                destination.follow_transit_regions(region, &relays_by_region, &mut self.rng, now);
             }
             destination.choose();
             self.regions.insert((*region).to_owned(), destination);

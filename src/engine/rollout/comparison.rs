@@ -75,29 +75,33 @@ impl<'a> VersionComparison<'a> {
             let verdicts = ENDINGS.iter().map(|measure| self.verdict(measure, new, at, chances));
             verdicts.max().unwrap_or(Verdict::Fine)
         };
-        let is = |node: &NodeFigures, one: &Single| node.node.as_ref() == Some(&one.node);
+        let is_node =
+            |node: &NodeFigures, single: &Single| node.node.as_ref() == Some(&single.node);
 
-        let mut all = self.new.clone();
-        let mut found = Verdict::Fine;
-        if let Some(one) = worst.as_deref() {
-            let (itself, others): (Vec<_>, Vec<_>) = all.iter().partition(|node| is(node, one));
+        // Assess the worst node alone, and leave it out if it may be an outlier.
+        let mut included = self.new.clone();
+        let mut verdict = Verdict::Fine;
+        if let Some(worst) = worst.as_deref() {
+            let (itself, others): (Vec<_>, Vec<_>) =
+                included.iter().partition(|node| is_node(node, worst));
             // The node was picked as the worst of all, so the evidence against it must be stronger.
-            match (one.others, compare(&itself, one.node.as_str(), rules * all.len())) {
-                (Others::Disagree, _) => all = others,
+            match (worst.others, compare(&itself, worst.node.as_str(), rules * included.len())) {
+                (Others::Disagree, _) => included = others,
                 (Others::Silent, Verdict::Worse(why) | Verdict::Unclear(why)) if !late => {
-                    all = others;
-                    found = Verdict::Unclear(why);
+                    included = others;
+                    verdict = Verdict::Unclear(why);
                 }
-                (_, alone) => found = alone,
+                (_, alone) => verdict = alone,
             }
         }
 
-        found = found.max(compare(&all, &nodes(all.len()), rules));
+        // Assess the nodes together, and then again without the busiest.
+        verdict = verdict.max(compare(&included, &nodes(included.len()), rules));
         if let Some(busiest) = busiest.as_deref() {
-            all.retain(|node| !is(node, busiest));
-            found = found.max(compare(&all, &nodes(all.len()), rules));
+            included.retain(|node| !is_node(node, busiest));
+            verdict = verdict.max(compare(&included, &nodes(included.len()), rules));
         }
-        found
+        verdict
     }
 
     /// Returns a description if the new version's requests are slower.
@@ -150,32 +154,31 @@ impl<'a> VersionComparison<'a> {
         at: &str,
         chances: usize,
     ) -> Verdict {
-        let (own, found, usual) = if (measure.count)(&self.fleet, &self.fleet).1
-            >= MIN_BASELINE_REQUESTS
-        {
+        // Weigh the counts against the baseline or, without one, against a fixed tolerance.
+        let (_, baseline_requests) = (measure.count)(&self.fleet, &self.fleet);
+        let ((bad, total), evidence, usual) = if baseline_requests >= MIN_BASELINE_REQUESTS {
             let counts = self.counts(measure, new);
-            let found = counts.evidence(measure, &self.counts(measure, &self.old));
+            let evidence = counts.evidence(measure, &self.counts(measure, &self.old));
             let (part, whole) = counts.usual();
-            (
-                counts.own,
-                found,
-                format!("{} of {whole} before the rollout", percent(share(part, whole))),
-            )
+            let usual = format!("{} of {whole} before the rollout", percent(share(part, whole)));
+            (counts.own, evidence, usual)
         } else {
-            let own = (measure.count)(&sum(new.iter().map(|node| &node.now)), &self.fleet);
-            let found = measure.alone.map_or(0.0, |tolerated| against(own, (0, 0), |_| tolerated));
-            (own, found, "there is nothing to compare it with".to_owned())
+            let observed = (measure.count)(&sum(new.iter().map(|node| &node.now)), &self.fleet);
+            let evidence =
+                measure.alone.map_or(0.0, |tolerated| against(observed, (0, 0), |_| tolerated));
+            (observed, evidence, "there is nothing to compare it with".to_owned())
         };
 
-        if found < SUSPICIOUS_EVIDENCE {
+        if evidence < SUSPICIOUS_EVIDENCE {
             return Verdict::Fine;
         }
 
-        let part = percent(share(own.0, own.1));
+        // Describe the suspicion, and decide whether the evidence is conclusive.
+        let part = percent(share(bad, total));
         let what = measure.what;
-        let text = format!("{part} of {} {what} at {at}; {usual}", own.1);
+        let text = format!("{part} of {total} {what} at {at}; {usual}");
         let is_enough =
-            found >= CLEAR_EVIDENCE + (chances as f64).ln() && own.0 >= MIN_BAD_RESPONSES;
+            evidence >= CLEAR_EVIDENCE + (chances as f64).ln() && bad >= MIN_BAD_RESPONSES;
         if is_enough { Verdict::Worse(text) } else { Verdict::Unclear(text) }
     }
 
