@@ -1,7 +1,7 @@
 //! Detects a drop in traffic, for a detector with `Norm::Steady`.
 //!
-//! The deficit of good requests takes the place of the CUSUM score. The baseline is only updated
-//! while there is no deficit.
+//! Instead of a CUSUM score, the detector tracks a deficit: by how many good requests the traffic
+//! falls short of half its usual rate. The baseline is only updated while there is no deficit.
 
 use super::harm::Harm;
 use super::{BASELINE_SECONDS, Detector, Incident, MAX_RISE_SECONDS, RequestTally};

@@ -43,17 +43,18 @@ pub(crate) struct Detector {
     deficit: f64,
     /// The traffic since the deficit began.
     in_deficit: RequestTally,
-    /// The second in which chance no longer explained the deficit.
+    /// The second in which the deficit of good requests became too large to be chance.
     loss_found: Option<u64>,
     /// Whether an incident from before a restart may still be going on.
     is_resumed: bool,
     first: u64,
     baseline_until: u64,
     run: Option<Box<CusumRun>>,
-    /// The harm of the incidents just before this run, so that repeated crashes of a server add up.
+    /// The harm of the incidents just before the current one. It is kept so that repeated crashes
+    /// of a server add up.
     earlier: Option<Box<Harm>>,
-    /// The last second with requests. Its requests are judged only after it has ended, because the
-    /// reports of single nodes differ.
+    /// The last second with requests. Its requests are judged together once it has ended, because a
+    /// single node's report is not representative.
     second: u64,
     pending: RequestTally,
 }
@@ -179,11 +180,13 @@ impl Detector {
             return None;
         }
 
+        // Judge the last second on a copy, if that second has ended.
         let mut judged = self.clone();
         if second > self.second {
             judged.judge_pending();
         }
 
+        // Report a harmful run, unless its bad requests have stopped for long enough.
         let run = judged.run.filter(|it| it.verdict != RunVerdict::Harmless)?;
         let usual = judged.usual;
         let silence = (MIN_SILENCE + 2 * run.longest_gap).min(MAX_SILENCE);
@@ -235,18 +238,20 @@ impl Detector {
             ..self.pending
         };
 
+        // End a run whose last bad request was long ago.
         if self.run.as_ref().is_some_and(|run| self.second > run.last_bad + 2 * MAX_SILENCE) {
             self.end_run();
         }
 
+        // Outside a run, learn from a good second, or prepare the baseline for a new run.
         if self.run.is_none() {
             if sample.bad == 0.0 {
                 return self.learn(sample);
             }
 
-            // Visitors who left before this run were not driven away by it, so the baseline
-            // restarts from the lower traffic. Only a hang is observed later than the loss that it
-            // causes.
+            // If traffic had already dropped, restart the baseline from the lower level, so that
+            // this run is not blamed for the drop. Hangs are exempt, because they are noticed only
+            // after the drop that they cause.
             let (due, limit) = self.usual.deficit_terms();
             if matches!(self.norm, Norm::Usual) && self.deficit + due * sample.seconds > limit {
                 let pause = RequestTally { seconds: sample.seconds, ..RequestTally::default() };
@@ -254,12 +259,14 @@ impl Detector {
                 self.deficit = 0.0;
             }
 
-            // A short pause may be the beginning of a hang, but a long one was a lack of clients.
+            // Attribute most of a long pause to the baseline, because it was a lack of clients.
+            // Only a short pause may be the beginning of a hang.
             let idle = (sample.seconds - MAX_SILENCE as f64).max(0.0);
             self.usual.seconds += idle;
             sample.seconds -= idle;
         }
 
+        // Add the second to the run, and judge the run again.
         let first = CusumRun { since: self.second, last_bad: self.second, ..CusumRun::default() };
         let mut run = self.run.take().unwrap_or_else(|| Box::new(first));
         run.add(sample, self.weigh(&sample), self.second);
@@ -298,15 +305,18 @@ impl Detector {
             };
         }
 
+        // Keep the verdict if it is final, or if there is too little data.
         let is_lasting = run.is_alarming && run.active >= MIN_ACTIVE_SECONDS;
         let has_baseline = self.usual.good >= MIN_BASELINE;
         if run.verdict == RunVerdict::Certain || !is_lasting || !has_baseline {
             return run.verdict;
         }
 
-        // The run may have begun with a scanner or with a smaller fault.
+        // Judge the time since the last good request on its own, because the run may have begun
+        // with a scanner or a smaller fault.
         let is_baseline = run.since < self.baseline_until;
-        // Responses to long polls become rarer gradually, whereas a hang is sudden.
+        // Where bad requests are normal, require a sudden change. Responses to long polls become
+        // rarer gradually, whereas a hang is sudden.
         let is_sudden = run.since_last_success.bad >= run.all.bad * NEARLY_ALL;
         let was_serving = !is_baseline || is_sudden && self.usual.share() < LONG_POLL_SHARE;
         if was_serving
@@ -348,8 +358,8 @@ impl Detector {
     fn has_become_usual(&self, run: &CusumRun) -> bool {
         match (self.norm, run.verdict) {
             (Norm::Rare, _) => false,
-            // Learning a scanner's requests would make the test insensitive for minutes after the
-            // scan.
+            // Wait for a possible scan to end. Adding its requests to the baseline would make the
+            // test insensitive for minutes afterwards.
             (Norm::Usual, RunVerdict::Harmless) if self.usual.good >= MIN_BASELINE => {
                 self.second > run.since + MAX_SCAN_SECONDS
             }
@@ -435,7 +445,9 @@ fn compare(before: &RequestTally, during: &RequestTally) -> RunVerdict {
     } else if during.seconds.min(before.seconds) >= SUSPICION_SECONDS
         && during.bad / during.bad_burst() >= SUSPICION_BURSTS
         && bad_rate <= usual * 2.0
-        // The baseline already lacks the requests that hung before the first client gave up.
+        // Require only that the good requests may have dropped accordingly. The drop can look
+        // smaller, because the baseline already lacks the requests that hung before the first
+        // client gave up.
         && good((1.0 - added * NEARLY_ALL) * (1.0 + drift)) < SIGNIFICANT_DEVIATIONS
     {
         RunVerdict::Suspected
@@ -570,7 +582,7 @@ impl Incident {
     /// The range of seconds in which a change may have caused the incident, if requests go wrong
     /// only after `delay` seconds.
     pub(crate) fn cause_period(&self, delay: u64) -> RangeInclusive<u64> {
-        // Good requests may have outweighed the first few bad ones.
+        // Look further back, because good requests may have masked the first few bad ones.
         let unnoticed = (MIN_BASELINE / self.rate).min(MAX_BASELINE_SECONDS) as u64;
         self.since.saturating_sub(SETTLING_SECONDS + delay + unnoticed)..=self.found
     }
@@ -615,13 +627,13 @@ pub(crate) fn moment(second: u64) -> Moment {
 }
 
 pub(crate) const NEARLY_ALL: f64 = 0.9;
-/// The share of the usual good requests below which a deficit builds up. It allows for the normal
-/// variation of traffic.
+/// The share of the usual good requests below which traffic is considered missing. It allows for
+/// the normal variation of traffic.
 const EXPECTED_TRAFFIC_SHARE: f64 = 0.5;
-/// Bad requests have replaced the good ones once this share of the good requests is lost, and this
-/// share of all requests is bad.
+/// The threshold at which bad requests have replaced the good ones. This share of the good requests
+/// must be lost, and this share of all requests must be bad.
 const REPLACED_SHARE: f64 = 0.5;
-/// The score at which a run can become an incident. Four failures in a row reach it.
+/// The CUSUM score at which bad requests can become an incident. Four failures in a row reach it.
 const ALARM_SCORE: f64 = 6.4;
 /// The cap on the score. At this score, about 150 good requests end an incident.
 const MAX_SCORE: f64 = 12.0;
@@ -629,7 +641,8 @@ const MAX_SCORE: f64 = 12.0;
 const SHARE_MARGIN: f64 = 0.01;
 /// The rise above the normal share that the test looks for.
 const SHARE_RISE: f64 = 0.08;
-/// The normal share of bad requests for `Norm::Rare`. It makes the score begin to grow at 5 %.
+/// The normal share of bad requests for `Norm::Rare`. The score grows once the share exceeds 5 %,
+/// roughly midway between this value and `RARE_SHARE + SHARE_RISE`.
 const RARE_SHARE: f64 = 0.02;
 /// The number of standard deviations at which a change is significant.
 const SIGNIFICANT_DEVIATIONS: f64 = 3.0;
@@ -650,11 +663,12 @@ pub(crate) const RECENT_BAD: f64 = 20.0;
 /// A rise needs bad requests in this many seconds, so that closing one browser tab is not an
 /// incident.
 pub(crate) const MIN_ACTIVE_SECONDS: u32 = 3;
-/// How long an uncertain rise must last before it is suspected.
+/// How long bad requests that may be just additional traffic must last before a fault is suspected.
 const SUSPICION_SECONDS: f64 = 20.0;
-/// How many independent events an uncertain rise needs before it is suspected.
+/// How many independent bursts of bad requests are needed to suspect a fault, if they may be just
+/// additional traffic.
 const SUSPICION_BURSTS: f64 = 10.0;
-/// After this time, additional bad requests become part of the baseline.
+/// The longest expected scan. Additional bad requests that last longer become part of the baseline.
 const MAX_SCAN_SECONDS: u64 = 300;
 /// After this time a rise is probably intended, unless nearly all requests are bad.
 const MAX_RISE_SECONDS: u64 = 3_600;

@@ -1,7 +1,7 @@
 //! Tests whether a subset of the requests has a much higher share of bad requests than the rest.
 
-/// The share of all bad requests that a place needs to stand out. Healthy places also have some bad
-/// requests.
+/// The share of all bad requests that a path, node or other place needs to stand out. It is below 1
+/// because healthy places also have some bad requests.
 const MIN_PART: f64 = 0.7;
 /// To stand out, a place's share of bad requests must be this many times that of its peers.
 const MIN_RATIO: f64 = 4.0;

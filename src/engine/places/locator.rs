@@ -24,7 +24,7 @@ const SLOW_DECAY: f64 = 0.97;
 const MIN_PART: f64 = 0.02;
 /// Counts are forgotten once their bad requests have decayed below this number.
 const MIN_BAD: f64 = 0.3;
-/// The maximum number of nodes whose reported places are kept.
+/// The maximum number of nodes whose reports on the location of bad requests are kept.
 const MAX_WITNESSES: usize = 16;
 /// The share of failed requests at which a node or region is a problem, however little traffic it
 /// has.
@@ -107,7 +107,7 @@ impl Locator {
         }
     }
 
-    /// Records the places that a node has found in its own samples.
+    /// Records the paths, targets and other places at which a node has found its bad requests.
     pub(crate) fn record_places(&mut self, node: &NodeId, places: &[SymptomPlace], second: u64) {
         self.witnesses.retain(|other, (heard, _)| other != node && is_current(*heard, second));
         if !places.is_empty() && self.witnesses.len() < MAX_WITNESSES {
@@ -143,6 +143,7 @@ impl Locator {
     }
 
     pub(crate) fn locate(&self, symptom: Symptom, second: u64) -> SymptomLocation<'_> {
+        // Keep the places that a majority of the reporting nodes agree on.
         let mut votes: BTreeMap<(Dimension, &str), usize> = BTreeMap::new();
         for place in self.reported(symptom, second) {
             *votes.entry((place.dimension, &place.value)).or_default() += 1;
@@ -154,7 +155,8 @@ impl Locator {
             votes.into_iter().filter(|(_, count)| count * 2 > voters).map(|(place, _)| place);
         let mut location = SymptomLocation { values: agreed.collect(), share: None };
 
-        // Nodes may disagree, because only some of them have had other clients in the meantime.
+        // Blame a single client only if all nodes do. They may disagree on whether other clients
+        // were served, because only some nodes have had any.
         let senders: Vec<_> = self
             .reported(symptom, second)
             .filter(|it| it.dimension == Dimension::Client && it.value != Senders::Many.as_str())
@@ -168,8 +170,8 @@ impl Locator {
             location.values.insert(Dimension::Client, &first.value);
         }
 
-        // If a path or host stands out, no node is blamed: that path or host may be requested at
-        // only one node.
+        // Blame a node or region only if no path or host stands out. A failing path or host may be
+        // requested at only one node.
         if location.path_or_host().is_none()
             && let Some((dimension, name, part)) = self.splits.get(&symptom).and_then(Split::origin)
         {

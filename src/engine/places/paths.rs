@@ -139,8 +139,8 @@ impl Past {
         let are_its_callers = streak.clients.at_least() >= MANY_CLIENTS
             || self.callers.at_least() <= FEW_CALLERS && streak.clients.0 & !self.callers.0 == 0;
 
-        // A scanner also gets many rejections in a row, but in so short a time that few good
-        // requests were expected.
+        // Unless the requests failed, require that several good ones were due during the streak.
+        // This rules out a scanner, whose rejections come within a very short time.
         let missed = u64::from(self.good) * duration / (streak.since + 1 - self.first);
         let is_loss = streak.symptom == Symptom::Failed
             || missed >= MIN_BAD.into() && duration < REMOVAL_SECONDS;

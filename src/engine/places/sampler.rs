@@ -12,7 +12,8 @@ use tradewind_model::reports::places::{RequestSample, RuleSymptomPlaces};
 use super::samples::RuleSamples;
 
 /// The number of rules that are examined for having the most bad requests. As many again are
-/// examined for having the highest share. A sample takes about a microsecond.
+/// examined for having the highest share of them. The limit bounds the cost of sampling, about a
+/// microsecond per sample.
 const MAX_RULES: usize = 16;
 const SAMPLES_PER_SUMMARY: u16 = 200;
 /// The fraction of a rule's counts that remains after each summary.
@@ -26,8 +27,8 @@ const ORDINARY_RATIO: u64 = 20;
 /// How long a rule remains a candidate after its bad requests last triggered sampling.
 const SAMPLING_TIME: Duration = Duration::from_secs(60);
 
-/// The samples per summary that are shared by the rules that are not examined. The node learns from
-/// these samples which paths work.
+/// The number of samples per summary from which the node learns which paths work. They are divided
+/// among the rules that are not being examined.
 const LEARNING_SAMPLES: usize = 800;
 const MIN_LEARNING_SAMPLES: usize = 3;
 const MAX_LEARNING_SAMPLES: usize = 50;
@@ -59,7 +60,8 @@ struct SamplingCandidate {
 }
 
 impl Sampler {
-    /// Returns the places to report together with `outcomes`.
+    /// Returns what each rule's bad requests have in common, to be reported together with
+    /// `outcomes`.
     ///
     /// `take_samples(rule, count)` returns the collected samples of a rule, or `None` if the rule
     /// no longer exists. It also requests samples of the rule's next `count` requests.
@@ -74,10 +76,12 @@ impl Sampler {
         }
         self.choose_examined(now);
 
+        // Divide the learning samples among the rules, and count the rules beyond the limit.
         let share = (LEARNING_SAMPLES / outcomes.len().max(1))
             .clamp(MIN_LEARNING_SAMPLES, MAX_LEARNING_SAMPLES) as u16;
         let mut surplus = self.sampled.len().saturating_sub(MAX_LEARNED_RULES + 2 * MAX_RULES);
 
+        // Examine the chosen rules, learn the paths of the others, and drop idle rules.
         let mut reported = Vec::new();
         self.sampled.retain(|rule, Sampled { samples, last_request }| {
             let places = if self.candidates.get(rule).is_some_and(|it| it.is_examined) {
@@ -103,7 +107,8 @@ impl Sampler {
     fn choose_examined(&mut self, now: Moment) {
         self.candidates.retain(|_, candidate| candidate.until >= Some(now));
 
-        // The bit patterns of non-negative floats sort in the same order as their values.
+        // Rank the first rules by their bad requests, and the rest by their share of them.
+        // `to_bits` preserves the order of non-negative floats.
         let mut all = Vec::from_iter(&mut self.candidates);
         all.sort_by_cached_key(|(_, it)| Reverse(it.harm().to_bits()));
         if let Some(rest) = all.get_mut(MAX_RULES..) {

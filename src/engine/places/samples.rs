@@ -18,8 +18,8 @@ const MAX_SAMPLES: usize = 600;
 /// The maximum number of recent bad requests from which a symptom is examined.
 const MAX_BAD: usize = 30;
 const MIN_BAD: usize = 3;
-/// A symptom with a smaller share of the requests is only reported for a place that fails. Once a
-/// symptom is reported, half this share is enough.
+/// The share of the requests that a symptom needs to be reported. Half of it is enough once the
+/// symptom is reported. Rarer failures are still reported if a path, host or target stands out.
 const MIN_SHARE: f64 = 0.06;
 /// The interval at which unchanged places are reported again. A symptom that has not occurred for
 /// this long has ended.
@@ -116,7 +116,8 @@ impl RuleSamples {
             .take(MAX_BAD)
             .collect();
 
-        // The older bad requests of a quiet rule may date from long before this fault.
+        // Use older bad requests only if there are too few recent ones. On a quiet rule, they may
+        // date from long before this fault.
         let recent = bad.iter().filter(|(_, at)| at + REPEAT_SECONDS >= second).count();
         bad.truncate(recent.max(MIN_BAD + 1));
         if recent == 0 || bad.len() < MIN_BAD {
@@ -165,12 +166,14 @@ impl RuleSamples {
 
 impl SymptomWindow<'_> {
     fn places(&self, was_reported: bool) -> Vec<SymptomPlace> {
+        // Ignore a rare symptom, unless requests fail.
         let min_share = if was_reported { MIN_SHARE / 2.0 } else { MIN_SHARE };
         let is_frequent = self.bad as f64 >= self.samples.len() as f64 * min_share;
         if !is_frequent && self.symptom != Symptom::Failed {
             return Vec::new();
         }
 
+        // Find the path, host, replica and target that stand out.
         let dimensions = [Dimension::Path, Dimension::Host, Dimension::Replica, Dimension::Target];
         let mut places: Vec<SymptomPlace> =
             dimensions.into_iter().filter_map(|it| self.standing_out(it)).collect();
@@ -178,6 +181,7 @@ impl SymptomWindow<'_> {
             return places;
         }
 
+        // Add whether one client or many sent the bad requests.
         if let Some(senders) = self.senders {
             places.push(SymptomPlace {
                 symptom: self.symptom,
@@ -187,6 +191,7 @@ impl SymptomWindow<'_> {
             });
         }
 
+        // Add the commonest status and filter, and the network if its clients seem to be the cause.
         let is_of_clients = matches!(self.symptom, Symptom::Refused | Symptom::Rejected)
             || self.senders == Some(Senders::OneAmongOthers);
         for dimension in [Dimension::Status, Dimension::Filter, Dimension::Network] {

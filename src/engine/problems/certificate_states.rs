@@ -180,7 +180,8 @@ impl CertificateStates {
     /// Returns `None` if there are no hosts, or if no host has a known certificate but nodes may
     /// have unreported files.
     pub fn of_hosts(&self, hosts: &[HostPattern]) -> Option<(CertificateState, Option<WallTime>)> {
-        // Markers of `sync` and auth services use `.invalid` hosts, which no client requests.
+        // Skip `.invalid` hosts, which no client requests. The marker rules of `sync` and auth
+        // services use them.
         let is_real = |host: &&HostPattern| !matches!(host, HostPattern::Exact(name) if name.ends_with(".invalid"));
         let states = hosts.iter().filter(is_real).filter_map(|host| match self.of_host(host) {
             Some(status) => Some((status.state, status.expires)),

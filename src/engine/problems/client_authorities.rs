@@ -10,8 +10,8 @@ use super::expiry::{expires, expiry_problem};
 use crate::fleet::problem::{Finding, named};
 use crate::fleet::problem_kind::ProblemKind;
 
-/// How long before and after its expiry a CA is reported. The report ends because a filter may keep
-/// an expired CA beside its successor.
+/// How long before and after its expiry a CA is reported. It is not reported for ever, because a
+/// filter may keep an expired CA beside its successor.
 const NOTICE_PERIOD: Duration = Duration::from_secs(14 * 24 * 3_600);
 
 /// The latest expiry of each CA of one filter, by subject. The expiry is `None` if the certificate

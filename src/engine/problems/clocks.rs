@@ -2,8 +2,8 @@
 //! local clock.
 //!
 //! The delay of a message makes the sender's clock appear further behind, so the recent reading
-//! with the least delay is used. Beacons travel in the opposite direction, so a node is only
-//! considered behind as far as the beacons confirm it.
+//! with the least delay is used. Beacons travel to the node, so their delay has the opposite
+//! effect. A node's clock is only considered behind by as much as both directions show.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

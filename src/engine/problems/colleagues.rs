@@ -95,8 +95,8 @@ impl Colleague {
     }
 }
 
-/// An orchestrator that shuts down normally leaves the cluster's list within this time of going
-/// silent.
+/// The time within which an orchestrator that shuts down normally leaves the cluster's list, after
+/// it stops responding.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 /// How long an orchestrator may be silent before it is reported. A restart takes less time.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -34,12 +34,14 @@ pub fn add_detours<'a>(
     for ((from, to), detour) in detours_by_regions(nodes) {
         let DetourLink { through, rtt, direct_rtt, is_only_path, .. } = detour;
 
-        // The last round-trip time of a failing link may be inflated by packet loss.
+        // Show the direct round trip for comparison. Omit it for a failing link that seems slower,
+        // because packet loss may have inflated it.
         let direct = direct_rtt.filter(|direct| !is_only_path || direct < rtt);
         let direct = direct.map(|it| format!(" instead of {} ms", it.as_millis()));
         let times = format!("{} ms{}", rtt.as_millis(), direct.unwrap_or_default());
         let how = if *is_only_path { "only" } else { "faster" };
 
+        // Warn if the direct path fails. A detour that is merely faster is a notice.
         let (severity, next) = if *is_only_path {
             problems.retain(|it| {
                 it.kind != ProblemKind::RelayDegraded || it.region.as_deref() != Some(to)

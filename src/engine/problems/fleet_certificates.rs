@@ -18,6 +18,7 @@ pub fn certificate_problems<'a>(
     orders: bool,
     now: WallTime,
 ) -> Vec<Finding> {
+    // Report each name, but group those that wait for an unavailable CA.
     let mut problems = Vec::new();
     let mut replaced = 0;
     let mut waiting_for_ca = Vec::new();
@@ -34,6 +35,7 @@ pub fn certificate_problems<'a>(
     }
     problems.extend(Finding::each(&waiting_for_ca, |some| ca_unavailable(some, now)));
 
+    // Add one notice for all certificates whose keys may be exposed.
     if replaced > 0 {
         let text = format!(
             "{} still to be replaced: a revoked node, or anyone with a former cluster key, may \
@@ -138,7 +140,8 @@ fn missing(state: &ManagedName, orders: bool, now: WallTime) -> Option<Finding> 
         return Some(problem(text, renewal_advice(state, now)));
     }
 
-    // If another orchestrator ordered certificates, it would start a due order within a second.
+    // Report a due order that nobody has started. Any orchestrator that orders certificates would
+    // start it within a second.
     let is_left = !orders && state.order.is_none() && state.retry <= now;
     is_left.then(|| {
         let text = format!("nobody orders the certificate for {name}");
@@ -148,6 +151,8 @@ fn missing(state: &ManagedName, orders: bool, now: WallTime) -> Option<Finding> 
 
 fn late(state: &ManagedName, certificate: &FleetCertificate, now: WallTime) -> Option<Finding> {
     let name = &state.name;
+
+    // If the renewal is not overdue, report only a failure to replace an exposed key.
     if !certificate.is_late(now) {
         return (state.revoke && !state.failure.is_empty()).then(|| {
             let why = &state.failure;
@@ -162,6 +167,7 @@ fn late(state: &ManagedName, certificate: &FleetCertificate, now: WallTime) -> O
         });
     }
 
+    // Report the overdue renewal, as an error once the certificate has expired.
     let time = span(Duration::from_millis(certificate.ends.0.abs_diff(now.0)));
     let is_over = certificate.ends <= now;
     let when = if is_over { format!("expired {time} ago") } else { format!("expires in {time}") };

@@ -4,8 +4,8 @@
 //! The module is pure and stateless. It derives everything from the known nodes, which
 //! orchestrators store and report to each other. Each call costs O(nodes).
 //!
-//! Invariant: a group that has lost all its nodes without a goodbye keeps one node until an
-//! operator forgets the group, so the error survives a restart.
+//! Invariant: if a group has lost all its nodes without a clean shutdown, one node is remembered
+//! until an operator forgets the group. The error then survives a restart.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,11 +37,11 @@ pub struct Group<'a> {
     /// The nodes that report, directly or through neighbours, each with the group token for which
     /// its certificate was issued.
     pub running: Vec<(&'a Follower, GroupMembership)>,
-    /// The nodes that are silent or gone without a goodbye.
+    /// The nodes that are silent, or gone without announcing a shutdown.
     pub lost: Vec<&'a Follower>,
     /// How many of the running nodes have a problem.
     pub attention: usize,
-    /// Whether a node has said goodbye and is not forgotten yet.
+    /// Whether a node has announced its shutdown and is not forgotten yet.
     is_leaving: bool,
 }
 
@@ -97,6 +97,7 @@ pub fn departed(
         let is_there = |node: &Follower| node.stream.is_some() || node.fed(now).is_some();
         let has_stream = members.iter().any(|(node, _)| is_there(node));
 
+        // Split the absent nodes into those that left on purpose and those that were lost.
         let mut left = Vec::new();
         let mut lost = Vec::new();
         for (node, membership) in members.into_iter().filter(|(node, _)| !is_there(node)) {
@@ -108,12 +109,13 @@ pub fn departed(
         }
 
         let last = |nodes: &[&Follower]| nodes.iter().map(|node| lost_since(node)).max();
-        // If the last node left cleanly, the lost nodes are forgotten with it. Otherwise they would
-        // look like the loss of the whole group.
+        // Forget lost nodes only after `LOST_RETENTION`, unless the group's last node left cleanly.
+        // They would then look like the loss of the whole group.
         let is_scaled_to_zero = !has_stream && last(&left) >= last(&lost);
         if !is_scaled_to_zero {
             if !has_stream {
-                // The nodes are sorted by name, so all orchestrators keep the same node.
+                // Keep one node, so that the loss of the group is still reported. The nodes are
+                // sorted by name, so all orchestrators keep the same one.
                 lost.pop();
             }
             lost.retain(|node| now.since(lost_since(node)) >= LOST_RETENTION);
@@ -188,6 +190,7 @@ impl Group<'_> {
         let name = &self.name;
         let is_empty = self.running.is_empty() && !self.is_leaving;
 
+        // Report the loss of all nodes as an error, and any smaller loss as a notice.
         let problem = if is_empty && now.since(since) >= RECONNECT_GRACE {
             let mut text = format!("group {name} has lost all its nodes without a goodbye");
             let forget =
@@ -195,6 +198,7 @@ impl Group<'_> {
             let mut next =
                 forget.clone().within("check its autoscaler, its machines and their network", "");
 
+            // If their token has expired, advise replacing it instead.
             let tokens = self.lost.iter().filter_map(|node| node.hello.group());
             if let Some(at) = tokens.map(|token| token.token_expires).max()
                 && at <= wall

@@ -67,6 +67,7 @@ fn host_finding(
     severity: Severity,
     ordering: Ordering,
 ) -> Finding {
+    // Pick one host as the example, preferably one whose handshakes fail.
     group.sort_by_key(|(host, _, _, incident)| (incident.is_none(), host.name.clone()));
     let (host, _, effect, incident) = group[0];
     let TlsHost { name, rule, .. } = host;

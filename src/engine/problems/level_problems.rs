@@ -32,8 +32,9 @@ pub fn standbys_in_use<'r>(id: &RuleId, rule: &'r Rule, overview: &Overview) -> 
         return standbys;
     }
 
-    // If `balance.regions` excludes all targets of priority 0 for a region, the next priority is
-    // the primary one there.
+    // Keep only targets that a region uses although it may use a better priority. If
+    // `balance.regions` excludes all targets of priority 0 for a region, the next priority is no
+    // standby there.
     let first = |region: &String| allowed(rule, region).map(|target| target.priority).min();
     let firsts: Vec<(&String, u8)> =
         overview.regions.keys().filter_map(|region| Some((region, first(region)?))).collect();

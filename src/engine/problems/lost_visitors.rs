@@ -21,10 +21,10 @@ const LOST_SHARE: f64 = 0.75;
 /// Visitors are considered to have moved to other nodes if the fleet's traffic falls by less than
 /// this share of their requests.
 const MISSING_SHARE: f64 = 0.5;
-/// The fraction by which the fleet's traffic may have grown during a loss. Such growth would hide
-/// the loss of a small node.
+/// The assumed growth of the fleet's traffic while a node loses its visitors, as a fraction.
+/// Without this allowance, growth would hide the loss at a small node.
 const GROWTH_ALLOWANCE: f64 = 0.1;
-/// How many history steps before and after the loss are compared.
+/// The number of `STEP` intervals of traffic that are compared before and after a loss of visitors.
 const COMPARED_STEPS: usize = 6;
 /// The fraction by which the fleet's traffic may have grown when a node dies. It is small, because
 /// the time of death is known exactly.
@@ -32,7 +32,8 @@ const DEATH_GROWTH_ALLOWANCE: f64 = 0.02;
 /// The largest gain in the fleet's traffic that still suggests that a dead node's visitors have
 /// moved, as a share of that node's requests.
 const SURPLUS_SHARE: f64 = 0.75;
-/// A node had no visitors if it served no request in this many history steps.
+/// The number of `STEP` intervals without a request after which a node is considered to have no
+/// visitors.
 const VISITED_STEPS: u32 = 90;
 /// The visitors of a node that has been dead for this long are assumed to have moved. The fleet's
 /// figures from before the death have expired, and operators have been paged by then.
@@ -59,6 +60,9 @@ pub fn lost_visitors(
     now: Moment,
 ) -> Vec<Finding> {
     let second = second(now);
+
+    // Sort the nodes into those that have lost visitors for no known reason and those that keep
+    // them.
     let mut regions: BTreeMap<&str, Vec<(&NodeId, Incident)>> = BTreeMap::new();
     let mut visited = Vec::new();
     for (node, NodeRow { last: summary, watch }) in traffic.node_rows(now) {
@@ -69,8 +73,8 @@ pub fn lost_visitors(
         let causes = [&watch.shed, &watch.unrouted, &watch.refused_connections, &watch.unusable];
         let is_explained = || causes.iter().any(|it| it.incident(second).is_some());
         match watch.visitors.incident(second) {
-            // The report waits briefly, because a loss at all nodes is detected a little later at
-            // some of them.
+            // Wait briefly before reporting. If all nodes lose their visitors, some detect it a
+            // little later than others.
             Some(loss)
                 if loss.lost >= LOST_SHARE
                     && second >= loss.found + MIN_SILENCE / 2
@@ -83,6 +87,7 @@ pub fn lost_visitors(
         }
     }
 
+    // Report a loss only if other nodes have had visitors since.
     regions.retain(|_, lost| visited.iter().any(|(_, last)| *last > lost[0].1.found));
     let missing = regions.values().flatten().map(|(_, loss)| loss.rate).sum::<f64>();
 
@@ -145,7 +150,8 @@ pub(super) fn may_have_stranded_visitors(
 
     let rate = rate_in(COMPARED_STEPS as u32).unwrap_or(lately);
 
-    // A larger gain has another cause, such as a crawler, and may hide the loss.
+    // Assume that the visitors have moved only if the fleet's traffic stayed about the same. A
+    // large gain has another cause, such as a crawler, and may hide the loss.
     fleet_decrease(traffic, died, DEATH_GROWTH_ALLOWANCE, now)
         .is_none_or(|decrease| !(-rate * SURPLUS_SHARE..rate * MISSING_SHARE).contains(&decrease))
 }

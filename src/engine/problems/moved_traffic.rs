@@ -17,8 +17,8 @@ use crate::fleet::problem_kind::ProblemKind;
 use crate::protection::host_index::HostIndex;
 use crate::refusals::changes::{SuspectChange, reroutings};
 
-/// The share of the missing requests that must appear elsewhere. It is low because visitors
-/// leave after an error.
+/// The share of a rule's missing requests that must appear at another rule to show that they have
+/// moved. It is low because visitors leave after an error.
 const MIN_MOVED_SHARE: f64 = 0.25;
 
 /// A commit that has moved requests from a rule that served them to a rule that answers them badly.
@@ -31,8 +31,8 @@ pub(super) struct Takeover<'a> {
     pub(super) incident: Incident,
 }
 
-/// Finds the rule and the commit from which the rule `to` has taken over the requests that it
-/// answers badly.
+/// Checks whether the bad requests of the rule `to` were served by another rule until a commit
+/// moved them. Returns that rule and the commit.
 pub(super) fn takeover<'a>(facts: &RuleFacts<'a>, to: &RuleId) -> Option<Takeover<'a>> {
     let RuleFacts { traffic, now, .. } = *facts;
     let watch = traffic.watch(to)?;
@@ -40,6 +40,7 @@ pub(super) fn takeover<'a>(facts: &RuleFacts<'a>, to: &RuleId) -> Option<Takeove
     let rule = &facts.rules.get(to)?.1;
     let hosts = &rule.hosts;
 
+    // Test whether one change has moved the requests away from the rule `from`.
     let judge = |change: SuspectChange<'a>, from: &'a RuleId| {
         if from == to {
             return None;
@@ -51,20 +52,21 @@ pub(super) fn takeover<'a>(facts: &RuleFacts<'a>, to: &RuleId) -> Option<Takeove
         let before = if change.id == from { change.outline_before() } else { None };
         let before = before.map(|outline| &outline.hosts);
 
+        // The move is certain if the former rule lost a matching amount of traffic at that time.
         let is_certain = former.traffic_drop.incident(second(now)).is_some_and(|traffic_drop| {
             change.is_within(&traffic_drop.cause_period(0), now)
                 && incident.rate >= traffic_drop.rate * MIN_MOVED_SHARE
         });
 
-        // A new rule for one path takes too few requests to cause a visible drop at the former
-        // rule. Only some symptoms are suspicious, because the new rule may be for sign-ins or
-        // streams.
+        // Without such a drop, still suspect a new rule, because one path may be too small to show
+        // at the former rule. Ignore symptoms that are normal for sign-ins or streams.
         let is_suspected = change.creates_rule()
             && matches!(symptom, Symptom::Rejected | Symptom::Failed | Symptom::Abandoned)
             && incident.share >= NEARLY_ALL
             && former.last_served >= Some(changed.saturating_sub(second(now) - changed));
 
-        // A rule that has served its visitors after the commit fails for another reason.
+        // Require that the trouble began with the commit. A rule that served its visitors
+        // afterwards fails for another reason.
         let has_begun_with_it = incident.since <= watch.first.max(changed) + MIN_SILENCE
             || watch.last_served <= Some(changed);
 
@@ -76,7 +78,8 @@ pub(super) fn takeover<'a>(facts: &RuleFacts<'a>, to: &RuleId) -> Option<Takeove
             .is_none_or(|other| other == ports || other.iter().any(|it| ports.contains(it)));
 
         let incident = Incident { is_certain, since: incident.since.max(changed), ..incident };
-        // A rule that has had requests before may have scanners or long polls of its own.
+        // Require that the rule was unused before the commit. Otherwise the bad requests may be its
+        // own scanners or long polls.
         let is_unused = watch.first >= changed
             || symptom == Symptom::Rejected && watch.last_served <= Some(changed);
         let has_moved = former.first < changed && is_unused && (is_certain || is_suspected);
@@ -84,6 +87,8 @@ pub(super) fn takeover<'a>(facts: &RuleFacts<'a>, to: &RuleId) -> Option<Takeove
             .then_some(Takeover { from, change, symptom, incident })
     };
 
+    // Try each change of routing, and prefer a certain match, then the newest change. A change of
+    // `to` itself may have taken requests from any rule.
     let found = reroutings(facts.versions).flat_map(|change| {
         let others =
             traffic.watches().map(|(id, _)| id).take(if change.id == to { usize::MAX } else { 0 });

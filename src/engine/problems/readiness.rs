@@ -141,11 +141,13 @@ pub fn drain_notices(
     let notice = |drained: &DrainedRegion| {
         let DrainedRegion { drain: Drain { region, message }, since, author } = drained;
 
+        // Compute the rate of the requests that still arrive.
         let sums = overview.regions.iter().filter(|(name, _)| drained.is(name));
         let requests: u64 = sums.map(|(_, (requests, _))| requests.answered).sum();
         // The rate is rounded up, so that 0 means that no request arrives.
         let rate = requests.saturating_mul(1_000).div_ceil(millis(overview.covered).max(1));
 
+        // Describe the drain and the remaining traffic.
         let by = if author.is_empty() { String::new() } else { format!(" by {author}") };
         let why = if message.is_empty() { String::new() } else { format!(" ({message})") };
         let arriving = match rate {
@@ -199,6 +201,7 @@ pub fn drain_problems(
             problems.push(problem.with_region(region.clone()));
         };
 
+        // Report nodes whose release ignores drains.
         if let Some(older) = names(nodes().filter(|node| node.rule_format < READINESS_FORMAT)) {
             let text = format!(
                 "region {region} is drained, but the release of {older} knows neither drain nor \
@@ -208,6 +211,7 @@ pub fn drain_problems(
             add(Severity::Error, ProblemKind::DrainIgnored, text, next);
         }
 
+        // Report nodes without a `ready` rule.
         let lacks_rule = |node: &&Hello| !ready.iter().any(|rule| selects(&rule.nodes, node));
         if let Some(lacking) = names(nodes().filter(lacks_rule)) {
             let text = format!(
@@ -220,6 +224,7 @@ pub fn drain_problems(
         }
     }
 
+    // Warn if no region is left in service.
     let is_drained = |node: &Hello| drains.iter().any(|drained| drained.is(&node.region));
     if let Some(node) = running(followers).next()
         && running(followers).all(is_drained)

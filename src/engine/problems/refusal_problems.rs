@@ -28,10 +28,10 @@ use crate::refusals::rise::{
 };
 use crate::traffic::fleet_traffic::FleetTraffic;
 
-/// If a smaller share of the requests is refused, the whole incident is examined, because the
-/// recent refusals are too few to find the reason.
+/// The share of refused requests below which the reason is sought in the whole incident. The recent
+/// refusals alone are then too few.
 const PARTIAL_SHARE: f64 = 0.5;
-/// A reason explains an incident if it has at least as many refusals as all others together.
+/// The share of all refusals that one reason needs to explain an incident.
 const MAIN_REASON_SHARE: f64 = 0.5;
 /// How long after its commit a rise in refusals is an error. After that the refusals are probably
 /// intended, and the rise is a warning until `BLAME_PERIOD` ends.
@@ -135,6 +135,7 @@ fn judge<'a>(
     let from = changes.first().map_or(0, |newest| effective_from(history, newest, now));
     let incident = history.incident(second(now));
 
+    // Find the ongoing refusals since the last relevant change.
     let is_large = |it: &Ongoing| {
         it.refused >= MIN_BASELINE
             && it.active_seconds >= MIN_ACTIVE_SECONDS
@@ -142,8 +143,8 @@ fn judge<'a>(
     };
     let recent = history.ongoing(reason, from..second(now), RECENT_BAD).filter(is_large);
 
-    // If only some clients are refused, finding the reason takes the requests of the whole
-    // incident.
+    // If only some clients are refused, use the whole incident, because the recent requests are too
+    // few to show the reason.
     let partial =
         incident.filter(|it| it.share < PARTIAL_SHARE && cause != RefusalCause::RateLimit);
     let all = partial
@@ -180,6 +181,7 @@ fn judge<'a>(
         _ => Some(RefusalVerdict::NearlyAll),
     };
 
+    // Look for a commit that has caused the refusals.
     let senders = traffic
         .watch(rule)
         .and_then(|it| it.locator.locate(Symptom::Refused, second(now)).senders());
@@ -193,6 +195,7 @@ fn judge<'a>(
     )
     .map(RefusalVerdict::Rise);
 
+    // Choose among the verdicts, preferring one that names a commit.
     let verdict = match (rise, without_commit) {
         // The limit remains an error for as long as it refuses most clients.
         (Some(RefusalVerdict::Rise(rise)), Some(RefusalVerdict::MostClientsLimited))
@@ -229,6 +232,7 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
     let Judged { subject, cause, .. } = *first;
     let (share, requests) = refused_requests(group);
 
+    // Word the problem and its next step according to the worst verdict.
     let mut clauses = Vec::new();
     let (mut text, next) = match &first.verdict {
         RefusalVerdict::Rise(rise) => {
@@ -260,6 +264,7 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
         ),
     };
 
+    // Add why authentication fails, and which filter answers.
     if let Some(reason) = &first.ongoing.auth_failure {
         text.push_str(&format!(" (auth_failure {reason})"));
     }
@@ -273,6 +278,7 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
         clauses.push((ClauseRole::Evidence, format!("{filter} answers {status}")));
     }
 
+    // Build the finding.
     let since = match first.verdict {
         RefusalVerdict::Rise(Rise { onset, .. })
         | RefusalVerdict::CredentialsRefused(onset)
@@ -288,7 +294,8 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
     found.revision = first.revision();
     found.since = since;
 
-    // Refusals with any other verdict are probably intended, so they are not counted as affected.
+    // Count the requests as affected only for an error, an uncertain rise or a loss. Other refusals
+    // are probably intended.
     if first.severity() == Severity::Error
         || matches!(
             first.verdict,
@@ -331,6 +338,8 @@ fn rise_text(
 ) -> String {
     let since = rise.change.since_text();
     let outline = &rise.change.after.outline;
+
+    // Describe a commit that changed the auth service.
     if rise.change.is_of_auth_service {
         let service = rise.change.id;
         let why = cause_text(cause);
@@ -339,6 +348,7 @@ fn rise_text(
         );
     }
 
+    // Describe a commit after which no rule matches the requests.
     let outline = match outline {
         Some(outline) if cause != RefusalCause::NoRule => outline,
         _ => {
@@ -347,6 +357,7 @@ fn rise_text(
         }
     };
 
+    // Otherwise the rule or site itself refuses them.
     let noun = outline.noun();
     let text = format!("{noun} {subject} refuses {requests} {since}: {}", cause_text(cause));
     if let Some(share) = rise.share_before {

@@ -167,6 +167,7 @@ fn problem(
         }
     }
 
+    // Prefer the orchestrator's diagnosis to that of the reporting node.
     let problem = &reported.problem;
     let known = match (fault, regions) {
         (RelayFault::NoRelay, Some(regions)) => regions.missing_relay(&problem.region),

@@ -37,6 +37,7 @@ pub fn relay_warnings(
     traffic: &FleetTraffic,
     now: Moment,
 ) -> Vec<Warning> {
+    // Group the rules that need the same region from the same nodes.
     let mut alike: BTreeMap<_, Vec<&RelayUse>> = BTreeMap::new();
     for one in written {
         for region in &one.regions {
@@ -45,6 +46,7 @@ pub fn relay_warnings(
         }
     }
 
+    // Check each group once.
     let mut warnings = Vec::new();
     for ((region, ..), rules) in alike {
         let others = match rules.len() - 1 {
@@ -74,9 +76,10 @@ fn obstacles(
     traffic: &FleetTraffic,
     now: Moment,
 ) -> Vec<(String, Diagnosis)> {
+    // Find the nodes that need a relay for this rule.
     let needs_relay = |node: &&Follower| {
         let hello = &node.hello;
-        // A release without relays rejects the rule, which is a problem of its own.
+        // Skip releases without relays. They reject the rule, which is reported separately.
         let knows_relays = !hello.relay_address.is_empty();
         let is_selected = written.nodes.selects(&hello.region, &hello.labels)
             && RegionPreference::allows(&written.preferences, &hello.region, region);
@@ -88,12 +91,14 @@ fn obstacles(
         .filter(needs_relay)
         .partition(|node| node.hello.certified_by.is_some());
 
+    // Report the nodes that lack a certificate.
     let mut found = Vec::new();
     if !uncertified.is_empty() {
         let problem = RelayProblem::new(RelayFault::NoCertificate, region, &written.rule, &[]);
         found.push((names(&uncertified), Diagnosis::from(&problem)));
     }
 
+    // For the other nodes, report a missing relay, or else the relays that they cannot reach.
     if certified.is_empty() {
         return found;
     }

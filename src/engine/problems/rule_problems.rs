@@ -106,7 +106,7 @@ impl<'a> RuleFacts<'a> {
             });
             let Some(worst) = taken.into_iter().chain(own).min_by(Trouble::order) else { continue };
 
-            // Rules are grouped by their commit, or else by their cause. A rule with neither stays
+            // Group the rules by their commit, or else by their cause. A rule with neither stays
             // alone.
             let revision = worst.change.map(|change| change.after.revision);
             let Causes { targets, clauses, .. } = &worst.causes;
@@ -121,6 +121,7 @@ impl<'a> RuleFacts<'a> {
             groups.entry((worst.kind(), cause, is_alone.then_some(id))).or_default().push(worst);
         }
 
+        // Assign each faulty target to one problem, preferably that of a rule which is not muted.
         let all = || groups.values().flatten();
         let mut blamed = BTreeMap::new();
         let is_muted = |trouble: &Trouble<'_>| {
@@ -134,10 +135,12 @@ impl<'a> RuleFacts<'a> {
             }
         }
 
+        // Report traffic that has stopped without moving to another rule, and then each group.
         let explained: Vec<_> = all().filter_map(|it| it.taken_from).collect();
         let mut found = moved_traffic::ended(self, &explained);
         for mut group in groups.into_values() {
-            // Sorting by rate would make rules with similar traffic alternate in the text.
+            // Break ties by id and not by rate, so that rules with similar traffic do not keep
+            // swapping places in the text.
             group.sort_by_key(|it| (it.severity, is_muted(it), it.id));
             found.extend(Finding::each(&group, finding));
         }
@@ -191,6 +194,7 @@ impl<'a> RuleFacts<'a> {
         let location = watch.locator.locate(symptom, second(self.now));
         let causes = rule.map(|rule| self.causes(id, rule, symptom, &location)).unwrap_or_default();
 
+        // Gather the evidence that this is a real fault.
         let is_explained =
             change.is_some_and(|it| it.after.age < ERROR_PERIOD) || !causes.clauses.is_empty();
         let is_massive = incident.is_certain && incident.share >= MASSIVE_SHARE;
@@ -208,8 +212,8 @@ impl<'a> RuleFacts<'a> {
             && location.value(Dimension::Status) != Some("401");
         let is_loss = is_massive || incident.is_lasting_loss() || is_broken_path;
 
-        // Most symptoms need strong evidence to be an error, because clients may cause them or the
-        // service may intend them.
+        // Choose the severity, or drop the incident. Most symptoms need strong evidence to be an
+        // error, because clients may cause them or the service may intend them.
         let severity = match symptom {
             Symptom::Rejected | Symptom::Redirected | Symptom::Empty if is_outage => {
                 Severity::Error
@@ -236,8 +240,8 @@ impl<'a> RuleFacts<'a> {
             _ => Severity::Warning,
         };
 
-        // On a quiet site, other clients may have been served at another node, or may not have
-        // arrived yet.
+        // Decide whether a single client is to blame. If a node saw no other client, require more
+        // evidence: on a quiet site, the others may simply not have arrived yet.
         incident.harm.is_of_one_client = !is_broken_path
             && match location.senders() {
                 Some(Senders::OneAmongOthers) => true,
@@ -269,6 +273,8 @@ impl<'a> RuleFacts<'a> {
         location: &SymptomLocation<'_>,
     ) -> Causes<'a> {
         let mut causes = Causes::default();
+
+        // Blame nodes that lack CPU time first, because all targets seem slow to them.
         if matches!(symptom, Symptom::Slow | Symptom::Abandoned)
             && let Some(starved) = starved_nodes::of_rule(self.traffic, id, location, self.now)
         {
@@ -279,9 +285,11 @@ impl<'a> RuleFacts<'a> {
             };
         }
 
+        // Collect the targets whose faults can explain the symptom.
         let is_of_path = location.path_or_host().is_some();
         let mut addresses: Vec<_> = rule.targets().iter().map(|target| &target.address).collect();
-        // A target that only fails its health check is the less likely cause.
+        // Put targets that fail only their health check last, because they are the less likely
+        // cause.
         addresses.sort_by_key(|it| self.faults.get(it).is_some_and(|fault| !fault.fails_requests));
         for address in addresses {
             let Some(fault) = self.faults.get(address) else { continue };
@@ -295,7 +303,7 @@ impl<'a> RuleFacts<'a> {
                 causes.partial.push(address);
             }
 
-            // A target that gets no requests is not the reason why one path fails.
+            // If only one path is affected, skip a target at which no request fails.
             if !fault.explains(id, symptom) || is_of_path && !fault.fails_requests {
                 continue;
             }
@@ -313,6 +321,8 @@ impl<'a> RuleFacts<'a> {
             causes.clauses.push(format!("likewise {}", plural(more, "more target")));
         }
 
+        // For symptoms other than failures, blame a sole target unless a node, region, path or host
+        // stands out.
         if symptom != Symptom::Failed {
             if let [only] = rule.targets()
                 && location.origin().is_none()
@@ -367,8 +377,9 @@ fn is_total_loss(
         watch.last_served.is_some_and(|last| last.abs_diff(incident.since) <= MIN_SILENCE);
     let is_sudden = incident.is_collapse() || incident.is_lasting_loss() && was_serving;
 
-    // A health check may still succeed, so a smaller loss is enough for a broken path. A path that
-    // has never worked may be a new link that is meant to redirect.
+    // Accept a smaller loss if a path that used to work is broken, because a health check may still
+    // succeed. Otherwise require nearly all, because the bad requests may go to a new link that is
+    // meant to redirect.
     let is_total = if is_broken_path {
         incident.lost >= MASSIVE_SHARE
     } else {
@@ -420,6 +431,7 @@ fn finding(group: &[Trouble<'_>]) -> Finding {
         _ => first.next(),
     };
 
+    // Take the commit and the causes from the first rule, which is the worst.
     let mut found = Finding::new(first.severity, first.kind(), text, next)
         .with(
             ClauseRole::Commit,
@@ -441,6 +453,7 @@ fn finding(group: &[Trouble<'_>]) -> Finding {
     found.cut_off.clone_from(&first.causes.cut_off);
     found.share = Some(Incident::common_share(&incidents));
 
+    // Name a node, region, path or host only if all rules share it.
     if has_one_origin {
         found = found.located(&first.location);
     }
@@ -478,7 +491,8 @@ impl Trouble<'_> {
     }
 
     fn what(&self) -> String {
-        // Older nodes, and those with few requests, report only the last status.
+        // Use the commonest status if it is known. Older nodes, and those with few requests, report
+        // only the last status.
         let commonest = self.location.value(Dimension::Status).and_then(|it| it.parse().ok());
         let failed_with = commonest.unwrap_or(self.watch.failed_with);
         let rejected_with = commonest.unwrap_or(self.watch.rejected_with);
@@ -509,7 +523,8 @@ impl Trouble<'_> {
         let history = format!("tradewind rule history {}", self.id);
         match (self.change, self.causes.targets.first(), &self.causes.next) {
             (_, None, Some(next)) => next.clone(),
-            // Without the new rule, its requests go back, and lose no protection.
+            // Deleting a new rule without protection is safe: its requests just return to the
+            // former rule.
             (Some(change), ..) if self.taken_from.is_some() && change.creates_open_rule() => {
                 let command = format!("tradewind rule delete {}", change.id);
                 NextStep::advise("if that is not intended, delete the new rule", command)
@@ -551,7 +566,7 @@ impl Trouble<'_> {
     }
 }
 
-/// From this share of bad requests on, a few odd clients no longer explain a symptom.
+/// The share of bad requests that a few unusual clients can no longer explain.
 const MASSIVE_SHARE: f64 = 0.5;
 /// The share of cancelled requests that normal browser behaviour does not reach.
 const UNUSUAL_CANCELLED_SHARE: f64 = 0.15;

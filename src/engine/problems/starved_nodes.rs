@@ -24,7 +24,8 @@ pub(super) fn of_rule(
     location: &SymptomLocation<'_>,
     now: Moment,
 ) -> Option<String> {
-    // A lack of CPU time hits all paths and targets alike.
+    // Do not blame the nodes if one path or target stands out, because a lack of CPU time hits all
+    // alike.
     if location.path_or_host().is_some() || location.server().is_some() {
         return None;
     }

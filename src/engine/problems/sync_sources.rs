@@ -30,7 +30,8 @@ pub struct SyncSources {
 struct LastHeartbeat {
     source: SyncSource,
     at: Moment,
-    /// The last heartbeat without a failure, or else the first heartbeat.
+    /// When the last heartbeat without a failure arrived, or the first heartbeat if all had
+    /// failures.
     worked: Moment,
     failure: Option<SyncFailure>,
     warnings: Vec<SyncFailure>,
@@ -77,7 +78,7 @@ impl SyncSources {
         SyncSources { started: now, heard: BTreeMap::new() }
     }
 
-    /// Records a heartbeat, unless the `markers` of its prefix name another owner.
+    /// Records a heartbeat, unless `markers` show that another source owns its prefix.
     ///
     /// # Errors
     /// The source is new, and there is no room for it.
@@ -128,19 +129,23 @@ impl SyncSources {
         findings
     }
 
-    /// Returns a problem for each flag that a source's address lists need, and that connected nodes
-    /// lack. Such a node mistakes the load balancer for the client, and a list may allow the
-    /// balancer's address.
+    /// Reports nodes that lack `--trusted-proxies` or `--proxy-protocol`, although the address
+    /// lists of a source need that flag.
+    ///
+    /// Such a node mistakes the load balancer for the client. A list that allows the balancer's
+    /// address then admits everybody.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn missing_node_flags(&self, statuses: &[SourceStatus], nodes: &Followers) -> Vec<Finding> {
         let mut findings = Vec::new();
         for (flag, value, has) in BALANCER_FLAGS {
+            // Skip a flag that no source needs.
             let needs_it =
                 |it: &&SourceStatus| self.heard.get(&it.prefix).is_some_and(|it| has(it.balancer));
             let Some(SourceStatus { prefix, .. }) = statuses.iter().find(needs_it) else {
                 continue;
             };
 
+            // Find the nodes that lack the flag, or else those too old to report it.
             let connected = || nodes.iter().filter(|it| it.stream.is_some());
             let names = |state| {
                 let nodes = connected().filter(|it| it.balancer.map(has) == state);
@@ -288,7 +293,8 @@ impl SourceStatus {
             }
         };
 
-        // A failure may concern only the TLS Secrets or the published addresses.
+        // Mention certificates and addresses for Kubernetes, where a failure may concern only the
+        // TLS Secrets or the published addresses.
         let is_partial =
             source.kind == SourceKind::Kubernetes && self.state == SourceState::Failing;
         let others = if is_partial { ", or their certificates or addresses," } else { "" };

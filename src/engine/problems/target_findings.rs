@@ -33,12 +33,14 @@ pub(super) fn findings(
         return Vec::new();
     }
 
+    // Group the targets that have the same fault and belong to the same problem.
     let mut alike: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (address, fault) in faults {
         let detail = (fault.kind != TargetFaultKind::Slow).then_some(&fault.text);
         alike.entry((fault.kind, detail, blamed.get(address))).or_default().push((*address, fault));
     }
 
+    // Show a large group as one problem, and other targets separately.
     let users = users(faults, traffic, rules, now);
     let mut found = Vec::new();
     for ((.., whole), mut same) in alike {
@@ -80,6 +82,7 @@ fn users<'a>(
             && faults.get(&it.address).is_none_or(|it| it.kind != TargetFaultKind::Unreachable)
     };
 
+    // Add each rule to the users of its faulty targets.
     for (id, (version, rule)) in rules {
         let is_stranded = LazyCell::new(|| {
             !RuleExtensions::of(rule).is_muted && !rule.targets().iter().any(works)
@@ -92,6 +95,7 @@ fn users<'a>(
                 users.region.get_or_insert(&target.region);
             }
 
+            // Add the failed health checks and attempts that nodes report for this rule.
             let key = TargetPlace {
                 rule: id.clone(),
                 version: Some(*version),
@@ -120,6 +124,7 @@ fn finding(
         next = format!("{next}; {advice}");
     }
 
+    // Describe the first target, and list the others.
     let colon = if fault.kind == TargetFaultKind::Slow { ":" } else { "" };
     let mut found = Finding::new(severity, kind, format!("{address}{colon} {}", fault.text), next);
     if same.len() > 1 {
@@ -130,6 +135,7 @@ fn finding(
             .with(ClauseRole::Evidence, [format!("likewise {}", named(&others, "more targets"))]);
     }
 
+    // Name the target's rules and region.
     let in_region = users.region.map(|region| format!(" in region {region}")).unwrap_or_default();
     if let TargetFaultKind::Rejects(id) = fault.kind {
         found.what.push_str(&in_region);
@@ -143,6 +149,7 @@ fn finding(
         found.rule = users.rules.first().copied().cloned();
     }
 
+    // Fill in the facts that decide the urgency.
     found.target = Some(address.to_string());
     found.affected = same.iter().map(|(_, fault)| fault.affected).sum();
     found.is_of_last_target = users.is_last_target;

@@ -150,6 +150,7 @@ pub fn faults<'a>(
     let passed = LazyCell::new(|| passthrough_targets(rules));
 
     for (address, target) in &overview.targets {
+        // Gather what nodes have reported about the target.
         let url = address.to_string();
         let recent = second(now).saturating_sub(WINDOW.as_secs());
         let row = traffic.targets.get(&*url);
@@ -176,6 +177,7 @@ pub fn faults<'a>(
             TargetState::Used | TargetState::Draining => continue,
         };
 
+        // Describe the fault.
         let is_checked = target.state == TargetState::Unreachable { how: Failure::Check };
         let error = match error {
             _ if is_checked => None,
@@ -199,6 +201,7 @@ pub fn faults<'a>(
         };
         let text = with_reason(kind, detail, checks.get(url.as_str()).copied(), error);
 
+        // Record the fault, unless the target has a worse one or unreachable relays explain it.
         let is_worst = faults.get(address).is_none_or(|known| kind < known.kind);
         if is_worst && !is_hidden_by_relays(address, overview, traffic, now) {
             let fails_requests = target.attempts.unsuccessful() > 0;
@@ -350,6 +353,7 @@ fn rejecting<'a>(traffic: &FleetTraffic, rules: &'a Rules, second: u64) -> Targe
                 continue;
             }
 
+            // Count the other targets of the region that served requests in the same period.
             let Some(target) = rule.target_at(index) else { continue };
             let is_sibling =
                 |index| rule.target_at(index).is_some_and(|it| it.region == target.region);
@@ -361,6 +365,7 @@ fn rejecting<'a>(traffic: &FleetTraffic, rules: &'a Rules, second: u64) -> Targe
                 siblings.map(|(_, it)| it.share() <= 1.0 - REJECTED_SHARE).collect();
             let serving = serves.iter().filter(|serves| **serves).count();
 
+            // Blame the target if enough of the others succeed.
             if serving > 0 && serving as f64 >= serves.len() as f64 * MIN_SERVING_SIBLINGS {
                 let status = traffic.watch(id).map_or(0, |watch| watch.rejected_with);
                 let answer =

@@ -53,7 +53,8 @@ pub fn traffic_problems(
     found
 }
 
-/// Removes the faults of targets that only starved nodes find slow, and returns the problems of those nodes.
+/// Removes the faults of targets that seem slow only because nodes lack CPU time. Returns the
+/// problems of those nodes instead.
 fn excuse_slow_targets(
     faults: &mut TargetFaults<'_>,
     overview: &Overview,
@@ -142,6 +143,7 @@ fn unrouted_requests(traffic: &FleetTraffic, second: u64) -> impl Iterator<Item 
 
 /// Reports nodes at which connections are refused, or fail before the first request.
 fn lost_connections(traffic: &FleetTraffic, second: u64) -> impl Iterator<Item = Finding> {
+    // Report nodes that refuse connections for lack of capacity.
     let what = "connections are closed at once, because --max-connections or the limit of open files is reached, \
         or the CPU cannot keep up with TLS handshakes";
     let full = |node: &NodeWatch| node.refused_connections.incident(second);
@@ -153,6 +155,7 @@ fn lost_connections(traffic: &FleetTraffic, second: u64) -> impl Iterator<Item =
         "raise these limits, or add capacity; the node's log names the cause",
     );
 
+    // Report nodes whose connections fail, separately for each kind of fault.
     let failing = ConnectionFault::ALL.into_iter().flat_map(move |fault| {
         let incident = |node: &NodeWatch| {
             if node.fault != Some(fault) {

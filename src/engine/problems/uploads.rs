@@ -80,6 +80,7 @@ pub fn expiry_problems(
     ordered: &[&FleetCertificate],
     now: WallTime,
 ) -> Vec<Finding> {
+    // Group the expiring names by expiry and source.
     let best = best_ranks(uploads, ordered, |certificate| certificate.begins <= now);
     let mut ending: BTreeMap<(WallTime, &str), Vec<&str>> = BTreeMap::new();
     for upload in uploads {
@@ -90,6 +91,7 @@ pub fn expiry_problems(
         }
     }
 
+    // Describe each group, with advice that suits its source.
     let problem = |(ends, source): (WallTime, &str), names: &[&str]| {
         let shown = named(names, "names");
         let when = expires(ends, now);

@@ -34,8 +34,8 @@ pub struct PastVersion {
     pub author: String,
     /// The source of the `sync` process that wrote this version, such as `the Docker daemon of vm`.
     pub sync_source: Option<String>,
-    /// The outline of the rule, or `None` if the commit deleted it. During a rollout, this is the
-    /// outline of the new version.
+    /// The part of the rule that the control plane reads, or `None` if the commit deleted the rule.
+    /// During a rollout, this describes the new version.
     pub outline: Option<Outline>,
     /// Whether this version created the rule.
     pub is_first: bool,
@@ -132,19 +132,20 @@ pub(crate) fn blamed<'v>(
     last_served: Option<u64>,
     now: Moment,
 ) -> Option<SuspectChange<'v>> {
-    // On a quiet rule, the first request after a change may come much later.
+    // Look back to the last served request, because on a quiet rule the first request after a
+    // change may come much later.
     let start = *incident.cause_period(delay).start();
     let start = last_served.unwrap_or(u64::MAX).min(start);
     let Incident { since, found, .. } = *incident;
 
-    // If the rule has stopped serving entirely, a change after which it still served for a while is
-    // not the cause.
+    // Consider changes around the incident's start. If the rule has stopped serving entirely,
+    // exclude those after which it still served for a while.
     let ended = last_served.filter(|served| *served < found).unwrap_or(0);
     let first =
         start.max(ended.saturating_sub(MIN_SILENCE + delay))..=found.min(since + MIN_SILENCE);
 
-    // A scanner may have started the incident. A later change is then blamed only if the incident
-    // was detected right after that change.
+    // Also consider changes just before the incident was detected, because its earlier bad requests
+    // may have come from a scanner.
     let last = found.saturating_sub(MIN_SILENCE + delay).max(start)..=found;
 
     let within = changes.iter().find(|it| it.is_within(&first, now) || it.is_within(&last, now))?;
@@ -160,8 +161,9 @@ pub(crate) fn first_untried<'v>(
     let served = last_served?;
     let newest = changes.first()?.second(now)?;
 
-    // Requests are reported a second late, so those reported just after a change may predate it. In
-    // a quick series of changes, they may instead belong to a change that worked.
+    // Ignore a request that was reported within two seconds of a change, because reports are late
+    // and it may predate the change. In a quick series of changes, do so only for the newest,
+    // because an earlier one may have served the request.
     let is_untried = |change: &&SuspectChange<'_>| {
         let is_apart = served + 1 < newest || std::ptr::eq(*change, &changes[0]);
         let tried = change.second(now).map(|at| if is_apart { at + 2 } else { at });
@@ -228,8 +230,8 @@ impl SuspectChange<'_> {
         Some(now.since(Moment::START).checked_sub(self.after.age)?.as_secs())
     }
 
-    /// Whether the change reached new nodes during `seconds`. A rollout reaches new nodes until it
-    /// ends.
+    /// Whether the change took effect at any node during `seconds`. A rollout keeps reaching
+    /// further nodes until it ends.
     pub(crate) fn is_within(&self, seconds: &RangeInclusive<u64>, now: Moment) -> bool {
         let end = now.since(Moment::START).checked_sub(self.time_in_force().unwrap_or_default());
         self.second(now) <= Some(*seconds.end())

@@ -119,9 +119,10 @@ impl RuleHistory {
         let mut seconds = Vec::new();
         let mut last_refusal = None;
 
+        // Sum the seconds from the newest backwards.
         for step in self.steps.iter().rev().filter(|step| step.second < within.end) {
-            // The client sample also includes steps from before a change, because a few seconds
-            // contain all of the busiest clients but few of the others.
+            // Sample the rate-limited clients from all seconds, even before `within`. A few seconds
+            // would contain all of the busiest clients but few of the others.
             if let Some(details) = &step.details {
                 ongoing.limited.merge(&details.1);
             }
@@ -146,6 +147,7 @@ impl RuleHistory {
             ongoing.auth_failure.clone_from(&self.auth_failure);
         }
 
+        // Treat the refusals as ended after a pause that is long for this rule's traffic.
         let last = *seconds.first()?;
         let first = *seconds.last()?;
         ongoing.seconds = (within.end - first) as f64;

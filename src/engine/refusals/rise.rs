@@ -19,8 +19,8 @@ pub(crate) const NO_CREDENTIALS_SHARE_MIN: f64 = 0.8;
 /// The number of public addresses at which refused clients are considered real. Fewer may be a
 /// scanner, or clients that were banned on purpose.
 const MANY_CLIENTS: u32 = 8;
-/// How long after its commit a new rate limit may begin to refuse. It admits requests until its
-/// burst is used up.
+/// How long after its commit a new rate limit may begin to refuse requests. The delay arises
+/// because the limit admits them until its burst is used up.
 const LIMIT_DELAY_SECONDS: u64 = 110;
 /// How long a change from before the start of this process can be blamed. The rule may have served
 /// clients after the change, without this process observing it.
@@ -53,8 +53,8 @@ pub(crate) fn find_rise<'v>(
         return None;
     }
 
-    // A change that undid an earlier one is not suspected once a newer change follows, even if no
-    // request has confirmed the repair.
+    // Collect the suspects. Exclude a change that undid an earlier one and has a newer change after
+    // it, even if no request has confirmed that repair.
     let repairs =
         changes.get(1..).unwrap_or_default().windows(2).filter(|it| it[0].undoes(&it[1], cause));
     let repairs: Vec<_> = repairs.map(|it| it[0].after.revision).collect();
@@ -62,8 +62,8 @@ pub(crate) fn find_rise<'v>(
         |it: &&SuspectChange<'_>| it.is_suspect(cause) && !repairs.contains(&it.after.revision);
     let suspects: Vec<SuspectChange<'v>> = changes.iter().filter(is_suspect).copied().collect();
 
-    // The caller has already counted the clients of a rate limit, and ignores a limit that refuses
-    // only a few.
+    // Blame the change that fits the detector's incident, if real clients are refused. For a rate
+    // limit, the caller has already checked the clients.
     let is_limit = cause == RefusalCause::RateLimit;
     let of_incident = |incident: &Incident| {
         // A ban of a few addresses is probably intended, unless they were all the clients.
@@ -82,6 +82,7 @@ pub(crate) fn find_rise<'v>(
         })
     };
 
+    // Combine that with the change that can be blamed without an incident.
     let unproven = without_verdict(history, cause, ongoing, &suspects, now);
     // Refusals by rate limits and for missing credentials are routine, so their incident must be
     // certain.
@@ -108,12 +109,14 @@ fn without_verdict<'v>(
         return None;
     }
 
+    // Skip changes from long before this process started, whose effect it has not observed.
     let observed = now.since(Moment::START).max(UNOBSERVED_AGE_MAX);
     let is_seen =
         |change: &&SuspectChange<'_>| change.time_in_force().is_none_or(|age| age <= observed);
     let mut suspects = suspects.iter().filter(is_seen);
     let is_sign_in = cause == RefusalCause::NoCredentials;
 
+    // If the rule used to serve, blame the first change since its last served request.
     if history.has_served {
         if is_sign_in || !are_real_clients(ongoing) {
             return None;
@@ -121,12 +124,14 @@ fn without_verdict<'v>(
         return first_untried(&Vec::from_iter(suspects.copied()), history.last_served, now);
     }
 
+    // Otherwise blame the last change before its first request, if the clients seem real.
     let change = *suspects.find(|it| it.second(now) <= Some(history.first))?;
     // The author of a new rule or password tries it out, and is refused on purpose.
     let may_be_trial = change.creates_rule() || is_sign_in;
 
-    // Scanners find a new host within minutes, from many addresses, and `access` is meant for them.
-    // A site without hosts is the exception, because forgotten hosts are the usual mistake.
+    // Many clients prove nothing for `access`, because scanners find a new host within minutes and
+    // the filter is meant for them. A site without hosts is still suspected, because forgetting the
+    // hosts is a common mistake.
     let outline = change.after.outline.as_ref();
     let covers_all_hosts = outline.is_some_and(|it| it.is_site && it.hosts.is_empty());
     let may_be_scanners = cause == RefusalCause::Access && !covers_all_hosts;

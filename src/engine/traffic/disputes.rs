@@ -15,8 +15,8 @@ use super::rule_target::TargetPlace;
 
 /// How far out of order the reports of different nodes may arrive.
 const REPORT_SKEW: Duration = Duration::from_secs(2);
-/// How long a silent target must fail to be considered dead. Other nodes of its region may reach it
-/// during this time.
+/// How long a target that times out must fail to be considered dead. This gives other nodes of its
+/// region time to show that they can reach it.
 const CONTRADICTION_TIME: Duration = Duration::from_secs(10);
 
 /// Evidence that a seemingly unreachable target is healthy.

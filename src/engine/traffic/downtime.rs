@@ -41,7 +41,8 @@ impl ReportedDowntime {
         if report.failing_check.is_some() && !downtime.has_returned {
             downtime.last = second;
         } else if report.had_failing_check {
-            // A node that has just started has no results yet.
+            // The check is no longer reported as failing, so the target is back, unless the node
+            // has just started and has no results yet.
             downtime.has_returned |= outcomes.lists_all_checks || !outcomes.rules.is_empty();
         }
         Some(downtime)

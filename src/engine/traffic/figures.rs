@@ -1,4 +1,5 @@
-//! Adds up the rows of the fleet's traffic for readers. Recent figures cover the whole seconds of `WINDOW`.
+//! Adds up the stored traffic of the fleet for display and for finding problems. Recent figures
+//! cover the whole seconds of `WINDOW`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -74,7 +75,8 @@ impl FleetTraffic {
         sums
     }
 
-    /// The hedging results of a rule in the last minute. `None` if no request was late.
+    /// The hedging results of a rule in the last minute. `None` if no request was slow enough for
+    /// hedging.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn recent_hedges(&self, rule: &RuleId, now: Moment) -> Option<HedgeCounts> {
         let mut sums: Option<HedgeCounts> = None;
@@ -209,7 +211,8 @@ impl FleetTraffic {
             let known = timeline.and_then(|it| it.between(from, to, open_step));
             match subject {
                 TimelineSubject::Node(_) => known,
-                // Summaries leave out the rules without requests.
+                // Treat missing data for a rule as zero requests, because summaries leave out idle
+                // rules.
                 TimelineSubject::Rule(_) => (from < to).then(|| Interval::padded(known, from, to)),
             }
         };

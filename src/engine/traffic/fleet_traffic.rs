@@ -68,6 +68,7 @@ impl FleetTraffic {
         outcomes: Option<&OutcomeSummary>,
         now: Moment,
     ) {
+        // Close the previous chart step if a new one has begun.
         if let Some(last) = self.steps.newest()
             && last < step(now)
         {
@@ -75,6 +76,7 @@ impl FleetTraffic {
         }
         self.first_step.get_or_insert(step(now) as u32);
 
+        // Add the summary to the fleet's totals.
         let region = self.regions.number(region_name);
         let arrival = ReceivedSummary {
             node,
@@ -89,6 +91,7 @@ impl FleetTraffic {
         self.steps.at(step(now)).add(summary);
         self.rollouts.add_summary(node, summary, outcomes, now);
 
+        // Update the row of the node, and then those of its rules and targets.
         let mut failed_checks = Vec::new();
         if let Some((row, timeline)) =
             self.nodes.entry(node, 2 * limits::FOLLOWERS, || NodeRow::new(&arrival))
@@ -136,8 +139,8 @@ impl FleetTraffic {
         self.rollouts.forget(node);
     }
 
-    /// Resets the baseline of a node's request rate. After a drain, the node's traffic takes a
-    /// while to return.
+    /// Resets the baseline of a node's request rate, so that the slow return of traffic after a
+    /// drain does not look like lost visitors.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn forget_visitors(&mut self, node: &NodeId) {
         if let Some(row) = self.nodes.get_mut(node) {

@@ -33,7 +33,7 @@ pub(crate) struct NodeWatch {
     /// The target URL and the reason of each failing health check.
     pub(super) failing_checks: Vec<(String, String)>,
     pub(super) lists_all_checks: bool,
-    /// The node's named ports. It runs no checks for the rules of other ports.
+    /// The node's named ports. The node runs no health checks for rules on ports that it lacks.
     pub(super) ports: Vec<NamedPort>,
     pub(super) fallbacks: Vec<String>,
     pub(super) tunnels: Vec<Tunnels>,
@@ -70,6 +70,8 @@ impl NodeWatch {
         let ReceivedSummary { summary, outcomes, second, .. } = *arrival;
         let total = arrival.total();
 
+        // Count the requests that the node refused without a rule: shed, malformed, or for unknown
+        // hosts.
         let refusals = || summary.refusals.iter();
         let [shed, malformed, unmatched] =
             [RefusalCause::Overload, RefusalCause::BadRequest, RefusalCause::NoRule].map(|cause| {
@@ -82,6 +84,7 @@ impl NodeWatch {
             refusals().flat_map(|it| &it.rules).chain(more).map(|it| it.unmatched()).sum();
         let unknown = unmatched.saturating_sub(of_rules);
 
+        // Feed the detectors for lost visitors, overload and unrouted requests.
         let routed = outcomes.map(|all| {
             all.accepted.unwrap_or_else(|| all.rules.iter().map(|it| it.outcomes.accepted()).sum())
         });
@@ -95,6 +98,7 @@ impl NodeWatch {
         self.shed.count(second, wanted, shed);
         self.unrouted.count(second, wanted + malformed + unknown, malformed + unknown);
 
+        // Record the details that only newer releases report.
         if let Some(outcomes) = outcomes {
             self.count_connections(&outcomes.connections, second);
             self.fallbacks.clone_from(&outcomes.fallbacks);

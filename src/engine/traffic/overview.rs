@@ -96,8 +96,8 @@ pub enum TargetState {
 words! {
     /// How a target fails, ordered from the least to the most specific cause.
     pub enum Failure {
-        /// Nodes do not use the target, because it hangs or after failures that were not reported
-        /// here.
+        /// Nodes do not use the target, either because it hangs or because of failures that this
+        /// process has no report of.
         Unknown = "is not used after failures or unanswered requests",
         /// The target's health check fails.
         Check = "fails its health check",
@@ -262,7 +262,8 @@ impl Overview {
                 medians.entry(region).or_default().push(median);
             }
 
-            // The closest region shows best how fast a target is.
+            // Judge the target from the region with the lowest usual latency, where the network
+            // adds least.
             let closest = medians
                 .into_values()
                 .filter_map(of_most_rules)
@@ -284,6 +285,7 @@ impl Overview {
     fn find_unreachable(&mut self, traffic: &FleetTraffic, rules: &Rules, now: Moment) {
         let disputes = Disputes::new(traffic, now);
         for evidence in traffic.rule_targets() {
+            // Consider the targets that answer no node and have failed recently.
             let Some(refused) = evidence.refused(now) else { continue };
             if now.since(evidence.harm().last) > EVIDENCE_TTL {
                 continue;
@@ -295,6 +297,7 @@ impl Overview {
             let is_sure = refused.state > TargetCondition::Failing
                 || refused.attempts.unsuccessful() >= FAILED_ATTEMPTS;
 
+            // Check whether the fault may lie with the reporting nodes instead.
             let rule = &rules[&target_key.rule].1;
             let is_disputed = |target| match how {
                 Failure::Errors if traffic.target_error(address).is_none() => false,
@@ -307,6 +310,7 @@ impl Overview {
                 _ => disputes.doubts_witnesses(target_key, target, refused.since),
             };
 
+            // Mark the target as unreachable if nothing contradicts that.
             if is_sure
                 && !self.is_answering(address)
                 && !rule.target_at(target_key.place).is_some_and(is_disputed)
@@ -319,8 +323,8 @@ impl Overview {
     /// Whether another rule still gets answers from a target.
     fn is_answering(&self, address: &TargetAddress) -> bool {
         self.targets.get(address).is_some_and(|target| {
-            // For a target with one rule, the latest report takes precedence over the last ten
-            // seconds.
+            // Require several rules. With only one, these successes of the last ten seconds are
+            // that rule's own, and its latest report takes precedence.
             target.rules > 1 && target.attempts.succeeded > target.attempts.unsuccessful()
         })
     }

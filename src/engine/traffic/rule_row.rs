@@ -54,7 +54,8 @@ pub(crate) struct RuleSecond {
     pub(super) rejected: u64,
     pub(super) refused: RefusedShare,
     flows: Flows<FlowKey>,
-    /// The leading counts of each node's `Outcomes`. This form takes a third of the memory.
+    /// For each node, the number of requests and the counts of `Symptom::UNSUCCESSFUL`. This takes
+    /// a third of the memory of a full `Outcomes`.
     origins: Vec<(NodeId, [u32; 1 + Symptom::UNSUCCESSFUL.len()])>,
 }
 
@@ -95,7 +96,8 @@ impl RuleRow {
             watch.locator.record_places(arrival.node, places, second);
         }
 
-        // The requests of nodes that report no refusals must not count as served.
+        // Skip nodes whose release reports no refusals, because all their requests would look
+        // served.
         if arrival.summary.refusals.is_some() {
             self.add_refusals(report, arrival);
         }

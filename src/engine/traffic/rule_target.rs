@@ -17,7 +17,7 @@ use crate::times::TIMES;
 const MAX_ANSWER_AGE: Duration = Duration::from_millis(1_250);
 /// Once this many nodes fail to reach a target, their reports are no longer doubted.
 const MAX_WITNESSES: usize = 16;
-/// The rejections of a target without responses are forgotten after this time.
+/// How long the history of a target's 4xx responses is kept after its last response.
 const REJECTION_SECONDS: u64 = 90;
 
 /// One target of one version of a rule.
@@ -90,8 +90,8 @@ impl RuleTarget {
         let TargetTraffic { attempts, state, .. } = *traffic;
         self.heard = now;
 
-        // A target may still answer in the second in which it dies, so its state takes precedence
-        // over successful attempts.
+        // Clear the failures only if the target has answered and is still in use. An answer alone
+        // is not enough, because a target may answer in the second in which it dies.
         if state == TargetCondition::Used && attempts.succeeded > 0 {
             self.last_answer = Some(now);
             self.failures = None;
@@ -101,6 +101,7 @@ impl RuleTarget {
             return;
         }
 
+        // Add the report to the failures since the last answer.
         let failures = self.failures.get_or_insert_with(|| {
             let refused = Refused { since: now, attempts: Attempts::default(), state };
             Box::new(TargetFailures {
@@ -118,6 +119,8 @@ impl RuleTarget {
             failures.witnesses.insert(node.clone());
         }
 
+        // Note the time only for a new failed attempt or health check, not for a continuing
+        // ejection.
         if attempts.total() > 0 || state == TargetCondition::Down {
             failures.active_seconds += u32::from(self.last_failure.map(second) < Some(second(now)));
             self.last_failure = Some(now);

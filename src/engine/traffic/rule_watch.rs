@@ -16,7 +16,8 @@ use crate::places::locator::Locator;
 /// A rule with this share of slow requests is inherently slow, so further slow requests are not an
 /// incident.
 const USUALLY_SLOW_SHARE: f64 = 0.5;
-/// The share of bad requests at which a rule is reported even without a better baseline.
+/// The share of bad requests at which a rule is considered unserved, even if it has never done
+/// better.
 const PREVAILING_SHARE: f64 = 0.5;
 const ABANDONED_NORM: Norm = Norm::Baseline { share: 0.2, delay: 15 };
 /// The norm for symptoms that long polls and streams also cause.
@@ -84,14 +85,16 @@ impl RuleWatch {
         ended: &Outcomes,
         unknown: &[Symptom],
     ) {
+        // Feed the detector of each symptom, except that of `Slow`, which `count_latencies` feeds.
         let all = WATCHED.iter().zip(&mut self.detectors).skip(1);
         for ((symptom, _), detector) in all.filter(|((it, _), _)| !unknown.contains(it)) {
-            // Rejections are mostly left out, so that a scanner does not dilute a fault. They are
-            // included for failures, which have no baseline, because a 404 is the usual answer of
-            // some services.
+            // Leave 4xx responses out of the total, so that a scanner does not dilute a fault. Keep
+            // them for failures, which are judged by a fixed share, because a 404 is the usual
+            // answer of some services.
             let counts_rejections = matches!(symptom, Symptom::Failed | Symptom::Rejected);
-            // Failures are left out for these symptoms. Otherwise a service that always answers
-            // this way would show a rise when its outage ends.
+
+            // Leave failures out of the total for these symptoms. Otherwise a service that always
+            // redirects, for example, would show a rise in redirects when its outage ends.
             let is_answer =
                 matches!(symptom, Symptom::Rejected | Symptom::Redirected | Symptom::Empty);
             let ignored = ended[Symptom::Refused]
@@ -100,6 +103,7 @@ impl RuleWatch {
             detector.count(second, ended.requests.saturating_sub(ignored), ended[*symptom]);
         }
 
+        // Track the good requests, and where the bad ones occur.
         let good = ended.requests.saturating_sub(ended.symptoms.iter().sum());
         self.unserved.count(second, ended.requests, ended.requests - good);
         self.traffic_drop.count(second, good, 0);
@@ -109,6 +113,7 @@ impl RuleWatch {
             self.locator.count(origin, symptom, good + ended[symptom], ended[symptom], second);
         }
 
+        // Remember the latest outcomes, and let older ones fade.
         self.last_served = self.last_served.max((good > 0).then_some(second));
         if self.recent.requests as f64 > RECENT_BAD {
             self.recent =

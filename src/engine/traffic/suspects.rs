@@ -14,6 +14,7 @@ use crate::detector::MIN_BASELINE;
 
 /// The rules with any sign of trouble, and those that share a target with them.
 pub(super) fn suspects(traffic: &FleetTraffic, rules: &Rules, now: Moment) -> Rules {
+    // Collect the rules with unused, failing or slow targets, or with unanswered requests.
     let unused = traffic.nodes(now).flat_map(|(_, node)| node.troubled.keys());
     let slow = traffic
         .rule_targets()
@@ -24,6 +25,7 @@ pub(super) fn suspects(traffic: &FleetTraffic, rules: &Rules, now: Moment) -> Ru
     unanswered.retain(|_, count| *count as f64 >= MIN_BASELINE);
     let ids: BTreeSet<&RuleId> = targets.map(|key| &key.rule).chain(unanswered.keys()).collect();
 
+    // Also suspect rules with region preferences, reported target faults or standbys in use.
     let troubled = traffic.targets.iter().filter(|(_, row)| row.has_trouble());
     let urls: BTreeSet<&str> =
         troubled.map(|(url, _)| &**url).chain(traffic.fallbacks().into_keys()).collect();
@@ -41,6 +43,7 @@ pub(super) fn suspects(traffic: &FleetTraffic, rules: &Rules, now: Moment) -> Ru
                     .is_some_and(|row| row.targets.iter().any(|it| is_standby(it.key.place)))
     };
 
+    // Add the rules that share a target with a suspect.
     let suspects = rules.iter().filter(|(id, (_, rule))| is_suspect(id, rule));
     let addresses: BTreeSet<_> =
         suspects.flat_map(|(_, (_, rule))| rule.targets()).map(|it| &it.address).collect();

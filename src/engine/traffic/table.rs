@@ -1,4 +1,5 @@
-//! One row for each rule or node.
+//! A table that holds the recent traffic (a row) and the chart data (a timeline) of each rule or
+//! node.
 //!
 //! A copy of a table shares its rows, and a row is copied only if it changes while that copy exists.
 

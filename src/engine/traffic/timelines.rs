@@ -92,8 +92,8 @@ impl Timeline {
         let counts = self.open.get_or_insert_default();
         counts.add_outcomes(&arrival.total());
         counts.add_latencies(&arrival.summary.latencies);
-        // The maximum over the rules is used, because a summary does not show which targets they
-        // share.
+        // Use the rule with the most unusable targets. A sum could count a target twice, because a
+        // summary does not show which targets the rules share.
         for rule in arrival.rules() {
             counts.note_unusable(rule);
         }
@@ -187,7 +187,8 @@ impl OpenStep {
     }
 
     fn note_unusable(&mut self, rule: &RuleTraffic) {
-        // Nodes keep using the last target of a rule, even if it only fails.
+        // Include targets that are still used but only fail, because nodes never stop using a
+        // rule's last target.
         let unusable = rule.targets.iter().filter(|it| match it.state {
             TargetCondition::Used => false,
             TargetCondition::Failing => it.attempts.succeeded == 0 && it.attempts.total() > 1,

@@ -48,8 +48,8 @@ pub struct Turns {
     accepted: u64,
     /// The number of the next summary.
     number: u64,
-    /// Whether the orchestrator reads attempts only together with their rules. See
-    /// `SummaryBudget::needs_rules`.
+    /// Whether the orchestrator ignores attempts at targets unless they are listed under their
+    /// rules. See `SummaryBudget::needs_rules`.
     pub needs_rules: bool,
 }
 
@@ -113,6 +113,7 @@ impl Turns {
         outcomes: &mut OutcomeSummary,
         now: Moment,
     ) {
+        // List the rules whose turn it is.
         let number = self.number;
         let mut waiting: Vec<_> = self.rules.values_mut().filter(|it| it.since.is_some()).collect();
         let mut further = Vec::new();
@@ -122,6 +123,7 @@ impl Turns {
             unlisted.append(&mut rule.take_targets());
         }
 
+        // Add the extra entries that hold only targets.
         if self.needs_rules {
             further.extend(waiting.iter_mut().filter_map(|it| it.list_attempts()));
         }
@@ -130,10 +132,13 @@ impl Turns {
             refusals.rules.sort_by_key(|it| Reverse(it.refused()));
         }
 
+        // Report that rules are left out, and the total of accepted requests if the listed rules do
+        // not add up to it.
         outcomes.has_waiting_rules = !waiting.is_empty();
         let listed: u64 = outcomes.rules.iter().map(|it| it.outcomes.accepted()).sum();
         outcomes.accepted = Some(take(&mut self.accepted)).filter(|accepted| *accepted != listed);
 
+        // Report the remaining attempts by target, without their rules.
         for rule in waiting {
             unlisted.append(&mut rule.take_targets());
         }
@@ -142,6 +147,7 @@ impl Turns {
         }
         outcomes.other_attempts = self.take_attempts(room / 2);
 
+        // Advance to the next summary, and forget idle rules.
         self.number += 1;
         self.rules
             .retain(|_, it| it.since.is_some() || now.since(it.heard) < TIMES.traffic_retention);
@@ -263,6 +269,7 @@ impl PendingRule {
         summary: &mut TrafficSummary,
         outcomes: &mut OutcomeSummary,
     ) -> Vec<RuleTraffic> {
+        // Move the outcomes and the refusals into the summary.
         let id = self.news.outcomes.rule.clone();
         let sums = replace(&mut self.news.outcomes, RuleOutcomes::new(id.clone()));
         let mut requests = sums.outcomes.answered();
@@ -278,6 +285,7 @@ impl PendingRule {
             summary.refusals.get_or_insert_default().rules.push(*refusals);
         }
 
+        // List all troubled targets first, then the busiest.
         let all = &mut self.news.targets;
         all.sort_by_key(|(_, it)| {
             (it.state == TargetCondition::Used, Reverse(it.attempts.total()))
@@ -291,6 +299,7 @@ impl PendingRule {
             return Vec::new();
         }
 
+        // Split the targets into entries. Only the first entry carries the request counts.
         let mut entry = |targets: &[TargetTraffic]| RuleTraffic {
             rule: id.clone(),
             version: self.news.version,
@@ -322,6 +331,7 @@ fn choose<'a>(
         rule.troubled_until = number + TROUBLE_SUMMARIES;
     }
 
+    // Take the troubled rules that have waited longest, with a head start for failing ones.
     let mut troubled: Vec<_> = waiting.extract_if(.., |it| number < it.troubled_until).collect();
     let mut chosen = take_first(&mut troubled, room * 3 / 4, |it| {
         let delay = if it.fails() { 0 } else { FAILURE_LEAD };
@@ -332,6 +342,7 @@ fn choose<'a>(
     });
     waiting.append(&mut troubled);
 
+    // Add the busiest rules.
     let for_busiest = room - room / 8 - chosen.len();
     chosen.extend(take_first(waiting, for_busiest, |it| {
         let weight = if needs_rules && it.attempts() > 0 {
@@ -342,6 +353,7 @@ fn choose<'a>(
         (Reverse(weight), it.since)
     }));
 
+    // Fill the rest with the rules that have waited longest.
     chosen.extend(take_first(waiting, room / 8, |it| it.since));
     chosen
 }

@@ -118,7 +118,7 @@ impl UsageGossip {
             return false;
         }
 
-        // The node's own report has to fit into the same message.
+        // Leave room for the node's own report, which goes into the same message.
         let buckets = self.waiting_buckets + report.usage.len();
         if self.waiting.len() < MAX_QUEUED_REPORTS && buckets + REPORT_BUCKETS <= REPORTS_BUCKETS {
             self.waiting_buckets = buckets;

@@ -54,8 +54,8 @@ impl SenderDelay {
             if now.since(late_since) < BACKLOG_DURATION_MAX {
                 return Some(delay);
             }
-            // The delay has lasted too long for a backlog: the clocks have drifted apart, or the
-            // sender was suspended.
+            // Accept the delay as the new normal. It has lasted too long for a backlog, so the
+            // clocks have drifted apart or the sender was suspended.
             self.fastest = Some((uptime, now));
         }
 

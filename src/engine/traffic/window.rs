@@ -53,12 +53,12 @@ impl<T: Default, const KEPT: u64> SlidingWindow<T, KEPT> {
         self.0.iter().filter(move |(slot, _)| slots.contains(slot)).map(|(_, figures)| figures)
     }
 
-    /// The figures that have not expired in this slot, the oldest first.
+    /// The figures that are still within the window at the time `slot`, oldest first.
     pub(crate) fn current(&self, slot: u64) -> impl Iterator<Item = &T> {
         self.within(slot.saturating_sub(KEPT)..)
     }
 
-    /// Frees the memory of the figures that have expired in this slot.
+    /// Frees the figures that have left the window by the time `slot`.
     pub(crate) fn prune(&mut self, slot: u64) {
         self.drop_expired(slot);
         if self.0.is_empty() {

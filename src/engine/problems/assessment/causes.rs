@@ -8,7 +8,7 @@ use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{ClauseRole, Finding};
 use crate::fleet::problem_kind::ProblemKind::{self, *};
 
-/// Pairs of the kinds of causes and the kinds of effects that they can explain. Root causes come
+/// Which kinds of problems can explain which others, as `(causes, effects)`. Root causes come
 /// first.
 const CAUSES: [(&[ProblemKind], &[ProblemKind]); 6] = [
     (&[RelayMissing, RelayUnreachable, RelayRefuses, RelayNeedsCertificate], &[RuleFails]),
@@ -56,7 +56,7 @@ pub(super) fn link_effects(found: &mut [Finding]) {
 fn explains(cause: &Finding, rules: &BTreeSet<&RuleId>, effect: &Finding) -> bool {
     let rules_of_effect = || effect.rule.iter().chain(&effect.rules);
     let has_its_rules = || rules_of_effect().all(|id| rules.contains(id));
-    // A target that fails is a cause of its own.
+    // A finding that names a failing target already has its explanation.
     let is_unexplained = effect.target.is_none();
 
     match cause.kind {
@@ -74,7 +74,8 @@ fn explains(cause: &Finding, rules: &BTreeSet<&RuleId>, effect: &Finding) -> boo
     }
 }
 
-/// Adds the rules, the requests and the commit of a part to the whole.
+/// Adds the affected rules, the request rate and the suspected commit of the finding `part` to
+/// `whole`.
 pub(super) fn include(whole: &mut Finding, part: &Finding) {
     whole.rules.extend(part.rules().into_iter().cloned());
     whole.affected += part.affected;

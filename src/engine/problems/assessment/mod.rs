@@ -64,7 +64,8 @@ fn is_under_maintenance(finding: &Finding, circumstances: &Circumstances<'_>) ->
                 .any(|(at, _)| maintenance.contains(&format!("*{}", &host[at..])))
     };
 
-    // TCP rules have no hosts, and maintenance does not stop them.
+    // Check whether maintenance covers a rule. Even `*` does not cover TCP rules, because they have
+    // no hosts and keep running.
     let rests = |rule: &Rule| {
         if maintenance.contains("*") {
             RuleExtensions::of(rule).ports.is_empty()

@@ -12,8 +12,8 @@ use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{ClauseRole, Finding, Urgency};
 use crate::fleet::problem_kind::{KindFacts, ProblemKind, Topic};
 
-/// The share at which a problem is described as affecting all visitors. The remaining requests date
-/// from before the problem.
+/// The share at which a problem is described as affecting all visitors. It is below 1 because the
+/// figures still include some requests from before the problem.
 const ALL_SHARE: f64 = 0.97;
 /// A warning that affects this many requests per second ranks above an error that affects none.
 const HARMFUL_RATE: f64 = 1.0;
@@ -31,8 +31,8 @@ pub fn lines<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Vec<Problem
     let mut lines: Vec<Vec<&Finding>> = Vec::new();
     let mut line_of_group = BTreeMap::new();
 
-    // `node_fails` is kept because existing scripts look for it. It only appears in
-    // machine-readable output.
+    // Keep `node_fails` even if it is part of another finding, because existing scripts look for
+    // it. It only appears in machine-readable output.
     for finding in
         findings.into_iter().filter(|it| it.part_of.is_none() || it.kind == ProblemKind::NodeFails)
     {

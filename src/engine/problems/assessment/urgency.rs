@@ -31,6 +31,7 @@ const MISSED_GAPS: u32 = 4;
 pub(super) fn decide(found: &mut [Finding], traffic: &FleetTraffic, rules: &Rules, now: Moment) {
     let is_dead = |it: &Finding| matches!(it.kind, ProblemKind::NodeGone | ProblemKind::NodeSilent);
     for finding in found.iter_mut() {
+        // Decide whether the finding is an error that harms visitors.
         let is_urgent = match (finding.harm, &finding.node, finding.since) {
             _ if finding.severity != Severity::Error => false,
             (Some(harm), ..) => {
@@ -39,12 +40,14 @@ pub(super) fn decide(found: &mut [Finding], traffic: &FleetTraffic, rules: &Rule
                     && (finding.kind != ProblemKind::TargetUnreachable || finding.is_of_last_target)
             }
             (None, Some(node), Some(since)) if is_dead(finding) => {
-                // The short silences of an overloaded node add up in the journal.
+                // Treat even a short silence as urgent, so that the problem journal can add up the
+                // repeated silences of an overloaded node.
                 finding.has_lasted = now.since(since) >= MIN_DURATION;
                 (finding.has_lasted || finding.kind == ProblemKind::NodeSilent)
                     && may_have_stranded_visitors(traffic, node, second(since), now)
             }
-            // A dead target that costs requests is a part of its rule's problem.
+            // A dead target is only urgent if it is the rule's last. Any requests that it costs are
+            // reported in the rule's own problem.
             _ if finding.kind == ProblemKind::TargetUnreachable => finding.is_of_last_target,
             _ => finding.kind != ProblemKind::NodeFails,
         };
@@ -78,8 +81,8 @@ fn is_muted(finding: &Finding, rules: &Rules) -> bool {
         && finding.rules().into_iter().all(is_marked)
 }
 
-/// Makes an error urgent if one of its parts is urgent, because parts send no notifications. An
-/// urgent part of a warning becomes a separate finding.
+/// Makes an error urgent if it includes an urgent finding, because included findings send no
+/// notifications of their own. An urgent finding that is included in a warning is detached instead.
 fn pass_to_wholes(found: &mut [Finding]) {
     let errors = (0..found.len()).filter(|at| {
         found[*at].severity == Severity::Error && found[*at].urgency != Urgency::Muted
