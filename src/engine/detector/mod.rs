@@ -326,20 +326,10 @@ impl Detector {
             return RunVerdict::Certain;
         }
 
-        // A quiet rule has too few good requests for their absence to be significant. It is enough
-        // that bad requests have replaced them for a minute, at about the same rate. A redirect
-        // loop has a higher rate, so more good requests must be missing in that case.
-        let missing = self.usual.good_rate() * run.all.seconds / self.usual.good_burst();
-        let has_their_pace = run.all.bad / run.all.seconds <= self.usual.good_rate() * RETRY_FACTOR;
-        let is_replaced = run.all.good == 0.0
-            && (self.second - run.since) as f64 >= BASELINE_SECONDS
-            && run.all.bad >= MIN_BASELINE
-            && missing >= if has_their_pace { CERTAIN_DEVIATIONS } else { MAX_SCORE }
-            && has_risen(&self.usual, &run.all);
-
+        // Compare the whole run with the baseline.
         match (compare(&self.usual, &run.all), self.norm) {
             _ if is_baseline || !self.is_comparable(run) => run.verdict,
-            _ if is_replaced => RunVerdict::Certain,
+            _ if self.has_replaced_good_requests(run) => RunVerdict::Certain,
             (RunVerdict::Suspected, Norm::Baseline { delay, .. })
                 if run.since < self.first + delay =>
             {
@@ -347,6 +337,22 @@ impl Detector {
             }
             (verdict, _) => verdict,
         }
+    }
+
+    /// Whether bad requests have completely replaced the good ones for a minute.
+    ///
+    /// This detects faults of a quiet rule, which has too few good requests for their absence alone
+    /// to be significant.
+    fn has_replaced_good_requests(&self, run: &CusumRun) -> bool {
+        let missing = self.usual.good_rate() * run.all.seconds / self.usual.good_burst();
+
+        // Require more missing requests if the bad ones arrive much faster, as in a redirect loop.
+        let has_their_pace = run.all.bad / run.all.seconds <= self.usual.good_rate() * RETRY_FACTOR;
+        run.all.good == 0.0
+            && (self.second - run.since) as f64 >= BASELINE_SECONDS
+            && run.all.bad >= MIN_BASELINE
+            && missing >= if has_their_pace { CERTAIN_DEVIATIONS } else { MAX_SCORE }
+            && has_risen(&self.usual, &run.all)
     }
 
     /// Whether the run is short enough to be compared with the baseline. Traffic drifts, so the

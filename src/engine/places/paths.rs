@@ -58,15 +58,7 @@ impl PathHistories {
         match (sample.symptom, known) {
             (None, _) => {
                 let index = known.unwrap_or_else(|| self.insert(&sample.path, second));
-                let past = &mut self.0[index].1;
-                past.good = past.good.saturating_add(1);
-
-                // The streak is capped, so that one outage does not prevent the detection of the
-                // next.
-                past.bad = past
-                    .bad
-                    .saturating_add(past.streak.take().map_or(0, |it| it.count.min(MIN_BAD)));
-                past.callers.merge(client);
+                self.0[index].1.count_good(client);
             }
             (
                 Some(
@@ -76,23 +68,7 @@ impl PathHistories {
                     | Symptom::Empty),
                 ),
                 Some(index),
-            ) => {
-                let streak = &mut self.0[index].1.streak;
-                streak.take_if(|it| it.symptom != symptom && it.count < MIN_BAD);
-                let streak = streak.get_or_insert_with(|| {
-                    Box::new(Streak {
-                        symptom,
-                        count: 0,
-                        since: second,
-                        last: second,
-                        clients: client,
-                    })
-                });
-
-                streak.count = streak.count.saturating_add(1);
-                streak.last = second;
-                streak.clients.merge(client);
-            }
+            ) => self.0[index].1.count_bad(symptom, client, second),
             _ => {}
         }
     }
@@ -131,6 +107,27 @@ impl PathHistories {
 }
 
 impl Past {
+    fn count_good(&mut self, client: ClientSet) {
+        self.good = self.good.saturating_add(1);
+
+        // End the streak. Cap its count, so that one outage does not prevent detecting the next.
+        let ended = self.streak.take().map_or(0, |streak| streak.count.min(MIN_BAD));
+        self.bad = self.bad.saturating_add(ended);
+        self.callers.merge(client);
+    }
+
+    fn count_bad(&mut self, symptom: Symptom, client: ClientSet, second: u64) {
+        // Start anew if a short streak had another symptom.
+        self.streak.take_if(|streak| streak.symptom != symptom && streak.count < MIN_BAD);
+        let streak = self.streak.get_or_insert_with(|| {
+            Box::new(Streak { symptom, count: 0, since: second, last: second, clients: client })
+        });
+
+        streak.count = streak.count.saturating_add(1);
+        streak.last = second;
+        streak.clients.merge(client);
+    }
+
     fn is_broken(&self, streak: &Streak, second: u64) -> bool {
         let duration = streak.last - streak.since;
         let has_worked = self.good >= MIN_GOOD && self.bad <= self.good / GOOD_RATIO;

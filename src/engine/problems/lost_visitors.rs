@@ -92,41 +92,55 @@ pub fn lost_visitors(
     let missing = regions.values().flatten().map(|(_, loss)| loss.rate).sum::<f64>();
 
     let problem = |region: &str, lost: &[(&NodeId, Incident)]| {
-        let loss = lost[0].1;
-        let rate: f64 = lost.iter().map(|(_, loss)| loss.rate).sum();
-        let decrease = fleet_decrease(traffic, loss.since, GROWTH_ALLOWANCE, now);
-        let has_moved = decrease.is_some_and(|it| it < missing * MISSING_SHARE);
-
-        let mut subject =
-            named(&Vec::from_iter(lost.iter().map(|(node, _)| node.as_str())), "nodes");
-        if lost.len() > 1 && !region.is_empty() && visited.iter().all(|(it, _)| *it != region) {
-            subject = format!("region {region}");
-        }
-        let others = if has_moved {
-            "they seem to have moved to other nodes"
-        } else {
-            "other nodes keep theirs"
-        };
-
-        let text = format!("{subject}: visitors with {rate:.1} requests/s no longer arrive");
-        let next = NextStep::advise(
-            "check the firewall before the client ports, the load balancer and DNS",
-            "tradewind top",
-        );
-
-        let is_certain = loss.is_certain && decrease.is_some() && !has_moved;
-        let severity = if is_certain { Severity::Warning } else { Severity::Notice };
-        let mut found = Finding::new(severity, ProblemKind::VisitorsLost, text, next)
-            .with(ClauseRole::Evidence, [others]);
-        found.affected = if is_certain { rate } else { 0.0 };
-        found.region = (!region.is_empty()).then(|| region.to_owned());
-        found.with_nodes(lost.iter().map(|(node, _)| *node)).with_since(loss.began())
+        let is_whole_region = lost.len() > 1
+            && !region.is_empty()
+            && visited.iter().all(|(other, _)| *other != region);
+        let decrease = fleet_decrease(traffic, lost[0].1.since, GROWTH_ALLOWANCE, now);
+        let has_moved = decrease.map(|decrease| decrease < missing * MISSING_SHARE);
+        loss_finding(region, lost, is_whole_region, has_moved)
     };
 
     regions
         .iter()
         .flat_map(|(region, lost)| Finding::each(lost, |some| problem(region, some)))
         .collect()
+}
+
+/// Describes the loss at some nodes of one region. `has_moved` says whether the visitors seem to
+/// have moved to other nodes, and is `None` if that is unknown.
+fn loss_finding(
+    region: &str,
+    lost: &[(&NodeId, Incident)],
+    is_whole_region: bool,
+    has_moved: Option<bool>,
+) -> Finding {
+    let loss = lost[0].1;
+    let rate: f64 = lost.iter().map(|(_, loss)| loss.rate).sum();
+
+    let mut subject = named(&Vec::from_iter(lost.iter().map(|(node, _)| node.as_str())), "nodes");
+    if is_whole_region {
+        subject = format!("region {region}");
+    }
+    let others = if has_moved == Some(true) {
+        "they seem to have moved to other nodes"
+    } else {
+        "other nodes keep theirs"
+    };
+
+    let text = format!("{subject}: visitors with {rate:.1} requests/s no longer arrive");
+    let next = NextStep::advise(
+        "check the firewall before the client ports, the load balancer and DNS",
+        "tradewind top",
+    );
+
+    // Warn only if the visitors are certainly missing from the whole fleet.
+    let is_certain = loss.is_certain && has_moved == Some(false);
+    let severity = if is_certain { Severity::Warning } else { Severity::Notice };
+    let mut found = Finding::new(severity, ProblemKind::VisitorsLost, text, next)
+        .with(ClauseRole::Evidence, [others]);
+    found.affected = if is_certain { rate } else { 0.0 };
+    found.region = (!region.is_empty()).then(|| region.to_owned());
+    found.with_nodes(lost.iter().map(|(node, _)| *node)).with_since(loss.began())
 }
 
 /// Whether a node that died in the second `died` had visitors who do not seem to have moved to

@@ -147,16 +147,13 @@ fn judge<'a>(
     // few to show the reason.
     let partial =
         incident.filter(|it| it.share < PARTIAL_SHARE && cause != RefusalCause::RateLimit);
-    let all = partial
+    let whole = partial
         .and_then(|it| history.ongoing(reason, from.max(it.since)..second(now), f64::INFINITY));
     let ongoing =
-        all.filter(|all| all.refused >= all.all_refused * MAIN_REASON_SHARE).or(recent)?;
+        whole.filter(|whole| whole.refused >= whole.all_refused * MAIN_REASON_SHARE).or(recent)?;
 
-    // An expired certificate is evidence even from one client: a rule may serve a single partner,
-    // and scanners send no certificates.
-    let has_expired = ongoing.auth_failure.as_deref() == Some(CERTIFICATE_EXPIRED);
-    // A ban of a few addresses is probably intended, and so are refusals that have lasted for an
-    // hour.
+    // Check whether these refusals have replaced served requests. Ignore those that are probably
+    // intended: a ban of a few addresses, sign-in prompts, and refusals that have lasted an hour.
     let is_ban = !are_real_clients(&ongoing)
         && changes.first().is_some_and(|it| it.after.age < BLAME_PERIOD);
     let is_sign_in =
@@ -167,18 +164,12 @@ fn judge<'a>(
         .filter(|it| is_reason && it.is_lasting_loss() && now.since(it.began()) < BLAME_PERIOD);
     let loss = loss.map(|it| RefusalVerdict::Loss(it.since));
 
+    // Judge the refusals regardless of any commit.
     let without_commit = match cause {
         // A limit that stops a few clients works as intended, even if a commit has just added it.
         RefusalCause::RateLimit => Some(judge_limit(&ongoing, loss)?),
         RefusalCause::NoCredentials => None,
-        _ if ongoing.share() < NEARLY_ALL || !(are_real_clients(&ongoing) || has_expired) => None,
-        RefusalCause::Authentication => {
-            let lockout = incident.filter(|it| it.is_certain && it.lost >= NEARLY_ALL);
-            Some(lockout.map_or(RefusalVerdict::NearlyAll, |it| {
-                RefusalVerdict::CredentialsRefused(it.since)
-            }))
-        }
-        _ => Some(RefusalVerdict::NearlyAll),
+        _ => judge_lockout(cause, &ongoing, incident),
     };
 
     // Look for a commit that has caused the refusals.
@@ -208,6 +199,28 @@ fn judge<'a>(
     };
 
     Some(Judged { rule, subject, cause, ongoing, incident, verdict })
+}
+
+/// Returns a verdict if nearly all requests of real clients are refused.
+fn judge_lockout<'a>(
+    cause: RefusalCause,
+    ongoing: &Ongoing,
+    incident: Option<Incident>,
+) -> Option<RefusalVerdict<'a>> {
+    // An expired certificate is evidence even from one client: a rule may serve a single partner,
+    // and scanners send no certificates.
+    let has_expired = ongoing.auth_failure.as_deref() == Some(CERTIFICATE_EXPIRED);
+    if ongoing.share() < NEARLY_ALL || !(are_real_clients(ongoing) || has_expired) {
+        return None;
+    }
+
+    let lockout = incident.filter(|incident| incident.is_certain && incident.lost >= NEARLY_ALL);
+    Some(match (cause, lockout) {
+        (RefusalCause::Authentication, Some(lockout)) => {
+            RefusalVerdict::CredentialsRefused(lockout.since)
+        }
+        _ => RefusalVerdict::NearlyAll,
+    })
 }
 
 /// Judges the refusals of a rate limit. Counts clients rather than requests, because one abusive

@@ -83,28 +83,13 @@ impl<'a> RuleFacts<'a> {
     /// Returns the problems of rules, and a map from each blamed target to the id of one problem
     /// that blames it.
     pub(super) fn findings(&self) -> (Vec<Finding>, BTreeMap<&'a TargetAddress, String>) {
+        // Find the worst trouble of each rule.
         let mut groups: BTreeMap<_, Vec<Trouble<'a>>> = BTreeMap::new();
         let recoveries = LazyCell::new(|| recoveries(self.traffic, self.rules));
         for (id, watch) in self.traffic.watches() {
-            let own = watch.incidents(second(self.now)).filter_map(|(symptom, incident)| {
-                let is_untried =
-                    symptom == Symptom::Failed && watch.last_served < Some(incident.last);
-                if is_untried && self.has_recovered_target(id, &incident, &recoveries) {
-                    return None;
-                }
-
-                let change = self.edit_before(id, watch, symptom, &incident);
-                self.trouble((id, watch), symptom, incident, change)
-            });
-
-            let taken = moved_traffic::takeover(self, id).and_then(|it| {
-                // Failures are certain even without a drop at the former rule.
-                let is_certain = it.incident.is_certain || it.symptom == Symptom::Failed;
-                let incident = Incident { is_certain, ..it.incident };
-                let trouble = self.trouble((id, watch), it.symptom, incident, Some(it.change))?;
-                Some(Trouble { taken_from: Some(it.from), ..trouble })
-            });
-            let Some(worst) = taken.into_iter().chain(own).min_by(Trouble::order) else { continue };
+            let has_recovered =
+                |incident: &Incident| self.has_recovered_target(id, incident, &recoveries);
+            let Some(worst) = self.worst_trouble(id, watch, has_recovered) else { continue };
 
             // Group the rules by their commit, or else by their cause. A rule with neither stays
             // alone.
@@ -122,12 +107,12 @@ impl<'a> RuleFacts<'a> {
         }
 
         // Assign each faulty target to one problem, preferably that of a rule which is not muted.
-        let all = || groups.values().flatten();
+        let troubles = || groups.values().flatten();
         let mut blamed = BTreeMap::new();
         let is_muted = |trouble: &Trouble<'_>| {
             self.rules.get(trouble.id).is_some_and(|(_, rule)| RuleExtensions::of(rule).is_muted)
         };
-        for trouble in all().filter(|it| !is_muted(it)).chain(all()) {
+        for trouble in troubles().filter(|it| !is_muted(it)).chain(troubles()) {
             for address in trouble.causes.targets.iter().chain(&trouble.causes.partial) {
                 blamed
                     .entry(*address)
@@ -136,7 +121,7 @@ impl<'a> RuleFacts<'a> {
         }
 
         // Report traffic that has stopped without moving to another rule, and then each group.
-        let explained: Vec<_> = all().filter_map(|it| it.taken_from).collect();
+        let explained: Vec<_> = troubles().filter_map(|it| it.taken_from).collect();
         let mut found = moved_traffic::ended(self, &explained);
         for mut group in groups.into_values() {
             // Break ties by id and not by rate, so that rules with similar traffic do not keep
@@ -146,6 +131,35 @@ impl<'a> RuleFacts<'a> {
         }
 
         (found, blamed)
+    }
+
+    /// Returns the worst incident of a rule, including one in requests that it has taken over from
+    /// another rule. `has_recovered` says whether a target has recovered since an incident.
+    fn worst_trouble(
+        &self,
+        id: &'a RuleId,
+        watch: &'a RuleWatch,
+        has_recovered: impl Fn(&Incident) -> bool,
+    ) -> Option<Trouble<'a>> {
+        let troubles = watch.incidents(second(self.now)).filter_map(|(symptom, incident)| {
+            let is_untried = symptom == Symptom::Failed && watch.last_served < Some(incident.last);
+            if is_untried && has_recovered(&incident) {
+                return None;
+            }
+
+            let change = self.edit_before(id, watch, symptom, &incident);
+            self.trouble((id, watch), symptom, incident, change)
+        });
+
+        let taken_over = moved_traffic::takeover(self, id).and_then(|moved| {
+            // Failures are certain even if the former rule's traffic has not visibly dropped.
+            let is_certain = moved.incident.is_certain || moved.symptom == Symptom::Failed;
+            let incident = Incident { is_certain, ..moved.incident };
+            let trouble = self.trouble((id, watch), moved.symptom, incident, Some(moved.change))?;
+            Some(Trouble { taken_from: Some(moved.from), ..trouble })
+        });
+
+        taken_over.into_iter().chain(troubles).min_by(Trouble::order)
     }
 
     /// Whether a target of the rule has recovered since the incident, as the requests of other
@@ -401,35 +415,11 @@ fn finding(group: &[Trouble<'_>]) -> Finding {
     let first = &group[0];
     let incidents: Vec<Incident> = group.iter().map(|it| it.incident).collect();
     let (affected, part) = Incident::together(&incidents);
-    let mut ids: Vec<&str> = group.iter().map(|it| it.id.as_str()).collect();
-    ids.sort_unstable();
-    let whats: BTreeSet<String> = group.iter().map(Trouble::what).collect();
-    let what = Vec::from_iter(whats).join(" or ");
-    let noun = if group.iter().all(|it| it.is_passed) { "connections" } else { "requests" };
-    let text = format!("{}: {part} {noun} {what}", named(&ids, "rules"));
-
-    let place_of = |it: &Trouble<'_>| {
-        it.location.clauses(if it.causes.clauses.is_empty() { &[] } else { &it.causes.targets })
-    };
-    let mut place = place_of(first);
     let has_one_origin = group.iter().all(|it| it.location.origin() == first.location.origin());
-    if group.iter().any(|it| place_of(it) != place) {
-        place.clear();
-        if has_one_origin {
-            place.extend(first.location.origin().map(|it| format!("only at {it}")));
-        }
-    }
 
-    let next = match first.change.filter(|it| it.after.sync_source.is_none() && !it.after.is_staged)
-    {
-        Some(change) if group.iter().flat_map(|it| it.change).any(|it| it.id != change.id) => {
-            NextStep::advise(
-                "if that is not intended, undo this commit",
-                format!("tradewind rollback {} --yes", change.after.revision.0),
-            )
-        }
-        _ => first.next(),
-    };
+    let text = group_text(group, &part);
+    let place = common_place(group, has_one_origin);
+    let next = group_next_step(group);
 
     // Take the commit and the causes from the first rule, which is the worst.
     let mut found = Finding::new(first.severity, first.kind(), text, next)
@@ -465,6 +455,49 @@ fn finding(group: &[Trouble<'_>]) -> Finding {
         .take_if(|host| group.iter().any(|it| it.location.value(Dimension::Host) != Some(host)));
 
     found.with_rules(group.iter().map(|it| it.id))
+}
+
+/// Names the rules and their symptoms. `part` is a phrase such as `40 % of the`.
+fn group_text(group: &[Trouble<'_>], part: &str) -> String {
+    let mut ids: Vec<&str> = group.iter().map(|trouble| trouble.id.as_str()).collect();
+    ids.sort_unstable();
+
+    let whats: BTreeSet<String> = group.iter().map(Trouble::what).collect();
+    let what = Vec::from_iter(whats).join(" or ");
+    let noun = if group.iter().all(|it| it.is_passed) { "connections" } else { "requests" };
+    format!("{}: {part} {noun} {what}", named(&ids, "rules"))
+}
+
+/// Describes where the bad requests occur, as far as that is the same for all rules.
+fn common_place(group: &[Trouble<'_>], has_one_origin: bool) -> Vec<String> {
+    let first = &group[0];
+    let place_of = |Trouble { location, causes, .. }: &Trouble<'_>| {
+        location.clauses(if causes.clauses.is_empty() { &[] } else { &causes.targets })
+    };
+
+    let mut place = place_of(first);
+    if group.iter().any(|trouble| place_of(trouble) != place) {
+        place.clear();
+        if has_one_origin {
+            place.extend(first.location.origin().map(|it| format!("only at {it}")));
+        }
+    }
+    place
+}
+
+/// Returns the first rule's next step, or advises undoing the whole commit if several of its
+/// changes are suspected.
+fn group_next_step(group: &[Trouble<'_>]) -> NextStep {
+    let first = &group[0];
+    match first.change.filter(|it| it.after.sync_source.is_none() && !it.after.is_staged) {
+        Some(change) if group.iter().flat_map(|it| it.change).any(|it| it.id != change.id) => {
+            NextStep::advise(
+                "if that is not intended, undo this commit",
+                format!("tradewind rollback {} --yes", change.after.revision.0),
+            )
+        }
+        _ => first.next(),
+    }
 }
 
 /// Returns the latest and the usual median latency from the rule's slowest region, in milliseconds.

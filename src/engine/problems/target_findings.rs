@@ -75,7 +75,7 @@ fn users<'a>(
     rules: &'a Rules,
     now: Moment,
 ) -> BTreeMap<&'a TargetAddress, Users<'a>> {
-    let mut all: BTreeMap<_, _> =
+    let mut by_target: BTreeMap<_, _> =
         faults.keys().map(|address| (*address, Users::default())).collect();
     let works = |it: &Target| {
         it.weight > 0
@@ -88,7 +88,7 @@ fn users<'a>(
             !RuleExtensions::of(rule).is_muted && !rule.targets().iter().any(works)
         });
         for (index, target) in rule.targets().iter().enumerate() {
-            let Some(users) = all.get_mut(&target.address) else { continue };
+            let Some(users) = by_target.get_mut(&target.address) else { continue };
             users.rules.push(id);
             users.is_last_target |= *is_stranded;
             if !target.region.is_empty() {
@@ -110,7 +110,7 @@ fn users<'a>(
         }
     }
 
-    all
+    by_target
 }
 
 fn finding(

@@ -160,22 +160,10 @@ pub fn faults<'a>(
             && !indispensable.contains(address);
         let replicas = unused_replicas(&traffic.replicas(&url, now));
 
-        let kind = match target.state {
-            TargetState::Unreachable { .. } | TargetState::Ejected { .. } if is_planned => {
-                TargetFaultKind::Planned
-            }
-            TargetState::Unreachable { .. } => TargetFaultKind::Unreachable,
-            _ if error == Some(TargetError::NameGone) => TargetFaultKind::NameGone,
-            TargetState::Ejected { .. } => TargetFaultKind::Ejected,
-            _ if matches!(replicas, Some((TargetFaultKind::Planned, _))) => {
-                TargetFaultKind::Planned
-            }
-            _ if replicas.is_some() => TargetFaultKind::Replicas,
-            _ if fallbacks.contains_key(url.as_str()) => TargetFaultKind::Fallback,
-            TargetState::Slow { .. } => TargetFaultKind::Slow,
-            _ if is_stalled => TargetFaultKind::Slow,
-            TargetState::Used | TargetState::Draining => continue,
-        };
+        let uses_fallback = fallbacks.contains_key(url.as_str());
+        let replica_fault = replicas.as_ref().map(|(kind, _)| *kind);
+        let signs = FaultSigns { error, replica_fault, is_planned, is_stalled, uses_fallback };
+        let Some(kind) = signs.worst_fault(&target.state) else { continue };
 
         // Describe the fault.
         let is_checked = target.state == TargetState::Unreachable { how: Failure::Check };
@@ -225,6 +213,34 @@ pub fn faults<'a>(
     }
 
     faults
+}
+
+/// What nodes report about a target, besides its state.
+struct FaultSigns {
+    error: Option<TargetError>,
+    replica_fault: Option<TargetFaultKind<'static>>,
+    is_planned: bool,
+    is_stalled: bool,
+    uses_fallback: bool,
+}
+
+impl FaultSigns {
+    fn worst_fault(&self, state: &TargetState) -> Option<TargetFaultKind<'static>> {
+        Some(match state {
+            TargetState::Unreachable { .. } | TargetState::Ejected { .. } if self.is_planned => {
+                TargetFaultKind::Planned
+            }
+            TargetState::Unreachable { .. } => TargetFaultKind::Unreachable,
+            _ if self.error == Some(TargetError::NameGone) => TargetFaultKind::NameGone,
+            TargetState::Ejected { .. } => TargetFaultKind::Ejected,
+            _ if self.replica_fault == Some(TargetFaultKind::Planned) => TargetFaultKind::Planned,
+            _ if self.replica_fault.is_some() => TargetFaultKind::Replicas,
+            _ if self.uses_fallback => TargetFaultKind::Fallback,
+            TargetState::Slow { .. } => TargetFaultKind::Slow,
+            _ if self.is_stalled => TargetFaultKind::Slow,
+            TargetState::Used | TargetState::Draining => return None,
+        })
+    }
 }
 
 /// The text of a fault, with the reason of a failed health check or the target's last error.
@@ -344,12 +360,15 @@ fn rejecting<'a>(traffic: &FleetTraffic, rules: &'a Rules, second: u64) -> Targe
             current.filter_map(|it| Some((it.key.place, it.rejections.as_ref()?)))
         };
 
-        for (index, own) in watched() {
-            let Some(own) = own.incident(second).filter(|it| it.is_lasting(REJECTED_SHARE)) else {
+        // Find the targets that keep rejecting most of their requests.
+        for (index, rejections) in watched() {
+            let Some(incident) =
+                rejections.incident(second).filter(|it| it.is_lasting(REJECTED_SHARE))
+            else {
                 continue;
             };
             // Among thousands of quiet rules, some have a few rejections in a row by chance.
-            if own.harm.requests < MIN_BASELINE {
+            if incident.harm.requests < MIN_BASELINE {
                 continue;
             }
 
@@ -357,7 +376,7 @@ fn rejecting<'a>(traffic: &FleetTraffic, rules: &'a Rules, second: u64) -> Targe
             let Some(target) = rule.target_at(index) else { continue };
             let is_sibling =
                 |index| rule.target_at(index).is_some_and(|it| it.region == target.region);
-            let active = own.since.max(own.last.saturating_sub(MIN_SILENCE));
+            let active = incident.since.max(incident.last.saturating_sub(MIN_SILENCE));
             let siblings = watched().filter(|(other, it)| {
                 *other != index && it.last_second() > active && is_sibling(*other)
             });
@@ -374,9 +393,9 @@ fn rejecting<'a>(traffic: &FleetTraffic, rules: &'a Rules, second: u64) -> Targe
                 let fault = TargetFault {
                     kind: TargetFaultKind::Rejects(id),
                     text,
-                    since: Some(own.began()),
+                    since: Some(incident.began()),
                     fails_requests: true,
-                    affected: own.rate,
+                    affected: incident.rate,
                     hot_key: None,
                 };
                 faults.insert(&target.address, fault);

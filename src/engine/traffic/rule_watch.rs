@@ -86,8 +86,8 @@ impl RuleWatch {
         unknown: &[Symptom],
     ) {
         // Feed the detector of each symptom, except that of `Slow`, which `count_latencies` feeds.
-        let all = WATCHED.iter().zip(&mut self.detectors).skip(1);
-        for ((symptom, _), detector) in all.filter(|((it, _), _)| !unknown.contains(it)) {
+        let detectors = WATCHED.iter().zip(&mut self.detectors).skip(1);
+        for ((symptom, _), detector) in detectors.filter(|((it, _), _)| !unknown.contains(it)) {
             // Leave 4xx responses out of the total, so that a scanner does not dilute a fault. Keep
             // them for failures, which are judged by a fixed share, because a 404 is the usual
             // answer of some services.

@@ -286,15 +286,13 @@ impl PendingRule {
         }
 
         // List all troubled targets first, then the busiest.
-        let all = &mut self.news.targets;
-        all.sort_by_key(|(_, it)| {
+        let pending = &mut self.news.targets;
+        pending.sort_by_key(|(_, it)| {
             (it.state == TargetCondition::Used, Reverse(it.attempts.total()))
         });
-        let troubled = all.partition_point(|(_, it)| it.state != TargetCondition::Used);
-        let targets: Vec<_> = all
-            .drain(..troubled.max(MAX_LISTED_TARGETS).min(all.len()))
-            .map(|(_, it)| it)
-            .collect();
+        let troubled = pending.partition_point(|(_, it)| it.state != TargetCondition::Used);
+        let listed = troubled.max(MAX_LISTED_TARGETS).min(pending.len());
+        let targets: Vec<_> = pending.drain(..listed).map(|(_, traffic)| traffic).collect();
         if requests.answered == 0 && targets.is_empty() {
             return Vec::new();
         }
