@@ -6,11 +6,12 @@ use std::time::Duration;
 use tokio::time::{Instant, Interval, MissedTickBehavior, Sleep};
 
 static ORIGIN: LazyLock<Instant> = LazyLock::new(|| std::time::Instant::now().into());
-/// The coarsest alignment of timers. A longer period ends at the nearest multiple of this step.
+/// The coarsest grid to which timers are aligned. A timer with a longer period ends at the nearest
+/// multiple of this step.
 const MAX_STEP: Duration = Duration::from_secs(1);
 
-/// Sleeps for about one `period`, until an aligned instant. The period should divide a second
-/// evenly, or be longer than a second.
+/// Sleeps for about one `period`, and wakes together with other periodic tasks. The period should
+/// divide a second evenly, or be longer than a second.
 pub fn sleep(period: Duration) -> Sleep {
     tokio::time::sleep_until(next(period))
 }

@@ -3,9 +3,9 @@
 //! Invariants: a name has at most one query at a time, however many tasks wait for it, and the
 //! number of threads is bounded. A thread ends when it has been idle for a while.
 //!
-//! Names that were answered promptly, slow names and new names each have a third of the threads.
-//! Unanswered queries therefore cannot use up the threads of the names that were last answered
-//! promptly.
+//! The threads are split evenly among three queues: new names, names whose last query was fast, and
+//! names whose last query was slow. Queries that hang therefore cannot take the threads of the fast
+//! names.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
@@ -16,8 +16,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tradewind_model::lock::Locked;
 
-/// The query duration from which a name is considered slow. Resolvers repeat a query after 1 s at
-/// the earliest.
+/// A name is considered slow if its query takes at least this long. Resolvers wait at least 1 s
+/// before they repeat an unanswered query.
 pub(super) const SLOW_QUERY: Duration = Duration::from_secs(1);
 /// The maximum number of remembered names, including those with a running or queued query.
 pub(super) const MAX_NAMES: usize = 20_000;
@@ -102,6 +102,8 @@ impl Lookups {
     ) -> io::Result<watch::Receiver<Option<SharedResult>>> {
         let mut state = self.state();
         let State { names, queues, max_threads } = &mut *state;
+
+        // Make room for a new name by forgetting the names without a pending query.
         if names.len() >= MAX_NAMES && !names.contains_key(name) {
             names.retain(|_, known| known.pending.is_some());
             if names.len() >= MAX_NAMES {
@@ -114,6 +116,7 @@ impl Lookups {
             return Ok(pending.subscribe());
         }
 
+        // Wake an idle thread of the name's queue, or start one if the limit allows.
         let speed = known.speed;
         let threads_per_queue = (*max_threads / queues.len()).max(1);
         let queue = &mut queues[speed as usize];
@@ -149,8 +152,8 @@ impl Lookups {
         }
     }
 
-    /// Waits for the next queued name that a task still needs. Returns `None` if there is none, and
-    /// then removes the calling thread from the queue's thread count.
+    /// Waits for the next queued name that a task still needs. If there is none, returns `None` and
+    /// counts the calling thread as ended.
     fn next(&self, speed: Speed) -> Option<String> {
         let mut state = self.state();
         state.queues[speed as usize].idle_threads += 1;

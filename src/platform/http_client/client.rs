@@ -24,7 +24,6 @@ pub struct HttpClient<C = HttpDialer> {
     options: HttpClientOptions,
 }
 
-/// The settings of an `HttpClient`.
 #[derive(Clone, Copy)]
 pub struct HttpClientOptions {
     /// The timeout for a whole call, including connection setup and redirects.
@@ -79,7 +78,8 @@ impl<C: Connect + Clone + Send + Sync + 'static> HttpClient<C> {
         timeout(self.options.timeout, call).await.map_err(|_| HttpError::Timeout)?
     }
 
-    /// Returns the response as soon as its head has arrived. The caller bounds the body.
+    /// Returns the response as soon as its head has arrived. The caller must limit the body's size
+    /// and duration.
     pub async fn send(&self, request: Request<Bytes>) -> Result<Response<Incoming>, HttpError> {
         timeout(self.options.timeout, self.follow(request)).await.map_err(|_| HttpError::Timeout)?
     }

@@ -191,10 +191,11 @@ fn read_proxy(environment: impl Fn(&str) -> Option<String>) -> Option<Matcher> {
         return None;
     }
 
-    // The matcher does not support ports, so an entry with a port exempts its whole host.
+    // Drop the ports from `NO_PROXY`, because `Matcher` does not support them. An entry with a port
+    // then exempts its whole host.
     let exempt = variable("NO_PROXY").unwrap_or_default();
     let exempt: Vec<&str> = exempt.split(',').map(|entry| without_port(entry.trim())).collect();
-    // The matcher would apply `*` only to names, and not to IP addresses.
+    // Use no proxy at all for `*`. `Matcher` would exempt only names, and not IP addresses.
     if exempt.contains(&"*") {
         return None;
     }
@@ -216,7 +217,8 @@ async fn connect(addresses: Vec<SocketAddr>) -> Result<TcpStream, BoxError> {
     connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
     connector.set_nodelay(true);
 
-    // The resolver ignores this host name. The URL has no port, so each address keeps its own port.
+    // The URL is a placeholder, because the addresses are already resolved. It has no port, so each
+    // address keeps its own.
     Ok(connector.oneshot(Uri::from_static("http://resolved")).await?.into_inner())
 }
 

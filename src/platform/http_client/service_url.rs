@@ -28,8 +28,9 @@ impl ServiceUrl {
         let path = uri.path_and_query().ok_or(malformed)?;
 
         let (user, host) = authority.rsplit_once('@').unzip();
-        // A password with an unescaped `/`, `?` or `#` ends the authority early, and looks like a
-        // port. Some webhooks also have an `@` in their path, but they have no port.
+        // Detect a password with an unescaped `/`, `?` or `#`: in `user:pa/ss@host`, `user:pa`
+        // looks like a host and port. Webhooks with an `@` in their path are not affected, because
+        // they have no port.
         if user.is_none() && url.contains('@') && authority.contains(':') {
             return Err(
                 "has a password with `/`, `?` or `#`: write %2F, %3F or %23, and %40 for `@` in a path",

@@ -1,9 +1,8 @@
-//! The cluster's CA, which is created once, certified by the cluster key and stored beside that
-//! key.
+//! The cluster's CA. It is created once, certified by the cluster key, and stored beside that key.
 //!
-//! The CA certificate contains, as URIs, the cluster key's signature over the CA's public key, and
-//! the rotations that led to this cluster key. A peer that trusts an earlier cluster key can follow
-//! the rotations.
+//! The CA certificate carries two kinds of URI: the cluster key's signature over the CA's public
+//! key, and the key rotations that led to this cluster key. A peer that trusts an earlier cluster
+//! key can follow the rotations to the current one.
 //!
 //! Invariant: this program decides the content of every certificate. Only the public key is taken
 //! from a certificate request.
@@ -42,8 +41,8 @@ pub struct Voucher<'k> {
     pub key: &'k PrivateKey,
     /// The rotations of the cluster key.
     pub links: &'k [KeyLink],
-    /// The previous cluster key's signature over the CA that the last rotation created. Releases
-    /// that do not support rotations accept this signature.
+    /// The previous cluster key's signature over the current CA, made during the last rotation. It
+    /// lets releases that cannot follow rotations accept this CA.
     pub vouched: Option<Signature>,
 }
 
@@ -94,8 +93,8 @@ impl ClusterCa {
         parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign];
 
-        // The rotations come first, so that `certified` has followed them when it reaches the
-        // signatures.
+        // List the rotations before the signatures. `certified` reads the URIs in order, and needs
+        // the rotated keys to verify the signatures.
         let links = links.iter().skip(links.len().saturating_sub(LINKS));
         let links = links.map(|link| format!("{SCHEME}{cluster}/link/{}", link_text(link)));
         let proofs = signatures.iter().flatten();

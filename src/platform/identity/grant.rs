@@ -1,7 +1,8 @@
 //! Tokens, which state their holder's permissions and are signed by the cluster key.
 //!
-//! A token is verified, not looked up, so only its record is stored (`token_record`). A revocation
-//! names the holder, and ends all tokens that were issued to that holder before it.
+//! A token is verified by its signature, so the token itself is never stored, only a record of it
+//! (`token_record`). A revocation names the holder, and ends all tokens that were issued to that
+//! holder before it.
 //!
 //! Invariant: `Debug` never shows a token. A token names its orchestrator and the cluster key, so
 //! that it is only sent to its own cluster.
@@ -41,7 +42,8 @@ pub struct Grant {
     pub signing: Option<SigningKey>,
 }
 
-/// A private key, and the cluster key's signature on its certificate (`Grant::writer`).
+/// The private key with which a token's holder signs rules, and the cluster key's signature that
+/// certifies it. See `Grant::writer`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SigningKey {
     seed: [u8; 32],
@@ -74,13 +76,13 @@ pub(super) struct GrantMessage {
     /// The content of a group token. If it is set, all other fields except `key` are ignored.
     #[prost(message, optional, tag = "10")]
     pub(super) group: Option<GroupMessage>,
-    /// The holder's issuers. They are not encoded in `identity`, because earlier releases refuse
-    /// unknown parameters there.
+    /// The operators from whose tokens this token derives. They are not encoded in `identity`,
+    /// because earlier releases refuse unknown parameters there.
     #[prost(message, repeated, tag = "11")]
     pub(super) issuers: Vec<IssuerMessage>,
 }
 
-/// The wire format of an `TokenIssuer`.
+/// The wire format of a `TokenIssuer`.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct IssuerMessage {
     #[prost(string, tag = "1")]
@@ -228,7 +230,6 @@ impl Grant {
         if self.expires <= now { Err(BadToken::Expired) } else { Ok(()) }
     }
 
-    /// Whether this is a node's join token.
     pub fn is_for_joining(&self) -> bool {
         self.identity.role == Role::Node
     }

@@ -126,8 +126,8 @@ impl GroupToken {
         })
     }
 
-    /// Checks that `caller` may use the token now, in a cluster that trusts `keys`. Orchestrators
-    /// and seeds both use this check.
+    /// Checks that the token may be used now from the address `caller`, in a cluster that trusts
+    /// `keys`. Orchestrators and seed nodes both use this check.
     ///
     /// `written` returns the time at which a ledger record was written.
     pub fn check(
@@ -219,8 +219,8 @@ impl std::fmt::Display for GroupRefusal {
 
 /// The placeholder identity that earlier releases see in a group token.
 ///
-/// They refuse to start with "this is the token of reader NAME, and no join token", so the name
-/// explains the cause to the operator.
+/// Those releases refuse to start, with the message "this is the token of reader NAME, and no join
+/// token". The placeholder's name is chosen so that this message explains the real cause.
 fn holder_for_earlier_releases() -> Identity {
     Identity {
         cluster: ClusterId([0; 32]),

@@ -1,7 +1,8 @@
 //! Whether the `hostRegex` of a rule matches one of the hosts of a pattern such as `*.shop.example`.
 //!
 //! The check walks the expression's automaton, so the result is exact. Invariant: if the automaton
-//! is too large, a match is assumed, so the rule with the expression keeps its claim to the host.
+//! is too large, a match is assumed. That is the safe side, because the host then stays reserved
+//! for the rule with the expression.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +34,8 @@ impl Automaton {
         let nfa = thompson::Config::new()
             .which_captures(WhichCaptures::None)
             .nfa_size_limit(Some(REGEX_NFA_BYTES));
-        // Clearing the cache would invalidate the states that are kept here.
+        // Fail when the cache is full. Clearing it would invalidate the state ids that `Automaton`
+        // keeps.
         let config = DFA::config().minimum_cache_clear_count(Some(0)).unicode_word_boundary(true);
 
         let build = |syntax| {

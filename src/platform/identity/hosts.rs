@@ -25,8 +25,8 @@ impl Identity {
             .collect()
     }
 
-    /// Whether the holder may use unclaimed hosts, which no rule outside the holder's id prefixes
-    /// names.
+    /// Whether the holder may use unclaimed hosts. A host is unclaimed if the holder may write
+    /// every rule that names it.
     pub fn has_unclaimed_hosts(&self) -> bool {
         self.hosts.iter().any(|host| host == UNCLAIMED)
     }

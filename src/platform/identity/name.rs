@@ -24,17 +24,17 @@ pub struct Identity {
     /// The hosts that the holder's rules may match. An empty list allows any host (see the module
     /// `hosts`). The list also contains the holder's pools (see the module `pools`).
     pub hosts: Vec<String>,
-    /// When the certificate or token was issued, relative to the ledger. The value is just above
-    /// the time of the preceding ledger record, so comparing it with a revocation record does not
+    /// When the certificate or token was issued, in the ledger's time: just after the newest ledger
+    /// record at that moment. Comparing it with the time of a revocation record therefore does not
     /// depend on clocks.
     pub issued: WallTime,
-    /// The limited operators from whose tokens this token derives, earliest first. Revoking any of
-    /// them also revokes this token. The token itself carries the list, because a restored store
-    /// may lack the token's record.
+    /// The operators with limited rights whose tokens led to this one, earliest first. Revoking any
+    /// of them also revokes this token. The token itself carries the list, because a store that was
+    /// restored from a backup may lack the token's record.
     pub issuers: Vec<TokenIssuer>,
 }
 
-/// A limited operator whose token was used to issue another token.
+/// An operator with limited rights, whose token was used to issue another token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenIssuer {
     pub name: String,
@@ -103,8 +103,8 @@ impl Identity {
             || self.group().is_some_and(|group| group.is_revoked(&written))
     }
 
-    /// Returns the issuers followed by the holder, with each name once. The first entry identifies
-    /// the team.
+    /// Returns the token's issuers followed by its holder, with each name once. Tokens with the
+    /// same first entry belong to one team.
     pub fn chain(&self) -> Vec<TokenIssuer> {
         let mut chain = self.issuers.clone();
         if chain.iter().all(|issuer| issuer.name != self.name) {
@@ -151,6 +151,7 @@ impl Identity {
         let rest = uri.strip_prefix(SCHEME)?;
         let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
 
+        // The path is `CLUSTER/ROLE/NAME`.
         let mut parts = path.split('/');
         let cluster = parts.next()?;
         let role = parts.next()?;
@@ -170,6 +171,7 @@ impl Identity {
             issuers: Vec::new(),
         };
 
+        // The query holds the other fields.
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             match pair.split_once('=')? {
                 ("issued", value) => identity.issued = WallTime(value.parse().ok()?),
@@ -181,8 +183,8 @@ impl Identity {
                     let issued = WallTime(issued.parse().ok()?);
                     identity.issuers.push(TokenIssuer { name: decoded(name)?, issued });
                 }
-                // An unknown parameter may be a restriction from a later release, which must not be
-                // ignored.
+                // Refuse an unknown parameter, because it may be a restriction from a later
+                // release.
                 _ => return None,
             }
         }

@@ -1,9 +1,9 @@
 //! The pools that a token may add to and use, and the named ports that its rules may have.
 //!
-//! Pools and ports are stored among the token's hosts, in a form that is not a valid host. An
-//! earlier release reads them as hosts that match nothing, and cannot issue them, because it
-//! validates hosts. The token therefore never gains rights in an earlier release, and its
-//! signatures on writes at nodes stay valid.
+//! Pools and ports are stored among the token's hosts, with a prefix such as `pool:` that no valid
+//! host has. An earlier release reads them as hosts that match nothing, so the token gains no
+//! rights there, and its signatures on writes at nodes stay valid. Such a release cannot issue
+//! these entries either, because it validates hosts.
 
 use tradewind_model::rule::pool::PoolName;
 use tradewind_model::rule::ports::is_port_name;
@@ -14,8 +14,9 @@ use super::name::Identity;
 const POOL_MARK: &str = "pool:";
 /// The prefix of a port pattern in `Identity::hosts`.
 const PORT_MARK: &str = "port:";
-/// The entry in `Identity::hosts` that allows all hosts. A token with pools needs it, because its
-/// list is never empty. A token with neither this entry nor a host is limited to its pools.
+/// The entry in `Identity::hosts` that allows all hosts. An empty list normally means the same, but
+/// pool entries make the list non-empty. A token with neither this entry nor a host is limited to
+/// its pools.
 const ANY_HOST: &str = "*";
 
 impl Identity {

@@ -124,7 +124,6 @@ pub struct KeyRing {
 }
 
 impl KeyRing {
-    /// Creates an empty key ring for the data directory `data`.
     pub fn empty(data: &Path) -> KeyRing {
         KeyRing { path: data.join(FILE), keys: BTreeMap::new() }
     }

@@ -221,7 +221,7 @@ pub struct OtherCluster;
 
 /// Whether an error or one of its causes is [`OtherCluster`].
 pub fn is_other_cluster(error: &(dyn Error + 'static)) -> bool {
-    // The `source` of an `io::Error` skips the error that it wraps.
+    // Unwrap an `io::Error` by hand, because its `source` skips the error that it wraps.
     match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
         Some(wrapped) => is_other_cluster(wrapped),
         None => error.is::<OtherCluster>() || error.source().is_some_and(is_other_cluster),
@@ -238,8 +238,8 @@ const HANDSHAKE: u8 = 0x16;
 const PATIENCE: Duration = Duration::from_secs(10);
 /// How long a refused client has to read the alert and close the connection.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How many bytes from a refused client are discarded before closing. This exceeds the initial
-/// window of HTTP/2.
+/// How many bytes from a refused client are discarded before closing. This is more than an HTTP/2
+/// client may send in its initial window.
 const LINGER_BYTES: u64 = 128 << 10;
 
 #[cfg(test)]

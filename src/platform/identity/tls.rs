@@ -181,11 +181,13 @@ fn verify(
     keys: &[PublicKey],
     now: UnixTime,
 ) -> Result<CertifiedPeer, CertificateError> {
+    // Check that a trusted cluster key has certified the CA.
     let [first, authority, ..] = chain else { return Err(CertificateError::UnknownIssuer) };
     let issuer =
         webpki::EndEntityCert::try_from(authority).map_err(|_| CertificateError::BadEncoding)?;
     let (cluster, key) = certified(&issuer, keys).ok_or(CertificateError::UnknownIssuer)?;
 
+    // Check that this CA has issued the certificate, and whether it has expired.
     let anchor =
         webpki::anchor_from_trusted_cert(authority).map_err(|_| CertificateError::BadEncoding)?;
     let certificate =
@@ -197,8 +199,8 @@ fn verify(
             valid_at(&certificate, &anchor, not_after).map_err(|_| CertificateError::Expired)?;
             Some(WallTime(not_after.as_secs().saturating_mul(1_000)))
         }
-        // The local clock is behind, or the orchestrator's clock was ahead. This is tolerated,
-        // because only expiry and revocation invalidate a certificate.
+        // Accept a certificate that is not valid yet. It only means that the local clock is behind,
+        // or that the orchestrator's clock was ahead.
         Err(webpki::Error::CertNotValidYet { not_before, .. }) => {
             valid_at(&certificate, &anchor, not_before)
                 .map_err(|_| CertificateError::NotValidYet)?;
@@ -207,6 +209,7 @@ fn verify(
         Err(_) => return Err(CertificateError::UnknownIssuer),
     };
 
+    // Read the holder, who must belong to the CA's cluster.
     let identity = certificate.valid_uri_names().find_map(Identity::parse);
     let identity = identity.filter(|identity| identity.cluster == cluster);
     let identity = identity.ok_or(CertificateError::ApplicationVerificationFailure)?;
@@ -248,8 +251,8 @@ impl ServerCertVerifier for PeerCertificateVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let peer = self.verify(end_entity, intermediates, now)?;
-        // Only nodes and orchestrators are servers. Expiry is not checked, because a node keeps its
-        // certificate while its orchestrator is unreachable.
+        // Accept only nodes and orchestrators as servers. An expired certificate is accepted,
+        // because a node cannot renew it while its orchestrator is unreachable.
         if peer.identity.role < Role::Node {
             return Err(Error::InvalidCertificate(CertificateError::InvalidPurpose));
         }

@@ -80,7 +80,6 @@ impl TokenRecord {
         record_of_token(self.serial)
     }
 
-    /// Whether the token is for a group of nodes.
     pub fn is_of_group(&self) -> bool {
         self.identity.group().is_some()
     }

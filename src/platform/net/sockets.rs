@@ -33,8 +33,9 @@ pub struct Datagrams {
     pub bridge: Option<(OwnedFd, [u8; BRIDGE_STATE])>,
 }
 
-/// The size of the state that is passed with a bridge. The state is the secret from which both
-/// processes derive their keys, followed by the previous process's generation.
+/// The size of the state that a hand-over passes along with the bridge for HTTP/3 datagrams. The
+/// state is the secret from which both processes derive their keys, followed by the previous
+/// process's generation.
 pub const BRIDGE_STATE: usize = 33;
 
 /// The listening sockets of all traffic threads; connections wait in their backlogs.
@@ -107,6 +108,7 @@ impl Sockets {
         let mut addresses = Vec::new();
         let mut rows: Vec<Vec<TcpListener>> = (0..threads).map(|_| Vec::new()).collect();
 
+        // Give each thread a socket for each address, inherited if possible.
         for configured in listen {
             let fail = |reason| ListenError { address: *configured, reason };
             let mut sockets = inherited.take(*configured).map_err(fail)?;
@@ -129,6 +131,7 @@ impl Sockets {
             addresses.push(address);
         }
 
+        // Set the TCP options on the listeners.
         for socket in rows.iter().flatten() {
             // On Linux, accepted connections inherit the option, which saves a system call for
             // each. A failure is ignored, because it only makes responses slower.
@@ -162,7 +165,6 @@ impl Sockets {
         Ok(sockets)
     }
 
-    /// Duplicates the handles of all sockets.
     pub fn duplicates(&self) -> io::Result<Vec<TcpListener>> {
         self.rows.iter().flatten().map(TcpListener::try_clone).collect()
     }
@@ -213,8 +215,8 @@ fn open(address: SocketAddr, exclusive: bool) -> io::Result<TcpListener> {
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
 
-    // Enabling the option after `bind` is enough, because the kernel checks it when the next socket
-    // is bound.
+    // Let later sockets share the port, even if this one was bound exclusively. The kernel checks
+    // the option only when the next socket is bound.
     socket.set_reuse_port(true)?;
     socket.listen(BACKLOG)?;
     Ok(socket.into())

@@ -80,7 +80,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<T> {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // TLS may still have bytes to send.
+        // Apply the timeout here too, because TLS may still have bytes to send.
         let ended = Pin::new(&mut self.inner).poll_shutdown(cx);
         self.check(cx, ended)
     }

@@ -12,13 +12,15 @@ use super::sock_diag::{self, TcpWaitState};
 pub use super::sock_diag::{Counters, counters};
 use crate::os;
 
-/// Connects without completing the handshake, so that the server's application sees nothing. MySQL, for
-/// example, blocks an address after 100 connections without a login.
+/// Connects without completing the TCP handshake, so that the server's application does not notice.
+/// This matters for MySQL, for example, which blocks an address after 100 connections without a
+/// login.
 ///
-/// The kernel holds back the last ACK for 200 ms. Dropping the stream within that time resets it instead.
+/// The kernel holds back the handshake's last ACK for 200 ms. If the stream is dropped within that
+/// time, a reset is sent instead.
 pub async fn connect_unseen(address: SocketAddr) -> io::Result<TcpStream> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-    // Without the options, the server sees an empty connection.
+    // A failure to set these options only means that the server sees an empty connection.
     if os::delay_acknowledgements(socket.as_fd()).is_ok() {
         let _ = sockopt::set_socket_linger(&socket, Some(Duration::ZERO));
     }
@@ -37,8 +39,8 @@ pub(crate) fn enable_keep_alive(socket: impl AsFd) {
 /// Enables early and frequent keep-alive probes on a connection with a target or another node, so
 /// that [`unanswered`] detects a silent peer.
 ///
-/// The client cannot detect the silence, because this node acknowledges the client's packets. The
-/// kernel itself gives up only after two minutes.
+/// The node must detect this itself. Its client cannot, because the node keeps acknowledging the
+/// client's packets, and the kernel gives up only after two minutes.
 pub fn enable_quick_keep_alive(socket: impl AsFd) {
     set_keep_alive(socket, QUICK_PROBE_AFTER, QUICK_PROBE_EACH, QUICK_PROBES);
 }
@@ -63,12 +65,12 @@ pub fn limit_unacknowledged(socket: impl AsFd) {
 }
 
 /// Extends the timeout of a client that has read nothing for `paused`, if its machine still answers
-/// window probes. Call this every few seconds, and call `limit_unacknowledged` once it returns
-/// false.
+/// TCP window probes. Returns whether it did. Call this every few seconds, and call
+/// `limit_unacknowledged` once it returns false.
 ///
-/// The kernel sends its next probe no later than the end of the previously set timeout. A client
-/// that disappears is therefore dropped within three times `PAUSE_LEASE`, even though one lost
-/// probe is tolerated.
+/// Each call extends the timeout to `PAUSE_LEASE` from now, and the kernel sends its next probe by
+/// then. One lost probe is tolerated, so a client that disappears is dropped within three times
+/// `PAUSE_LEASE`.
 pub fn extend_pause(socket: &TcpStream, paused: Duration) -> bool {
     let is_paused = matches!(waiting(socket), Some(TcpWaitState::Window(0 | 1)));
     if is_paused {
@@ -80,7 +82,7 @@ pub fn extend_pause(socket: &TcpStream, paused: Duration) -> bool {
 /// Returns how many retransmission timeouts have passed since the peer's last acknowledgement, or
 /// `None` if no bytes are outstanding. The count is zero for a peer that has only stopped reading.
 pub fn missed_acknowledgements(socket: &TcpStream) -> Option<u32> {
-    // If the kernel does not report the state, bytes may be outstanding.
+    // If the kernel does not report the state, assume that bytes are outstanding.
     match waiting(socket).map_or(Unacknowledged::Bytes(0), Unacknowledged::from) {
         Unacknowledged::Bytes(misses) => Some(misses),
         Unacknowledged::KeepAlive(_) => None,
@@ -104,7 +106,7 @@ impl From<TcpWaitState> for Unacknowledged {
             TcpWaitState::Acknowledgement(retransmissions) => {
                 Unacknowledged::Bytes(retransmissions.into())
             }
-            // The answer to the last probe may be on its way.
+            // Do not count the last probe, because its answer may still be on its way.
             TcpWaitState::Window(probes) => Unacknowledged::Bytes(probes.saturating_sub(1).into()),
         }
     }
@@ -144,8 +146,9 @@ pub fn deliver_after_close(socket: &TcpStream) {
     os::set_user_timeout(socket.as_fd(), Duration::ZERO);
 }
 
-/// Keeps the unsent part of the send buffer small. The node then notices that a slow client reads, and
-/// other HTTP/2 frames do not wait behind megabytes of a download. Bytes in flight are not limited.
+/// Keeps the unsent part of the send buffer small. A write then succeeds as soon as a slow client
+/// reads a little, which shows that the client is alive. Also, other HTTP/2 frames do not wait
+/// behind megabytes of a download. Bytes in flight are not limited.
 pub fn limit_unsent(socket: impl AsFd) {
     os::set_unsent_limit(socket.as_fd(), UNSENT_BYTES);
 }
@@ -156,8 +159,8 @@ pub fn allow_unsent(socket: &TcpStream, bytes: u32) {
 }
 
 const UNSENT_BYTES: u32 = 128 << 10;
-/// How long sent bytes may stay unacknowledged. This is half of the intended three minutes, because
-/// a write at the end of a silence restarts the timeout.
+/// How long sent bytes may stay unacknowledged. A write just before this time is over restarts the
+/// timeout, so a silent client is dropped within twice this time, three minutes.
 const UNACKNOWLEDGED: Duration = Duration::from_secs(90);
 const PAUSE_LEASE: Duration = Duration::from_secs(25);
 /// The idle time before the first keep-alive probe. It is shorter than the few minutes after which

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use rustix::net::{RecvFlags, sockopt};
 
-/// Shared ports are not balanced: one socket would get all connections. The threads therefore
-/// accept from the same socket.
+/// False here, because one of the sockets that share a port would get all connections. All threads
+/// therefore accept from a single socket.
 pub const BALANCES_SHARED_PORTS: bool = false;
 
 /// There is no close-on-exec flag for received descriptors, so a child process would inherit the

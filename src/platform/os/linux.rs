@@ -79,7 +79,8 @@ pub(crate) fn set_unsent_limit(socket: BorrowedFd, bytes: u32) {
 /// The reading and the writing end of a non-blocking pipe for [`splice`].
 pub fn open_pipe(capacity: usize) -> io::Result<(OwnedFd, OwnedFd)> {
     let (read, write) = pipe::pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK)?;
-    // This fails beyond `fs.pipe-user-pages-soft`, where a pipe is too small to be of use.
+    // Give up if the pipe cannot be resized, because it is then too small to be useful. That
+    // happens once the user's pipes exceed `fs.pipe-user-pages-soft`.
     pipe::fcntl_setpipe_size(&write, capacity)?;
     Ok((read, write))
 }

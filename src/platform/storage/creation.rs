@@ -41,7 +41,7 @@ fn create(
     drop(private_file::create_new(&begun)?);
 
     let made = make(&begun).and_then(|database| publish(database, &begun, path));
-    // The temporary file is already gone if it was renamed.
+    // Remove the temporary name. This fails harmlessly if the file was renamed.
     drop(fs::remove_file(&begun));
     made?;
 
@@ -56,7 +56,7 @@ fn publish(database: Database, temporary: &Path, path: &Path) -> Result<(), Data
 
     match fs::hard_link(temporary, path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-        // Not every file system has hard links.
+        // Fall back to a rename, because not every file system has hard links.
         Err(_) => fs::rename(temporary, path).map_err(Into::into),
         Ok(()) => Ok(()),
     }

@@ -1,4 +1,4 @@
-//! Small private files whose content is used from memory, and stored as soon as the disk allows it.
+//! Writes small private files, and keeps their content in memory for as long as the disk fails.
 //!
 //! If a write fails, the file's newest content stays in memory until a `retry` succeeds. The thread
 //! that writes the data directory's store calls `retry`. Do not use this module for data that must

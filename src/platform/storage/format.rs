@@ -39,8 +39,8 @@ pub fn check_file(path: &Path, known: u8) -> Result<(), NewerFormat> {
     let opened = catch_unwind(AssertUnwindSafe(|| {
         Builder::new().open_read_only(path).ok()?.begin_read().ok()
     }));
-    // The file may be damaged or not closed cleanly. Opening it for writing will give a better
-    // diagnosis.
+    // Accept a file that cannot be opened, because it is damaged or was not closed cleanly. Opening
+    // it for writing will give a better diagnosis.
     let Ok(Some(transaction)) = opened else { return Ok(()) };
     check(&transaction, known)
 }

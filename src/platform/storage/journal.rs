@@ -49,7 +49,8 @@ impl JournalFile {
         let size = fs::metadata(&self.path).map_or(0, |file| file.len());
         let must_rewrite = self.is_damaged || size > self.max_bytes;
 
-        // The flag stays set if any of the following steps fails.
+        // Mark the file as damaged until the write has succeeded, so that a failure causes a
+        // rewrite.
         self.is_damaged = true;
         if must_rewrite {
             private_file::replace_with(&self.path, |file| write_records(file, all))?;

@@ -34,12 +34,12 @@ pub(crate) fn replace_with(
 
 /// Restricts a file to its owner, or creates an empty private file if there is none.
 ///
-/// If the permissions cannot be changed, this only logs a warning. The next use of the file reports
-/// a failing disk.
+/// Errors are not returned, because the next use of the file reports a failing disk. If the
+/// permissions cannot be changed, this logs a warning.
 pub fn make_private(path: &Path) {
     match create_new(path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => correct(path),
-        // The directory may be read-only or full.
+        // Ignore other errors, as from a read-only or full directory.
         _ => {}
     }
 }
@@ -71,9 +71,9 @@ pub(crate) fn correct(path: &Path) {
     }
 }
 
-/// The owner may read and write.
+/// The file mode that lets only the owner read and write.
 const OWNER: u32 = 0o600;
-/// The permissions of the group and of all others.
+/// The mode bits of the group and of all other users.
 const OTHERS: u32 = 0o077;
 
 #[cfg(test)]

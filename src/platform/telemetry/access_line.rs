@@ -138,6 +138,7 @@ pub(super) fn write(
     texts: &LogTextFields<'_>,
     line: &mut Vec<u8>,
 ) {
+    // Write the time, the client and its request.
     line.extend_from_slice(b"{\"time\":\"");
     line.extend_from_slice(time);
     line.extend_from_slice(b"\",\"client\":");
@@ -164,6 +165,7 @@ pub(super) fn write(
     line.extend_from_slice(b",\"referrer\":");
     field_value(texts.referrer, line);
 
+    // Write the route: the rule, the target and any relays.
     line.extend_from_slice(b",\"rule\":");
     string(texts.rule, line);
     line.extend_from_slice(b",\"rule_version\":");
@@ -182,6 +184,7 @@ pub(super) fn write(
         }
     }
 
+    // Write the outcome.
     line.extend_from_slice(b",\"attempts\":");
     number(record.attempts.into(), line);
     line.extend_from_slice(b",\"status\":");
@@ -191,6 +194,7 @@ pub(super) fn write(
     }
     write_results(record, line);
 
+    // Write the size and the timings, and end the line.
     line.extend_from_slice(b",\"bytes\":");
     number(record.sent, line);
     line.extend_from_slice(b",\"duration_ms\":");

@@ -39,7 +39,7 @@ pub struct AccessLog {
     messages: Sender<WriterMessage>,
     dropped: Arc<AtomicU64>,
     reopen: Arc<AtomicBool>,
-    /// Whether there is a file or a stream for the lines.
+    /// Whether the log has an output, such as a file or standard output.
     is_written: bool,
     pub selection: LogSelection,
     /// Passes lines to users who watch requests live.
@@ -193,7 +193,7 @@ impl LogSender {
         self.in_flight.waiting.fetch_add(1, Relaxed);
         let spare = self.in_flight.spare.locked().pop();
         let full = std::mem::replace(batch, spare.unwrap_or_else(LogBatch::new));
-        // The writer thread runs for as long as there is a sender.
+        // Sending cannot fail, because the writer thread runs for as long as there is a sender.
         let _ = self.messages.send(WriterMessage::Batch(full, self.in_flight.clone()));
     }
 
@@ -203,7 +203,8 @@ impl LogSender {
         loop {
             self.begun.notified().await;
             tokio::time::sleep(ROUND).await;
-            // One large batch costs the writer less than many small ones.
+            // Keep collecting while the writer is busy, because one large batch costs it less than
+            // many small ones.
             while self.in_flight.waiting.load(Relaxed) > 0 {
                 tokio::time::sleep(BUSY).await;
             }
@@ -221,7 +222,7 @@ impl Drop for LogSender {
 /// How long a batch collects lines, unless it fills up earlier. Each wake-up of the writer thread
 /// costs as much as a few hundred lines, including its effect on the CPU caches.
 const ROUND: Duration = Duration::from_millis(400);
-/// The interval at which a busy writer is polled while a batch is due.
+/// How often a traffic thread with a batch to send checks whether the writer is still busy.
 const BUSY: Duration = Duration::from_millis(20);
 /// The maximum number of batches per thread that wait for the writer.
 const BATCHES: usize = 2;

@@ -18,7 +18,6 @@ use super::timestamps::Timestamps;
 /// A message to the writer thread.
 #[derive(Debug)]
 pub(super) enum WriterMessage {
-    /// Lines to write.
     Batch(LogBatch, Arc<InFlight>),
     /// Requests a reply once all earlier batches are written.
     Flush(SyncSender<()>),
@@ -121,6 +120,7 @@ impl AccessLogWriter {
         let (written, mut outcome) = write_all(&mut self.output, &torn);
         self.torn.extend_from_slice(&torn[written..]);
 
+        // Write the new lines.
         let mut left = lines;
         if outcome.is_ok() {
             let (written, ended) = write_all(&mut self.output, lines);
@@ -134,6 +134,7 @@ impl AccessLogWriter {
             }
         }
 
+        // Count the unwritten lines as dropped, and log the first failure.
         let lost = left.iter().filter(|byte| **byte == b'\n').count();
         self.dropped.fetch_add(lost as u64, Relaxed);
 

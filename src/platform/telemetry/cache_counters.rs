@@ -43,7 +43,8 @@ pub struct CacheCounters {
     summarized: Mutex<CacheRequests>,
 }
 
-/// Responses that were not stored, by reason. A reason takes the first free slot, so no lock is needed.
+/// Counts the responses that the cache did not store, by reason. Each new reason claims the first
+/// free slot and keeps it, so counting needs no lock.
 #[derive(Debug)]
 pub struct ReasonCounts([(OnceLock<&'static str>, AtomicU64); REASONS_MAX]);
 
@@ -94,8 +95,9 @@ impl CacheCounters {
         }
     }
 
-    /// Converts the rule's request counts into the counts at its targets, for rollouts. Cache hits
-    /// are excluded, and a stale response that hides a failure is counted as a failed request.
+    /// Converts a rule's counts of client requests into counts of requests to its targets, which
+    /// rollouts compare. Cache hits are excluded, and a stale response that hides a failure is
+    /// counted as a failed request.
     pub fn at_targets(&self, all: Requests) -> Requests {
         let requests = self.requests();
         let reused_errors = self.reused_errors.load(Relaxed);

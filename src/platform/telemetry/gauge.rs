@@ -1,15 +1,16 @@
 //! A gauge that all traffic threads change without writing the same cache line.
 //!
-//! The gauge works like Linux's `percpu_counter`. Each thread collects its changes, and adds them
-//! to the shared part once they are large. Reading the shared part is enough to know that the gauge
-//! is far below a limit.
+//! The gauge works like Linux's `percpu_counter`. Each thread collects its changes in a part of its
+//! own, and moves them to a shared part once they are large. The shared part is therefore always
+//! close to the true value, and is enough to show that the gauge is far below a limit.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicUsize};
 
 /// The number of per-thread parts. With more threads, several threads share a part.
 const THREADS: usize = 64;
-/// The absolute value at which a thread's part is moved to the shared part.
+/// A thread moves its collected changes to the gauge's shared part once they reach this amount, up
+/// or down.
 const BATCH: i64 = 64;
 
 /// A number that rises and falls.

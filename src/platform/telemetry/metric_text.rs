@@ -13,8 +13,8 @@ pub fn value(name: &str, kind: &str, help: &str, value: impl Display, out: &mut 
     let _ = writeln!(out, "{name} {value}");
 }
 
-/// Writes the metric for requests under shared rate limits that this process could not report to
-/// the nodes.
+/// Writes the number of requests under shared rate limits whose usage this process could not report
+/// to the nodes.
 pub fn usage_dropped(requests: u64, out: &mut String) {
     let help = "Admitted requests of shared rate limits that did not fit into a report.";
     value("tradewind_rate_limit_usage_dropped_total", "counter", help, requests, out);

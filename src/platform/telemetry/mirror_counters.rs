@@ -11,7 +11,8 @@ use tradewind_model::words;
 
 use super::metric_text;
 
-/// The number of tracked rules above which rules without a running copy are forgotten.
+/// The most rules with mirror counters. Above it, the counters of rules without a running copy are
+/// dropped.
 const MAX_RULES: usize = 10_000;
 
 words! {

@@ -26,12 +26,11 @@ use crate::http_client::service_url::ServiceUrl;
 /// The timeout for one response from the collector.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
-/// The retry limit of an export. It is so high that the library's export timeout ends the retries
-/// first, which gives a collector time to restart.
+/// The retry limit of an export. It is high on purpose, so that retries continue until the
+/// library's export timeout. This gives a collector time to restart.
 const MAX_RETRIES: usize = 100;
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The address of a collector.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Collector {
     /// The collector's URL without credentials, so that it can be logged.
@@ -82,6 +81,7 @@ impl Exporter {
         );
         let transport = Arc::new(OtlpTransport { client, url, outcome: Mutex::default() });
 
+        // Build the library's exporter on top of our HTTP client.
         let mut inner = SpanExporter::builder()
             .with_http()
             .with_protocol(Protocol::HttpBinary)
@@ -92,6 +92,7 @@ impl Exporter {
             .build()
             .map_err(io::Error::other)?;
 
+        // Describe this program. The environment comes last, so that it takes precedence.
         let name = std::env::var("OTEL_SERVICE_NAME").ok().filter(|name| !name.is_empty());
         let resource = Resource::builder_empty()
             .with_attributes(resource.into_iter().map(|(key, value)| KeyValue::new(key, value)))

@@ -42,8 +42,8 @@ impl SiteCounters {
 }
 
 impl LimitedClients {
-    /// Adds a client, given as the result of `ClientSample::entry`. Nearly all calls only read, so
-    /// the threads do not compete for the cache line.
+    /// Adds a client to the sample, given as the result of `ClientSample::entry`. The slot is
+    /// written only if it changes, which is rare, so the threads do not compete for its cache line.
     pub fn insert(&self, (slot, value): (usize, u16)) {
         if value < self.0[slot].load(Relaxed) {
             self.0[slot].fetch_min(value, Relaxed);

@@ -15,12 +15,15 @@ use tradewind_model::reports::refusal::{RefusalCause, RefusalReason, Refusals};
 use crate::auth_failure::AuthFailure;
 use crate::telemetry::metric_text;
 
-/// The maximum number of entries in a table. Further refusals are counted by their cause alone.
+/// The most entries in a `RefusalTable`. Further refusals are counted by their cause alone, without
+/// their rule.
 const ENTRIES_MAX: usize = 2_000;
-/// The maximum number of series in the metric. Further rules are counted together.
+/// The most series in `tradewind_refused_requests_total`. Further rules are counted together as
+/// `_other`.
 const SERIES_MAX: usize = 1_000;
 
-/// The details of a refusal for the access log, except for the rule or site that refused.
+/// Why a request was refused, for the access log. The rule or site that refused it is stored
+/// separately, with the line's texts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LoggedRefusal {
     pub cause: RefusalCause,

@@ -95,8 +95,9 @@ pub struct ThreadMetrics {
 #[derive(Debug, Default)]
 struct ReportedRules {
     all: BTreeMap<RuleId, (Arc<dyn HasRuleCounters>, RuleSeries)>,
-    /// A wrapping offset that is added to the `_other` series. It keeps the series from falling
-    /// when its set of rules changes, which Prometheus would take for a counter reset.
+    /// A wrapping offset for the `_other` series, which sums all rules without their own series.
+    /// The offset keeps that sum from falling when a rule leaves it, which Prometheus would take
+    /// for a counter reset.
     apart: Sums,
 }
 
@@ -140,6 +141,7 @@ impl ThreadMetrics {
 impl ReportedRules {
     /// The busiest rules, which have series of their own, and the sums of all others.
     fn shown(&mut self) -> (Vec<CountedRule>, Sums) {
+        // Find the number of requests that a rule needs to be among the busiest.
         let totals: Vec<u64> = self.all.values().map(|(rule, _)| rule.counters().total()).collect();
         let mut order = totals.clone();
         let threshold = if order.len() > BUSIEST {
@@ -150,6 +152,7 @@ impl ReportedRules {
         // Rules that are exactly at the threshold fill the remaining places.
         let mut free_places = BUSIEST - totals.iter().filter(|total| **total > threshold).count();
 
+        // Give each rule its own series, or add it to `_other`.
         let mut own = Vec::new();
         let mut other = Sums::default();
         for ((id, (rule, series)), total) in self.all.iter_mut().zip(totals) {
@@ -157,7 +160,8 @@ impl ReportedRules {
             free_places -= usize::from(is_busy && total == threshold);
             let now = if is_busy { RuleSeries::Own } else { RuleSeries::Other };
 
-            // The offset compensates for a rule that leaves or enters `_other`.
+            // Adjust the offset when a rule leaves or enters `_other`, so that the series does not
+            // jump.
             match (std::mem::replace(series, now), now) {
                 (RuleSeries::Other, RuleSeries::Own) => {
                     self.apart.change(&rule.counters().sums(), u64::wrapping_add);
@@ -267,6 +271,8 @@ impl RequestMetrics {
     pub fn write(&self, out: &mut String) {
         let (own, other) = self.rules.locked().shown();
 
+        // Write the metrics by rule. `_other` sums the less busy rules, and `_none` covers requests
+        // without a rule.
         let name = "tradewind_requests_total";
         declare(name, "counter", "Requests answered.", out);
         for (id, rule) in &own {
@@ -323,6 +329,7 @@ impl RequestMetrics {
         self.mirrors.write(out);
         self.collected_refusals().write(out);
 
+        // Write the metrics that are summed over the traffic threads.
         let together = self.together();
         write_target_connections(&together, out);
         let ThreadMetrics { duration, overhead, sticky, .. } = together;

@@ -158,8 +158,9 @@ impl RequestRecord {
     /// the response ended.
     pub fn response_class(&self) -> Option<usize> {
         if self.is_tcp && self.outcome == RecordedOutcome::Tunnelled {
-            // TCP connections are not classified by size. A new version's short connections end
-            // first, so its sizes would be misleading.
+            // Classify a TCP connection only by whether it was answered, not by its size. In a
+            // rollout, the new version's short connections end first, so its sizes would look too
+            // small.
             let is_answered = self.hidden != Some(Symptom::Empty);
             return Some(Responses::place(200, u64::from(is_answered), true));
         }

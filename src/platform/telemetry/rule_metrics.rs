@@ -27,15 +27,14 @@ use crate::telemetry::protection_counters::{LimitedClients, SiteCounters};
 use crate::telemetry::status_counters::StatusCounters;
 use crate::telemetry::symptom_counters::SymptomCounters;
 
-/// A value that contains the counters of a rule.
 pub trait HasRuleCounters: Debug + Send + Sync {
     fn counters(&self) -> &RuleCounters;
 }
 
 /// The counters of one rule, which are kept across the rule's versions.
 ///
-/// Nearly all requests write the counters for the first target's successes and for successful GET
-/// requests. These fields come last, in one cache line.
+/// Nearly all requests are successful GETs at the rule's first target. Their counters come last, so
+/// that they share one cache line.
 #[derive(Debug, Default)]
 #[repr(C)]
 pub struct RuleCounters {
@@ -46,8 +45,8 @@ pub struct RuleCounters {
     /// The number of answered requests that summaries have already reported. It has only 32 bits
     /// and wraps around, to leave room for `ended`.
     summarized: AtomicU32,
-    /// GET requests over HTTP/1.1, which are the only requests of most rules. A 2xx status is
-    /// counted in `served` instead.
+    /// The counts of GET requests over HTTP/1.1, which are all that most rules receive. Those with
+    /// a 2xx status are counted in `served` instead.
     usual: Classes,
     first: TargetCounters,
     served: AtomicU64,
@@ -89,8 +88,9 @@ struct CountedTargets {
     list: Vec<CountedTarget>,
     /// Whether the rule has more than `SHOWN_TARGETS` targets.
     are_many: bool,
-    /// Whether `RuleCounters::first` has been assigned to a target. These counters are never
-    /// reassigned, because an attempt may still be running when that target is removed.
+    /// Whether `RuleCounters::first` has been assigned to a target. It is never given to another
+    /// target, because an attempt at a removed target may still be running and would be counted
+    /// there.
     first_taken: bool,
 }
 
@@ -173,7 +173,6 @@ impl RuleCounters {
         count.fetch_add(1, Relaxed);
     }
 
-    /// Counts a connection of a TCP rule.
     pub fn tcp_connection(&self, status: u16) {
         let [.., without_method] = &**self.others().rare[2].get_or_init(Box::default);
         without_method[self.class_of(status)].fetch_add(1, Relaxed);
@@ -190,7 +189,6 @@ impl RuleCounters {
         class
     }
 
-    /// Counts an attempt at a target.
     pub fn attempt(&self, at: &CountedAt, end: AttemptEnd) {
         self.at(at).outcomes[end as usize].fetch_add(1, Relaxed);
     }
@@ -255,14 +253,15 @@ impl RuleCounters {
         Outcomes { requests: wrong.requests + answered, ..wrong }
     }
 
-    /// Counts a request that has ended. Call this after counting the request's symptom.
+    /// Counts a request that has ended. If the request went wrong, count its `Symptom` first.
     pub fn ended(&self) {
         self.ended.fetch_add(1, Relaxed);
     }
 
     /// Returns the number of requests that have ended since the last call.
     pub fn take_ended(&self) -> u64 {
-        // Most rules of a large rule set are idle, and a load is cheaper than a swap.
+        // Skip the swap for an idle rule. Most rules of a large rule set are idle, and a load is
+        // cheaper.
         if self.ended.load(Relaxed) == 0 { 0 } else { self.ended.swap(0, Relaxed) }
     }
 
@@ -323,8 +322,8 @@ impl RuleCounters {
         self.others.get_or_init(Box::default)
     }
 
-    /// Whether the rarely needed counters are unused. If so, `total` covers everything except the
-    /// attempts of open requests.
+    /// Whether the rule has never needed its `ExtraCounters`. If so, a `total` of zero means that
+    /// nothing has been counted, except for attempts of requests that are still running.
     pub(super) fn has_only_usual_counts(&self) -> bool {
         self.others.get().is_none()
     }
@@ -337,8 +336,9 @@ impl RuleCounters {
         rest.map(|count| count.load(Relaxed)).sum()
     }
 
-    /// Updates the rule's targets: there are `count` of them, and `includes` recognises them. The
-    /// counts of removed targets stay in the rule's sums.
+    /// Drops the counters of targets that the rule no longer has, and keeps their counts in its
+    /// sums. `count` is the new number of targets, and `includes` tests whether an address is among
+    /// them.
     pub fn set_targets(&self, count: usize, includes: impl Fn(&TargetAddress) -> bool) {
         let mut targets = self.targets.locked();
         targets.are_many = count > SHOWN_TARGETS;
@@ -457,7 +457,8 @@ impl RuleCounters {
         add_counts(&mut sums.requests[0][0], &self.usual);
         sums.requests[0][0][SERVED] += self.served.load(Relaxed);
 
-        // The lock is held from here on, so that a target that is removed meanwhile is counted once.
+        // Hold the lock to the end. Otherwise a target that is removed meanwhile could be counted
+        // twice, once here and once as a former target.
         let targets = self.targets.locked();
         for target in &targets.list {
             add_counts(&mut sums.attempts, &self.at(&target.at).outcomes);

@@ -11,8 +11,8 @@ use tradewind_model::lock::Locked;
 use tradewind_model::reports::outcome_counts::{Outcomes, Symptom};
 use tradewind_model::reports::places::RequestSample;
 
-/// The maximum number of stored samples. Long requests may still add samples after collection has
-/// stopped.
+/// The most stored samples of one rule. A limit is needed because long requests may still add
+/// samples when nothing collects them any more.
 const MAX_SAMPLES: usize = 1_000;
 
 /// A rule's unsuccessful requests by symptom, and its sampled requests.

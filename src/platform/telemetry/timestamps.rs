@@ -1,5 +1,5 @@
-//! Formats wall times as RFC 3339 in UTC, with milliseconds. The wall clock is read, and the part
-//! before the milliseconds is formatted, only once per second.
+//! Formats wall times as RFC 3339 in UTC, with milliseconds. The date and the seconds are cached,
+//! so the wall clock is read only once per second.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ pub(crate) type Text = [u8; SECOND + 4];
 pub(crate) struct Timestamps {
     /// When the formatted second began.
     began: Moment,
-    /// The time that was formatted last.
+    /// The timestamp that was formatted last.
     text: Text,
 }
 

@@ -38,7 +38,6 @@ enum TracerMessage {
 #[derive(Clone, Debug)]
 pub struct TraceOptions {
     pub collector: Collector,
-    /// Connects to the collector.
     pub dialer: HttpDialer,
     /// The sampling ratio for traces that begin here, from 0 to 1.
     pub ratio: f64,
@@ -107,6 +106,7 @@ async fn run(
     dropped: Arc<AtomicU64>,
 ) {
     while let Some(mut message) = received.recv().await {
+        // Collect spans until the batch is full, its time is up, or a flush is requested.
         let mut batch = Vec::new();
         let due = Instant::now() + ROUND;
 
@@ -122,6 +122,7 @@ async fn run(
             message = next;
         };
 
+        // Send the batch, and then confirm the flush.
         let count = batch.len() as u64;
         if count > 0 {
             let is_accepted = exporter.send(batch).await;

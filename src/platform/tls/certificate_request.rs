@@ -13,16 +13,16 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 
 use super::unverified::AnyCertificate;
 
-/// The maximum length of a client's chain. The connection and its session ticket both store the
-/// whole chain.
+/// The most certificates in a client's chain. The limit is low, because the connection and its
+/// session ticket both store the whole chain.
 const CHAIN_MAX: usize = 8;
 
 /// A verifier that accepts a client without a certificate, or with any certificate whose key the
 /// client has.
 ///
-/// This type also issues the session tickets, which are valid only for the same CA names. Otherwise
-/// a client without a suitable certificate would resume its session, and would not be asked again
-/// after its CA has been added.
+/// This type also issues the session tickets, and makes them invalid when the list of CAs changes.
+/// Otherwise a client that has sent no certificate would keep resuming its session, and would not
+/// be asked again after its CA was added.
 #[derive(Debug)]
 pub struct CertificateRequest {
     names: Vec<DistinguishedName>,

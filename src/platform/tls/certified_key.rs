@@ -131,6 +131,7 @@ impl CertificateFiles {
         let mut others = Vec::new();
         let mut encrypted = None;
 
+        // Collect the certificates and keys of all files.
         for (index, (path, content)) in self.contents.iter().enumerate() {
             let pem = Pem::read(content).map_err(|why| {
                 let beside = (index > 0).then(|| path.clone());
@@ -155,7 +156,8 @@ impl CertificateFiles {
             return Err(encrypted.unwrap_or(CertificateError::NoKey));
         }
 
-        // A separate key file takes precedence over a key in the certificate's file.
+        // Use the first key that matches a certificate. Try a separate key file before the
+        // certificate's own file.
         keys.sort_by_key(|(index, ..)| *index == 0);
         let mut failure = None;
         for (_, path, key) in keys {
@@ -198,12 +200,13 @@ fn matched(
     key: Arc<dyn SigningKey>,
     key_path: &Path,
 ) -> Result<CertifiedKey, CertificateError> {
+    // Find the certificate that belongs to the key.
     let public = key.public_key();
     let is_of_key = |der: &CertificateDer<'_>| {
         parsed(der).is_some_and(|it| Some(it.public_key_info()) == public.as_deref())
     };
-    // Issuers are excluded. Otherwise, with a CA's key, the CA certificate would be presented
-    // instead of the server's.
+    // Skip certificates that have issued another one. Otherwise, given a CA's key, the CA
+    // certificate would be presented instead of the server's.
     let has_issued = |der: &CertificateDer<'_>| {
         let Some(issuer) = parsed(der) else { return false };
         certificates
@@ -219,7 +222,7 @@ fn matched(
         return Err(if is_readable { other_key } else { CertificateError::Version });
     };
 
-    // The chain follows the issuers upwards, and drops their duplicates.
+    // Follow the issuers upwards to build the chain, and drop duplicates.
     let mut left: Vec<&CertificateDer<'static>> = certificates.iter().collect();
     let mut chain = vec![left.remove(first)];
     left.retain(|der| **der != *chain[0]);

@@ -107,13 +107,15 @@ pub(crate) fn config_with(
     key_exchange: KeyExchange,
 ) -> Result<ClientConfig, rustls::Error> {
     let mut provider = aws_lc_rs::default_provider();
-    // The default order of rustls prefers P-384, which is much slower than X25519.
+    // Set the order of the groups, because rustls by default prefers P-384, which is much slower
+    // than X25519.
     provider.kx_groups = match key_exchange {
         KeyExchange::PostQuantum => vec![X25519MLKEM768, X25519, SECP256R1, SECP384R1],
         KeyExchange::Classic => vec![X25519, SECP256R1, SECP384R1],
     };
     let provider = Arc::new(provider);
 
+    // Choose how the server's certificate is verified.
     let builder = ClientConfig::builder_with_provider(provider.clone());
     let verifying = |roots, authorities| -> Result<_, rustls::Error> {
         let verifier = PrivateCaVerifier::new(roots, authorities, provider.clone())?;
@@ -138,6 +140,7 @@ pub(crate) fn config_with(
         }
     };
 
+    // Add the client's own certificate, if it has one.
     let mut config = match identity {
         None => builder.with_no_client_auth(),
         Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),

@@ -14,8 +14,8 @@ use crate::auth_failure::AuthFailure;
 /// A client certificate that has passed verification.
 pub struct Verified<'c> {
     pub certificate: X509<'c>,
-    /// The certificate's URIs followed by its common names, without the names that its CAs may not
-    /// certify.
+    /// The certificate's URIs, followed by its common names. Names that violate a CA's name
+    /// constraints are left out.
     pub other_names: Vec<String>,
     /// The last second, counted from 1970, in which the verification remains valid.
     pub until: u64,
@@ -33,18 +33,20 @@ pub fn verify<'c>(
     let until = valid_until(&parsed, now)?;
     let mut other_names = Vec::from_iter(parsed.other_names().into_iter().map(str::to_owned));
 
+    // Accept a certificate that is trusted directly.
     if authorities.iter().any(|authority| **authority == **own) {
         return Ok(Verified { certificate: parsed, other_names, until });
     }
 
+    // Prepare the trusted certificates that may issue others.
     let authorities: Vec<CertificateDer<'_>> =
         authorities.iter().map(|der| der.as_slice().into()).collect();
     let anchor = |der| Some((webpki::anchor_from_trusted_cert(der).ok()?, X509::parse(der).ok()?));
     let (anchors, authorities): (Vec<TrustAnchor<'_>>, Vec<X509<'_>>) =
         authorities.iter().filter_map(anchor).filter(|(_, it)| it.may_issue()).unzip();
 
-    // webpki ignores a CA's validity period, so it is checked here. A CA that was renewed with the
-    // same key may be listed twice.
+    // Check the CA's validity period, which webpki ignores. Use the latest expiry, because a CA
+    // that was renewed with the same key may be listed twice.
     let authority_until = |path: &VerifiedPath<'_>| {
         let same = anchors.iter().zip(&authorities).filter(|(it, _)| *it == path.anchor());
         same.filter_map(|(_, authority)| valid_until(authority, now).ok()).max()
@@ -64,6 +66,7 @@ pub fn verify<'c>(
         None => (own, webpki::ALL_VERIFICATION_ALGS),
     };
 
+    // Verify the path from the certificate to a trusted CA.
     let own = EndEntityCert::try_from(own).map_err(|_| AuthFailure::BadCertificate)?;
     let usage = KeyUsage::client_auth();
     let check: &dyn Fn(&VerifiedPath<'_>) -> _ = &has_valid_authority;
@@ -83,12 +86,13 @@ pub fn verify<'c>(
     let root = anchors.iter().position(|it| it == path.anchor()).map(|at| &authorities[at]);
     let stated = other_names.len();
     other_names.retain(|name| issuers.iter().chain(root).all(|it| it.may_certify(name)));
-    // Removing a name is not enough if there is no DNS name: a target that reads the subject would
-    // use the common name as the identity.
+    // Refuse a certificate that has lost a name and has no DNS name. A target that reads the
+    // subject would still take the forbidden common name as the identity.
     if other_names.len() < stated && parsed.dns_names().is_empty() {
         return Err(AuthFailure::BadCertificate);
     }
 
+    // The result is valid until the first certificate in the path expires.
     let ends = issuers.iter().map(|it| it.validity().1).chain(authority_until(&path));
     Ok(Verified { certificate: parsed, other_names, until: ends.fold(until, u64::min) })
 }

@@ -16,8 +16,8 @@ use super::client::{self, KeyExchange, ServerTrust};
 use super::file_watch::FileWatch;
 use super::files::{authority_files, certificate_files, certificate_inputs};
 
-/// The maximum number of cached configurations for rules. Without a limit, configurations for CAs
-/// that rules no longer use would accumulate.
+/// The most cached TLS configurations for rules with `targetTls`. Without a limit, configurations
+/// for CAs that rules no longer use would accumulate.
 const MAX_RULE_CONFIGS: usize = 1_024;
 
 /// A client's TLS configuration, which can be reloaded from its files.
@@ -53,7 +53,8 @@ pub struct ClientTlsConfigs {
     /// The digest of the files.
     content: blake3::Hash,
     /// The configurations for rules with `targetTls`, keyed by the arguments of `for_target`. Each
-    /// has its own session cache, because a resumed session is not verified again.
+    /// has its own session cache. A resumed session is not verified again, so a shared cache could
+    /// bypass a rule's CAs.
     of_rules: Mutex<HashMap<(TargetTrust, Alpn), Arc<ClientConfig>>>,
 }
 
@@ -138,12 +139,14 @@ impl ClientFiles {
         };
         let Some(trust) = trust else { return Ok(usual.clone()) };
 
+        // Reuse the configuration for this `targetTls`, if it is cached.
         let key = (trust.clone(), alpn);
         let mut known = configs.of_rules.locked();
         if let Some(config) = known.get(&key) {
             return Ok(config.clone());
         }
 
+        // Otherwise build one with the rule's CAs and the usual client certificate and ALPN.
         let source = Path::new("targetTls.ca");
         let trust = match trust {
             TargetTrust::Any => ServerTrust::Any,
@@ -174,6 +177,7 @@ impl ClientTlsConfigs {
         contents: &ClientFileContents,
         key_exchange: KeyExchange,
     ) -> Result<ClientTlsConfigs, UnusableFile> {
+        // Parse the CAs and the client certificate.
         let trust = if contents.authorities.is_empty() {
             ServerTrust::Public
         } else {
@@ -184,6 +188,7 @@ impl ClientTlsConfigs {
             None => None,
         };
 
+        // Build one configuration for JWT issuers, and one for targets.
         let source = contents.authorities.first().map_or(Path::new("TLS"), |(path, _)| path);
         let unusable = |why| CertificateError::Tls(why).at(source);
         let issuers = Arc::new(
@@ -192,6 +197,7 @@ impl ClientTlsConfigs {
         );
         let config = client::config_with(trust, identity, key_exchange).map_err(unusable)?;
 
+        // Copy the targets' configuration for each ALPN offer.
         let offering = |protocols: &[&str]| {
             let mut config = config.clone();
             config.alpn_protocols = protocols.iter().map(|it| it.as_bytes().to_vec()).collect();

@@ -1,4 +1,5 @@
-//! Writes the subject or the issuer of a certificate as text (RFC 4514), as OpenSSL does for nginx.
+//! Writes the subject or the issuer of a certificate as text (RFC 4514), in the form that nginx
+//! gets from OpenSSL.
 
 use std::fmt::Write;
 

@@ -4,8 +4,9 @@
 //! `PATHS_PER_POLL` other paths in rotation, so the cost of an idle poll does not grow with the
 //! number of files.
 //!
-//! If there are more paths, an inotify event triggers a check of all of them. The rotation finds
-//! the changes that inotify does not report, as on a network file system.
+//! With more paths than one poll checks, inotify is used too, and an event triggers a check of all
+//! paths. The rotation still finds the changes that inotify does not report, as on a network file
+//! system.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
@@ -14,8 +15,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::os;
 
-/// The number of found paths that one poll checks. At one poll per second, the files of 5,000
-/// certbot certificates are checked within 30 s.
+/// How many paths one poll checks, besides the configured ones. At one poll per second, the files
+/// of 5,000 certbot certificates are checked within 30 s.
 const PATHS_PER_POLL: usize = 500;
 /// The assumed precision of file timestamps. A second write within this time may leave the metadata
 /// unchanged.
@@ -61,8 +62,8 @@ impl FileWatch {
 
         let mut notifications = None;
         if paths.len() > PATHS_PER_POLL {
-            // Overwriting the target of a symbolic link causes an event only in the target's
-            // directory.
+            // Also watch the directories that symbolic links point into. Overwriting a link's
+            // target causes an event only there.
             let links = paths.iter().filter(|path| path.is_symlink());
             let targets = links.filter_map(|link| Some(directory(&link.canonicalize().ok()?)));
             notifications = Notifications::new(&directories.into_iter().chain(targets).collect());
@@ -103,7 +104,8 @@ impl Snapshot {
 
     fn is_recent(&self, now: SystemTime) -> bool {
         let Some(metadata) = &self.metadata else { return false };
-        // The clock of a file server may be ahead.
+        // Measure the distance in either direction, because the clock of a file server may be
+        // ahead.
         let distance =
             now.duration_since(metadata.changed).unwrap_or_else(|ahead| ahead.duration());
         distance < TIMESTAMP_GRANULARITY

@@ -1,11 +1,12 @@
 //! The key shares that a client sends in its ClientHello.
 //!
-//! By default, rustls sends a share only for the group that the server last chose. Our first
-//! choice, X25519MLKEM768, includes a share for X25519, so we send both shares if the server last
-//! chose either group.
+//! By default, rustls sends a share only for the group that the server last chose. If that was
+//! X25519MLKEM768 or X25519, this client sends shares for both. The first already contains the
+//! second.
 //!
-//! Otherwise an upgraded server, or another server with the same name, would need an extra round
-//! trip to request its share, or would stay with X25519.
+//! Otherwise a server that has since gained X25519MLKEM768 would need an extra round trip to
+//! request that share, or would stay with X25519. The same applies to another server with the same
+//! name.
 
 use rustls::NamedGroup;
 use rustls::client::{KeyShareSelection, KeyShareSelector, PostQuantumAndClassical};

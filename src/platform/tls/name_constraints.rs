@@ -1,8 +1,9 @@
 //! Applies the name constraints of a CA (RFC 5280, section 4.2.1.10) to a name given as plain text.
 //!
 //! webpki checks each alternative name only against the constraints of its own type, and does not
-//! check common names. Rules compare names as text, so here the form of the text decides which
-//! constraints apply. As in OpenSSL, no constraints apply to a name such as `Billing`.
+//! check common names. Rules compare names as plain text, so this module infers the type from the
+//! text: for example, `a@b.example` is checked as a mailbox. As in OpenSSL, no constraints apply to
+//! a name such as `Billing`.
 
 use std::net::IpAddr;
 

@@ -103,7 +103,8 @@ impl Demand {
     }
 }
 
-/// The maximum number of queued names. Clients can invent any number of names.
+/// The most names that are queued for a certificate request. A limit is needed because clients can
+/// invent any number of names.
 const WAITING: usize = 64;
 /// The maximum number of remembered names.
 const NAMES: usize = 10_000;

@@ -35,8 +35,8 @@ pub enum PemError {
 impl Pem {
     /// Reads all blocks of a file.
     pub fn read(bytes: &[u8]) -> Result<Pem, PemError> {
-        // These bytes begin a DER sequence. In text, the second byte would not be a control
-        // character.
+        // Detect a binary file by the start of a DER sequence. Text does not begin like this,
+        // because the second byte would be a control character.
         if matches!(bytes, [0x30, 0x80..=0x84, ..]) {
             return Err(PemError::Binary);
         }

@@ -27,6 +27,7 @@ pub fn config(
     port: TlsPortKind,
     certificates: impl ResolvesServerCert + 'static,
 ) -> Result<ServerConfig, rustls::Error> {
+    // Choose the TLS versions, the ALPN protocols and the check of clients.
     let only_tls13 = [&TLS13];
     let (versions, protocols): (&[_], &[&str]) = match port {
         TlsPortKind::Tcp | TlsPortKind::TcpAsking(_) => {
@@ -48,7 +49,8 @@ pub fn config(
     config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
 
     if !matches!(port, TlsPortKind::Control(_)) {
-        // Tickets can be resumed on every traffic thread, without a session cache.
+        // Traffic ports resume sessions with tickets, which work on every thread without a session
+        // cache.
         config.ticketer = match port {
             TlsPortKind::TcpAsking(request) => request,
             _ => aws_lc_rs::Ticketer::new()?,

@@ -55,8 +55,8 @@ pub struct Certificates {
 
 /// An immutable snapshot of a node's certificates.
 pub(crate) struct CertificateSet {
-    /// The certificates from files, followed by the fleet's certificates. A client that requests no
-    /// name or an unknown name is served as if it had requested the name of the first valid entry.
+    /// The certificates from files, followed by the fleet's certificates. The name of the first
+    /// valid entry is the default for clients that request no name or an unknown one.
     all: Vec<Arc<Certificate>>,
     /// The number of entries in `all` that come from files.
     of_files: usize,
@@ -77,7 +77,8 @@ pub struct Certificate {
     names: Vec<String>,
     /// Whether the certificate is also valid for an IP address.
     has_address: bool,
-    /// The name for which an uploaded certificate is selected; others are selected for all their names.
+    /// For an uploaded certificate, the only name for which it is selected. `None` for other
+    /// certificates, which are selected for all their names.
     only_for: Option<String>,
     /// Whether the certificate may be served to clients that request no name or an unknown name.
     may_be_default: bool,
@@ -96,8 +97,8 @@ pub struct Certificate {
 
 /// The server certificate that was selected for one connection.
 pub struct SelectedCertificate {
-    /// The node's current certificates. A snapshot from the time of the handshake would stay in
-    /// memory for as long as the connection.
+    /// A handle to the node's current certificates. It is not a snapshot, because that would keep
+    /// replaced certificates in memory for as long as the connection lasts.
     current: Arc<ArcSwap<CertificateSet>>,
     certificate: Arc<Certificate>,
     name: Option<String>,
@@ -158,8 +159,8 @@ impl Certificates {
         }
     }
 
-    /// Records whether the fleet has no certificate at all. Clients then get a self-signed
-    /// certificate, so that the first ACME challenge can pass through a redirect to HTTPS or a CDN.
+    /// Records whether the fleet has no certificate at all. Clients then get a self-signed one, so
+    /// that the first ACME challenge works even if a redirect or a CDN sends it over HTTPS.
     pub fn set_fleet_has_none(&self, has_none: bool) {
         if !has_none || !self.are_of_fleet() {
             self.fallback.store(None);
@@ -338,7 +339,6 @@ impl SelectedCertificate {
         self.matched || name.is_none() && self.certificate.has_address
     }
 
-    /// The certificate's file.
     pub fn file(&self) -> &Path {
         &self.certificate.path
     }
@@ -347,8 +347,10 @@ impl SelectedCertificate {
     /// (RFC 9110, section 15.5.20).
     ///
     /// A host is allowed if the connection's certificate covers it. A connection that got the
-    /// default certificate also allows hosts without a certificate, and the name from its handshake
-    /// even if that name has since got a certificate.
+    /// default certificate also allows:
+    ///
+    /// - any host without a certificate;
+    /// - the name from its handshake, even if that name has since got a certificate.
     pub fn serves(&self, host: &str) -> bool {
         let mut names = self.certificate.names.iter().chain(&self.certificate.only_for);
         let is_covered = names.any(|name| covers(name, host));
@@ -399,8 +401,8 @@ impl CertificateSet {
         self.first_valid(self.covering(name), now).or_else(first)
     }
 
-    /// Returns the first valid certificate among `indexes`. A placeholder is returned only if no
-    /// other certificate is valid.
+    /// Returns the first valid certificate among `indexes`. A self-signed upload is returned only
+    /// if no other certificate is valid.
     fn first_valid(&self, indexes: impl Iterator<Item = usize>, now: u64) -> Option<usize> {
         let mut placeholder = None;
         for index in indexes.filter(|index| self.all[*index].is_valid(now)) {
@@ -605,7 +607,7 @@ fn read_all(
 ) -> (Vec<Arc<Certificate>>, Vec<String>) {
     let previous: BTreeMap<&Path, &Arc<Certificate>> =
         before.iter().map(|certificate| (certificate.path.as_path(), certificate)).collect();
-    // Paths are compared by prefix, because `path` may be a directory.
+    // Look up the previous certificates of a path by prefix, because it may be a directory.
     let below = |path: &Path| -> Vec<Arc<Certificate>> {
         previous
             .iter()
@@ -614,6 +616,7 @@ fn read_all(
             .collect()
     };
 
+    // Read each file. After an error, keep its previous certificates.
     let mut all = Vec::new();
     let mut flaws = Vec::new();
     for path in paths {
@@ -637,6 +640,7 @@ fn read_all(
         }
     }
 
+    // Finding no file at all is an error too.
     if all.is_empty() && flaws.is_empty() {
         let why = CertificateError::NoCertificate(Vec::new());
         flaws.push(why.at(&paths.first().cloned().unwrap_or_default()).to_string());

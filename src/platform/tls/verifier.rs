@@ -62,6 +62,7 @@ impl ServerCertVerifier for PrivateCaVerifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        // A configured certificate without names only needs to be within its validity period.
         if let Some(pinned) = self.pinned(end_entity) {
             return pinned.verify_validity(now);
         }
@@ -75,8 +76,8 @@ impl ServerCertVerifier for PrivateCaVerifier {
         );
 
         match verified {
-            // The certificate itself is configured. webpki has already checked its validity period,
-            // so only the name remains to be checked.
+            // Accept a certificate that is configured itself, although webpki refuses it. webpki
+            // has already checked its validity period, so only the name remains to be checked.
             Err(Error::InvalidCertificate(why))
                 if (is_authority(&why) || why == CertificateError::UnknownIssuer)
                     && self.authorities.contains(end_entity) =>

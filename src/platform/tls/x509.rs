@@ -70,8 +70,9 @@ impl<'a> X509<'a> {
         self.is_self_issued() || usage.is_some_and(|it| it.value.key_cert_sign())
     }
 
-    /// The DER-encoded CA name that a certificate request lists for this trusted certificate. This
-    /// is the subject for a CA, and the issuer for a client's own certificate.
+    /// The DER-encoded CA name to send to clients, so that they offer a certificate that this
+    /// trusted one accepts. For a CA, that is its subject. For a client's own certificate, it is
+    /// its issuer.
     pub fn authority_name(&self) -> &[u8] {
         if self.may_issue() { self.0.subject().as_raw() } else { self.0.issuer().as_raw() }
     }
@@ -149,8 +150,8 @@ impl<'a> X509<'a> {
     }
 }
 
-/// The curve of a private key, if the TLS library does not support it. PKCS #8 and SEC 1 both
-/// name the curve inside a constructed field of the key.
+/// The curve of a private key, if the TLS library does not support it. The key's nested DER fields
+/// are searched, because both PKCS #8 and SEC 1 name the curve there.
 pub(crate) fn unsupported_key_curve(key: &PrivateKeyDer<'_>) -> Option<&'static str> {
     let fields = elements(elements(key.secret_der()).next()?.data);
     let constructed = fields.filter(|field| field.header.is_constructed());

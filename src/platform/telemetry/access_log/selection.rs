@@ -22,8 +22,9 @@ impl LogSelection {
     }
 }
 
-/// The status to compare with `min_status`. It is raised for errors that the response's status does
-/// not show. 499 is nginx's status for a client that has left.
+/// The status to compare with `min_status`. An error that the response's status does not show
+/// raises it: for example, a truncated 200 is treated as 500. A client that has left gets 499, as
+/// in nginx.
 fn status(record: &RequestRecord) -> u16 {
     let hidden = match (record.outcome, record.hidden) {
         (RecordedOutcome::Truncated, _) | (_, Some(Symptom::Failed)) => 500,
