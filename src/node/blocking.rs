@@ -1,4 +1,4 @@
-//! Runs CPU-bound work of the control side without stopping its other tasks.
+//! Runs CPU-bound work of the control plane without blocking its other tasks.
 //!
 //! All control tasks share one thread. Two threads would wake each other for nearly every message,
 //! and on a machine with two processors they would take both from traffic.
@@ -7,7 +7,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// Runs `work` on this thread, while another thread takes over the remaining tasks.
 ///
-/// The switch costs more than most control requests, so use it only for work that may take
+/// Moving the tasks costs more than most control requests, so use this only for work that may take
 /// milliseconds. Callers must limit concurrent calls, because each takes processor time from
 /// traffic.
 pub(crate) fn run_blocking<T>(work: impl FnOnce() -> T) -> T {

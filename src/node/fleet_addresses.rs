@@ -22,15 +22,15 @@ use super::peers::names;
 use super::subscriber::writes::OrchestratorClients;
 use super::view::NodeView;
 
-/// Returns the configured addresses that need no DNS lookup, so that they are excluded before the
-/// first rules are activated.
+/// Returns the configured control addresses that need no DNS lookup. They can be excluded as
+/// targets before the first rules are activated.
 pub(crate) fn configured(options: &NodeOptions) -> BTreeSet<SocketAddr> {
     let urls = [&options.orchestrators, &options.seeds, &options.neighbours];
     let literals = urls.into_iter().flat_map(|urls| names::literals(urls));
     literals.map(|address| canonical(address.0)).collect()
 }
 
-/// The task that keeps the excluded addresses up to date.
+/// The task that tracks the fleet's control addresses, which rules must not use as targets.
 pub(crate) struct FleetAddresses {
     pub(crate) orchestrators: OrchestratorClients,
     pub(crate) peers: Arc<PeerPolicy>,
@@ -47,6 +47,7 @@ impl FleetAddresses {
         let mut resolve_at = Instant::now();
 
         loop {
+            // Look up the orchestrators' host names again when that is due.
             if Instant::now() >= resolve_at {
                 let known = self.orchestrators.known();
                 let known = known.iter().filter_map(|url| names::authority(url));
@@ -60,11 +61,12 @@ impl FleetAddresses {
                 resolve_at = Instant::now() + RESOLVE_INTERVAL;
             }
 
+            // Publish the addresses, then wait for the next interval or lookup result.
             self.update(resolved.values().flatten().copied());
             tokio::select! {
                 () = ticks::sleep(UPDATE_INTERVAL) => {}
                 Some(lookup) = lookups.join_next() => {
-                    // Known addresses stay excluded while the resolver fails.
+                    // Ignore a failed lookup, so that the known addresses stay excluded.
                     if let Ok((authority, Ok(Ok(found)))) = lookup {
                         resolved.insert(authority, found);
                     }

@@ -48,7 +48,7 @@ impl JoinTokenSource {
             Ok(found) if found.is_file() || found.is_dir() => JoinTokenSource::File(given.into()),
             Ok(_) => once(std::fs::File::open(given).and_then(read_limited)),
             Err(_) if given.contains(PREFIX) => JoinTokenSource::Text(given.into()),
-            // A secret store may write the file later.
+            // Treat a missing path as a file, because a secret store may write it later.
             Err(_) => JoinTokenSource::File(given.into()),
         }
     }
@@ -68,7 +68,6 @@ impl JoinTokenSource {
         Ok(text.trim().to_owned())
     }
 
-    /// Reads and parses the current token.
     pub(crate) fn read(&self) -> Result<SignedToken, String> {
         let text = self.text()?;
         match JoinToken::parse(&text) {
@@ -107,8 +106,8 @@ impl SignedToken {
         }
     }
 
-    /// Returns the identity of a node that joins with this token and `public_key`. Its `issued`
-    /// time is the token's.
+    /// Returns the identity of a node that joins with this token and `public_key`. The identity
+    /// takes its `issued` time from the token.
     pub(crate) fn identity(&self, public_key: &[u8]) -> Identity {
         match &self.content {
             JoinToken::Node(grant) => grant.identity.clone(),

@@ -45,9 +45,9 @@ pub struct Joined {
     /// The TLS settings for control connections. They have no certificate while the membership is
     /// provisional.
     pub tls: Arc<ControlTls>,
-    /// The TLS settings of the peer port. While the membership is provisional, they have a
-    /// self-signed certificate, so that browsers and Prometheus can use TLS. No node accepts that
-    /// certificate.
+    /// The TLS settings of the peer port. Until an orchestrator certifies the node, they hold a
+    /// self-signed certificate, so that browsers and Prometheus can use TLS. Other nodes do not
+    /// accept that certificate.
     pub(crate) port_tls: Arc<ControlTls>,
     /// The token of `--join`.
     pub(crate) token: Option<JoinTokenSource>,
@@ -163,6 +163,7 @@ impl Joined {
         let key = PublicKey::parse(&stored.cluster_key)?;
         let tls_with = |credentials| ControlTls::new(vec![key], credentials).ok();
 
+        // Build the TLS settings. Without a certificate, the peer port uses a self-signed one.
         let (identity, tls, port_tls) = if let Some(uri) = &stored.provisional {
             let identity = Identity::parse(uri)?;
             KeyPair::try_from(stored.key.as_slice()).ok()?;
@@ -274,8 +275,9 @@ impl Joined {
         self.update(|_| ())
     }
 
-    /// Whether an orchestrator has refused the certificate as revoked. The ledger of a revoked node
-    /// ends before its revocation, so the node has to remember this by itself.
+    /// Returns the stored revocation, if an orchestrator has refused the certificate as revoked.
+    /// The node must store this itself, because it never receives the ledger update that revokes
+    /// it.
     pub(crate) fn revocation(&self) -> Option<Revocation> {
         let stored = &self.current().stored;
         stored.revoked.then_some(if stored.drained {
@@ -321,7 +323,8 @@ impl Joined {
                 .is_some_and(|id| ledger.is_some_and(|it| it.record(&id).is_some()))
         };
 
-        // Keys older than the certificate's cluster key stay valid until the ledger retires them.
+        // Start from the oldest key in the chain of rotations, if there is a ledger. Older keys
+        // stay valid until the ledger retires them.
         let is_on_chain = view.links.iter().any(|link| link.new == self.key);
         let first = match view.links.first() {
             Some(link) if is_on_chain && ledger.is_some() => link.old,
@@ -335,8 +338,8 @@ impl Joined {
         keys
     }
 
-    /// Applies `change` and writes the membership file. Only the first membership must reach the
-    /// disk before it takes effect.
+    /// Applies `change` and writes the membership file. A failed write is an error only for the
+    /// first membership. Later changes take effect anyway, and their write is retried.
     fn update(&self, change: impl FnOnce(&mut StoredMembership)) -> Result<(), String> {
         let mut current = self.current();
         let mut stored = current.stored.clone();

@@ -1,4 +1,5 @@
-//! Explains a request from a ledger, for an orchestrator in the same program.
+//! Explains how the rules of a ledger would route a request. An orchestrator uses this code,
+//! because it has no route table of its own.
 //!
 //! The rules for the request's host are activated in a temporary route table that serves no
 //! traffic.
@@ -46,6 +47,7 @@ pub fn explain_ledger(
 /// Builds a route table from the rules that may match `host`, and from the auth services and pools
 /// that they use. No targets are probed, and no password files are loaded.
 fn routes_for(ledger: &Ledger, pools: &Pools, host: &str) -> Arc<Routes> {
+    // Select the rules that may match the host, and their auth services.
     let mut ids = BTreeSet::new();
     for record in ledger.records().filter(|record| record.is_live_rule()) {
         let Some(data) =
@@ -60,6 +62,7 @@ fn routes_for(ledger: &Ledger, pools: &Pools, host: &str) -> Arc<Routes> {
         }
     }
 
+    // Decode the selected rules.
     let change = |record: &Record| {
         let rule = Some(Arc::new(decode_rule_data(record.body.data()?).ok()?));
         Some(RouteChange {
@@ -72,7 +75,7 @@ fn routes_for(ledger: &Ledger, pools: &Pools, host: &str) -> Arc<Routes> {
     let mut changes: Vec<RouteChange> =
         ids.iter().filter_map(|id| change(ledger.record(id)?)).collect();
 
-    // The rules also need the pool rules that supply their targets.
+    // Add the pool rules that supply their targets.
     let used = changes.iter().flat_map(|change| &change.rule).flat_map(|rule| rule.pool_names());
     let adding: BTreeSet<&RuleId> =
         used.flat_map(|name| pools.sources(name)).map(|(id, _)| id).collect();

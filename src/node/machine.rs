@@ -15,9 +15,9 @@ pub fn host_name() -> Option<String> {
     if name.is_empty() || name == "(none)" { None } else { Some(name) }
 }
 
-/// Derives a keyed hash of the machine id, which machine-id(5) asks programs to store instead of
-/// the id. Returns `None` for an image that was prepared for copying, whose file is empty or says
-/// "uninitialized".
+/// Derives a keyed hash of the machine id, because machine-id(5) asks programs not to store the id
+/// itself. Returns `None` if the file is empty or says "uninitialized", as in an image that was
+/// prepared for copying.
 fn derive_id(content: &str) -> Option<String> {
     let id = content.trim();
     if id.len() != 32 || !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {

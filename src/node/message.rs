@@ -109,5 +109,6 @@ impl DriverMessage {
     }
 }
 
-/// The engine applies this many rules in well under a millisecond.
+/// The most rules in a message that is still quick to process. The engine applies this many in well
+/// under a millisecond.
 const QUICK_RULES: usize = 500;

@@ -79,7 +79,8 @@ pub struct NodeOptions {
     pub relays: Vec<NamedRelay>,
     /// Simulates a delay on connections, depending on their `HOST:PORT`. For demonstrations.
     pub simulated_delay: Option<ControlDistance>,
-    /// The certificate for relays in a demonstration, whose nodes have not joined a cluster.
+    /// The identity that the node presents to relays in a demonstration, where it has not joined a
+    /// cluster.
     pub simulated_identity: Option<Arc<dyn NodeIdentity>>,
     pub pace: Pace,
 }
@@ -89,6 +90,7 @@ impl NodeOptions {
     pub fn check(&self) -> Result<(), NodeError> {
         let mut wrong = Vec::new();
 
+        // Require authentication on a peer port that other machines can reach.
         if !self.peer_listen.ip().is_loopback() && self.token.is_none() && self.joined.is_none() {
             wrong.push(format!(
                 "--peer-listen {} leaves the loopback: let the node join its fleet, --join TOKEN with \
@@ -97,6 +99,7 @@ impl NodeOptions {
             ));
         }
 
+        // Check the traffic ports and relays.
         if self.listen.is_empty() {
             wrong.push("--listen: at least one address is needed".to_string());
         }
@@ -111,6 +114,7 @@ impl NodeOptions {
                 .push("--relay-listen needs --region: a relay serves targets of its region".into());
         }
 
+        // Check the URLs of orchestrators and peers.
         for url in &self.orchestrators {
             let uri = url.parse::<http::Uri>().ok().filter(|uri| uri.authority().is_some());
             match uri.as_ref().and_then(|uri| uri.scheme_str()) {
@@ -132,6 +136,7 @@ impl NodeOptions {
             }
         }
 
+        // Check the numbers of neighbours.
         if self.near == 0 && self.neighbours.is_empty() {
             wrong.push("--near must be at least 1".to_string());
         }
@@ -153,8 +158,8 @@ impl NodeOptions {
         self.orchestrators.iter().map(canonical).collect()
     }
 
-    /// Returns the loopback networks in which targets are allowed. All are allowed if every port of
-    /// this node is on loopback. Otherwise only `allow_targets` is.
+    /// Returns the loopback networks in which targets are allowed. If every port of this node is on
+    /// loopback, there is no restriction. Otherwise `allow_targets` applies.
     pub(crate) fn loopback_targets(&self) -> Vec<Network> {
         let own = self.listen.iter().chain(&self.traffic.listen_tls).chain([&self.peer_listen]);
         let mut own = own

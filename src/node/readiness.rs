@@ -25,19 +25,21 @@ pub(super) fn start(
     let live_server = ErasedArc::downgrade(server);
     let replaced = ended.clone();
 
+    // Give the `ready` rules a way to check the state of the node itself.
     if !is_hand_over {
         routes.load().readiness.set_starting();
     }
     routes.load().readiness.set_node_check(move || {
-        // After a hand-over this process drains, but its successor serves the same ports. A health
-        // check that still reaches this process must not take the node out of DNS, unless the node
-        // was drained with `--keep`.
+        // After a hand-over, report ready unless the node was drained with `--keep`. This process
+        // drains, but its successor serves the same ports, so a health check must not take the node
+        // out of DNS.
         if *replaced.borrow() {
             return live_server()?.view.load().keeps_drain.then_some(NotReadyCause::Draining);
         }
         not_ready_cause(&*live_server()?)
     });
 
+    // Regularly evaluate the health checks that the rules depend on.
     let mut ended = ended.clone();
     background::spawn(async move {
         let mut watch = ReadinessWatch::default();

@@ -5,7 +5,7 @@
 //! stay active, and the log and the status report the error.
 //!
 //! An unchanged file is rarely read. 100,000 rules are 10 MB, and reading them twice a second would
-//! take 3 % of a core and displace its caches.
+//! take 3 % of a core and evict other data from the CPU's caches.
 
 use std::collections::BTreeMap;
 use std::fs::Metadata;
@@ -121,8 +121,8 @@ impl WatchedFile {
     /// content has changed and the file is no longer being written.
     pub async fn next_content(&mut self) -> std::io::Result<Vec<u8>> {
         loop {
-            // The first read need not wait, because a half-written file cannot replace any rules
-            // yet.
+            // Read at once the first time. A half-written file does no harm then, because there are
+            // no earlier rules for it to replace.
             let is_first = self.last.is_none();
             if !is_first {
                 ticks::sleep(POLL_INTERVAL).await;
@@ -162,8 +162,8 @@ struct ChangeDetector {
     same: u32,
 }
 
-/// Metadata that changes with the content: the inode, the length, and the time of the last status
-/// change, which programs can't set.
+/// The metadata that shows a change of a file: its inode, its length and its ctime. Unlike the
+/// mtime, the ctime cannot be set by programs.
 #[derive(Debug, PartialEq, Eq)]
 struct FileStamp {
     file: (u64, u64),
@@ -204,7 +204,7 @@ impl From<Metadata> for FileStamp {
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The number of polls with unchanged metadata after which a write is complete (two seconds).
 const SETTLE_POLLS: u32 = 4;
-/// The number of polls after a change until which the file is read on every poll (five seconds).
+/// For this many polls after a change (five seconds), a settled file is read on every poll.
 const RECENT_CHANGE_POLLS: u32 = 10;
 /// The number of polls between two reads of an unchanged file (one minute).
 const FORCED_READ_POLLS: u32 = 120;

@@ -28,7 +28,8 @@ pub(crate) struct NodeView {
     pub(crate) is_provisional: bool,
     /// Set if an orchestrator has refused the certificate as revoked, and none has accepted it since.
     pub(crate) revocation: Option<Revocation>,
-    /// When a long orchestrator outage began, during the grace period after that outage.
+    /// When the last long orchestrator outage began. It is set only during the day after the
+    /// outage, in which certificates that expired meanwhile are still accepted.
     pub(crate) outage_began: Option<WallTime>,
     /// Whether the node stays drained after a restart.
     pub(crate) keeps_drain: bool,
@@ -71,19 +72,21 @@ impl NodeView {
 
     /// When an orchestrator is last known to have been alive; zero if none is known.
     ///
-    /// A beacon from the disk or from a peer may have been signed days before it arrived, so its
-    /// tick is used, which is the orchestrator's wall time. The arrival time caps the result, in
-    /// case the orchestrator's clock is ahead.
+    /// This is the orchestrator's wall time in the newest beacon. The beacon's arrival would not
+    /// do, because one from the disk or from a peer may be days old. The arrival time only caps the
+    /// result, in case the orchestrator's clock is ahead.
     pub(crate) fn orchestrator_last_alive(&self, now: Moment, wall: WallTime) -> WallTime {
         WallTime(self.beacon_times(now, wall).map_or(0, |(tick, arrival)| tick.min(arrival)))
     }
 
-    /// How far this node's clock was ahead of the newest beacon's tick when that beacon arrived.
+    /// How far this node's clock was ahead of the time in the newest beacon when that beacon
+    /// arrived.
     pub(crate) fn ahead_of_beacon_ms(&self, now: Moment, wall: WallTime) -> Option<i64> {
         self.beacon_times(now, wall).map(|(tick, arrival)| arrival.wrapping_sub(tick).cast_signed())
     }
 
-    /// The tick of the newest beacon, and the wall time of its arrival.
+    /// The orchestrator's wall time in the newest beacon, and this node's wall time when it
+    /// arrived.
     fn beacon_times(&self, now: Moment, wall: WallTime) -> Option<(u64, u64)> {
         let age = self.status.staleness? + now.since(self.at);
         Some((self.beacon?.tick, wall.0.saturating_sub(millis(age))))

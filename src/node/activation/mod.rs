@@ -40,9 +40,9 @@ use super::disk::Disk;
 pub(crate) struct Activator {
     jobs: mpsc::Sender<Job>,
     worker: Arc<Mutex<ActivationWorker>>,
-    /// The number of changes that were submitted to the thread and whose results the driver has not
-    /// processed yet. While it is above zero, all changes go to the thread, so that they stay in
-    /// order.
+    /// The number of changes sent to the activation thread whose results the driver has not
+    /// processed yet. While it is above zero, even small changes go to the thread, so that all
+    /// changes stay in order.
     in_progress: Arc<AtomicUsize>,
     states: Arc<Mutex<RuleStates>>,
     /// How long each activation takes.
@@ -68,8 +68,8 @@ enum Job {
 }
 
 impl Activator {
-    /// Starts the thread, which calls `activated` after each activation. `active_at` publishes the
-    /// active ledger position.
+    /// Starts the activation thread, which calls `activated` after each activation. The ledger
+    /// position of the active rules is published through `active_at`.
     pub(crate) fn start(
         node: LocalNode,
         disk: Disk,
@@ -94,6 +94,7 @@ impl Activator {
             exposed: BTreeSet::new(),
         }));
 
+        // Activate the queued changes in batches, and wake the tasks that wait for each batch.
         let shared = worker.clone();
         std::thread::Builder::new().name("activation".to_string()).spawn(move || {
             while let Some(batch) = next_batch(&waiting) {
@@ -119,7 +120,8 @@ impl Activator {
     pub(crate) fn activate(&self, set: &RuleSet, changed: Changed) -> Option<Activated> {
         if self.in_progress.load(Ordering::Acquire) == 0 && is_small(set, &changed) {
             let mut worker = self.worker.locked();
-            // Retrying refused rules may be slow, and so may changing a pool that many rules use.
+            // Even a small change may be slow if it retries rules that the route table refused, or
+            // if it changes a pool that many rules use.
             if worker.refused.is_empty() && !worker.routes.locked().has_pool_users() {
                 return Some(worker.activate(set, changed, 0));
             }

@@ -3,8 +3,8 @@
 //! Requests are refused in two cases:
 //!
 //! - The rejected version would protect them.
-//! - The rule is *exposed*: another change has removed protection from its hosts, which was only
-//!   meant to happen together with the rejected version.
+//! - The rule is *exposed*: a change to another rule has removed protection from its hosts. The
+//!   protection was only meant to go once the rejected version became active.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,11 +50,13 @@ impl ActivationWorker {
     /// Marks the requests that are refused because of rejected rules, and publishes the route
     /// table.
     pub(super) fn publish(&mut self, set: &RuleSet, before: &PreviousStates) {
+        // Update the set of exposed rules, which are rejected and have lost protection.
         let rejected = self.rejected_versions(set);
         self.exposed.retain(|id| rejected.contains_key(id));
         let exposed = self.newly_exposed(&rejected, before);
         self.exposed.extend(exposed.iter().cloned());
 
+        // Set or clear the rejection mark of each changed or newly exposed rule.
         let mut routes = self.routes.locked();
         let unchanged = exposed.iter().filter(|id| !before.0.contains_key(*id));
         for id in before.0.keys().chain(unchanged) {
@@ -62,21 +64,24 @@ impl ActivationWorker {
                 routes.clear_rejected(id);
                 continue;
             };
-            // A rejected overlay is removed at once, so it has no effect on requests.
+            // Skip a rejected overlay (a rule for this node alone). It is removed at once, so it
+            // has no effect on requests.
             if serving.overlay {
                 continue;
             }
 
             let is_exposed = self.exposed.contains(id);
             if is_exposed {
-                // Exposure is not stored, so a restart must not reactivate the old version.
+                // Delete the stored old version. A restart forgets that the rule is exposed, and
+                // would activate that version without protection.
                 self.fallback.remove(id);
                 self.disk.fallback(id.clone(), None);
             }
 
-            // A person without the right to some hosts must not be able to block their requests.
+            // Block no requests if the writer has no right to the rule's hosts.
             let data = refused_hosts(set, serving).is_none().then_some(&serving.data);
-            // A pool has no hosts, but unlike other rules without hosts it matches no request.
+            // Block no requests for a pool either. Other rules without hosts match every host, but
+            // a pool matches none.
             let data = data.filter(|data| !is_pool(data));
             match data.and_then(|data| self.node.readable_part(data)) {
                 Some(readable) => {
@@ -99,8 +104,9 @@ impl ActivationWorker {
 
     /// Returns the rejected rules whose hosts have lost protection in this activation.
     ///
-    /// For a version that this same activation rejected, changed filter settings are a loss too,
-    /// because the new settings may have been meant for that version.
+    /// Normally only a removed filter is a loss. If this same activation rejected the version, a
+    /// filter with changed settings is a loss too, because the new settings may have been meant for
+    /// that version.
     fn newly_exposed(
         &self,
         rejected: &BTreeMap<RuleId, Serving>,
@@ -114,6 +120,8 @@ impl ActivationWorker {
             return Vec::new();
         }
 
+        // Index the hosts that have lost protection: once by removed filters, and once by changed
+        // settings as well.
         let [removed, changed] =
             [FilterComparison::Kinds, FilterComparison::Settings].map(|compared| {
                 let mut hosts = HostIndex::default();
@@ -123,6 +131,7 @@ impl ActivationWorker {
                 hosts
             });
 
+        // Select the rejected rules that share a host with another rule that has lost protection.
         let is_exposed = |serving: &&Serving| {
             let earlier = before.0.get(&serving.id);
             let is_new = earlier.is_some_and(|earlier| earlier.rejected != serving.version);
@@ -138,7 +147,8 @@ impl ActivationWorker {
         rejected.values().filter(is_exposed).map(|serving| serving.id.clone()).collect()
     }
 
-    /// Returns the old and the new outline of each rule whose active version has changed.
+    /// Returns the old and the new hosts and protection of each rule whose active version has
+    /// changed.
     fn changes_of_protection(&self, before: &PreviousStates) -> Vec<RuleChange> {
         let change = |(id, earlier): (&RuleId, &PreviousState)| {
             let versions = [earlier.active.as_ref(), self.active.get(id).map(|now| &now.data)];

@@ -28,7 +28,8 @@ pub(super) struct Chosen {
 #[derive(Clone, Debug)]
 pub(super) struct Side {
     pub(super) uses_new: bool,
-    /// Whether the stage selects only individual nodes, which makes each node's reports important.
+    /// Whether the rollout stage selects only individual nodes. With so few nodes, the reports of
+    /// each one are important.
     pub(super) is_single: bool,
     /// Why this node cannot use the new version, although the rollout selects the node.
     pub(super) failed: Option<String>,
@@ -41,9 +42,9 @@ pub(crate) struct StagedRuleState {
     pub(crate) uses_new: bool,
     pub(crate) is_single: bool,
     pub(super) failed: bool,
-    /// The counters of the old version when the rollout began.
+    /// The traffic counters of the old version when the rollout began.
     pub(crate) before: ObservedTraffic,
-    /// The counters when the current stage began.
+    /// The rule's traffic counters when the current rollout stage began.
     pub(crate) from: ObservedTraffic,
 }
 

@@ -1,8 +1,8 @@
 //! Applies changed rules to the route table, and keeps the state of each rule.
 //!
 //! A rule that cannot be activated never affects other rules: it is recorded as rejected, and the
-//! others are activated. The same swap of the table starts refusing the requests that the rejected
-//! rule would protect.
+//! others are activated. From that same moment, the route table refuses the requests that the
+//! rejected rule would protect.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -112,13 +112,16 @@ impl ActivationWorker {
             }
         };
 
-        // The rules and cookies of a former cluster stay in use until the new cluster has rules.
+        // After a move to another cluster, keep the former cluster's id for as long as its rules
+        // are in use, so that its cookies stay valid too.
         let ledger = set.former.as_ref().or(set.ledger.as_ref());
         self.routes.locked().set_cluster(ledger.map(|ledger| ledger.head().cluster));
 
+        // Also retry some of the rules that the route table refused earlier.
         ids.extend(self.refused.drain(..self.refused.len().min(MAX_RETRIED_RULES)));
         let before = self.capture_states(&ids);
 
+        // Decide for each rule whether to remove, keep, activate or reject it.
         let mut changes = Vec::new();
         let mut accepted = BTreeMap::new();
         for id in ids {
@@ -161,6 +164,7 @@ impl ActivationWorker {
         let in_stages = accepted.iter().filter(|(_, (_, stage))| stage.is_some());
         let in_stages: Vec<RuleId> = in_stages.map(|(id, _)| id.clone()).collect();
 
+        // Apply the changes. For rules in a rollout, read the traffic counters before and after.
         let (refused, mut figures) = {
             let mut routes = self.routes.locked();
             let before: Vec<ObservedTraffic> =
@@ -173,6 +177,7 @@ impl ActivationWorker {
             (refused, figures)
         };
 
+        // Reject the rules that the table refused, and queue them for a retry.
         let mut fallbacks = Vec::new();
         for (id, why) in refused {
             match accepted.remove(&id) {
@@ -188,6 +193,7 @@ impl ActivationWorker {
             }
         }
 
+        // Record the other rules as active.
         for (id, (serving, stage)) in accepted {
             let failed = stage.as_ref().and_then(|stage| stage.failed.clone());
             self.set_staged(&serving, stage.zip(figures.remove(&id)));
@@ -195,6 +201,7 @@ impl ActivationWorker {
             self.note_failure(&serving, failed);
         }
 
+        // Activate earlier versions in place of the refused rules.
         if !fallbacks.is_empty() {
             self.apply(fallbacks, BTreeMap::new());
         }
@@ -245,7 +252,8 @@ impl ActivationWorker {
     /// Removes the record of a rejection, and the version stored as its fallback.
     fn clear_rejection(&mut self, id: &RuleId) {
         let was_rejected = self.states.locked().rejected.remove(id).is_some();
-        // Remove a fallback without a rejection, too: a later rejection would activate it.
+        // Remove the fallback even if no rejection was recorded. Otherwise a later rejection would
+        // activate this outdated version.
         let was_kept = self.fallback.remove(id).is_some();
         if was_rejected || was_kept {
             self.disk.fallback(id.clone(), None);
@@ -268,6 +276,7 @@ impl ActivationWorker {
 
     /// Records a rejection. Keeps the active version, or activates the one stored on the disk.
     fn reject(&mut self, serving: &Serving, why: String) -> Vec<RouteChange> {
+        // Record the rejection, and stop if it is already known.
         let id = &serving.id;
         let version = serving.version.unwrap_or(Version::FIRST);
         let rejected = RejectedRule { id: id.clone(), version, why };
@@ -321,7 +330,8 @@ pub(super) fn refused_hosts(set: &RuleSet, serving: &Serving) -> Option<String> 
     }
 
     let change = (serving.id.clone(), Some(serving.data.clone()));
-    // The node that accepted the write has already compared it with other people's rules.
+    // Pass no existing rules, because the node that accepted the write has already checked it
+    // against other people's rules.
     refuse_changes(&Identity::from(&writer.certificate), &[change], std::iter::empty())
 }
 
@@ -334,13 +344,14 @@ impl LocalNode {
             return Ok(None);
         }
 
-        // A rule that gets no traffic here stays active for `forwardAuth` and `explain`. Its
-        // targets may be unreachable from this node, so they get no health checks.
+        // Turn off the health checks of a rule that gets no traffic here, because its targets may
+        // be unreachable from this node. The rule stays active for `forwardAuth` and `explain`.
         let is_unused = !gets_traffic(&rule, &self.region, &self.ports);
         if is_unused {
             rule.health.active = None;
         }
 
+        // Check each target against the address policy.
         let targets = rule.written_targets();
         let mut usable = targets.is_empty() || rule.pools.is_some();
         let is_pool = matches!(rule.action, Action::Pool(_));
@@ -349,11 +360,11 @@ impl LocalNode {
             match self.refused_address(address) {
                 None => usable = true,
                 Some(_) if is_unused => return Ok(None),
-                // `sync` makes a pool of every service, also of the fleet's own. If a route uses
-                // such a pool, the address policy refuses its connections.
+                // Accept a control port in a pool, because `sync` makes a pool of every service,
+                // including the fleet's own. The address policy still refuses connections to it.
                 Some(at) if is_pool && self.is_control_port(at) => {}
-                // The fleet's known addresses change over time, so a match must not disable the
-                // rule's other targets.
+                // Exclude only this target if it is a control port of the fleet. Those addresses
+                // change over time, so a match must not disable the rule's other targets.
                 Some(at) if self.policy.fleet.load().contains(&at) => control_port = Some(address),
                 Some(at) => {
                     return Err(format!("the target {address} is {}", self.refusal(at)));
@@ -361,6 +372,7 @@ impl LocalNode {
             }
         }
 
+        // Reject a rule with a control port only if it has no usable target.
         match control_port {
             Some(address) if !usable => {
                 return Err(format!("the target {address} is a control port of this fleet"));
@@ -377,8 +389,9 @@ impl LocalNode {
         Ok(Some(Arc::new(rule)))
     }
 
-    /// The literal address of a target, if this node would connect to it and the address policy
-    /// forbids that. The relays of another region apply their own policy to its targets.
+    /// Returns the address of a target if it is a literal IP address that the address policy
+    /// forbids. A target that is reached through another region's relays is not checked, because
+    /// they apply their own policy.
     pub(super) fn refused_address(&self, target: &TargetAddress) -> Option<SocketAddr> {
         let address = SocketAddr::new(target.literal()?.to_canonical(), target.port);
         (target.is_reached_from(&self.region) && !self.policy.allows(address)).then_some(address)

@@ -18,7 +18,7 @@ use tradewind_proxy::routes::source::Publisher;
 use super::outcome::LoadOutcome;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// A changed file is used once it has stayed the same for this time. `htpasswd` and editors empty or
+/// How long a changed file must stay the same before it is used. `htpasswd` and editors empty or
 /// remove a file before they write it, and its users must not be refused meanwhile.
 const SETTLE_TIME: Duration = Duration::from_millis(100);
 /// After this many attempts, a file that keeps changing is used anyway.
@@ -39,14 +39,14 @@ pub(super) async fn follow<T: Send + Sync + 'static>(
 ) {
     let name = path.display().to_string();
 
-    // Requests wait for the first load, so that load does not wait for the file to settle. The
-    // first poll then reads the file again, even if it is unchanged.
+    // Load the file at once, even if it is being written, because requests are waiting for it. To
+    // be safe, the first poll always reads it again.
     load(path.clone(), parse).await.publish(&name, &publisher);
 
     let mut known = None;
     while publisher.next_load(POLL_INTERVAL).await {
-        // A failed load is always repeated, because the cause may lie outside the file, such as a
-        // lack of file descriptors.
+        // Skip an unchanged file, unless its last load failed. The cause of a failure may lie
+        // outside the file, such as a lack of file descriptors.
         if publisher.content().is_some() && known == Some(stamp(&path).await) {
             publisher.confirm();
             continue;
@@ -83,7 +83,7 @@ pub(super) fn keys(content: &[u8]) -> LoadOutcome<KeySet> {
     }
 }
 
-/// Loads the file when nobody is writing it, and returns the stamp that it had before the load.
+/// Loads the file when nobody is writing it. Also returns its metadata from before the load.
 async fn load_settled<T: Send + Sync + 'static>(
     path: &Path,
     parse: fn(&[u8]) -> LoadOutcome<T>,
@@ -110,8 +110,8 @@ async fn load<T: Send + Sync + 'static>(
 }
 
 fn read(path: &Path) -> io::Result<Vec<u8>> {
-    // Opening a named pipe would block for ever, and Docker mounts a directory in place of a
-    // missing file.
+    // Accept only a regular file. Opening a named pipe would block for ever, and Docker mounts a
+    // directory in place of a missing file.
     if !fs::metadata(path)?.is_file() {
         return Err(io::Error::other("it is not a regular file"));
     }

@@ -15,8 +15,8 @@ use super::key_client::{FetchError, KeySetResponse};
 use super::outcome::LoadOutcome;
 use super::stored_keys::StoredCopy;
 
-/// How long the first fetch may take before the stored keys are used. They are not used at once,
-/// because the issuer may have withdrawn one of them since.
+/// How long the first fetch may take before the keys stored on disk are used. Fresh keys are
+/// preferred, because the issuer may have withdrawn a stored one.
 pub(super) const STORED_KEYS_DELAY: Duration = Duration::from_secs(1);
 /// The time between two fetches if the response has no `Cache-Control`.
 const DEFAULT_REFRESH: Duration = Duration::from_secs(300);
@@ -43,6 +43,7 @@ pub(super) async fn follow<F: Future<Output = Result<KeySetResponse, FetchError>
     let mut retry = FIRST_RETRY;
 
     loop {
+        // Publish the outcome of the last fetch, and choose the pause before the next one.
         let pause = match read(response) {
             Ok((fetched, read)) => {
                 let outcome = match read {
@@ -61,6 +62,7 @@ pub(super) async fn follow<F: Future<Output = Result<KeySetResponse, FetchError>
                 if keys.is_some() { lifetime.clamp(MIN_REFRESH, MAX_REFRESH) } else { MAX_RETRY }
             }
             Err(why) => {
+                // Keep the earlier keys, report the fault, and back off.
                 let (fault, longest) = match keys {
                     Some(_) => (AuthFault::StaleKeys, MAX_RETRY_WITH_KEYS),
                     None => (AuthFault::NoKeys, MAX_RETRY),

@@ -19,7 +19,7 @@ const MAX_KEY_SET_BYTES: usize = 1 << 20;
 /// The limit on concurrent requests to one server, which may have a key set for each of thousands
 /// of tenants.
 const MAX_FETCHES_PER_SERVER: usize = 32;
-/// Web application firewalls refuse requests without a `User-Agent`.
+/// The `User-Agent` of a fetch. Web application firewalls refuse requests without one.
 const AGENT: &str = concat!("tradewind/", env!("CARGO_PKG_VERSION"));
 
 /// Creates the `KeyClient` for each URL.
@@ -86,7 +86,7 @@ impl KeyClient {
     pub(super) async fn fetch(self: Arc<Self>) -> Result<KeySetResponse, FetchError> {
         let _turn = self.fetches.acquire().await;
 
-        // The files of --target-ca may have changed since the last fetch.
+        // Build a new client each time, because the files of `--target-ca` may have changed.
         let dialer = HttpDialer::with_tls(self.tls.issuer_config());
         let dialer =
             HttpDialer { destination: DialDestination::Filtered(self.policy.clone()), ..dialer };

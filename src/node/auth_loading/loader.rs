@@ -21,7 +21,7 @@ use crate::disk;
 /// because a starting node may not have its rules yet.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(3_600);
 
-/// Keeps users and keys up to date.
+/// Keeps the users and keys that rules authenticate with up to date.
 pub(crate) struct AuthLoader {
     sources: Arc<AuthSources>,
     new_sources: mpsc::UnboundedReceiver<NewSource>,

@@ -37,7 +37,7 @@ impl StoredKeys {
         for entry in fs::read_dir(&self.0).into_iter().flatten().flatten() {
             let is_copy = entry.path().extension().is_some_and(|extension| extension == "json");
             if is_copy && !kept.contains(&entry.file_name()) {
-                // The next cleanup tries again.
+                // Ignore a failure, because the next cleanup tries again.
                 let _ = fs::remove_file(entry.path());
             }
         }
@@ -65,7 +65,8 @@ fn replace(path: &Path, body: &[u8]) {
 
     deferred::write(path, body);
     if deferred::is_waiting(path) {
-        // The write has failed, as on a full disk. The old copy would restore withdrawn keys.
+        // The write has failed, as on a full disk. Delete the old copy, from which a restart could
+        // restore keys that the issuer has withdrawn.
         let _ = fs::remove_file(path);
     }
 }

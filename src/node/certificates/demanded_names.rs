@@ -1,4 +1,4 @@
-//! Requests on-demand certificates from an orchestrator, for names that the fleet has none for.
+//! Asks an orchestrator for on-demand certificates, for host names that have no certificate yet.
 
 use std::sync::Arc;
 
@@ -34,5 +34,4 @@ pub(crate) async fn run(
     }
 }
 
-/// The limit on concurrent certificate requests.
 const MAX_CONCURRENT_REQUESTS: usize = 8;

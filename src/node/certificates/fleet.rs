@@ -1,8 +1,8 @@
 //! Supplies the traffic ports with the fleet's ACME and uploaded certificates.
 //!
 //! The certificates are records in the ledger, and their private keys are encrypted with *sealing
-//! keys*. The node fetches sealing keys from an orchestrator, or else from a neighbour. A
-//! provisional node receives them from its seed.
+//! keys*. The node fetches sealing keys from an orchestrator, or else from a neighbour. A node that
+//! no orchestrator has admitted yet receives them from its seed, the peer that it joined through.
 //!
 //! The records and the sealing keys are stored on disk, so the node can serve the certificates
 //! after a restart without an orchestrator.
@@ -33,7 +33,8 @@ use crate::peers::client::PeerClient;
 use crate::subscriber::writes::OrchestratorClients;
 use crate::view::NodeView;
 
-/// The keys that decrypt the private keys of the fleet's certificates. The peer port shares them.
+/// The keys that decrypt the private keys of the fleet's certificates. Other nodes can fetch them
+/// from the peer port.
 #[derive(Clone)]
 pub(crate) struct SealingKeys(Arc<Mutex<KeyRing>>);
 
@@ -47,7 +48,6 @@ pub(crate) struct FleetCertificateLoader {
     /// The ids and versions of the certificate records last read. `None` until the node has a
     /// ledger.
     seen: Option<Vec<(RuleId, Version)>>,
-    /// The decoded certificate records.
     records: BTreeMap<RuleId, (Version, CertificateRecord)>,
     /// The certificates whose private key was decrypted, by the id of their record.
     opened: BTreeMap<RuleId, (Version, Arc<Certificate>)>,
@@ -77,7 +77,7 @@ impl SealingKeys {
         self.lock().keys().cloned().collect()
     }
 
-    /// Replaces this node's keys with the keys from its seed.
+    /// Replaces this node's keys with those from its seed, the peer that it joined through.
     pub(crate) fn replace(&self, keys: Vec<SealingKey>) {
         let ids: BTreeSet<SealingKeyId> = keys.iter().map(SealingKey::id).collect();
         self.update(keys, &ids);
@@ -134,6 +134,7 @@ impl FleetCertificateLoader {
                 run_blocking(|| self.update());
             }
 
+            // Fetch missing sealing keys, and decrypt the certificates that need them.
             if let Some(sources) = &sources
                 && !self.missing.is_empty()
             {
@@ -146,6 +147,7 @@ impl FleetCertificateLoader {
                 }
             }
 
+            // Wait for the next change, or for a retry if keys are still missing.
             let waits = sources.is_some() && !self.missing.is_empty();
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return },
@@ -164,7 +166,7 @@ impl FleetCertificateLoader {
         self.seen.as_ref().is_some_and(|seen| found.eq(seen.iter().map(|(id, it)| (id, *it))))
     }
 
-    /// Whether a seed has sent a key that was missing.
+    /// Whether a missing sealing key has arrived from a seed node since the last update.
     fn has_new_keys(&self) -> bool {
         self.missing.iter().any(|id| self.keys.lock().key(*id).is_some())
     }
@@ -212,7 +214,7 @@ impl FleetCertificateLoader {
         }
     }
 
-    /// The answers to ACME challenges.
+    /// Collects the answers to ACME challenges from the certificate records.
     fn answers(&self) -> Challenges {
         let mut challenges = Challenges::default();
         for (_, record) in self.records.values() {
@@ -235,6 +237,7 @@ impl FleetCertificateLoader {
     fn open_all(&mut self, ledger: &Ledger) {
         let Some(certificates) = &self.certificates else { return };
 
+        // Decrypt each new or changed certificate, and reuse the others.
         let mut opened = BTreeMap::new();
         let keys = self.keys.lock();
         for (id, (version, record)) in &self.records {
@@ -271,13 +274,15 @@ impl FleetCertificateLoader {
         let is_certificate = |(_, record): &(Version, CertificateRecord)| {
             matches!(record, CertificateRecord::Certificate(_) | CertificateRecord::Upload(_))
         };
-        // A node that only waits for a key fails the handshake, so that clients try another node.
+        // Check the records, not the decrypted certificates. A node that is only waiting for a
+        // sealing key must fail the handshake, so that clients try another node.
         certificates.set_fleet_has_none(!self.records.values().any(is_certificate));
 
+        // Pass the certificates to the ports if any has changed.
         let versions = opened.iter().map(|(id, (version, _))| (id, version));
         if !versions.eq(self.opened.iter().map(|(id, (version, _))| (id, version))) {
-            // The first certificate is the default. Sorting by age keeps new ones from replacing
-            // it.
+            // Sort the oldest first. The first certificate is the default, and a new one must not
+            // take its place.
             let mut by_age: Vec<_> = opened.iter().collect();
             by_age.sort_by_cached_key(|(id, _)| ledger.record(id).map(|record| record.created));
             let all: Vec<_> = by_age.into_iter().map(|(_, (_, one))| one.clone()).collect();

@@ -66,7 +66,8 @@ impl Meta {
     }
 }
 
-/// The keys in the meta table for the head and the branch points of the ledger that was set aside.
+/// The keys in the meta table for the set-aside ledger, which another history has replaced. They
+/// hold its head and its branch points.
 const SET_ASIDE: [&str; 2] = ["set_aside_head", "set_aside_branches"];
 
 /// The raw entries of the tables that hold records and overrides.
@@ -129,7 +130,8 @@ fn ledger_from(
     list.sort_by(|a, b| (a.revision, &a.id).cmp(&(b.revision, &b.id)));
 
     let delta = Delta { basis: Basis::Nothing, to, branches, records: list };
-    // An untrusted signing key is no sign of damage, because the configured keys may have changed.
+    // Verify the ledger without checking that its signing key is trusted. The configured keys may
+    // have changed, so an untrusted key is no sign of damage.
     named_ledger(&delta).map(Some).map_err(DecodeError::Ledger)
 }
 

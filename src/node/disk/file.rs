@@ -22,7 +22,8 @@ use super::encoding::{self, Meta, Tables};
 
 /// Records of the ledger.
 pub(super) const RECORDS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("records");
-/// Records of the ledger that another history replaced. Files of the first release lack this table.
+/// Records of the previous ledger, kept after a ledger with another history replaced it. Files of
+/// the first release lack this table.
 pub(super) const SET_ASIDE: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("set_aside");
 /// Overrides that take precedence over the ledger.
 pub(super) const OVERRIDES: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("overrides");
@@ -120,7 +121,6 @@ impl Files {
     }
 }
 
-/// The settings with which every database is opened.
 pub(super) fn builder() -> Builder {
     let mut builder = Builder::new();
     builder.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true);

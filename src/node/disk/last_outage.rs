@@ -1,8 +1,9 @@
-//! Remembers the last long gap between beacons, in which nodes could not renew their certificates.
+//! Remembers the last long orchestrator outage, in which nodes could not renew their certificates.
 //!
+//! An outage shows as a gap between beacons, the orchestrator's periodic signs of life.
 //! Certificates that expired during the outage stay valid for a day after it. Otherwise the first
-//! beacon would cut off every peer that has not renewed yet. A node group whose token has expired
-//! even needs an operator before it can renew.
+//! beacon would cut off every peer that has not renewed yet. Renewal can take time, because a node
+//! group whose token has expired needs an operator first.
 
 use std::path::{Path, PathBuf};
 
@@ -11,24 +12,25 @@ use tradewind_platform::storage::deferred;
 
 use crate::blocking::run_blocking;
 
-/// Detects orchestrator outages from the ticks of beacons, which are wall times in milliseconds.
+/// Detects orchestrator outages from gaps between the ticks of beacons. A tick is a wall time in
+/// milliseconds.
 pub(crate) struct LastOutage {
     path: PathBuf,
     tick: Option<u64>,
-    /// The ticks before and after the gap.
+    /// The wall times of the last beacon before the outage and of the first one after it.
     gap: Option<(u64, u64)>,
 }
 
 impl LastOutage {
-    /// Reads the stored outage. A missing or damaged file grants no grace period.
+    /// Reads the stored outage. A missing or damaged file means that there was none.
     pub(crate) fn read(data: &Path) -> LastOutage {
         let path = data.join("outage.json");
         let gap = std::fs::read(&path).ok().and_then(|text| serde_json::from_slice(&text).ok());
         LastOutage { path, tick: None, gap }
     }
 
-    /// Records the newest tick. During the grace period after an outage, returns when the outage
-    /// began.
+    /// Records the time of the newest beacon. If an outage ended less than `GRACE_MS` ago, returns
+    /// when it began.
     pub(crate) fn observe(&mut self, tick: u64) -> Option<WallTime> {
         let previous = self.tick.replace(tick);
         if let Some(last) = previous

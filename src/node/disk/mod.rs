@@ -88,8 +88,8 @@ pub enum DiskError {
     Unusable { attempted: &'static str, path: PathBuf, reason: String },
 }
 
-/// Requests that the thread has not processed. The size is bounded: a newer state replaces an older
-/// one, and the engine limits the writes that wait in `extra` and `tickets`.
+/// Requests that the storing thread has not processed yet. They cannot pile up: a newer state
+/// replaces an older one, and the engine limits the writes that wait in `extra` and `tickets`.
 #[derive(Default)]
 struct PendingWrites {
     state: Option<Box<StoredState>>,
@@ -109,8 +109,8 @@ enum Lending {
 }
 
 impl Disk {
-    /// Stores `state`, or a newer state that arrives before the write. After the write, `ticket` is
-    /// passed to the `stored` callback.
+    /// Stores `state`, or a newer state that arrives before the write. A `ticket` asks for a
+    /// confirmation: after the write, it is passed to the `stored` callback of `open`.
     pub(crate) fn store(&self, state: StoredState, extra: Vec<Override>, ticket: Option<Ticket>) {
         self.add(|pending| {
             pending.state = Some(Box::new(state));
@@ -126,8 +126,8 @@ impl Disk {
         });
     }
 
-    /// Closes the database for another process; resolves when it is closed. Until `take_back`,
-    /// states are held in memory, and writes with a ticket fail.
+    /// Closes the database so that another process can open it, and resolves when it is closed.
+    /// Until `take_back`, states are held in memory, and writes that ask for a confirmation fail.
     pub(crate) fn lend(&self) -> oneshot::Receiver<()> {
         let (done, lent) = oneshot::channel();
         self.add(|pending| pending.lending = Some(Lending::Lend(done)));
@@ -159,8 +159,8 @@ impl Disk {
     }
 }
 
-/// Opens a node's data directory and creates it if it is missing. The storing thread calls `stored`
-/// for each ticket, with whether its state is on the disk.
+/// Opens a node's data directory, and creates it if it is missing. After each write that has a
+/// ticket, the storing thread calls `stored` with the ticket and whether the write succeeded.
 pub(crate) fn open(
     directory: &Path,
     stored: impl Fn(Ticket, bool) + Send + 'static,
@@ -202,6 +202,7 @@ fn open_with(
         }
     };
 
+    // Make sure that the directory exists, is a node's, and keeps its files private.
     fs::create_dir_all(directory).map_err(unusable("create the directory"))?;
     if let Some(found) = foreign_entry(directory).map_err(unusable("list"))? {
         return Err(DiskError::NotOurs { directory: directory.to_owned(), found });
@@ -212,6 +213,7 @@ fn open_with(
     let key = node_key::read_or_create(&directory.join(KEY))
         .map_err(unusable("read or store the key in"))?;
 
+    // Set up the writer, and start its thread.
     let trouble = Trouble::default();
     let (wake, wakes) = mpsc::sync_channel(1);
     let pending = Arc::new(Mutex::new(PendingWrites::default()));
@@ -257,7 +259,7 @@ fn load(
     }
 }
 
-/// Returns the name of an entry that shows the directory to belong to another program. Returns
+/// Returns the name of a file that suggests that the directory belongs to another program. Returns
 /// `None` if the directory is empty or holds a node's state.
 fn foreign_entry(directory: &Path) -> std::io::Result<Option<String>> {
     let mut found = None;

@@ -12,7 +12,6 @@ use std::path::Path;
 use rand::Rng;
 use tradewind_model::ledger::key::PrivateKey;
 
-/// Reads the key at `path`, or creates it.
 pub(super) fn read_or_create(path: &Path) -> io::Result<PrivateKey> {
     match fs::read(path) {
         Ok(bytes) => match <[u8; 32]>::try_from(bytes.as_slice()) {

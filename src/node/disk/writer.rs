@@ -2,8 +2,8 @@
 //!
 //! A write costs O(changed rules) unless the disk fails. After a failure, the thread reopens and
 //! reads the file before it retries, because the failed transaction may have reached the disk. A
-//! state without a ticket is retried until it is stored. A write with a ticket is reported as
-//! failed at once.
+//! write that the engine waits for (one with a ticket) is reported as failed at once. Other writes
+//! are retried until they succeed.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -85,20 +85,24 @@ impl DiskWriter {
                 return;
             }
 
+            // Merge the new requests into what is still unstored.
             let mut pending = std::mem::take(&mut *requests.locked());
             self.state = pending.state.take().or(self.state.take());
             self.fallbacks.append(&mut pending.fallbacks);
 
+            // Write, and report the result for each ticket.
             let ending = pending.end.is_some();
             let done = self.attempt(&pending.extra, ending);
             for ticket in pending.tickets {
                 stored(ticket, done);
             }
 
+            // While the disk works, also retry small files whose writes have failed.
             if self.store.is_some() {
                 deferred::retry(&self.data_directory.directory);
             }
 
+            // Release the database for a hand-over, or take it back.
             match pending.lending {
                 Some(Lending::Lend(done)) => {
                     self.lent = true;
@@ -113,6 +117,7 @@ impl DiskWriter {
                 None => {}
             }
 
+            // Close the database before confirming the end.
             if ending {
                 drop(self);
                 if let Some(done) = pending.end {
@@ -152,7 +157,7 @@ impl DiskWriter {
             return false;
         }
 
-        // One request can wake the thread twice.
+        // Skip the write if nothing is pending, as when one request wakes the thread twice.
         let idle = self.state.is_none() && self.fallbacks.is_empty() && extra.is_empty();
         if idle && self.store.is_some() {
             return true;
@@ -185,6 +190,7 @@ impl DiskWriter {
             self.store = None;
         }
 
+        // Write the transaction, and check that the file is still in place afterwards.
         let store = match self.store.take() {
             Some(store) => store,
             None => self.reopen()?,
@@ -195,6 +201,7 @@ impl DiskWriter {
             return Err("the database was deleted or replaced during a write".to_string());
         }
 
+        // Remember what is on the disk now, so that the next write stores only changes.
         self.store = Some(store);
         for (id, body) in std::mem::take(&mut self.fallbacks) {
             match body {
@@ -278,7 +285,8 @@ impl DiskWriter {
         // it.
         let Some(ledger) = &state.ledger else { return Ok(()) };
 
-        // Positions are comparable only within one epoch. Otherwise the whole ledger is written.
+        // Find the changes since the stored ledger. If that has another cluster or epoch, their
+        // positions are not comparable, so the whole ledger is written.
         let last = self.last.ledger.as_ref().filter(|last| {
             last.head().cluster == ledger.head().cluster && last.head().epoch == ledger.head().epoch
         });
@@ -293,7 +301,8 @@ impl DiskWriter {
             table.insert(record.id.as_str(), encode_record(record).as_slice())?;
         }
 
-        // When the floor rises, the ledger forgets retired records, which the delta does not list.
+        // Delete the retired records that the ledger has forgotten, because the delta does not list
+        // them. The ledger forgets records only when its `floor` rises.
         if let Some(last) = last
             && !delta.is_replace()
             && last.head().floor < ledger.head().floor

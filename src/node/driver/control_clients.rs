@@ -56,15 +56,17 @@ impl ControlClients {
     ) -> ControlClients {
         let connector = Connector::new(options.simulated_delay.clone());
         let tls = options.joined.as_ref().map(|joined| joined.tls.clone());
-        // A fleet with a shared token may have nodes without certificates.
+        // Accept peers without a certificate if the fleet also has a shared token.
         let connector = connector.with_tls(tls, options.token.is_some());
 
+        // Encode the token for gRPC and for HTTP.
         let bearer = options.token.as_ref().map(|token| format!("Bearer {token}"));
         let metadata = bearer.as_ref().and_then(|text| MetadataValue::try_from(text).ok());
         let header =
             bearer.as_ref().and_then(|text| http::HeaderValue::from_bytes(text.as_bytes()).ok());
         let urls = options.orchestrator_urls();
 
+        // Open the directory of relays, and set this node's credentials and relay address.
         let mut relays =
             KnownRelays::open(&options.data, &options.id, &options.region, &options.relays, clock);
         let of_cluster = options.joined.as_ref().map(|joined| {
@@ -80,6 +82,7 @@ impl ControlClients {
             relays.update(|directory, _| directory.set_own_address(address));
         }
 
+        // Give the traffic threads what they need to relay requests.
         proxy.relaying = relays.for_traffic(&options.region, listen);
         proxy.relaying.tunnels = (!options.traffic.without_detours).then(Arc::default);
         proxy.relaying.distance.clone_from(&proxy.distance);

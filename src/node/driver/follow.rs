@@ -1,4 +1,4 @@
-//! Owns the task that runs the follow stream to an orchestrator.
+//! Owns the task that runs the follow stream, over which an orchestrator sends this node its rules.
 //!
 //! The engine decides when to open and close a stream. For each stream, `Follow` spawns
 //! `subscriber::run`, passes it the outgoing messages, and forwards the received ones to the
@@ -47,8 +47,8 @@ struct RunningStream {
     since: Moment,
 }
 
-/// The progress of a stream, which determines the reason that is reported when the engine closes
-/// it.
+/// How far a stream has got. If the engine closes the stream, this decides which reason is
+/// reported.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum StreamPhase {
     /// The orchestrator has not answered.
@@ -75,6 +75,7 @@ impl Follow {
         // Sending cannot fail, because the channel is new and empty.
         let _ = outgoing.try_send(hello);
 
+        // Run the stream in a task, which passes its messages and then its end to the driver.
         let (received, mut inputs) = mpsc::channel(64);
         let messages = messages.clone();
         let limits = clients.shared_limits.clone();
@@ -221,7 +222,8 @@ impl Follow {
                     let _ = (&mut task).await;
                 }
             };
-            // An orchestrator that hangs learns from the lost stream that the node is gone.
+            // Do not wait long for an orchestrator that hangs. The lost stream shows it that the
+            // node is gone.
             let _ = tokio::time::timeout(TIMES.goodbye, closed).await;
         }
         task.abort();

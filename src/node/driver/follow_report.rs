@@ -37,7 +37,8 @@ impl FollowReport {
         let since = *self.since.get_or_insert(now);
         let is_repetition = self.warned_at.is_some_and(|at| now.since(at) < WARNING_INTERVAL);
         let is_due = if failure.is_transient {
-            // An orchestrator that starts together with the node needs some time.
+            // Delay the warning, because the orchestrator may be starting at the same time as the
+            // node.
             !is_repetition && now.since(since) >= GRACE_PERIOD
         } else {
             !is_repetition || self.warned_of.get(url) != Some(&failure)

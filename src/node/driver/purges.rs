@@ -1,9 +1,9 @@
 //! Carries out the engine's purge effects.
 //!
-//! Batches are applied to the cache on the driver's task, before their positions are published. A
-//! batch that this node has issued also goes to a background task, which appends it to a journal
-//! and then answers the waiting requests. After a restart, that task passes the journal back to the
-//! engine.
+//! Batches of purges are applied to the cache on the driver's task, and only then reported as
+//! applied. A batch that this node has issued also goes to a background task, which appends it to a
+//! journal and then answers the waiting requests. After a restart, that task passes the journal
+//! back to the engine.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -149,8 +149,8 @@ impl PurgeEffects {
         self.progress.publish(applied);
     }
 
-    /// Empties the cache, because this process receives no more purges. After a hand-over it still
-    /// finishes requests, while its successor confirms purges on behalf of the node.
+    /// Empties the cache when this process stops receiving purges. After a hand-over it still
+    /// finishes requests, and must not serve entries that its successor has confirmed as purged.
     pub(super) fn end(&self) {
         self.cache.empty();
     }
@@ -181,6 +181,7 @@ async fn run_journal(
     messages: mpsc::Sender<DriverMessage>,
     clock: Clock,
 ) {
+    // Read the journal, and pass its batches to the engine.
     let opening = tokio::task::spawn_blocking(move || {
         let mut stored = Vec::new();
         let take = |record: &[u8]| stored.extend(decode_batch(record).ok());
@@ -196,6 +197,7 @@ async fn run_journal(
     }
     drop(stored);
 
+    // Store each new batch, and send the time in between.
     let mut ticks = tokio::time::interval(CLOCK_INTERVAL);
     loop {
         let unstored = tokio::select! {

@@ -61,7 +61,8 @@ pub(crate) struct NodeDriver {
     pub(crate) follow: Follow,
     pub(crate) purges: PurgeEffects,
     pub(crate) problems: NodeProblems,
-    /// The budget for traffic summaries that the orchestrator has set. Zero until it sets one.
+    /// The orchestrator's limit on this node's traffic summaries. It is zero until the orchestrator
+    /// sets one.
     pub(crate) summary_budget: SummaryBudget,
     /// The diagnostic details to include in the next report.
     pub(crate) links: Option<Arc<NodeLinks>>,
@@ -155,7 +156,8 @@ impl NodeDriver {
 
             DriverMessage::KeepDrain if self.view.load().status.draining => {
                 self.kept_drain.set(true);
-                // Repeating the drain makes the engine send a report.
+                // The node is already draining. Repeat the input so that the engine sends a report,
+                // which shows that the drain now survives restarts.
                 Input::Drain(true)
             }
 
@@ -234,14 +236,15 @@ impl NodeDriver {
             self.kept_drain.set(false);
         }
 
-        // The view is published before effects run, so that a reader that an effect notifies sees
-        // the new state.
+        // Publish the view before the effects run. An effect may notify a reader, which must then
+        // see the new state.
         self.publish();
         self.metrics.observe_propagation(before, &self.view.load().status, self.clock.wall());
     }
 
     fn rules_file_failed(&mut self, why: Arc<str>) {
-        // Rules that were loaded earlier stay active.
+        // Report rules as missing only if the file has never been loaded. Otherwise its earlier
+        // rules stay active.
         if self.problems.rules_missing.is_some() {
             self.problems.rules_missing = Some(why);
             self.publish();
@@ -459,8 +462,7 @@ impl NodeDriver {
 
 impl PendingRequests {
     fn ticket(&mut self) -> Ticket {
-        // The engine numbers its tickets from 1, so tickets in the upper half of the range never
-        // collide with them.
+        // Use the upper half of the range, to avoid the engine's own tickets, which start at 1.
         self.tickets += 1;
         self.digests.retain(|_, waiting| !waiting.is_closed());
         Ticket(u64::MAX / 2 + self.tickets)

@@ -1,8 +1,8 @@
 //! Decides at start-up whether a node uses its stored membership or the token of `--join`.
 //!
-//! A usable membership takes precedence, so a unit file need not change and a node keeps its name.
-//! The node joins again only if its disk is a copy, or if its certificate is no longer accepted and
-//! it has been given a different token.
+//! A usable membership takes precedence, so `--join` can stay in a systemd unit and the node keeps
+//! its name. The node joins again only if its disk is a copy, or if its certificate is no longer
+//! accepted and it has been given a different token.
 //!
 //! Invariant: a member waits for the network only briefly, and only if it has a different token. It
 //! can therefore restart from its disk during an outage.
@@ -113,18 +113,21 @@ impl JoinFlags {
             Err(why) => Err(JoinError::Refused(format!("{reason}: {why}"))),
         };
 
+        // Join as a new node if the disk is a copy of another node's.
         if member.is_of_other_machine() {
             if is_copy(&member, token.as_ref().ok()) && !disk::is_in_use(&self.data) {
                 tracing::warn!(original = %member.identity.name, "{COPIED}");
                 return Ok(self.candidate(required(COPIED)?)?.on_copied_disk().into());
             }
 
-            // The disk was moved, or a process in another container hands over to this one.
+            // Keep the membership and store this machine's id. Either the disk was moved, or a
+            // process in another container is handing over to this one.
             if let Err(why) = member.save() {
                 tracing::warn!(%why, "cannot store the id of this machine");
             }
         }
 
+        // Keep a provisional membership only if the token is still meant for it.
         if member.is_provisional() {
             let token = required(PROVISIONAL)?;
             if token.is_for(&member.identity) {
@@ -133,8 +136,9 @@ impl JoinFlags {
             return Ok(self.candidate(token)?.into());
         }
 
+        // Join again if there is a different token and the certificate is no longer accepted.
         match &token {
-            // The orchestrator makes such a token only after it has revoked the certificate.
+            // A newer token for this node's name means that its certificate has been revoked.
             Ok(token) if is_replacement(token, &member.identity) => {
                 return Ok(self.candidate(token.clone())?.into());
             }
@@ -197,7 +201,7 @@ impl JoinFlags {
         joined.token.clone_from(&self.token);
         joined.first_token = token.cloned();
 
-        // A node with a certificate uses TLS, whatever the scheme.
+        // Normalise the scheme to `http://`. A node with a certificate uses TLS anyway.
         let given = self.orchestrators.iter().map(|url| url.replacen("https://", "http://", 1));
         let token = token.filter(|token| token.cluster() == joined.identity.cluster);
         let of_token = token.into_iter().flat_map(|token| token.content.addresses());
@@ -242,8 +246,8 @@ impl JoinFlags {
 
 /// Whether a membership that was written on another machine is a copy.
 ///
-/// A group member's always is. A named node may have moved with its disk, so its membership is a
-/// copy only if it is given another node's token.
+/// For a member of a node group, it is always a copy. A named node may have moved with its disk, so
+/// its membership is a copy only if it is given another node's token.
 fn is_copy(member: &Joined, token: Option<&SignedToken>) -> bool {
     let is_for_another = |token: &SignedToken| {
         !token.has_expired() && token.identity(&[]).name != member.identity.name
@@ -262,8 +266,9 @@ fn is_replacement(token: &SignedToken, node: &Identity) -> bool {
 fn is_alternative(token: &SignedToken, member: &Joined) -> bool {
     let own = &member.identity;
     if token.cluster() != own.cluster {
-        // Certificates are valid from `SKEW` before they are issued. An older token is a leftover of
-        // the cluster that the node has left.
+        // Accept another cluster's token only if it is newer than the certificate. An older one is
+        // left over from a cluster that the node has left. A certificate is issued `SKEW` after its
+        // validity begins.
         let certified = member.tls.validity().map_or(0, |(from, _)| from + SKEW.as_secs());
         return token.created().0 / 1_000 >= certified;
     }
@@ -283,11 +288,12 @@ async fn is_unusable(member: &Joined, token: &SignedToken) -> bool {
     match tokio::time::timeout(VERDICT_TIMEOUT, renewal).await {
         Ok(Ok(())) => false,
         Ok(Err(CallError::Revoked(_))) => true,
-        // The certificate is accepted, but it cannot be renewed with this token.
+        // Only the token was refused, so the certificate is usable until it expires.
         Ok(Err(CallError::Refused(_))) => {
             member.tls.validity().is_some_and(|(_, to)| to <= Clock::new().wall().0 / 1_000)
         }
-        // The certificate of a lost or retired cluster key is refused in the TLS handshake.
+        // If the token has another cluster key, assume that the old key was lost or retired. Its
+        // certificates then fail in the TLS handshake.
         Ok(Err(_)) => token.key() != member.key,
         Err(_) => is_other_cluster,
     }

@@ -15,13 +15,13 @@ use crate::joined::{Chain, Joined};
 use crate::peers::seed_client::{SeedClient, SeedError};
 use crate::subscriber::joining::CallError;
 
-/// How long a group member tries only the orchestrators before it also asks seeds. A seed is the
-/// second choice, because a provisional node has no neighbours, relays or cache.
+/// How long a group member tries only the orchestrators before it also asks seed nodes. A seed is
+/// the second choice, because a node that it admits has no neighbours, relays or cache.
 const SEED_DELAY: Duration = Duration::from_secs(5);
 /// The pause between two searches for a seed.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the node checks the token's expiry by its own clock. The first check also waits this
-/// long, so that an orchestrator, whose clock takes precedence, can respond first.
+/// long, to let an orchestrator respond first, because its clock takes precedence.
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) const EXPIRED: &str = "the token has expired by the clock of this machine";
 

@@ -1,7 +1,8 @@
 //! Requests a certificate from several orchestrators, so that a dead or frozen one causes no delay.
 //!
-//! Connections to all orchestrators are opened at once. Requests are sent one at a time, in the
-//! order in which the TLS handshakes finish, because a single node's token works only once.
+//! Connections to all orchestrators are opened at once. Requests are sent one at a time, because a
+//! token for a named node works only once. They go out in the order in which the TLS handshakes
+//! finish.
 //!
 //! Invariant: a token is sent only to a server that presents an orchestrator certificate of the
 //! token's cluster.
@@ -94,10 +95,12 @@ async fn ask(
         }
     };
 
+    // Connect to all orchestrators at once.
     let mut connecting: JoinSet<_> =
         (0..targets.len()).map(|index| connect(index, Duration::ZERO)).collect();
     let mut failures: Vec<Option<CallError>> = vec![None; targets.len()];
 
+    // Ask them one at a time, until one issues or refuses the certificate.
     while let Some(Ok((index, connected))) = connecting.join_next().await {
         let answer = match connected {
             Ok(client) => request.send(client, public_key).await,
@@ -108,6 +111,7 @@ async fn ask(
             Err(error) => failures[index] = Some(error),
         }
 
+        // Give up if all are incompatible. Otherwise retry this one, if the caller wants retries.
         if failures.iter().all(|failure| matches!(failure, Some(CallError::Incompatible(_)))) {
             return Err(CallError::Incompatible(summary(targets, &failures)));
         }

@@ -1,4 +1,5 @@
-//! The task of a provisional node: it follows a seed, and joins as soon as an orchestrator answers.
+//! The task of a provisional node, which no orchestrator has certified yet. It polls a seed node
+//! for rules, and joins as soon as an orchestrator answers.
 //!
 //! The engine verifies a seed's data like data from any other peer. The task sends two small
 //! requests a second to one seed, and makes about one connection attempt a second to each
@@ -123,6 +124,7 @@ impl ProvisionalTask {
 
         let mut has_warned = false;
         loop {
+            // Find a seed, and follow it until it fails.
             let token = self.token.read().text;
             let found = seeds::find(&self.node.seeds, &self.client, &token, self.position()).await;
             let why = match found {
@@ -139,6 +141,7 @@ impl ProvisionalTask {
                 Err(why) => why.to_string(),
             };
 
+            // Report the failure, and pause before the next search.
             if !has_warned {
                 has_warned = true;
                 tracing::warn!(%why, "cannot follow a seed; the last known rules stay active");
@@ -180,7 +183,7 @@ impl ProvisionalTask {
             self.pull(seed, &token, self.position()).await?;
         }
         if is_behind() {
-            // The engine has refused the changes. It may accept the whole ledger.
+            // The engine has refused the incremental changes, so try the whole ledger.
             self.pull(seed, &token, None).await?;
         }
 
@@ -192,7 +195,8 @@ impl ProvisionalTask {
     }
 
     /// Pulls the ledger and the overrides from a seed, and waits until the rules are active. The
-    /// engine receives both together, because an override may protect a rule of the ledger.
+    /// engine receives both together, so that no rule is served without the protection that an
+    /// override adds.
     async fn pull(
         &self,
         from: PeerAddr,

@@ -33,7 +33,7 @@ const RENEWAL_WINDOW: Duration = Duration::from_secs(10);
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// How often a renewal is tried while the certificate has expired.
 const EXPIRED_RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// The pause before a certificate is renewed again because it is not valid yet.
+/// The pause between renewals of a certificate whose validity begins in the future.
 const NOT_YET_VALID_DELAY: Duration = Duration::from_secs(3_600);
 /// The shortest time between two warnings about the same failure.
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
@@ -83,8 +83,8 @@ impl Renewal {
                 }
             };
             tokio::select! {
-                // The end takes priority, because after a hand-over the new process owns the
-                // membership.
+                // Check for the shutdown first, because after a hand-over the new process owns the
+                // membership file.
                 biased;
                 _ = ended.wait_for(|ended| *ended) => return,
                 () = check => {}
@@ -97,6 +97,7 @@ impl Renewal {
         let joined = &self.joined;
         let view = self.view.load();
 
+        // Trust the current cluster keys, and renew soon if there is a new one.
         let keys = joined.valid_cluster_keys(&view);
         let newest = keys.last().copied().unwrap_or(schedule.key);
         joined.trust(keys);
@@ -106,6 +107,7 @@ impl Renewal {
             schedule.next = Instant::now() + RENEWAL_WINDOW.mul_f64(rand::random_range(0.0..1.0));
         }
 
+        // Check for a renewal at once if the group's token has changed.
         if joined.group().is_some() {
             let token = joined.token.as_ref().and_then(|source| source.text().ok());
             if token != schedule.token {
@@ -114,6 +116,7 @@ impl Renewal {
             }
         }
 
+        // On the first connection, renew if the certificate lacks this node's address.
         if schedule.has_moved.is_none() && view.orchestrator.is_some() {
             schedule.has_moved = Some(joined.lacks_own_address());
             if schedule.has_moved == Some(true) {
@@ -121,7 +124,7 @@ impl Renewal {
             }
         }
 
-        // Only an orchestrator that accepts the node ends a revocation.
+        // Store a revocation. Clear it only when an orchestrator accepts the node again.
         let stored = joined.revocation();
         let revocation =
             if view.orchestrator.is_some() { None } else { view.revocation.max(stored) };
@@ -138,12 +141,11 @@ impl Renewal {
         let Some(validity) = self.joined.tls.validity() else { return };
         let now = Clock::new().wall().0 / 1_000;
 
+        // Renew only for a newer token, a new cluster key, a new address, or the certificate's age.
         let token = self.group_token();
         let offered = token.as_ref().ok().and_then(|token| token.as_ref()?.group());
         let has_newer_token =
             offered.zip(self.joined.group()).is_some_and(|(offered, own)| is_newer(offered, &own));
-        // After either change the node reconnects, so that `tradewind check` sees the new
-        // certificate.
         let is_outdated = has_newer_token || !self.joined.tls.is_certified_by(&schedule.key);
         let has_moved = schedule.has_moved.as_mut().is_some_and(std::mem::take);
         if !is_outdated
@@ -161,6 +163,9 @@ impl Renewal {
             Ok(()) => {
                 schedule.renewed = Some(Instant::now());
                 schedule.warned = None;
+
+                // Reconnect, so that `tradewind check` sees the certificate for the new token or
+                // key.
                 if is_outdated {
                     // The driver may have ended.
                     drop(self.driver.send(DriverMessage::Reconnect).await);
@@ -228,16 +233,16 @@ impl RenewalSchedule {
 /// Whether a certificate should be renewed. Its validity `(from, to)` and `now` are Unix times in
 /// seconds.
 fn is_due((from, to): (u64, u64), now: u64, since_renewal: Option<Duration>) -> bool {
-    // A certificate is not valid yet if the orchestrator's clock was ahead, or this machine's is
-    // behind.
+    // Also renew a certificate that is not valid yet. That happens if the orchestrator's clock was
+    // ahead, or this machine's is behind.
     let is_early = now < from && since_renewal.is_none_or(|ago| ago >= NOT_YET_VALID_DELAY);
     is_early || now >= from + to.saturating_sub(from) * 2 / 3
 }
 
 /// Whether a token should replace the one that the certificate was issued for.
 fn is_newer(offered: &GroupMembership, own: &GroupMembership) -> bool {
-    // Tokens from before and after a key rotation have the same issue time if no record was
-    // committed between them.
+    // Let a different key break a tie. Tokens from before and after a key rotation have the same
+    // issue time if no record was committed between them.
     let has_other_key = offered.token_key != own.token_key;
     offered.token_issued > own.token_issued
         || offered.token_expires > own.token_expires

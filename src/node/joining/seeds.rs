@@ -42,6 +42,7 @@ pub(super) async fn find(
     let mut failures = Vec::new();
     let mut is_refused = false;
 
+    // Ask each address as soon as its name is resolved, until a seed accepts the token.
     while let Some(Ok(step)) = steps.join_next().await {
         match step {
             SearchStep::Accepted(seed) => return Ok(seed),
@@ -61,7 +62,8 @@ pub(super) async fn find(
             SearchStep::Failed(seed, SeedError::Revoked(why)) => {
                 return Err(SeedError::Revoked(format!("seed {seed}: {why}")));
             }
-            // Another seed may have a better clock, or see this node at another address.
+            // Keep searching after a refusal. Another seed may have a better clock, or see this
+            // node at another address.
             SearchStep::Failed(seed, SeedError::Refused(why)) => {
                 is_refused = true;
                 failures.insert(0, format!("seed {seed}: {why}"));
@@ -70,8 +72,9 @@ pub(super) async fn find(
         }
     }
 
+    // No seed has accepted the token, so summarise the failures.
     if !is_refused {
-        // The same failures give the same text, whichever seed answered first.
+        // Sort, so that the text does not depend on which seed answered first.
         failures.sort();
     }
     let mut text = failures[..failures.len().min(NAMED_FAILURES)].join("; ");

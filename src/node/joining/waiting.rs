@@ -52,17 +52,19 @@ pub async fn join(
     let progress = JoinProgress::default();
 
     if disk::is_in_use(&options.data) {
-        // The running process answers health checks. Seeds are not asked, because a provisional
-        // node could do less than that process.
+        // This is a hand-over, so leave health checks to the running process. Ask no seeds, because
+        // a node that only a seed has admitted could do less than that process.
         let joined = tokio::time::timeout(HAND_OVER_TIMEOUT, candidate.join(&[], &progress)).await;
         return joined.unwrap_or_else(|_| Err(JoinError::Failed(progress.text())));
     }
 
+    // Return early if joining is quick, as it usually is.
     let mut joining = std::pin::pin!(candidate.join(&options.seeds, &progress));
     if let Ok(joined) = tokio::time::timeout(HEALTH_DELAY, &mut joining).await {
         return joined;
     }
 
+    // Answer health checks on the peer port until this function returns.
     let (_waiting, ended) = watch::channel(false);
     // If the port cannot be opened, the error is reported later, when the node starts.
     if let Ok(listener) = open_peer_port(options, sockets) {
@@ -79,6 +81,7 @@ pub async fn join(
         ));
     }
 
+    // Keep trying to join, and report the progress to the log and to systemd.
     let began = Instant::now();
     let joined = tokio::select! {
         joined = joining => joined,
@@ -96,7 +99,7 @@ fn open_peer_port(
 ) -> std::io::Result<tokio::net::TcpListener> {
     let address = options.peer_listen;
     if address.port() == 0 {
-        // No health check could find a random port.
+        // Do not open a random port, because no health check could find it.
         return Err(std::io::ErrorKind::AddrNotAvailable.into());
     }
 
@@ -137,7 +140,8 @@ async fn report(progress: &JoinProgress) -> std::convert::Infallible {
     loop {
         tokio::time::sleep(REPORT_INTERVAL).await;
         let why = progress.text();
-        // A server's message must not add a line to the notification.
+        // Remove line breaks, so that a server's message cannot add a line to the systemd
+        // notification.
         let status = why.replace('\n', " ");
         let extension = START_EXTENSION.as_micros();
         service::notify(&format!("STATUS={status}\nEXTEND_TIMEOUT_USEC={extension}"));

@@ -15,9 +15,9 @@
 //! has no rules either. A process that is already shutting down hands over the sockets that it has
 //! not closed yet.
 //!
-//! A process requests the HTTP/3 sockets with a different greeting, and also receives a secret and
-//! a bridge. Existing HTTP/3 connections stay with the old process. The new process reads the
-//! sockets, and forwards the datagrams of those connections over the bridge.
+//! A process requests the HTTP/3 sockets with a different greeting. It then also receives a secret,
+//! and a *bridge*: a socket that leads to the old process. Existing HTTP/3 connections stay with
+//! the old process, so the new one forwards their datagrams over the bridge.
 //!
 //! The greeting carries one end of a socket pair, which earlier releases discard. On this side
 //! channel, the new process states its rule format, and the old process explains a refusal.
@@ -104,7 +104,8 @@ pub fn take(
         match received {
             Ok(received) => return Ok(Some(received)),
             Err(TakeError::Io(error)) if is_absent(&error) => return Ok(None),
-            // The old process may just have ended. Giving up now would leave no process running.
+            // Retry, because the old process may just have ended. Giving up would then leave no
+            // process running.
             Err(TakeError::Io(error)) if is_closed(&error) && attempts < MAX_CONNECT_ATTEMPTS => {
                 attempts += 1
             }
@@ -123,11 +124,13 @@ fn request(
     path: &Path,
     greeting: &[u8],
 ) -> io::Result<(OldProcess, InheritedSockets)> {
+    // Send the greeting, with a side channel that states this program's rule format.
     let (mut side_channel, other_end) = UnixStream::pair()?;
     side_channel.write_all(&RULE_FORMAT.to_be_bytes())?;
     send(&stream, &[other_end], greeting[0])?;
     stream.write_all(&greeting[1..])?;
 
+    // Collect the sockets until the last message.
     let mut listeners = Vec::new();
     let mut datagrams = Datagrams::default();
     loop {
@@ -167,8 +170,9 @@ impl OldProcess {
         left.is_ok()
     }
 
-    /// Reports that this process serves, and waits until the old one confirms that it stops. If the
-    /// old process is gone without a confirmation, this one continues, so that one process serves.
+    /// Reports that this process serves, and waits until the old one confirms that it stops. Also
+    /// succeeds if the old process has died without confirming, because otherwise no process would
+    /// serve.
     pub fn replaced(mut self) -> io::Result<()> {
         if self.has_left.load(Relaxed) {
             return Ok(());
@@ -411,7 +415,8 @@ const STOPPING: &[u8] = b"leaving\n";
 const MORE: u8 = b'+';
 /// Marks a message with sockets of HTTP/3.
 const DATAGRAMS: u8 = b'u';
-/// Marks the message with the bridge for HTTP/3 datagrams. The bridge's state follows.
+/// Marks the message with the bridge, the socket that carries HTTP/3 datagrams back to the old
+/// process. The bridge's state follows.
 const BRIDGE: u8 = b'r';
 /// Marks the last message.
 const LAST: u8 = b'.';
@@ -421,8 +426,8 @@ const SOCKETS_PER_MESSAGE: usize = 64;
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a killed process may take to close its connections.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often to connect. If the old process is exiting, the first connection may succeed and then
-/// close. Only a later attempt shows that the process is gone.
+/// The limit on attempts to connect to the old process. If it is exiting, the first connection may
+/// succeed and then close. Only a later attempt shows that it is gone.
 const MAX_CONNECT_ATTEMPTS: usize = 3;
 /// How long a new process may take to load its rules and start serving.
 const START_DEADLINE: Duration = Duration::from_secs(60);

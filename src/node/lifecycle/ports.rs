@@ -11,11 +11,10 @@ use tradewind_proxy::listener::quic::sockets::Http3Sockets;
 use crate::error::NodeError;
 use crate::options::NodeOptions;
 
-/// The listening sockets.
 pub(super) struct ListeningSockets {
     pub(super) listener: TcpListener,
     pub(super) peer: SocketAddr,
-    /// A second handle of the peer port for a hand-over.
+    /// A second handle of the peer port's socket, to pass to a successor in a hand-over.
     pub(super) peer_socket: std::net::TcpListener,
     pub(super) sockets: Sockets,
     pub(super) http3: Option<Http3Sockets>,
@@ -32,6 +31,7 @@ impl ListeningSockets {
         let address = options.peer_listen;
         let fail = |reason| NodeError::Listen { address, reason };
 
+        // Take over or open the peer port.
         let existing = passed.take(address).map_err(fail)?.pop();
         let inherited = existing.is_some();
         let socket = match existing {
@@ -46,6 +46,7 @@ impl ListeningSockets {
         let peer_socket = socket.try_clone().map_err(fail)?;
         let listener = TcpListener::from_std(socket).map_err(fail)?;
 
+        // Do the same for the traffic ports, over TCP and then over UDP.
         let listen = [&options.listen[..], &options.traffic.listeners()].concat();
         let sockets = Sockets::open_with_ports(
             &listen,

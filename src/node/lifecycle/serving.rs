@@ -50,6 +50,7 @@ impl DataPlane {
         fallback: disk::Fallbacks,
         messages: &mpsc::Sender<DriverMessage>,
     ) -> Result<DataPlane, NodeError> {
+        // Create the empty route table.
         let requests = Arc::new(RequestMetrics::new(options.traffic.metrics));
         let mut state = RoutesState::new(requests.clone());
         state.limit_expressions(options.traffic.ceilings.expressions());
@@ -61,11 +62,13 @@ impl DataPlane {
         let auth_sources = state.auth_sources();
         let routes = Arc::new(Mutex::new(state));
 
+        // Decide which addresses targets may have.
         let loopback = options.loopback_targets();
         let fleet = Arc::new(ArcSwap::from_pointee(fleet_addresses::configured(options)));
         let local_targets = options.local_targets.clone();
         let policy = Arc::new(AddressPolicy { loopback, local_targets, own: vec![peer], fleet });
 
+        // Start the activation thread, which reports its results to the driver.
         let node = LocalNode {
             id: options.id.clone(),
             region: options.region.clone(),
@@ -106,6 +109,7 @@ impl DataPlane {
         (sockets, http3): (Sockets, Option<Http3Sockets>),
         clock: Clock,
     ) -> Result<(ProxyConfig, watch::Sender<()>), NodeError> {
+        // Start the cache upkeep and the memory watch.
         let (served, last_served) = watch::channel(());
         let ceilings = options.traffic.ceilings;
         background::spawn(cache_upkeep::run(
@@ -117,6 +121,8 @@ impl DataPlane {
         background::spawn(ceilings.watch_memory(self.shedding.clone(), clock, last_served));
 
         let target_tls = options.traffic.target_tls()?;
+
+        // Start the tracer, if tracing is configured.
         let resource = vec![
             ("service.name", "tradewind".to_owned()),
             ("service.instance.id", options.id.to_string()),

@@ -55,6 +55,7 @@ impl Node {
         let levels = &*server.shared_limits.file;
         let resources = HandedOver { disk, levels, peer_socket, proxy: &proxy, server: &server };
 
+        // Wait for a successor, and then start the drain below. This future never completes.
         let replaced = async {
             match handover {
                 Some(handover) => resources.hand_over(handover).await,
@@ -62,7 +63,7 @@ impl Node {
             }
             tracing::info!("another process has taken over");
 
-            // This process only finishes its requests; the other one does everything else.
+            // Stop the control tasks, because this process now only finishes its requests.
             ended.send_replace(true);
             let (done, _) = oneshot::channel();
             // The driver may have ended already.
@@ -71,6 +72,7 @@ impl Node {
             std::future::pending::<()>().await;
         };
 
+        // On a stop, report the node as not ready, wait for the delay, and finish the requests.
         let drained = async {
             stopping.cancelled().await;
             server.ended.store(true, Relaxed);
@@ -80,7 +82,8 @@ impl Node {
             tokio::select! {
                 () = tokio::time::sleep(pace.delay) => {}
                 () = hurry.cancelled() => {}
-                // After a hand-over, the other process answers the readiness probes.
+                // Skip the delay after a hand-over, because the other process answers the readiness
+                // probes.
                 _ = over.wait_for(|over| *over) => {}
             }
 
@@ -100,6 +103,7 @@ impl Node {
             () = replaced => {}
         }
 
+        // Store the state, and stop the driver and the other tasks.
         levels.close().await;
         let (done, waiting) = oneshot::channel();
         if messages.send(DriverMessage::End(EndCause::ForGood, done)).await.is_ok() {

@@ -178,7 +178,7 @@ fn own_process(
     OwnProcess::new(config, &traffic.ceilings, &traffic.ports, requests, clock.now())
 }
 
-/// Starts the traffic threads, and the task that issues the purges of their clients.
+/// Starts the traffic threads, and the task that issues the cache purges that clients request.
 fn start_traffic(
     mut proxy: ProxyConfig,
     server: &ErasedArc<peer_server::PeerState>,
@@ -201,7 +201,8 @@ fn new_driver(
     let kept_drain = KeptDrain::read(&options.data);
     if kept_drain.is_set() {
         engine.handle(server.clock.now(), Input::Drain(true));
-        // The peer port may answer a probe before the driver runs.
+        // Publish the drain now, because the peer port may answer a readiness probe before the
+        // driver runs.
         server.view.store(Arc::new(NodeView::of(&engine, server.clock.now())));
     }
 

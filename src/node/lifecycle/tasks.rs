@@ -46,6 +46,7 @@ pub(super) fn start_traffic_tasks(
     served: &watch::Sender<()>,
     over: &watch::Receiver<bool>,
 ) -> Result<(), NodeError> {
+    // Start the health checks of targets.
     let prober = Prober {
         routes: server.routes.clone(),
         policy: proxy.policy.clone(),
@@ -56,6 +57,7 @@ pub(super) fn start_traffic_tasks(
     };
     prober.start(served.subscribe()).map_err(NodeError::Thread)?;
 
+    // Keep certificates and authentication data up to date.
     options::watch_files(&options.traffic, &proxy.target_tls, over);
     follow_certificates(options, server, proxy, clients, over);
 
@@ -64,7 +66,7 @@ pub(super) fn start_traffic_tasks(
     let loader = AuthLoader::new(server.auth_sources.clone(), &options.data, policy, tls);
     background::spawn(loader.run(over.clone()));
 
-    // Only a node with a certificate can use relays.
+    // Track and probe relays and cache parents. Only a node with a certificate can use them.
     if proxy.relaying.identity.is_some() {
         follow_relays(server, &clients.peers, over);
         let parents =
@@ -165,6 +167,7 @@ pub(super) fn start_tasks(
         background::spawn(rules_file::watch_file(path, read, clock, messages, state, over.clone()));
     }
 
+    // Resolve the names of configured peers, and track the fleet's control addresses.
     let configured =
         names::Names { seeds: options.seeds.clone(), fixed: options.neighbours.clone() };
     let outputs = names::Outputs {
@@ -184,21 +187,25 @@ pub(super) fn start_tasks(
 
     keep_membership(options, server, &over);
 
+    // Gather the dashboard's data, and report this node's neighbours and targets.
     let page = server.page.clone();
     let orchestrators = server.orchestrators.clone();
     background::spawn(page.run(orchestrators, peers.clone(), over.clone()));
     background::spawn(server.page.clone().report_links(messages.clone(), over.clone()));
 
+    // Store and exchange the state of shared rate limits.
     let limits = server.shared_limits.clone();
     background::spawn(levels_file::save_regularly(limits.file.clone(), over.clone()));
     background::spawn(bucket_levels::run(limits.clone(), peers.clone(), over.clone()));
     background::spawn(limit_reports::run(limits, peers.clone(), messages.clone(), over.clone()));
 
+    // Ask neighbours for the latencies of unmeasured targets.
     let view = server.view.clone();
     let routes = server.routes.clone();
     let active = server.active.clone();
     background::spawn(priors::run(view, routes, peers.clone(), clock, active, over.clone()));
 
+    // Report traffic summaries and request counts.
     let own = options.joined.as_ref().map(|joined| joined.tls.clone());
     let tls = server.traffic.tls(&server.traffic.listeners());
     let redirects = tls.is_some_and(|tls| tls.redirect_port.is_some());

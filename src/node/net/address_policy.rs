@@ -38,7 +38,6 @@ impl PeerPolicy {
         self.configured.load_full()
     }
 
-    /// Whether the node may contact this address.
     pub(crate) fn allows(&self, address: PeerAddr) -> bool {
         if self.configured.load().contains(&address) {
             return true;

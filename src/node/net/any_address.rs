@@ -19,7 +19,6 @@ pub(crate) async fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>
     Ok(ordered.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
 }
 
-/// Connects to one of these addresses.
 pub(crate) async fn connect(mut addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let mut no_more_addresses = None::<Pin<Box<Ready<Vec<SocketAddr>>>>>;
     let connected =

@@ -36,7 +36,7 @@ pub(crate) type ServerCheck = fn(&CertifiedPeer) -> Result<(), &'static str>;
 pub struct Connector {
     distance: Option<ControlDistance>,
     tls: Option<Arc<ControlTls>>,
-    /// Whether a server without TLS is accepted, too.
+    /// Whether a failed TLS handshake falls back to plain TCP.
     takes_plain: bool,
     /// `Some` if the server's URL was learned rather than configured. The value is whether the URL
     /// may resolve to loopback.
@@ -112,7 +112,8 @@ impl Connector {
                     None => Ok(Box::new(stream)),
                 }
             }
-            // The failed handshake has sent only a ClientHello, which holds no secret.
+            // Retry without TLS. The failed handshake has leaked nothing, because it sent only a
+            // ClientHello.
             Err(_) if self.takes_plain => self.open_plain(uri).await,
             Err(error) => Err(error),
         }
@@ -169,7 +170,7 @@ impl Connector {
 
 async fn reach(addresses: Vec<SocketAddr>, delay: Duration) -> io::Result<TcpStream> {
     let open = async {
-        // A TCP handshake takes a round trip.
+        // Simulate the round trip of the TCP handshake.
         tokio::time::sleep(delay * 2).await;
         any_address::connect(addresses).await
     };

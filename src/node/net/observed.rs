@@ -1,4 +1,5 @@
-//! Observes a control connection for what the gRPC client above it does not report.
+//! Records facts about a control connection that the gRPC client does not expose, such as its local
+//! address.
 
 use std::io;
 use std::net::IpAddr;
@@ -19,12 +20,13 @@ pub(crate) struct ConnectionFacts {
     pub(crate) received: Arc<AtomicU64>,
     /// The local IP address of the connection.
     pub(crate) local: Arc<OnceLock<IpAddr>>,
-    /// Whether the server refused the CA of this node's certificate. In TLS 1.3 that alert comes
-    /// after the handshake, and a call that has not been sent by then only fails as "canceled".
+    /// Whether the server refused the CA of this node's certificate. The gRPC client may hide this:
+    /// in TLS 1.3 the alert arrives after the handshake, and a call that is still unsent then fails
+    /// only as "canceled".
     pub(crate) unknown_ca: Arc<AtomicBool>,
 }
 
-/// A connection that fills in `seen`.
+/// A connection that records what it observes in `seen`.
 pub(super) struct ObservedConnection<T> {
     pub(super) line: T,
     pub(super) seen: ConnectionFacts,

@@ -1,4 +1,5 @@
-//! Serves reads of `/v1/configuration`: JSON for API clients, and protobuf pull frames for peers.
+//! Serves reads of `/v1/configuration`: JSON for API clients, and protobuf for peers that pull
+//! rules.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -53,7 +54,8 @@ pub(super) async fn list_rules(
     let protobuf =
         headers.get(ACCEPT).is_some_and(|accept| accept.as_bytes() == PROTOBUF.as_bytes());
 
-    // Passwords cannot be removed from signed data without breaking its signature.
+    // Refuse the signed forms to a caller who may not see their passwords. Hiding the passwords
+    // would break the signature.
     let is_signed = protobuf || selection.since.is_some();
     if is_signed && server.run_expensive(|| has_hidden_secrets(&view, &caller)).await {
         let detail = "this form of the rules has passwords: it is for nodes, and for those who may \
@@ -90,6 +92,7 @@ pub(super) async fn show_rule(
         return problem::answer(&no_such_rule(&rule));
     };
 
+    // A rule may exist only as an overlay, or may be retired.
     let now = server.clock.now();
     let Some(effective) = set.effective(&id) else {
         return match overlay_json(set, &id, now) {
@@ -106,6 +109,7 @@ pub(super) async fn show_rule(
         return problem::answer(&document);
     }
 
+    // Respond with 304 if the client's copy is current.
     let overlay = overlay_json(set, &id, now).map(|overlay| overlay.to_string());
     let tag = rule_tag(&effective, overlay.as_deref());
     if is_not_modified(&headers, &tag) {
@@ -187,7 +191,8 @@ pub(super) fn parse_position(text: &str) -> Option<Position> {
     Some(Position { epoch: Epoch(number(epoch)?), revision: Revision(number(revision)?) })
 }
 
-/// Builds the response to a ledger pull: the key links, the newest beacon, and the changes.
+/// Builds the response to a peer's pull of the ledger: the proofs of cluster key rotations, the
+/// orchestrator's newest beacon, and the changes.
 pub(super) fn since_frames(view: &NodeView, since: Option<Position>) -> Vec<PullFrame> {
     let mut frames: Vec<PullFrame> = view.links.iter().copied().map(PullFrame::Link).collect();
     frames.extend(view.beacon.map(PullFrame::Beacon));
@@ -291,6 +296,7 @@ fn whole_json(
         return not_modified(&tag);
     }
 
+    // List each live rule, and each rule that exists only as an overlay.
     let ids = if only.is_empty() { set.ids() } else { only.to_vec() };
     let mut rules = Map::new();
     for id in ids.into_iter().filter(|id| id.kind() != RecordKind::Certificate) {

@@ -51,8 +51,8 @@ pub(super) async fn explain(
     }
 }
 
-/// Returns a note if this node lacks the request's named port. Fails if no rule uses that port
-/// either.
+/// Returns a note if the request names a port that this node does not have. Fails if no rule uses
+/// that port either.
 fn missing_port(server: &PeerState, request: &Request<()>) -> Result<Option<String>, String> {
     let is_missing = |name: &&str| !server.traffic.ports.iter().any(|own| own.has_name(name));
     let Some(port) = port_of(request.extensions()).filter(is_missing) else {
@@ -75,6 +75,7 @@ fn missing_port(server: &PeerState, request: &Request<()>) -> Result<Option<Stri
 }
 
 fn explain_request(server: &PeerState, request: &Request<()>) -> ExplanationDocument {
+    // Gather the state of this node that affects the request.
     let tls = server.traffic.tls(&server.traffic.listeners());
     let is_named = port_of(request.extensions()).is_some();
     let parents = server.relays.parents.table.load_full();
@@ -92,6 +93,7 @@ fn explain_request(server: &PeerState, request: &Request<()>) -> ExplanationDocu
             .map(|tls| &*tls.certificates),
     };
 
+    // Route the request, and note if relay problems block all of its targets.
     let routes = server.published.load_full();
     let mut found = explain::explain(&routes, request, Some(node));
     if let Some(rule) = &found.rule {
@@ -101,6 +103,7 @@ fn explain_request(server: &PeerState, request: &Request<()>) -> ExplanationDocu
         }
     }
 
+    // Build the document. During a rollout, show the settings of the version used here.
     let view = server.view.load();
     let level = |id: &RuleId| {
         let data = view.status.rule_set.effective(id)?.body.data()?.clone();
@@ -122,7 +125,8 @@ fn explain_request(server: &PeerState, request: &Request<()>) -> ExplanationDocu
             urls.flat_map(|(at, place)| place.targets.iter().map(move |url| (url, at))).collect();
         let place = |it: &ExplainedTarget| place_of.get(&it.address.to_string()).copied();
 
-        // The sorts are stable, so the targets are ordered by level, then place, then cost.
+        // Order the targets by level, then by place, then by cost. The second sort is stable, so it
+        // keeps the order by cost.
         let mut targets: Vec<&ExplainedTarget> = found.targets.iter().collect();
         targets.sort_by(|a, b| a.now.cost.total.total_cmp(&b.now.cost.total));
         targets.sort_by_cached_key(|it| (it.level, place(it).unwrap_or(usize::MAX)));
@@ -137,8 +141,8 @@ fn explain_request(server: &PeerState, request: &Request<()>) -> ExplanationDocu
 
 /// Returns the target sets that have no usable target, and whose traffic goes to the other sets.
 fn sets_out(targets: &[&ExplainedTarget]) -> BTreeSet<String> {
-    // Standby and leaving targets that are not in use are ignored, because they have no share to
-    // lose.
+    // Ignore standby and leaving targets that rank after the last target in use. They would get no
+    // traffic even if they were usable.
     let rank =
         |one: &ExplainedTarget| one.level.and_then(Result::ok).map(|it| (it.leaving, it.priority));
     let last_in_use = targets.iter().filter(|one| one.now.share > 0.0).map(|one| rank(one)).max();
@@ -239,6 +243,7 @@ fn target_entry(server: &PeerState, rule: &RuleId, target: &ExplainedTarget) -> 
         ..TargetEntry::default()
     };
 
+    // Add the target's level, or stop with the reason why it is left out.
     match target.level {
         Some(Ok(level)) => {
             entry.priority = Some(level.priority);
@@ -253,6 +258,7 @@ fn target_entry(server: &PeerState, rule: &RuleId, target: &ExplainedTarget) -> 
         None => {}
     }
 
+    // Add the relays through which a target in another region is reached.
     if !target.address.is_reached_from(&server.region) {
         entry.relays = Some(server.relays.count(&target.region));
         entry.behind_relay_ms = Some(target.behind_relay_ms.map(round));
@@ -262,6 +268,7 @@ fn target_entry(server: &PeerState, rule: &RuleId, target: &ExplainedTarget) -> 
         entry.relays_disagree = disagreement(&relays, &target.failing_at_relays);
     }
 
+    // Add its pool, its handicaps, a failed health check and its addresses.
     if let Some((pool, added_by)) = &target.added_by {
         entry.pool = Some(pool.as_str().to_owned());
         entry.added_by = Some(added_by.as_str().to_owned());

@@ -44,6 +44,7 @@ pub(super) async fn update(
         }
     };
 
+    // Only a node with a plausible address may make this node pull.
     if !caller.has(Right::Node) {
         tracing::debug!("a digest causes no pull, because its sender is not a node");
         let reply = comparison(&server.view.load().status.rule_set, &digest);
@@ -54,6 +55,7 @@ pub(super) async fn update(
         return problem::response(StatusCode::BAD_REQUEST, "bad_digest", detail);
     }
 
+    // Pass the digest to the driver, and wait a limited time for the engine's reply.
     let (reply, waiting) = oneshot::channel();
     let message = DriverMessage::Digest { digest: Box::new(digest.clone()), details, reply };
     let sent = tokio::time::timeout(TIMES.answer_digest, server.notes.send(message)).await;
@@ -107,8 +109,8 @@ pub(super) async fn usage(State(server): State<ErasedArc<PeerState>>, body: Byte
     }
 }
 
-/// `GET /v1/usage`: returns the bucket levels of shared rate limits, for a node that has missed
-/// usage reports.
+/// `GET /v1/usage`: returns how full the buckets of shared rate limits are, for a node that has
+/// missed usage reports.
 pub(super) async fn levels(State(server): State<ErasedArc<PeerState>>) -> Response {
     let encode = || {
         let mut levels = server.shared_limits.limiter.levels(server.clock.now());
@@ -149,7 +151,7 @@ pub(super) async fn parents(State(server): State<ErasedArc<PeerState>>) -> Respo
 }
 
 /// `GET /v1/latency-info`: returns the latencies of all targets, or of the targets in `?target=`.
-/// For operators, `?places=true` adds the places that each rule compares by latency.
+/// For operators, `?places=true` adds the groups of targets that each rule compares by latency.
 pub(super) async fn latency_info(
     State(server): State<ErasedArc<PeerState>>,
     Query(query): Query<Vec<(String, String)>>,

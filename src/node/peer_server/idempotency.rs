@@ -93,6 +93,7 @@ pub(super) fn look_up<'a>(
         };
     }
 
+    // Remember the new key, and evict the oldest if there is no room.
     if known.len() >= MAX_REMEMBERED_WRITES {
         known.pop_front();
     }

@@ -94,7 +94,7 @@ fn router(server: ErasedArc<PeerState>) -> Router {
         .route("/v1/seed/sealing-keys", get(seed::sealing_keys))
         .route("/v1/drain", post(|server, query| status::set_draining(server, query, true)))
         .route("/v1/undrain", post(|server, query| status::set_draining(server, query, false)))
-        // HAProxy checks with OPTIONS unless its configuration names a method.
+        // Also accept OPTIONS, which is the default method of HAProxy's health checks.
         .route("/livez", get(status::livez).options(status::livez))
         .route("/readyz", get(status::readyz).options(status::readyz))
         .route("/healthz", get(status::readyz).options(status::readyz))
@@ -103,7 +103,7 @@ fn router(server: ErasedArc<PeerState>) -> Router {
         .route("/openapi.json", get(async || openapi::response(ControlPort::Peer)))
         .fallback(not_found)
         .method_not_allowed_fallback(problem::method_not_allowed)
-        // `read_body` applies the limits.
+        // Turn off axum's limit on body size, because `read_body` applies this port's own limits.
         .layer(DefaultBodyLimit::disable())
         .layer(middleware::from_fn_with_state(server.clone(), guard))
         .with_state(server)
@@ -139,6 +139,7 @@ async fn guard(
     let is_digest = matches!(request.uri().path(), "/v1/configuration-update" | "/v1/usage");
     let accept_signature = server.access.accept_signature(&request);
 
+    // Run the handler if the request passes the checks.
     let mut response = match check_request(&server, is_digest, &request) {
         Ok((caller, signed)) => {
             let head = request.method().is_safe().then(|| head_of(&request));
@@ -154,6 +155,7 @@ async fn guard(
         Err(problem) => refused(&problem),
     };
 
+    // Add the headers that refusals get too.
     accept_signature.apply(&mut response);
     let out = response.headers_mut();
     if let Ok(node) = HeaderValue::from_bytes(server.node.as_str().as_bytes()) {
@@ -176,6 +178,7 @@ fn check_request(
     let path = request.uri().path();
     server.access.check_host(request)?;
 
+    // Authenticate the caller, unless the endpoint is public.
     let is_open = matches!(path, "/livez" | "/readyz" | "/healthz" | "/version" | "/openapi.json");
     let proved = if is_open {
         (Caller::Trusted, None)
@@ -186,6 +189,7 @@ fn check_request(
         server.access.check_signature_or_token(request, is_digest)?
     };
 
+    // Refuse a body that the headers already show to be unacceptable.
     PortAccess::check_post(request)?;
     if headers.get(CONTENT_ENCODING).is_some_and(|coding| coding != "identity") {
         let status = StatusCode::UNSUPPORTED_MEDIA_TYPE;
@@ -202,7 +206,6 @@ fn check_request(
     Ok(proved)
 }
 
-/// Returns the size limit of a request body.
 fn max_body_bytes(is_digest: bool) -> usize {
     if is_digest { DIGEST_BYTES } else { CONFIGURATION_BYTES }
 }

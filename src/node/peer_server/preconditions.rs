@@ -10,8 +10,9 @@ use tradewind_model::ledger::rule_set::{Effective, Origin};
 
 /// Returns the ETag of a rule: `"v7"`, or `"v8.fra2"` for an override.
 ///
-/// Suffixes that start with `~` cover what the version does not. An overlay adds its hash. A rule
-/// from the rules file adds the time it was read, because its versions restart with each process.
+/// A suffix that starts with `~` distinguishes contents with the same version. An overlay adds its
+/// hash. A rule from the rules file adds the time it was read, because its versions restart with
+/// each process.
 pub(super) fn rule_tag(effective: &Effective, overlay: Option<&str>) -> String {
     let version = effective.version.get();
     let mut tag = match &effective.origin {
@@ -108,7 +109,8 @@ impl WriteCondition {
                 Some(Expected::Version(version, node))
             }
             (WriteCondition::OneOf(versions), current) => {
-                // If no version matches, this node may be behind, so the highest one is passed on.
+                // Expect the listed version that this node has. If it has none of them, it may be
+                // behind the orchestrator, so expect the highest.
                 let named = versions.iter().find(|named| current.as_ref() == Some(named));
                 let (version, node) = named.or(versions.iter().max())?.clone();
                 Some(Expected::Version(version, node))

@@ -16,7 +16,8 @@ use tradewind_rules::wire::protection::{StoredRules, is_site, newest};
 
 use crate::blocking::run_blocking;
 
-/// Fills in which overrides each write requires, and returns the warnings for the writer.
+/// Records in each write which other overrides it depends on for protection. Returns the warnings
+/// for the writer.
 pub(super) fn prepare_overrides(
     writes: &mut [OverrideWrite],
     set: &RuleSet,
@@ -36,7 +37,7 @@ pub(super) fn prepare_overrides(
         return Ok(Vec::new());
     }
 
-    // Computing the warnings may scan all rules.
+    // Use `run_blocking`, because computing the warnings may scan all rules.
     Ok(run_blocking(|| warnings(&relevant, writes, set)))
 }
 
@@ -110,5 +111,6 @@ fn data(set: &RuleSet, id: &RuleId) -> Option<Bytes> {
 
 const UNCHECKED: &str = "no orchestrator has checked that all nodes understand the protection in this \
                          write: a node of an earlier release may serve its hosts without it";
-/// The most writes and overrides that are ordered without `run_blocking`, in under a millisecond.
+/// Up to this number of writes and overrides, ordering them takes under a millisecond and needs no
+/// `run_blocking`.
 const QUICK_RULES: usize = 200;

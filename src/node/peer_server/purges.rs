@@ -79,7 +79,8 @@ pub(crate) async fn issue_client_purges(
 async fn issue_for_client(server: &PeerState, purges: &[Purge]) -> Result<(), RequestFailure> {
     for some in purges.chunks(MAX_PURGES) {
         let request = PurgeRequest { purges: some.to_vec(), wait: None };
-        // Other nodes would refuse a whole batch for one purge that they cannot read.
+        // Check that other nodes can decode these purges. They would refuse a whole batch for one
+        // that they cannot read.
         if PurgeRequest::from_message(request.forwarded()).is_err() {
             return Err(RequestFailure::BadRequest(
                 "the URL or a tag is too long or not valid for a purge",
@@ -172,8 +173,8 @@ pub(super) async fn list(
         return problem::bad_query("the query takes since=LOG:NUMBER,LOG:NUMBER");
     };
 
-    // Callers that wait for a purge rely on these positions, so they come from the cache. The view
-    // can briefly be ahead of the cache.
+    // Report the positions that the cache has applied, because callers that wait for a purge rely
+    // on them. The positions in `view` can briefly be ahead.
     let positions = Some(server.purge_progress.current().positions.clone());
     let update = PurgeUpdate { batches: view.purges.page_after(&since), positions };
     ([(CONTENT_TYPE, PROTOBUF)], encode_update(&update)).into_response()

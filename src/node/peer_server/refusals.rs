@@ -68,6 +68,7 @@ pub(super) fn refuse(refused: &WriteRefused) -> Response {
         }
     };
 
+    // Add the rule's current version to a version conflict.
     let mut document = problem::of(status, code, &detail);
     if let WriteRefused::Precondition(_, current)
     | WriteRefused::VersionTooLow(_, current)

@@ -1,5 +1,5 @@
-//! The endpoints under `/v1/seed/`, from which a provisional node reads rules and keys with its
-//! group's token.
+//! The endpoints under `/v1/seed/`. They give rules and keys to a node that has its group's token,
+//! but no certificate yet.
 //!
 //! The token is valid only for these endpoints, and is checked with every request. A seed keeps no
 //! state about its readers, so they do not become its neighbours. Refusing a group token costs one
@@ -41,6 +41,7 @@ pub(super) fn check(server: &PeerState, request: &Request) -> Result<(), Box<Pro
     let refuse = |status, code, detail: &str| Box::new(problem::of(status, code, detail));
     let unknown = |detail| refuse(StatusCode::UNAUTHORIZED, TOKEN_UNKNOWN, detail);
 
+    // Require TLS and a group token.
     let ends = request.extensions().get::<ConnectionDetails>().filter(|ends| ends.is_tls);
     let (Some(joined), Some(ends)) = (&server.joined, ends) else {
         return Err(unknown("this endpoint requires TLS, and the token of a group"));
@@ -50,6 +51,7 @@ pub(super) fn check(server: &PeerState, request: &Request) -> Result<(), Box<Pro
     let token = authorization.and_then(|value| GroupToken::parse(value.strip_prefix("Bearer ")?));
     let token = token.ok_or_else(|| unknown("this endpoint requires the token of a group"))?;
 
+    // Check the token's signature, expiry, revocation and allowed addresses.
     let view = server.view.load();
     let ledger = view.status.rule_set.ledger.as_ref();
     let written = |id: &RuleId| Some(ledger?.record(id)?.created);
@@ -68,7 +70,7 @@ pub(super) fn check(server: &PeerState, request: &Request) -> Result<(), Box<Pro
         });
     }
 
-    // In each of these cases the token may be revoked without this node knowing it.
+    // Refuse to act as a seed if this node could have missed a revocation of the token.
     let why = if view.revocation.or(joined.revocation()).is_some() {
         "the certificate of this seed was revoked, so it no longer learns of revocations"
     } else if view.is_provisional {

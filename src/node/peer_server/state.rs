@@ -101,10 +101,11 @@ pub(crate) struct RequestResources {
 impl Default for RequestResources {
     fn default() -> Self {
         RequestResources {
-            // This exceeds the connection limit per source, so one source cannot use it all.
+            // Allow more digests than one source may open connections, so that it cannot use all of
+            // this memory.
             digests: BodyMemory::new(384, DIGEST_BYTES),
             configurations: BodyMemory::new(4, CONFIGURATION_BYTES),
-            // Large responses may take only one processor away from traffic.
+            // Build one large response at a time, to take at most one processor from traffic.
             large: Semaphore::new(1),
             answers: Mutex::default(),
         }

@@ -165,7 +165,7 @@ pub(super) async fn set_draining(
     if draining && keep {
         let (done, settled) = tokio::sync::oneshot::channel();
         let _ = server.notes.send(DriverMessage::KeepDrain).await;
-        // The drain must be stored first, because the caller may restart the node right after the
+        // Wait until the drain is stored, because the caller may restart the node right after the
         // response.
         let _ = server.notes.send(DriverMessage::Settled(done)).await;
         body["kept"] = settled.await.is_ok().into();
@@ -305,6 +305,7 @@ fn scrape(server: &PeerState) -> String {
         (routes.latency_rows(now), budgets, routes.verdicts(), routes.ejected(now))
     };
 
+    // Let each component write its own metrics.
     let mut text = String::new();
     write_process(server, &mut text);
     server.requests.write(&mut text);
@@ -312,6 +313,7 @@ fn scrape(server: &PeerState) -> String {
     server.shared_limits.write_metrics(&mut text);
     readiness::write_metrics(&server.published.load(), &mut text);
 
+    // Add the health of targets and the retry budgets of rules.
     let verdicts = verdicts.into_iter().map(|(target, check, well)| {
         (format!("target=\"{target}\",check={check:?}"), u8::from(well))
     });
@@ -339,6 +341,7 @@ fn write_process(server: &PeerState, text: &mut String) {
         format!("node=\"{node}\",region={region:?},version=\"{VERSION}\",commit=\"{commit}\"");
     samples("tradewind_node_info", "gauge", "Who the node is; always 1.", [(labels, 1)], text);
 
+    // Write the single values, skipping those that are unavailable.
     let limit = server.traffic.ceilings.memory_limit();
     let lost = server.access_log.as_ref().map(|log| log.dropped());
     let failing = u64::from(server.disk.trouble().is_some());
@@ -356,6 +359,7 @@ fn write_process(server: &PeerState, text: &mut String) {
         }
     }
 
+    // Write when the certificate files and the node's own certificate expire.
     let expiries = server.traffic.certificates.iter().flat_map(|all| all.expiries());
     let expiries =
         expiries.map(|(file, expiry)| (format!("file={:?}", file.display().to_string()), expiry));
@@ -380,6 +384,6 @@ const REJECTED_SHOWN: usize = 10;
 const CERTIFICATES_SHOWN: usize = 10;
 /// The most rules that get their own series in the retry budget metric.
 const MAX_RETRY_BUDGET_SERIES: usize = 100;
-/// The age of the view at which the engine is considered stalled. A new view is published after
-/// each input, and a healthy engine has an input every few seconds at least.
+/// The engine is considered stalled if it has published no `NodeView` for this long. It publishes
+/// one after each input, and normally gets an input at least every few seconds.
 const STALL_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);

@@ -155,6 +155,7 @@ impl WriteOptions {
             Box::new(document.error(name, "invalid", detail))
         };
 
+        // Parse the query.
         let mut dry_run = false;
         let mut ttl = None;
         let mut node_only = false;
@@ -173,6 +174,7 @@ impl WriteOptions {
             }
         }
 
+        // An overlay needs both `scope=node` and a `ttl`.
         let overlay = match (node_only, ttl) {
             (true, Some(ttl)) if !ttl.is_zero() && ttl <= limits::OVERLAY_TTL => Some(ttl),
             (true, _) => return Err(bad("?ttl", "scope=node needs a ttl of at most 720h")),
@@ -186,6 +188,7 @@ impl WriteOptions {
             return Err(bad("?scope", "scope=node can't be combined with conditions"));
         }
 
+        // Use the client's idempotency key as the write's id, or else a random one.
         let keys: Vec<_> = headers.get_all("idempotency-key").iter().collect();
         let random = format!("{:032x}", rand::rng().random::<u128>());
         let key = match keys[..] {
@@ -242,8 +245,8 @@ fn refused_hosts(server: &PeerState, writes: &[OverrideWrite], caller: &Caller) 
 
     let view = server.view.load_full();
     let set = &view.status.rule_set;
-    // The route table would not do here: it lacks rejected rules and rules for other nodes, which
-    // also own hosts.
+    // Check against the whole rule set. The route table lacks rejected rules and rules for other
+    // nodes, which also own hosts.
     run_blocking(|| {
         let stored = set.ids().into_iter().filter_map(|id| {
             let data = set.effective(&id)?.body.data()?.clone();
@@ -348,8 +351,8 @@ fn permission_refusal(
         return Some(problem::response(StatusCode::FORBIDDEN, "forbidden", &why));
     }
 
-    // The node's certificate must allow the rules too, or an orchestrator would refuse them, now
-    // or when it is back. Overlays are exempt, because they never reach an orchestrator.
+    // Check the node's certificate too, because an orchestrator refuses rules that the node may not
+    // write. Overlays are exempt, because they never reach an orchestrator.
     if options.overlay.is_none()
         && let Some(joined) = &server.joined
         && let Some(refused) = writes.iter().find(|write| !joined.may_write(write.id.as_str()))
@@ -384,6 +387,7 @@ async fn write(
     mut writes: Vec<OverrideWrite>,
     options: &WriteOptions,
 ) -> Result<Made, WriteFailure> {
+    // Turn the request's condition into an expected version for each rule.
     let set = server.view.load().status.rule_set.clone();
     for write in &mut writes {
         let current = set.effective(&write.id);
@@ -394,6 +398,7 @@ async fn write(
         })?;
     }
 
+    // Refuse a version that is too low, unless this may be the retry of a successful write.
     let too_low = version_too_low(&writes, &set);
     if let Some(refused) = &too_low
         && !options.has_key
@@ -424,7 +429,7 @@ async fn write(
             Err(WriteFailure::Unknown(problem::answer(&document)))
         }
         Forwarded::Unreachable => {
-            // The rules may have changed, because the connection attempt can take seconds.
+            // Read the rules again, because the attempt to reach an orchestrator can take seconds.
             let set = server.view.load().status.rule_set.clone();
             if let Some(response) = override_refusal(server, &writes, &set, options) {
                 return Err(WriteFailure::Refused(response));
@@ -506,7 +511,8 @@ fn to_intent(write: &OverrideWrite, set: &RuleSet) -> Intent {
     let body = write.body.clone();
     match write.version {
         Some(named) if Some(named) > current => Intent { id, body, expected, version: Some(named) },
-        // Any other version is the one that the client read and edited. It must still be current.
+        // Treat a version that is not higher as a precondition. It is the version that the client
+        // read and edited, so it must still be current.
         named => {
             let expected = expected.or(named.map(Version::get));
             Intent { id, body, expected, version: None }
@@ -538,6 +544,7 @@ async fn await_activation(
     rules: &[(RuleId, Version)],
     position: Option<Position>,
 ) -> Made {
+    // Wait until the commit has reached this node, and the activation has finished.
     let mut active = server.active.clone();
     let arrived = match position {
         None => true,
@@ -548,6 +555,7 @@ async fn await_activation(
     };
     server.activator.settled().await;
 
+    // Report the state of each rule, and the path that the write took.
     let mut results = Map::new();
     for (id, version) in rules {
         let entry = json!({ "version": version.get() });
@@ -573,6 +581,7 @@ async fn set_overlays(
     writes: Vec<OverrideWrite>,
     ttl: Duration,
 ) -> Result<Made, WriteFailure> {
+    // Turn each write into an overlay, or into the removal of one.
     let until = server.clock.now() + ttl;
     let overlay = |write: OverrideWrite| {
         let data = write.body.data().map(|data| (data.clone(), until));
@@ -582,6 +591,7 @@ async fn set_overlays(
     let ids: Vec<(RuleId, bool)> =
         overlays.iter().map(|(id, overlay)| (id.clone(), overlay.is_some())).collect();
 
+    // Pass them to the driver, and wait until they are active or rejected.
     let (reply, waiting) = oneshot::channel();
     if server.notes.send(DriverMessage::Overlays { overlays, reply }).await.is_err() {
         return Err(refusal(&WriteRefused::NotStored));
@@ -590,6 +600,7 @@ async fn set_overlays(
     set.map_err(|refused| refusal(&refused))?;
     server.activator.settled().await;
 
+    // Report the state of each rule.
     let mut results = Map::new();
     for (id, set) in ids {
         let entry = json!({ "overlay": true });

@@ -1,4 +1,4 @@
-//! Copies the bucket levels of shared rate limits from neighbours.
+//! Asks neighbours how full the buckets of shared rate limits are, and copies these levels.
 //!
 //! A node normally learns from usage reports what clients have consumed at other nodes. A new
 //! process, or a node without an orchestrator, may have missed reports, and so asks a few random
@@ -22,36 +22,38 @@ const NEIGHBOUR_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const STREAM_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const SECOND_COPY_DELAY: Duration = Duration::from_secs(5);
 const COPY_INTERVAL: Duration = Duration::from_secs(30);
-/// The number of neighbours to ask. It is enough to find one that is not new, even when the fleet
-/// doubles.
+/// The number of neighbours to ask for bucket levels. At least one of them should be old enough to
+/// know the levels, even when the fleet has just doubled.
 const NEIGHBOURS_ASKED: usize = 3;
 
-/// Copies the levels as soon as the node has neighbours, and again whenever it has been without an
-/// orchestrator. A copy also makes up for the seconds before the node noticed that its orchestrator
-/// had frozen.
+/// Copies the bucket levels as soon as the node has neighbours, and again whenever it has been
+/// without an orchestrator. This also recovers reports that the node missed before it noticed the
+/// outage.
 pub(crate) async fn run(
     limits: NodeSharedLimits,
     peers: PeerClient,
     mut ended: watch::Receiver<bool>,
 ) {
     let copying = async {
+        // Wait for the first neighbours, and copy their levels.
         let begun = Instant::now();
         while limits.view.load().neighbours.is_empty() {
-            // Polling slows down, because a node may never get neighbours.
+            // Poll less often after a while, because a node may never get neighbours.
             let is_new = begun.elapsed() < SECOND_COPY_DELAY;
             ticks::sleep(if is_new { NEIGHBOUR_POLL_INTERVAL } else { STREAM_POLL_INTERVAL }).await;
         }
         copy(&limits, &peers, Duration::ZERO).await;
 
-        // The first neighbours may have been new themselves, or unreachable.
+        // Copy once more soon, because the first neighbours may have been new or unreachable. After
+        // that, copy only after an outage.
         let mut may_have_missed = true;
         let mut earliest = Instant::now() + SECOND_COPY_DELAY;
         loop {
             ticks::sleep(STREAM_POLL_INTERVAL).await;
             may_have_missed |= !limits.follows();
             if may_have_missed && Instant::now() >= earliest {
-                // Reports that the neighbour's levels include may still be on their way here.
-                // Without the delay, they could arrive after the levels and be counted twice.
+                // Apply the levels with a delay. They may include reports that are still on their
+                // way here, which would be counted twice if they arrived afterwards.
                 copy(&limits, &peers, REPORT_DELAY_MAX).await;
                 may_have_missed = false;
                 earliest = Instant::now() + COPY_INTERVAL;

@@ -66,10 +66,10 @@ const LEVELS_BYTES: usize = 8 << 20;
 const LEVELS_TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest pull: the ledger of a large fleet.
 const PULL_BYTES: usize = 1 << 30;
-/// The limit on the rules in one pull from a plain peer.
+/// The most rules in one pull from a peer that implements only the minimal, unsigned protocol.
 const MAX_PLAIN_RULES: usize = 64;
-/// The limit on attempts for one request. The first fetches a challenge, the second may find that
-/// the peer has forgotten it, and the third uses a new one.
+/// The limit on attempts for one signed request. The first fetches the peer's challenge, the second
+/// may find that the peer has forgotten it, and the third uses a new one.
 const MAX_ATTEMPTS: usize = 3;
 
 #[derive(Clone)]
@@ -95,8 +95,8 @@ pub(crate) enum PeerError {
     Unreadable(&'static str),
 }
 
-/// A response extension with the time at which the last attempt was sent. Round trips thus exclude
-/// earlier attempts that fetched a challenge.
+/// A response extension with the time at which the last attempt was sent. Round trips are measured
+/// from this time, to exclude earlier attempts that only fetched a challenge.
 #[derive(Clone, Copy)]
 struct SentAt(Instant);
 
@@ -107,7 +107,8 @@ impl PeerClient {
         own: OwnAddress,
         bytes: PeerBytes,
     ) -> PeerClient {
-        // A pull is the longest call. The others have shorter deadlines of their own.
+        // Use the timeout of a pull, which is the longest call. The other calls set shorter ones
+        // themselves.
         let options =
             HttpClientOptions { idle_connections: 2, ..HttpClientOptions::new(TIMES.pull_request) };
         PeerClient { client: HttpClient::new(connector, options), signer, own, bytes }
@@ -192,7 +193,8 @@ impl PeerClient {
         }
     }
 
-    /// Fetches a peer's neighbours. Also returns the peer's own card and the round trip.
+    /// Fetches a peer's neighbours. Also returns the peer's own name, region and address, and the
+    /// round trip.
     pub(crate) async fn neighbours(
         &self,
         from: PeerAddr,
@@ -223,7 +225,8 @@ impl PeerClient {
         within(TIMES.peer_request, call).await
     }
 
-    /// Fetches a peer's purge positions, and one page of its batches after `since`.
+    /// Fetches how far a peer has applied each purge log, and one page of its purge batches after
+    /// `since`.
     pub(crate) async fn purges(
         &self,
         from: PeerAddr,
@@ -355,8 +358,10 @@ impl PeerClient {
         let mut left = MAX_ATTEMPTS;
         loop {
             left -= 1;
+
+            // Build and sign the request.
             let credentials = self.signer.credentials(peer);
-            // A request for a challenge needs no body.
+            // Without credentials, the request only fetches a challenge and needs no body.
             let sends_body = credentials != PeerCredentials::Unknown;
             let content = if sends_body { body.clone() } else { Bytes::new() };
             self.bytes.count(path, TransferDirection::Out, &content);
@@ -370,6 +375,7 @@ impl PeerClient {
                 _ => PeerError::Unreachable,
             })?;
 
+            // Repeat the request if the peer has asked for other credentials instead of answering.
             let status = response.status();
             let again = self.signer.learn(peer, &credentials, status, response.headers());
             let is_answer = status != StatusCode::UNAUTHORIZED && (sends_body || body.is_empty());
@@ -403,7 +409,7 @@ fn request(
     request.body(body).map_err(|_| PeerError::Unreadable("address"))
 }
 
-/// Reads the frames of a pull.
+/// Reads and decodes the protobuf response to a pull.
 pub(super) async fn read_pulled(response: Response<Body>) -> Result<Pulled, PeerError> {
     let protobuf = response
         .headers()
@@ -413,6 +419,7 @@ pub(super) async fn read_pulled(response: Response<Body>) -> Result<Pulled, Peer
         return Err(PeerError::Unreadable("content type"));
     }
 
+    // Decode the body as it arrives, up to the size limit.
     let mut body = response.into_body();
     let mut decoder = PullDecoder::new();
     let mut pulled = Pulled::default();

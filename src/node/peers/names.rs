@@ -87,6 +87,7 @@ impl Names {
         }
         drop(tx);
 
+        // Collect the results. Report failures, and send changed addresses to the driver.
         let mut known = BTreeMap::new();
         let mut problems = BTreeMap::new();
         let mut failing = BTreeMap::new();
@@ -128,8 +129,8 @@ impl Names {
 }
 
 impl Outputs {
-    /// Publishes the failed lookups, and logs each name once after `GRACE_PERIOD`. In a starting
-    /// fleet, the names of peers may appear later than this node.
+    /// Publishes the failed lookups, and logs each name once it has failed for `GRACE_PERIOD`.
+    /// Shorter failures are normal in a starting fleet, where a peer's name may not exist yet.
     ///
     /// `failing` holds the time of each name's first failure, or `None` once it has been logged.
     fn report_failures(
@@ -186,8 +187,8 @@ async fn keep_resolving<F: Future<Output = Lookup>>(
     }
 }
 
-/// Keeps the IPv4 addresses, or the IPv6 addresses if there are no others, so that a dual-stack
-/// host is only one peer.
+/// Keeps only the IPv4 addresses, or else the IPv6 addresses. Otherwise a dual-stack host would
+/// appear as two peers.
 fn addresses(found: Vec<SocketAddr>) -> Result<Vec<PeerAddr>, String> {
     let has_ipv4 = found.iter().any(SocketAddr::is_ipv4);
     let mut kept: Vec<PeerAddr> =

@@ -51,11 +51,13 @@ pub(crate) async fn run(
 ) {
     let mut schedule = PriorSchedule::default();
     loop {
-        // A later change of the rules wakes the task.
+        // Schedule the unmeasured targets. Only a rule change after this point ends the pause
+        // below.
         active.mark_unchanged();
         let least = if schedule.batches.is_empty() { INITIAL_DELAY } else { MIN_INTERVAL };
         schedule.add_from(&mut routes.locked(), clock.now());
 
+        // Ask the neighbours about the targets that are due, and import their estimates.
         let due = schedule.take_due(clock.now());
         if !due.is_empty() {
             let named = if due.len() > MAX_NAMED { &[] } else { &due[..] };
@@ -69,6 +71,7 @@ pub(crate) async fn run(
             }
         }
 
+        // Pause until the next targets are due or the rules change.
         let longest = schedule.next().since(clock.now());
         let pause = async {
             tokio::time::sleep(least).await;
@@ -99,7 +102,7 @@ struct PriorSchedule {
     searched_at: Option<Moment>,
 }
 
-/// Targets that were found at the same time.
+/// Unmeasured targets that were found at the same time, and are requested together.
 struct TargetBatch {
     targets: Unmeasured,
     due_at: Moment,

@@ -1,8 +1,8 @@
 //! Waits until a purge has reached the fleet, when there is no orchestrator to report its progress.
 //!
 //! The search starts at this node's neighbours and follows their neighbour lists. It polls each
-//! node's purge positions until they include the batch. A node is only found if some reachable node
-//! has it as a neighbour.
+//! node until that node has applied the batch of purges. A node is only found if some reachable
+//! node has it as a neighbour.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -34,14 +34,14 @@ enum State {
     Applied,
 }
 
-/// One search through the fleet.
+/// A search through the fleet for the nodes that have applied one batch of purges.
 pub(crate) struct Search<'a> {
     pub(crate) peers: &'a PeerClient,
     pub(crate) policy: &'a PeerPolicy,
     /// This node, which has applied the batch.
     pub(crate) node: &'a NodeId,
-    /// This node's purge positions. Requests include them, so that peers leave out the batches that
-    /// it already has.
+    /// How far this node has got in each purge log. Requests include this, so that peers leave out
+    /// the batches that it already has.
     pub(crate) positions: &'a PurgePositions,
     pub(crate) receipt: Receipt,
 }
@@ -63,6 +63,7 @@ impl Search<'_> {
         let mut named = neighbours;
 
         loop {
+            // Queue the nodes that have just been discovered.
             for card in named.drain(..) {
                 let is_new = !found.contains_key(&card.address) && found.len() < MAX_NODES;
                 let is_own = card.node.as_ref() == Some(self.node);
@@ -72,6 +73,7 @@ impl Search<'_> {
                 }
             }
 
+            // Start as many visits as the limit allows.
             while visits.len() < MAX_CONCURRENT_VISITS
                 && let Some(address) = unvisited.pop_first()
             {
@@ -80,6 +82,7 @@ impl Search<'_> {
                 visits.spawn(visit(self.peers.clone(), card, positions, self.receipt));
             }
 
+            // Record the next result, which names more neighbours.
             let Ok(Some(visit)) = timeout_at(deadline, visits.join_next()).await else { break };
             if let Ok(NodeVisit { card, state, neighbours }) = visit {
                 found.insert(card.address, (card, state));
@@ -113,7 +116,7 @@ impl Search<'_> {
     }
 }
 
-/// Asks a node for its neighbours, and then for its positions until it has the batch.
+/// Asks a node for its neighbours, and then polls it until it has applied the batch of purges.
 async fn visit(
     peers: PeerClient,
     card: PeerCard,
@@ -130,7 +133,8 @@ async fn visit(
                 break State::Applied;
             }
             Ok(_) => sleep(POLL_INTERVAL).await,
-            // Earlier releases answer 403 to a node for every path that they do not know.
+            // A node without this endpoint has no cache. Earlier releases answer 403 instead of 404
+            // to a node that requests an unknown path.
             Err(PeerError::Status(StatusCode::NOT_FOUND | StatusCode::FORBIDDEN)) => {
                 break State::WithoutCache;
             }

@@ -48,12 +48,14 @@ pub(crate) async fn run(
             _ = ended.wait_for(|ended| *ended) => return,
         }
 
+        // Skip this tick unless there are neighbours and a round is due.
         let view = view.load_full();
         let longest = if view.orchestrator.is_some() { MAX_INTERVAL } else { OUTAGE_INTERVAL };
         if view.neighbours.is_empty() || asked.elapsed() < interval.min(longest) {
             continue;
         }
 
+        // Ask a few neighbours, and add their relays to the directory as hints.
         let mut answers = JoinSet::new();
         for neighbour in choose_neighbours(&view) {
             let peers = peers.clone();

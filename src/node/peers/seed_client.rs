@@ -60,7 +60,7 @@ pub(crate) struct SeedStatus {
 /// Why a request to a seed failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SeedError {
-    /// The ledger of the seed revokes the token.
+    /// The seed's ledger shows that the token is revoked.
     #[error("{0}")]
     Revoked(String),
     /// The token has expired, or may not be used from this address.

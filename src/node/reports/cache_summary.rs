@@ -11,7 +11,7 @@ use tradewind_platform::telemetry::metric_text;
 use tradewind_proxy::cache::store::Statistics;
 use tradewind_proxy::routes::active::ActiveRoute;
 
-/// The most rules in a cache summary. A message has room for fewer than this.
+/// The most rules in a cache summary. More would not fit into a message anyway.
 const RULES_MAX: usize = 64;
 
 /// Summarises the cache's activity since the last summary. `busy` holds all rules with requests in

@@ -4,8 +4,8 @@
 //! from its neighbours' traffic summaries.
 //!
 //! While the dashboard has readers, the orchestrator is polled every second. Otherwise the node
-//! keeps only an outline of the fleet, so the first reader after a pause waits for a current
-//! document.
+//! keeps only an *outline*: the fleet's nodes and its recent changes. The first reader after a
+//! pause therefore waits for a current document.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -105,7 +105,7 @@ struct State {
     channel: Option<Channel>,
 }
 
-/// The last document of the orchestrator.
+/// The fleet document that was last received from the orchestrator.
 struct ReceivedDocument {
     at: Moment,
     document: ForwardedDocument,
@@ -191,7 +191,8 @@ impl FleetPage {
                 selection,
                 WantedDocument::Cached,
             ));
-            // An older orchestrator ignores the selection.
+            // Use the response only if it is a list, because an older orchestrator ignores the
+            // selection.
             if let Some(text) = text.filter(|it| serde_json::from_str::<FleetList>(it).is_ok()) {
                 return text.into();
             }
@@ -201,7 +202,8 @@ impl FleetPage {
         selection.response(document).to_string().into()
     }
 
-    /// Fetches the whole document if `is_read`, and otherwise only the changes to the outline.
+    /// Fetches the whole fleet document if the dashboard has readers (`is_read`). Otherwise fetches
+    /// only what has changed in its outline.
     async fn update(&self, orchestrators: &OrchestratorClients, is_read: bool) {
         let wanted = if is_read {
             WantedDocument::Cached
@@ -214,8 +216,8 @@ impl FleetPage {
 
         let document = if is_read { serde_json::from_str(&text).ok() } else { None };
         let mut state = self.state();
-        // Without readers the connection is closed, or every node would occupy two of the
-        // orchestrator's connections.
+        // Close the connection if there are no readers. Otherwise every node would keep a second
+        // connection to the orchestrator, beside its stream.
         if !is_read {
             state.channel = None;
         }
@@ -244,8 +246,8 @@ impl FleetPage {
         Arc::new(links(&self.view.load(), &self.routes.load(), summary, detours, process, now))
     }
 
-    /// Periodically sends the node's links to the driver for its reports, until the node shuts
-    /// down.
+    /// Periodically sends the node's neighbours and target latencies to the driver for its reports,
+    /// until the node shuts down.
     pub(crate) async fn report_links(
         self: Arc<FleetPage>,
         driver: mpsc::Sender<DriverMessage>,
@@ -325,6 +327,7 @@ impl FleetPage {
         let (overview, rules, rules_total) =
             selected_rules(&routes, &state.traffic, selection, now);
 
+        // Collect the problems with relays, traffic, this node and readiness.
         let mut problems = relay_problems(&state.traffic, None, now);
         let own = NodeLinks { detours: self.relays.detours(), ..NodeLinks::default() };
         add_detours(&mut problems, [(&*self.region, &own)].into_iter());
@@ -340,6 +343,7 @@ impl FleetPage {
         let uncounted = |_: &_| Some(format!("nodes other than {}", self.node));
         problems.extend(drain_notices(&drains, &overview, uncounted, now, self.clock.wall()));
 
+        // Assess the problems, and sort the worst first.
         assess(
             &mut problems,
             &Circumstances {
@@ -352,6 +356,7 @@ impl FleetPage {
         let mut problems = shown(&problems);
         worst_first(&mut problems);
 
+        // Assemble the document.
         let head = view.status.rule_set.ledger.as_ref().map(|ledger| *ledger.head());
         let nowhere = Position { epoch: Epoch(0), revision: Revision(0) };
         let mut document = fleet_document(FleetFacts {
@@ -377,8 +382,10 @@ impl FleetPage {
         document
     }
 
-    /// Builds the rows for this node, its neighbours, and the other nodes in the last outline.
+    /// Builds the rows for this node, its neighbours, and the other nodes that the orchestrator
+    /// last listed.
     fn node_rows(&self, view: &NodeView, state: &State, now: Moment) -> Vec<NodeEntry> {
+        // Prepare the fields that all rows share.
         let heard: BTreeMap<&NodeId, Moment> =
             state.traffic.nodes(now).map(|(node, traffic)| (node, traffic.heard)).collect();
         let row = |name: &NodeId, region: &str, word: &str, detail: &str| NodeEntry {
@@ -402,6 +409,7 @@ impl FleetPage {
             ..row(&self.node, &self.region, own_state(view), "this node")
         };
 
+        // A neighbour's state depends on whether it has answered this node lately.
         let neighbours = state.neighbours.iter().map(|(name, known)| {
             if known.silent.is_some_and(|since| now.since(since) >= SILENCE_TIMEOUT) {
                 let next = "check its process and its network".to_owned();
@@ -412,6 +420,7 @@ impl FleetPage {
             row(name, &known.region, if is_heard { "live" } else { "unknown" }, "a neighbour")
         });
 
+        // The other nodes are known only from the orchestrator's last list.
         let others = state.outline.nodes.iter().flatten().filter_map(|node| {
             let name = NodeId::parse(&node.name)?;
             let is_other = name != self.node && !state.neighbours.contains_key(&name);
@@ -487,6 +496,7 @@ impl FleetPage {
                 self.state().orchestrator = Some(url);
             }
 
+            // Fetch from the orchestrator. Without one, ask the neighbours if there are readers.
             if is_followed {
                 if is_due {
                     asked = Some(now);
@@ -496,6 +506,7 @@ impl FleetPage {
                 self.ask_neighbours(&peers, &mut numbers).await;
             }
 
+            // Wake the readers that are waiting for this update.
             if is_read {
                 self.readers.note_update();
             }
@@ -503,6 +514,7 @@ impl FleetPage {
     }
 
     async fn ask_neighbours(&self, peers: &PeerClient, numbers: &mut BTreeMap<PeerAddr, u64>) {
+        // Ask all neighbours for their traffic summaries at once.
         let neighbours = self.state().neighbours.clone();
         let mut asking = tokio::task::JoinSet::new();
         for (node, KnownNeighbour { address, region, .. }) in neighbours.clone() {
@@ -519,14 +531,14 @@ impl FleetPage {
             let mut state = self.state();
             let now = self.clock.now();
 
-            // An error status also shows that the node runs: an earlier release may have no
-            // summaries.
+            // Record whether the neighbour is running. An error status shows that too, since an
+            // earlier release may not serve summaries.
             let runs = matches!(answer, Ok(Ok(_) | Err(PeerError::Status(_))));
             if let Some(known) = state.neighbours.get_mut(&node) {
                 known.silent = if runs { None } else { known.silent.or(Some(now)) };
             }
 
-            // A summary must not be added twice.
+            // Add the summary, unless its sequence number shows that it was added before.
             let Ok(Ok((number, report))) = answer else { continue };
             let previous = numbers.insert(address, number);
             if previous != Some(number) {
@@ -647,7 +659,8 @@ fn own_problems(view: &NodeView, rules_file: &str) -> Vec<Finding> {
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(4);
 /// How often the state behind the dashboard is updated.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The links are reported with every third summary, so less often in a large fleet.
+/// The number of traffic summaries for each report of this node's neighbours and targets. Both
+/// become less frequent in a large fleet.
 const SUMMARIES_PER_LINKS: u32 = 3;
 /// How long a reader waits for a current document. It then gets the old one, with its age in
 /// `ageMs`.

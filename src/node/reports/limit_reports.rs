@@ -22,6 +22,7 @@ pub(crate) async fn run(
 ) {
     let mut calls: JoinSet<()> = JoinSet::new();
     loop {
+        // Wait until a shared limit is used, and then let more usage accumulate.
         tokio::select! {
             () = limits.limiter.used.notified() => {}
             _ = ended.wait_for(|ended| *ended) => return,
@@ -34,12 +35,14 @@ pub(crate) async fn run(
             continue;
         }
 
+        // Report to the orchestrator, if there is one.
         if limits.follows() {
             // The driver may have ended.
             let _ = messages.send(DriverMessage::Usage(reports)).await;
             continue;
         }
 
+        // Otherwise exchange reports with each neighbour.
         let reports = Arc::new(reports);
         for neighbour in &limits.view.load().neighbours {
             if calls.len() >= MAX_CONCURRENT_CALLS {

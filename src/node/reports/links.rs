@@ -18,7 +18,8 @@ use crate::view::NodeView;
 
 const MAX_VISITED: usize = 1_000;
 
-/// Collects the node's current links. The targets of the rules in `summary` come first.
+/// Collects the node's neighbours, targets and detours. The targets of the rules in `summary` come
+/// first.
 pub(super) fn links(
     view: &NodeView,
     routes: &Routes,
@@ -33,12 +34,14 @@ pub(super) fn links(
         NeighbourLink { name, kind: neighbour.kind.as_str().to_owned(), rtt: neighbour.rtt }
     });
 
+    // Visit each target once, starting with the busy rules.
     let busy = summary.rules.iter().filter_map(|rule| routes.route(&rule.rule));
     let rules = busy.chain(routes.routes().take(MAX_VISITED)).map(|route| &route.payload);
     let used = rules.flat_map(|rule| rule.upstreams.iter().map(move |it| (rule, &it.known)));
     let mut seen = BTreeSet::new();
     let distinct = used.take(MAX_VISITED).filter(|(_, known)| seen.insert(&known.endpoint.address));
 
+    // Describe each target's latency and health.
     let mut targets = distinct.map(|(rule, known)| {
         let url = known.endpoint.address.to_string();
         // A target that has never answered has no readings.

@@ -1,4 +1,4 @@
-//! Metrics of the node's control side in Prometheus text format.
+//! Metrics of the node's control plane in Prometheus text format.
 //!
 //! Counts events, and reads gauges from the published view at each scrape.
 
@@ -21,7 +21,7 @@ use crate::activation::Activator;
 use crate::peers::bytes::PeerBytes;
 use crate::view::NodeView;
 
-/// Counters and histograms of the control side.
+/// Counters and histograms of the control plane.
 #[derive(Debug)]
 pub(crate) struct NodeMetrics {
     deltas: Mutex<BTreeMap<(&'static str, &'static str), u64>>,
@@ -92,6 +92,7 @@ impl NodeMetrics {
         now: Moment,
         out: &mut String,
     ) {
+        // Count the applied and the refused rule changes.
         let deltas = self.deltas.locked();
         let deltas = deltas
             .iter()
@@ -103,6 +104,7 @@ impl NodeMetrics {
         let help = "Changes of rules that were not believed.";
         samples("tradewind_verification_failures_total", "counter", help, refused, out);
 
+        // Add how long changes take to arrive and to activate.
         let help = "Time from writing a rule change to its activation here, by both clocks.";
         let series = [("path=\"stream\"", &self.by_stream), ("path=\"peer\"", &self.by_peer)];
         histogram::write("tradewind_rule_propagation_seconds", help, &series, out);
@@ -114,6 +116,7 @@ impl NodeMetrics {
         self.peer_bytes.write(out);
         write_rules(view, activator, now, out);
 
+        // Add the latencies of neighbours and targets.
         let rtts = view.neighbours.iter().filter_map(|neighbour| {
             let node = neighbour.card.node.as_ref()?;
             Some((format!("peer=\"{node}\""), neighbour.rtt?.as_secs_f64()))

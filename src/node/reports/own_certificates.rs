@@ -88,6 +88,7 @@ impl OwnCertificates {
             failed: counts.failed,
         };
 
+        // Find the hosts of rules that need a certificate and have none.
         for route in routes.routes().filter(|it| !it.is_site() && !it.rule.hosts.is_empty()) {
             for pattern in &route.rule.hosts {
                 if let HostPattern::Exact(name) = pattern
@@ -103,6 +104,7 @@ impl OwnCertificates {
             }
         }
 
+        // Find the hosts of rules whose handshakes fail, the worst first.
         for (name, counts) in names {
             match routes.naming(&name) {
                 Some(route) => failing.push(host(&name, &route.id, counts)),
@@ -111,6 +113,7 @@ impl OwnCertificates {
         }
         failing.sort_by_key(|host| std::cmp::Reverse(host.failed));
 
+        // A missing certificate is no problem if certificates are issued on demand.
         let mut hosts = [failing, uncovered].concat();
         hosts.retain(|host| host.has_certificate || !certificates.are_on_demand());
         let redirects = self.redirects && !hosts.is_empty();
@@ -118,7 +121,7 @@ impl OwnCertificates {
     }
 
     /// Whether this node needs a certificate for `host` at `port`. A named port that accepts both
-    /// protocols does not imply this, because it may receive only plain HTTP.
+    /// TLS and plain HTTP is not reason enough, because its clients may never use TLS.
     fn expects_tls(&self, routes: &Routes, port: &str, host: &str) -> bool {
         let named = self.ports.iter().find(|own| own.has_name(port));
         let is_for_tls = named.map_or(port == DEFAULT_PORT && self.has_tls_port, |it| {
@@ -160,8 +163,8 @@ impl OwnCertificates {
     }
 }
 
-/// Whether clients can request this host by SNI. That excludes IP addresses, and the hosts under
-/// `.invalid` that `sync` markers and auth services use.
+/// Whether clients can request this host by SNI. They cannot request IP addresses, or the
+/// placeholder hosts under `.invalid` that `sync` and auth services use.
 fn needs_certificate(host: &str) -> bool {
     !host.ends_with(".invalid") && !host.starts_with('[') && host.parse::<IpAddr>().is_err()
 }

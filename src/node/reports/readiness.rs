@@ -6,7 +6,7 @@ use tradewind_model::rule::Action;
 use tradewind_platform::telemetry::metric_text::samples;
 use tradewind_proxy::routes::sites::Routes;
 
-/// The most `ready` rules with a series of their own.
+/// The most `ready` rules that get their own series in the metric `tradewind_ready`.
 const MAX_SERIES: usize = 100;
 
 /// Writes the gauge with the answer of each `ready` rule.
@@ -16,7 +16,8 @@ pub(crate) fn write_metrics(routes: &Routes, text: &mut String) {
     samples("tradewind_ready", "gauge", "1 for a ready rule that answers 200.", series, text);
 }
 
-/// Returns the drained regions. The author of a drain is known only if the drain is an override.
+/// Returns the drained regions. The author of a drain is known only if it was written at a node, as
+/// an override.
 pub(super) fn drained_regions(routes: &Routes, rules: &RuleSet) -> Vec<DrainedRegion> {
     let drains = routes.readiness_rules().filter_map(|route| {
         let Action::Drain(drain) = &route.rule.action else { return None };

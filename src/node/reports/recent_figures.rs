@@ -23,8 +23,8 @@ pub(crate) struct RecentFigures {
     older: CounterSnapshots,
     newer: CounterSnapshots,
     read: Option<Moment>,
-    /// For each rule in a rollout, its older snapshot from when the rollout began. `None` if it had
-    /// none.
+    /// The snapshot from which each rollout's baseline is counted: the rule's entry in `older` when
+    /// the rollout began. `None` if it had no entry.
     kept: BTreeMap<RuleId, Option<CounterSnapshot>>,
 }
 
@@ -40,7 +40,8 @@ struct CounterSnapshots {
 struct CounterSnapshot(Box<[(u8, u64)]>);
 
 impl RecentFigures {
-    /// Keeps the baselines of the `staged` rules, and takes a new snapshot once a minute.
+    /// Remembers the baselines of the rules in a rollout (`staged`), and takes a new snapshot once
+    /// a minute.
     pub(crate) fn update(
         &mut self,
         routes: &Routes,

@@ -14,7 +14,7 @@ use tradewind_model::reports::traffic::Requests;
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 use tradewind_proxy::routes::active::ActiveRoute;
 
-/// The most entries in each list. A message has room for fewer than this.
+/// The most entries in each list of a `RefusalSummary`. More would not fit into a message anyway.
 const LISTED_MAX: usize = 64;
 
 /// Builds the `RefusalSummary` of each traffic summary.
@@ -25,8 +25,8 @@ pub(super) struct RefusalSummarizer {
 
 impl RefusalSummarizer {
     /// Summarises the refusals since the last summary. `busy` holds all rules with requests in that
-    /// time, and `sites` all sites that applied to requests. The refusals of individual rules are
-    /// added to `turns`.
+    /// time, and `sites` all sites that applied to requests. The refusals of individual rules go to
+    /// `turns`, where they wait for room in a summary.
     pub(super) fn summarize(
         &mut self,
         metrics: &RequestMetrics,
@@ -35,6 +35,7 @@ impl RefusalSummarizer {
         turns: &mut Turns,
         now: Moment,
     ) -> RefusalSummary {
+        // Queue each rule's refusals, and then its rate-limited clients.
         let refusals = metrics.take_refusals();
         for (rule, one) in &refusals {
             let Some(rule) = rule else { continue };
@@ -54,6 +55,7 @@ impl RefusalSummarizer {
             }
         }
 
+        // Report the totals and the busiest sites.
         let by_status = metrics.by_status();
         let has_more_sites = sites.len() > LISTED_MAX;
         sites.sort_by_key(|(_, requests)| Reverse(requests.answered));

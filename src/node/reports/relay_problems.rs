@@ -17,7 +17,8 @@ use tradewind_proxy::upstream::relays::Relay;
 
 use crate::traffic::relays::KnownRelays;
 
-/// How long it takes after an outage of the targets until every relay has been retried.
+/// The time within which every relay is tried again after an outage of a region's targets. Until
+/// then, a relay's failures may only be left over from that outage.
 const RETRIAL_TIME: Duration = Duration::from_secs(100);
 
 /// The state that decides whether this node can use the relays of other regions.
@@ -104,14 +105,15 @@ impl RelayProblems {
         problems
     }
 
-    /// Returns the name and region of each relay that fails at all targets which other relays do
-    /// reach.
+    /// Returns the name and region of each relay that is cut off from its targets. Such a relay
+    /// fails at every target that other relays can reach.
     pub(crate) fn cut_off_relays(&mut self, now: Moment) -> Vec<(String, String)> {
         let all = self.access.relays.current();
         self.outages.retain(|_, at| now.since(*at) < RETRIAL_TIME);
 
         let mut found = Vec::new();
         for (region, targets) in &self.targets {
+            // Find the working targets that at least one relay reaches.
             let relays =
                 all.of_region(region).iter().filter(|it| !it.is_detour() && it.is_reachable());
             let fails = |relay: &Relay, target: &KnownTarget| {
@@ -123,6 +125,7 @@ impl RelayProblems {
                     && relays.clone().any(|relay| !fails(relay, target))
             });
 
+            // Blame no relay while no target is reached, or shortly after such an outage.
             if reached.clone().next().is_none() {
                 let has_failures = targets
                     .iter()
@@ -136,6 +139,7 @@ impl RelayProblems {
                 continue;
             }
 
+            // Report the relays that fail at all of the reached targets.
             let cut_off =
                 relays.clone().filter(|relay| reached.clone().all(|target| fails(relay, target)));
             found.extend(cut_off.map(|relay| (relay.node.to_string(), region.to_string())));
@@ -146,7 +150,8 @@ impl RelayProblems {
     /// Whether the target's health is unknown, because requests to it already fail at the relays.
     pub(crate) fn hides(&self, target: &KnownTarget) -> bool {
         let Some(region) = target.endpoint.address.via.as_deref() else { return false };
-        // Relays that refuse the requests for one target may forward those for others.
+        // A refusal does not block the whole region, because relays that refuse one target may
+        // still serve others.
         let is_blocked = self.blocked.get(region).is_some_and(|it| *it != RelayFault::Refused);
         is_blocked || target.endpoint.learned.paths.is_blocked()
     }
@@ -191,8 +196,8 @@ impl RelayProblems {
     }
 }
 
-/// Returns the advice for the operator. A node that has joined lacks a certificate only while it is
-/// provisional.
+/// Returns the advice for the operator. If a node has joined but has no certificate, it needs an
+/// orchestrator to certify it.
 fn next_step(problem: &RelayProblem, has_joined: bool) -> String {
     if has_joined && problem.fault == RelayFault::NoCertificate {
         return "start an orchestrator: this node is provisional until one has certified it".into();

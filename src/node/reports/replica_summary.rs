@@ -1,4 +1,5 @@
-//! Chooses the target names whose replicas a traffic summary lists.
+//! Chooses the targets whose replicas a traffic summary lists. A replica is one address of a
+//! target's DNS name.
 //!
 //! Names with changed or faulty replicas come first. The other names take turns.
 
@@ -11,14 +12,14 @@ use tradewind_model::rule::TargetAddress;
 
 /// The most replica addresses in one summary.
 const MAX_ADDRESSES: usize = 160;
-/// How many summaries to wait after an unchanged name, for each of its addresses, before the next
-/// unchanged name is sent.
+/// The pause after sending a name whose replicas are unchanged, in summaries per address. After a
+/// name with 4 addresses, the next unchanged name waits for 12 summaries.
 ///
 /// Unchanged names are repeated only for an orchestrator that has just started. The pause limits
 /// their cost to about eight bytes per summary.
 const PAUSE_PER_ADDRESS: usize = 3;
 
-/// The replicas of one name.
+/// The addresses of one DNS name, each with its fault if it has one.
 pub(super) type Replicas = BTreeMap<IpAddr, Option<ReplicaFault>>;
 
 #[derive(Default)]
@@ -38,18 +39,20 @@ impl ReplicaSummarizer {
     ) -> Vec<ReplicaSet> {
         self.number += 1;
 
-        // A name that has lost its replicas is listed once more.
+        // List a name that has lost all its replicas one last time, to report that they are gone.
         self.sent.retain(|_, (replicas, _)| !replicas.is_empty());
         for name in self.sent.keys() {
             current.entry(name.clone()).or_default();
         }
         current.retain(|name, replicas| !replicas.is_empty() || self.sent.contains_key(name));
 
+        // Sort changed or faulty names first, then those that have waited longest.
         let mut all = Vec::from_iter(current);
         all.sort_by_cached_key(|(name, replicas)| {
             (!self.is_news(name, replicas), self.sent.get(name).map(|(_, number)| *number))
         });
 
+        // Take names until the summary is full, or the next one is unchanged and not due yet.
         let mut listed = Vec::new();
         let mut addresses = 0;
         for (name, replicas) in all {

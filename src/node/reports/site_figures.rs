@@ -38,7 +38,7 @@ pub(crate) struct SiteFigures {
 struct StagedSite {
     rollout: String,
     version: Version,
-    /// The old version, if there is one, and the new one.
+    /// The hosts and protection of the site's old version, if there is one, and of its new version.
     outlines: Vec<Outline>,
     /// The figures of the site's hosts before the rollout. `None` until they are first read.
     before: Option<ObservedTraffic>,
@@ -82,6 +82,7 @@ impl SiteFigures {
             return Vec::new();
         }
 
+        // Index the rules by their host patterns.
         let mut index = HostIndex::default();
         for route in routes.routes().filter(|route| !route.is_site()) {
             for pattern in patterns(&route.rule) {
@@ -90,6 +91,7 @@ impl SiteFigures {
         }
 
         let figures = self.sites.iter_mut().map(|(id, site)| {
+            // Start counting afresh when this node switches to the site's other version.
             let here = staged.binary_search_by(|(other, _)| other.cmp(id)).ok();
             let uses_new = here
                 .is_some_and(|at| staged[at].1.uses_new && staged[at].1.version == site.version);
@@ -98,6 +100,7 @@ impl SiteFigures {
                 site.from.clear();
             }
 
+            // Add up the figures of the rules that serve the site's hosts.
             let mut rules = site.rules(&index);
             // Requests to the site's hosts that match no rule are counted for the site itself.
             rules.extend(routes.route(id).map(|route| (&route.id, &**route)));

@@ -32,10 +32,10 @@ const CONDITIONS: [TargetCondition; 4] = [
 /// How many failing health checks fit into a message.
 const FITTING_CHECKS: usize = 3;
 
-/// The most targets of one rule whose attempts are read. Up to the same number of unhealthy targets
-/// is reported in addition.
+/// The most targets of one rule whose attempts are read. The same limit applies separately to its
+/// unhealthy targets.
 const MAX_TARGETS: usize = 64;
-/// The most idle rules for which one unhealthy target is reported.
+/// The most rules without traffic under which the same unhealthy target is reported.
 const MAX_IDLE_RULES: usize = 16;
 
 /// The targets whose health is unknown, because requests to them already fail at the relays.
@@ -45,7 +45,7 @@ pub(super) struct TargetReader<'a> {
     relays: &'a RelayProblems,
     hidden_before: &'a Hidden,
     now: Moment,
-    /// The search results for long target lists, keyed by each list's address in memory.
+    /// The notable targets of each long target list, cached by the list's address in memory.
     lists: HashMap<usize, Rc<List>>,
     /// For how many idle rules each target was reported.
     idle_rules: BTreeMap<&'a TargetAddress, usize>,
@@ -64,7 +64,8 @@ pub(super) struct TargetHealth<'a> {
     fallbacks: BTreeSet<&'a TargetAddress>,
 }
 
-/// Indexes into a list of targets.
+/// The indexes of the notable targets in a list: those in trouble, and those whose attempts are
+/// read.
 struct List {
     troubled: Vec<usize>,
     closest: OnceCell<Vec<usize>>,
@@ -188,13 +189,14 @@ impl<'a> TargetReader<'a> {
             self.health.note_replicas(replicas, &roles, cells, self.now);
         }
 
+        // Take the target's attempts, and the condition of its best replica.
         let (mut attempts, latencies) = stats.counters.take_attempts(address).unwrap_or_default();
         let has = |best: &TargetCondition| {
             replicas.iter().any(|it| condition(it, &roles, cells, self.now) == *best)
         };
         let mut state = CONDITIONS.into_iter().find(has).unwrap_or_default();
 
-        // Failures of relays are reported as such, and not as those of the target.
+        // Do not blame the target for failures of its relays, which are reported separately.
         let is_hidden =
             self.health.hidden.contains(address) || self.hidden_before.contains(address);
         if is_hidden {
@@ -203,6 +205,7 @@ impl<'a> TargetReader<'a> {
             state = TargetCondition::Used;
         }
 
+        // Record why the target fails, or that it is stalled.
         let fails = attempts.unsuccessful() > 0 || state != TargetCondition::Used;
         if let Some(error) = replicas.iter().filter_map(|it| it.error(fails)).min() {
             self.health.errors.insert(address, error);
@@ -213,6 +216,7 @@ impl<'a> TargetReader<'a> {
             self.health.errors.entry(address).or_insert(TargetError::Stalled);
         }
 
+        // Report the target only if it had attempts or is in trouble.
         (attempts.total() > 0 || state != TargetCondition::Used).then(|| {
             (
                 address.clone(),
@@ -273,8 +277,8 @@ fn closest(route: &ActiveRoute) -> Vec<usize> {
     let mut indexes: Vec<usize> =
         route.payload.upstreams.by_name().map(|replicas| replicas.start).collect();
     if indexes.len() > MAX_TARGETS && route.rule.pools.is_some() {
-        // Targets in the node's own region get most requests. They have no latency hint, so they
-        // sort first.
+        // Prefer the targets in the node's own region, which get most requests. They have no
+        // latency hint, so they sort first.
         indexes.sort_by_key(|index| route.target(*index).latency_hint);
     }
     indexes.truncate(MAX_TARGETS);
@@ -307,7 +311,8 @@ fn replica_fault(
     match condition(upstream, roles, cells, now) {
         TargetCondition::Used | TargetCondition::Failing => None,
         _ if upstream.is_planned_downtime(now) => Some(ReplicaFault::Planned),
-        // The replica's ejection is over, and no request has tried it since.
+        // Report no fault once the ejection is over, even if no request has tried the replica
+        // since.
         _ if upstream.standing(cells, now) == Standing::HalfOpen => None,
         TargetCondition::Ejected => Some(ReplicaFault::Ejected),
         TargetCondition::Down => Some(ReplicaFault::Down),

@@ -3,7 +3,7 @@
 //! A summary reads the counters of all rules, at two or three cache lines each. With very many
 //! rules, summaries are therefore less frequent.
 //!
-//! Invariant: each request appears in only one summary, and never in an earlier one.
+//! Invariant: each request appears in only one summary, and is never added to an earlier one.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -97,8 +97,8 @@ pub(crate) async fn run(
 
     let mut interval = summarizer.interval();
     loop {
-        // All nodes receive a longer interval at the same time. A random first pause spreads their
-        // reports over it.
+        // Pause for a random time when the interval grows. All nodes receive the new interval
+        // together, and would otherwise all report at the same moment.
         let before = std::mem::replace(&mut interval, summarizer.interval());
         let pause =
             if interval > before { rand::random_range(MIN_INTERVAL..=interval) } else { interval };
@@ -153,6 +153,7 @@ impl Summarizer {
 
     /// Summarises the traffic since the last summary.
     fn summarize(&mut self) -> TrafficReport {
+        // Take the counts since the last summary.
         let now = self.node.clock.now();
         let routes = self.node.routes.load_full();
         let relay_problems = self.relay_problems.update(&routes, now);
@@ -162,6 +163,7 @@ impl Summarizer {
         let refusals =
             self.refusals.summarize(&self.node.requests, &busy, sites, &mut self.turns, now);
 
+        // Fill in the totals and the problems of the whole node.
         let made = self.node.clock.wall();
         let mut summary = TrafficSummary {
             window: now.since(std::mem::replace(&mut self.last, now)),
@@ -182,6 +184,7 @@ impl Summarizer {
             cache: cache_summary::summarize(&busy, self.node.cache_store.statistics()),
         };
 
+        // Add as many rules as the orchestrator allows, and then the rollouts.
         let allowed = self.node.view.load().summary_budget;
         self.turns.needs_rules = allowed.needs_rules;
         self.turns.fill(allowed.rules.min(budget::MAX_RULES), &mut summary, &mut outcomes, now);
@@ -191,6 +194,7 @@ impl Summarizer {
             summary.rollouts.push(figures);
         }
 
+        // Add the details that help to diagnose problems.
         outcomes.lacks_cpu = !busy.is_empty() && self.load.is_saturated(now);
         outcomes.cut_off_relays = self.relay_problems.cut_off_relays(now);
         outcomes.cookies = cache_summary::cookies(&busy);
@@ -206,8 +210,8 @@ impl Summarizer {
         TrafficReport { summary, outcomes: Some(outcomes) }
     }
 
-    /// Takes each rule's new counts and passes them to `turns`. Writes the totals and the health of
-    /// the targets to `outcomes`.
+    /// Takes each rule's new counts, and queues them in `turns` until a summary has room. Writes
+    /// the totals and the health of the targets to `outcomes`.
     fn take_counters<'r>(
         &mut self,
         routes: &'r Routes,
@@ -231,6 +235,7 @@ impl Summarizer {
                     .extend(counters.take_site_requests().map(|it| (route.id.clone(), it)));
             }
 
+            // Skip a rule that has neither traffic nor targets to report.
             let ended = counters.take_ended();
             let new = counters.take_outcomes();
             let is_busy = new != Outcomes::default() || ended > 0;
@@ -239,6 +244,7 @@ impl Summarizer {
                 continue;
             }
 
+            // Add the rule to the totals, and queue its own figures.
             outcomes.total.add(&new);
             counted.busy.push((new.answered(), route));
             for (_, target) in &targets {
@@ -254,6 +260,7 @@ impl Summarizer {
             );
         }
 
+        // Report the health of targets, which the reader has gathered across all rules.
         let health = reader.health;
         health.write(outcomes);
         outcomes.lists_all_checks &= !routes.is_empty();
@@ -270,8 +277,8 @@ impl Summarizer {
             self.sites.follow(ledger);
         }
 
-        // Sites are read before the next snapshot, which may already include requests of a new
-        // version.
+        // Read the sites before `recent` takes its next snapshot. That snapshot may include
+        // requests of a new version, which do not belong in the baseline.
         let of_sites = self.sites.read(routes, &staged, &self.recent);
         self.recent.update(routes, &staged, self.last);
         if staged.is_empty() && of_sites.is_empty() {
@@ -281,7 +288,8 @@ impl Summarizer {
         for rule in rules {
             let held = staged.binary_search_by(|(id, _)| id.cmp(&rule.rule));
             if held.is_ok_and(|at| staged[at].1.uses_new) {
-                // The receiver would look up the target indexes in the old version.
+                // Omit the version, or the receiver would look up the new version's target indexes
+                // in the old version.
                 rule.version = None;
             }
         }
@@ -364,7 +372,9 @@ fn rule_outcomes(route: &ActiveRoute, outcomes: Outcomes, ended: u64) -> RuleOut
 }
 
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
-/// How many rules may be read per second of the summary interval. Reading them takes about 5 ms.
+/// The most rules whose counters are read per second, which takes about 5 ms. More rules lengthen
+/// the interval between summaries.
 const RULES_PER_SECOND: u32 = 25_000;
-/// How far the rollout figures rotate with each summary, which always has room for this many.
+/// By how many entries the list of rollouts rotates with each summary. A summary always has room
+/// for this many, so none is skipped.
 const ROLLOUTS_PER_TURN: usize = 3;

@@ -17,11 +17,11 @@ use crate::view::Revocation;
 /// The advice for an operator when the server does not speak gRPC.
 pub const NOT_GRPC: &str = "the server does not answer gRPC: --orchestrator needs the orchestrator's \
                         gRPC port (7400 by default), not its HTTP port, and no TLS";
-/// The start of tonic's message for a response without a gRPC status, for which it has no error
-/// type or code.
+/// The start of tonic's error message for a response without a gRPC status. Only the text
+/// identifies this error, because it has no type or code.
 const NO_GRPC_STATUS: &str = "grpc-status header missing";
-/// The start of tonic's message for a body that is not gRPC, for which it has no error type or
-/// code.
+/// The start of tonic's error message for a body that is not gRPC. Only the text identifies this
+/// error, because it has no type or code.
 const NO_GRPC_MESSAGE: &str = "protocol error";
 
 /// Why a follow stream could not be opened, or ended.

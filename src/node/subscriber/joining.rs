@@ -23,7 +23,7 @@ use crate::net::observed::ConnectionFacts;
 /// The timeout of a call that can be retried at another orchestrator.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout of a call that consumes a single-use token. It is longer than an orchestrator waits
-/// for its store, because a retry is refused if the first call was committed.
+/// for its store, because giving up early could leave the token used up and a retry refused.
 const SINGLE_USE_TIMEOUT: Duration = Duration::from_secs(30);
 const NO_GROUPS: &str = "this orchestrator is of a release that knows no groups: upgrade it";
 

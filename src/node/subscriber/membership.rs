@@ -1,9 +1,9 @@
 //! Tracks which orchestrators belong to this node's cluster.
 //!
-//! The engine checks each `Welcome`, and closes the stream of a foreign orchestrator before it
-//! sends anything else. A second outgoing message is therefore treated as the engine's acceptance.
-//! Writes are only forwarded to an orchestrator whose stream is open and accepted, which keeps them
-//! out of other clusters.
+//! The engine checks each `Welcome`. If the orchestrator belongs to another cluster, the engine
+//! closes the stream without sending anything after its `Hello`. A second outgoing message
+//! therefore shows that the engine has accepted the orchestrator. Writes are only forwarded to an
+//! orchestrator whose stream is open and accepted, which keeps them out of other clusters.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,8 +35,8 @@ pub(crate) struct OrchestratorUrl {
     membership: Membership,
 }
 
-/// Tracks whether a stream was answered and accepted. It is dropped with the stream, and then
-/// updates the orchestrator's standing.
+/// Tracks whether the orchestrator has answered a stream, and whether the engine has accepted it.
+/// When the stream ends, dropping this records whether the orchestrator belongs to another cluster.
 pub(super) struct HandshakeProgress {
     orchestrator: OrchestratorUrl,
     answered: AtomicBool,
@@ -65,7 +65,8 @@ impl Membership {
     }
 
     /// Returns the orchestrator that the node follows, and waits for a stream if there is none.
-    /// Gives up after `TIMES.next_stream`, or once all `urls` have proven foreign.
+    /// Gives up after `TIMES.next_stream`, or once all `urls` are known to belong to another
+    /// cluster.
     pub(super) async fn next_followed(&self, urls: &[Arc<str>]) -> Option<String> {
         let mut standings = self.standings.subscribe();
         let is_decided = |standings: &BTreeMap<String, OrchestratorStanding>| {
@@ -110,7 +111,8 @@ impl HandshakeProgress {
         }
     }
 
-    /// Records that the orchestrator has named its cluster, or has refused the node as foreign.
+    /// Records that the orchestrator has named its cluster, or has refused the node for belonging
+    /// to another.
     pub(super) fn answered(&self) {
         self.answered.store(true, Relaxed);
     }

@@ -71,6 +71,7 @@ pub(crate) async fn run(
     let ended = || FollowFailure::transient("the stream ended");
     let Some(mut hello) = messages.recv().await else { return ended() };
 
+    // Set up the receiving side, and observe the connection.
     let endpoint = url.as_str().to_owned();
     let progress = HandshakeProgress::new(url);
     let policy = announced.policy();
@@ -84,6 +85,7 @@ pub(crate) async fn run(
     let receiver =
         FollowReceiver { ticket, inputs, progress: own_progress, policy, limits, relays, received };
 
+    // Set up the sending side.
     let (connected, is_connected) = oneshot::channel();
     let (requests, outgoing) = mpsc::channel(64);
     let sending = async move {
@@ -115,6 +117,7 @@ pub(crate) async fn run(
         tokio::time::sleep(TIMES.close_stream).await;
     };
 
+    // Run both sides until one ends.
     let failure = tokio::select! {
         failure = connect_and_receive(&receiver, endpoint, token, (connector, connected), outgoing) => failure,
         () = sending => ended(),
@@ -142,6 +145,7 @@ async fn connect_and_receive(
     (connector, connected): (Connector, oneshot::Sender<()>),
     outgoing: mpsc::Receiver<FollowRequest>,
 ) -> FollowFailure {
+    // Connect, and let the sending side begin.
     let endpoint = match Endpoint::from_shared(url) {
         Ok(endpoint) => endpoint
             .http2_keep_alive_interval(Duration::from_secs(40))
@@ -156,6 +160,7 @@ async fn connect_and_receive(
     // Sending only fails if the stream is already ending.
     let _ = connected.send(());
 
+    // Open the stream.
     let mut client = FollowServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES);
     let mut request = tonic::Request::new(ReceiverStream::new(outgoing));
     let has_token = token.is_some();
@@ -172,7 +177,8 @@ async fn connect_and_receive(
         Ok(()) => FollowFailure::transient("the orchestrator closed the stream"),
         Err(status) => {
             if status.code() == Code::FailedPrecondition {
-                // The first release refuses nodes of another cluster without a welcome.
+                // Treat this as the answer of another cluster. The first release refuses nodes of
+                // other clusters this way, without a `Welcome`.
                 receiver.progress.answered();
             }
             FollowFailure::of_stream(&status)
@@ -188,6 +194,7 @@ impl FollowReceiver<'_> {
         let mut received = 0;
 
         loop {
+            // Turn the next message into an input. An incomplete one is only a sign of life.
             let mut keeps_drain = false;
             let mut budget = None;
             let input = match tokio::time::timeout(TIMES.partial_message, messages.next()).await {
@@ -205,7 +212,8 @@ impl FollowReceiver<'_> {
                         .map_err(|error| Status::data_loss(format!("invalid message: {error}")))?;
                     read.map_or_else(part, |message| self.input(message))
                 }
-                // Bytes are still arriving, so this is a large message on a slow link.
+                // Report a sign of life while bytes still arrive, as with a large message on a slow
+                // link.
                 Err(_) if self.received.load(Relaxed) > received => part(),
                 Err(_) => continue,
             };

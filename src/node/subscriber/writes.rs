@@ -47,8 +47,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout of a purge, in addition to the time that it waits for the nodes.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The timeout for the fleet document, which is fetched again a second later, and for the
-/// certificate calls.
+/// The timeout for fetching the fleet document, and for the certificate calls. It can be short for
+/// the document, which is fetched again a second later.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// The size limit for the fleet document.
 const DOCUMENT_BYTES: usize = 8 << 20;
@@ -84,8 +84,9 @@ pub(crate) enum Forwarded {
 impl Forwarded {
     /// Interprets the outcome of a retry, after the first attempt had an unknown outcome.
     ///
-    /// The first attempt may still be committed. Only a refusal that concerns the rules themselves
-    /// excludes that, so any other failure remains `Unknown`.
+    /// If the retry fails, the first attempt may still be committed, so the outcome stays
+    /// `Unknown`. The exception is a refusal of the rules themselves, which applies to both
+    /// attempts.
     fn after_unknown(self) -> Forwarded {
         use RefusalKind::{Invalid, NotFound, Precondition};
         match self {
@@ -247,8 +248,8 @@ impl OrchestratorClients {
     /// Forwards purges to the orchestrator that the node follows. Returns `None` unless it confirms
     /// them.
     pub(crate) async fn purge(&self, request: &PurgeRequest) -> Option<Purged> {
-        // A purge that waits for the nodes needs a freshly checked connection, because its timeout
-        // is too long to detect a dead one.
+        // Reuse the last connection, unless the purge waits for the nodes. Such a purge has a long
+        // timeout, and would notice a dead connection too late.
         let kept = if request.wait.is_none() { self.purge_connection.load_full() } else { None };
         if let Some((url, channel)) = kept.as_deref()
             && self.followed().as_ref() == Some(url)
@@ -332,7 +333,8 @@ impl OrchestratorClients {
             return Some((url, channel));
         }
 
-        // Waiting for the next stream is only worthwhile if some orchestrator is reachable.
+        // Check that some orchestrator is reachable. Otherwise waiting for the next stream is
+        // pointless.
         let candidates = self.membership.candidates(&self.known.load());
         let mut connecting = JoinSet::new();
         for url in candidates.iter().cloned() {
@@ -383,8 +385,7 @@ fn is_on_loopback(url: &str) -> bool {
 
 fn outcome_of_error(status: &tonic::Status) -> Forwarded {
     let details = status.get_error_details();
-    // An orchestrator without its store has written nothing, and is as useless as an unreachable
-    // one.
+    // Treat an orchestrator that has lost its store as unreachable, because it has written nothing.
     if details.error_info().is_some_and(|info| info.reason == "STORE_UNAVAILABLE") {
         return Forwarded::Unreachable;
     }
@@ -399,6 +400,7 @@ fn outcome_of_error(status: &tonic::Status) -> Forwarded {
         _ => return Forwarded::Unknown,
     };
 
+    // Collect the invalid fields and the failed preconditions.
     let mut fields = Vec::new();
     if let Some(bad_request) = details.bad_request() {
         for violation in &bad_request.field_violations {

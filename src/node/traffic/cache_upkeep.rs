@@ -21,7 +21,7 @@ const MIN_PAUSE: Duration = Duration::from_secs(1);
 /// The pause after a sweep, as a multiple of the sweep's duration. This limits sweeping to 2 % of a
 /// core.
 const PAUSE_FACTOR: u32 = 50;
-/// The size of the table of unswept purges above which a sweep starts without a pause.
+/// A sweep starts without a pause once the purges that wait for it take this many bytes.
 const URGENT_BYTES: usize = 4 << 20;
 
 /// Sweeps and shrinks the cache until the last request has ended. `memory_limit` is the limit of
@@ -68,7 +68,7 @@ async fn shrink(store: &Arc<CacheStore>, limit: u64, clock: Clock) {
     loop {
         pause(store).await;
         let before = store.statistics();
-        // A node that has never used its cache has nothing to give up.
+        // Skip an empty cache at its full limit, because there is nothing to shrink or to restore.
         if before.bytes == 0 && before.limit == configured {
             continue;
         }

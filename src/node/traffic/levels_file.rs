@@ -1,4 +1,4 @@
-//! Keeps the levels of rate limit buckets across restarts, in a file in the data directory.
+//! Keeps the fill levels of rate limit buckets across restarts, in a file in the data directory.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use tradewind_platform::storage::private_file;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_proxy::phases::rate_limit::limiter::RateLimiter;
 
-/// The file with the levels of a node's buckets.
+/// The file that stores how full a node's rate limit buckets are.
 pub(crate) struct LevelsFile {
     path: PathBuf,
     limiter: Arc<RateLimiter>,
@@ -105,7 +105,6 @@ fn write_levels(path: &Path, limiter: &RateLimiter, clock: Clock) {
     }
 }
 
-/// The name of the file in the data directory.
 const FILE: &str = "rate-limits";
 /// How often the levels are saved. The file has at most 6 MB, and exists only while some bucket
 /// takes long to refill.

@@ -1,9 +1,9 @@
 //! Limits on connections, requests and memory, and the task that watches memory.
 //!
-//! Connection limits keep the process below its limit of file descriptors: each client connection
-//! may need a second descriptor for a target, and some are reserved for the control side. One
-//! HTTP/2 client may need many target connections. When descriptors run short, idle target
-//! connections are closed first; then new ones are refused.
+//! Connection limits keep the process below its limit of file descriptors. Each client connection
+//! may need a second descriptor for a target, and some descriptors are reserved for the control
+//! plane. One HTTP/2 client may need many target connections. When descriptors run short, idle
+//! target connections are closed first; then new ones are refused.
 
 use std::fs::read_to_string;
 use std::os::fd::RawFd;
@@ -59,7 +59,8 @@ impl NodeLimits {
 
         let head = self.idle.unwrap_or(KEEP_ALIVE);
         let body = self.body.unwrap_or(u64::MAX);
-        // HTTP/2 clients may use several target connections each, up to this number of descriptors.
+        // Limit descriptors as well as connections, because one HTTP/2 client may use several
+        // target connections.
         let descriptors = RawFd::try_from(limit - reserved / 2).unwrap_or(RawFd::MAX);
 
         let share =
@@ -93,7 +94,7 @@ impl NodeLimits {
         MaxIdle::AbovePeak(default.min(descriptors / 4) / threads)
     }
 
-    /// Load shedding, shared by all traffic threads.
+    /// Creates the load shedding state that all traffic threads share.
     pub(crate) fn shedding(&self) -> Arc<Shedding> {
         let buffers = self.memory_limit().map_or_else(Buffers::default, |memory| {
             Buffers::of(usize::try_from(memory / BUFFER_MEMORY_DIVISOR).unwrap_or(usize::MAX))
@@ -120,8 +121,8 @@ impl NodeLimits {
         })
     }
 
-    /// The memory limit for compiled path expressions, in bytes. It ensures that a node can start
-    /// with every rule that it has stored.
+    /// The memory limit for compiled path expressions, in bytes. Without it, a node could store
+    /// more rules than it has memory to start with.
     pub(crate) fn expressions(&self) -> usize {
         let memory = self.memory_limit().unwrap_or(u64::MAX);
         usize::try_from(memory / 4).unwrap_or(usize::MAX).min(REGEX_NODE_BYTES)
@@ -134,7 +135,6 @@ impl NodeLimits {
         clock: Clock,
         last_served: watch::Receiver<()>,
     ) {
-        // Without a known limit there is nothing to watch.
         let Some(limit) = self.memory_limit() else { return };
         if limit != u64::MAX && os::proc_path("self").is_none() {
             tracing::warn!(
@@ -161,7 +161,8 @@ async fn watch(
     loop {
         stalls.read_memory();
         let used = read();
-        // Reading fails when descriptors have run out, which says nothing about memory.
+        // Decide whether to refuse requests. A failed reading is no reason to, because it may only
+        // mean that descriptors have run out.
         let refuse = used.is_some_and(|used| {
             if shedding.is_handed_over.load(Relaxed) {
                 stalls.make_room_for_successor(used, limit);
@@ -169,6 +170,7 @@ async fn watch(
             pressure.update(used, limit, clock.now())
         });
 
+        // Pass the decision to the traffic threads, and log a change.
         if shedding.memory_is_short(refuse) {
             if refuse {
                 tracing::warn!(used, limit, "memory is short: refusing new requests");
@@ -189,7 +191,7 @@ async fn watch(
     }
 }
 
-/// The descriptor limit of the process, and the part reserved for the control side.
+/// The descriptor limit of the process, and the part reserved for the control plane.
 fn descriptors() -> (usize, usize) {
     let limit = rlimit::Resource::NOFILE.get().map_or(1_024, |(soft, _)| soft);
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
@@ -230,7 +232,7 @@ const TASKS: CgroupLimit =
 fn cgroup_limit(limit: &CgroupLimit) -> Option<u64> {
     let groups = os::read_proc("self/cgroup").unwrap_or_default();
     let files = limit_files(&groups, limit).into_iter();
-    // A group without a limit has a word in the file instead of a number.
+    // Skip a group without a limit, whose file holds a word instead of a number.
     files.filter_map(|path| read_to_string(path).ok()?.trim().parse().ok()).min()
 }
 
@@ -265,15 +267,15 @@ fn kib(text: &str, name: &str) -> Option<u64> {
     line.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1_024)
 }
 
-/// Descriptors reserved for the control side: peers, streams, files.
+/// Descriptors reserved for the control plane: peers, streams and files.
 const RESERVED_DESCRIPTORS: usize = 512;
-/// The default for idle target connections per thread, on a node with very many threads. Threads
-/// share no connections, so each needs its own for every busy target.
+/// The default limit on idle target connections grows by this much per thread on a node with very
+/// many threads. Threads share no connections, so each needs its own for every busy target.
 const IDLE_CONNECTIONS_PER_THREAD: usize = 256;
 /// Pipes for splicing, over all threads: half of what Linux allows a user by default
 /// (`fs.pipe-user-pages-soft`).
 const MAX_PIPES: usize = 128;
-/// How many file descriptors the process must be allowed for each pipe that it opens.
+/// The number of pipes is limited to the process's descriptor limit divided by this number.
 const DESCRIPTORS_PER_PIPE: usize = 128;
 /// Buffered bodies may use the memory limit divided by this number.
 const BUFFER_MEMORY_DIVISOR: u64 = 8;

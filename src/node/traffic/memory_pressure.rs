@@ -63,7 +63,8 @@ const ACCEPT_PERCENT: u64 = 85;
 /// Percent of the limit above which requests are refused even if that frees nothing: the rest is
 /// for requests in progress and for operators.
 const HARD_LIMIT_PERCENT: u64 = 97;
-/// Percent by which usage must grow above its floor before requests are refused again.
+/// By how many percent of the limit usage must grow before requests are refused again. The growth
+/// is measured from the lowest usage since the last refusal.
 const MARGIN_PERCENT: u64 = 3;
 /// The smallest drop in usage that is not noise, in percent of the limit.
 const MIN_DROP_PERCENT: u64 = 1;

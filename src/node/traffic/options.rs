@@ -35,7 +35,8 @@ pub struct TrafficOptions {
     pub listen_relay: Vec<SocketAddr>,
     /// The address at which other regions reach this relay, if it differs from `listen_relay`.
     pub relay_advertise: Option<SocketAddr>,
-    /// Whether this node neither takes nor carries detours.
+    /// Whether detours, which reach a region through a relay of a third region, are off. The node
+    /// then neither takes them nor carries them for others.
     pub without_detours: bool,
     /// The certificates that the TLS ports present to clients.
     pub certificates: Option<Arc<Certificates>>,

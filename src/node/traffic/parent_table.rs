@@ -1,4 +1,5 @@
-//! Maintains the table of cache parents that the traffic threads use.
+//! Maintains the traffic threads' table of cache parents, the nodes that serve this node's cache
+//! misses.
 //!
 //! The table follows the list of parents and the results of probes. Responses that came from a
 //! revoked node are dropped from the cache.
@@ -32,7 +33,8 @@ pub(crate) struct ParentTable {
     store: Arc<CacheStore>,
     clock: Clock,
     listed: Vec<ListedParent>,
-    /// Parents that are not listed any more, the latest last. The cache may still have their responses.
+    /// The parents that have left the list, the most recent last. The cache may still hold their
+    /// responses.
     former: VecDeque<Arc<Parent>>,
     changes: watch::Receiver<Option<Vec<RelayNode>>>,
     /// The id of the next parent that is listed.
@@ -76,8 +78,8 @@ impl ParentTable {
         }
     }
 
-    /// Applies changes to the list of parents, until a request that waits for a parent asks for a
-    /// probe.
+    /// Waits until a request that is waiting for a parent asks for a probe. Meanwhile, applies
+    /// changes to the list of parents.
     pub(super) async fn until_suspected(&mut self) {
         loop {
             tokio::select! {
@@ -140,8 +142,8 @@ impl ParentTable {
         ListedParent { id, entry, parent: Arc::new(parent), health, probe_begun: Moment::START }
     }
 
-    /// Drops the cached responses of each parent at whose address a revoked node has answered. A
-    /// parent that is still listed is recreated, with an empty record of certificates.
+    /// Drops the cached responses from each parent that has presented a certificate which is now
+    /// revoked. A parent that is still listed starts afresh, with no recorded certificates.
     pub(super) fn drop_revoked(&mut self) {
         let listed = self.listed.iter().map(|listed| &listed.parent);
         let is_revoked = |parent: &&Arc<Parent>| !parent.certificates.are_valid();
@@ -149,7 +151,8 @@ impl ParentTable {
             listed.chain(&self.former).filter(is_revoked).cloned().collect();
 
         for parent in &revoked {
-            // Retiring comes first, so that no fetch from this parent can begin after the drop.
+            // Retire the parent first, so that no new fetch from it can refill the cache after the
+            // drop.
             parent.retire();
             self.store.drop_delivered_by(&parent.node);
             tracing::warn!(
@@ -200,7 +203,8 @@ impl ParentTable {
                 parent.note_answer(now);
                 Ok(answer.is_draining == Some(true))
             }
-            // A busy parent answers probes late. Avoiding it would send its load on to the targets.
+            // Keep using a parent that has answered other requests since the probe began. It is
+            // only busy, and avoiding it would move its load to the targets.
             Err(RequestFailure::ResponseTimeout) if parent.has_answered_since(*probe_begun) => {
                 Ok(parent.relay.is_draining())
             }

@@ -35,8 +35,8 @@ impl FleetParents {
         self.list.send_replace(Some(parents));
     }
 
-    /// Adopts a neighbour's list, but only if this node has none. A single node therefore cannot
-    /// make itself the parent of a running fleet.
+    /// Adopts a neighbour's list of cache parents, but only if this node has none. Otherwise a
+    /// single node could make itself the parent of a running fleet.
     pub(crate) fn learn_from_neighbour(&self, parents: Vec<RelayNode>) {
         self.list.send_if_modified(|list| {
             let is_taken = list.is_none() && !parents.is_empty();
@@ -87,7 +87,6 @@ fn read_file(path: &Path) -> Option<Vec<RelayNode>> {
     json::parent_list_from_json(&std::fs::read(path).ok()?).ok()
 }
 
-/// The name of the file in the data directory.
 const FILE: &str = "parents.json";
 
 #[cfg(test)]

@@ -33,9 +33,9 @@ const MAX_PROBES: usize = 64;
 /// How many of the concurrent probes are reserved for parents, because requests wait for their
 /// results.
 const RESERVED_FOR_PARENTS: usize = 16;
-/// The timeout for probing a parent, which is enough for a new connection across the world. It is
-/// shorter than for a relay, because requests wait this long for a frozen parent although they have
-/// other paths.
+/// The timeout for probing a cache parent, which is enough for a new connection across the world.
+/// It is shorter than for a relay, because requests wait this long for a frozen parent before they
+/// take another path.
 const PARENT_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Probes the relays and cache parents through which this node sends requests.
@@ -79,8 +79,8 @@ impl PathProber {
         let mut ticks = ticks::interval(TICK_INTERVAL);
         loop {
             tokio::select! {
-                // The end takes priority, because a replaced process must not report the relay as
-                // draining.
+                // Check for the end first. A process drains after a hand-over, but must not report
+                // the relay as draining, because its successor serves.
                 biased;
                 _ = ended.wait_for(|ended| *ended) => break,
                 Some(Ok((path, result))) = self.probes.join_next() => self.finish(path, result),
@@ -100,7 +100,7 @@ impl PathProber {
         }
         self.probe_parents();
 
-        // Without a certificate, every relay would seem unreachable.
+        // Probe no relays until the node has a certificate, or they would all seem unreachable.
         let view = self.view.load();
         if !view.is_provisional {
             self.relaying.is_draining.store(view.status.draining, Relaxed);
@@ -119,6 +119,7 @@ impl PathProber {
 
     fn probe_relays(&mut self, view: &NodeView) {
         let due = self.relays.update_with_detours(|directory, detours, now| {
+            // Apply revocations and the traffic threads' observations.
             if let Some(ledger) = &view.status.rule_set.ledger {
                 directory.apply_revocations(|node| is_revoked(ledger, node), now);
             }
@@ -129,6 +130,7 @@ impl PathProber {
                 detours.update(directory, now);
             }
 
+            // Close the kept connections of paths that are no longer in use.
             self.kept.retain(|path, _| match path {
                 ProbedPath::Relay(id) => directory.is_in_use(id, now),
                 ProbedPath::Detour(id) => detours.is_watched(id, now),
@@ -137,6 +139,7 @@ impl PathProber {
                 }
             });
 
+            // Choose the probes that are due, as far as there is room.
             let room = (MAX_PROBES - RESERVED_FOR_PARENTS).saturating_sub(self.probes.len());
             let mut due = Vec::new();
             for id in directory.begin_probes(room, now) {
@@ -177,11 +180,13 @@ impl PathProber {
     fn finish(&mut self, path: ProbedPath, result: ProbeResult) {
         let result = result.map(|(answer, connection)| {
             let measured = (answer, connection.round_trip, connection.is_replacement);
-            // The next tick closes the connection, unless the path is in use.
+            // Keep the connection for the next probe. The next tick closes it unless the path is in
+            // use.
             self.kept.insert(path.clone(), connection);
             measured
         });
 
+        // Record the result for the relay, detour or parent.
         match path {
             ProbedPath::Relay(id) => self.relays.update_with_detours(|directory, detours, now| {
                 if let Ok((_, round_trip, _)) = result {
@@ -192,7 +197,8 @@ impl PathProber {
                     result.map(|(answer, ..)| answer).map_err(RequestFailure::cause),
                     now,
                 );
-                // The traffic threads learn of a failure and of its detour at the same time.
+                // Update the detours now, so that the traffic threads get a failure and its detour
+                // together.
                 if self.relaying.tunnels.is_some() {
                     detours.update(directory, now);
                 }

@@ -110,7 +110,6 @@ impl KnownRelays {
         self.table.load_full()
     }
 
-    /// Returns the number of relays in `region`.
     pub(crate) fn count(&self, region: &str) -> usize {
         self.table.load().count(region)
     }
@@ -120,7 +119,7 @@ impl KnownRelays {
         self.state.locked().directory.for_neighbours()
     }
 
-    /// The detours that requests take.
+    /// Returns the detours in use. A detour reaches a region through a relay of a third region.
     pub(crate) fn detours(&self) -> Vec<DetourLink> {
         self.state.locked().detours.taken()
     }
@@ -165,7 +164,8 @@ impl KnownRelays {
     /// Writes the file after each change, one write at a time, until the node ends.
     pub(crate) async fn keep_stored(self, mut ended: watch::Receiver<bool>) {
         let mut stored = self.stored.subscribe();
-        // A list may have arrived before this task started.
+        // Compare with the file itself, because a new list may have arrived before this task
+        // started.
         let mut written = read_file(&self.path);
 
         loop {
@@ -311,7 +311,6 @@ fn write_file(path: &Path, relays: Vec<RelayNode>) {
     deferred::write(path, &text);
 }
 
-/// The name of the file in the data directory.
 const FILE: &str = "relays.json";
 
 #[cfg(test)]

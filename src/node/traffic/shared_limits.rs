@@ -88,8 +88,8 @@ impl NodeSharedLimits {
         }
 
         if self.follows() {
-            // Older reports are left out, because the neighbour may have received them from its
-            // orchestrator.
+            // Return only recent reports. The neighbour may already have received older ones from
+            // its orchestrator.
             let oldest = self.report_number(now - REPORT_DELAY_MAX);
             let mut own = self.gossip.locked().own();
             own.retain(|report| report.number >= oldest);
