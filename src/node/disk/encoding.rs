@@ -85,16 +85,16 @@ pub(super) fn assemble(meta: &Meta, tables: &Tables) -> Result<StoredState, Deco
     let ledger = ledger_from(meta, ["head", "branches"], &tables.records)?;
     let set_aside = ledger_from(meta, SET_ASIDE, &tables.set_aside)?;
 
-    let mut set = OverrideSet::default();
+    let mut overrides = OverrideSet::default();
     for bytes in tables.overrides.values() {
         let held = proto::decode_override(bytes).map_err(|_| DecodeError::Field("overrides"))?;
-        set.merge(Arc::new(held));
+        overrides.merge(Arc::new(held));
     }
 
-    let mut own = imbl::OrdMap::new();
+    let mut authored = imbl::OrdMap::new();
     for bytes in tables.authored.values() {
         let held = proto::decode_override(bytes).map_err(|_| DecodeError::Field("authored"))?;
-        own.insert((held.id.clone(), held.version), Arc::new(held));
+        authored.insert((held.id.clone(), held.version), Arc::new(held));
     }
 
     let high_water = meta.one("high_water", read_high_water)?;
@@ -103,8 +103,8 @@ pub(super) fn assemble(meta: &Meta, tables: &Tables) -> Result<StoredState, Deco
         ledger,
         set_aside,
         high_water,
-        overrides: set,
-        authored: own,
+        overrides,
+        authored,
         certificate: meta.one("certificate", proto::decode_certificate)?,
         trust: trust_from(meta)?,
         pins: pins_from(meta)?,

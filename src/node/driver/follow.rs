@@ -79,28 +79,12 @@ impl Follow {
         let (received, mut inputs) = mpsc::channel(64);
         let messages = messages.clone();
         let limits = clients.shared_limits.clone();
-        let own = (clients.announced.clone(), limits, clients.relays.clone());
-        let stream = subscriber::run(ticket, url, token, connector, own, to_send, received);
+        let local = (clients.announced.clone(), limits, clients.relays.clone());
+        let subscription = subscriber::run(ticket, url, token, connector, local, to_send, received);
 
         let task = background::spawn(async move {
-            let forward = async {
-                while let Some(subscriber::ReceivedMessage { input, keeps_drain, budget }) =
-                    inputs.recv().await
-                {
-                    let all = [
-                        Some(DriverMessage::input(input)),
-                        keeps_drain.then_some(DriverMessage::KeepDrain),
-                        budget.map(DriverMessage::SummaryBudget),
-                    ];
-                    for message in all.into_iter().flatten() {
-                        if messages.send(message).await.is_err() {
-                            return;
-                        }
-                    }
-                }
-            };
-
-            let (failure, ()) = tokio::join!(stream, forward);
+            let (failure, ()) =
+                tokio::join!(subscription, forward_to_driver(&mut inputs, &messages));
             // The driver may have ended already.
             let _ = messages.send(DriverMessage::StreamEnded { ticket, failure }).await;
         });
@@ -245,6 +229,26 @@ impl Follow {
         if should_warn {
             let why = self.report.text().unwrap_or_default();
             tracing::warn!(%why, "cannot follow an orchestrator; the last known rules stay active");
+        }
+    }
+}
+
+/// Passes the messages of a stream to the driver, until the stream or the driver ends.
+async fn forward_to_driver(
+    inputs: &mut mpsc::Receiver<subscriber::ReceivedMessage>,
+    messages: &mpsc::Sender<DriverMessage>,
+) {
+    while let Some(subscriber::ReceivedMessage { input, keeps_drain, budget }) = inputs.recv().await
+    {
+        let for_driver = [
+            Some(DriverMessage::input(input)),
+            keeps_drain.then_some(DriverMessage::KeepDrain),
+            budget.map(DriverMessage::SummaryBudget),
+        ];
+        for message in for_driver.into_iter().flatten() {
+            if messages.send(message).await.is_err() {
+                return;
+            }
         }
     }
 }

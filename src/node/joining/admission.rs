@@ -163,20 +163,9 @@ impl JoinFlags {
             return None;
         }
 
-        let join = async {
-            let candidate = self.candidate(token.clone())?;
-            let identity = &candidate.joined.identity;
-            if !self.id.is_empty() && self.id != identity.name {
-                return Err(JoinError::Conflict(format!("the token is not for --id {}", self.id)));
-            }
-            self.check(identity)?;
-
-            candidate.join_once().await?;
-            Ok(candidate.joined)
-        };
-
-        let late = |_| Err(JoinError::Failed("no orchestrator answered in time".to_owned()));
-        match tokio::time::timeout(REJOIN_TIMEOUT, join).await.unwrap_or_else(late) {
+        let join = self.rejoin(token);
+        let timed_out = |_| Err(JoinError::Failed("no orchestrator answered in time".to_owned()));
+        match tokio::time::timeout(REJOIN_TIMEOUT, join).await.unwrap_or_else(timed_out) {
             Ok(joined) => {
                 tracing::warn!(
                     before = %member.identity.name, now = %joined.identity.name,
@@ -189,6 +178,19 @@ impl JoinFlags {
                 None
             }
         }
+    }
+
+    /// Checks `token` against the flags, and tries it once at each orchestrator.
+    async fn rejoin(&self, token: &SignedToken) -> Result<Joined, JoinError> {
+        let candidate = self.candidate(token.clone())?;
+        let identity = &candidate.joined.identity;
+        if !self.id.is_empty() && self.id != identity.name {
+            return Err(JoinError::Conflict(format!("the token is not for --id {}", self.id)));
+        }
+        self.check(identity)?;
+
+        candidate.join_once().await?;
+        Ok(candidate.joined)
     }
 
     fn candidate(&self, token: SignedToken) -> Result<JoinCandidate, JoinError> {

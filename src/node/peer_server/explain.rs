@@ -120,23 +120,34 @@ fn explain_request(server: &PeerState, request: &Request<()>) -> ExplanationDocu
             Some(route) if !found.targets.is_empty() => places::of_rule(route, server.clock.now()),
             _ => Vec::new(),
         };
-        let urls = body.places.iter().enumerate();
-        let place_of: BTreeMap<&String, usize> =
-            urls.flat_map(|(at, place)| place.targets.iter().map(move |url| (url, at))).collect();
-        let place = |it: &ExplainedTarget| place_of.get(&it.address.to_string()).copied();
-
-        // Order the targets by level, then by place, then by cost. The second sort is stable, so it
-        // keeps the order by cost.
-        let mut targets: Vec<&ExplainedTarget> = found.targets.iter().collect();
-        targets.sort_by(|a, b| a.now.cost.total.total_cmp(&b.now.cost.total));
-        targets.sort_by_cached_key(|it| (it.level, place(it).unwrap_or(usize::MAX)));
-
-        body.sets_out = Some(sets_out(&targets).into_iter().collect());
-        body.relay_problems = Some(relay_problems(server, rule, &found.targets));
-        body.targets = Some(targets.into_iter().map(|it| target_entry(server, rule, it)).collect());
+        add_targets(&mut body, server, rule, &found.targets);
     }
 
     body
+}
+
+/// Adds a rule's targets and their problems to a document whose `places` are already set.
+fn add_targets(
+    body: &mut ExplanationDocument,
+    server: &PeerState,
+    rule: &RuleId,
+    targets: &[ExplainedTarget],
+) {
+    let places = body.places.iter().enumerate();
+    let place_of: BTreeMap<&String, usize> =
+        places.flat_map(|(at, place)| place.targets.iter().map(move |url| (url, at))).collect();
+    let place = |target: &ExplainedTarget| place_of.get(&target.address.to_string()).copied();
+
+    // Order the targets by level, then by place, then by cost. The second sort is stable, so it
+    // keeps the order by cost.
+    let mut sorted: Vec<&ExplainedTarget> = targets.iter().collect();
+    sorted.sort_by(|a, b| a.now.cost.total.total_cmp(&b.now.cost.total));
+    sorted.sort_by_cached_key(|target| (target.level, place(target).unwrap_or(usize::MAX)));
+
+    body.sets_out = Some(sets_out(&sorted).into_iter().collect());
+    body.relay_problems = Some(relay_problems(server, rule, targets));
+    body.targets =
+        Some(sorted.into_iter().map(|target| target_entry(server, rule, target)).collect());
 }
 
 /// Returns the target sets that have no usable target, and whose traffic goes to the other sets.

@@ -428,24 +428,31 @@ async fn write(
             let document = document.with("writeId", options.id.as_str());
             Err(WriteFailure::Unknown(problem::answer(&document)))
         }
-        Forwarded::Unreachable => {
-            // Read the rules again, because the attempt to reach an orchestrator can take seconds.
-            let set = server.view.load().status.rule_set.clone();
-            if let Some(response) = override_refusal(server, &writes, &set, options) {
-                return Err(WriteFailure::Refused(response));
-            }
-
-            let warnings = prepare_overrides(&mut writes, &set).map_err(|why| refusal(&why))?;
-            let written = write_overrides(server, writes, options.writer()).await;
-            let rules = written.map_err(|refused| refusal(&refused))?;
-            for (rule, warning) in &warnings {
-                tracing::warn!(%rule, "{warning}");
-            }
-
-            let (status, body) = await_activation(server, &rules, None).await;
-            Ok((status, with_warnings(body, warnings)))
-        }
+        Forwarded::Unreachable => write_without_orchestrator(server, writes, options).await,
     }
+}
+
+/// Checks the writes, stores them as overrides, and waits until they are active or rejected.
+async fn write_without_orchestrator(
+    server: &PeerState,
+    mut writes: Vec<OverrideWrite>,
+    options: &WriteOptions,
+) -> Result<Made, WriteFailure> {
+    // Read the rules again, because the attempt to reach an orchestrator can take seconds.
+    let set = server.view.load().status.rule_set.clone();
+    if let Some(response) = override_refusal(server, &writes, &set, options) {
+        return Err(WriteFailure::Refused(response));
+    }
+
+    let warnings = prepare_overrides(&mut writes, &set).map_err(|why| refusal(&why))?;
+    let written = write_overrides(server, writes, options.writer()).await;
+    let rules = written.map_err(|refused| refusal(&refused))?;
+    for (rule, warning) in &warnings {
+        tracing::warn!(%rule, "{warning}");
+    }
+
+    let (status, body) = await_activation(server, &rules, None).await;
+    Ok((status, with_warnings(body, warnings)))
 }
 
 /// Returns the error response if writing these overrides would make a `ready` rule depend on a

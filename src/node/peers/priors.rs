@@ -54,7 +54,7 @@ pub(crate) async fn run(
         // Schedule the unmeasured targets. Only a rule change after this point ends the pause
         // below.
         active.mark_unchanged();
-        let least = if schedule.batches.is_empty() { INITIAL_DELAY } else { MIN_INTERVAL };
+        let shortest = if schedule.batches.is_empty() { INITIAL_DELAY } else { MIN_INTERVAL };
         schedule.add_from(&mut routes.locked(), clock.now());
 
         // Ask the neighbours about the targets that are due, and import their estimates.
@@ -73,24 +73,28 @@ pub(crate) async fn run(
 
         // Pause until the next targets are due or the rules change.
         let longest = schedule.next().since(clock.now());
-        let pause = async {
-            tokio::time::sleep(least).await;
-            // The channel closes when the activation thread ends, after which the rules never
-            // change.
-            let change = async {
-                if active.changed().await.is_err() {
-                    std::future::pending::<()>().await;
-                }
-            };
-            // The pause ends at a rule change or at the timeout, whichever comes first.
-            let _ = tokio::time::timeout(longest.saturating_sub(least), change).await;
-        };
-
         tokio::select! {
-            () = pause => {}
+            () = pause(shortest, longest, &mut active) => {}
             _ = ended.wait_for(|ended| *ended) => return,
         }
     }
+}
+
+/// Waits for a change of the active rules, for at least `shortest` and at most `longest`.
+async fn pause(
+    shortest: Duration,
+    longest: Duration,
+    active: &mut watch::Receiver<Option<Position>>,
+) {
+    tokio::time::sleep(shortest).await;
+
+    let change = async {
+        // A closed channel means that the activation thread has ended, so no change will come.
+        if active.changed().await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    };
+    let _ = tokio::time::timeout(longest.saturating_sub(shortest), change).await;
 }
 
 /// Schedules the requests for unmeasured targets. A rule change only causes work for the targets

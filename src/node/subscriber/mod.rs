@@ -97,24 +97,7 @@ pub(crate) async fn run(
             announced.complete(hello, seen.local.get().copied());
         }
 
-        let mut next = Some(hello);
-        while let Some(message) = next {
-            for request in follow_requests(&message) {
-                if requests.send(request).await.is_err() {
-                    return;
-                }
-            }
-
-            next = messages.recv().await;
-            // The engine only sends more than its `Hello` to an orchestrator that it has accepted.
-            if next.is_some() {
-                own_progress.accepted();
-            }
-        }
-
-        // The orchestrator gets time to read the remaining messages and to close its side.
-        drop(requests);
-        tokio::time::sleep(TIMES.close_stream).await;
+        send_messages(hello, &mut messages, requests, own_progress).await;
     };
 
     // Run both sides until one ends.
@@ -123,6 +106,33 @@ pub(crate) async fn run(
         () = sending => ended(),
     };
     if unknown_ca.load(Relaxed) { FollowFailure::revoked() } else { failure }
+}
+
+/// Sends `hello` and then the driver's `messages`, until the driver or the stream ends.
+async fn send_messages(
+    hello: FromNode,
+    messages: &mut mpsc::Receiver<FromNode>,
+    requests: mpsc::Sender<FollowRequest>,
+    progress: &HandshakeProgress,
+) {
+    let mut next = Some(hello);
+    while let Some(message) = next {
+        for request in follow_requests(&message) {
+            if requests.send(request).await.is_err() {
+                return;
+            }
+        }
+
+        next = messages.recv().await;
+        // The engine only sends more than its `Hello` to an orchestrator that it has accepted.
+        if next.is_some() {
+            progress.accepted();
+        }
+    }
+
+    // Give the orchestrator time to read the remaining messages and to close its side.
+    drop(requests);
+    tokio::time::sleep(TIMES.close_stream).await;
 }
 
 /// Turns the messages of an orchestrator into inputs.
