@@ -15,8 +15,8 @@ pub struct AcmeSettings {
     /// A PEM file with the CAs that verify the directory's TLS certificate. `None` selects the
     /// public CAs.
     pub authorities: Option<PathBuf>,
-    /// The key id and the key for external account binding, which links to the operator's account
-    /// at the CA.
+    /// The key id and the key for external account binding. The binding links the fleet's ACME
+    /// account to the operator's customer account at the CA.
     pub external_account: Option<(String, Vec<u8>)>,
     /// The ACME profile, which selects one of the kinds of certificate that the CA offers.
     pub profile: Option<String>,

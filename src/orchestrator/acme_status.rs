@@ -12,11 +12,12 @@ use tradewind_model::moment::WallTime;
 
 use super::acme_settings::AcmeSettings;
 
-/// Failures that belong to no managed name, and whether this orchestrator's CA is the fleet's.
+/// The ACME state that an orchestrator keeps only in memory. It includes failures that cannot be
+/// recorded on a managed name, such as those of the account.
 #[derive(Debug, Default)]
 pub(crate) struct AcmeStatus {
-    /// Whether the fleet's account has been at this orchestrator's configured CA at any time since
-    /// the orchestrator started.
+    /// Whether the fleet has used the CA in this orchestrator's settings at any time since this
+    /// orchestrator started.
     has_used_own_directory: AtomicBool,
     account_failure: Mutex<Option<String>>,
     skipped_hosts: Mutex<BTreeMap<String, SkippedHost>>,

@@ -20,13 +20,14 @@ use crate::indexes::ports::PortError;
 
 /// A request to the commit driver.
 pub(crate) enum DriverCommand {
-    /// A write, with a claim to hosts if the author's token is limited to hosts.
+    /// A write. If the author's token is limited to certain hosts, it comes with a `HostClaim` that
+    /// the driver checks first.
     Write(Write, Option<Box<HostClaim>>, oneshot::Sender<Result<Answer, DriverError>>),
-    /// Overrides that a node hands in for adoption. While writes are fenced, none of them is
-    /// settled.
+    /// Rule versions that were written at a node (overrides), for the orchestrator to adopt. While
+    /// writes are blocked by a fence, the reply is empty and the node keeps them.
     HandIn(Vec<Override>, oneshot::Sender<Vec<Settled>>),
-    /// A node has connected. Its hello is included if it has something new to store. Any `Saw` for
-    /// the node's head was sent before this command.
+    /// A node has connected. The node's `Hello` is included if it has something new to store. If
+    /// the node's ledger head needs a `Saw` command, that is sent before this one.
     Greeted(NodeId, Option<Box<Hello>>),
     /// A node ended normally.
     ShutDown(NodeId),
@@ -34,12 +35,13 @@ pub(crate) enum DriverCommand {
     Forget(NodeId, oneshot::Sender<Result<Forgetting, DriverError>>),
     /// Discards one archived version of a rule, or all of them.
     Discard(RuleId, Option<u64>, oneshot::Sender<Result<u64, DriverError>>),
-    /// A node has a head that this orchestrator may not know. The reply is sent once no write can
-    /// be lost because of that head.
+    /// A node has reported a ledger head that this orchestrator may not know. The reply is sent
+    /// after the head has been checked, when it can no longer cause a write to be lost.
     Saw(NodeId, SignedHead, oneshot::Sender<()>),
-    /// A node has sent its ledger, which may be newer than the requested head.
+    /// A node has sent its ledger. The `Head` is the one that was requested, and the ledger may be
+    /// newer.
     Offer(Box<Offer>, Head),
-    /// A beacon is due.
+    /// It is time to publish a beacon, the orchestrator's signed heartbeat.
     Beat,
     /// Merges these ledgers and the ledgers that nodes have sent, and then accepts writes again.
     Recover(Vec<Offer>, RecoveryRequest, oneshot::Sender<Result<Recovery, DriverError>>),
@@ -50,7 +52,8 @@ pub(crate) enum DriverCommand {
     Stop,
 }
 
-/// The result of a command, which is sent once the command's group is stored.
+/// The result of a command. Commands are stored in groups, and the result is sent once the whole
+/// group is stored.
 pub(crate) enum CommandReply {
     /// The command has no result value.
     Done,
@@ -95,7 +98,8 @@ pub(crate) enum DriverError {
     /// A rule's path expressions exceed the size limit that all rules share; nothing was touched.
     #[error("rule {} cannot be accepted: {}", .0.rule, .0.reason)]
     Expressions(TooLarge),
-    /// Known nodes would not apply a protecting site; nothing was touched.
+    /// A site protects its rules, but some known nodes are too old to apply it; nothing was
+    /// touched.
     #[error("{0}")]
     NodesTooOld(NodesTooOld),
     /// Known nodes do not understand a field of a rule; nothing was touched.
@@ -170,7 +174,8 @@ impl DriverCommand {
         )
     }
 
-    /// Whether the command changes rules, and must therefore wait until any newer state is known.
+    /// Whether the command changes rules. Such a command waits while nodes may have newer rules
+    /// than this orchestrator.
     pub(crate) fn writes(&self) -> bool {
         matches!(self, DriverCommand::Write(..) | DriverCommand::HandIn(..))
     }
@@ -188,7 +193,8 @@ impl DriverCommand {
 }
 
 impl CommandReply {
-    /// Whether the reply is a refusal, which remains valid even if its group is not stored.
+    /// Whether the command was refused. A refused command changes nothing, so its reply is valid
+    /// even if the store then fails.
     pub(crate) fn is_refusal(&self) -> bool {
         match self {
             CommandReply::Write(answer) => answer.is_err(),

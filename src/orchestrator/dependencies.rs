@@ -124,8 +124,8 @@ pub(crate) async fn watch(
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a member of etcd may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// The free space below which the next large commit may not fit. On a small disk, the threshold is
-/// a tenth of its size.
+/// The free space below which the disk is reported as almost full, because a large commit may not
+/// fit. On a small disk, the threshold is a tenth of its size.
 const MIN_FREE_BYTES: u64 = 64 << 20;
 
 #[cfg(test)]

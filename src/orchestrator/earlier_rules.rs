@@ -50,6 +50,7 @@ pub(crate) fn changed_since(
             continue;
         }
 
+        // With `next_only`, skip a rule that the next commit did not change.
         let versions = records.store.history(&current.id)?;
         let in_force =
             || versions.iter().map(|entry| &entry.filed).filter(|one| one.was_in_force());
@@ -58,11 +59,13 @@ pub(crate) fn changed_since(
             continue;
         }
 
+        // Skip a rule that existed neither then nor now.
         let earlier = earlier(in_force(), since.revision);
         if current.body.is_retired() && earlier == RuleAtRevision::NoRule {
             continue;
         }
 
+        // Add the rule, and stop when the page is full.
         let current = (**current).clone();
         bytes += current.size();
         changed.push(ChangedSince { current, earlier });
@@ -91,7 +94,9 @@ fn earlier<'a>(versions: impl Iterator<Item = &'a Filed>, revision: Revision) ->
         count += 1;
     }
 
-    // A version that was merged from a node may have been in force before the merge.
+    // All known versions are newer than `revision`, so the rule did not exist then if the oldest is
+    // its first. That is uncertain if the history is full, or begins with a version that a node may
+    // have used before it was merged.
     let is_first = oldest.is_some_and(|oldest| {
         let is_whole = count < limits::HISTORY && oldest.kind != FiledKind::Merged;
         is_whole || oldest.record.created == oldest.record.changed

@@ -42,7 +42,8 @@ pub(crate) fn text(
     shared.fleet.document.text(shared.clock, reader, selection, respond)
 }
 
-/// The parts of the outline that a node with these hashes lacks, as JSON text.
+/// Returns the parts of the fleet outline that a node lacks, as JSON text. `known` has the hashes
+/// of the parts that the node already holds.
 pub(crate) fn outline(shared: &OrchestratorContext, known: Hashes) -> Bytes {
     let outline = shared.fleet.document.outline(shared.clock, |now| {
         let view = shared.records.view();
@@ -117,6 +118,7 @@ pub(crate) fn make(
     selection: &FleetSelection,
     now: Moment,
 ) -> FleetDocument {
+    // Gather the traffic, the rules and the problems for the selection.
     let view = shared.records.view();
     let traffic = shared.fleet.traffic();
     let (overview, rules, rules_total) =
@@ -124,6 +126,7 @@ pub(crate) fn make(
     let problems =
         if selection.is_whole() { problems_of(shared, &traffic, &rules, now) } else { Vec::new() };
 
+    // Read everything about the nodes under one lock.
     let (nodes, groups, changes) = {
         let followers = shared.fleet.followers();
         let position = view.ledger.position();
@@ -135,6 +138,7 @@ pub(crate) fn make(
             changes,
         )
     };
+
     let sites = shared.records.sites.of(&view.ledger);
     let never_matching = shared.records.never_matching.found();
     let drains = shared.records.drained_regions();
@@ -164,6 +168,7 @@ pub(crate) fn make(
         changes,
     });
 
+    // Add the sections that `fleet_document` does not fill in.
     add_readiness(&mut document, &drains, &traffic, now);
     sites.add_to(&mut document, &rules, selection);
     document.purges = list_json(&shared.purges.logs(), DASHBOARD_PURGES);
@@ -222,8 +227,8 @@ fn feed(follower: &Follower, state: NodeState, seen: &Observation) -> FeedSource
         return if fed.is_stuck() { FeedSource::None } else { FeedSource::Neighbour };
     }
 
-    // A stream can fail in one direction, so that the node's reports arrive while it receives
-    // nothing.
+    // Detect a node that gets its rules from a neighbour although its reports arrive here. Its
+    // stream has then failed in one direction only.
     let lags = follower
         .report
         .as_ref()

@@ -72,15 +72,18 @@ pub(crate) fn check_overrides(
     let mut by_age: Vec<(usize, &Override)> = offered.iter().enumerate().collect();
     by_age.sort_by_key(|(_, one)| one.written);
 
+    // Check the overrides, oldest first. `taken` has the hosts of those accepted so far.
     let mut taken: HostIndex<(RuleId, Bytes)> = HostIndex::default();
     let mut refused = BTreeMap::new();
     for (position, one) in by_age {
+        // Only writers that are limited to certain hosts need a check.
         let writer = one.writer.as_ref().map(|writer| Identity::from(&writer.certificate));
         let Some(identity) = writer.filter(|it| !it.has_all_hosts()) else { continue };
         let claim =
             HostClaim { identity, changes: vec![(one.id.clone(), one.body.data().cloned())] };
         let hosts: Vec<HostPattern> = claim.written().flat_map(|it| it.patterns).collect();
 
+        // Check against the existing rules, and against the earlier overrides of other teams.
         let earlier = hosts.iter().flat_map(|host| taken.overlapping(Some(host)));
         let of_others = earlier.filter(|(id, _)| !claim.identity.may_write(id.as_str()));
         let relevant = claim.relevant_rules(rules).chain(of_others);
@@ -98,12 +101,14 @@ pub(crate) fn check_overrides(
         }
     }
 
+    // Return both lists in the original order.
     let allowed =
         offered.iter().enumerate().filter(|(position, _)| !refused.contains_key(position));
     (allowed.map(|(_, one)| one.clone()).collect(), refused.into_values().collect())
 }
 
-/// The rules that decide whether these hosts are free for a token.
+/// Returns the rules that must be examined to decide whether a token may take these hosts, or
+/// whether another team has them.
 fn claimants<'a>(
     identity: &Identity,
     hosts: impl IntoIterator<Item = &'a HostPattern>,
@@ -115,8 +120,8 @@ fn claimants<'a>(
     }
 
     for host in hosts.into_iter().filter(|host| !identity.lists_host(host)) {
-        // One of the token's own rules per host pattern is enough to show that the token holds that
-        // pattern.
+        // Take all rules of other teams, but only one of the token's own for each host pattern. One
+        // is enough to show that the token holds the pattern.
         let mut last_own_key = None;
         for (key, id) in rules.naming(RuleCategory::All, Some(host)) {
             if !identity.may_write(id.as_str()) {

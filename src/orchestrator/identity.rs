@@ -1,5 +1,5 @@
-//! The identity of the cluster, the orchestrator's own certificate, and the token of commands on
-//! its machine.
+//! The identity of the cluster, the orchestrator's own certificate, and the token that `tradewind`
+//! commands on the same machine use.
 
 use std::io;
 use std::net::SocketAddr;
@@ -74,7 +74,7 @@ fn write_ca(path: &Path, authority: &ClusterCa, keys: &[PublicKey]) {
     deferred::write(path, authority.pem.as_bytes());
 }
 
-/// Writes the token of the commands on this machine.
+/// Writes the token with which `tradewind` commands on this machine authenticate.
 fn write_local_token(
     data: &Path,
     listen: SocketAddr,
@@ -156,8 +156,9 @@ impl ClusterState for CredentialVerifier {
         self.published.load().written(id)
     }
 
-    /// Returns the latest possible time, so that an expired certificate gets no grace period. A
-    /// client that reaches an orchestrator can renew its certificate.
+    /// Reports the last contact with an orchestrator as the latest possible time, so that an
+    /// expired certificate gets no grace period. None is needed here, because a client that reaches
+    /// an orchestrator can renew its certificate.
     fn heard(&self) -> WallTime {
         WallTime(u64::MAX)
     }
@@ -169,7 +170,7 @@ pub(crate) struct ClusterIdentity {
     pub(crate) name: String,
     pub(crate) keys: ClusterKeys,
     pub(crate) verifier: CredentialVerifier,
-    /// The credentials that are valid at the ports of this orchestrator.
+    /// Checks the credentials of callers at this orchestrator's ports.
     pub(crate) token: PortAuthenticator,
     /// The TLS credentials of this orchestrator. Like `authority`, they are `None` in a cluster
     /// without a CA.
@@ -248,6 +249,7 @@ pub(crate) async fn renew(
             () = stopping.cancelled() => return,
         }
 
+        // Renew only if the local token was revoked or the certificate is due.
         let now = cluster.clock.wall();
         let revoked = revocation.as_ref().and_then(|id| cluster.verifier.written(id));
         let revoked = revoked.filter(|at| *at >= issued);

@@ -67,7 +67,8 @@ pub enum RecoverFailure {
     /// The orchestrator could not be started. Nothing was touched.
     #[error("{0}")]
     Start(OrchestratorError),
-    /// The orchestrator needs no recovery, or the nodes supplied too little. Nothing was touched.
+    /// The orchestrator needs no recovery, or the nodes did not supply the ledgers that it needs.
+    /// Nothing was touched.
     #[error("{0}")]
     Refused(RecoverError),
     /// More nodes are named than one recovery can query. Nothing was touched.
@@ -82,7 +83,7 @@ pub enum RecoverFailure {
     Unknown,
 }
 
-/// Recovers a stopped orchestrator from the nodes named.
+/// Recovers a stopped orchestrator from the nodes in `options.from`.
 ///
 /// # Errors
 /// `RecoverFailure` lists the causes.
@@ -103,7 +104,8 @@ pub async fn recover(options: RecoverOptions) -> Result<RecoverReport, RecoverFa
     let done = done.map_err(|failure| match failure {
         FailedRecovery::Recover(error) => RecoverFailure::Refused(error),
         FailedRecovery::TooManyNodes => RecoverFailure::TooManyNodes,
-        // A recovery writes no rules of its own, so the driver's error is not a refused write.
+        // Treat any error of the driver as a failure of the store. It cannot be a refused write,
+        // because a recovery writes no rules of its own.
         FailedRecovery::Driver(_) => RecoverFailure::Unknown,
     })?;
     Ok(RecoverReport {

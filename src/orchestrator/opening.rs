@@ -65,7 +65,7 @@ pub(crate) async fn open(storage: Storage, now: WallTime) -> Result<Start, Store
 
     let end = match state {
         Ok(state) => state.end,
-        // The copy is enough to serve nodes.
+        // etcd cannot be read, so start from the local copy. That is enough to serve nodes.
         Err(error) if has_store && !error.is_refusal() => {
             tracing::warn!(%error, "starting with the copy of the shared store");
             let mut opened =
@@ -77,14 +77,17 @@ pub(crate) async fn open(storage: Storage, now: WallTime) -> Result<Start, Store
         Err(error) => return Err(error.into()),
     };
 
+    // Open the local store.
     let path = storage.data.join(STORE_FILE);
     let mut opened = match &end {
         Some(_) => blocking(move || Store::open_copy(&storage.data, &storage.keys)).await?,
-        // Without a log, a key without a store means that the rules were lost, which `open` fences.
+        // There is no log to fill a missing store from. If the key exists, the rules were lost, and
+        // `Store::open` blocks writes.
         None => blocking(move || Store::open(&storage.data, &storage.keys)).await?,
     };
 
-    // The store must belong to this log. If there is no log and the cluster is new, one is begun.
+    // Find the store's position in the log, and refuse a store that belongs elsewhere. A new
+    // cluster begins the log here.
     let other = |why| Err(StoreError::OtherLog(path, why));
     let position = match (&end, opened.held.position) {
         (Some((_, key)), _) if !opened.keys.trust().knows(key) => return other(OTHER_KEY),
@@ -99,6 +102,7 @@ pub(crate) async fn open(storage: Storage, now: WallTime) -> Result<Start, Store
         }
     };
 
+    // Block an empty store if its rules are lost or not read yet.
     match end {
         None => fence_if_empty(&mut opened, Fence::LostStore),
         Some((end, _)) if !position.is_end(&end) => fence_if_empty(&mut opened, Fence::Unread),
@@ -107,7 +111,8 @@ pub(crate) async fn open(storage: Storage, now: WallTime) -> Result<Start, Store
     complete(opened, Some((log, position)), now).await
 }
 
-/// Fences an empty store, because it must not serve nodes while rules exist, or existed, elsewhere.
+/// Blocks an empty store with this fence. It must not serve nodes while rules exist, or existed,
+/// elsewhere.
 fn fence_if_empty(opened: &mut OpenedStore, fence: Fence) {
     if is_untouched(opened) {
         opened.held.commits.raise_fence(fence);
@@ -180,6 +185,7 @@ pub async fn move_to_etcd(
     }
     require_store(&path)?;
 
+    // Read everything from the local store.
     let (opened, entries) = blocking(move || {
         let opened = Store::open(&storage.data, &storage.keys)?;
         if opened.held.commits.fence() == Some(&Fence::LostStore) {
@@ -190,10 +196,12 @@ pub async fn move_to_etcd(
     })
     .await?;
 
+    // Begin a log in etcd with it.
     let base = tradewind_control::wire::log_proto::join_entries(&entries);
     let position = log.begin(opened.keys.key.public(), Some(base)).await?;
     let position = position.ok_or_else(|| StoreError::Log(BEGUN.to_owned()))?;
 
+    // Mark the local store as a copy of that log.
     blocking(move || {
         opened.store.set_log_position(&opened.held.commits, Some(position))?;
         opened.store.close();

@@ -39,16 +39,18 @@ async fn evaluate(shared: &ErasedArc<OrchestratorContext>) {
     let started = shared.clock.now();
     shared.fleet.intake.change(move |traffic| traffic.resume(&baselines, started));
 
-    // Until the nodes have reconnected, all of them seem gone.
+    // Give the nodes time to reconnect. Until then, all of them would be reported as gone.
     sleep(MAX_INTERVAL).await;
     loop {
-        // Nodes may have left, or have connected to other orchestrators.
+        // Divide the budget for traffic summaries again, because nodes may have left or connected
+        // to other orchestrators.
         shared.fleet.update_summary_budget();
 
         let begun = Instant::now();
         let shared = shared.clone();
         let evaluation = move || evaluate_once(&shared);
-        // The panic hook has already printed a panic, and the next evaluation may succeed.
+        // Ignore a panic. The panic hook has already printed it, and the next evaluation may
+        // succeed.
         drop(spawn_blocking(evaluation).await);
 
         let took = begun.elapsed();
@@ -91,8 +93,8 @@ async fn notify(shared: &OrchestratorContext) {
 
         let now = shared.clock.wall().0;
         if now.abs_diff(turn * TURN_MS) > TURN_MS / 2 {
-            // The process was frozen or the clock was set, so the known problems may be out of
-            // date.
+            // The sleep ended far from the planned time, so the process was frozen or the clock was
+            // set. Wait as after a start, because the known problems may be out of date.
             sleep(FIRST_TURN_DELAY).await;
         } else if is_own_turn(&shared.others, turn) {
             shared.on_call.notify(&shared.cluster.name, now).await;

@@ -87,15 +87,16 @@ pub(crate) fn listed(
         shared.on_call.annotated(&lines, |it| describe(it, shared.clock), shared.clock.wall().0);
     let mut all: Vec<_> = lines.iter().map(|line| &line.shown).zip(described).collect();
 
-    // The list is cut by severity, so that no warning displaces an error. The exit code of `check`
-    // depends on errors.
+    // Cut the list by severity, and then sort it for display. No warning may displace an error,
+    // because the exit code of `check` depends on errors.
     all.sort_by_key(|(shown, problem)| (shown.severity, rank(shown, problem.silence.is_some())));
     let more = if all.len() > MAX_PROBLEMS { all.drain(MAX_PROBLEMS - 1..).count() } else { 0 };
     all.sort_by_key(|(shown, problem)| rank(shown, problem.silence.is_some()));
 
     let mut problems: Vec<_> = all.into_iter().map(|(_, problem)| problem).collect();
     if let Some(id) = rule {
-        // A problem lists only its first thousand rules, so the requested rule may be missing.
+        // Add the requested rule where it is missing, because a problem lists only its first
+        // thousand rules.
         for problem in &mut problems {
             if !problem.concerns_rule(id.as_str()) {
                 problem.rules.push(id.to_string());
@@ -126,20 +127,22 @@ pub(crate) fn problems_of(
     let overview = &Overview::for_problems(traffic, rules, now);
     let view = shared.records.view();
 
+    // Check whether writes are accepted.
     let trouble = shared.records.trouble();
-    // The `Unread` fence is left out if the store's trouble already explains why the log was not
-    // read.
+    // Do not report that the log is unread if a failure of the store already explains why.
     let is_told = |fence: &&Fence| trouble.is_none() || **fence != Fence::Unread;
     let mut problems: Vec<Finding> = view.fence.iter().filter(is_told).map(fenced).collect();
     let store_works = trouble.is_none();
     problems.extend(trouble.map(|why| store_trouble(&shared.dependencies, why)));
 
+    // Check the disk, the other orchestrators and the pools.
     let full_disk = shared.dependencies.full_disk().map(full_disk);
     problems
         .extend(full_disk.map(|it| it.about(shared.others.own_url.get().map_or("", |url| url))));
     problems.extend(shared.others.colleagues().findings(now));
     problems.extend(shared.records.pools.problems(&view.ledger, shared.clock.wall()));
 
+    // Check protection, nodes and node groups, under one lock.
     {
         let protection = shared.records.protection.of(&view.ledger);
         let followers = shared.fleet.followers();
@@ -156,6 +159,7 @@ pub(crate) fn problems_of(
         problems.extend(groups.iter().filter_map(|group| group.retired_token_finding(&retired)));
     }
 
+    // Check relays, and expiring or outdated credentials.
     {
         let wall = shared.clock.wall();
         problems.extend(relay_problems(
@@ -179,6 +183,7 @@ pub(crate) fn problems_of(
     problems.extend(uploaded_certificates(shared));
     problems.extend(hosts_without_certificates(shared, traffic, now));
 
+    // Check the sources of `sync`, the rules and the regions.
     problems.extend(shared.fleet.heartbeats.problems(&view.ledger, &shared.fleet.followers()));
     problems.extend(shared.records.never_matching.problems());
     problems.extend(maintenance(&shared.records));
@@ -189,7 +194,8 @@ pub(crate) fn problems_of(
         shared.cluster.token.refused_lately().map(|from| without_token(from, has_authority)),
     );
 
-    // Read errors are ignored, because a failing store is reported as a problem of its own.
+    // Report conflicting edits. Ignore read errors, because a failing store is reported as a
+    // problem of its own.
     problems.extend(
         shared.records.store.conflicts(MAX_PROBLEMS).iter().flatten().map(EditConflict::problem),
     );
@@ -198,6 +204,7 @@ pub(crate) fn problems_of(
         problems.extend(shared.dependencies.silent_members());
     }
 
+    // Add the findings about the setup and about requests, and then rate all of them.
     problems.extend(setup_findings(shared, traffic, &view.ledger, now));
     let mut found = request_findings(shared, traffic, overview, rules, now);
     found.extend(problems);
@@ -281,8 +288,8 @@ fn setup_findings(
     found
 }
 
-/// Reports tokens that a revoked token has issued between a restore of the store and the merge that
-/// followed.
+/// Reports tokens whose issuer was already revoked. That is possible after the store was restored
+/// from a backup, until the revocation has been merged back from the nodes.
 pub(crate) fn tokens_of_revoked_issuers(shared: &OrchestratorContext) -> Vec<Finding> {
     let view = shared.records.view();
     let mut findings = Vec::new();
@@ -314,6 +321,7 @@ fn fleet_certificates(shared: &OrchestratorContext) -> Vec<Finding> {
     let status = &shared.acme_status;
     let mut problems = Vec::new();
 
+    // Report the hosts that `--acme-rules` skips.
     {
         let skipped = status.skipped_hosts();
         let skipped = skipped.iter().filter(|(host, _)| !held.contains_key(*host));
@@ -321,6 +329,7 @@ fn fleet_certificates(shared: &OrchestratorContext) -> Vec<Finding> {
         problems.extend(fleet_certificates::skipped_hosts(&causes));
     }
 
+    // Report problems with the account, or with a move to another CA.
     if let Some(account) = account.map(|account| account.value) {
         let directory = status.directory(shared.acme.as_ref(), &account);
         let states = held.values().map(|held| &held.state.value);
@@ -336,6 +345,7 @@ fn fleet_certificates(shared: &OrchestratorContext) -> Vec<Finding> {
         return problems;
     }
 
+    // Report problems of the individual names.
     let names = held.values().map(|held| {
         let certificate = held.certificate.as_ref().map(|certificate| &certificate.value);
         (&held.state.value, certificate)
@@ -344,6 +354,7 @@ fn fleet_certificates(shared: &OrchestratorContext) -> Vec<Finding> {
     let now = shared.clock.wall();
     problems.extend(fleet_certificates::certificate_problems(names, orders, now));
 
+    // Report connected nodes that are too old for these certificates.
     let older = shared.fleet.older_nodes.all();
     let connected = |node: &&NodeId| {
         shared.fleet.followers().get(node).is_some_and(|follower| follower.stream.is_some())
@@ -454,12 +465,14 @@ fn readiness(
     let ready = shared.records.readiness.ready_rules(&view.ledger);
     let required = |id: &RuleId| view.ledger.record(id)?.body.data().map(required_rule);
 
+    // Report regions that are not ready or are drained.
     let mut problems = not_ready_problems(traffic, now);
     problems.extend(refused_check_problems(&ready, traffic, now));
     let followers = shared.fleet.followers();
     let uncounted = |drained: &_| unreported_nodes(drained, &followers, traffic, now);
     problems.extend(drain_notices(&drains, overview, uncounted, now, shared.clock.wall()));
 
+    // Report lost visitors. Drained nodes are meant to lose theirs, so reset their baselines.
     let is_drained = |node: &NodeId, region: &str| {
         let is_leaving =
             |it: &Follower| it.shut_down || it.report.as_ref().is_some_and(|it| it.draining);
@@ -501,8 +514,8 @@ fn maintenance(records: &LedgerRecords) -> Vec<Finding> {
 /// Returns notices for rule versions that lost in a merge, until an operator restores or discards
 /// them.
 fn archived(records: &LedgerRecords) -> Vec<Finding> {
-    // The archive is small enough to read here, and a failing store is reported as a problem of its
-    // own.
+    // Read the archive directly, because it is small. Ignore an error, because a failing store is
+    // reported as a problem of its own.
     let (versions, total) =
         records.store.archived(("", 0), MAX_INDIVIDUAL_NOTICES).unwrap_or_default();
     let view = records.view();
@@ -522,7 +535,8 @@ fn archived_notice(Filed { record, node, .. }: &Filed, ledger: &Ledger) -> Findi
     let id = &record.id;
     let version = record.version;
 
-    // After a restore, a merge cannot always prove that later edits were based on a version.
+    // Use milder words if the rule was edited later. After a restore, a merge may archive a version
+    // only because it cannot prove that the later edit was based on it.
     let has_later_edit = ledger.record(id).is_some_and(|current| {
         current.created == record.created
             && current.changed > record.changed

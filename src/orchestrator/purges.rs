@@ -1,7 +1,8 @@
 //! The purge logs of an orchestrator: its own log, which is new at each start, and those of others.
 //!
-//! One task seals the batches and stores them. Streams read the published logs through a cursor. Purges
-//! do not touch the ledger, so they also work while the orchestrator is fenced or etcd is down.
+//! One task signs the purges in batches and stores them. Streams read the published logs through a
+//! cursor. Purges do not touch the ledger, so they also work while the orchestrator accepts no
+//! writes or etcd is down.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -44,12 +45,13 @@ pub(crate) struct OrchestratorPurges {
     started: Moment,
 }
 
-/// Seals and stores batches.
+/// The task that collects purges into signed batches, and stores them.
 pub(crate) struct PurgeWriter {
     purges: Arc<OrchestratorPurges>,
     requests: mpsc::Receiver<Submission>,
     issuer: Issuer<Reply>,
-    /// The file in which batches are stored. It stays `None` only after a write has panicked.
+    /// The file in which batches are stored. It is `None` during a write, and stays so if that
+    /// write panics.
     journal: Option<JournalFile>,
     /// The positions up to which the journal has stored the logs.
     stored: PurgePositions,
@@ -133,8 +135,8 @@ impl OrchestratorPurges {
             }
 
             tokio::time::sleep(pause).await;
-            // The pause grows, because each check reads all nodes, and one frozen node keeps every
-            // caller waiting.
+            // Lengthen the pause, because each check reads all nodes. A single frozen node keeps
+            // every caller polling until its deadline.
             pause = pause.mul_f64(1.2).min(POLL_INTERVAL * 25);
         }
     }
@@ -183,6 +185,7 @@ impl PurgeWriter {
         let mut expiry = tokio::time::interval(EXPIRY_INTERVAL);
 
         loop {
+            // Wait for a submission, for a batch to become due or arrive, or for the next expiry.
             let due = self.issuer.deadline();
             let due_at = clock.instant(due.unwrap_or_default());
             tokio::select! {
@@ -203,10 +206,11 @@ impl PurgeWriter {
                 self.submit(submission);
             }
 
+            // Publish the next batch if it is due, store it, and only then reply.
             let sealed = self.seal();
             self.store().await;
             if let Some((receipt, replies)) = sealed {
-                // A caller may have given up.
+                // Ignore errors, which only mean that a caller has given up.
                 for reply in replies {
                     let _ = reply.send(receipt);
                 }
@@ -215,13 +219,14 @@ impl PurgeWriter {
     }
 
     fn submit(&mut self, Submission { purges, is_awaited, reply }: Submission) {
-        // If too many purges are waiting, the reply channel is dropped, which signals that to the
-        // caller.
+        // If too many purges are waiting, this drops the reply channel. The caller takes that as
+        // the refusal.
         drop(self.issuer.submit(purges, is_awaited, reply));
     }
 
-    /// Publishes the next batch if it is due. It may reach nodes before it reaches the disk, because
-    /// no later process continues this log.
+    /// Signs and publishes the next batch if it is due. It may reach nodes before it reaches the
+    /// disk. A crash in between is harmless, because the next process begins a new log instead of
+    /// continuing this one.
     fn seal(&mut self) -> Option<(Receipt, Vec<Reply>)> {
         let ClusterIdentity { id, keys, clock, .. } = &*self.purges.cluster;
         let signer = BatchSigner { cluster: *id, key: &keys.key, certificate: None };

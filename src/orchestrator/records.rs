@@ -53,8 +53,8 @@ pub(crate) struct LedgerRecords {
     pub(crate) sites: SitesIndex,
     pub(crate) search: SearchIndex,
     pub(crate) targets: TargetIndex,
-    /// Why the disk or the shared log accepts no writes at present. This is independent of the
-    /// fence.
+    /// Why the disk or the shared log accepts no writes at present. A fence in the view may block
+    /// writes even if this is `None`.
     pub(crate) trouble: Mutex<Option<String>>,
     /// Whether writes wait for nodes to report: after a start, and while their ledgers are merged.
     pub(crate) awaits_nodes: watch::Sender<bool>,
@@ -100,8 +100,8 @@ impl LedgerRecords {
         self.published.load()
     }
 
-    /// Returns the state for parsing a write, which recognises rules that the newest commit already
-    /// has.
+    /// Returns the state for parsing the rules of a write. With it, the parser recognises rules
+    /// that are already stored unchanged.
     pub(crate) fn read_state(&self) -> ReadState {
         let view = self.view();
         ReadState::of_write(Arc::new(move |id, data| {

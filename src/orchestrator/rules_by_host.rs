@@ -1,8 +1,9 @@
 //! Indexes the rules of a ledger by host, so that a write reads only the rules that share a host
 //! with it.
 //!
-//! The index is a part of the driver's state and of each view. Like the ledger, it is copied in constant
-//! time, so a write that is refused or not stored leaves no trace in it.
+//! The index is a part of the driver's state and of each view. Like the ledger, it is copied in
+//! constant time. The driver changes only a copy, so a write that is refused or not stored leaves
+//! no trace.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,8 +26,8 @@ pub(crate) struct RulesByHost {
     entries: OrdSet<Entry>,
 }
 
-/// Which rules a look-up finds. The rare kinds have lists of their own, because one host may have
-/// thousands of rules.
+/// The kind of rules to look up. Rare kinds are indexed separately, so that finding them does not
+/// scan the thousands of rules that one host may have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum RuleCategory {
     /// All rules and sites, except pools.

@@ -85,7 +85,8 @@ pub struct OrchestratorOptions {
     pub cluster: String,
     /// The token that callers need; required where a port is reachable beyond loopback.
     pub token: Option<String>,
-    /// The time between two beacons.
+    /// The time between two beacons, the signed heartbeats that show nodes that the orchestrator is
+    /// alive.
     pub beacon_interval: Duration,
     /// Where traces of writes are exported. `None` disables the export.
     #[cfg_attr(not(doc), doc(hidden))]
@@ -196,6 +197,7 @@ impl Orchestrator {
     ) -> Result<Orchestrator, OrchestratorError> {
         check(&options)?;
 
+        // Open the ports.
         let grpc = listen(options.grpc_listen, &mut inherited)?;
         let http = listen(options.http_listen, &mut inherited)?;
         for address in inherited.left() {
@@ -204,6 +206,7 @@ impl Orchestrator {
         let grpc_addr = address(&grpc)?;
         let http_addr = address(&http)?;
 
+        // Open the store.
         let clock = Clock::new();
         let storage = options.storage();
         let start = opening::open(storage.clone(), clock.wall()).await;
@@ -214,6 +217,7 @@ impl Orchestrator {
             tracing::info!(%key, "created the cluster key: keep a copy of it in a safe place");
         }
 
+        // Build the state that all tasks share.
         let (commands, receiver) = mpsc::channel(MAX_QUEUED_COMMANDS);
         let commits = opened.held.commits.clone();
         let tick = opened.held.tick;
@@ -222,6 +226,7 @@ impl Orchestrator {
             build_shared(&options, (grpc_addr, clock), &storage, changes, commands, opened)
                 .map_err(OrchestratorError::Runtime)?;
 
+        // Start the commit driver.
         let sharing = log.clone().map(|(log, place)| {
             let runtime = Handle::current();
             let commands = shared.records.commands.clone();
@@ -234,10 +239,12 @@ impl Orchestrator {
         let is_of_former_key =
             commits_end < shared.cluster.trust().first_epoch(&shared.cluster.keys.key.public());
         if log.is_some() || is_of_former_key {
-            // Nodes must not follow a copy that is not complete.
+            // Bring the ledger up to date before serving, because nodes must not follow an
+            // incomplete copy.
             drop(shared.records.ask(DriverCommand::CatchUp).await);
         }
 
+        // Start the background tasks, and serve.
         let access = PortAccess::new(shared.cluster.token.clone(), http_addr.ip(), Vec::new());
         let following = log.map(|(log, _)| log_tasks::follow(shared.clone(), log));
         let mut tasks = spawn_tasks(&shared, storage.data);
@@ -337,11 +344,13 @@ fn build_shared(
 ) -> std::io::Result<(ErasedArc<OrchestratorContext>, PurgeWriter)> {
     let OpenedStore { store, keys, held: StoreContents { commits, nodes, .. }, .. } = opened;
     let followers = known_followers(nodes, *commits.ledger().signed());
-    // `Unread` is no error: the directory is empty, and the rules are read from the log next.
+    // Log why writes are blocked. `Unread` is no error: it only means that an empty store is about
+    // to be filled from the shared log.
     if let Some(fence) = commits.fence().filter(|fence| **fence != Fence::Unread) {
         tracing::error!(%fence, "the orchestrator is fenced and accepts no writes");
     }
 
+    // With an advertised address, open the CA and issue this orchestrator's certificate.
     let cluster = commits.ledger().head().cluster;
     let advertised = options.advertise.as_deref().map(|at| with_port(at, grpc_addr.port()));
     let directories = (&*storage.data, &*storage.keys);
@@ -349,6 +358,7 @@ fn build_shared(
     let open = |at: &str| OwnIdentity::open(directories, (at, grpc_addr), &keys, times);
     let own = advertised.as_deref().map(open).transpose()?;
 
+    // Publish the ledger, against which the credentials of callers are verified.
     let published =
         Arc::new(PublishedView::new(LedgerView::new(&commits, &RulesByHost::of(commits.ledger()))));
     let verifier = CredentialVerifier {
@@ -515,7 +525,7 @@ fn address(listener: &TcpListener) -> Result<SocketAddr, OrchestratorError> {
     listener.local_addr().map_err(OrchestratorError::Runtime)
 }
 
-/// Makes the driver send beacons.
+/// Makes the driver publish a signed heartbeat (beacon) at each interval.
 async fn beat(shared: ErasedArc<OrchestratorContext>) {
     let mut ticks = interval(shared.fleet.beacon_interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -546,7 +556,8 @@ async fn serve_http(
         () = stopping.cancelled() => {}
     }
 
-    // Cutting responses off is safe, because readers notice an incomplete response.
+    // Stop the server. This may cut responses off, which is safe because clients notice an
+    // incomplete response.
     let _ = end.send(true);
     serving.await;
 }

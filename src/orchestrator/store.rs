@@ -55,15 +55,15 @@ use super::etcd::log::LogPosition;
 
 /// An open store; one per directory.
 pub(crate) struct Store {
-    // This is `None` once the store is closed. Streams may briefly outlive their orchestrator, but
-    // the lock on the directory must not.
+    // The open file, or `None` once the store is closed. It is closed explicitly to release its
+    // lock, because streams may keep the `Store` alive briefly after a shutdown.
     database: Mutex<Option<StoreFile>>,
     path: PathBuf,
     directory_of_keys: PathBuf,
     /// The current cluster key, and the trusted keys with which the stored ledger is verified.
     keys: OnceLock<(PublicKey, Trust)>,
-    /// The device and inode of the open file. They reveal a deletion, after which writes would
-    /// still succeed.
+    /// The device and inode of the file when it was opened. They are needed to detect that the file
+    /// was deleted, because writes to a deleted file still succeed.
     opened: Option<(u64, u64)>,
     backup_hangs: AtomicBool,
 }
@@ -80,7 +80,8 @@ pub(crate) struct OpenedStore {
 pub(crate) struct StoreContents {
     pub(crate) commits: Commits,
     pub(crate) nodes: StoredNodes,
-    /// An upper bound on the ticks of all earlier beacons.
+    /// An upper bound on the timestamps (ticks) of all beacons that this orchestrator has signed so
+    /// far.
     pub(crate) tick: u64,
     /// The position of this copy in the shared log. `None` in a standalone store.
     pub(crate) position: Option<LogPosition>,
@@ -92,7 +93,7 @@ pub(crate) struct CommitGroup<'a> {
     pub(crate) commits: &'a Commits,
     pub(crate) filed: &'a [Filed],
     pub(crate) answers: &'a [(WriteId, Remembered)],
-    /// How many of the oldest remembered answers are dropped to make room for `answers`.
+    /// How many of the oldest remembered write results are dropped to make room for `answers`.
     pub(crate) forgotten: usize,
     pub(crate) nodes: &'a [NodeChange],
     /// Nodes that an operator removed.
@@ -275,7 +276,6 @@ impl Store {
         Ok(database.begin_write()?)
     }
 
-    /// The data directory.
     pub(crate) fn directory(&self) -> &Path {
         self.path.parent().expect("the path was joined from the directory")
     }
@@ -330,8 +330,11 @@ pub(crate) struct StoreReader {
 }
 
 impl StoreReader {
+    /// Reads and verifies everything that the orchestrator needs to continue from this store.
     pub(crate) fn held(&self) -> Result<StoreContents, StoreError> {
         let read = self;
+
+        // Read the ledger, and any fence that blocks writes.
         let head = read.meta("head")?.ok_or_else(|| StoreError::Damaged("the head".to_owned()))?;
         let head = coding::decode_signed_head(&head).map_err(damaged("the head"))?;
         let ledger = read_ledger(&read.transaction, &head, read.keys.as_ref())?;
@@ -343,6 +346,7 @@ impl StoreReader {
             None => Commits::new(ledger, head.key, fence),
         };
 
+        // Restore what is remembered about earlier writes, overrides and merges.
         for (id, answer) in read.answers()? {
             commits.remember(id, answer);
         }
@@ -355,6 +359,7 @@ impl StoreReader {
         let known = archive::read_known(&read.transaction)?;
         commits.restore_known(known);
 
+        // Read the beacon tick and the position in the shared log.
         let tick = read.meta("tick")?.and_then(|tick| tick.try_into().ok());
         let tick = u64::from_le_bytes(tick.unwrap_or_default());
         let name = read.meta(LOG_POSITION_NAME)?;
@@ -397,8 +402,8 @@ impl StoreReader {
         pinned.collect()
     }
 
-    /// Reads the overrides that were adopted or recorded as conflicts, so that they are not
-    /// recorded again.
+    /// Reads the rule versions from nodes (overrides) that were already adopted or recorded as
+    /// conflicts. They are not recorded again if a node resubmits them.
     fn settled(&self) -> Result<Vec<Filed>, StoreError> {
         let table = self.transaction.open_table(HISTORY)?;
         let mut settled = Vec::new();
@@ -443,21 +448,23 @@ fn read_ledger(
     let delta = Delta { basis: Basis::Nothing, to: *head, branches, records };
     let ledger = match keys {
         Some((_, trust)) if head.head.revision.0 > 0 => Ledger::from_replace(&delta, trust),
-        // Trust is not checked for a backup, which may be read without keys. Nor is it for the
-        // empty ledger that replaces a lost store, which is in the first epoch whichever key has
-        // signed it.
+        // Skip the check of the signing key in two cases. A backup may be read without keys. The
+        // empty ledger that replaces a lost store is in the first epoch, even if the key of a later
+        // epoch has signed it.
         _ => named_ledger(&delta),
     };
     ledger.map_err(|refusal| StoreError::Damaged(format!("its ledger {refusal}")))
 }
 
 fn write_group(transaction: &WriteTransaction, group: &CommitGroup<'_>) -> Result<(), redb::Error> {
+    // A snapshot from the shared log replaces all history.
     if group.is_base {
         transaction.open_table(HISTORY)?.retain(|_, _| false)?;
         transaction.open_table(WRITES)?.retain(|_, _| false)?;
         archive::clear(transaction)?;
     }
 
+    // Write the rules, their histories and the results of merges.
     let changed = write_ledger(transaction, group)?;
     let replaced = (!group.is_base).then_some((group.before, &changed[..]));
     history::write(transaction, replaced, group.filed)?;
@@ -467,6 +474,7 @@ fn write_group(transaction: &WriteTransaction, group: &CommitGroup<'_>) -> Resul
     let moved = group.before.head().epoch != group.commits.ledger().head().epoch;
     archive::write_known(transaction, group.commits, moved || group.merged || group.is_base)?;
 
+    // Remember the results of writes, and drop the oldest.
     let mut writes = transaction.open_table(WRITES)?;
     for (id, answer) in group.answers {
         let next = writes.last()?.map_or(0, |(number, _)| number.value() + 1);
@@ -482,6 +490,7 @@ fn write_group(transaction: &WriteTransaction, group: &CommitGroup<'_>) -> Resul
         write_nodes(transaction, &forgotten.collect::<Vec<_>>())?;
     }
 
+    // Store the pinned keys of nodes if there are new ones.
     let mut pinned = transaction.open_table(PINNED)?;
     if pinned.len()? != group.commits.pinned().count() as u64 {
         for (node, key) in group.commits.pinned() {
@@ -521,7 +530,9 @@ fn write_ledger(
     let mut branches = transaction.open_table(BRANCHES)?;
     let mut history = transaction.open_table(HISTORY)?;
 
+    // Delete obsolete records, and find those that must be written.
     let changed = if before.head().epoch == after.head().epoch && !group.is_base {
+        // Delete the records that the ledger has forgotten, with their histories.
         if before.head().floor != after.head().floor {
             for gone in before.records().filter(|record| after.record(&record.id).is_none()) {
                 records.remove(gone.id.as_str())?;
@@ -541,6 +552,7 @@ fn write_ledger(
         records.insert(record.id.as_str(), coding::encode_record(record).as_slice())?;
     }
 
+    // Add new branch points, and drop the oldest beyond the limit.
     for branch in after.branches() {
         if branches.get(branch.epoch.0)?.is_none() {
             branches.insert(branch.epoch.0, coding::encode_branch(branch).as_slice())?;

@@ -25,7 +25,8 @@ use tradewind_rules::wire::rollout_proto::rollout_of;
 
 use super::records::LedgerRecords;
 
-/// How many histories are read for each kind of suspect in one evaluation.
+/// How many rule histories one evaluation reads for each kind of possible cause, such as failing
+/// rules or their auth services.
 const SUSPECTS_MAX: usize = 20;
 /// The maximum number of suspected rules and sites whose current version is read.
 const OUTLINES_MAX: usize = 200;
@@ -45,6 +46,8 @@ pub(super) fn versions(
         view.ledger.record(id).is_none_or(|record| age(record.changed, wall) < BLAME_PERIOD)
     };
 
+    // Read the history of each recently changed suspect, and only the current version of the
+    // others.
     let suspects = suspects(traffic, now);
     let history = |id: &RuleId| (id.clone(), past_versions(records, &view.ledger, id, wall));
     let changed = suspects.iter().filter(|id| has_changed(id)).take(SUSPECTS_MAX);
@@ -59,11 +62,13 @@ pub(super) fn versions(
     let services: BTreeSet<RuleId> = outlines.flat_map(|it| it.auth_rules.clone()).collect();
     versions.extend(services.iter().filter(|id| has_changed(id)).take(SUSPECTS_MAX).map(history));
 
+    // Add the rules that have incidents, and their pools.
     let troubled: Vec<RuleId> = traffic.rules_with_incidents(now).cloned().collect();
     let sources: BTreeSet<&RuleId> = troubled.iter().flat_map(|id| sources(id, rules)).collect();
     versions
         .extend(sources.into_iter().filter(|id| has_changed(id)).take(SUSPECTS_MAX).map(history));
 
+    // Add the rules that have lost their good requests, the most recently changed first.
     let mut unserved: Vec<RuleId> = traffic.unserved_rules(now).cloned().collect();
     unserved.retain(|id| has_changed(id));
     unserved.sort_by_key(|id| Reverse(view.ledger.record(id).map(|record| record.revision)));

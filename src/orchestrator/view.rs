@@ -1,8 +1,9 @@
 //! The immutable snapshot that all readers of the orchestrator see, and that is replaced as a
 //! whole.
 //!
-//! A view holds the ledger, the newest beacon, and the recent deltas as frames, each encoded once
-//! for all followers. A follower therefore needs only a cursor, and no queue of its own.
+//! A view holds the ledger, the newest heartbeat (beacon), and the recent deltas. Each delta is
+//! encoded once for all connected nodes, as a frame. A node's stream therefore needs only a
+//! position, and no queue of its own.
 //!
 //! Invariant: the frames, if there are any, are consecutive and end at the ledger's position.
 
@@ -33,7 +34,7 @@ pub(crate) struct LedgerView {
     pub(crate) hosts: RulesByHost,
     pub(crate) fence: Option<Fence>,
     pub(crate) beacon: Option<Arc<BeaconFrame>>,
-    /// Heads whose content is in the ledger.
+    /// The heads of earlier and merged ledgers, whose content this ledger already includes.
     pub(crate) known: KnownHeads,
     frames: Vector<Arc<DeltaFrame>>,
     frame_bytes: usize,
@@ -62,7 +63,8 @@ pub(crate) enum NextFrame {
     Current,
     /// A frame of ordinary size.
     Frame(Arc<DeltaFrame>),
-    /// A frame so large that beacons must be sent between its parts.
+    /// A frame so large that heartbeats (beacons) must be sent between its parts, or the node would
+    /// consider the stream lost.
     Large(Arc<DeltaFrame>),
 }
 
@@ -255,7 +257,7 @@ impl PublishedView {
     }
 }
 
-/// How far an orchestrator may be behind the others.
+/// How long to wait for this orchestrator to catch up with the others.
 const MAX_LAG: Duration = Duration::from_secs(5);
 /// How many frames are kept. A follower that is further behind receives only the newest version of
 /// each rule.

@@ -1,11 +1,12 @@
 //! The fleet's account at the CA.
 //!
 //! One orchestrator creates the account, and all of them use it. It is a record of the ledger,
-//! sealed with a key that only orchestrators have. Its thumbprint is in clear text, because nodes
-//! need it.
+//! encrypted with a key that only orchestrators have. Its thumbprint is in clear text, because
+//! nodes need it to answer HTTP-01 challenges.
 //!
-//! After a rotation of the cluster key the account gets a new key in three steps, each of which any
-//! orchestrator can repeat: the next key is stored, the CA accepts it, and it is stored as the current one.
+//! After a rotation of the cluster key, the account gets a new key in three steps. The new key is
+//! stored as the next key, then sent to the CA, and then stored as the current key. Any
+//! orchestrator can repeat any of these steps.
 
 use std::sync::Arc;
 
@@ -77,7 +78,8 @@ impl AccountManager {
         Ok(self.open(&mut *self.open.lock().await).await?.account)
     }
 
-    /// Whether the account is at another CA, or a rotation of the cluster key is not completed.
+    /// Whether the account needs an update, because it is not at the configured CA or has not
+    /// caught up with a rotation of the cluster key.
     pub(super) fn is_outdated(&self, account: &AcmeAccount) -> bool {
         let is_current = |credentials: AcmeCredentials| credentials.next_keys.is_empty();
         let credentials = AcmeCredentials::open(&account.credentials, &self.cluster.keys);
@@ -87,7 +89,6 @@ impl AccountManager {
             || !credentials.ok().flatten().is_some_and(is_current)
     }
 
-    /// Brings an outdated account up to date.
     pub(super) async fn update(&self) -> Result<(), AcmeFailure> {
         let mut open = self.open.lock().await;
         open.take_if(|open| open.key_change_failure.is_some());
@@ -110,7 +111,8 @@ impl AccountManager {
     /// Creates or updates the account in the ledger, step by step, until it can be used.
     async fn open(&self, open: &mut Option<OpenAccount>) -> Result<OpenAccount, AcmeFailure> {
         loop {
-            // An orchestrator with a former cluster key must not replace an account that it cannot open.
+            // Stop while this orchestrator may not write. With an outdated cluster key, for
+            // example, it could not decrypt the account and would wrongly replace it.
             if let Some(fence) = &self.records.view().fence {
                 return Err(AcmeFailure::early(format!(
                     "the orchestrator takes no writes: {fence}"
@@ -128,12 +130,15 @@ impl AccountManager {
                 )));
             }
 
+            // After a rotation of the cluster key, first mark all certificates for replacement.
             if has_new_cluster_key(&held, &self.cluster) {
                 let replaced = replace_after_rotation(&self.records, &self.cluster).await;
                 replaced.map_err(|error| AcmeFailure::early(error.to_string()))?;
                 continue;
             }
 
+            // Reuse the open account if it is still valid. Otherwise take one step towards one that
+            // is.
             let is_current = |open: &&OpenAccount| open.sealed == held.credentials;
             match open.as_ref().filter(is_current) {
                 Some(open) if !self.is_lost(&held) => return Ok(open.clone()),
@@ -245,8 +250,8 @@ impl AccountManager {
     /// Replaces the credentials of `former` in the ledger. Returns `false` if another orchestrator
     /// has already replaced them.
     ///
-    /// After any other concurrent change the write is retried, because the CA may not grant another
-    /// account.
+    /// A conflict with any other write is retried. Giving up would lose the credentials, and the CA
+    /// may not grant another account.
     async fn store(
         &self,
         former: Option<&AcmeAccount>,
@@ -273,6 +278,7 @@ impl AccountManager {
                 credentials: sealed.clone(),
             };
 
+            // If the fleet moves to another CA, reset all names in the same write.
             let version = held.account.as_ref().map_or(0, |held| held.version);
             let mut intents = vec![put(&CertificateRecord::Account(account.clone()), version)];
             if current.is_some_and(|current| current.directory != *directory) {
@@ -283,8 +289,8 @@ impl AccountManager {
             let note = CommitNote::new("", "the account at the certificate authority");
             let written = write(&self.records, intents, note).await;
             if written.map_err(|error| AcmeFailure::early(error.to_string()))? {
-                // This call records that our CA is in use, so a later change of the directory is
-                // attributed to another orchestrator.
+                // Call this only for its side effect: it records that the fleet now uses our CA. If
+                // the CA changes later, another orchestrator must have changed it.
                 self.status.is_superseded(&self.settings, &account);
                 return Ok(true);
             }
@@ -308,7 +314,8 @@ impl AccountManager {
 /// Resets the state of a name when the fleet moves to another CA, because failures at the former CA
 /// no longer apply.
 ///
-/// Writing the record also stores `issued_by`, which earlier releases did not record.
+/// Writing the record back also stores its `issued_by` field, which is missing from the records of
+/// earlier releases.
 fn at_new_ca(mut state: ManagedName) -> CertificateRecord {
     if let Some(order) = &mut state.order {
         order.url.clear();

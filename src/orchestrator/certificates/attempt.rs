@@ -44,7 +44,8 @@ pub(super) async fn attempt(keeper: &CertificateKeeper, name: &str) -> Option<Du
         }
     };
 
-    // The attempt must end before its claim expires and another orchestrator takes over.
+    // Obtain the certificate, but give up before the claim expires and another orchestrator takes
+    // over.
     let most = keeper.authority.settings.pace.order * 9 / 10;
     let obtained = tokio::time::timeout(most, obtain(keeper, name, &held)).await;
     let obtained = obtained
@@ -121,6 +122,7 @@ async fn obtain(
         }
     }
 
+    // Resume an interrupted order, or begin a new one.
     let url = held.state.value.order.as_ref().map_or("", |order| &order.url);
     let resumed = if url.is_empty() { None } else { order::resume(&account, url).await };
     let mut order = match resumed {
@@ -223,6 +225,7 @@ async fn store_certificate(keeper: &CertificateKeeper, name: &str, issued: &Issu
         let Some(former) = held.names.remove(name) else { return };
         let Some(account) = held.account else { return };
 
+        // Encrypt the private key.
         let key = SealingKey::for_certificates(&keeper.cluster.keys.key, account.value.generation);
         let Ok(key) = key.seal(&issued.key, name) else {
             return tracing::error!(name, "the private key of a certificate cannot be encrypted");
@@ -235,6 +238,8 @@ async fn store_certificate(keeper: &CertificateKeeper, name: &str, issued: &Issu
             ends: issued.ends,
         };
 
+        // Mark the order as complete. Queue the old certificate for revocation if its key is
+        // exposed.
         let directory = &keeper.authority.settings.directory;
         let is_exposed = former.state.value.revoke;
         let mut to_revoke = former.state.value.to_revoke.clone();
@@ -253,6 +258,7 @@ async fn store_certificate(keeper: &CertificateKeeper, name: &str, issued: &Issu
             ..former.state.value.clone()
         };
 
+        // Write both records together, and start again after a conflict.
         let version = former.certificate.as_ref().map_or(0, |held| held.version);
         let intents = vec![
             put(&CertificateRecord::Certificate(certificate), version),
@@ -274,7 +280,7 @@ async fn store_certificate(keeper: &CertificateKeeper, name: &str, issued: &Issu
                 }
                 return;
             }
-            // The certificate can be dropped, because the CA allows the same order again.
+            // Give up and discard the certificate. The CA allows it to be ordered again.
             Err(error) => return tracing::error!(name, %error, "a new certificate is not stored"),
         }
     }
@@ -296,7 +302,8 @@ fn backoff(retry: AcmeRetry, failures: u32, left: Option<Duration>, pace: AcmePa
         AcmeRetry::Soon => {
             (pace.look * 2_u32.saturating_pow(before.min(8))).min(MAX_REHEARSAL_INTERVAL)
         }
-        // A short `Retry-After` must not make thousands of names ask every minute.
+        // Wait at least the usual backoff. A short `Retry-After` would otherwise make thousands of
+        // names retry every minute.
         AcmeRetry::After(wait) => wait.max(backoff(AcmeRetry::Later, failures, left, pace)),
         AcmeRetry::Later => {
             let most = left.map_or(DAY, |left| (left / 8).clamp(pace.retry, DAY));
@@ -307,7 +314,7 @@ fn backoff(retry: AcmeRetry, failures: u32, left: Option<Duration>, pace: AcmePa
 
 /// How often a write is tried when it conflicts with concurrent writes.
 const MAX_WRITE_ATTEMPTS: usize = 10;
-/// The longest time between two checks of a name that does not lead to the fleet.
+/// The longest time between two checks of whether a name's DNS records point to the fleet yet.
 const MAX_REHEARSAL_INTERVAL: Duration = Duration::from_secs(600);
 const DAY: Duration = Duration::from_secs(86_400);
 

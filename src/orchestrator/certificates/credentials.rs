@@ -1,6 +1,7 @@
 //! The secret part of the account's record: its URL, its private key, and the key that replaces it.
 //!
-//! The JSON is that of the ACME library with one more field, which earlier releases ignore.
+//! The JSON format is the ACME library's, plus the field `next_keys`. Earlier releases ignore that
+//! field.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
@@ -12,10 +13,9 @@ use tradewind_platform::identity::sealing::SealingKey;
 use super::failed::AcmeFailure;
 use crate::store::key_file::ClusterKeys;
 
-/// The label to which sealed credentials are bound. Opening them requires the same label.
+/// The label under which credentials are encrypted. Decryption succeeds only with the same label.
 const SEALING_LABEL: &str = "acme account";
 
-/// The credentials of an ACME account.
 #[derive(Clone, Deserialize, Serialize)]
 pub(super) struct AcmeCredentials {
     /// The URL of the account.
@@ -23,8 +23,9 @@ pub(super) struct AcmeCredentials {
     #[serde(rename = "key_pkcs8")]
     pub(super) key: AccountKey,
     pub(super) directory: String,
-    /// One key for each rotation of the cluster key that the CA has not confirmed yet, the newest last.
-    /// A key is stored before the CA sees it, so the CA never has a key that the fleet has lost.
+    /// The new account keys that the CA has not confirmed yet, the newest last. Each rotation of
+    /// the cluster key adds one. A key is stored here before it is sent to the CA, so a crash
+    /// cannot lose a key that the CA has accepted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) next_keys: Vec<AccountKey>,
 }
@@ -34,8 +35,8 @@ pub(super) struct AcmeCredentials {
 pub(super) struct AccountKey(String);
 
 impl AcmeCredentials {
-    /// Decrypts credentials that were sealed with the cluster key or with a former one. None if the
-    /// key file does not have that key, as after a rotation by an earlier release.
+    /// Decrypts credentials that were encrypted with the current or a former cluster key. Returns
+    /// `None` if the key file lacks that key, which happens if an earlier release rotated it.
     pub(super) fn open(
         sealed: &Sealed,
         keys: &ClusterKeys,
@@ -68,7 +69,8 @@ impl AcmeCredentials {
         Ok(serde_json::from_slice(&serde_json::to_vec(self)?)?)
     }
 
-    /// The credentials once the CA has accepted the next key at this index.
+    /// Returns the credentials with `next_keys[index]` as the current key, and without all older
+    /// keys. This is their state once the CA has accepted that key.
     pub(super) fn with_next_key(&self, index: usize) -> AcmeCredentials {
         let key = self.next_keys[index].clone();
         AcmeCredentials { key, next_keys: self.next_keys[index + 1..].to_vec(), ..self.clone() }

@@ -19,7 +19,7 @@ pub(super) struct TxtRecord {
 }
 
 impl TxtRecord {
-    /// Adds the record for a challenge of a name.
+    /// Publishes the TXT record `_acme-challenge.HOST`.
     pub(super) async fn add(
         hook: &Path,
         host: &str,

@@ -68,8 +68,8 @@ impl AcmeFailure {
     /// Returns how long to wait if the order for this name has hit a rate limit of the whole
     /// account.
     ///
-    /// ACME has one error type for all rate limits, so the message decides. Any other limit applies
-    /// to the name alone.
+    /// ACME has one error type for all rate limits, so account limits are recognised by the text of
+    /// the message. Any other limit applies only to this name.
     pub(super) fn account_limit(&self, name: &str) -> Option<Duration> {
         let AcmeRetry::After(wait) = self.retry else { return None };
         let is_of_account = ACCOUNT_LIMITS.iter().any(|text| self.why.contains(text));

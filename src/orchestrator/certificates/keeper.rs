@@ -34,11 +34,12 @@ use crate::shared::OrchestratorContext;
 const MAX_ATTEMPTS: usize = 4;
 /// The longest sleep while no order is due.
 const IDLE_INTERVAL: Duration = Duration::from_secs(3_600);
-/// How long all names wait at most after the CA has reported a rate limit of the account.
+/// The longest pause of all orders after the account has hit a rate limit of the CA.
 const MAX_RATE_LIMIT_PAUSE: Duration = Duration::from_secs(300);
-/// The pause between two checks of what nodes have reported, and after a change of the ledger.
+/// The interval for polling a condition, such as whether nodes have the newest records. It also
+/// debounces changes of the ledger.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// How long nodes may take to activate a new name.
+/// How long to wait for nodes to activate new records, such as a new name.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest pause before a key change or a revocation is tried again.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(3_600);
@@ -69,7 +70,7 @@ pub(crate) async fn run(shared: ErasedArc<OrchestratorContext>) {
     let authority = AccountManager::new(settings, records.clone(), cluster.clone(), status.clone());
     let authority = match authority {
         Ok(authority) => authority,
-        // The settings were checked before the start; the file has changed since.
+        // The settings were checked at startup, so the PEM file of trusted CAs has changed since.
         Err(why) => return tracing::error!(why, "no certificates are ordered"),
     };
 
@@ -97,7 +98,7 @@ pub(crate) async fn run(shared: ErasedArc<OrchestratorContext>) {
 }
 
 impl CertificateKeeper {
-    /// Begins attempts when they are due.
+    /// Starts an attempt to order a certificate for each name that is due, forever.
     async fn order_all(self: Arc<CertificateKeeper>) {
         let mut changed = self.records.published.subscribe();
         let mut attempts: JoinSet<Option<Duration>> = JoinSet::new();
@@ -109,10 +110,11 @@ impl CertificateKeeper {
             let now = self.records.clock.wall();
             let mut next = WallTime(now.0 + millis(IDLE_INTERVAL));
 
+            // Start the attempts that are due, and find out when the next one is.
             for (name, held) in self.names() {
                 let state = &held.state.value;
-                // An operator who retries a failed name has fixed the cause, so the pause does not
-                // apply.
+                // Exempt a failed name from the rate-limit pause if an operator has asked for a
+                // retry. The operator is assumed to have fixed the cause.
                 let is_asked_for = state.failures > 0 && state.retry.0 == 0;
                 let due =
                     self.due(&held).max(if is_asked_for { WallTime(0) } else { paused_until });
@@ -133,6 +135,7 @@ impl CertificateKeeper {
                 running.insert(task.id(), name);
             }
 
+            // Wait until an attempt ends, the ledger changes or the next name is due.
             let pause = Duration::from_millis(next.0.saturating_sub(now.0));
             tokio::select! {
                 Some(done) = attempts.join_next_with_id() => {
@@ -193,7 +196,8 @@ impl CertificateKeeper {
             }
         };
         if tokio::time::timeout(PROPAGATION_TIMEOUT, reached).await.is_err() {
-            // The rehearsal of the challenge fails if the name leads to one of these nodes.
+            // Carry on. If the name points to a lagging node, our own test of the challenge
+            // (`rehearse`) detects that.
             tracing::debug!("an order goes on although some nodes lack the newest records");
         }
     }
@@ -229,8 +233,8 @@ impl CertificateKeeper {
         }
     }
 
-    /// Sleeps for `pause`, but wakes early if the account changes. An order or another orchestrator
-    /// may complete its update in the meantime.
+    /// Sleeps for `pause`, but wakes early if the account changes. That happens if an order or
+    /// another orchestrator updates the account first.
     async fn sleep_until_account_changes(&self, pause: Duration) {
         let version = || self.records.certificates().account.map(|held| held.version);
         let before = version();
@@ -261,7 +265,8 @@ impl CertificateKeeper {
 
             let held = self.records.certificates().account;
             let Some(held) = held.filter(|held| held.value.on_demand != wanted) else {
-                // The account is right, or there is none and the first order will create it.
+                // Nothing is left to do. Either the account has the wanted setting, or the first
+                // order will create the account with it.
                 return std::future::pending().await;
             };
 

@@ -1,8 +1,8 @@
 //! Replaces the key of an ACME account at the CA (RFC 8555, section 7.3.5).
 //!
-//! The ACME library generates the new key inside its own call, so a crash or a lost response would lose
-//! the account. Here the key is one that the ledger has already, and the change can be repeated by any
-//! orchestrator.
+//! The ACME library's own key change is not used, because it generates the new key internally. A
+//! crash or a lost response would lose that key, and with it the account. Here the new key is
+//! already in the ledger, so any orchestrator can repeat the change.
 
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
@@ -25,13 +25,14 @@ const COORDINATE_BYTES: usize = 32;
 
 /// Which key the CA has after an attempt to change it.
 pub(super) enum KeyChange {
-    /// The CA has one of the next keys, which is the current key of these credentials.
+    /// The CA has accepted a new key. These updated credentials have it as their current key.
     Changed(AcmeCredentials),
     /// The CA still has the old key, because of this error.
     Unchanged(Error),
 }
 
-/// Changes the key to the newest of the next keys. After an error it is unknown which key the CA has.
+/// Changes the account's key to the newest of `credentials.next_keys`. After an error it is unknown
+/// which key the CA has.
 pub(super) async fn change_key(
     client: &AuthorityClient,
     credentials: &AcmeCredentials,
@@ -42,8 +43,8 @@ pub(super) async fn change_key(
         return Ok(KeyChange::Changed(credentials.with_next_key(next_keys.len() - 1)));
     };
 
-    // Despite the error the key may have changed, through this request, an earlier one, or another
-    // orchestrator.
+    // Ask the CA whether it has one of the new keys despite the error. This request, an earlier one
+    // or another orchestrator may have changed the key.
     for (index, key) in next_keys.iter().enumerate().rev() {
         match with_fresh_nonce!(find_account(client, &credentials.directory, key).await) {
             Ok(url) if url == credentials.id => {
@@ -123,7 +124,7 @@ fn key_pair(key: &AccountKey) -> Result<EcdsaKeyPair, Error> {
 
 /// The public key as a JSON Web Key (RFC 7518, section 6.2.1).
 fn jwk(key: &EcdsaKeyPair) -> Value {
-    // The first byte says that the point is uncompressed.
+    // Skip the first byte, which only says that the point is uncompressed.
     let (x, y) = key.public_key().as_ref()[1..].split_at(COORDINATE_BYTES);
     json!({ "crv": "P-256", "kty": "EC", "x": BASE64.encode(x), "y": BASE64.encode(y) })
 }

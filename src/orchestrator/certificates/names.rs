@@ -85,6 +85,7 @@ pub(crate) async fn add_with_challenge(
             )));
         }
 
+        // Update the known names, and create the new ones.
         let changed = names.iter().filter_map(|name| {
             let known = &held.get(name)?.state;
             let state = added_again(&known.value, origin, challenge);
@@ -119,15 +120,17 @@ fn added_again(
     if state.retry.0 > 0 {
         state.retry = WallTime(0);
         state.failure.clear();
-        // `certificate add` then waits for the new certificate, and does not report the old one.
+        // Mark the name as due, so that `certificate add` waits for the new certificate instead of
+        // reporting the old one.
         state.renew = WallTime(0);
     }
 
     if let Some(challenge) = challenge.filter(|challenge| *challenge != known.challenge) {
         state.challenge = challenge;
-        // Failures of the other challenge must not lengthen the pauses of this one.
+        // Reset the backoff, because it was caused by the previous type of challenge.
         state.failures = 0;
-        // The choice would be lost if the name were removed together with its rule.
+        // Take over the origin too. A name that came from a rule would otherwise be removed with
+        // that rule, and the chosen challenge would be lost.
         state.origin = origin;
     }
 

@@ -30,5 +30,6 @@ pub(super) fn is_refused<T>(result: &Result<T, Error>) -> bool {
     matches!(result, Err(Error::Api(problem)) if is_of_type(problem, "badNonce"))
 }
 
-/// How often the ACME library is called at most. Each call makes up to three requests.
+/// How often a call of the ACME library is tried while the CA refuses its nonce. Each call makes up
+/// to three requests.
 pub(super) const MAX_ATTEMPTS: u32 = 5;

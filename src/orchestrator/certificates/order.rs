@@ -30,7 +30,8 @@ pub(super) async fn begin(
 
     if let Some(former) = former.and_then(identifier) {
         match with_fresh_nonce!(account.new_order(&new().replaces(former.clone())).await) {
-            // The CA has no renewal information, or knows of another replacement.
+            // Fall back to a plain order. The CA does not support `replaces`, or considers the
+            // certificate already replaced.
             Err(Error::Unsupported(_) | Error::Api(_) | Error::Other(_)) => {}
             result => return result,
         }
@@ -78,7 +79,7 @@ pub(super) async fn prove(
         Err(error) => Some(error),
     };
 
-    // The failed challenge has a more detailed error than the order.
+    // Prefer the error of the failed challenge, which is more detailed than that of the order.
     let why = refusal(order).await;
     Err(match (why, error) {
         (None, Some(error)) => fail(&error),
@@ -172,7 +173,7 @@ pub(super) async fn finish(
     })
 }
 
-/// Downloads the certificate of a finalized order, after waiting for it if that is still necessary.
+/// Downloads the certificate of a finalised order. Waits if the CA has not issued it yet.
 async fn fetch_certificate(order: &mut Order) -> Result<String, Error> {
     if order.state().status == OrderStatus::Valid
         && let Some(text) = order.certificate().await?
@@ -182,7 +183,7 @@ async fn fetch_certificate(order: &mut Order) -> Result<String, Error> {
     order.poll_certificate(&POLL_POLICY).await
 }
 
-/// How long the CA may take for each step.
+/// How often and for how long the CA is polled at each step of an order.
 const POLL_POLICY: RetryPolicy = RetryPolicy::new()
     .initial_delay(Duration::from_millis(250))
     .backoff(1.5)

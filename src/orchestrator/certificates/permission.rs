@@ -1,4 +1,4 @@
-//! Asks the operator's application whether a name that clients want may have a certificate.
+//! Asks the operator's application (`--acme-ask`) whether a name may get a certificate on demand.
 //!
 //! Redirects are not followed: the 200 of a sign-in page would be taken for an agreement.
 
@@ -31,6 +31,7 @@ async fn ask(dialer: &HttpDialer, url: &str, name: &str) -> Result<StatusCode, B
     Ok(client.fetch(request, MAX_RESPONSE_BYTES).await?.status())
 }
 
-/// The timeout is short because a client waits in its TLS handshake.
+/// The time limit for the application's answer. It is short, because a client is waiting in its TLS
+/// handshake.
 const TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_RESPONSE_BYTES: usize = 1 << 20;

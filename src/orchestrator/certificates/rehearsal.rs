@@ -1,9 +1,9 @@
 //! Checks that a name points to the fleet, by requesting a challenge from each of its addresses as
 //! a CA would.
 //!
-//! CAs allow only a few failed attempts, and report less about the cause. The check fails only on
-//! evidence that an order would fail too: an address belongs to another server, or no address
-//! answers.
+//! This rehearsal comes before the real order, because CAs allow only a few failed attempts and
+//! report less about the cause. It fails only on evidence that an order would fail too: an address
+//! belongs to another server, or no address answers.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -32,7 +32,7 @@ enum RehearsalResult {
     Foreign(String),
 }
 
-/// Checks whether a name leads to the fleet.
+/// Checks that the DNS records of a name point to nodes of the fleet.
 pub(super) async fn rehearse(name: &str, thumbprint: &str, port: u16) -> Result<(), AcmeFailure> {
     let found = tokio::net::lookup_host((name, port)).await;
     let addresses: BTreeSet<IpAddr> = match found {
@@ -59,6 +59,7 @@ async fn rehearse_at(
     addresses: impl IntoIterator<Item = IpAddr>,
     has_ipv6_route: impl Fn(SocketAddr) -> bool,
 ) -> Result<(), AcmeFailure> {
+    // Check all addresses concurrently.
     let mut checks = JoinSet::new();
     for address in addresses.into_iter().take(MAX_ADDRESSES) {
         let at = SocketAddr::new(address, port);
@@ -72,6 +73,7 @@ async fn rehearse_at(
         checks.spawn(async move { (address, examine(at, &name, &thumbprint).await) });
     }
 
+    // Fail if any address belongs to another server.
     let mut findings = checks.join_all().await;
     findings.sort_by_key(|(address, _)| *address);
     let mut has_node = false;
@@ -85,6 +87,7 @@ async fn rehearse_at(
         }
     }
 
+    // Tolerate silent addresses if at least one node has answered.
     match silent {
         None => Ok(()),
         Some(why) if has_node => {

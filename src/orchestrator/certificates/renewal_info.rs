@@ -1,7 +1,7 @@
 //! Asks the CA when each certificate should be renewed (RFC 9773).
 //!
-//! The CA does not know that a key is exposed, so its answer never postpones the replacement of an
-//! exposed key.
+//! Certificates with an exposed private key are left out. The CA does not know about the exposure,
+//! so its answer would postpone their replacement.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -66,6 +66,7 @@ async fn ask_window(keeper: &CertificateKeeper, name: &str, held: &HeldName) -> 
         }
     };
 
+    // Keep the planned time if it is in the window or due at once, or if the window is empty.
     let at = |time: i64| WallTime(u64::try_from(time).unwrap_or(0).saturating_mul(1_000));
     let start = at(window.start.unix_timestamp());
     let end = at(window.end.unix_timestamp());
@@ -74,6 +75,7 @@ async fn ask_window(keeper: &CertificateKeeper, name: &str, held: &HeldName) -> 
         return Some(again);
     }
 
+    // Store a random time within the window.
     let renew = WallTime(rand::random_range(start.0..=end.0));
     tracing::info!(name, "the CA suggests another time for the renewal");
     let state = CertificateRecord::Name(ManagedName { renew, ..state.clone() });

@@ -38,8 +38,8 @@ pub(super) async fn follow_rules(keeper: &CertificateKeeper) {
                 certifiable_hosts(record.body.data()?)
             });
 
-            // Hosts with TLS passthrough need no order, because their targets have the
-            // certificates.
+            // Collect the hosts of all rules. Leave out those with TLS passthrough, whose
+            // certificates are served by their targets.
             let passed = keeper.records.passthrough.hosts(&keeper.records.view().ledger);
             let is_passed = |host: &String, ports: &RulePorts| {
                 passed.get(host).is_some_and(|at| {
@@ -107,7 +107,8 @@ async fn add_new(keeper: &CertificateKeeper, hosts: &BTreeSet<String>) {
     }
 }
 
-/// The hosts without a managed name, except those that were skipped a short time ago.
+/// Returns the next hosts to add as managed names. A host that was skipped is left out until its
+/// retry time.
 fn due_hosts(keeper: &CertificateKeeper, hosts: &BTreeSet<String>) -> Vec<String> {
     let held = keeper.records.certificates().names;
     let now = keeper.records.clock.wall();
@@ -124,7 +125,7 @@ fn due_hosts(keeper: &CertificateKeeper, hosts: &BTreeSet<String>) -> Vec<String
     hosts.iter().filter(is_due).take(MAX_NEW_HOSTS).cloned().collect()
 }
 
-/// Returns the hosts that lead to the fleet, and skips the others.
+/// Returns the hosts whose DNS records point to the fleet. The others are recorded as skipped.
 async fn rehearse_hosts(keeper: &CertificateKeeper, hosts: Vec<String>) -> Vec<String> {
     let account = match keeper.authority.account().await {
         Ok(account) => account,

@@ -1,8 +1,11 @@
 //! Stores certificates that were issued elsewhere, and tracks which of their private keys may be
 //! exposed.
 //!
-//! Invariant: an upload is exposed if and only if the current sealing key does not seal it. Revoking a
-//! node and rotating the cluster key both change that key, so neither has to rewrite the uploads.
+//! Private keys are stored encrypted with a sealing key.
+//!
+//! Invariant: an upload is exposed if and only if its sealing key is not the current one. Revoking
+//! a node and rotating the cluster key both change the current key, so neither has to rewrite the
+//! uploads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -31,11 +34,11 @@ const MAX_WRITE_ATTEMPTS: usize = 10;
 /// How far the clock of an issuer may be ahead of ours.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(300);
 
-/// The sealing keys for one snapshot of the uploads.
+/// The keys that encrypt (seal) the private keys in one snapshot of the uploaded certificates.
 pub(crate) struct UploadKeys {
     current: SealingKey,
-    /// The keys that seal at least one upload. A key is missing if it derives from a former account
-    /// key that the key file lacks.
+    /// The keys with which at least one upload is encrypted. They are derived from the current or a
+    /// former account key, so a key is missing if the key file lacks that account key.
     used: BTreeMap<SealingKeyId, SealingKey>,
 }
 
@@ -64,12 +67,12 @@ impl UploadKeys {
         UploadKeys { current: root.for_uploads(held.generation.value), used }
     }
 
-    /// The keys that nodes need.
+    /// Returns the keys that nodes need to decrypt the private keys of the uploads.
     pub(crate) fn used(&self) -> impl Iterator<Item = &SealingKey> {
         self.used.values()
     }
 
-    /// The key that opens the private key of an upload.
+    /// Returns the key that decrypts the private key of an upload.
     pub(crate) fn key_of(&self, upload: &Upload) -> Option<&SealingKey> {
         self.used.get(&upload.certificate.key.key)
     }
@@ -99,8 +102,8 @@ pub(crate) async fn store(
         let added = intents.iter().filter(|intent| intent.expected == Some(0)).count();
         check_room(&records.view().ledger, held.all.len(), added, new.team.as_deref())?;
 
-        // Rewriting the generation makes the commit fail if the sealing key has changed meanwhile,
-        // because a node was revoked.
+        // Write the sealing key's generation back unchanged, as a guard. If a node was revoked
+        // meanwhile, the generation has changed and the commit fails.
         let generation = CertificateRecord::UploadKey(held.generation.value);
         intents.push(put(&generation, held.generation.version));
 
@@ -151,7 +154,8 @@ pub(crate) async fn expose_all(
     let message = format!("seals further uploads with a key that {who} does not have");
     for _ in 0..MAX_WRITE_ATTEMPTS {
         let HeldUploads { generation, all } = records.uploads();
-        // Nodes receive no sealing key before the first upload.
+        // Do nothing if there has never been an upload, because no node has received a sealing key
+        // yet.
         if generation.version == 0 {
             return Ok(Vec::new());
         }
@@ -186,7 +190,8 @@ fn check_room(
         return Err(NameError::Invalid(why));
     };
 
-    // While half of all slots are free, no team can exceed its share, so the records are not read.
+    // Check the team's share. This reads all records, so skip it while half of all slots are free
+    // and no team can be over its share.
     if let Some(team) = team
         && held + added > free
     {
@@ -215,7 +220,8 @@ fn plan(
     let before: BTreeMap<&str, &Versioned<Upload>> =
         of_source.map(|held| (held.value.name(), held)).collect();
 
-    // A private key that is exposed keeps its former sealing key, and so it stays marked.
+    // Choose the sealing key. If an exposed private key is uploaded again, reuse its old sealing
+    // key, because that is what marks it as exposed.
     let mut exposed = before.values().map(|held| &held.value).filter(|it| keys.is_exposed(it));
     let same_key = exposed.find(|upload| pair.shares_key_with(&upload.certificate.chain));
     let former = same_key.and_then(|upload| Some((keys.key_of(upload)?, upload.generation)));
@@ -223,6 +229,7 @@ fn plan(
 
     let mut planned = Vec::new();
     for name in names {
+        // Skip a name that already has this certificate.
         let known = before.get(name.as_str());
         if let Some(Versioned { value: known, .. }) = known {
             if known.certificate.chain == pair.chain && keys.key_of(known).is_some() {
@@ -240,8 +247,8 @@ fn plan(
             begins: pair.begins,
             ends: pair.ends,
         };
-        // Browsers reject a certificate without names like a self-signed one, so in both cases the
-        // fleet still orders a certificate.
+        // Treat a certificate without names as self-signed. Browsers reject both, so the fleet must
+        // still order a certificate.
         let is_self_signed = pair.is_self_signed || pair.names.is_empty();
         let upload = Upload { certificate, source: source.clone(), generation, is_self_signed };
 

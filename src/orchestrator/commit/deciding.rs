@@ -55,7 +55,7 @@ pub(crate) struct DecisionState {
 pub(crate) struct GroupEffects {
     pub(crate) filed: Vec<Filed>,
     pub(crate) answers: Vec<(WriteId, Remembered)>,
-    /// How many of the oldest remembered answers are dropped to make room for `answers`.
+    /// How many of the oldest remembered write results are dropped to make room for `answers`.
     pub(crate) forgotten: usize,
     pub(crate) nodes: Vec<NodeChange>,
     /// Nodes that an operator removed, or that have left their group.
@@ -68,13 +68,13 @@ pub(crate) struct GroupEffects {
     /// Whether another history was merged. Followers must then be updated even if the ledger has
     /// not changed.
     pub(crate) is_merged: bool,
-    /// Whether the state is a new base from the shared log, which restarts the history of every
-    /// rule.
+    /// Whether the state was replaced by a snapshot (base) from the shared log. The history of
+    /// every rule then starts afresh.
     pub(crate) is_base: bool,
     /// Whether writes have to wait for the ledger of a node.
     pub(crate) awaits_merge: bool,
-    /// Whether the shared log must be read first, for example because other orchestrators may know
-    /// a head that is new here.
+    /// Whether the group must be decided again after reading the shared log. For example, a node's
+    /// ledger may look new only because this orchestrator has not read the others' latest commits.
     pub(crate) is_in_doubt: bool,
     pub(crate) commits: u64,
     pub(crate) adopted: u64,
@@ -109,8 +109,8 @@ impl DecisionState {
         }
     }
 
-    /// Applies a log entry of another orchestrator. Returns how many of the oldest remembered
-    /// answers were dropped.
+    /// Applies a log entry of another orchestrator. Returns how many of the oldest remembered write
+    /// results were dropped.
     pub(crate) fn follow(&mut self, entry: &LogEntry) -> Result<usize, Refusal> {
         let forgotten = self.commits.take_entry(entry)?;
         match &entry.delta {
@@ -153,7 +153,8 @@ impl DecisionState {
             }
 
             DriverCommand::Greeted(node, hello) => {
-                // A node of a group may have left and been forgotten while this command was queued.
+                // Store the hello, unless the node belongs to a group and is no longer known. Such
+                // a node has left its group while this command was queued.
                 let is_known = || shared.fleet.followers().get(node).is_some();
                 if let Some(hello) = hello
                     && (hello.group().is_none() || is_known())
@@ -215,8 +216,8 @@ impl DecisionState {
         shared: &OrchestratorContext,
         turn: &mut GroupEffects,
     ) -> Vec<Settled> {
-        // While writes are fenced nothing is settled, because the node would then drop its
-        // overrides.
+        // Decide no override while writes are blocked. A decision would make the node drop its
+        // copy.
         if self.commits.fence().is_some() {
             return Vec::new();
         }
@@ -245,6 +246,7 @@ impl DecisionState {
             return Err(DriverError::Forbidden(why));
         }
 
+        // Apply the write, and keep the previous state for undoing it.
         let revision = self.commits.ledger().head().revision.0;
         let before = self.commits.clone();
         let decision = self.commits.decide(write, shared.clock.wall()).map_err(|error| {
@@ -252,6 +254,7 @@ impl DecisionState {
             DriverError::Write(error)
         })?;
 
+        // Undo the write if the nodes could not apply it.
         if self.commits.ledger().head().revision.0 > revision || write.dry_run {
             match self.check(write, before.ledger(), shared) {
                 Ok(_) if write.dry_run => {}
@@ -264,6 +267,7 @@ impl DecisionState {
             }
         }
 
+        // Record the effects, unless this is a repetition of an earlier write.
         if !decision.repeated {
             self.hosts.follow(self.commits.ledger());
             self.note_change(before.ledger(), write.note.clone(), turn);
@@ -291,7 +295,8 @@ impl DecisionState {
 
             let changes = ProtectionChanges::of(before, &write.intents);
             if changes.has_sites() && has_older_nodes(&shared.fleet.followers()) {
-                // The index follows the published ledger; `before` may have writes that are not stored.
+                // Query the index with the published ledger. It must not see `before`, which may
+                // contain writes that are not stored yet.
                 let protection = shared.records.protection.of(&shared.records.view().ledger);
                 let checked = changes.check_sites(&protection, &shared.fleet.followers());
                 checked.map_err(DriverError::NodesTooOld)?;
@@ -350,16 +355,18 @@ impl DecisionState {
                 self.read_all_rules();
                 turn.file_merge(filed);
             }
-            // Writes stay fenced, because the same ledger would be refused again.
+            // Keep blocking writes. Fetching the same ledger again would only repeat the refusal.
             Err(refusal) => {
                 tracing::error!(from = ?offer.from, "the merged ledger {refusal}");
                 return;
             }
         }
 
+        // Stop waiting for the requested head if the node has moved on from it.
         if offer.ledger.head() != asked {
             self.commits.forget_head(asked);
         }
+
         self.note_change(&before, CommitNote::new("", MERGE_MESSAGE), turn);
         turn.is_dirty = true;
         turn.is_merged = true;
@@ -372,6 +379,7 @@ impl DecisionState {
         shared: &OrchestratorContext,
         turn: &mut GroupEffects,
     ) -> Result<RecoveryOutcome, RecoverError> {
+        // Merge the given ledgers and those that nodes have sent.
         let offers = offers.iter().chain(&self.offers).cloned().collect();
         let before = self.commits.clone();
         let now = shared.clock.wall();
@@ -381,6 +389,8 @@ impl DecisionState {
         let ledger = self.commits.ledger();
         let position = ledger.position();
         let rules = ledger.live_count();
+
+        // Undo the merge after a dry run.
         if request.dry_run {
             self.commits = before;
             return Ok(RecoveryOutcome { recovered, position, rules });
@@ -389,6 +399,7 @@ impl DecisionState {
         self.offers.clear();
         self.read_all_rules();
 
+        // Record the merge, so that it is stored and published.
         let note = CommitNote::new("", MERGE_MESSAGE);
         let change = RecentChange::between(before.ledger(), self.commits.ledger(), note);
         turn.changes.extend(change);

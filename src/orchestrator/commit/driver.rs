@@ -75,8 +75,8 @@ impl CommitDriver {
             shared,
             store,
             state,
-            // With a shared log, other orchestrators kept running, so writes need not wait for
-            // nodes to reconnect.
+            // Without a shared log, hold back writes until the known nodes have reconnected. With
+            // one, other orchestrators kept running, so there is no need to wait.
             gate: sharing.is_none().then_some(gate),
             sharing,
             waiting: VecDeque::new(),
@@ -120,7 +120,7 @@ impl Loop {
                 self.publish_waiting();
             }
 
-            // A write to the shared log that is in flight is awaited, so that its commands get
+            // Stop only when no write to the shared log is in flight, so that its commands get
             // their results.
             if is_ending && !self.sharing.as_ref().is_some_and(Sharing::is_writing) {
                 break;
@@ -164,6 +164,8 @@ impl Loop {
 
             let newest = self.newest();
             let decided = self.decide(group, newest);
+
+            // Without a shared log, store the group locally.
             let Some(sharing) = &mut self.sharing else {
                 self.finish(decided, None);
                 continue;
@@ -173,10 +175,12 @@ impl Loop {
                 continue;
             }
 
+            // Otherwise append the group's changes to the log.
             let entry = decided.turn.log_entry(&self.state.commits, &decided.after.commits);
-            // Appending an entry succeeds only at the end of the log, which proves that the group
-            // was decided on the newest rules. A group without an entry, such as a refusal, lacks
-            // that proof, so the log is read first.
+
+            // Read the log first if the decision may rest on outdated rules. An append would detect
+            // that, because it succeeds only at the end of the log. But a group that changes
+            // nothing, such as a refused write, appends nothing.
             let is_in_doubt = decided.turn.is_in_doubt
                 || entry.is_empty()
                     && newest == Newest::Perhaps
@@ -222,9 +226,12 @@ impl Loop {
         let writes_wait = self.writes_wait();
         let trouble = self.sharing.as_ref().and_then(|sharing| sharing.trouble.clone());
         let is_gone = self.sharing.as_ref().is_some_and(|sharing| sharing.is_gone);
-        // Behind such a fence, offered ledgers are only kept for a recovery, which needs no log.
+        // Whether writes are blocked for a reason that no merge resolves. Ledgers from nodes are
+        // then only kept for a recovery, which works without the log.
         let is_fenced = self.state.commits.fence().is_some_and(|fence| !fence.awaits_merge());
 
+        // Add each command to the group, leave it queued or fail it. The `Some` arms apply while
+        // the shared log accepts no entries.
         let mut group = Vec::new();
         let mut rest = VecDeque::new();
         while let Some(command) = self.waiting.pop_front() {
@@ -267,7 +274,8 @@ impl Loop {
         }
     }
 
-    /// Publishes whether writes wait, for the calls that need the fleet's revocations.
+    /// Publishes whether writes are waiting for nodes. Calls that need an up-to-date list of
+    /// revocations wait for the same condition.
     fn publish_waiting(&mut self) {
         let writes_wait = self.writes_wait();
         self.shared.records.awaits_nodes.send_replace(writes_wait);
@@ -298,7 +306,8 @@ impl Loop {
         let stored = if is_dirty { self.store(&after, &turn, position) } else { Ok(()) };
         if let Err(error) = stored {
             let why = self.handle_store_failure(&error);
-            // A group in the shared log is durable, even if writing the local copy has failed.
+            // Fail the commands, unless the group is in the shared log. There it is durable even
+            // without the local copy.
             if position.is_none() {
                 for (command, reply) in commands.into_iter().zip(replies) {
                     if reply.is_refusal() {
@@ -323,7 +332,8 @@ impl Loop {
         }
     }
 
-    /// Applies the effects of a stored group in memory. Returns whether there is a new view.
+    /// Applies the effects of a stored group in memory. Returns whether a new view of the ledger
+    /// was published, which the caller must then announce.
     pub(crate) fn apply_effects(
         &mut self,
         mut turn: GroupEffects,
@@ -405,6 +415,7 @@ impl Loop {
 
         match self.store.reopen(&self.shared.cluster.keys) {
             Ok(StoreContents { mut commits, position, .. }) => {
+                // Continue from what the file contains.
                 self.broken = None;
                 if self.state.commits.fence() == Some(&Fence::Unread) {
                     commits.raise_fence(Fence::Unread);
@@ -416,6 +427,7 @@ impl Loop {
                 self.publish_and_announce(None);
             }
             Err(error) => {
+                // Stay broken, and fail all queued commands.
                 let why = error.to_string();
                 if *broken != why {
                     tracing::error!(error = %why, "the store cannot be opened again");
@@ -439,8 +451,8 @@ impl Loop {
         self.shared.records.set_trouble(self.broken.clone().or(shared));
     }
 
-    /// Publishes a beacon with the next tick. If the tick exceeds the reserved range, a new
-    /// reservation is stored first.
+    /// Publishes a signed heartbeat (beacon) with the next tick. Ticks are reserved on disk in
+    /// ranges, so a new range is stored first if the current one is used up.
     fn beat(&mut self) {
         self.reopen_store();
         deferred::retry(self.store.directory());
@@ -484,12 +496,13 @@ impl Loop {
         let last = self.shared.records.view();
         let moved = *last.ledger.signed() != *ledger.signed() || last.fence.as_ref() != fence;
         let is_news = moved || beacon.is_some() || turn.is_merged;
-        // Each view wakes every follower, so an unchanged view is skipped. So is an older one,
-        // which a reopened store may have.
+        // Skip an unchanged view, because each view wakes every follower. Also skip a view that is
+        // older than the published one, as can happen after the store was reopened.
         if !is_news || ledger.position() < last.ledger.position() {
             return false;
         }
 
+        // Build the next view, and publish it.
         let now = self.shared.clock.now();
         let signed = *ledger.signed();
         let (view, bytes) = last.advance(commits, &self.state.hosts, beacon);

@@ -37,7 +37,8 @@ impl Loop {
         match news {
             News::Entries(entries) => self.follow(entries, false),
             News::Proposed(id, outcome) => {
-                // Nothing is pending for this id if the watch has already delivered the entry.
+                // Complete the pending append. There is none if the etcd watch has delivered the
+                // entry first.
                 if let Some(decided) = sharing.take_pending_write(id) {
                     self.proposed(decided, outcome);
                 } else if let Some((reading, entry)) = sharing.take_pending_join(id) {
@@ -66,8 +67,8 @@ impl Loop {
                     self.publish_and_announce(None);
                 }
 
-                // Emptying the prefix in etcd also deletes the members, so without a log the known
-                // list is kept.
+                // Update the list of orchestrators, but only while etcd has a log. Deleting the
+                // log's keys also deletes their registrations, although they still run.
                 if let Ok(state) = state
                     && state.end.is_some()
                 {
@@ -106,8 +107,8 @@ impl Loop {
         let Some(sharing) = &mut self.sharing else { return };
         match newer {
             Newer::Entries(entries, end) if entries.is_empty() => {
-                // The watch may have delivered later entries meanwhile. Going back to `end` would
-                // apply them twice.
+                // Move to `end` only if no later entry has arrived from the etcd watch meanwhile.
+                // Moving back would apply such entries twice.
                 if end.number == sharing.position.number {
                     sharing.reached(end);
                 }
@@ -144,6 +145,7 @@ impl Loop {
         }
         self.wait_again(retried);
 
+        // Record why the log accepts no writes.
         match (error, &mut self.sharing) {
             (LogError::Gone, Some(sharing)) => sharing.lose_log(),
             (LogError::Newer | LogError::Damaged(_), _) => self.lose_track(why),
@@ -163,32 +165,35 @@ impl Loop {
                 continue;
             }
 
+            // Check that the entry continues the local history.
             let position = if checked {
                 sharing.position.after(&logged, true)
             } else {
                 sharing.after(&logged)
             };
             let Some(position) = position else {
-                // A request in flight will return the missing entries, or show that the log has a
-                // different history.
+                // Read the log, to get the missing entries or to learn that its history differs. A
+                // request that is already in flight does the same.
                 if !sharing.is_busy() {
                     sharing.read();
                 }
                 return;
             };
 
+            // Complete our own pending write, if this is its entry.
             if let Some(decided) = sharing.take_pending_write(logged.id) {
                 self.finish(decided, Some(position));
                 continue;
             }
 
+            // Apply the entry of another orchestrator.
             let followed = match decode_entry(logged.entry) {
                 Ok(entry) => self.follow_entry(entry, position),
                 Err(_) => false,
             };
             if !followed {
-                // The entry does not apply to the local copy, but may apply when the log is
-                // replayed from its beginning.
+                // Replay the log from its beginning. The entry does not fit the local copy, but it
+                // may fit the replayed state.
                 if let Some(sharing) = self.sharing.as_mut().filter(|sharing| !sharing.is_busy()) {
                     sharing.read_whole();
                 }
@@ -278,6 +283,7 @@ impl Loop {
         let mut state = reading.state;
         state.commits = self.state.commits.go_on_from(state.commits);
 
+        // Write all replayed entries to the local store, followed by the new position.
         let groups = reading.groups.iter();
         let groups = groups.map(|group| group.turn.group(&group.before, &group.after));
         let last = CommitGroup {
@@ -292,6 +298,7 @@ impl Loop {
             self.handle_store_failure(&error);
         }
 
+        // Switch to the new state in memory, and publish it.
         self.state = state;
         let ledger = self.state.commits.ledger();
         let now = self.shared.clock.wall();
@@ -355,8 +362,8 @@ impl Loop {
                     }
                 }
 
-                // If another orchestrator began a log first, the local copy is merged into that log
-                // next.
+                // Reply even if another orchestrator began a log first. The local copy is then
+                // merged into that log next.
                 for (command, reply) in waiting {
                     command.answer(reply);
                 }

@@ -1,4 +1,4 @@
-//! Replays the whole shared log, for an orchestrator whose local copy no entry continues.
+//! Replays the whole shared log, for an orchestrator that cannot catch up from its local copy.
 //!
 //! This happens when an orchestrator starts with an empty directory, and after etcd was restored,
 //! emptied or moved. Invariant: the copy stays unchanged until the log contains everything that the
@@ -109,8 +109,8 @@ impl LogReading {
         Ok(LogEntry { filed, answers: taken.answers, known, ..LogEntry::between(before, &after) })
     }
 
-    /// Returns the rule versions that the copy has and the log lacks. For each rule, these follow
-    /// the last version that both have.
+    /// Returns the rule versions that the local copy has and the log lacks. For each rule, these
+    /// are the versions after the last one that both have.
     fn lacking(&self, copy: &Ledger, held: &[Filed], after: &Ledger) -> Vec<Filed> {
         let mut logged: BTreeMap<&RuleId, Vec<&Record>> = BTreeMap::new();
         for filed in self.groups.iter().flat_map(|group| &group.turn.filed) {
@@ -132,7 +132,8 @@ impl LogReading {
                 if !lost {
                     lacking.push(filed.clone());
                 } else if !own.is_some_and(|own| is_same(own, &filed.record)) {
-                    // The copy's current version is left out, because the merge archives it.
+                    // File an older version that the merge discards as orphaned. The copy's current
+                    // version needs no entry here, because the merge archives it.
                     lacking.push(Filed { kind: FiledKind::Orphaned, ..filed.clone() });
                 }
             }

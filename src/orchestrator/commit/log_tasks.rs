@@ -124,10 +124,10 @@ async fn watch_anew(records: &LedgerRecords, log: &SharedLog) -> Result<(), LogE
     Ok(())
 }
 
-/// Warns once if etcd does not compact old revisions, because it refuses all writes once its quota
-/// is used up.
+/// Warns once if etcd does not compact old revisions. They would use up its quota, and etcd would
+/// then refuse all writes.
 async fn warn_of_old_revisions(log: &SharedLog) {
-    // This revision is probed to find out whether etcd has compacted since.
+    // An old revision of etcd. If it can still be read much later, etcd does not compact.
     let mut old = 1;
     let mut ticks = interval(COMPACTION_DELAY);
 

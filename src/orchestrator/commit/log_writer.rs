@@ -1,7 +1,7 @@
 //! The driver's side of the log that orchestrators share: at most one request is under way.
 //!
-//! Sends requests and keeps the commands that wait for their answers, which come back to the driver
-//! as commands. Decides nothing about rules.
+//! This module sends the requests, and holds the commands that wait for them. Each response reaches
+//! the driver as a `DriverCommand::Log`. Nothing is decided about rules here.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,14 +44,15 @@ pub(crate) struct Sharing {
     /// Why the log cannot be applied, and how many polls of its state remain until the next
     /// attempt.
     lost: Option<(String, u32)>,
-    /// Whether a member of the log writes entries without the hash of the previous entry.
+    /// Whether any orchestrator that shares the log writes entries without the hash of the previous
+    /// entry.
     unnamed: bool,
     is_newest: bool,
     /// Whether the log has been read to its end at least once.
     pub(crate) is_complete: bool,
     /// The last entry that this orchestrator wrote.
     last_own: LogId,
-    /// The size of the entries seen since this orchestrator last wrote a base.
+    /// The total size of the log entries seen since this orchestrator last wrote a snapshot (base).
     bytes: usize,
 }
 
@@ -101,8 +102,9 @@ impl Sharing {
         matches!(self.attempt, Some(PendingLogRequest::Write(..) | PendingLogRequest::Begin(_)))
     }
 
-    /// Whether the local state is the newest. Returns `Yes` only once after each read that reached
-    /// the end of the log.
+    /// Whether the local state is the newest in the cluster. After a read has reached the end of
+    /// the log, the next call returns `Yes`. Later calls do not, because others may have written
+    /// since.
     pub(crate) fn newest(&mut self) -> Newest {
         match (std::mem::take(&mut self.is_newest), &self.trouble) {
             (true, _) => Newest::Yes,
@@ -127,7 +129,8 @@ impl Sharing {
         self.is_gone = false;
         self.trouble = self.lost.as_ref().map(|(why, _)| why.clone());
 
-        // An end that was read a moment ago may lack our last entry; further reads will show it.
+        // Check whether we are at the end of the log. The poll may predate our own last entry, in
+        // which case a further read clears up the difference.
         let is_end = self.position.is_end(&end) && self.position.hash.is_some();
         self.is_complete |= is_end;
         if is_end || self.is_busy() {
@@ -210,7 +213,6 @@ impl Sharing {
         });
     }
 
-    /// Reads newer entries.
     pub(crate) fn read(&mut self) {
         self.attempt = Some(PendingLogRequest::Read);
         let log = self.log.clone();
@@ -264,8 +266,8 @@ impl Sharing {
         self.attempt = None;
     }
 
-    /// Counts an entry towards the next base. When a base is due, the orchestrator that wrote the
-    /// entry writes it.
+    /// Counts an entry towards the next snapshot (base) of the log. If a snapshot is due and the
+    /// entry is our own, writes the snapshot in the background.
     pub(crate) fn count(&mut self, logged: &Logged, store: &Arc<Store>) {
         self.bytes += logged.entry.len();
         let is_due = logged.number.is_multiple_of(REBASE_ENTRIES) || self.bytes > REBASE_BYTES;
@@ -291,7 +293,8 @@ async fn rebase(log: Arc<SharedLog>, store: Arc<Store>) -> Result<(), LogError> 
     }
 }
 
-/// Encodes the whole store as the base of a log, and returns it with the store's log position.
+/// Encodes the whole store as a snapshot (base) for the log, and returns it with the store's log
+/// position.
 async fn read_store(store: Arc<Store>) -> Result<(Option<LogPosition>, Vec<u8>), LogError> {
     let failed = |error: &dyn std::fmt::Display| LogError::Store(error.to_string());
     let read = tokio::task::spawn_blocking(move || store.entries()).await;
@@ -304,7 +307,7 @@ async fn read_store(store: Arc<Store>) -> Result<(Option<LogPosition>, Vec<u8>),
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of polls between two attempts to replay a log that could not be applied.
 const POLLS_BETWEEN_REPLAYS: u32 = 30;
-/// The number of entries after which a new base is due.
+/// The number of log entries after which a new snapshot (base) is due.
 const REBASE_ENTRIES: u64 = 4_096;
-/// The total size of entries after which a new base is due, whatever their number.
+/// The total size of log entries after which a new snapshot (base) is due, whatever their number.
 const REBASE_BYTES: usize = 64 << 20;

@@ -20,7 +20,6 @@ pub struct EtcdOptions {
 }
 
 impl EtcdOptions {
-    /// Whether connections use TLS.
     pub fn has_tls(&self) -> bool {
         self.has_tls
     }

@@ -1,7 +1,7 @@
 //! Authentication at etcd: one token serves all requests.
 //!
-//! etcd may need longer to check a password than one request waits, so authentication goes on in
-//! the background, and the next request uses its token.
+//! Authentication runs in a background task, because etcd may take longer to check a password than
+//! one request waits. If that request times out, the next one still gets the token.
 
 use std::time::Duration;
 
@@ -100,7 +100,8 @@ async fn authenticate(channel: Channel, user: (String, String), state: watch::Se
         Ok(Ok(answer)) => MetadataValue::try_from(answer.into_inner().token)
             .map(Some)
             .map_err(|_| Status::internal("etcd sent an unusable token")),
-        // The operator may run `auth enable` later.
+        // Continue without a token. This is no error, because the operator may run `auth enable`
+        // later.
         Ok(Err(status)) if status.message().contains("authentication is not enabled") => Ok(None),
         Ok(Err(status)) => Err(status),
         Err(_) => Err(Status::deadline_exceeded("etcd did not answer the authentication in time")),

@@ -1,7 +1,7 @@
 //! The base of the log: a snapshot that replaces all entries up to a certain number.
 //!
-//! An orchestrator reads the base if it has no local copy, or if no entry continues its copy. This
-//! module also splits large values into parts.
+//! An orchestrator reads the base if it has no local copy, or cannot catch up from its copy by
+//! applying entries. This module also splits large values into parts.
 
 use bytes::Bytes;
 use tradewind_control::wire::log_proto::{EntryHash, LogBase, LogContent, LogId, LogValue};
@@ -85,7 +85,8 @@ impl SharedLog {
         Ok(Some((EntryHash::of(None, &id, &entries), revision)))
     }
 
-    /// The base without its parts, and the revision that wrote it.
+    /// Reads the base's record, and the etcd revision that wrote it. If the content is split into
+    /// parts, these are not read.
     async fn held_base(&self) -> Result<Option<(LogBase, i64)>, LogError> {
         let found = self.read(BASE).await?;
         found.map(|found| Ok((LogBase::decode(found.value)?, found.mod_revision))).transpose()
@@ -100,11 +101,14 @@ impl SharedLog {
         position: LogPosition,
         entries: Bytes,
     ) -> Result<(), LogError> {
+        // Do nothing if the current base is at least as new.
         let held = self.held_base().await?;
         if held.as_ref().is_some_and(|(base, _)| base.number >= position.number) {
             return Ok(());
         }
-        // If etcd was restored, the local copy may have a different history than the log.
+
+        // Do nothing if the local copy has a different history than the log, as after etcd was
+        // restored.
         if matches!(self.newer(position).await?, Newer::Elsewhere) {
             return Ok(());
         }
@@ -113,6 +117,8 @@ impl SharedLog {
         let LogPosition { number, hash, .. } = position;
         let entries = self.value("base-part", number, entries).await?;
 
+        // Switch to the new base and delete obsolete keys, unless the base or the entry at
+        // `position` has changed.
         let request = TxnRequest {
             compare: vec![
                 self.keys.unchanged(BASE, revision),
@@ -124,7 +130,7 @@ impl SharedLog {
                 self.keys.delete_before("log-part/", last),
                 self.keys.delete_before("base-part/", number),
             ],
-            // After a failure, the next rebase removes the unused parts.
+            // No clean-up is needed, because the next rebase removes the unused parts.
             failure: Vec::new(),
         };
         self.client.transact(request, LONG_TIMEOUT).await?;

@@ -200,6 +200,8 @@ impl EtcdClient {
         read.await
     }
 
+    /// Sends a request to one member after another, until one answers, all refuse or `within` is
+    /// over.
     async fn call<T, F>(
         &self,
         within: Duration,
@@ -220,12 +222,15 @@ impl EtcdClient {
                 Err(failure) => failure,
             };
 
+            // Record the failure.
             is_lost |= outcome == MemberFailure::Lost;
             failures[index] = Some((outcome, format!("{}: {why}", self.members[index].0)));
+
             let next = (index + 1) % self.members.len();
-            // Another request may have gone on to the next member already.
+            // Switch to the next member, unless a concurrent request has already switched.
             let _ = self.current.compare_exchange(index, next, Relaxed, Relaxed);
 
+            // Give up if all members refuse, or if the time is up.
             let refuses = |one: &Option<(MemberFailure, String)>| {
                 one.as_ref().is_some_and(|(outcome, _)| *outcome == MemberFailure::Refused)
             };
@@ -261,7 +266,8 @@ impl EtcdClient {
         let token = token
             .map_err(|_| (MemberFailure::NotDone, "authentication takes too long".to_owned()))?;
 
-        // The request itself was not sent yet, so it cannot have taken effect.
+        // Never report a failed authentication as `Lost`. The request itself was not sent yet, so
+        // it cannot have taken effect.
         let token = token.map_err(|status| match outcome_of(&status) {
             MemberFailure::Lost => (MemberFailure::NotDone, explained(&status)),
             outcome => (outcome, explained(&status)),
@@ -296,8 +302,8 @@ fn with_size_limits(client: KvClient<Channel>) -> KvClient<Channel> {
     client.max_decoding_message_size(MAX_MESSAGE_BYTES).max_encoding_message_size(MAX_MESSAGE_BYTES)
 }
 
-/// Adds the token to a request, and `hasleader`, which makes a member without a majority fail at
-/// once.
+/// Wraps a message in a request with the token and the `hasleader` flag. The flag makes a member
+/// without a majority fail at once.
 fn with_metadata<T>(message: T, token: Token) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));

@@ -3,8 +3,8 @@
 //! An entry is appended by one transaction that checks the end of the log. If two writers race, the
 //! loser receives the winner's entry. `proto/tradewind/v1/log.proto` describes the keys.
 //!
-//! A transaction may reach etcd twice, so its failure branch must be harmless after its own
-//! success.
+//! A transaction may reach etcd twice. If the first copy succeeds, the second takes the failure
+//! branch, which must therefore be harmless.
 
 use std::time::Duration;
 
@@ -43,12 +43,12 @@ pub(crate) enum Newer {
     /// The next batch of entries, and the position after it. An empty batch means that the end of
     /// the log is reached.
     Entries(Vec<Logged>, LogPosition),
-    /// No entry continues the position. Either a rebase has removed the next entries, or the log
-    /// has a different history.
+    /// The reader cannot catch up from its position. Either a snapshot has replaced the next
+    /// entries, or the log has a different history.
     Elsewhere,
 }
 
-/// The end and the members of the log at one moment.
+/// Where the log ends and which orchestrators are running, as read at one moment.
 pub(crate) struct SharedLogState {
     /// The last position of the log, and the cluster key stored with it. `None` if there is no log.
     pub(crate) end: Option<(LogPosition, PublicKey)>,
@@ -125,11 +125,14 @@ impl SharedLog {
         base: Option<Vec<u8>>,
     ) -> Result<Option<LogPosition>, LogError> {
         let mut position = LogPosition::start(rand::random());
-        // Keys left over from an earlier log would be mistaken for entries of the new one.
+        // Delete the entries of any earlier log, which would be mistaken for entries of the new
+        // one.
         let mut writes = vec![self.keys.delete(LOG), self.keys.delete("log-part/")];
+
+        // Replace any earlier snapshot (base) with ours, or just delete it.
         if let Some(base) = base {
-            // The base has number 1, so that an orchestrator with an empty copy does not consider
-            // itself up to date.
+            // Number the base 1. An orchestrator with an empty copy is at 0, and so sees that it
+            // has something to read.
             position.number = 1;
             let base = Bytes::from(base);
             let entries = self.value("base-part", position.number, base.clone()).await?;
@@ -144,6 +147,7 @@ impl SharedLog {
         }
         writes.extend(self.end_of_log(&position, key));
 
+        // Commit these writes only if there is no log yet.
         let compare = vec![self.keys.unchanged(HEAD, 0)];
         let failure = vec![self.keys.get(HEAD), self.keys.get(LAST)];
         let request = TxnRequest { compare, success: writes, failure };
@@ -156,7 +160,8 @@ impl SharedLog {
             }));
         }
 
-        // A first attempt may have succeeded although its response was lost.
+        // Check whether the existing log is our own. An earlier attempt may have created it
+        // although the response was lost.
         let end = read_end(&mut ReadResults::of(answer))?;
         Ok(end.map(|(end, _)| end).filter(|end| end.log == position.log))
     }
@@ -175,7 +180,8 @@ impl SharedLog {
             failure: vec![self.keys.get(HEAD)],
         };
         let answer = self.client.transact(request, LONG_TIMEOUT).await?;
-        // A first attempt may have succeeded although its response was lost.
+        // A missing head also means success. An earlier attempt may have deleted it although the
+        // response was lost.
         Ok(answer.succeeded || ReadResults::of(answer).next_one().is_none())
     }
 
@@ -193,6 +199,7 @@ impl SharedLog {
         let hash = Some(EntryHash::of(last.hash, &id, &entry));
         let position = LogPosition { number, hash, is_named: true, ..last };
 
+        // Prepare the writes. A large entry is uploaded in parts beforehand.
         let is_large = entry.len() > MAX_INLINE_BYTES;
         let content = if is_large {
             self.write_parts("log-part", number, id, &entry).await?
@@ -203,6 +210,7 @@ impl SharedLog {
         let mut writes = vec![self.keys.put(&entry_key(number), value.encode())];
         writes.extend(self.end_of_log(&position, key));
 
+        // Commit them only if the log still ends at `last`.
         let mut compare = vec![self.keys.unchanged(HEAD, last.revision)];
         // The hash is compared too, because a restored etcd may reach the same revision with other
         // entries.
@@ -216,7 +224,8 @@ impl SharedLog {
         }
 
         let newer = self.read_newer(last, answer, false).await?;
-        // A first attempt may have succeeded although its response was lost.
+        // Check whether the next entry is our own. An earlier attempt may have added it although
+        // the response was lost.
         if let Newer::Entries(entries, _) = &newer
             && let Some(own) = entries.first().filter(|first| first.id == id)
         {
@@ -224,7 +233,7 @@ impl SharedLog {
         }
 
         if is_large {
-            // If this fails, the next rebase removes the unused parts.
+            // Delete the parts of the rejected entry. If this fails, the next rebase removes them.
             let parts = parts_key("log-part", number, id);
             drop(self.run(vec![self.keys.delete(&parts)], SHORT_TIMEOUT).await);
         }

@@ -28,7 +28,8 @@ impl SharedLog {
         Ok(lease)
     }
 
-    /// Extends the lease of `join`; `false` if it has expired, or if somebody has emptied the prefix.
+    /// Extends this orchestrator's membership. Returns `false` if the lease has expired, or if the
+    /// member's key was deleted from etcd.
     pub(crate) async fn stay(&self, lease: i64) -> Result<bool, LogError> {
         Ok(self.client.keep(lease).await? && self.read(&member_key(lease)).await?.is_some())
     }

@@ -46,8 +46,9 @@ impl LogPosition {
         LogPosition::start(LogId::default())
     }
 
-    /// Returns the position after `next`, if that entry continues this position. If a hash is
-    /// missing for the comparison, the entry is accepted only with `unnamed`.
+    /// Returns the position after `next`, if that entry directly follows this position. This is
+    /// checked by comparing hashes. If either hash is missing, `unnamed` says whether to accept the
+    /// entry anyway.
     pub(crate) fn after(&self, next: &Logged, unnamed: bool) -> Option<LogPosition> {
         let continues = match (next.previous, self.hash) {
             (Some(previous), Some(hash)) => previous == hash,
@@ -74,13 +75,15 @@ impl LogPosition {
         is_same && self.log == end.log && self.number == end.number
     }
 
-    /// The value of the key `last` at this position.
+    /// Encodes the value that the etcd key `last` has when the log ends at this position.
     pub(super) fn last(&self) -> Bytes {
         let hash = self.hash.map_or([0; 32], |hash| hash.0);
         [&self.log[..], &self.number.to_be_bytes(), &hash].concat().into()
     }
 
-    /// Takes the hash from the key `last`, unless the first release has added entries since.
+    /// Completes this position with the hash from `last`, the value of the etcd key of that name.
+    /// The hash stays unknown if the value describes another position. That happens because the
+    /// first release appends entries without updating the key.
     pub(super) fn named_by(self, last: &[u8]) -> LogPosition {
         let hash = last.last_chunk().copied().map(EntryHash);
         let named = LogPosition { hash, is_named: true, ..self };

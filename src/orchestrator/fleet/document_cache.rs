@@ -18,17 +18,18 @@ use tradewind_rules::wire::document::decode_rule_data;
 
 /// The minimum time for which dashboards are served the same document.
 const MIN_LIFETIME: Duration = Duration::from_millis(450);
-/// A document is cached for this multiple of the time that it took to build. The dashboard of a
-/// very large fleet thus uses a twentieth of a core, and is refreshed less often.
+/// A document is cached for this multiple of the time that it took to build. Building then takes at
+/// most a twentieth of a core, at the price of slower refreshes in a very large fleet.
 const LIFETIME_FACTOR: u32 = 20;
-/// The outline is cached for this multiple of the time that it took to build. It may be older than
-/// a document, because nodes show it only when they have lost the orchestrator.
+/// The fleet outline is cached for this multiple of the time that it took to build. The outline is
+/// the summary that nodes show only when they have lost the orchestrator, so it may be older than a
+/// document.
 const OUTLINE_LIFETIME_FACTOR: u32 = 500;
 
 #[derive(Default)]
 pub(crate) struct DocumentCache {
-    /// The latest document for each selection. The map stays small, because each lifetime is
-    /// proportional to the build time.
+    /// The latest document for each selection. The map stays small: a document lives for a multiple
+    /// of its build time, so only a limited number of others can be built before it expires.
     last: Mutex<BTreeMap<FleetSelection, CachedDocument>>,
     /// The decoded rules that the document lists. Decoding them each second would cost more than
     /// the rest of the document.
@@ -48,9 +49,11 @@ struct CachedDocument {
 /// The kind of client that reads a document, which decides how old the document may be.
 #[derive(Clone, Copy)]
 pub(crate) enum DocumentReader {
-    /// Dashboards read again every second, and any number of them may be open.
+    /// A dashboard, which accepts a cached document. Any number of them may be open, and each reads
+    /// again every second.
     Dashboard,
-    /// A command has to see what the command before it has changed.
+    /// A CLI command, which needs a fresh document in order to see what the previous command
+    /// changed.
     Command,
 }
 

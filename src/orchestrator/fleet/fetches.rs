@@ -1,7 +1,9 @@
 //! Ensures that the ledger with a given head is fetched from only one follower.
 //!
-//! This module does not decide which heads are needed. Invariant: a claim ends with its stream, and
-//! the other streams are then notified.
+//! A stream claims a head before it fetches the ledger. This module does not decide which heads are
+//! needed.
+//!
+//! Invariant: a claim ends with its stream, and the other streams are then notified.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
@@ -69,7 +71,7 @@ impl LedgerFetches {
         self.claimed().values().all(Option::is_none)
     }
 
-    /// Wakes when a ledger arrived or is free to be fetched.
+    /// Returns a receiver that is notified when a ledger arrives or a claim is released.
     pub(crate) fn subscribe(&self) -> watch::Receiver<()> {
         self.freed.subscribe()
     }

@@ -1,4 +1,4 @@
-//! Forgets the nodes of groups that have left; `engine::groups` decides which.
+//! Forgets nodes that belonged to a node group and have left. `engine::groups` decides which.
 //!
 //! This uses the same command as an operator does, so the store and the other orchestrators forget
 //! the nodes too. The ledger does not change.
@@ -33,11 +33,12 @@ pub(crate) async fn run(
             match forget_all(&records, nodes).await {
                 Ok(0) => {}
                 Ok(nodes) => tracing::info!(nodes, "forgot nodes of groups that have left"),
-                // `tradewind check` already reports why the store accepts no writes.
+                // Log only at debug level, because `tradewind check` already reports why the store
+                // accepts no writes.
                 Err(error) => tracing::debug!(%error, "nodes that have left are not forgotten yet"),
             }
 
-            // A timeout is the usual case.
+            // Wait until a node departs, or at most until the next periodic check.
             let _ = tokio::time::timeout(POLL_INTERVAL, fleet.departures.notified()).await;
         };
         tokio::select! {

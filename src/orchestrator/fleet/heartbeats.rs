@@ -24,7 +24,8 @@ use crate::indexes::ledger_index::LedgerIndex;
 /// What this orchestrator knows about the sources of `sync`.
 pub(crate) struct ReceivedHeartbeats {
     sources: Mutex<SyncSources>,
-    /// The heartbeat markers in the ledger, and when each was written.
+    /// When each heartbeat marker was written. Such a marker is the ledger record that registers a
+    /// source.
     markers: Mutex<LedgerIndex<WallTime>>,
     to_others: broadcast::Sender<Arc<SyncReport>>,
     clock: Clock,
@@ -40,7 +41,8 @@ impl ReceivedHeartbeats {
         }
     }
 
-    /// Records a heartbeat, and returns the markers of its prefix.
+    /// Records a heartbeat. Returns the markers, which are the ledger records about the prefix that
+    /// the source syncs.
     pub(crate) fn record(
         &self,
         report: &SyncReport,
@@ -54,7 +56,7 @@ impl ReceivedHeartbeats {
 
     /// Sends a heartbeat to the other orchestrators.
     pub(crate) fn pass_on(&self, heartbeat: SyncReport) {
-        // Fails if there is no other orchestrator.
+        // Ignore the error, which only means that no other orchestrator listens.
         let _ = self.to_others.send(Arc::new(heartbeat));
     }
 

@@ -1,7 +1,7 @@
 //! Passes the messages of this orchestrator's nodes on to the other orchestrators of the cluster.
 //!
-//! Keeps nothing: a new listener gets the latest reports from `Followers`, and a listener that is
-//! too slow has to begin again.
+//! Messages are not kept for later. An orchestrator that starts listening gets the latest reports
+//! from `Followers`, and one that falls behind has to start again.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ impl NodeReports {
         said: impl FnOnce() -> Option<FromNode>,
     ) {
         if self.messages.receiver_count() > 0 {
-            // Fails if the last listener has just left.
+            // Ignore the error, which only means that the last listener has just left.
             let _ = self.messages.send(Arc::new((node.clone(), stream, said())));
         }
     }

@@ -1,6 +1,6 @@
 //! What an orchestrator shares with the others of its cluster, apart from the rules.
 //!
-//! Empty and without effect where there is no shared log.
+//! Without a shared log there are no other orchestrators, so this state stays empty.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -26,7 +26,7 @@ pub(crate) struct OtherOrchestrators {
     pub(crate) process: u64,
     /// The token of the cluster.
     pub(crate) token: Option<String>,
-    /// The tick of the last beacon.
+    /// The timestamp (tick) in the last beacon, which is this orchestrator's signed heartbeat.
     pub(crate) tick: AtomicU64,
     /// The highest tick received from other orchestrators, whose beacons may be ahead of ours.
     seen: AtomicU64,
@@ -77,8 +77,8 @@ impl OtherOrchestrators {
     }
 }
 
-/// How many milliseconds the tick of another orchestrator may be ahead. This covers clock skew and
-/// reserved ticks.
+/// How many milliseconds the beacon tick of another orchestrator may be ahead of our clock. This
+/// covers clock skew, and the reserved ticks that an orchestrator skips when it restarts.
 const MAX_TICK_SKEW_MS: u64 = 600_000;
 
 #[cfg(test)]

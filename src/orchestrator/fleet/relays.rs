@@ -50,5 +50,6 @@ pub(crate) async fn run(
     }
 }
 
-/// The time over which changes are collected.
+/// How often the relays are checked for changes. All changes within one interval are announced
+/// together.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -79,7 +79,7 @@ impl UsageAggregator {
     }
 }
 
-/// Passes the sums on until the orchestrator ends.
+/// Broadcasts the summed usage to the streams of nodes, until the orchestrator stops.
 pub(crate) async fn run(limits: Arc<UsageAggregator>, clock: Clock, stopping: CancellationToken) {
     loop {
         tokio::select! {
@@ -91,7 +91,7 @@ pub(crate) async fn run(limits: Arc<UsageAggregator>, clock: Clock, stopping: Ca
         let mut sums = std::mem::take(&mut limits.collected().sums);
         limits.dropped.fetch_add(sums.keep_heaviest(), Relaxed);
         if !sums.is_empty() {
-            // Fails while no node is connected.
+            // Ignore the error, which only means that no node is connected.
             let _ = limits.sums.send(Arc::new(TimedSums { sums, at: clock.now() }));
         }
     }

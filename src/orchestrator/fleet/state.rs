@@ -208,7 +208,8 @@ impl FleetState {
     }
 }
 
-/// The regions of these nodes, with the same suggestions for misspelt names as in rules.
+/// Returns a view of the nodes' regions for checking relays. For a misspelt region it suggests the
+/// closest name, as the validation of rules does.
 pub(crate) fn relay_regions(followers: &Followers) -> RelayRegions<'_> {
     RelayRegions { followers, closest }
 }

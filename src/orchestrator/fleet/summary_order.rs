@@ -7,8 +7,8 @@ use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::moment::WallTime;
 use tradewind_model::protocol::report_details::SignedSummary;
 
-/// The maximum age of a summary that a neighbour passes on. It stops replays after a restart of
-/// this process, and must exceed the clock skew.
+/// The maximum age of a summary that a neighbour passes on. A restarted orchestrator does not know
+/// which summaries it has counted, so only this limit stops replays. It must exceed the clock skew.
 const MAX_AGE_MS: u64 = 300_000;
 
 #[derive(Default)]
@@ -26,7 +26,8 @@ impl SummaryOrder {
     /// that neighbours have already passed on.
     pub(super) fn admits_streamed(&mut self, node: &NodeId, made: WallTime) -> bool {
         let latest = self.0.entry(node.clone()).or_default();
-        // A time before the last one on the stream means that the node's clock was set back.
+        // Forget the passed-on summary once the stream has overtaken it. Also forget it if the
+        // stream's times do not advance, which means that the node's clock was set back.
         if made.0 <= latest.streamed || made.0 > latest.passed_on {
             latest.passed_on = 0;
         }

@@ -17,11 +17,11 @@ use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome_counts::TrafficReport;
 use tradewind_model::rule::ports::NamedPort;
 
-/// The number of places in the queue, beyond which summaries are dropped. The largest fleet sends
-/// this many in a few seconds.
+/// The capacity of the queue, in places. A small summary takes one place, and is dropped if the
+/// queue is full. The largest fleet sends this many summaries in a few seconds.
 const MAX_QUEUED: usize = 8_192;
-/// A summary takes one more place in the queue per this many rules, which keeps the queue below
-/// about 150 MB.
+/// The number of rules for which a summary takes one extra place in the queue. Weighting summaries
+/// by size keeps the queue below about 150 MB.
 const RULES_PER_PLACE: usize = 32;
 
 /// The fleet's traffic and its queue. The thread ends when this is dropped.
@@ -109,16 +109,16 @@ impl TrafficIntake {
         self.send(Update::Change(Box::new(change)));
     }
 
-    /// Waits for the queued summaries, and returns a snapshot of the traffic. Rows that change
-    /// while the snapshot is held are in memory twice.
+    /// Waits for the queued summaries, and returns a snapshot of the traffic. Holding the snapshot
+    /// costs memory, because rows that change meanwhile are copied.
     pub(super) fn snapshot(&self) -> Arc<FleetTraffic> {
         let (reply, snapshot) = mpsc::sync_channel(1);
         self.send(Update::Snapshot(reply));
         snapshot.recv().unwrap_or_default()
     }
 
-    /// The nodes that report problems with relays. Writes of rules read this copy, so that they
-    /// need not wait for queued summaries.
+    /// Returns a copy of the traffic that has only the nodes' reports of relay problems. Writes of
+    /// rules read this copy, so that they need not wait for queued summaries.
     pub(crate) fn relay_reports(&self) -> MutexGuard<'_, FleetTraffic> {
         self.state.relay_reports.locked()
     }
@@ -142,8 +142,8 @@ impl Update {
 impl State {
     fn run(&self, updates: &mpsc::Receiver<Update>) {
         let mut traffic = Arc::<FleetTraffic>::default();
-        // `passed_drops` counts the drops before the latest processed summary, and `known_drops` is
-        // its value at the last snapshot.
+        // Track dropped summaries. `passed_drops` is how many were dropped before the latest
+        // processed summary arrived. `known_drops` is the value that it had at the last snapshot.
         let mut passed_drops = 0;
         let mut known_drops = 0;
 
@@ -160,8 +160,8 @@ impl State {
                 }
                 Update::Change(change) => change(Arc::make_mut(&mut traffic)),
                 Update::Snapshot(reply) => {
-                    // Drops that the last snapshot did not cover leave a gap in the figures, either
-                    // already or later in the queue.
+                    // Reset the baseline of visitors if more summaries were dropped. They leave a
+                    // gap in the figures, which may still lie ahead in the queue.
                     if self.dropped.load(Relaxed) > known_drops {
                         Arc::make_mut(&mut traffic).forget_usual_visitors();
                     }
@@ -176,8 +176,8 @@ impl State {
         let QueuedSummary { node, region, ports, report, at, .. } = arrival;
         let add =
             || traffic.add_summary(node, region, &report.summary, report.outcomes.as_ref(), *at);
-        // The panic hook has already printed a panic, which must not end the telemetry of all
-        // nodes.
+        // Catch a panic, so that one summary cannot end the telemetry of all nodes. The panic hook
+        // has already printed it.
         drop(catch_unwind(AssertUnwindSafe(add)));
         traffic.set_ports(node, ports);
         traffic.copy_relay_report(node, &mut self.relay_reports.locked());

@@ -215,11 +215,13 @@ async fn rollback(
         return problem::response(StatusCode::FORBIDDEN, "forbidden", &detail);
     }
 
+    // Version 0 means that the rule did not exist, so delete it.
     if to == 0 && from.is_some() {
         let intents = vec![Intent { id, body: Body::Retired, expected: from, version: None }];
         return incident::write(&shared, &caller, intents, "roll back its creation").await;
     }
 
+    // Look up the wanted version.
     let entries = match versions(&shared.records, &id).await {
         Ok(entries) => entries,
         Err(response) => return *response,
@@ -234,6 +236,7 @@ async fn rollback(
         return problem::response(StatusCode::CONFLICT, "not_done", &detail);
     }
 
+    // Check that the caller may write this version.
     let body = without_rollout(body);
     let rights = CallerRights::new(Some(caller.clone()));
     let claim = match rights.check_rollback(&shared.records, &id, &body).await {

@@ -41,7 +41,8 @@ fn target_group(node: &Follower, requested: Option<&Authority>) -> Option<Value>
     let hello = &node.hello;
     let address = hello.peer_address?.0;
 
-    // A node on this machine may know only its loopback address.
+    // A node on this machine may report only its loopback address. Replace it with the host at
+    // which the scraper has reached this orchestrator.
     let is_here = hello.beside_orchestrator && node.via.is_none();
     let target = match requested {
         Some(requested) if is_here && address.ip().is_loopback() => {

@@ -60,7 +60,8 @@ pub(crate) async fn explain(
         return problem::response(StatusCode::NOT_FOUND, "not_found", detail);
     };
 
-    // The semaphore is never closed.
+    // Wait until no other explanation is running. This cannot fail, because the semaphore is never
+    // closed.
     let _turn = explainer.turn.acquire().await;
 
     let records = explainer.records.clone();

@@ -89,6 +89,7 @@ pub(super) async fn undo(
         return problem::bad_query("a revision is a number from 1");
     };
 
+    // Find the rules that the commit changed, and their earlier state.
     let since = ChangedSinceQuery {
         revision: Revision(revision - 1),
         prefix: String::new(),
@@ -102,6 +103,7 @@ pub(super) async fn undo(
         return problem::response(StatusCode::INTERNAL_SERVER_ERROR, "store_failed", detail);
     };
 
+    // Plan a write that restores each rule.
     let mut intents = Vec::new();
     for ChangedSince { current, earlier } in changed {
         let id = current.id;
@@ -134,6 +136,7 @@ pub(super) async fn drain(
 ) -> Response {
     let Ok(Query(Reason { message })) = query else { return problem::bad_query(ONLY_MESSAGE) };
 
+    // List the nodes, from which the state of each region is derived.
     let nodes = FleetSelection { list: "nodes".to_owned(), ..FleetSelection::default() };
     let source = shared.clone();
     let make = move || fleet_document::make(&source, &nodes, source.clock.now());
@@ -142,6 +145,7 @@ pub(super) async fn drain(
         return problem::response(StatusCode::INTERNAL_SERVER_ERROR, "internal", detail);
     };
 
+    // Check that the region exists, and that another one stays in service.
     let drained = shared.records.drained_regions().into_iter().map(|it| it.drain.region);
     let regions = RegionStates::new(&document, &drained.collect::<Vec<_>>());
     let region = match regions.find(&region) {
@@ -154,6 +158,7 @@ pub(super) async fn drain(
         return not_done(&format!("{why}; put another region in service first"));
     }
 
+    // Write the rule that drains the region.
     let Some(id) = drain_rule_id(region) else {
         return not_done("rules cannot name this region; drain its nodes one by one");
     };

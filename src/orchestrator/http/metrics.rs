@@ -53,6 +53,7 @@ pub(super) fn text(shared: &OrchestratorContext) -> String {
     inventory::write_metrics(shared, &mut text);
     shared.on_call.write_metrics(shared.clock.wall().0, &mut text);
 
+    // Write the counters.
     let Metrics { propagation, commits, frame_bytes, refused_writes, adopted, conflicts } = metrics;
     let bytes = "Bytes of deltas, each counted once for all followers.";
     let conflicting = "Overrides whose base the ledger had moved on from.";
@@ -86,6 +87,7 @@ pub(super) fn text(shared: &OrchestratorContext) -> String {
 fn write_surroundings(shared: &OrchestratorContext, text: &mut String) {
     let now = shared.clock.now();
 
+    // Report on the disk.
     let has_failed = matches!(shared.records.view().fence, Some(Fence::StoreFailed(_)));
     let is_failing = u8::from(has_failed || shared.dependencies.full_disk().is_some());
     let help = "1 while the disk does not take the state, or is nearly full.";
@@ -94,6 +96,7 @@ fn write_surroundings(shared: &OrchestratorContext, text: &mut String) {
         value("tradewind_disk_free_bytes", "gauge", "Room for the data.", free, text);
     }
 
+    // Report on etcd.
     let is_failing = u8::from(shared.records.trouble().is_some());
     let help = "1 while etcd takes no writes.";
     value("tradewind_store_failing", "gauge", help, is_failing, text);
@@ -104,6 +107,7 @@ fn write_surroundings(shared: &OrchestratorContext, text: &mut String) {
     let help = "1 while a member of etcd takes connections.";
     samples("tradewind_etcd_member_up", "gauge", help, members, text);
 
+    // Report on the other orchestrators and on clocks.
     let silent = shared.others.colleagues().silent(now);
     let help = "Other orchestrators that do not answer.";
     value("tradewind_orchestrators_silent", "gauge", help, silent, text);
@@ -112,6 +116,7 @@ fn write_surroundings(shared: &OrchestratorContext, text: &mut String) {
     let help = "The largest difference to the clock of a node or of another orchestrator.";
     value("tradewind_clock_difference_seconds", "gauge", help, difference, text);
 
+    // Report when credentials expire.
     let own = shared.cluster.tls.as_ref().and_then(|tls| tls.validity());
     own_expiry(own.map(|(_, expires)| expires), text);
 
@@ -121,7 +126,7 @@ fn write_surroundings(shared: &OrchestratorContext, text: &mut String) {
     samples("tradewind_token_expiry_timestamp_seconds", "gauge", help, tokens, text);
 }
 
-/// Writes the number of nodes in each group, and returns the tokens of groups that should be replaced.
+/// Writes the number of nodes in each group. Returns the group tokens that expire soon.
 fn write_groups(shared: &OrchestratorContext, text: &mut String) -> Vec<Expiry> {
     let head = shared.records.view().ledger.position();
     let now = shared.clock.wall();

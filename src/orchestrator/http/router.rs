@@ -54,6 +54,7 @@ pub(crate) fn router(shared: ErasedArc<OrchestratorContext>, access: PortAccess)
     let actions = dashboard_actions::router(shared.clone());
     let site = RouterState { shared, access };
 
+    // Register the endpoints that require a token.
     let guarded = Router::new()
         .route("/metrics", get(scrape))
         .route("/v1/rules", get(rules))
@@ -66,8 +67,9 @@ pub(crate) fn router(shared: ErasedArc<OrchestratorContext>, access: PortAccess)
         .merge(actions)
         .route_layer(middleware::from_fn_with_state(site.clone(), require_token));
 
+    // Add the public endpoints and the dashboard.
     Router::new()
-        // HAProxy checks with OPTIONS unless its configuration names a method.
+        // Health checks also accept OPTIONS, which is HAProxy's default method.
         .route("/livez", get(live).options(live))
         .route("/readyz", get(ready).options(ready))
         .route("/healthz", get(ready).options(ready))
@@ -123,7 +125,8 @@ async fn check_host_and_body(
         let detail = "only POST /v1/purge accepts a body at this port";
         problem::response(StatusCode::PAYLOAD_TOO_LARGE, "too_large", detail)
     } else {
-        // The router's error tells the client whether the path or the method is wrong.
+        // Let the router refuse the request, because its error says whether the path or the method
+        // is wrong.
         next.run(request).await
     };
 
@@ -200,6 +203,7 @@ async fn rules(
         last = Some(record.id.to_string());
     }
 
+    // If more rules follow, the last id is the cursor for the next page.
     let next = live.next().and(last);
     let position = view.ledger.position();
     axum::Json(json!({

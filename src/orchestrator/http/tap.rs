@@ -1,5 +1,5 @@
-//! `GET /v1/nodes/{node}/requests`, which proxies a node's `GET /v1/requests`. A browser has
-//! neither a route to the node's peer port nor credentials for it.
+//! `GET /v1/nodes/{node}/requests`, which proxies a node's `GET /v1/requests`. A browser cannot ask
+//! the node itself, because it has neither a route to the peer port nor credentials for it.
 //!
 //! Invariant: no header is forwarded in either direction. A node therefore cannot learn the
 //! caller's credential, or make the browser render its response as a page.

@@ -16,7 +16,8 @@ use tradewind_model::rule::HostPattern;
 use tradewind_rules::wire::named_hosts::NamedHosts;
 use tradewind_rules::wire::protection::{CertificateLimits, certificate_limits, is_site};
 
-/// Compares the newest versions of rules before and after a write.
+/// Returns a warning for each rule whose hosts admit more client certificates after a write.
+/// `before` and `after` hold the newest version of each rule.
 pub(super) fn warnings(
     before: &BTreeMap<&RuleId, Bytes>,
     after: &BTreeMap<&RuleId, Bytes>,

@@ -35,12 +35,14 @@ pub(crate) fn shared_cookies(held: &RulesByHost, intents: &[Intent]) -> Vec<Warn
     let rules = rules.into_iter().filter(|(id, _)| id.kind() == RecordKind::Rule);
     let all: Vec<_> = rules.filter_map(|(id, data)| with_cookie((id, data?))).collect();
 
+    // Index by host those that use one of the written cookies.
     let cookies: BTreeSet<_> = written.iter().map(|(_, sticky, _)| &sticky.cookie).collect();
     let mut by_host: HostIndex<(&RuleId, &StickyUse)> = HostIndex::default();
     for (id, sticky, outline) in all.iter().filter(|(_, it, _)| cookies.contains(&it.cookie)) {
         by_host.insert_rule(outline, (id, sticky));
     }
 
+    // Warn where such a rule has the same cookie but other targets.
     let warnings = written.iter().filter_map(|(id, own, outline)| {
         let mut others = by_host.overlapping_rule(outline).into_iter();
         let (other, _) = others.find(|(_, it)| it.cookie == own.cookie && it.targets != own.targets)?;

@@ -43,7 +43,8 @@ impl CachedHosts {
             state.indexed = Some(ledger.position());
         }
 
-        // All prefixes and tags of one request have the same hosts, so most lists are duplicates.
+        // Check each list of hosts only once. A request has a purge for each prefix or tag, and
+        // they all have the same hosts.
         let mut lists: Vec<&[HostPattern]> = purges.iter().map(|it| &it.hosts[..]).collect();
         lists.dedup();
         let is_uncached = |host: &&HostPattern| state.hosts.overlapping(Some(*host)).is_empty();

@@ -148,6 +148,7 @@ impl CertificateRecords {
     pub(crate) fn of(&self, ledger: &Ledger) -> HeldCertificates {
         let index = self.index(ledger);
 
+        // Sort the records by kind.
         let mut held = HeldCertificates::default();
         let mut certificates = BTreeMap::new();
         for Versioned { version, value } in index.rules.values() {

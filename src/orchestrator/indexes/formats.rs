@@ -17,8 +17,9 @@ use tradewind_rules::wire::format::newest_feature;
 use tradewind_rules::wire::pools::pool_field;
 use tradewind_rules::wire::protection::{StoredRules, format_already_lacking, names_peer, newest};
 
-/// The first rule format of which every field is checked. Earlier formats are checked only for
-/// protection, because releases have accepted their other fields in fleets with older nodes.
+/// The first rule format for which any field that a node does not know blocks a write. In earlier
+/// formats only protection does, because past releases accepted the other fields in fleets with
+/// older nodes.
 const FIRST_CHECKED_FORMAT: u32 = 6;
 
 /// A rule has a field that some nodes do not know. Nothing was written.
@@ -51,7 +52,7 @@ pub(crate) fn check_formats(
     }
 
     for (id, data) in changed(ledger, intents) {
-        // Pools apply at all nodes, regardless of the `nodes` selector.
+        // Check pool fields against all nodes, because pools ignore the `nodes` selector.
         if lowest < POOLS_FORMAT
             && let Some(field) = pool_field(data)
         {
@@ -63,13 +64,15 @@ pub(crate) fn check_formats(
             });
         }
 
+        // Skip a rule whose newest feature every node knows.
         let data = newest(data);
         let feature = newest_feature(&data);
         if feature.format <= lowest {
             continue;
         }
 
-        // A pool has no outline.
+        // Describe the feature for the error message. A pool has no outline, and gets the default
+        // one.
         let outline = |data: &Bytes| StoredRules.outline(&newest(data)).unwrap_or_default();
         let before = held_data(ledger, id).map(outline);
         let after = outline(&data);
@@ -83,6 +86,7 @@ pub(crate) fn check_formats(
             ),
         };
 
+        // Find the rule's nodes that are too old for the feature.
         let versions: Vec<&Outline> = before.iter().chain([&after]).collect();
         let mut nodes = nodes_below(feature.format, &versions, followers);
 

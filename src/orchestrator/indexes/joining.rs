@@ -21,15 +21,15 @@ use tradewind_rules::wire::rollout_proto::versions;
 
 use super::ledger_index::LedgerIndex;
 
-/// The rule versions for which an older node may open or close a host. The index stays empty until
-/// such a node joins.
+/// The rule versions that an older node could mishandle, by serving a host unprotected or answering
+/// 503 for it. The index stays empty until such a node joins.
 #[derive(Default)]
 pub(crate) struct JoiningIndex(Mutex<LedgerIndex<Vec<Entry>>>);
 
 struct Entry {
     held: Held,
-    /// A node below this format does not know one of the rule's filters, and treats that filter as
-    /// protection.
+    /// The rule format that the rule's filters require. An older node does not know one of the
+    /// filters, and assumes that it is protection.
     format_of_filters: u32,
     names_peer: bool,
 }
@@ -53,11 +53,13 @@ impl JoiningIndex {
         let mut index = self.0.locked();
         index.follow(ledger, entries_of);
 
-        // A deleted rule may have been forgotten before the index saw its deletion.
+        // Collect the rule versions that apply at this node. Skip rules that the ledger no longer
+        // has, because the index may have missed their deletion.
         let live = index.rules.iter().filter(|(id, _)| ledger.record(id).is_some());
         let entries: Vec<&Entry> =
             live.flat_map(|(_, versions)| versions).filter(|it| is_for(&it.held, node)).collect();
 
+        // Find those whose hosts the node would leave unprotected or close.
         let mut harms: Vec<(&Held, HostEffect)> =
             entries.iter().filter_map(|it| Some((&it.held, it.harm(node.rule_format)?))).collect();
         if node.rule_format < FAILS_CLOSED {
@@ -67,7 +69,8 @@ impl JoiningIndex {
             );
         }
 
-        // If a member cannot apply the rule either, an operator has accepted that with `--force`.
+        // Ignore rules that already apply at an equally old node of the fleet. An operator has
+        // accepted that with `--force`.
         let (rule, harm) =
             harms.into_iter().find(|(rule, _)| !members.iter().any(|it| is_for(rule, it)))?;
 
@@ -125,7 +128,8 @@ fn entries_of(record: &Record) -> Option<Vec<Entry>> {
     (!entries.is_empty()).then_some(entries)
 }
 
-/// Reads one version of a rule. Returns `None` if that version can neither open nor close a host.
+/// Reads one version of a rule. Returns `None` if it could not make an older node serve a host
+/// unprotected or answer 503.
 fn version_entry(record: &Record, data: &Bytes) -> Option<Entry> {
     let format_of_filters = format_of_closing_filters(data);
     let names_peer = names_peer(data);

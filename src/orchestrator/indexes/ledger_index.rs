@@ -36,7 +36,8 @@ impl<T> LedgerIndex<T> {
         read: impl Fn(&Record, Option<&T>) -> Option<T>,
     ) {
         let position = ledger.position();
-        // The caller's ledger may be older than the one that is already indexed.
+        // Never go backwards. The caller's ledger may be older than the one that is already
+        // indexed.
         if self.seen >= Some(position) {
             return;
         }

@@ -23,7 +23,8 @@ impl Maintenance {
             Some((hosts, record.changed))
         });
 
-        // A deleted rule may have been forgotten before the index saw its deletion.
+        // Drop rules that the ledger no longer has. It may have forgotten a deletion before the
+        // index saw it.
         index.rules.retain(|id, _| ledger.record(id).is_some());
         let rules = index.rules.values();
         rules.flat_map(|(hosts, at)| hosts.iter().map(|host| (host.clone(), *at))).collect()

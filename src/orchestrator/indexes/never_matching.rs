@@ -94,14 +94,16 @@ impl NeverMatching {
     fn update(&self, ledger: &Ledger) -> Arc<Pairs> {
         let mut state = self.state.locked();
         let position = ledger.position();
-        // The caller's ledger may be older than the one that is already indexed.
+        // Never go backwards. The caller's ledger may be older than the one that is already
+        // indexed.
         if state.at >= Some(position) {
             return self.found();
         }
 
+        // Index the changed records, or all records if the changes are unknown.
         match ledger.changes_for_index(state.at) {
             Some(mut changed) => {
-                // Pools may change many times a second, and never shadow a rule.
+                // Skip pools, which may change many times a second and never shadow a rule.
                 changed.retain(|record| {
                     state.shadowing.contains(&record.id)
                         || !record.body.data().is_some_and(|data| is_pool(data))
@@ -126,8 +128,8 @@ impl NeverMatching {
 
         let mut found = state.shadowing.all();
         let data = |id: &RuleId| ledger.record(id)?.body.data();
-        // Identical routes are no mistake: two sources may write the same route, so that it
-        // outlives either source.
+        // Do not report a rule that is shadowed by an identical route. Two sources may write the
+        // same route on purpose, so that it survives if one of them removes it.
         found.retain(|(rule, by)| {
             !data(rule).zip(data(by)).is_some_and(|(a, b)| is_same_route(a, b))
         });

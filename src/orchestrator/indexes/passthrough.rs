@@ -51,8 +51,8 @@ struct Decoded {
     checks: Vec<ConnectionCheck>,
 }
 
-/// A host of a passthrough rule that a site closes, or where the protection of another rule is
-/// bypassed.
+/// A conflict at one host of a passthrough rule. Either a site's protection closes the rule's
+/// connections, or the rule bypasses the protection of another rule.
 struct PassthroughConflict<'e> {
     passing: &'e Entry,
     other: &'e Entry,
@@ -209,8 +209,9 @@ fn conflicts(entries: &Entries) -> Vec<PassthroughConflict<'_>> {
     for passing in rules {
         let mut own = Vec::new();
         for host in passing.outline.patterns() {
-            // Sites for a single host below the rule's wildcard are ignored. They close only that
-            // host, which another rule may serve.
+            // Consider only the rules and sites that cover this whole host pattern. A site for
+            // `a.example.com` closes just one host of `*.example.com`, and another rule may serve
+            // that host.
             let others = by_host
                 .including(host)
                 .into_iter()
@@ -246,7 +247,8 @@ fn closed<'e>(
     Some(PassthroughConflict { passing, other: site, text, is_exception: false })
 }
 
-/// Looks for a client that `other` may refuse, and that gets in through `passing` and its sites.
+/// Returns a conflict if the passthrough rule `passing` and its `sites` admit a client that rule
+/// `other` may refuse.
 fn bypassed<'e>(
     passing: &'e Entry,
     other: &'e Entry,
@@ -258,6 +260,8 @@ fn bypassed<'e>(
         return None;
     }
 
+    // Collect the filters that every passed-through connection meets: those of the rule, and of the
+    // sites that apply at all nodes and at all its ports.
     let everywhere = sites.iter().filter(|site| {
         site.outline.nodes == NodeSelector::default()
             && site.outline.ports().includes(&passing.outline.ports())
@@ -265,10 +269,12 @@ fn bypassed<'e>(
     let levels: Vec<&Decoded> =
         everywhere.chain([&passing]).filter_map(|it| it.decoded()).collect();
 
-    // The decisions of filters change only where one of their networks begins or ends.
+    // Use the bounds of all networks as sample clients, because a filter's decision changes only
+    // there.
     let networks = levels.iter().chain([&protected]).flat_map(|level| level.networks());
     let clients = Network::everywhere().into_iter().chain(networks).flat_map(Network::bounds);
 
+    // Find a client that passes these filters, but that `other` may refuse.
     let name = host_text(host);
     let lock = clients
         .map(|client| connection(&name, Some(client)))

@@ -23,8 +23,8 @@ use tradewind_model::rule::pool::PoolName;
 use tradewind_routing::pools::Pools;
 use tradewind_rules::wire::pools::{HomeRule, PoolUse, home_rule, pool, pool_uses};
 
-/// How long the rules of different regions may differ without a warning: a change that goes from
-/// cluster to cluster takes a while.
+/// How long the rules of different `home` regions may differ before a warning. They differ for a
+/// while whenever a change is deployed to one cluster after another.
 const MAX_DIFFERENCE_AGE: Duration = Duration::from_secs(3_600);
 /// The maximum number of problems about differing `home` rules.
 const MAX_LISTED: usize = 20;
@@ -50,7 +50,7 @@ enum PoolFault<'a> {
     NoTargets(Vec<&'a PoolName>),
     /// A rule that only receives mirrored requests has no targets, which affects no client.
     EmptyMirror,
-    /// The rule has other targets, but no rule adds to this pool.
+    /// No rule adds targets to this pool. The rule that uses it still has other targets.
     Unknown(&'a PoolName),
     /// The rule has too many targets. Holds its pools and the total, including the rule's own
     /// targets.
@@ -115,7 +115,8 @@ impl PoolIndex {
     fn follow(&self, ledger: &Ledger) -> MutexGuard<'_, State> {
         let mut state = self.0.locked();
         let position = ledger.position();
-        // The caller's ledger may be older than the one that is already indexed.
+        // Never go backwards. The caller's ledger may be older than the one that is already
+        // indexed.
         if state.seen >= Some(position) {
             return state;
         }
@@ -169,12 +170,14 @@ impl State {
         let is_settled = |changed: &WallTime| now.0 >= changed.0 + millis(MAX_DIFFERENCE_AGE);
 
         for (id, (rule, _)) in self.homes.iter().filter(|(_, (_, changed))| is_settled(changed)) {
+            // Compare each rule with the first one that matches the same requests.
             let (other_id, other) = *first.entry(rule.requests).or_insert((id, rule));
             let differs = other.region != rule.region && other.settings != rule.settings;
             if !differs {
                 continue;
             }
 
+            // Report each set of requests only once.
             let is_new = reported.insert(rule.requests);
             if !is_new || problems.len() >= MAX_LISTED {
                 continue;

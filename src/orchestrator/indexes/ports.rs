@@ -41,8 +41,10 @@ pub(crate) enum PortError {
 
 impl PortIndex {
     /// Checks that no TCP rule shares a port with another rule once `intents` are applied to
-    /// `before`. The index follows only the `published` ledger, because later writes may never be
-    /// stored.
+    /// `before`.
+    ///
+    /// The index is updated only from `published`, because `before` may contain writes that will
+    /// never be stored.
     pub(crate) fn check_conflicts(
         &self,
         published: &Ledger,
@@ -92,7 +94,8 @@ impl PortIndex {
     fn claims(&self, ledger: &Ledger) -> Vec<PortClaim> {
         let mut index = self.0.locked();
         index.follow(ledger, claims_of);
-        // A deleted rule may have been forgotten before the index saw its deletion.
+        // Skip rules that the ledger no longer has. It may have forgotten a deletion before the
+        // index saw it.
         let live = index.rules.iter().filter(|(id, _)| ledger.record(id).is_some());
         live.flat_map(|(_, claims)| claims).cloned().collect()
     }
@@ -113,7 +116,8 @@ pub(crate) fn check_names(
     });
 
     match unknown_ports(&added.collect::<Vec<_>>(), followers).pop() {
-        // After a restart, the node with the port may not have reported yet.
+        // Refuse only if all nodes have reported their ports. After a restart, the node with this
+        // port may not have done so yet.
         Some((rule, port)) if followers.iter().all(|node| node.ports().is_some()) => {
             Err(PortError::Unknown(rule, port))
         }
@@ -152,7 +156,8 @@ fn claims_of(record: &Record) -> Option<Vec<PortClaim>> {
 /// Returns each port that none of a rule's nodes has, with the first rule that names it. A rule is
 /// skipped if none of its nodes has reported its ports.
 fn unknown_ports(claims: &[PortClaim], followers: &Followers) -> Vec<(RuleId, String)> {
-    // Many rules have the same port and selector, and a fleet may have thousands of nodes.
+    // Check each combination of port and selector only once. Many rules share one, and each check
+    // may visit thousands of nodes.
     let mut distinct = BTreeMap::new();
     for claim in claims {
         for port in &claim.ports {

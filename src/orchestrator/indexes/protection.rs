@@ -55,7 +55,7 @@ pub(crate) struct ProtectingRules(Vec<Arc<Entry>>);
 
 /// A rule that, in at least one of its versions, has protection or is a site.
 struct Entry {
-    /// The version at the nodes that no rollout has reached.
+    /// The version in force. During a rollout, this is the old version.
     settled: Option<Held>,
     /// The version that is being rolled out.
     next: Option<Held>,
@@ -106,8 +106,8 @@ impl ProtectionIndex {
         let mut warnings =
             removed_protection(&changes.changes, sites, || served_hosts(rules, &hosts, intents));
 
-        // The index has to see each version of a protecting rule, to notice a filter that becomes
-        // optional.
+        // Update the index now, so that it skips no version of a protecting rule. It notices a
+        // filter that becomes optional only by comparing consecutive versions.
         if !changes.changes.is_empty() {
             drop(self.follow(ledger));
         }
@@ -137,7 +137,8 @@ impl ProtectingRules {
 
     /// Reports the protecting rules that apply at no node.
     fn unused_protection(&self, followers: &Followers) -> Vec<Finding> {
-        // Many rules have the same selector, and a fleet may have thousands of nodes.
+        // Remember the selectors that match a node. Many rules share a selector, and each check may
+        // visit thousands of nodes.
         let mut used = BTreeSet::new();
         let mut problems = Vec::new();
 
@@ -190,7 +191,8 @@ impl ProtectingRules {
         authority_problems(rules.flat_map(|(id, all)| all.iter().map(move |it| (id, it))), now)
     }
 
-    /// A notice about `remember`, which applied to all paths in releases before 0.2.0.
+    /// Returns a notice about rules whose `forwardAuth.remember` reuses an approval only for the
+    /// same URL. Before 0.2.0, an approval applied to all paths.
     fn approvals_by_url(&self) -> Option<Finding> {
         let rules = self.0.iter().filter(|entry| entry.remembers_by_url);
         let ids: Vec<&str> = rules.filter_map(|entry| Some(entry.newest()?.id.as_str())).collect();
@@ -227,6 +229,7 @@ impl ProtectingRules {
     /// Returns warnings about rules that a write activates at all nodes while the protection of
     /// their hosts is still being rolled out.
     fn ahead_of_rollouts(&self, ledger: &Ledger, intents: &[Intent]) -> Vec<Warning> {
+        // Find the rollouts that add protection, and that this write does not end.
         let tightened = self.0.iter().filter(|entry| entry.is_tightened);
         let mut staged: BTreeMap<&RuleId, &Held> = tightened
             .filter_map(|entry| entry.next.as_ref())
@@ -245,6 +248,7 @@ impl ProtectingRules {
             by_host.insert_rule(&next.outline, *next);
         }
 
+        // Warn of each rule for their hosts that is changed without a rollout.
         let warning = |intent: &Intent| {
             let data = intent.body.data().filter(|data| staged_data(data).is_none())?;
             let is_changed = held_data(ledger, &intent.id) != Some(data);
@@ -275,8 +279,8 @@ impl ProtectionChanges {
         self.changes.iter().any(|change| change.after.as_ref().is_some_and(|after| after.is_site))
     }
 
-    /// Checks that no protecting site is hidden by an older site at nodes that apply only a host's
-    /// oldest site.
+    /// Checks that no node would ignore a protecting site after this write. Nodes of earlier
+    /// releases apply only the oldest site of a host.
     pub(crate) fn check_sites(
         &self,
         protection: &ProtectingRules,
@@ -288,7 +292,7 @@ impl ProtectionChanges {
 
         let mut written = Vec::new();
         for RuleChange { id, after: outline, .. } in &self.changes {
-            // A new site is younger than all others.
+            // Keep the creation time of an existing site, and treat a new site as the youngest.
             let created = after.remove(id).map_or(WallTime(u64::MAX), |held| held.created);
             written.extend(outline.clone().map(|outline| Held {
                 id: id.clone(),
@@ -328,7 +332,8 @@ impl Entry {
         self.next.as_ref().or(self.settled.as_ref())
     }
 
-    /// Computes the field `opened` for the rule's next version.
+    /// Returns the change that made one of the rule's protecting filters optional, and its time.
+    /// That is either the change to `next` or an earlier one.
     fn opened_by(&self, record: &Record, next: &Outline) -> Option<Box<(RuleChange, WallTime)>> {
         let open_filters =
             |it: &Outline| it.protections.iter().filter(|one| one.admits_strangers()).count();
@@ -348,6 +353,7 @@ impl Entry {
             return None;
         }
 
+        // Split a rollout into its two versions. Skip the rule if neither protects or is a site.
         let data = record.body.data()?;
         let (settled, next) = match staged_data(data) {
             Some(StagedData { old, rollout }) => (old, Some(rollout.next)),

@@ -40,7 +40,7 @@ impl ReadinessIndex {
             let Entry::Drain(drain) = entry else { return None };
             let record = ledger.record(&id)?;
 
-            // A failing store is reported as a separate problem.
+            // Leave the author empty if the store fails, which is reported as a separate problem.
             let history = store.history(&id).unwrap_or_default();
             let written = history.iter().find(|it| it.filed.record.version == record.version);
             let author = written.map(|it| it.filed.note.author().to_owned()).unwrap_or_default();
@@ -59,7 +59,8 @@ impl ReadinessIndex {
     fn entries(&self, ledger: &Ledger) -> Vec<(RuleId, Entry)> {
         let mut index = self.0.locked();
         index.follow(ledger, Entry::of);
-        // A deleted rule may have been forgotten before the index saw its deletion.
+        // Skip rules that the ledger no longer has. It may have forgotten a deletion before the
+        // index saw it.
         let live = index.rules.iter().filter(|(id, _)| ledger.record(id).is_some());
         live.map(|(id, entry)| (id.clone(), entry.clone())).collect()
     }

@@ -26,6 +26,8 @@ pub(crate) fn warnings(rules: &RulesByHost, intents: &[Intent]) -> Vec<Warning> 
     let mut writes = BTreeMap::new();
     let mut related = BTreeSet::new();
     let mut hosts = BTreeSet::new();
+
+    // Collect the changed rules, and the ids of the rules that are related to them.
     for intent in intents.iter().filter(|intent| intent.id.kind() == RecordKind::Rule) {
         let data = intent.body.data();
         let held = rules.rule(&intent.id).map(|(_, held)| held);
@@ -35,7 +37,8 @@ pub(crate) fn warnings(rules: &RulesByHost, intents: &[Intent]) -> Vec<Warning> 
         writes.insert(&intent.id, data);
         related.insert(intent.id.clone());
 
-        // A site may take over the check of client certificates.
+        // If the rule checked client certificates, add the sites of its hosts. One of them may take
+        // over that check.
         if let Some(held) = held.filter(|it| certificate_limits(&newest(it)).is_some()) {
             related.extend(rules.with_pattern(RuleCategory::Sites, None).cloned());
             for host in NamedHosts::of_newest(held).patterns {
@@ -45,16 +48,19 @@ pub(crate) fn warnings(rules: &RulesByHost, intents: &[Intent]) -> Vec<Warning> 
             }
         }
 
+        // Add the rules that it mirrors to. For a deleted rule, add those that mirror to it.
         let Some(written) = data.map(NamedHosts::of_newest) else {
             related.extend(rules.mirroring_to(&intent.id).cloned());
             continue;
         };
         related.extend(written.mirrors.iter().filter_map(|id| RuleId::parse(id)));
+
         let rivals =
             if written.terminates_tls { RuleCategory::All } else { RuleCategory::TerminatingTls };
         hosts.extend(written.patterns.into_iter().map(|host| (rivals, host)));
     }
 
+    // Add the rules that may compete with a written rule for HTTPS at the same host.
     for (rivals, host) in &hosts {
         related.extend(rules.with_pattern(*rivals, Some(host)).cloned());
     }
@@ -68,6 +74,7 @@ pub fn side_effect_warnings(
     held: &BTreeMap<&RuleId, &Bytes>,
     writes: &BTreeMap<&RuleId, Option<&Bytes>>,
 ) -> Vec<Warning> {
+    // Build the sets of rules before and after the write.
     let before: Rules<'_> = held.iter().map(|(id, data)| (*id, newest(data))).collect();
     let mut after = before.clone();
     for (id, data) in writes {
@@ -80,12 +87,14 @@ pub fn side_effect_warnings(
 
     let mut warnings = admitted_certificates::warnings(&before, &after);
 
+    // Find the conflicts that the write introduces.
     let mut conflicts = conflicts_among(&after);
     if !conflicts.is_empty() {
         conflicts = &conflicts - &conflicts_among(&before);
     }
 
-    // A rule that takes HTTPS from a website with many rules gets one warning.
+    // Warn of each conflict. Warn only once if a rule takes a host's HTTPS traffic from several
+    // rules.
     let mut warned = BTreeSet::new();
     for conflict in conflicts {
         let Some(cause) = conflict.rules().into_iter().find(|id| is_changed(id)) else { continue };
@@ -103,8 +112,9 @@ pub fn side_effect_warnings(
 /// Two rules that do not work together as their authors expect.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum RuleConflict {
-    /// A rule that terminates TLS names exactly the same host as a website. A name below the
-    /// website's wildcard is no conflict, because that is the usual way to share a port.
+    /// The rule `tcp` terminates TLS for exactly the same host as the rule `website`, and so takes
+    /// its HTTPS traffic. A name below the website's wildcard is no conflict, because that is the
+    /// usual way to share a port.
     TakesHttps { tcp: RuleId, host: HostPattern, website: RuleId },
     /// A mirror names a missing rule or its own rule, and so copies nothing.
     IdleMirror { from: RuleId, to: RuleId },
@@ -140,6 +150,8 @@ impl RuleConflict {
 fn conflicts_among(rules: &Rules<'_>) -> BTreeSet<RuleConflict> {
     let named: Vec<(&RuleId, NamedHosts)> =
         rules.iter().map(|(id, data)| (*id, NamedHosts::of_newest(data))).collect();
+
+    // Index the rules that terminate TLS by host.
     let mut terminating: BTreeMap<&HostPattern, Vec<&RuleId>> = BTreeMap::new();
     for (id, rule) in named.iter().filter(|(_, rule)| rule.terminates_tls) {
         for host in &rule.patterns {
@@ -149,12 +161,14 @@ fn conflicts_among(rules: &Rules<'_>) -> BTreeSet<RuleConflict> {
 
     let mut conflicts = BTreeSet::new();
     for &(id, ref rule) in &named {
+        // Find mirrors that point at the rule itself or at a missing rule.
         for to in rule.mirrors.iter().filter_map(|to| RuleId::parse(to)) {
             if to == *id || !rules.contains_key(&to) {
                 conflicts.insert(RuleConflict::IdleMirror { from: id.clone(), to });
             }
         }
 
+        // Find rules that take HTTPS from this one.
         for host in &rule.patterns {
             for &tcp in terminating.get(host).into_iter().flatten() {
                 if serves_https(&rules[id]) && share_clients(&rules[tcp], &rules[id]) {

@@ -1,5 +1,5 @@
-//! An index of the targets of all rules. It completes the list of targets, because a traffic
-//! overview covers only busy rules.
+//! An index of the targets of all rules. The fleet document needs it to list every target, because
+//! the traffic overview covers only busy rules.
 //!
 //! The index is built on the first request for the list of targets, and then reads only the rules
 //! that have changed.
@@ -21,7 +21,8 @@ pub(crate) struct TargetIndex(Mutex<LedgerIndex<RuleTargets>>);
 
 enum RuleTargets {
     Own(Vec<Target>),
-    /// A rule that uses pools. It is kept whole, because its targets change with other rules.
+    /// A rule that uses pools. The whole rule is kept, because its targets change with the pools
+    /// and must be resolved at each query.
     WithPools(Box<Rule>),
 }
 

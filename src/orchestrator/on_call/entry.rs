@@ -13,12 +13,12 @@ use tradewind_model::moment::{Moment, millis};
 /// How long an error must last before it pages anybody. A shorter one, such as the restart of a
 /// node, does not.
 pub(super) const LASTING_MS: u64 = 20_000;
-/// A problem ends once it has been absent for its hold time, which is at least this long. The hold
-/// time grows if the problem keeps recurring.
+/// The minimum hold time, which is how long a problem must be absent before it ends. The hold time
+/// grows if the problem keeps recurring.
 pub(super) const MIN_HOLD_MS: u64 = 30_000;
 const MAX_HOLD_MS: u64 = 600_000;
-/// An urgent problem is held open for this many average gaps between its failed requests, so that
-/// sparse traffic does not end it.
+/// The hold time of an urgent problem, as a multiple of the average gap between its failed
+/// requests. With sparse traffic, the problem would otherwise end between two failures.
 const HELD_GAPS: u64 = 20;
 /// The maximum number of rule names, and of node names, that an ended entry keeps.
 pub(super) const MAX_NAMES: usize = 100;
@@ -30,10 +30,11 @@ pub(super) struct JournalEntry {
     pub(super) worst: ProblemEntry,
     /// The problem at its worst since `opened`.
     pub(super) problem: ProblemEntry,
-    /// The subject, and when it was last seen. Only entries that release 0.5.0 wrote have several
-    /// subjects.
+    /// What the problem is about, such as a rule or a node, and when it was last seen there. Only
+    /// entries that release 0.5.0 wrote have several subjects.
     subjects: BTreeMap<String, u64>,
-    /// The id of the first of the problems that began together for the same cause.
+    /// The id of this entry's group, which is that of its first problem. A group consists of
+    /// problems that began together for the same cause.
     pub(super) group: String,
     /// Whether the last evaluation found the problem.
     pub(super) is_present: bool,
@@ -46,7 +47,8 @@ pub(super) struct JournalEntry {
     /// When the problem began, or recurred after it had ended.
     pub(super) opened: u64,
     pub(super) last_seen: u64,
-    /// When the problem was last an error, or last affected requests after a lasting error.
+    /// When the problem was last an error. After a lasting error, a milder finding counts too if it
+    /// still affects requests.
     last_error: u64,
     /// How long the problem has been an error since `opened`.
     pub(super) error_ms: u64,
@@ -54,8 +56,8 @@ pub(super) struct JournalEntry {
     urgent_ms: u64,
     /// How long the problem has been a part of another problem.
     pub(super) part_ms: u64,
-    /// Until when the problem is still treated as a part. A part that outlasts the larger problem
-    /// by a few seconds is not a new problem.
+    /// Until when the problem is still treated as a part of a larger problem. This keeps it from
+    /// being reported as new if it outlasts the larger one by a few seconds.
     part_until: u64,
     /// How long the problem must be absent before it ends.
     hold_ms: u64,
@@ -139,15 +141,16 @@ impl JournalEntry {
     /// Whether the problem has been urgent at some point of the current error. Alerts keep that
     /// label until the error ends.
     pub(super) fn was_urgent(&self) -> bool {
-        // A restart makes these kinds urgent for a few seconds, so they have to last.
+        // Count these kinds as urgent only once they have lasted, because any restart causes them
+        // for a few seconds.
         let may_pass =
             |kind: ProblemKind| kind.is_failure_of_rules() || kind == ProblemKind::NodeSilent;
         self.should_page()
             || self.urgent_ms > 0 && !ProblemKind::parse(self.kind()).is_some_and(may_pass)
     }
 
-    /// Whether the entry is open only because this process was not running. The problem may have
-    /// ended long ago.
+    /// Whether the problem has not been seen for longer than its hold time. An open entry gets into
+    /// this state while the process is not running, so the problem may have ended long ago.
     pub(super) fn is_unconfirmed(&self, now: u64) -> bool {
         now > self.last_seen + self.hold_ms
     }
@@ -188,6 +191,7 @@ impl JournalEntry {
         elapsed: u64,
         now: u64,
     ) -> bool {
+        // Count a recurrence. From the second one on, adapt the hold time to the gaps.
         let is_first = self.last_seen == 0;
         if !self.is_present && !is_first {
             self.problem.recurrences += 1;
@@ -197,6 +201,7 @@ impl JournalEntry {
             }
         }
 
+        // Take over the finding's current state.
         if finding.part_of.is_some() {
             self.part_until = now + LASTING_MS;
         }
@@ -208,12 +213,14 @@ impl JournalEntry {
         self.last_seen = now;
         self.count_time(finding, elapsed);
 
+        // Open the entry if it is new or had ended.
         let is_news = !self.is_open() || severity(&problem) < severity(&self.problem);
         if !self.is_open() {
             self.opened = now;
             self.group.clone_from(&self.problem.id);
         }
 
+        // Keep the worst description, both of all time and since the entry was opened.
         if is_first || is_as_bad(&problem, &self.worst) {
             self.worst = with_peak(&problem, &self.worst);
         }
@@ -250,8 +257,8 @@ impl JournalEntry {
         }
     }
 
-    /// Resets the error, and ends the problem, once each has been absent for the hold time. Returns
-    /// whether the problem has ended.
+    /// Ends the problem if it has been absent for the hold time, and returns whether it did. Also
+    /// resets the error durations if it has not been an error for that long.
     pub(super) fn expire(&mut self, now: u64) -> bool {
         if now.abs_diff(self.last_error) >= self.hold_ms {
             self.error_ms = 0;
@@ -297,6 +304,7 @@ pub(super) fn merge_group(
     group: &[&JournalEntry],
     describe: impl Fn(&JournalEntry) -> ProblemEntry,
 ) -> ProblemEntry {
+    // Start from the worst entry.
     let mut all: Vec<_> = group.iter().map(|it| (it.subject(), describe(it))).collect();
     all.sort_by_key(|(_, it)| (severity(it), !it.is_urgent()));
     let (_, mut whole) = all.remove(0);
@@ -336,8 +344,9 @@ fn rank(problem: &ProblemEntry) -> impl Ord + use<> {
     (severity(problem), problem.part_of.is_some(), !problem.is_urgent())
 }
 
-/// Returns `new` with the higher figures of both problems, if their location and rank are equal. A
-/// problem that fades slowly would otherwise lower the recorded peak step by step.
+/// Returns `new` with the higher `affected` and `share` of both problems, if they are at the same
+/// place and equally severe. A problem that fades slowly would otherwise lower the recorded peak
+/// step by step.
 fn with_peak(new: &ProblemEntry, known: &ProblemEntry) -> ProblemEntry {
     let mut peak = new.clone();
     let is_same_place =
@@ -352,7 +361,8 @@ fn with_peak(new: &ProblemEntry, known: &ProblemEntry) -> ProblemEntry {
 /// Whether `new` is bad enough to replace the `known` description. A later description is preferred
 /// because it often names the cause, unless the problem is fading.
 fn is_as_bad(new: &ProblemEntry, known: &ProblemEntry) -> bool {
-    /// The tolerance for rates, which vary from one evaluation to the next.
+    /// A rate of at least this share of the known rate is treated as unchanged, because rates vary
+    /// from one evaluation to the next.
     const SIMILAR_SHARE: f64 = 0.9;
 
     let has_more_subjects =

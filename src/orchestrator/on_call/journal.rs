@@ -44,6 +44,8 @@ impl ProblemJournal {
         describe: impl Fn(&Finding) -> ProblemEntry,
         now: u64,
     ) -> Vec<ProblemEntry> {
+        // Measure the time since the last evaluation. A long gap means a start or a pause of this
+        // process.
         let mut elapsed = now.abs_diff(self.evaluated);
         self.evaluated = now;
         if elapsed > MIN_HOLD_MS {
@@ -55,9 +57,10 @@ impl ProblemJournal {
         let mut present = BTreeMap::new();
         let mut changed = Vec::new();
 
-        // Notices raise no alert, so one entry is enough for a whole group of them.
+        // Update or create the entry of each finding.
         let mut noticed = BTreeSet::new();
         for mut finding in found {
+            // Notices raise no alert, so one entry is enough for a whole group of them.
             if let Some(group) = &finding.group
                 && finding.severity == Severity::Notice
             {
@@ -85,7 +88,8 @@ impl ProblemJournal {
         }
         self.join_groups(&present, now);
 
-        // After a start, a problem may be absent only because the nodes have not reported yet.
+        // End the problems that have been absent for long enough. Wait with that after a start,
+        // when a problem may be absent only because the nodes have not reported yet.
         let can_end = now >= self.resumed + MIN_HOLD_MS;
         for (at, entry) in self.entries.iter_mut().enumerate().filter(|(_, it)| it.is_open()) {
             entry.is_present = present.contains_key(&at);
@@ -99,6 +103,7 @@ impl ProblemJournal {
             }
         }
 
+        // Report one change for each group, and leave out parts of larger problems.
         let changed = changed
             .into_iter()
             .map(|at| &self.entries[at])
@@ -183,7 +188,8 @@ impl ProblemJournal {
     }
 
     /// Removes expired entries and enforces `MAX_ENTRIES`. A full journal first drops entries that
-    /// others include, then notices, then warnings, and in each class the oldest first.
+    /// belong to another entry's group or problem, then notices, then warnings. Within each class,
+    /// the oldest go first.
     fn trim(&mut self, now: u64) {
         self.entries.retain(|it| it.is_open() || now < it.last_seen + RETENTION_MS);
 

@@ -38,7 +38,7 @@ impl MessageFormat {
             domains.iter().any(|it| host == *it || host.ends_with(&format!(".{it}")))
         };
 
-        // Discord also accepts Slack's format, at a path with `/slack`.
+        // Leave out Discord URLs with `/slack`, which expect Slack's format.
         if is_at(&["discord.com", "discordapp.com"]) && !url.path.path().contains("/slack") {
             MessageFormat::Discord
         } else if is_at(&["logic.azure.com", "api.powerplatform.com", "webhook.office.com"]) {
@@ -61,7 +61,7 @@ impl MessageFormat {
             }
             MessageFormat::GoogleChat => json!({ "text": text }),
             MessageFormat::Teams => {
-                // Teams does not interpret Markdown in a `TextRun`.
+                // Remove the backticks, because Teams does not interpret Markdown in a `TextRun`.
                 let block = |line: &str| json!({ "type": "RichTextBlock", "inlines": [{ "type": "TextRun", "text": line.replace('`', "") }] });
                 let card = json!({ "type": "AdaptiveCard", "version": "1.2", "body": Value::from_iter(text.lines().map(block)) });
                 fields["type"] = "message".into();
@@ -129,7 +129,8 @@ fn line(cluster: &str, problem: &ProblemEntry) -> String {
     let urgency = if problem.is_urgent() { "" } else { " (not urgent)" };
     let next = problem.next.as_deref().filter(|next| !next.is_empty()).unwrap_or("tradewind check");
 
-    // A command with invisible characters would fail when it is pasted.
+    // Add a hint if escaping has altered the command. With the inserted invisible characters, it
+    // would fail when pasted.
     let is_spoilt = problem.command.as_ref().is_some_and(|it| !escaped(next).contains(it));
     let hint = if is_spoilt { " (copy the command from `tradewind check`)" } else { "" };
     format!("Error in `{cluster}`{again}{urgency}: `{text}`\nNext: `{}`{hint}", escaped(next))

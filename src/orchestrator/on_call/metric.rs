@@ -11,8 +11,8 @@ use tradewind_platform::telemetry::metric_text::samples;
 use super::entry::{JournalEntry, grouped};
 
 const MAX_SERIES_PER_PROBLEM: usize = 20;
-/// Beyond this many series, only urgent problems get one. Older problems take precedence, so that
-/// no alert ends early.
+/// The limit on the series of a metric, which only urgent problems may exceed. Older problems take
+/// precedence, so that a new one does not end an alert that is firing.
 const MAX_SERIES: usize = 1_000;
 const MAX_URGENT_SERIES: usize = 10_000;
 const MAX_LABEL_CHARACTERS: usize = 256;

@@ -18,8 +18,8 @@ const CONFIRMATION_MS: u64 = 12_000;
 /// How long a notification is kept after its error has ended, whether to retry it or to remember
 /// that it was sent.
 const RETENTION_MS: u64 = 86_400_000;
-/// Beyond this many unresolved notifications, all further errors of an orchestrator's turn share
-/// one notification.
+/// The limit on unresolved notifications. Beyond it, all new errors that are found at one time are
+/// combined into a single notification.
 const MAX_NOTIFICATIONS: usize = 200;
 const MAX_KEPT: usize = 1_000;
 
@@ -63,6 +63,7 @@ pub(super) fn add(
     delay_ms: u64,
     now: u64,
 ) {
+    // Select the errors that are unreported or have become urgent, and have lasted long enough.
     let reported = reported(all);
     let is_news = |it: &&JournalEntry| {
         reported
@@ -77,12 +78,14 @@ pub(super) fn add(
     let mut groups = grouped(errors.filter(is_news));
     groups.retain(|group| group.iter().any(|it| it.should_page() || it.error_ms >= delay_ms));
 
+    // Combine the groups that exceed the limit into one.
     let room = MAX_NOTIFICATIONS.saturating_sub(all.iter().filter(|it| !it.is_resolved).count());
     if groups.len() > room {
         let rest = groups.split_off(room).concat();
         groups.push(rest);
     }
 
+    // Create a notification for each group.
     for group in groups {
         let mut problem = merge_group(&group, |it| it.problem.clone());
         let urgency =
@@ -93,8 +96,8 @@ pub(super) fn add(
         problem.rules.truncate(MAX_NAMES);
         problem.nodes.truncate(MAX_NAMES);
 
-        // The new notification supersedes earlier ones for the same errors, so that the end of an
-        // error that has become urgent is reported only once.
+        // Close earlier notifications for the same errors. Otherwise an error that was reported
+        // again as urgent would have its end reported twice.
         let seen: BTreeMap<_, _> = group.iter().map(|it| (it.problem.id.clone(), now)).collect();
         for earlier in all.iter_mut() {
             earlier.is_resolved |= earlier.seen.keys().all(|id| seen.contains_key(id));
@@ -184,8 +187,8 @@ fn is_successor(before: &ProblemEntry, subjects: &BTreeSet<&str>, entry: &Journa
     is_related && (before.affected > 0.0 || after.affected == 0.0)
 }
 
-/// Removes the subjects that have recovered while others still fail, so that they are reported
-/// again if they fail again.
+/// Removes the errors that have ended from a notification whose other errors continue. If they
+/// recur, they are then reported as new.
 fn forget_recovered(notification: &mut Notification) {
     let last = last_seen(notification);
     notification.seen.retain(|_, seen| last - *seen <= CONFIRMATION_MS);

@@ -54,8 +54,8 @@ impl ActiveSilences {
     pub(super) fn find(&self, problem: &ProblemEntry, subject: &str) -> Option<&Silence> {
         let kind = problem.kind.as_deref().unwrap_or_default();
         let for_each = |scope, names: &[String]| {
-            // Silencing the subject is enough, except for an auth service, whose problem also
-            // affects the rules that use it.
+            // If the problem's subject is one of these names, its silence is enough. An unavailable
+            // auth service is the exception, because it also affects the rules that use it.
             if names.iter().any(|it| it == subject) && kind != ProblemKind::AuthUnavailable.as_str()
             {
                 return self.named(scope, subject);
@@ -70,7 +70,8 @@ impl ActiveSilences {
     }
 
     /// Returns the silence that applies to an open entry. A silence for the entry's group applies
-    /// only if the entry was already open, so that the operator could see it in the group.
+    /// only if the entry is at least as old as the silence. The operator cannot have meant an entry
+    /// that joined the group later.
     pub(super) fn of_entry(&self, entry: &JournalEntry) -> Option<&Silence> {
         if !entry.is_open() {
             return None;

@@ -1,6 +1,6 @@
 //! The journal, the silences and the notifications of one orchestrator, and their file.
 //!
-//! The journal is locked before the paging state, and neither is locked during IO.
+//! Lock order: `journal` before `paging`. Neither is locked during IO.
 
 use std::cmp::Reverse;
 use std::io::{self, ErrorKind};
@@ -42,8 +42,8 @@ pub struct OnCall {
     webhook: Option<Webhook>,
     /// The last delivery failure, and the earliest time for the next attempt.
     undelivered: Mutex<Option<(Undelivered, u64)>>,
-    /// The baselines from before the open incidents. Without them, a restarted orchestrator would
-    /// regard the incidents as normal.
+    /// The normal traffic figures from before the open incidents began. Without them, a restarted
+    /// orchestrator would regard the incidents as normal.
     pub(crate) baselines: Mutex<Vec<Baseline>>,
 }
 
@@ -168,6 +168,7 @@ impl OnCall {
                 };
             }
 
+            // A line is silenced only if all of its findings are.
             let all: Option<Vec<_>> = line.members.iter().map(silence_of).collect();
             ProblemEntry { silence: all.and_then(|mut all| all.pop()).cloned(), ..problem }
         };
@@ -247,8 +248,8 @@ impl OnCall {
             _ => {}
         }
 
-        // The new silence must be later than the previous one, which may come from an orchestrator
-        // whose clock is ahead.
+        // Date the new silence after the previous one, so that it wins the merge. The previous one
+        // may come from an orchestrator whose clock is ahead.
         let previous =
             self.paging.borrow().silences.iter().find(|it| is_same(it)).map(|it| it.since);
         silence.since = previous.map_or(now, |since| now.max(since + 1));
@@ -258,8 +259,8 @@ impl OnCall {
 
     /// Adds silences and notifications of this or another orchestrator.
     pub fn merge(&self, more: Paging, now: u64) {
-        // Confirmations are not treated as changes. They arrive every few seconds, and are not
-        // worth forwarding or saving.
+        // Compare only the parts that are worth forwarding or saving. That leaves out when each
+        // error was last seen, which changes every few seconds.
         let essence = |paging: &Paging| {
             let states =
                 paging.notifications.iter().map(|it| (it.created, it.is_sent, it.is_resolved));

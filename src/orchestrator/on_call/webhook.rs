@@ -13,11 +13,12 @@ use tradewind_platform::http_client::service_url::ServiceUrl;
 
 use super::message::MessageFormat;
 
-/// The timeout of a delivery. It is shorter than an orchestrator's turn to send, so that the next
-/// orchestrator knows the result.
+/// The timeout of a delivery. Orchestrators take turns to send, and a delivery must end within one
+/// turn so that the next orchestrator knows its result.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The limit for `Retry-After`, because no errors are reported during the pause.
+/// The longest `Retry-After` that is obeyed. It is limited because no errors are reported during
+/// the pause.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(3_600);
 /// The default for how long an error that is not urgent has to last before it is posted.
 pub(super) const DEFAULT_DELAY: Duration = Duration::from_secs(600);
@@ -53,7 +54,8 @@ impl Webhook {
         Webhook { format: MessageFormat::of_url(&url), url, dialer, delay: DEFAULT_DELAY }
     }
 
-    /// Posts one message. The response's body is not shown, because it may repeat the path.
+    /// Posts one message. Errors do not include the response's body, because it may repeat the
+    /// URL's secret path.
     pub(super) async fn post(&self, message: &Value) -> Result<(), Undelivered> {
         let ServiceUrl { origin, path, authorization } = &self.url;
         let undelivered =

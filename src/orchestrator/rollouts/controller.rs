@@ -48,6 +48,7 @@ pub(crate) async fn advance_rollouts(
             () = stopping.cancelled() => return,
         }
 
+        // Evaluate all rollouts, and publish their status for the dashboard.
         let now = records.clock.now();
         resting.retain(|_, until| now < *until);
         let under_way = under_way(&records, &fleet, now).await;
@@ -59,6 +60,7 @@ pub(crate) async fn advance_rollouts(
                 continue;
             }
 
+            // Pause a rollout that locks clients out. Otherwise carry out its decision.
             let write = match lockout {
                 Some(why) if !group.rollout().paused => Some(pause(&group, &why)),
                 _ => next_write(&group, decision),
@@ -68,7 +70,8 @@ pub(crate) async fn advance_rollouts(
             let message = write.note.message().to_owned();
             match records.write(write).await {
                 Ok(_) => tracing::info!("{message}"),
-                // A person or another orchestrator has changed the rules first.
+                // A person or another orchestrator has changed the rules first. The next evaluation
+                // sees their change.
                 Err(error) if is_overtaken(&error) => {}
                 Err(error) => {
                     tracing::warn!(rollout = %id, %error, "cannot write the next stage");
@@ -85,11 +88,13 @@ pub(crate) fn situation(
     group: &RolloutRules,
     now: Moment,
 ) -> (Situation, Vec<Vec<NodeFigures>>) {
+    // Find the nodes at which the rules apply.
     let selectors: Vec<NodeSelector> =
         group.0.iter().flat_map(|staged| staged.nodes.clone()).collect();
     let members = fleet.members(&selectors);
     let rollout = group.rollout();
 
+    // Look up the region of each node.
     let regions: BTreeMap<NodeId, String> = {
         let followers = fleet.followers();
         followers.iter().map(|one| (one.hello.node.clone(), one.hello.region.clone())).collect()
@@ -100,6 +105,7 @@ pub(crate) fn situation(
         (rollout.includes(node, region) == uses_new).then_some(region.as_str())
     };
 
+    // Read the traffic figures of each rule.
     let (rules, nodes) = {
         let traffic = fleet.traffic();
         let figures = |one: &Arc<RuleInRollout>| {
@@ -211,9 +217,9 @@ pub(crate) fn write(
     }
     let write_id = WriteId::parse(&format!("rollout-{}", &hasher.finalize().to_hex()[..32]));
 
-    // The write is forced, because the formats that nodes support were checked when the rollout
-    // began. An older node that has joined since must not block new protection at the other nodes,
-    // nor a revert.
+    // Force the write, which skips the check that all nodes understand the rules. That was checked
+    // when the rollout began. An older node that has joined since must not block a revert, or new
+    // protection at the other nodes.
     let note = note.forced(true);
     Write { write_id, intents, note, ..Write::default() }
 }

@@ -11,8 +11,8 @@ use crate::indexes::staged_rules::{RolloutRules, RuleInRollout};
 use crate::records::LedgerRecords;
 use crate::store::history::OWN_AUTHOR;
 
-/// Returns why a rollout is or must be paused for a lockout. Once a person has resumed the rollout,
-/// it is not paused again.
+/// Returns why a rollout is or must be paused, if its new protection refuses nearly all requests.
+/// Once a person has resumed the rollout, it is not paused again.
 pub(super) fn reason(
     records: &LedgerRecords,
     group: &RolloutRules,

@@ -4,9 +4,9 @@
 //! the same rollout, so every node has both or neither. A rule joins a rollout for this reason even
 //! if its prefix is not rolled out in stages.
 //!
-//! `ready` rules and drains are exempt, because they have no traffic figures by which a stage could
-//! pass, and serve nothing that needs protection. Pools are exempt, because their targets must
-//! reach all nodes at once.
+//! Three kinds of rules are never rolled out in stages. `ready` rules and drains have no traffic by
+//! which a stage could be judged, and serve nothing that needs protection. The targets of pools
+//! must reach all nodes at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +39,7 @@ pub(super) enum RolloutPlacement {
 /// A rule of a write, or of a rollout that the write touches.
 pub(super) struct Placed {
     pub(super) intent: Intent,
-    /// The version at the nodes that no rollout has reached.
+    /// The version in force before the write. If the rule is in a rollout, this is its old version.
     pub(super) old: Option<Bytes>,
     /// The rollout that the rule is in now.
     running: Option<Rollout>,
@@ -75,7 +75,8 @@ pub(super) fn place_rules(
     let asked = intents.iter().map(|one| Placed::new(ledger, one.clone(), is_chosen(&one.id)));
     let mut rules: Vec<Placed> = asked.collect();
 
-    // The other rules of the rollouts that this write touches may have to move too.
+    // Add the other rules of each rollout that this write touches, because they may have to move to
+    // the new rollout too.
     let written: BTreeSet<&RuleId> = intents.iter().map(|intent| &intent.id).collect();
     let is_touched = |group: &&RolloutRules| group.0.iter().any(|one| written.contains(&one.id));
     let members = running.iter().filter(is_touched).flat_map(|group| &group.0);

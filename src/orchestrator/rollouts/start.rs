@@ -59,6 +59,7 @@ pub(crate) fn plan(
     write: &Write,
     request: &StagingRequest,
 ) -> Result<RolloutPlan, NotStaged> {
+    // Decide which rules go into the new rollout.
     let ledger = &records.view().ledger;
     let settings = &records.rollouts.settings;
     let is_chosen = |id: &RuleId| !request.by_prefix || stages_for(settings, id).is_some();
@@ -71,6 +72,7 @@ pub(crate) fn plan(
         return Err(NotStaged::TooManyRules(new.len()));
     }
 
+    // Take the stages from the request, or else from the settings of the first chosen rule.
     let started: Vec<RuleId> = new.iter().map(|rule| rule.intent.id.clone()).collect();
     let first = started.iter().find(|id| is_chosen(id)).and_then(|id| stages_for(settings, id));
     let stages = match &request.stages[..] {
@@ -92,6 +94,7 @@ pub(crate) fn plan(
         message: write.note.message().to_owned(),
     };
 
+    // Begin the first stage, and embed the rollout in its rules.
     if !new.is_empty()
         && let Some(step) = next(&rollout, &fleet.members(&selectors(&new)))
     {

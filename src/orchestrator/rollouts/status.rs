@@ -54,7 +54,7 @@ pub(crate) async fn under_way(
         return Vec::new();
     }
 
-    // Reading the traffic may block.
+    // Evaluate on a blocking thread, because reading the traffic may block.
     let records = records.clone();
     let fleet = fleet.clone();
     let read =

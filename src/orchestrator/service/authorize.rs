@@ -33,8 +33,9 @@ impl<S> Authorized<S> {
         Authorized { inner, token }
     }
 
-    /// Returns a check that the caller's credential is still valid, with which a long-lived
-    /// response is ended. A node's stream needs none, because its session checks that itself.
+    /// Returns a function that checks whether the caller's credential is still valid. A long-lived
+    /// response ends once it is not. A node's stream gets `None`, because its session makes that
+    /// check itself.
     fn may_read(&self, request: &Request<Body>, caller: &Caller) -> Option<MayRead> {
         let is_followed = request.uri().path().starts_with("/tradewind.v1.FollowService/");
         if is_followed || !matches!(caller, Caller::Known(_)) {

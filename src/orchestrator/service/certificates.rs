@@ -88,7 +88,8 @@ impl CertificateCalls {
         managed.chain(skipped).collect()
     }
 
-    /// Returns the keys that seal the existing ACME certificates and future ones, newest first.
+    /// Returns the keys that encrypt the private keys of existing and future ACME certificates,
+    /// newest first.
     fn keys_of_ordered(&self) -> Vec<SealingKey> {
         let held = self.records.certificates();
         let Some(account) = held.account else { return Vec::new() };
@@ -112,7 +113,8 @@ impl CertificateCalls {
             return Err(status::with_next(&wildcard(), "add it without --http"));
         }
 
-        // An orchestrator without --acme leaves all orders to the others, whose flags it does not know.
+        // Require a DNS hook only if this orchestrator orders certificates. Without --acme it
+        // leaves all orders to the others, whose flags it does not know.
         let has_no_hook = self.acme.as_ref().is_some_and(|acme| acme.dns_hook.is_none());
         let next = "start the orchestrator with --acme-dns-hook PROGRAM";
         if has_no_hook && is_wildcard {
@@ -125,7 +127,7 @@ impl CertificateCalls {
         Ok(())
     }
 
-    /// Like `allowed_names`, for one name.
+    /// Normalises a name, and checks that the caller may manage its certificate.
     async fn allowed_name(&self, rights: CallerRights, name: &str) -> Result<String, Status> {
         Ok(self.allowed_names(rights, &[name.to_owned()]).await?.remove(0))
     }
@@ -217,7 +219,8 @@ impl CertificateService for CertificateCalls {
         let (Some(url), Some(name)) = (&acme.ask, name) else { return reply(false) };
 
         if let Some(held) = self.records.certificates().names.get(&name) {
-            // If the order has failed, the node should not keep clients waiting for it.
+            // The name is already managed. Decline if its order has failed, so that the node does
+            // not keep clients waiting.
             return reply(held.state.value.failure.is_empty());
         }
 

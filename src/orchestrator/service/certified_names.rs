@@ -24,8 +24,8 @@ pub(super) async fn of_node(
     std::iter::once(NODE_HOST.to_owned()).chain(is_named.then(|| source.to_string())).collect()
 }
 
-/// Whether `ip` belongs to this machine, or is the advertised address of an orchestrator. An
-/// advertised address may be a load balancer, from which all calls seem to come.
+/// Whether `ip` belongs to this machine, or is the advertised address of an orchestrator. Nodes may
+/// seem to call from such an address, for example if it is a load balancer.
 async fn is_of_orchestrator(ip: IpAddr, orchestrators: &[String]) -> bool {
     let is_advertised = async {
         for orchestrator in orchestrators {

@@ -50,8 +50,8 @@ pub(crate) async fn listen_to_all(shared: ErasedArc<OrchestratorContext>) {
         let named = members.borrow_and_update().clone();
         listening.retain(|url, _| named.contains(url));
 
-        // This orchestrator's URL may not be known yet. It is then added to the members later,
-        // which wakes this task.
+        // Listen to every member but ourselves. While our own URL is unknown, listen to none. This
+        // task wakes again once that URL is added to the members.
         let own = shared.others.own_url.get();
         let others = || named.iter().filter(|url| own.is_some_and(|own| own != *url));
         shared.others.colleagues().named(others(), shared.clock.now());
@@ -103,7 +103,7 @@ async fn listen_to(shared: ErasedArc<OrchestratorContext>, url: String) {
         };
 
         match ended {
-            // The URL is another address of this orchestrator.
+            // The URL is another address of this orchestrator, so there is no failure to record.
             Err(status) if status.code() == Code::FailedPrecondition => {}
             ended => {
                 tracing::debug!(%url, ?ended, "another orchestrator cannot be reached");
@@ -118,6 +118,7 @@ async fn listen_to(shared: ErasedArc<OrchestratorContext>, url: String) {
 
 impl RemoteNodes {
     async fn listen(&mut self, channel: Channel) -> Result<(), Status> {
+        // Open the stream, and say which purges we already have.
         let request = with_credentials(
             &self.shared.cluster,
             &self.shared.others,
@@ -133,14 +134,15 @@ impl RemoteNodes {
         let mut reports = answer.map_err(|_| Status::deadline_exceeded("no answer"))??.into_inner();
         self.shared.others.colleagues().heard(&self.url, "");
 
+        // Dispatch each message by its content.
         while let Some(message) = reports.message().await? {
             if let Some(state) = &message.state {
                 self.handle_state(state);
                 continue;
             }
             if let Some(update) = &message.purges {
-                // An error here loses no purges, because the next stream resumes at this
-                // orchestrator's positions.
+                // A malformed update ends the stream. No purges are lost, because the next stream
+                // resumes after the last one that we have.
                 let update = PurgeUpdate::from_wire(update, "purges").map_err(status::malformed)?;
                 self.shared.purges.receive(update.batches);
                 continue;
@@ -188,6 +190,8 @@ impl RemoteNodes {
 
         self.shared.others.observe_tick(tick, self.shared.clock.wall());
         let now = self.shared.clock.now();
+
+        // A hello registers the node's stream under a local id.
         if let Some(FromNode::Hello(hello)) = said {
             let via = self.url.clone();
             let entry = self.shared.fleet.followers().hello_via(*hello.clone(), via, age, now);
@@ -201,6 +205,7 @@ impl RemoteNodes {
             return;
         }
 
+        // Any other message must belong to the registered stream.
         let held = self.streams.get(&node).filter(|(number, _)| *number == stream);
         let Some((_, own)) = held.copied() else { return };
 

@@ -108,6 +108,7 @@ impl ControlService for ControlCalls {
         let RestoreArchivedRequest { rule, number } = request.into_inner();
         let id = read_id(&rule)?;
 
+        // Find the archived version. Number 0 selects the newest.
         let wanted = id.clone();
         let archived = self.read_store(move |store| store.archived_of(&wanted)).await?;
         let mut named =
@@ -116,6 +117,7 @@ impl ControlService for ControlCalls {
             Status::not_found(format!("there is no such archived version of rule {id}"))
         })?;
 
+        // Write it again, if the caller may.
         let body = without_rollout(named.filed.record.body);
         let intents = vec![Intent { id: id.clone(), body, expected: None, version: None }];
         let claim =
@@ -126,7 +128,9 @@ impl ControlService for ControlCalls {
         let (answer, warnings) =
             written.map_err(|error| status::refused(&error, WriteMethod::Put))?;
 
+        // Remove it from the archive.
         self.discard(id, Some(named.number)).await?;
+
         let mut response = words::put_response(&answer);
         words::add_warnings(response.result.as_mut_slice(), warnings);
         Ok(Response::new(RestoreArchivedResponse {
@@ -144,7 +148,7 @@ impl ControlService for ControlCalls {
         let id = read_id(&rule)?;
         let number = (number > 0).then_some(number);
 
-        // A caller may discard the versions that it may restore.
+        // Require the same rights as for restoring these versions.
         let wanted = id.clone();
         let named = self.read_store(move |store| store.discardable(&wanted, number)).await?;
         let changes = named.iter().map(|one| (id.clone(), one.record.body.data().cloned()));

@@ -163,6 +163,7 @@ pub(crate) async fn drain(
     let order = DrainOrder { draining, keep };
     let stream = stream_for_orders(&shared.fleet, node, order)?;
 
+    // The order is complete once the node reports the wanted state.
     let reported = || {
         let followers = shared.fleet.followers();
         let report = followers.get(node).and_then(|follower| follower.report.as_ref());
@@ -171,6 +172,7 @@ pub(crate) async fn drain(
         report.is_some_and(|report| report.draining == draining) && !has_yet_to_keep
     };
 
+    // Send the order, directly or through the node's orchestrator, and poll for that report.
     let via = shared.fleet.followers().get(node).and_then(|follower| follower.via.clone());
     let done = async {
         let sent = match via {
@@ -245,6 +247,7 @@ pub(crate) fn nodes(
     let problems =
         if page.is_first() { listed(shared, &all_problems(shared), rule) } else { Vec::new() };
 
+    // List the nodes, with peer addresses that the caller can reach.
     let followers = shared.fleet.followers();
     let seen = shared.fleet.observe(&followers, view.ledger.position());
     let (mut nodes, next_page_token) = words::node_rows(&followers, page, &seen);

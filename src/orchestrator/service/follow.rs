@@ -68,8 +68,8 @@ fn serve(
     extensions: &http::Extensions,
     inbound: Streaming<FollowRequest>,
 ) -> http::Response<Body> {
-    // The channel holds only one frame. A session tracks its position in the ledger instead of
-    // queueing commits.
+    // One frame of buffer is enough. A session does not queue commits, but catches up from its
+    // position in the ledger.
     let (out, frames) = mpsc::channel(1);
 
     let certified = extensions.get::<Caller>().and_then(Caller::certificate).cloned();

@@ -68,8 +68,8 @@ impl Identities {
             )));
         }
 
-        // The certificate must not be older than its token. Once revoked, a node would use a newer
-        // token to join again.
+        // Date the certificate no earlier than its token. Otherwise a revocation could apply to the
+        // certificate but not to the token, with which the node would join again.
         let issued = node.issued.max(token.group.token_issued);
         Ok(Identity { name: node.name.clone(), ..token.identity(&[], issued) })
     }
@@ -155,7 +155,7 @@ fn networks(texts: &[String]) -> Result<Vec<Network>, Status> {
 /// Validates the write prefixes of a group token. `*` becomes the empty prefix, which matches every
 /// rule.
 fn write_prefixes(wanted: Vec<String>) -> Result<Vec<String>, Status> {
-    // A certificate uses one of its prefixes to name the group.
+    // Reserve one prefix, in which a node's certificate stores the name of its group.
     let most = limits::WRITE_PREFIXES - 1;
     if wanted.len() > most {
         let detail = format!("the token of a group names at most {most} prefixes");

@@ -22,7 +22,8 @@ use tradewind_platform::identity::stream;
 use tradewind_platform::identity::stream::{ControlPortTls, ServerStream};
 use tradewind_platform::identity::tls::CertifiedPeer;
 
-/// Limits for a large fleet behind few addresses.
+/// The connection limits of the orchestrator's ports. They allow for a large fleet that connects
+/// from only a few addresses.
 pub(crate) const BOUNDS: PortBounds = PortBounds {
     connections: 16_384,
     per_source: 8_192,

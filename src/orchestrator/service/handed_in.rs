@@ -1,4 +1,5 @@
-//! Checks whether the orchestrator may adopt the overrides that a node hands in.
+//! Checks whether the orchestrator may adopt overrides, which are rule versions that were written
+//! at a node.
 
 use tonic::{Code, Status};
 use tradewind_control::port::caller::Caller;
@@ -29,14 +30,15 @@ pub(super) fn has_valid_body(offered: &Override) -> bool {
 pub(super) fn is_allowed_at(shared: &OrchestratorContext, author: &NodeId, id: &RuleId) -> bool {
     let is_allowed = match shared.fleet.followers().get(author) {
         Some(author) => may_write(&author.hello.writes, id.as_str()),
-        // A member of a node group can have itself forgotten, which must not lift its limits.
+        // Refuse an unknown author whose name looks like that of a group member. Such a node can
+        // have itself forgotten, and must not escape its limits that way.
         None => shared.cluster.authority.is_none() || GroupName::suggested_by(author).is_none(),
     };
     is_allowed && id.kind() == RecordKind::Rule
 }
 
-/// Checks the rights of the token holder who wrote an override to its hosts. Returns the reason for
-/// a refusal, or `None` if the write is allowed.
+/// Checks that the token holder who wrote an override may write rules for its hosts. Returns the
+/// reason for a refusal, or `None` if the write is allowed.
 pub(super) async fn refused_hosts(
     records: &ErasedArc<LedgerRecords>,
     offered: &Override,
@@ -44,8 +46,8 @@ pub(super) async fn refused_hosts(
     let Some(writer) = &offered.writer else { return Ok(None) };
     let identity = Identity::from(&writer.certificate);
 
-    // A writer's certificate has no role. The node that signed a drain has already checked that the
-    // writer is an operator.
+    // Accept a drain from an unlimited writer. Drains require an operator, but a writer's
+    // certificate has no role. The node that signed the override has already checked it.
     if is_drain_rule_id(offered.id.as_str()) && !identity.is_limited() {
         return Ok(None);
     }

@@ -151,6 +151,7 @@ impl Identities {
 
     /// Consumes a single-use join token, and returns the identity of its node.
     async fn admit_node(&self, grant: Grant, public_key: &[u8]) -> Result<Identity, Status> {
+        // Check the token and the key.
         let refuse = |why: &str| self.refuse_join(why);
         let keys = self.cluster.valid_keys();
         let now = self.records.clock.wall();
@@ -184,7 +185,8 @@ impl Identities {
         }
 
         let issued = self.cluster.issue_time();
-        // The write may have waited for a merge, which can bring a revocation.
+        // Check again. The write may have waited for a node's ledger to be merged, and that ledger
+        // may contain a revocation.
         check_revocation()?;
         Ok(Identity { issued, ..grant.identity })
     }
@@ -221,8 +223,8 @@ impl IdentityService for Identities {
         let names = certified_names::of_node(peer_ip, source, &self.addresses()).await;
 
         let peer = request.extensions().get::<GrpcConnectInfo>().and_then(|it| it.peer.as_ref());
-        // A certificate from a former cluster key needs an up-to-date check, because the renewed
-        // certificate would survive that key's retirement.
+        // If a former cluster key signed the certificate, check it against the newest revocations.
+        // That key may have been retired, which would not affect the renewed certificate.
         if let Some(peer) = peer.filter(|peer| peer.key != self.cluster.keys.key.public()) {
             self.await_revocations(None).await?;
             if self.cluster.token.is_certificate_revoked(&identity, &peer.key) {

@@ -72,7 +72,8 @@ impl RelayService for NodeReportService {
 }
 
 async fn send_reports(shared: &OrchestratorContext, out: &Out) {
-    // Subscribing before the snapshot is taken loses no message, but may send one twice.
+    // Send the latest report of each node. Subscribe first, so that no message is lost, although
+    // one may be sent twice.
     let mut messages = shared.others.node_reports.listen();
     let last = latest_reports(&shared.fleet, &shared.others);
     for report in &last {
@@ -82,6 +83,7 @@ async fn send_reports(shared: &OrchestratorContext, out: &Out) {
     }
     drop(last);
 
+    // Forward each new message of a node, and send our own state at intervals.
     let mut ticks = tokio::time::interval(STATE_INTERVAL);
     loop {
         let message = tokio::select! {
@@ -96,6 +98,7 @@ async fn send_reports(shared: &OrchestratorContext, out: &Out) {
             }
         };
 
+        // End the stream if it has missed messages, so that the listener starts again.
         let message = match message {
             Ok(message) => message,
             Err(RecvError::Lagged(_)) => {

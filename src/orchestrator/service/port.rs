@@ -48,6 +48,7 @@ pub(crate) async fn serve_grpc(
     let guard = shared.cluster.token.clone();
     let routes = own_services(&shared, token);
 
+    // Set up the health service, and keep its status up to date.
     let (health, health_service) = tonic_health::server::health_reporter();
     report_services(&health).await;
     let mut changed = shared.records.published.subscribe();
@@ -67,6 +68,8 @@ pub(crate) async fn serve_grpc(
 
     // The health service requires no token, so its requests have to be cheap.
     let health_service = health_service.max_decoding_message_size(MAX_HEALTH_REQUEST_BYTES);
+
+    // Serve all services.
     let serving = Server::builder()
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
@@ -95,6 +98,8 @@ pub(crate) async fn serve_grpc(
 /// The services of Tradewind itself, each behind the check of credentials.
 fn own_services(shared: &ErasedArc<OrchestratorContext>, token: Option<String>) -> Routes {
     let guard = shared.cluster.token.clone();
+
+    // Build each service, with its limits on the size of messages.
     let rules = rules::RuleCalls {
         records: shared.records.clone(),
         fleet: shared.fleet.clone(),
@@ -149,10 +154,12 @@ fn own_services(shared: &ErasedArc<OrchestratorContext>, token: Option<String>) 
         records: shared.records.clone(),
         fleet: shared.fleet.clone(),
     };
-    // In a forwarded request, each purge repeats its hosts and limits.
+    // Allow more than an HTTP purge request may have. When a node forwards one, each purge in it
+    // repeats the hosts and limits.
     let purges = PurgeServiceServer::new(purges).max_decoding_message_size(8 * MAX_REQUEST_BYTES);
     let problems = ProblemServiceServer::new(ProblemCalls { shared: shared.clone() });
 
+    // Put each service behind the check of credentials.
     Routes::default()
         .add_service(Authorized::new(Strict::new(rules), guard.clone()))
         .add_service(Authorized::new(Strict::new(rollouts), guard.clone()))
@@ -183,8 +190,8 @@ async fn report_services(health: &HealthReporter) {
     health.set_serving::<follow::FollowServer>().await;
 }
 
-/// Reports the rule service as healthy only while the orchestrator is not fenced. The server as a
-/// whole stays healthy, because `recover` and the nodes need the other services even then.
+/// Reports the rule service as healthy only while no fence blocks writes. The server as a whole
+/// stays healthy, because `recover` and the nodes need the other services even then.
 async fn report_writes(records: &LedgerRecords, health: &HealthReporter) {
     if records.view().fence.is_none() {
         health.set_serving::<RuleServiceServer<rules::RuleCalls>>().await;

@@ -16,7 +16,6 @@ use crate::fleet::state::FleetState;
 use crate::purges::OrchestratorPurges;
 use crate::records::LedgerRecords;
 
-/// Passes calls to the purge logs.
 pub(super) struct PurgeCalls {
     pub(super) purges: Arc<OrchestratorPurges>,
     pub(super) records: ErasedArc<LedgerRecords>,

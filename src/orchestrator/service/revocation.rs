@@ -48,15 +48,19 @@ impl Identities {
         let mut tokens = self.tokens();
         let mut response = self.known_names(&tokens).look_up(&node);
 
+        // Note whether the holder has issued tokens, and keep only the tokens that are still in
+        // effect.
         let derives = |token: &TokenRecord| token.identity.issuers.iter().any(|it| it.name == name);
         let has_delegated =
             tokens.iter().any(|it| derives(it) && self.token_state(it) != TokenState::Expired);
         tokens.retain(|it| matches!(self.token_state(it), TokenState::Valid | TokenState::Used));
 
+        // Write the revocation, for both a node and a person of this name.
         let mut marks = with_drain(revocation_of_node(name), request.drain);
         marks.extend(revocation_of_person(name));
-        // The signature on an override does not name the issuers of its token, so the keys of
-        // derived tokens are revoked one by one.
+        // Also revoke the signing key of each token that derives from this holder. A write at a
+        // node is signed without naming the token's issuers, so revoking the name would not stop
+        // it.
         let writer_keys = tokens.iter().filter(|it| derives(it)).filter_map(|it| it.writer_key);
         marks.extend(writer_keys.filter_map(|key| revocation_of_writer(&key)));
 
@@ -104,8 +108,8 @@ impl Identities {
         let marks = with_drain(group.revocation(), request.drain);
         self.mark(marks, &format!("revoked group {group}"), author).await?;
 
-        // The keys are replaced even if no node is known, because a leaked token gives access to
-        // them without leaving a trace.
+        // Replace the certificates' private keys even if no node of the group is known. A leaked
+        // token gives access to them without leaving a trace.
         let (certificates, uploads) =
             self.replace_exposed_keys(&format!("group {group}"), "a revoked group", author).await?;
         Ok(RevokeGroupResponse { nodes, certificates, uploads, drained })
@@ -180,7 +184,8 @@ impl KnownNames {
             similar.take(MAX_SIMILAR_NAMES).cloned().collect()
         };
 
-        // A node that has left its group leaves no trace, but its name has a fixed form.
+        // Recognise a former member of a group by the fixed form of its name, because such a node
+        // leaves no record.
         let group = GroupName::suggested_by(node);
         RevokeResponse {
             is_node: group.is_some_and(|group| self.groups.contains(group.as_str())),

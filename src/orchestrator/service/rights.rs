@@ -62,9 +62,9 @@ impl CallerRights {
         self.check_changes(records, intents.iter().map(change).collect()).await
     }
 
-    /// Checks a rollback like `check_write`. If the earlier version has the rule's current hosts,
-    /// the rollback claims no hosts, so it is allowed even if the caller could not claim them.
-    /// Pools are always checked.
+    /// Checks that the caller may roll a rule back, like `check_write`. If the rollback keeps the
+    /// rule's current hosts, the caller needs no right to take those hosts anew. This exception
+    /// does not apply if the earlier version names pools.
     pub(crate) async fn check_rollback(
         &self,
         records: &ErasedArc<LedgerRecords>,

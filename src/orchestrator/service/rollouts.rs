@@ -46,6 +46,7 @@ impl RolloutService for RolloutCalls {
         let rules = &self.rules;
         let mut writer = rules.writer(&request);
 
+        // Parse and validate the request.
         let state = self.records.read_state();
         let read = |request: StageRulesRequest| {
             let wanted = read_request(&request);
@@ -58,6 +59,7 @@ impl RolloutService for RolloutCalls {
         let mut write = write.map_err(|problems| status::invalid(&problems))?;
         write.note = writer.note.clone();
 
+        // Plan the first stage, and write it.
         let mut attempts = 0;
         loop {
             attempts += 1;
@@ -113,6 +115,7 @@ impl RolloutService for RolloutCalls {
         };
         let ControlRolloutRequest { name, action } = request.into_inner();
 
+        // Find the rollout, and check that the caller may change its rules.
         let now = self.records.clock.now();
         let ledger = self.records.view().ledger.clone();
         let group = self.records.rollouts.find(&ledger, &name, now);
@@ -122,6 +125,7 @@ impl RolloutService for RolloutCalls {
         let changes = group.0.iter().map(|staged| (staged.id.clone(), None)).collect();
         let claim = CallerRights::new(caller).check_changes(&self.records, changes).await?;
 
+        // Describe the action in the commit note.
         let done = match action.as_str() {
             "pause" => "paused",
             "resume" => "resumed",
@@ -134,6 +138,7 @@ impl RolloutService for RolloutCalls {
         let text = format!("rollout {} {done}{why}", group.rollout().id);
         let note = CommitNote::new(caller_note.author(), &text);
 
+        // An abort restores the old versions. The other actions only set or clear `paused`.
         let paused = action == "pause";
         let write = match done {
             "aborted" => write(&group, note, old_body),
@@ -279,7 +284,8 @@ fn ended(change: &RecentChange) -> Option<RolloutStatus> {
     })
 }
 
-/// How often a write is attempted if it conflicts with a new stage of the rollout that it replaces.
+/// How often the start of a rollout is attempted. An attempt fails if a running rollout of the same
+/// rules advances at that moment.
 const MAX_ATTEMPTS: usize = 3;
 /// The default time limit of a stage.
 const DEFAULT_STAGE_TIME: Duration = Duration::from_secs(60);

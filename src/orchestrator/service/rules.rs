@@ -98,10 +98,12 @@ impl RuleCalls {
         let write = write.map_err(|problems| status::invalid(&problems))?;
         let claim = CallerRights::new(caller).check_write(&self.records, &write.intents).await?;
 
+        // Remember the running rollouts, to report those that this write ends.
         let author = note.author().to_owned();
         let write = Write { note, ..write };
         let rollouts = self.records.rollouts_under_way();
 
+        // Commit, and finish the trace whatever the result.
         let result = write_and_warn(&self.records, &self.fleet, write, claim).await;
         if let Some(trace) = trace {
             let traced =

@@ -80,7 +80,7 @@ struct NodeStream {
     shares_limits: bool,
     /// Whether the node's release can use relays.
     takes_relays: bool,
-    /// Whether the node has a cache, and so can use parents.
+    /// Whether the node has a cache, and so can use other nodes as its cache parents.
     takes_parents: bool,
     /// Whether the node joined with the token of a node group.
     is_in_group: bool,
@@ -194,7 +194,8 @@ async fn end_of_certificate(
     };
 
     let is_in_group = identity.group().is_some();
-    // Each beacon publishes a new view, so the expiry check needs no timer of its own.
+    // The expiry check needs no timer of its own, because this also fires at each of the
+    // orchestrator's heartbeats.
     let mut changed = shared.records.published.subscribe();
 
     loop {
@@ -232,18 +233,19 @@ impl NodeStream {
         let trusted = trusted_key(shared.cluster.trust(), &hello, is_certified);
         shared.others.observe_tick(hello.beacon_tick, shared.clock.wall());
 
+        // Refuse a node of another fleet.
         if head.is_some_and(|signed| signed.head.cluster != shared.cluster.id) {
             shared.fleet.refusals.note(&node, OTHER_CLUSTER, shared.clock.now());
 
-            // The welcome identifies this fleet. The node can then report the mismatch, or follow
-            // this fleet if it trusts no other yet.
+            // Send a welcome anyway, because it identifies this fleet. The node can then report the
+            // mismatch, or follow this fleet if it trusts no other yet.
             let welcome = FromOrchestrator::Welcome(Box::new(minimal_welcome(shared)));
             send(out, follow_frames(&welcome)).await?;
             return Err(Status::failed_precondition("the node belongs to another fleet"));
         }
 
-        // The commit driver has to learn that the node may hold unknown commits before the node is
-        // greeted. Otherwise it could accept a write in between.
+        // If the node holds commits that we lack, report that to the commit driver before the node
+        // is greeted. Otherwise the driver could accept a write in between.
         let has_unknown_commits = head.is_some_and(|signed| verdict(shared, &signed).is_news());
         if has_unknown_commits && let Some(signed) = head {
             let seen =
@@ -251,8 +253,8 @@ impl NodeStream {
             seen.map_err(|_| Status::unavailable("the orchestrator is going down"))?;
         }
 
-        // An orchestrator that has lost data cannot recognise its members and needs their rules, so
-        // it refuses no node for being too old.
+        // Refuse a node that is too old for the rules, unless this orchestrator may have lost data.
+        // In that case it cannot recognise its members, and needs their rules.
         let is_fenced = shared.records.view().fence.is_some();
         if !is_fenced && !has_unknown_commits {
             too_old::check(shared, &hello, is_certified, out).await?;
@@ -298,8 +300,8 @@ impl NodeStream {
         let shared = &self.shared;
         let key = hello.key;
         let is_fenced = shared.records.view().fence.is_some();
-        // A node that may not write gets no author certificate, so every release refuses its
-        // overrides.
+        // Give an author certificate only to a node that may write rules. Without one, its writes
+        // are refused by every release.
         let is_author = hello.may_write_rules();
 
         let news = is_new.then(|| Box::new(hello));
@@ -322,7 +324,8 @@ impl NodeStream {
         }));
         send(out, follow_frames(&welcome)).await?;
 
-        // The links lead the node from the key that it trusts to the current cluster key.
+        // Send the signed link of each later key rotation, so that the node comes to trust the
+        // current cluster key.
         for link in shared.cluster.trust().links_after(&trusted) {
             send(out, follow_frames(&FromOrchestrator::Link(*link))).await?;
         }
@@ -352,7 +355,8 @@ fn trusted_key(trust: &Trust, hello: &Hello, is_certified: bool) -> PublicKey {
     let by_head = || hello.head.map(|signed| signed.key);
     let claimed = hello.trusted_key.or_else(by_link).or_else(by_head);
 
-    // A node that trusts no key yet starts with the first one, from which the fleet's id derives.
+    // Without a known key, a certified node gets the newest one. Any other node starts with the
+    // first key, from which the fleet's id derives.
     let fallback = if is_certified { keys[keys.len() - 1] } else { keys[0] };
     claimed.filter(|key| keys.contains(key)).unwrap_or(fallback)
 }

@@ -109,8 +109,8 @@ pub(super) fn failed(error: &DriverError) -> Status {
         DriverError::Write(_) | DriverError::Unknown(_) => (Code::Unknown, "OUTCOME_UNKNOWN"),
         DriverError::Forbidden(why) => return Status::permission_denied(why),
         DriverError::Expressions(_) => (Code::InvalidArgument, "EXPRESSIONS_TOO_LARGE"),
-        // `FAILED_PRECONDITION` is avoided, because a node that forwards the write would conclude
-        // that the orchestrator is fenced.
+        // Avoid `FAILED_PRECONDITION`. A node that forwards the write would conclude that the
+        // orchestrator accepts no writes at all.
         DriverError::NodesTooOld(_) | DriverError::UnknownField(_) => {
             (Code::InvalidArgument, "NODES_TOO_OLD")
         }
@@ -239,8 +239,8 @@ fn with_reason<const N: usize>(
 }
 
 const DOMAIN: &str = "tradewind.v1";
-/// The size limit for the violations of one status. Many clients accept only 8 KiB of metadata, in
-/// which the details are base64-encoded and repeat the message.
+/// The size limit for the violations of one status. Many clients accept only 8 KiB of metadata.
+/// That must hold the message, and the base64-encoded details with a second copy of the message.
 const DETAIL_BYTES: usize = 3 << 10;
 const MESSAGE_BYTES: usize = 1 << 10;
 

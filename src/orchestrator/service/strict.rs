@@ -85,6 +85,7 @@ async fn check(
     message: &'static str,
     memory: &BodyMemory,
 ) -> Result<http::Request<Body>, Status> {
+    // Buffer the body, within the limits on time and memory.
     let (mut head, body) = request.into_parts();
     let reading =
         timeout(READ_TIMEOUT, memory.read(body, limits::RULE_TEXT_BYTES + MESSAGE_PREFIX_BYTES))
@@ -100,6 +101,7 @@ async fn check(
         }
     })?;
 
+    // Check the message on a blocking thread, which keeps the memory reserved.
     let sent = bytes.clone();
     let held_here = held.clone();
     let checking = tokio::task::spawn_blocking(move || {

@@ -102,7 +102,8 @@ fn issuers(caller: Option<&Caller>) -> Result<Vec<TokenIssuer>, Status> {
 /// the name of the orchestrator's own `operator.token`.
 fn check_holder(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<(), Status> {
     let is_node = request.role == Role::Node.as_str();
-    // A node has all password hashes and private keys, and serves all hosts.
+    // Require full rights for a node token, because a node receives all password hashes and private
+    // keys, and serves all hosts.
     if is_node
         && let Some(caller) = caller
         && !caller.has(Right::Operate)
@@ -183,6 +184,7 @@ fn hosts(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<Vec<St
         wanted.push(pattern.map_err(|flaw| Status::invalid_argument(flaw.detail))?);
     }
 
+    // A caller that is limited to hosts can grant only those.
     let limited = match caller {
         Some(Caller::Known(identity)) => identity.own_hosts(),
         _ => Vec::new(),

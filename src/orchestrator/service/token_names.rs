@@ -12,20 +12,22 @@ use super::identity::Identities;
 use super::token_limits::holder_name;
 
 impl Identities {
-    /// Refuses a limited operator's new token if a node or another issuer's valid token has its
-    /// name. Once the new token has a record, later records are ignored, so the first of two racing
-    /// tokens wins.
+    /// Refuses a limited operator's new token if its name belongs to a node, or to a valid token of
+    /// another issuer. Tokens that were recorded after the new one are ignored, so the first of two
+    /// racing tokens wins.
     pub(super) fn check_name(&self, new: &TokenRecord) -> Result<(), Status> {
         let Identity { name, issuers, .. } = &new.identity;
         if issuers.is_empty() || new.issuer == *name {
             return Ok(());
         }
 
+        // Collect the other tokens, except those that were recorded later.
         let recorded = self.written(&new.id());
         let mut tokens = self.tokens();
         tokens.retain(|token| token.serial != new.serial);
         tokens.retain(|token| recorded.is_none() || self.written(&token.id()) <= recorded);
 
+        // Find the issuers that already use the name. They may use it again.
         let owners: Vec<Vec<&str>> = tokens
             .iter()
             .filter(|token| !token.is_of_group())
@@ -38,8 +40,8 @@ impl Identities {
             return Ok(());
         }
 
-        // The issuers' own names are checked separately, because tokens from before release 0.3.0
-        // have no record.
+        // Refuse a name of another issuer or of a node. Also refuse the names of the new token's
+        // own issuers: tokens from before release 0.3.0 have no record, so `owners` may miss them.
         let is_taken = !owners.is_empty()
             || own.contains(&name.as_str())
             || self.is_node_name(&holder_name(name)?, &tokens);

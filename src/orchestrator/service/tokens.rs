@@ -55,6 +55,7 @@ impl Identities {
             valid = valid.min(Duration::from_millis(remaining_ms));
         }
 
+        // A join token needs a free node name, and lists the other orchestrators.
         let mut other_addresses = Vec::new();
         if identity.role == Role::Node {
             self.free_node_name(&identity, request).await?;
@@ -62,6 +63,7 @@ impl Identities {
             other_addresses = self.addresses().split_off(1);
         }
 
+        // Record the token before handing it out.
         let key = &self.cluster.keys.key;
         let grant = Grant {
             serial: rand::random(),
@@ -79,9 +81,10 @@ impl Identities {
         Ok(CreateTokenResponse { token: grant.sign(key), expires_ms: grant.expires.0 })
     }
 
-    /// Checks that the caller may issue a token now, and returns its identity. Until a node has
-    /// connected, the orchestrator cannot tell whether its store was restored and lacks
-    /// revocations, so only `operator.token` may issue tokens.
+    /// Checks that the caller may issue a token now, and returns its identity.
+    ///
+    /// Until a node has connected, only the local `operator.token` may issue tokens. The store may
+    /// have been restored from a backup, and lack revocations that only the nodes know.
     pub(super) async fn admit_issuer<'a>(
         &self,
         caller: Option<&'a Caller>,
@@ -117,7 +120,9 @@ impl Identities {
         written.map_err(|error| status::failed(&error))?;
 
         self.check_caller(caller)?;
-        // Another call, perhaps at another orchestrator, may have taken the name meanwhile.
+
+        // Check the name again, and withdraw the record if it is taken. Another call, perhaps at
+        // another orchestrator, may have been faster.
         if let Err(refusal) = self.check_name(record) {
             let note = CommitNote::new("", "removes the record of a refused token");
             let intents = vec![intent(record, Body::Retired)];

@@ -60,6 +60,7 @@ pub(super) async fn put(
     let (names, patterns) = read_names(&names)?;
     CallerRights::new(Some(caller.clone())).check_certificates(records, patterns).await?;
 
+    // Check that the certificate is well-formed, covers the names and has not expired.
     let mut pair = CertificatePair::of_der(chain, key);
     if source == MANUAL_SOURCE {
         pair = pair.and_then(CertificatePair::with_names);
@@ -90,8 +91,8 @@ pub(super) async fn remove(
     check_source(&caller, &source)?;
     let (names, patterns) = read_names(&names)?;
 
-    // A token that lists no hosts may remove the uploads of any source under its prefixes, even if
-    // another team has taken their hosts.
+    // Skip the check of hosts if the token is limited only by prefixes and the source is its own.
+    // It may remove these uploads even if another team has taken their hosts since.
     let is_own = source != MANUAL_SOURCE
         && caller.limited_to_hosts().is_some_and(Identity::has_unclaimed_hosts);
     if !is_own {
@@ -120,7 +121,8 @@ fn caller<T>(request: &Request<T>) -> Caller {
 /// operator. A writer may use the sources that begin with one of its prefixes.
 fn check_source(caller: &Caller, source: &str) -> Result<(), Status> {
     let is_allowed = match caller {
-        // Nodes have the right to write only so that they can pass on the rules of others.
+        // Refuse nodes. They have the right to write only so that they can pass on the rules of
+        // others.
         _ if caller.certificate().is_some() => false,
         _ if source == MANUAL_SOURCE => caller.has(Right::OperateOwn),
         Caller::Known(identity) => caller.has(Right::Write) && identity.may_write(source),

@@ -1,5 +1,5 @@
-//! The store's tables for merges: rule versions that lost a merge, and heads whose content the
-//! ledger includes.
+//! The store's tables for merges. One archives the rule versions that lost a merge. The other lists
+//! the known heads, which identify the ledger states whose content is already in this ledger.
 //!
 //! Both tables are optional, because the first release did not have them. An archived version stays
 //! until an operator restores or discards it, or until it is evicted because the archive exceeds
@@ -123,7 +123,8 @@ pub(crate) fn write_archived(
     Ok(())
 }
 
-/// Stores the ledger's head as known. With `all`, rewrites the whole table of known heads.
+/// Adds the ledger's current head to the table of heads whose content the ledger includes. With
+/// `all`, rewrites the whole table.
 pub(crate) fn write_known(
     transaction: &WriteTransaction,
     commits: &Commits,
@@ -147,7 +148,8 @@ pub(crate) fn write_known(
     Ok(())
 }
 
-/// Reads the known heads. A store of the first release has none.
+/// Reads the heads whose content the ledger already includes, from its own history or from merges.
+/// A store of the first release has none.
 pub(crate) fn read_known(transaction: &ReadTransaction) -> Result<KnownHeads, StoreError> {
     let mut known = KnownHeads::default();
     let Some(table) = open_table(transaction, HEADS)? else { return Ok(known) };

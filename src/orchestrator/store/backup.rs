@@ -1,9 +1,10 @@
 //! Copies the store, also while another process writes to it.
 //!
 //! Between two commits the file is a consistent database, as after a crash. A lock on the data
-//! directory holds commits back during the copy. Earlier releases and some file systems ignore that
-//! lock, so a copy is valid only if the file's header, which every commit changes, has stayed the
-//! same.
+//! directory holds commits back during the copy.
+//!
+//! Earlier releases and some file systems ignore that lock. Every commit changes the file's header,
+//! so a copy is accepted only if the header has stayed the same.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Seek};
@@ -108,6 +109,6 @@ fn verify(copy: &Path, keys: Option<&ClusterKeys>, original: &Path) -> Result<()
 /// The size of the file's first page, which identifies its last two commits.
 const HEADER_BYTES: u64 = 4_096;
 const MAX_COPY_ATTEMPTS: usize = 5;
-/// A backup that hangs delays one commit by this time.
+/// How long a commit waits for a running backup. A backup that hangs delays only one commit.
 const MAX_COMMIT_DELAY: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);

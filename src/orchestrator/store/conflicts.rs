@@ -73,8 +73,8 @@ fn name(Filed { record, node, .. }: &Filed) -> String {
     format!("{kind}v{} from {written_at}", record.version.get())
 }
 
-/// Whether this version resolves a conflict. Another edit at a node does not, because its author
-/// may still be cut off.
+/// Whether this version resolves a conflict, which only a write or deletion at the orchestrator
+/// does. The author of an edit at a node may still be cut off, and not know of the conflict.
 fn ends_conflict(filed: &Filed) -> bool {
     matches!(filed.kind, FiledKind::Written | FiledKind::Retired)
 }

@@ -45,6 +45,7 @@ impl Store {
         };
         let mut entries = vec![encode_entry(&first)];
 
+        // Pack the histories and the archive into further entries.
         let mut filed: Vec<Filed> = Vec::new();
         let mut add = |filed: &mut Vec<Filed>, least: usize| {
             if filed.len() > least {

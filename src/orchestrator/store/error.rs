@@ -58,7 +58,7 @@ pub enum StoreError {
     /// The orchestrator is going down; nothing was touched.
     #[error("the store is closed")]
     Closed,
-    /// The database has failed. The last group may or may not be stored.
+    /// The database has failed. The last group of commits may or may not be stored.
     #[error("the store failed: {0}")]
     Database(Box<redb::Error>),
 }

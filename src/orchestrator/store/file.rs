@@ -66,7 +66,7 @@ fn open_with(
     let mut builder = Database::builder();
     builder.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true);
 
-    // The database library panics at some kinds of damage.
+    // Report a panic as damage, because the database library panics at some kinds of it.
     let opened = catch_unwind(AssertUnwindSafe(|| open(&builder)));
     let opened = opened.map_err(|_| StoreError::Damaged("its structure is invalid".to_owned()))?;
     opened.map_err(|error| match error {

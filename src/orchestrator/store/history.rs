@@ -4,8 +4,8 @@
 //! merge are in `archive`, and are listed first.
 //!
 //! Invariant: the history skips no version that was in force. A merge takes over a whole ledger
-//! without recording each rule here. Such a version is read from the ledger, and is recorded when a
-//! newer version replaces it.
+//! without recording each rule here. While a merged version is current, it is read from the ledger
+//! instead. It is recorded here when a newer version replaces it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -46,6 +46,7 @@ impl Store {
         let records = transaction.open_table(RECORDS)?;
         let held = records.get(id.as_str())?.map(|record| record.value().to_vec());
 
+        // Read the recorded versions, newest first.
         let table = transaction.open_table(HISTORY)?;
         let lines = table.range((id.as_str(), 0)..=(id.as_str(), u64::MAX))?.rev();
         let filed = lines.map(|line| {
@@ -56,7 +57,7 @@ impl Store {
         });
         let mut filed = filed.collect::<Result<Vec<HistoryEntry>, StoreError>>()?;
 
-        // A current version that came with a merge is only in the ledger.
+        // Add the current version if it came with a merge, because it is then only in the ledger.
         let held = held.map(|record| decode_record(&record)).transpose();
         let held = held.map_err(damaged("a rule"))?;
         let newest = filed.iter().map(|entry| &entry.filed).find(|filed| filed.was_in_force());
@@ -67,6 +68,7 @@ impl Store {
             filed.insert(0, HistoryEntry { cursor, filed: taken_over(held) });
         }
 
+        // List the archived versions first.
         let archived = self.archived_of(id)?.into_iter().rev().map(|archived| {
             let cursor = HistoryCursor { is_archived: true, number: archived.number };
             Ok(HistoryEntry { cursor, filed: archived.filed })
@@ -176,6 +178,7 @@ impl Filing {
             self.in_force = Some(filed.record.clone());
         }
 
+        // Drop the oldest version if the history is full.
         if self.numbers.len() > limits::HISTORY {
             let oldest = self.numbers.pop_front();
             if let Some(oldest) = oldest {
@@ -191,8 +194,9 @@ fn rollout_in(filed: &Filed) -> Option<String> {
     Some(rollout_of(filed.record.body.data()?)?.id)
 }
 
-/// Returns the rollout of a version, if the next stage may overwrite that version in the history. A
-/// pause by an orchestrator is kept, as proof that a person was asked.
+/// Returns the id of a version's rollout, if the next stage may overwrite that version in the
+/// history. An automatic pause is never overwritten. It shows that a person was already asked, so
+/// that a resumed rollout is not paused again.
 fn replaceable_stage(filed: &Filed) -> Option<String> {
     if filed.note.author() == OWN_AUTHOR {
         return None;

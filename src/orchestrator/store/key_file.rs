@@ -35,8 +35,9 @@ pub(crate) struct ClusterKeys {
     /// The former key's signature on the CA that was created with the current key. It lets nodes
     /// that do not know of the rotation accept that CA.
     pub(crate) vouched: Option<Signature>,
-    /// The key that sealed the ACME account before each rotation, by the serial number of its link. It
-    /// lets the fleet keep its account, and reveals nothing about the former cluster key.
+    /// The keys that encrypted the ACME account before each rotation, by the rotation's serial
+    /// number. They let the fleet keep its account, and reveal nothing about the former cluster
+    /// keys.
     pub(crate) former_account_keys: BTreeMap<u64, SealingKey>,
 }
 
@@ -51,7 +52,7 @@ impl ClusterKeys {
         first.cluster()
     }
 
-    /// Returns the trust in the first cluster key and all its successors.
+    /// Returns the set of trusted keys: the first cluster key and all its successors.
     pub(crate) fn trust(&self) -> Trust {
         let first = self.links.first().map_or_else(|| self.key.public(), |link| link.old);
         let mut trust = Trust::configured(vec![first]);
@@ -175,7 +176,8 @@ fn parse(text: &str) -> Option<ClusterKeys> {
         }
     }
 
-    // If the links do not lead to the key, the two come from different files.
+    // Reject the file unless its chain of rotations ends at its key. Otherwise it was pieced
+    // together from different files.
     (keys.trust().newest() == Some(keys.key.public())).then_some(keys)
 }
 

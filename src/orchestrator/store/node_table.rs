@@ -67,6 +67,7 @@ pub(crate) fn write_nodes(
         }
     }
 
+    // Keep each table within its limit.
     while nodes.len()? > limits::FOLLOWERS as u64 {
         nodes.pop_first()?;
     }

@@ -133,14 +133,17 @@ impl Store {
         Period { since, before }: Period,
         max_rules: usize,
     ) -> Result<Vec<RecentChange>, StoreError> {
+        // List the rules that have changed since the period began, the most recent first.
         let mut rules: Vec<&Arc<Record>> = ledger
             .records()
             .filter(|record| record.changed >= since && record.id.kind() == RecordKind::Rule)
             .collect();
         rules.sort_by_key(|record| Reverse(record.revision));
 
+        // Rebuild the commits from the histories of these rules.
         let mut changes: BTreeMap<Revision, RecentChange> = BTreeMap::new();
         for record in rules.iter().take(max_rules) {
+            // Stop once the remaining rules are older than every commit in a full list.
             let is_full = changes.len() == limits::RECENT_COMMITS;
             if is_full && changes.keys().next() > Some(&record.revision) {
                 break;
@@ -152,6 +155,7 @@ impl Store {
                     continue;
                 }
 
+                // Add this version to its commit, whose rules stay sorted by id.
                 let change = changes.entry(version.revision).or_insert_with(|| RecentChange {
                     position: Position { revision: version.revision, ..ledger.position() },
                     at: version.changed,
@@ -228,7 +232,7 @@ fn in_force(history: &[HistoryEntry]) -> Vec<(&Filed, u64)> {
     let before = |at: usize, record: &Record| match all.get(at + 1) {
         Some(earlier) => live_version(&earlier.record).unwrap_or(0),
         None if record.created == record.changed => 0,
-        // The predecessor is no longer stored.
+        // The predecessor is no longer stored, so assume that it had the previous number.
         None => record.version.get() - 1,
     };
     all.iter().enumerate().map(|(at, filed)| (*filed, before(at, &filed.record))).collect()

@@ -66,6 +66,7 @@ pub(crate) fn propagation(
     let ledger = &view.ledger;
     let head = ledger.position();
 
+    // Revision 0 means the newest revision of the ledger or of the rule.
     let revision = match (revision, rule) {
         (0, "") => head.revision,
         (0, rule) => {
@@ -78,6 +79,7 @@ pub(crate) fn propagation(
         return Err(Status::out_of_range(format!("the ledger is at revision {}", head.revision)));
     }
 
+    // Count only rejections of the rule versions that this revision wrote.
     let is_meant = |rejected: &RejectedRule| {
         let record = ledger.record(&rejected.id);
         (rule.is_empty() || rejected.id.as_str() == rule)
@@ -106,6 +108,7 @@ pub(super) async fn wait_for_rules(
         return Err(Status::invalid_argument("rules is empty; name the rules to wait for"));
     }
 
+    // Catch up with the caller's revision, and look up the versions to wait for.
     let view = shared.records.published.catch_up(|at| at.revision.0 >= request.revision).await;
     let view = view.map_err(status::position_ahead)?;
 
@@ -114,6 +117,7 @@ pub(super) async fn wait_for_rules(
         tokio::task::spawn_blocking(move || AwaitedRules::read(&request, &view.ledger, &fleet));
     let awaited = reading.await.map_err(|_| Status::internal("reading the rules failed"))??;
 
+    // Poll until the outcome is final or the time is up.
     loop {
         let state = awaited.state(shared);
         let outcome = outcome_of(&state, share);
@@ -143,6 +147,7 @@ impl AwaitedRules {
         ledger: &Ledger,
         fleet: &FleetState,
     ) -> Result<AwaitedRules, Status> {
+        // Collect the distinct regions and labels of the nodes, to detect rules that apply at none.
         let kinds_of_nodes: BTreeSet<_> = fleet
             .followers()
             .iter()
@@ -153,6 +158,7 @@ impl AwaitedRules {
             kinds_of_nodes.iter().any(|(region, labels)| outline.nodes.selects(region, labels))
         };
 
+        // Find the current version of each rule, and the newest revision among them.
         let mut awaited = BTreeMap::new();
         let mut revision = Revision(0);
         let mut without_nodes = Vec::new();
@@ -205,8 +211,8 @@ fn outcome_of(state: &GetPropagationResponse, share: f64) -> WaitOutcome {
     }
 }
 
-/// Finds the epoch of a revision. Revisions keep increasing across epochs, so a revision up to a
-/// branch point belongs to an earlier epoch.
+/// Returns the position of a revision, by finding its epoch. Revisions keep increasing across
+/// epochs, and each branch records the last revision of the epoch that it left.
 fn position_of(revision: Revision, ledger: &Ledger) -> Position {
     let branches = ledger.branches().iter();
     let left = branches.rev().take_while(|branch| revision <= branch.revision).last();

@@ -35,11 +35,13 @@ impl NodeStream {
         reader: &mut NodeReader,
         queue_tx: &mpsc::Sender<Vec<Bytes>>,
     ) -> Result<(), Status> {
-        // Overrides cannot be adopted while the orchestrator is fenced, so they wait here.
+        // The node's overrides that are not decided yet. They wait here while a fence blocks
+        // writes.
         let mut waiting: Vec<Override> = Vec::new();
         let mut changed = self.shared.records.published.subscribe();
 
         loop {
+            // Wait for a message, for writes to be accepted again, or for the idle timeout.
             tokio::select! {
                 biased;
                 message = inbound.message() => {
@@ -154,8 +156,8 @@ impl NodeStream {
         let offer = Box::new(Offer { from: Some(self.node.clone()), ledger });
         notify_driver(&self.shared.records, DriverCommand::Offer(offer, asked)).await;
 
-        // If the node's ledger has changed since its hello, the sending loop would start from an
-        // outdated head.
+        // End the stream if the node's ledger has changed since its hello. The sending loop would
+        // otherwise start from an outdated head.
         if moved_on {
             Err(Status::aborted("the node has moved on: say hello again"))
         } else {
@@ -192,10 +194,12 @@ impl NodeStream {
             }
         }
 
+        // Have the driver adopt the rest.
         if !allowed.is_empty() {
             let adopted =
                 self.shared.records.ask(|reply| DriverCommand::HandIn(allowed, reply)).await;
-            // Without outcomes, the stream ends so that the node hands its overrides in again.
+            // If the driver has decided nothing, end the stream so that the node submits its
+            // overrides again.
             let adopted = adopted.map_err(|_| Status::unavailable("hand in again"))?;
             if adopted.is_empty() {
                 return Err(Status::unavailable("hand in again"));

@@ -4,7 +4,7 @@
 //! latest published view for the next delta from there. A slow node therefore skips to the newest
 //! versions, and costs no memory.
 //!
-//! Invariant: no delta is sent while the orchestrator is fenced.
+//! Invariant: no delta is sent while the orchestrator is fenced (blocked from writing).
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
@@ -73,8 +73,9 @@ impl NodeStream {
                 }
             }
 
-            // A fenced orchestrator may have lost its store, and with it the relays. Nodes of earlier
-            // releases would replace their list with an incomplete one.
+            // Send no relays while the orchestrator is fenced, because it may have lost its store
+            // and know only some of them. Nodes of earlier releases would replace their list with
+            // the incomplete one.
             let sends_relays = self.takes_relays && view.fence.is_none();
             drop(view);
 
@@ -102,7 +103,8 @@ impl NodeStream {
                         send(out, follow_frames(&parents)).await?;
                     }
                 }
-                // A slow node misses some updates about the usage of fleet-wide rate limits.
+                // Send the usage of fleet-wide rate limits. A slow node misses some of these
+                // updates.
                 Ok(sums) = usage.recv(), if self.shares_limits => {
                     let nodes = self.shared.fleet.followers().connected();
                     if let Some(usage) = for_node(&sums, &self.node, nodes) {
@@ -171,8 +173,8 @@ impl NodeStream {
             }
             NextFrame::Frame(frame) => {
                 send(out, frame.parts.iter().cloned()).await?;
-                // A node that never catches up still needs beacons, or it would consider the stream
-                // lost.
+                // Send the heartbeat between deltas too. A node that never catches up would
+                // otherwise get none, and consider the stream lost.
                 self.send_beacon(view, &mut progress.tick, out).await?;
                 frame.to
             }

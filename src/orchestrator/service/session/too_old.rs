@@ -29,6 +29,7 @@ pub(super) async fn check(
         return Ok(());
     }
 
+    // Look for a rule whose hosts the node would leave unprotected or close.
     let members = members_as_old_as(hello, &shared.fleet.followers());
     let records = shared.records.clone();
     let node = hello.clone();
@@ -39,8 +40,8 @@ pub(super) async fn check(
     };
     shared.fleet.refusals.note(&hello.node, why.clone(), shared.clock.now());
 
-    // A node that trusts the fleet would still get the rules from its seeds and become ready, so it
-    // is drained. It obeys a drain order only after a welcome.
+    // Drain a node that trusts the fleet. It would otherwise get the rules from other nodes (its
+    // seeds) and become ready. Send a welcome first, because only then does it obey the order.
     let trusts_fleet = is_certified || hello.trusted_key.is_some() || hello.head.is_some();
     if trusts_fleet && hello.takes_drain_order {
         let key = trusted_key(shared.cluster.trust(), hello, is_certified);
@@ -51,7 +52,7 @@ pub(super) async fn check(
         shared.fleet.refusals.note_drained(&hello.node, shared.clock.now());
     }
 
-    // The code is not `FAILED_PRECONDITION`, for which earlier releases advise emptying the node's
-    // data directory.
+    // Avoid `FAILED_PRECONDITION`, for which earlier releases advise emptying the node's data
+    // directory.
     Err(Status::permission_denied(why))
 }
