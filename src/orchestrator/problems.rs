@@ -85,15 +85,15 @@ pub(crate) fn listed(
     let lines = lines(found.iter().filter(|it| rule.is_none_or(|id| it.rules().contains(id))));
     let described =
         shared.on_call.annotated(&lines, |it| describe(it, shared.clock), shared.clock.wall().0);
-    let mut all: Vec<_> = lines.iter().map(|line| &line.shown).zip(described).collect();
+    let mut rows: Vec<_> = lines.iter().map(|line| &line.shown).zip(described).collect();
 
     // Cut the list by severity, and then sort it for display. No warning may displace an error,
     // because the exit code of `check` depends on errors.
-    all.sort_by_key(|(shown, problem)| (shown.severity, rank(shown, problem.silence.is_some())));
-    let more = if all.len() > MAX_PROBLEMS { all.drain(MAX_PROBLEMS - 1..).count() } else { 0 };
-    all.sort_by_key(|(shown, problem)| rank(shown, problem.silence.is_some()));
+    rows.sort_by_key(|(shown, problem)| (shown.severity, rank(shown, problem.silence.is_some())));
+    let more = if rows.len() > MAX_PROBLEMS { rows.drain(MAX_PROBLEMS - 1..).count() } else { 0 };
+    rows.sort_by_key(|(shown, problem)| rank(shown, problem.silence.is_some()));
 
-    let mut problems: Vec<_> = all.into_iter().map(|(_, problem)| problem).collect();
+    let mut problems: Vec<_> = rows.into_iter().map(|(_, problem)| problem).collect();
     if let Some(id) = rule {
         // Add the requested rule where it is missing, because a problem lists only its first
         // thousand rules.
@@ -130,8 +130,8 @@ pub(crate) fn problems_of(
     // Check whether writes are accepted.
     let trouble = shared.records.trouble();
     // Do not report that the log is unread if a failure of the store already explains why.
-    let is_told = |fence: &&Fence| trouble.is_none() || **fence != Fence::Unread;
-    let mut problems: Vec<Finding> = view.fence.iter().filter(is_told).map(fenced).collect();
+    let is_reported = |fence: &&Fence| trouble.is_none() || **fence != Fence::Unread;
+    let mut problems: Vec<Finding> = view.fence.iter().filter(is_reported).map(fenced).collect();
     let store_works = trouble.is_none();
     problems.extend(trouble.map(|why| store_trouble(&shared.dependencies, why)));
 

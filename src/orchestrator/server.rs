@@ -221,7 +221,7 @@ impl Orchestrator {
         let (commands, receiver) = mpsc::channel(MAX_QUEUED_COMMANDS);
         let commits = opened.held.commits.clone();
         let tick = opened.held.tick;
-        let commits_end = Some(commits.ledger().head().epoch);
+        let stored_epoch = Some(commits.ledger().head().epoch);
         let (shared, purge_writer) =
             build_shared(&options, (grpc_addr, clock), &storage, changes, commands, opened)
                 .map_err(OrchestratorError::Runtime)?;
@@ -237,7 +237,7 @@ impl Orchestrator {
             .map_err(OrchestratorError::Runtime)?;
 
         let is_of_former_key =
-            commits_end < shared.cluster.trust().first_epoch(&shared.cluster.keys.key.public());
+            stored_epoch < shared.cluster.trust().first_epoch(&shared.cluster.keys.key.public());
         if log.is_some() || is_of_former_key {
             // Bring the ledger up to date before serving, because nodes must not follow an
             // incomplete copy.
@@ -356,7 +356,7 @@ fn build_shared(
     let directories = (&*storage.data, &*storage.keys);
     let times = (identity::issue_time(commits.ledger()), clock.wall());
     let open = |at: &str| OwnIdentity::open(directories, (at, grpc_addr), &keys, times);
-    let own = advertised.as_deref().map(open).transpose()?;
+    let own_identity = advertised.as_deref().map(open).transpose()?;
 
     // Publish the ledger, against which the credentials of callers are verified.
     let published =
@@ -373,10 +373,10 @@ fn build_shared(
         id: cluster,
         name: options.cluster.clone(),
         keys,
-        token: if own.is_some() { token.with_cluster(verifier.clone()) } else { token },
+        token: if own_identity.is_some() { token.with_cluster(verifier.clone()) } else { token },
         verifier,
-        tls: own.as_ref().map(|own| own.tls.clone()),
-        authority: own.map(|own| own.authority),
+        tls: own_identity.as_ref().map(|own| own.tls.clone()),
+        authority: own_identity.map(|own| own.authority),
         advertised,
         grpc_addr,
         clock,

@@ -498,6 +498,11 @@ fn write_group(transaction: &WriteTransaction, group: &CommitGroup<'_>) -> Resul
         }
     }
 
+    write_meta(transaction, group)
+}
+
+/// Writes the ledger's head, the fence, the beacon tick, the log position and the format version.
+fn write_meta(transaction: &WriteTransaction, group: &CommitGroup<'_>) -> Result<(), redb::Error> {
     let mut meta = transaction.open_table(META)?;
     let head = coding::encode_signed_head(group.commits.ledger().signed());
     meta.insert("head", head.as_slice())?;

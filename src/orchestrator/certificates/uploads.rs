@@ -195,8 +195,8 @@ fn check_room(
     if let Some(team) = team
         && held + added > free
     {
-        let all = ledger.certificates().filter_map(|record| record.body.data());
-        let own = all.filter(|data| is_upload_of(team, data)).count();
+        let records = ledger.certificates().filter_map(|record| record.body.data());
+        let own = records.filter(|data| is_upload_of(team, data)).count();
         if own + added > free {
             return Err(NameError::Invalid(format!(
                 "{team} has uploaded certificates for {own} names, and may take only half of the \

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use tradewind_engine::commits::fence::Fence;
 use tradewind_engine::fleet::node_state::{NodeState, node_state};
 use tradewind_engine::problems::groups::groups;
+use tradewind_model::ledger::head::Position;
 use tradewind_model::lock::Locked;
 use tradewind_model::reports::expiry::Expiry;
 use tradewind_platform::telemetry::histogram;
@@ -20,25 +21,7 @@ pub(super) fn text(shared: &OrchestratorContext) -> String {
     let view = shared.records.view();
     let is_fenced = u8::from(view.fence.is_some() || shared.records.trouble().is_some());
 
-    let (states, followers) = {
-        let head = view.ledger.position();
-        let followers = shared.fleet.followers();
-        let seen = shared.fleet.observe(&followers, head);
-        let states = followers.iter().filter_map(|node| {
-            let state = node_state(node, &seen).state;
-            let is_fed = seen.fed(node, state).is_some_and(|fed| !fed.is_stuck());
-            (!seen.has_lost(node, state)).then_some(if is_fed { "fed" } else { state.as_str() })
-        });
-        let states: Vec<&str> = states.collect();
-        (states, followers.connected_here())
-    };
-
-    let nodes =
-        NodeState::ALL.map(|state| state.as_str()).into_iter().chain(["fed"]).map(|state| {
-            let count = states.iter().filter(|one| **one == state).count();
-            (format!("state=\"{state}\""), count)
-        });
-    samples("tradewind_nodes", "gauge", "Nodes by their state.", nodes, &mut text);
+    let followers = write_node_states(shared, view.ledger.position(), &mut text);
 
     for (name, help, reading) in [
         ("tradewind_followers", "Nodes with an open stream.", followers as u64),
@@ -81,6 +64,30 @@ pub(super) fn text(shared: &OrchestratorContext) -> String {
     let propagation = propagation.locked();
     histogram::write("tradewind_propagation_seconds", help, &[("", &propagation)], &mut text);
     text
+}
+
+/// Writes the number of nodes in each state, and returns how many are connected to this
+/// orchestrator.
+fn write_node_states(shared: &OrchestratorContext, head: Position, text: &mut String) -> usize {
+    let (states, connected) = {
+        let followers = shared.fleet.followers();
+        let seen = shared.fleet.observe(&followers, head);
+        let states = followers.iter().filter_map(|node| {
+            let state = node_state(node, &seen).state;
+            let is_fed = seen.fed(node, state).is_some_and(|fed| !fed.is_stuck());
+            (!seen.has_lost(node, state)).then_some(if is_fed { "fed" } else { state.as_str() })
+        });
+        let states: Vec<&str> = states.collect();
+        (states, followers.connected_here())
+    };
+
+    let nodes =
+        NodeState::ALL.map(|state| state.as_str()).into_iter().chain(["fed"]).map(|state| {
+            let count = states.iter().filter(|one| **one == state).count();
+            (format!("state=\"{state}\""), count)
+        });
+    samples("tradewind_nodes", "gauge", "Nodes by their state.", nodes, text);
+    connected
 }
 
 /// Writes the metrics about the disk, etcd, other orchestrators, clocks and expiring credentials.

@@ -33,12 +33,13 @@ pub(crate) fn shared_cookies(held: &RulesByHost, intents: &[Intent]) -> Vec<Warn
     rules.extend(beside.filter_map(|id| held.rule(id)).map(|(id, data)| (id, Some(data))));
     rules.extend(intents.iter().map(|intent| (&intent.id, intent.body.data())));
     let rules = rules.into_iter().filter(|(id, _)| id.kind() == RecordKind::Rule);
-    let all: Vec<_> = rules.filter_map(|(id, data)| with_cookie((id, data?))).collect();
+    let candidates: Vec<_> = rules.filter_map(|(id, data)| with_cookie((id, data?))).collect();
 
     // Index by host those that use one of the written cookies.
     let cookies: BTreeSet<_> = written.iter().map(|(_, sticky, _)| &sticky.cookie).collect();
     let mut by_host: HostIndex<(&RuleId, &StickyUse)> = HostIndex::default();
-    for (id, sticky, outline) in all.iter().filter(|(_, it, _)| cookies.contains(&it.cookie)) {
+    for (id, sticky, outline) in candidates.iter().filter(|(_, it, _)| cookies.contains(&it.cookie))
+    {
         by_host.insert_rule(outline, (id, sticky));
     }
 

@@ -305,22 +305,24 @@ pub(super) fn merge_group(
     describe: impl Fn(&JournalEntry) -> ProblemEntry,
 ) -> ProblemEntry {
     // Start from the worst entry.
-    let mut all: Vec<_> = group.iter().map(|it| (it.subject(), describe(it))).collect();
-    all.sort_by_key(|(_, it)| (severity(it), !it.is_urgent()));
-    let (_, mut whole) = all.remove(0);
-    if all.is_empty() {
+    let mut others: Vec<_> = group.iter().map(|it| (it.subject(), describe(it))).collect();
+    others.sort_by_key(|(_, it)| (severity(it), !it.is_urgent()));
+    let (_, mut whole) = others.remove(0);
+    if others.is_empty() {
         return whole;
     }
 
+    // Mention the other subjects in its texts.
     let likewise = format!(
         "likewise {}",
-        named(&Vec::from_iter(all.iter().map(|(subject, _)| *subject)), "more")
+        named(&Vec::from_iter(others.iter().map(|(subject, _)| *subject)), "more")
     );
     whole.text.extend(["; ", &likewise]);
     whole.title = whole.title.map(|title| format!("{title}; {likewise}"));
     whole.evidence.push(likewise);
 
-    for (_, other) in all {
+    // Add their rules, nodes and figures.
+    for (_, other) in others {
         whole.rules.extend(other.rules);
         whole.nodes.extend(other.nodes);
         whole.affected += other.affected;

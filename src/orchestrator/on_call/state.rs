@@ -152,25 +152,12 @@ impl OnCall {
         };
 
         let annotate = |line: &ProblemLine<'_>| {
-            let mut problem = describe(&line.shown);
-            let mut entries: Vec<&JournalEntry> =
-                line.members.iter().filter_map(|it| entry_of(it)).collect();
-            entries.sort_by_key(|it| (it.opened, it.group != it.problem.id));
-
-            let id_of = |group: &Vec<&JournalEntry>| {
-                if group.len() > 1 { group[0].group.clone() } else { group[0].problem.id.clone() }
-            };
-            if let Some((newest, earlier)) = grouped(entries).split_last() {
-                problem = ProblemEntry {
-                    id: id_of(newest),
-                    includes: earlier.iter().map(id_of).collect(),
-                    ..newest[0].with_history(problem)
-                };
-            }
+            let entries = line.members.iter().filter_map(|it| entry_of(it));
+            let problem = with_newest_history(describe(&line.shown), entries.collect());
 
             // A line is silenced only if all of its findings are.
-            let all: Option<Vec<_>> = line.members.iter().map(silence_of).collect();
-            ProblemEntry { silence: all.and_then(|mut all| all.pop()).cloned(), ..problem }
+            let silenced: Option<Vec<_>> = line.members.iter().map(silence_of).collect();
+            ProblemEntry { silence: silenced.and_then(|mut each| each.pop()).cloned(), ..problem }
         };
         lines.iter().map(annotate).collect()
     }
@@ -329,6 +316,23 @@ impl OnCall {
         let text = self.undelivered.locked().as_ref()?.0.to_string();
         let next = NextStep::advise(Undelivered::NEXT, "tradewind notify test");
         Some(Finding::new(Severity::Warning, ProblemKind::NotifyFailing, text, next))
+    }
+}
+
+/// Gives a problem the id and the history of the newest group among its journal entries. The ids of
+/// earlier groups are listed in `includes`.
+fn with_newest_history(problem: ProblemEntry, mut entries: Vec<&JournalEntry>) -> ProblemEntry {
+    entries.sort_by_key(|it| (it.opened, it.group != it.problem.id));
+    let groups = grouped(entries);
+    let Some((newest, earlier)) = groups.split_last() else { return problem };
+
+    let id_of = |group: &Vec<&JournalEntry>| {
+        if group.len() > 1 { group[0].group.clone() } else { group[0].problem.id.clone() }
+    };
+    ProblemEntry {
+        id: id_of(newest),
+        includes: earlier.iter().map(id_of).collect(),
+        ..newest[0].with_history(problem)
     }
 }
 

@@ -195,8 +195,8 @@ impl RemoteNodes {
         if let Some(FromNode::Hello(hello)) = said {
             let via = self.url.clone();
             let entry = self.shared.fleet.followers().hello_via(*hello.clone(), via, age, now);
-            let Some((own, is_new)) = entry else { return };
-            self.streams.insert(node.clone(), (stream, own));
+            let Some((local_id, is_new)) = entry else { return };
+            self.streams.insert(node.clone(), (stream, local_id));
 
             if is_new {
                 let greeted = DriverCommand::Greeted(node, Some(hello));
@@ -207,30 +207,30 @@ impl RemoteNodes {
 
         // Any other message must belong to the registered stream.
         let held = self.streams.get(&node).filter(|(number, _)| *number == stream);
-        let Some((_, own)) = held.copied() else { return };
+        let Some((_, local_id)) = held.copied() else { return };
 
         match said {
             None => {
                 self.streams.remove(&node);
-                self.shared.fleet.followers().gone(&node, own, now);
+                self.shared.fleet.followers().gone(&node, local_id, now);
             }
             Some(FromNode::Report(report, details)) => {
                 if let Some(active) = report.active {
                     self.wait_for(active).await;
                 }
-                record_report(&self.shared, &node, own, *report, details);
+                record_report(&self.shared, &node, local_id, *report, details);
             }
             Some(FromNode::Traffic(report)) => {
                 let region = {
                     let mut followers = self.shared.fleet.followers();
-                    followers.heard(&node, own, now);
+                    followers.heard(&node, local_id, now);
                     followers.get(&node).map(|node| node.hello.region.clone())
                 };
                 let region = region.unwrap_or_default();
                 self.shared.fleet.take_summary(&node, &region, *report);
             }
             Some(FromNode::Goodbye) => {
-                self.shared.fleet.followers().said_goodbye(&node, own, now);
+                self.shared.fleet.followers().said_goodbye(&node, local_id, now);
                 drop(self.shared.records.commands.send(DriverCommand::ShutDown(node)).await);
             }
             Some(FromNode::Usage(reports)) => {

@@ -11,7 +11,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::Sleep;
 use tokio_stream::Stream;
@@ -49,23 +49,30 @@ pub(super) fn incoming(
             let Some((stream, permit)) = next else { return };
 
             // Each handshake has its own task, so that a slow one delays no other connection.
-            let sender = sender.clone();
-            let tls = tls.clone();
-            tokio::spawn(async move {
-                let Ok((stream, peer)) = stream::accept(stream, &tls).await else {
-                    return;
-                };
-
-                let preface = Some((0, Box::pin(tokio::time::sleep(bounds.head))));
-                let permit = Arc::new(permit);
-                let connection = GrpcConnection { stream, peer, preface, permit };
-                // Sending fails only if the port has been closed.
-                let _ = sender.send(Ok(connection)).await;
-            });
+            tokio::spawn(handshake(stream, permit, tls.clone(), bounds.head, sender.clone()));
         }
     });
 
     ReceiverStream::new(receiver)
+}
+
+/// Completes the handshake of an accepted connection, and passes the connection to `sender`.
+async fn handshake(
+    stream: TcpStream,
+    permit: ConnectionPermit,
+    tls: ControlPortTls,
+    preface_timeout: Duration,
+    sender: mpsc::Sender<io::Result<GrpcConnection>>,
+) {
+    let Ok((stream, peer)) = stream::accept(stream, &tls).await else {
+        return;
+    };
+
+    let preface = Some((0, Box::pin(tokio::time::sleep(preface_timeout))));
+    let permit = Arc::new(permit);
+    let connection = GrpcConnection { stream, peer, preface, permit };
+    // Sending fails only if the port has been closed.
+    let _ = sender.send(Ok(connection)).await;
 }
 
 /// A connection with a deadline for its preface.
@@ -177,7 +184,6 @@ mod tests {
     use std::time::Instant;
 
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::net::TcpStream;
     use tokio_stream::StreamExt;
 
     use super::*;

@@ -8,6 +8,7 @@ use tradewind_control::port::caller::Caller;
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::admin_proto as words;
 use tradewind_control::wire::commit_note::note_from_headers;
+use tradewind_engine::commits::write::Write;
 use tradewind_engine::rollout::figures::Group as Nodes;
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::reports::traffic::{Figures, Requests};
@@ -64,22 +65,15 @@ impl RolloutService for RolloutCalls {
         loop {
             attempts += 1;
 
-            let records = self.records.clone();
-            let fleet = self.fleet.clone();
-            let requested = write.clone();
-            let settings = wanted.clone();
-            let planning =
-                tokio::task::spawn_blocking(move || plan(&records, &fleet, &requested, &settings));
-            let planned = planning.await.map_err(|_| Status::internal("no stage can be made"))?;
             let RolloutPlan { write: planned, started } =
-                planned.map_err(|error| Status::invalid_argument(error.to_string()))?;
+                self.plan_rollout(&write, &wanted).await?;
 
-            let once = WriteContext {
+            let context = WriteContext {
                 note: writer.note.clone(),
                 trace: writer.trace.take(),
                 caller: writer.caller.clone(),
             };
-            match rules.write(Ok(planned), once, WriteMethod::Apply).await {
+            match rules.write(Ok(planned), context, WriteMethod::Apply).await {
                 // A running rollout may have advanced since the plan was made, so plan again.
                 Err(status) if status.code() == Code::Aborted && attempts < MAX_ATTEMPTS => {}
                 Err(status) => return Err(status),
@@ -159,6 +153,22 @@ impl RolloutService for RolloutCalls {
 }
 
 impl RolloutCalls {
+    /// Plans the first stage of a rollout on a blocking thread.
+    async fn plan_rollout(
+        &self,
+        write: &Write,
+        wanted: &start::StagingRequest,
+    ) -> Result<RolloutPlan, Status> {
+        let records = self.records.clone();
+        let fleet = self.fleet.clone();
+        let requested = write.clone();
+        let settings = wanted.clone();
+        let planning =
+            tokio::task::spawn_blocking(move || plan(&records, &fleet, &requested, &settings));
+        let planned = planning.await.map_err(|_| Status::internal("no stage can be made"))?;
+        planned.map_err(|error| Status::invalid_argument(error.to_string()))
+    }
+
     /// Refuses a stage that names a region without nodes. A misspelt region would otherwise be
     /// ignored.
     fn refuse_unknown_regions(&self, stages: &[Stage]) -> Result<(), Status> {

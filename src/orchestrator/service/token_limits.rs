@@ -174,10 +174,10 @@ fn hosts(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<Vec<St
     }
 
     let mut wanted = Vec::new();
-    let mut all = false;
+    let mut wants_all = false;
     for host in hosts {
         if host == "*" {
-            all = true;
+            wants_all = true;
             continue;
         }
         let pattern = text::host_pattern(host);
@@ -185,24 +185,25 @@ fn hosts(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<Vec<St
     }
 
     // A caller that is limited to hosts can grant only those.
-    let limited = match caller {
+    let caller_hosts = match caller {
         Some(Caller::Known(identity)) => identity.own_hosts(),
         _ => Vec::new(),
     };
-    let own: Vec<HostPattern> =
-        limited.iter().filter_map(|host| text::host_pattern(host).ok()).collect();
-    let covered = |host: &HostPattern| own.iter().any(|own| covers(own, host));
-    if !limited.is_empty() && (all || !wanted.iter().all(covered)) {
-        let detail = format!("you can grant only these hosts: {}", limited.join(", "));
+    let grantable: Vec<HostPattern> =
+        caller_hosts.iter().filter_map(|host| text::host_pattern(host).ok()).collect();
+    let covered = |host: &HostPattern| grantable.iter().any(|own| covers(own, host));
+    if !caller_hosts.is_empty() && (wants_all || !wanted.iter().all(covered)) {
+        let detail = format!("you can grant only these hosts: {}", caller_hosts.join(", "));
         return Err(Status::permission_denied(detail));
     }
 
-    Ok(if all {
+    // Grant the requested hosts, or else the default. An empty list means all hosts.
+    Ok(if wants_all {
         Vec::new()
     } else if !wanted.is_empty() {
         wanted.iter().map(|host| host.normal().into_owned()).collect()
-    } else if !limited.is_empty() {
-        limited
+    } else if !caller_hosts.is_empty() {
+        caller_hosts
     } else if !write.is_empty() && role != Role::Node.as_str() {
         vec![UNCLAIMED.to_owned()]
     } else {

@@ -47,7 +47,7 @@ impl Store {
 
         // Pack the histories and the archive into further entries.
         let mut filed: Vec<Filed> = Vec::new();
-        let mut add = |filed: &mut Vec<Filed>, least: usize| {
+        let mut flush_above = |filed: &mut Vec<Filed>, least: usize| {
             if filed.len() > least {
                 let filed = std::mem::take(filed);
                 entries.push(encode_entry(&LogEntry { filed, ..LogEntry::default() }));
@@ -59,11 +59,11 @@ impl Store {
             let (_, value) = line?;
             let (kind, node, record) = value.value();
             filed.push(read_filed(kind, node, record)?);
-            add(&mut filed, VERSIONS_PER_ENTRY);
+            flush_above(&mut filed, VERSIONS_PER_ENTRY);
         }
 
         filed.extend(archive::read_all(&reader.transaction)?);
-        add(&mut filed, 0);
+        flush_above(&mut filed, 0);
         Ok((held.position, entries))
     }
 }
