@@ -68,8 +68,8 @@ pub struct ActiveFilters {
 #[derive(Debug)]
 pub(super) enum When {
     Plain(Conditions),
-    /// Conditions that fail closed: they are checked against every way in which a target may read
-    /// the request.
+    /// Conditions that fail closed. Targets may decode or normalise a path differently, so these
+    /// are checked against every possible reading.
     Protecting(ProtectingConditions),
     /// Conditions with capture groups that the filter's templates use.
     Capturing(Box<When>, FilterGroups),
@@ -105,10 +105,11 @@ pub trait EditHead: Debug + Send + Sync {
         Vec::new()
     }
 
-    /// Visits the headers that belong in the cache key: the values that the filter writes for this
-    /// request, without the client's address.
+    /// Visits the headers that belong in the cache key. These are the values that the filter writes
+    /// for this request, without the client's address.
     ///
-    /// With `is_conditional`, every edit is visited, because other requests do not get these edits.
+    /// If the filter has a `when` (`is_conditional`), every edit is visited. The key must then tell
+    /// this request from those that do not get the edits.
     fn keyed_fields(
         &self,
         _request: &ReceivedRequest<'_>,
@@ -267,7 +268,8 @@ impl When {
 
     fn without_groups(filter: &Filter, when: &[Alternative]) -> When {
         let sense = match filter.settings::<CacheFilter>() {
-            // A response is stored only if the cache is on for every reading of the path.
+            // Err on the side of not caching. The cache is on only if the condition holds however a
+            // target reads the path, and off if it holds for any reading.
             Some(cache) => Some(if cache.off { Sense::Possibly } else { Sense::Certainly }),
             None => filter.protects().then_some(Sense::Possibly),
         };
@@ -417,9 +419,9 @@ impl FilterStage<ActiveLimit> {
 }
 
 impl FilterStage<AuthMethod> {
-    /// Whether an authentication method can set this header in any spelling, so that the client's
-    /// own value must not be used. `Authorization` is not reserved, because it carries the client's
-    /// credentials.
+    /// Whether this header is reserved for authentication, so that the client's own value must not
+    /// be used. That is so if an authentication method can set it, even in another spelling such as
+    /// `_` for `-`. `Authorization` is not reserved, because it carries the client's credentials.
     pub fn reserves(&self, name: &HeaderName) -> bool {
         let mut set = self.all().flat_map(AuthMethod::headers);
         *name != AUTHORIZATION && set.any(|header| is_read_as(name.as_str(), header.as_str()))

@@ -1,8 +1,8 @@
 //! A rate limit of an active rule, which maps each request to its buckets.
 //!
-//! Invariant: every request of a shared limit is counted under the bucket id that release 870e675
-//! uses, so that fleets with mixed releases share limits. That id depends on the rate, and does not
-//! distinguish a key from an address.
+//! Invariant: every request of a fleet-wide limit is counted under the same bucket id as in release
+//! 870e675, so that nodes of different releases share the limit. That id changes with the rate. It
+//! is also the same for a client at `10.0.0.1` and for one whose key is the text `10.0.0.1`.
 
 use std::net::IpAddr;
 use std::sync::OnceLock;
@@ -83,14 +83,17 @@ pub struct LimitClient {
 pub struct ClientBuckets {
     /// Counts the requests of this client only.
     pub own: BucketId,
-    /// The extra buckets of a shared limit with a key, if the client's name looks like an address.
+    /// Further buckets for a client whose name could be either a key or an address. Only fleet-wide
+    /// limits with a key have them.
     pub ambiguous: Option<AmbiguousBuckets>,
 }
 
-/// Further buckets of a name that can be both the key of one client and the address of another.
+/// Further buckets for a name that two clients can share: `10.0.0.1` may be the address of one
+/// client and the key of another.
 #[derive(Clone, Copy, Debug)]
 pub struct AmbiguousBuckets {
-    /// The bucket in which nodes of release 870e675 count both clients.
+    /// The bucket in which nodes of release 870e675 count both clients with this name, because they
+    /// cannot tell a key from an address.
     pub common: BucketId,
     /// The `ClientBuckets::own` bucket of the other client with the same name.
     pub namesake: BucketId,
@@ -185,7 +188,7 @@ impl ActiveLimit {
         let older = earlier.predecessors.get().into_iter().flatten().cloned();
         let others = std::iter::once(newest).chain(older).filter(|it| it.own != self.own);
 
-        // A limit is activated once, so nothing was set before.
+        // This cannot fail, because a limit is activated only once.
         let _ = self.predecessors.set(others.take(PREDECESSORS_MAX).collect());
     }
 }
@@ -218,7 +221,8 @@ pub(super) fn succeed(mut new_limits: Vec<&ActiveLimit>, mut old_limits: Vec<&Ac
 fn bucket_id(prefix: &[u8], name: &[u8]) -> BucketId {
     let mut block = [0; blake3::BLOCK_LEN];
     let hash = match block.get_mut(..prefix.len() + name.len()) {
-        // Setting up a `Hasher` costs more than the hash of one block.
+        // Hash a short input in one call, because setting up a `Hasher` costs more than hashing one
+        // block.
         Some(input) => {
             input[..prefix.len()].copy_from_slice(prefix);
             input[prefix.len()..].copy_from_slice(name);
@@ -235,7 +239,7 @@ fn bucket_id(prefix: &[u8], name: &[u8]) -> BucketId {
 fn network(address: &HeaderValue) -> String {
     let text = address.to_str().unwrap_or_default();
     if !text.as_bytes().contains(&b':') {
-        // An IPv4 address has only one spelling.
+        // Skip parsing, because an IPv4 address has only one spelling.
         return text.to_owned();
     }
 
@@ -249,7 +253,8 @@ fn network(address: &HeaderValue) -> String {
     }
 }
 
-/// The number of consecutive edits of a limit across which an idle client's usage is kept.
+/// How many earlier versions of a limit are remembered. An idle client's usage survives this many
+/// consecutive edits of the limit.
 const PREDECESSORS_MAX: usize = 4;
 
 #[cfg(test)]

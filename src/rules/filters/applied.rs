@@ -23,12 +23,13 @@ pub enum Extent {
 pub struct AppliedFilter<'r> {
     pub kind: &'static FilterKind,
     pub filter: &'r Filter,
-    /// The index in `levels` of the rule or site that has the filter.
+    /// The index of the rule or site that has the filter, in the `levels` passed to
+    /// `applied_filters`.
     pub level: usize,
     /// The filter's index in the `filters` of its rule or site.
     pub index: usize,
-    /// The headers for which the edits of a more specific level take precedence. A site's filter
-    /// still edits these headers in the node's own errors.
+    /// The headers for which this filter is overridden by the rule or a more specific site. A
+    /// site's filter still edits these headers in the node's own errors.
     pub replaced_headers: Vec<&'r str>,
 }
 
@@ -44,6 +45,7 @@ pub fn applied_filters<'r>(
     let mut replaced_kinds: Vec<&str> = Vec::new();
     let mut edited: Vec<(usize, (Inheritance, &str))> = Vec::new();
     all.filter_map(move |(level, index, filter)| {
+        // Skip a filter that is replaced, or that its site does not pass on to the rule.
         let kind = kind_of(filter)?;
         let (own, extent) = levels[level];
         if replaced_kinds.contains(&kind.name)
@@ -53,7 +55,7 @@ pub fn applied_filters<'r>(
             return None;
         }
 
-        // A filter that always applies can replace filters or edits of less specific levels.
+        // If the filter always applies, record what it replaces in less specific sites.
         let (settings, when) = filter.parts();
         let headers = edited_headers(settings);
         if when.is_empty() && extent == Extent::Whole {
@@ -63,6 +65,7 @@ pub fn applied_filters<'r>(
             edited.extend(headers.iter().map(|name| (level, (kind.inheritance, *name))));
         }
 
+        // List the headers for which a more specific level overrides this filter.
         let is_replaced = |name: &&str| {
             edited.iter().any(|(by, header)| *by < level && *header == (kind.inheritance, name))
         };
@@ -74,7 +77,8 @@ pub fn applied_filters<'r>(
 /// Whether a site's filters of this kind have an effect on a rule.
 fn inherits(rule: &Rule, kind: &FilterKind) -> bool {
     match rule.action {
-        // Protection that needs a request also has an effect: it closes the host's connections.
+        // A passthrough rule inherits all protection. Even a filter that needs a request has an
+        // effect: it cannot be evaluated, so the connection is closed.
         _ if Passthrough::of(rule).is_some() => {
             kind.protects() || kind.with_passthrough == WithPassthrough::Applies
         }

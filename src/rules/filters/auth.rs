@@ -19,7 +19,8 @@ pub enum AuthMethod {
     Basic(BasicAuth),
     Forward(ForwardAuth),
     Token(TokenAuth),
-    /// A client certificate. Connections cache the result of the check under this pointer.
+    /// A client certificate. A connection caches the result of the check, with the address of this
+    /// `Arc` as the key.
     Certificate(Arc<CertificateAuth>),
 }
 
@@ -85,8 +86,8 @@ pub struct ForwardAuth {
     pub copied_cookies: Vec<String>,
     /// How long an approval is reused.
     pub remembered: Duration,
-    /// The credentials by which approvals are reused. With `None`, an approval is reused only for
-    /// an equal request.
+    /// The credentials that identify a client, so that an approval can be reused for its other
+    /// requests. With `None`, an approval is reused only for an equal request.
     pub remembered_by: Option<RememberBy>,
     /// Where the client is redirected if the auth service responds with 401.
     pub sign_in: Option<SignInUrl>,
@@ -152,7 +153,7 @@ impl AuthMethod {
 
     /// Whether this method can make the response specific to one client.
     ///
-    /// A client certificate cannot unless the target receives one of its fields. Without this
+    /// A client certificate does so only if the target receives one of its fields. Without this
     /// exception, a CDN that presents a certificate would lose most cache hits.
     pub fn is_credential(&self) -> bool {
         !matches!(self, AuthMethod::Certificate(certificate) if certificate.copied.is_empty())

@@ -17,8 +17,8 @@ pub enum Coding {
 pub trait CompressResponse: Debug + Send + Sync {
     /// Whether a response is compressed for clients that accept compression.
     ///
-    /// A 304 usually states neither type nor length, so its result is whether the corresponding 200
-    /// may be compressed.
+    /// A 304 usually states neither type nor length. For a 304, the result is therefore whether the
+    /// corresponding 200 might have been compressed.
     fn is_suitable(&self, status: StatusCode, headers: &HeaderMap, length: Option<u64>) -> bool;
 
     /// The allowed codings, in order of preference.

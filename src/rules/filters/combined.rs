@@ -1,5 +1,5 @@
-//! Combines the filters of a rule with the filters of its sites. The rule and each site are a
-//! level.
+//! Combines the filters of a rule with the filters of its sites. The rule and each of the sites is
+//! called a level, and the rule is the most specific one.
 //!
 //! - Every `access`, `rateLimit` and authentication filter applies.
 //! - Header edits are merged by header name, and the more specific level takes precedence.
@@ -26,8 +26,8 @@ impl ActiveFilters {
     /// Combines the filters of an optional rule with those of its host's `sites`, which are ordered
     /// most specific first.
     ///
-    /// From `protecting`, only the protecting filters are added. With `is_maintenance`, no filter
-    /// of a site can respond to, limit or authenticate the request.
+    /// `protecting` lists further sites, of which only the protecting filters are added. With
+    /// `is_maintenance`, no filter of a site can respond to, limit or authenticate the request.
     pub fn combined(
         rule: Option<&ActiveFilters>,
         sites: &[&ActiveFilters],
@@ -36,6 +36,7 @@ impl ActiveFilters {
     ) -> ActiveFilters {
         let protecting: Vec<ActiveFilters> = protecting.iter().map(|it| it.protection()).collect();
 
+        // Number the levels, and join their conditions into one list.
         let mut conditions = Vec::new();
         let mut levels: Vec<FilterLevel<'_>> = Vec::new();
         for filters in rule.into_iter().chain(sites.iter().copied()).chain(&protecting) {
@@ -43,6 +44,7 @@ impl ActiveFilters {
             conditions.extend(filters.conditions.iter().cloned());
         }
 
+        // Order the responding filters by kind. During maintenance, only the rule's own apply.
         let (of_rule, of_sites) = levels.split_at(usize::from(rule.is_some()));
         let answering = if is_maintenance { of_rule } else { &levels };
         let mut answer = most_specific_first(answering, |filters| &filters.answer);

@@ -1,9 +1,9 @@
 //! Adjusts the headers of a compressed response, and of a 304 that revalidates one.
 //!
 //! A cache replaces its stored headers with those of a 304, so a 304 needs the `ETag` and the
-//! `Vary` of its 200 (RFC 9110, section 15.4.5). A 304 seldom states the type and length that
-//! decided whether the 200 was compressed. The tag in `If-None-Match` shows which form the client
-//! has.
+//! `Vary` of its 200 (RFC 9110, section 15.4.5). These depend on whether the 200 was compressed. A
+//! 304 seldom states the type and length that decided this, so it is inferred from the tag in
+//! `If-None-Match`.
 
 use http::StatusCode;
 use http::header::{
@@ -15,7 +15,7 @@ use super::entity_tag::{self, CompressedTag};
 use super::header_removal::remove_matching;
 use super::vary::vary_by;
 
-/// The form of a response that a client has stored.
+/// Whether the response that a client has cached is compressed.
 enum StoredForm {
     /// The client has the compressed form, with this entity tag.
     Compressed(HeaderValue),
@@ -33,8 +33,8 @@ pub fn set_coding(head: &mut HeaderMap, coding: Coding) {
 
 /// Adjusts the head of a 304 to the form of the response that the client has stored.
 ///
-/// `restored` has the tags that were replaced in the request's `If-None-Match`. `filter` is the
-/// compression filter that applies to the request.
+/// `restored` has the tags of compressed responses that were changed back to the target's tags in
+/// the request's `If-None-Match`. `filter` is the compression filter that applies to the request.
 pub fn confirm(
     head: &mut HeaderMap,
     request: &HeaderMap,
@@ -49,14 +49,15 @@ pub fn confirm(
     let coding = filter.and_then(|filter| AcceptEncoding::of(request).best(filter.codings()));
     match (stored_form(head, request, restored), coding) {
         (StoredForm::Compressed(tag), _) => describe_compressed(head, Some(tag)),
-        // The client accepts compression, so the response is evidently never compressed.
+        // The client accepts compression, yet it was sent the uncompressed form. So this response
+        // is never compressed, and needs no `Vary`.
         (StoredForm::Uncompressed, Some(_)) => return,
         (StoredForm::Unknown, Some(coding)) => {
             let tag = head.get(ETAG).and_then(|tag| entity_tag::compressed(tag, coding));
             describe_compressed(head, tag);
         }
-        // A needless `Vary` only costs cache space, but without it a cache may send the wrong
-        // coding.
+        // Other clients may get this response compressed, so add `Vary` to be safe. A needless one
+        // only costs cache space, but without it a cache may send the wrong coding.
         (StoredForm::Uncompressed | StoredForm::Unknown, None) => {}
     }
 

@@ -50,6 +50,7 @@ pub(crate) fn of(alternative: &Alternative) -> String {
         }
     }
 
+    // Join the parts, and shorten the text if it is too long.
     let text = parts.join(" ");
     match text.char_indices().nth(MAX_CHARACTERS) {
         Some((end, _)) => format!("{}…", &text[..end]),
@@ -57,8 +58,8 @@ pub(crate) fn of(alternative: &Alternative) -> String {
     }
 }
 
-/// Returns a clause that names the reading of the path which decided a condition, or an empty
-/// string for `None`.
+/// Returns a clause such as ", because a target may read the path as `/admin`". `reading` is the
+/// interpretation of the path that decided a condition. For `None`, the clause is empty.
 pub fn read_as(reading: Option<&str>) -> String {
     reading
         .map(|path| format!(", because a target may read the path as `{path}`"))

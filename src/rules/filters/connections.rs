@@ -16,16 +16,17 @@ use super::{CertificateAuth, describe};
 pub struct ConnectionCheck {
     /// The name of the filter.
     pub name: &'static str,
-    /// Whether the filter needs a request. If so, a site closes every connection on which the
-    /// filter might refuse a request.
+    /// Whether the filter can decide only on a request, which a passthrough connection does not
+    /// show. A site with such a filter closes every connection on which it might refuse a request.
     needs_request: bool,
-    /// Whether the filter can decide on a TLS handshake with the node, without a request.
+    /// Whether the filter needs only the TLS handshake, and so can be applied if the node
+    /// terminates TLS.
     decides_on_handshakes: bool,
     /// Whether the filter keeps clients out, unlike a rate limit or an optional certificate.
     pub is_lock: bool,
     when: ProtectingConditions,
-    /// The allowed connections, or `None` if all are allowed. Filters other than `access` allow no
-    /// connection.
+    /// The connections that pass for certain, or `None` if there is no `allow` list to meet. For
+    /// filters other than `access`, no connection is certain to pass.
     allowed: Option<ProtectingConditions>,
     denied: ProtectingConditions,
 }

@@ -5,8 +5,8 @@
 //! on how the body arrives. The suffix distinguishes it from a weak tag of the target, which must
 //! stay unchanged, and from the `-gzip` that Apache and Caddy append.
 //!
-//! Invariant: only tags with that suffix are changed in requests, so any node can restore them,
-//! whichever rule matches the request.
+//! Invariant: only tags with the `-tw-` suffix are changed in requests. The suffix alone identifies
+//! them, so any node can restore them, whichever rule matches the request.
 
 use std::ops::Range;
 
@@ -76,7 +76,7 @@ pub fn restore(
     found
 }
 
-/// Reads a tag that `compressed` has made. Some clients drop the `W/` before they use a tag.
+/// Parses a tag that `compressed` has made. The `W/` is optional, because some clients drop it.
 fn parse(tag: &[u8]) -> Option<CompressedTag> {
     let unclosed = tag.strip_prefix(WEAK).unwrap_or(tag).strip_suffix(b"\"")?;
     Coding::ALL.into_iter().find_map(|coding| {

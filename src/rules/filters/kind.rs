@@ -21,8 +21,9 @@ pub struct FilterKind {
     pub(crate) inheritance: Inheritance,
     pub(crate) allowed_in: AllowedIn,
     pub(crate) with_passthrough: WithPassthrough,
-    /// Whether the annotation `tradewind.dev/filters` may use the filter. Such a filter cannot
-    /// refer to another rule, a file on a node or a cached response.
+    /// Whether the Kubernetes annotation `tradewind.dev/filters` may use the filter. That is
+    /// allowed only for filters that cannot refer to another rule, a file on a node or a cached
+    /// response.
     pub in_annotation: bool,
     pub kept_by_sync: KeptBySync,
     /// Whether a rule may have several filters of this kind without `when`.
@@ -41,7 +42,7 @@ pub enum FilterEffect {
     /// The filter refuses requests (see `FilterSettings::protects`). The string is its display
     /// name.
     Protects(ProtectionKind, &'static str),
-    /// The filter only responds in place of the rule.
+    /// The filter may respond in place of the rule, but is not a protection.
     Responds,
     /// The filter changes the request, the response, or how they are handled.
     Modifies,
@@ -50,8 +51,8 @@ pub enum FilterEffect {
 /// How a setting (a filter or a field) of a rule combines with the same setting of its sites.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Inheritance {
-    /// A site cannot pass the setting on. Such a filter applies to connections, so it has no `when`
-    /// either.
+    /// A rule never inherits the setting from a site. Filters of this sort apply to whole
+    /// connections, so they cannot have a `when` either.
     Never,
     /// The settings of the rule and of all its sites can apply.
     All,
@@ -84,7 +85,8 @@ pub(crate) enum WithPassthrough {
     Refused,
 }
 
-/// Where `sync` keeps a published filter while it cannot read the object that may have configured it.
+/// What `sync` does with a filter that it has already published, while it cannot read the
+/// Kubernetes object that may have configured the filter.
 #[derive(Clone, Copy, PartialEq)]
 pub enum KeptBySync {
     Nowhere,
@@ -142,8 +144,9 @@ impl RuleMatch {
     pub(super) fn with_groups_of(&self, when: &[Alternative]) -> RuleMatch {
         let mut captures = self.captures.clone();
         for name in common_names(when) {
-            // The scope is a hash of the conditions, because only equal conditions capture the same
-            // values, whether in a rule or in a site.
+            // Qualify the name with a hash of the conditions. Two filters then share a group only
+            // if their conditions are equal and so capture the same value, whether they are in a
+            // rule or in a site.
             let mut scope = DefaultHasher::new();
             format!("{when:?}").hash(&mut scope);
             captures.push(format!("{name} {:x}", scope.finish()));

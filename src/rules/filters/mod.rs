@@ -1,8 +1,9 @@
 //! The filters of rules: their settings, their validation and their behaviour.
 //!
-//! A filter is a field of `Filter` in `rule.proto`, a file in `kinds/` and a line in `KINDS`. Requests pass
-//! the filters of their rule at the stages that `ActiveFilters` has, and at each stage in the order
-//! of `KINDS`, whatever the order in the rule.
+//! Each kind of filter has a field of `Filter` in `rule.proto`, a file in `kinds/` and a line in
+//! `KINDS`. A request passes the filters of its rule in stages, which are the fields of
+//! `ActiveFilters`. Within a stage, filters run in the order of `KINDS`, whatever their order in
+//! the rule.
 
 mod active;
 mod active_limit;
@@ -76,6 +77,7 @@ pub(crate) fn read(
         let Some(mut section) = element.open(findings) else { continue };
         let kind = findings.take(&section.at, key_of(&section));
 
+        // Read the filter's conditions.
         let when = conditions::list(
             &mut section,
             ("when", ALTERNATIVES_PER_RULE),
@@ -87,6 +89,7 @@ pub(crate) fn read(
             findings.add(&section.pointer_to("when"), flaw.hint("leave it out for all requests"));
         }
 
+        // Read its settings, which may use the groups that the conditions capture.
         let Some(kind) = kind.and_then(named) else { continue };
         let settings = section.section(kind.name, findings);
         let matching = &reading.matching.with_groups_of(&when);
@@ -94,6 +97,7 @@ pub(crate) fn read(
         let filter = settings.and_then(|mut it| (kind.read)(&mut it, &mut reading, findings));
         let Some(filter) = filter else { continue };
 
+        // Add the filter, unless it is misplaced or a duplicate.
         if kind.inheritance == Inheritance::Never && (is_site || section.has("when")) {
             let flaw = Flaw::new(format!("{} applies to all connections of one rule", kind.name));
             let hint = "write it without `when`, in the rule that has the targets";
@@ -131,7 +135,8 @@ pub fn activate(rule: &RuleId, filters: &[Filter]) -> ActiveFilters {
 pub fn describe(filter: &Filter) -> (&'static str, String) {
     let (filter, _) = filter.parts();
     let described = KINDS.iter().find_map(|kind| Some((kind.name, (kind.describe)(filter)?)));
-    // Only a program that uses `model` as a library can make a filter of another kind.
+    // The fallback is for a kind that is not in `KINDS`. Only a program that uses `model` as a
+    // library can create one.
     described.unwrap_or(("filter", String::new()))
 }
 
@@ -162,7 +167,8 @@ pub(crate) fn pointers(data: &Section<'_>, wanted: fn(&FilterKind) -> bool) -> V
     pointers
 }
 
-/// The most filters in a rule. At each stage, a request checks all filters of that stage.
+/// The most filters in a rule. It bounds the work for a request, which checks all filters of each
+/// stage.
 const MAX_FILTERS: usize = 64;
 
 #[cfg(test)]

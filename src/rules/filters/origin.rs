@@ -7,8 +7,8 @@ use crate::schema::problems::{Flaw, quoted};
 use crate::schema::section::Normal;
 use crate::schema::text;
 
-/// Schemes that are in no `Origin` header: pages from files send `null`, and a WebSocket has the origin
-/// of its page.
+/// Schemes that never appear in an `Origin` header. Pages from files send `null`, and a WebSocket
+/// sends the origin of its page.
 const SCHEMES_WITHOUT_PAGES: [&str; 4] = ["file", "ftp", "ws", "wss"];
 
 /// An allowed origin, or a wildcard pattern of origins.
@@ -36,6 +36,7 @@ impl OriginPattern {
             return Ok(OriginPattern::Any);
         }
 
+        // Split off the scheme. If there is none, suggest `https://`.
         let wrong = |why: &str| Flaw::new(format!("{} is not an origin: {why}", quoted(text)));
         let Some((scheme, authority)) = text.split_once("://") else {
             let flaw = wrong("it has no scheme");
@@ -58,6 +59,7 @@ impl OriginPattern {
             return Err(wrong("a wildcard stands for whole labels at the beginning of the host"));
         }
 
+        // Normalise the host to the form that browsers send.
         let host = match scheme.as_str() {
             "http" => without_port(text::authority(host)?, ":80"),
             "https" => without_port(text::authority(host)?, ":443"),
@@ -76,7 +78,7 @@ impl OriginPattern {
     pub(super) fn includes(&self, origin: &str) -> bool {
         match self {
             OriginPattern::Any => true,
-            // Browsers do not have to convert an app's host to lower case.
+            // Ignore case, because browsers do not have to convert an app's host to lower case.
             OriginPattern::Exact(allowed) => allowed.eq_ignore_ascii_case(origin),
             OriginPattern::Below { scheme, suffix } => {
                 let rest = origin.strip_prefix(scheme.as_str());

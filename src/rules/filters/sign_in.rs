@@ -58,7 +58,8 @@ impl SignInUrl {
     pub fn fill(&self, method: &str, scheme: &str, authority: &str, uri: &str) -> String {
         let host = text::split_port(authority).map_or(authority, |(host, _)| host);
 
-        // A port in the template replaces that of the request.
+        // Fill in `{scheme}` and `{host}`. The host includes the request's port, unless the
+        // template has its own, as in `{host}:8443`.
         let with_origin = |part: &str, host: &str, authority: &str| {
             let part = part.replace("{scheme}", scheme).replace("{host}:", &format!("{host}:"));
             part.replace("{host}", authority)

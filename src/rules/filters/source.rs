@@ -3,7 +3,7 @@
 use super::active::FilterStage;
 use super::filter_input::FilterInput;
 
-/// The filter that a step was made from.
+/// The position of a filter in a rule or site. It traces a compiled step back to its filter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FilterSource {
     /// The index of the filter's rule or site in the arguments of `ActiveFilters::combined`:
@@ -22,7 +22,8 @@ pub struct SourcedStep<'s, T: ?Sized> {
 }
 
 impl<T: ?Sized> FilterStage<T> {
-    /// All steps in the order of `applying`, including those that do not apply.
+    /// Returns all steps of the stage in the order in which they run, including those that do not
+    /// apply to this request.
     pub fn sourced<'s>(
         &'s self,
         input: &'s FilterInput,

@@ -33,6 +33,7 @@ pub(super) fn parse(template: &str, matching: &RuleMatch) -> Result<Vec<Template
             continue;
         }
 
+        // Any other brace must open a placeholder.
         let inside = brace.strip_prefix('{').and_then(|brace| brace.split_once('}'));
         let Some((name, after)) = inside else {
             let flaw =
@@ -78,7 +79,8 @@ pub fn show(parts: &[TemplatePart]) -> String {
 
 /// Whether a template names a header or a query parameter.
 pub(crate) fn has_named_value(template: &str) -> bool {
-    // With `has_problems`, unknown names are accepted as captured groups.
+    // Set `has_problems`, so that the parser accepts unknown names as captured groups instead of
+    // failing.
     let matching = RuleMatch { has_problems: true, ..RuleMatch::default() };
     let parts = parse(template, &matching).unwrap_or_default();
     parts.iter().any(TemplatePart::is_named_value)
@@ -111,7 +113,8 @@ pub(super) fn filled(parts: &[TemplatePart], request: &ReceivedRequest<'_>) -> V
         }
     }
 
-    // An empty value may leave a space at either end (RFC 9110, section 5.5).
+    // Trim the spaces that an empty placeholder may leave at either end. A header value must not
+    // have them (RFC 9110, section 5.5).
     text.trim_ascii().to_vec()
 }
 
@@ -145,7 +148,8 @@ fn parse_placeholder(name: &str, matching: &RuleMatch) -> Result<TemplatePart, F
     Err(flaw.hint(meant.map_or(captured.to_owned(), |name| format!("did you mean {{{name}}}?"))))
 }
 
-/// The name of a group without the scope that `RuleMatch::with_groups_of` appends.
+/// Returns the name of a captured group as the user wrote it, without the hash that
+/// `RuleMatch::with_groups_of` appends.
 fn unscoped(name: &str) -> &str {
     name.split_once(' ').map_or(name, |(name, _)| name)
 }

@@ -35,7 +35,6 @@ pub(crate) const KIND: FilterKind = FilterKind {
     describe,
 };
 
-/// The settings of the `access` filter.
 #[derive(Debug, PartialEq)]
 struct AccessSettings {
     allow: Vec<Alternative>,

@@ -30,7 +30,8 @@ pub const KIND: FilterKind = FilterKind {
     describe,
 };
 
-/// A serial number has up to 20 bytes (RFC 5280, section 4.1.2.2) and a leading zero byte.
+/// The maximum number of hexadecimal digits in a serial number, which has up to 20 bytes (RFC 5280,
+/// section 4.1.2.2) and a leading zero byte.
 const MAX_SERIAL_DIGITS: usize = 42;
 const FINGERPRINT_DIGITS: usize = 64;
 
@@ -65,6 +66,7 @@ fn read(
     };
     let ca = settings.read("ca", keep, findings);
 
+    // Read which certificates of these CAs are accepted.
     let names = read_names(settings, "names", findings);
     let common_names = read_names(settings, "commonNames", findings);
     let revoked_serials = settings.read_list("revokedSerials", CLIENT_NAMES, serial, findings);
@@ -72,6 +74,7 @@ fn read(
         settings.read_list("revokedFingerprints", CLIENT_NAMES, fingerprint, findings);
     let is_optional = settings.flag("optional", findings).unwrap_or_default();
 
+    // Read which fields the target receives as headers.
     let readers = (field_name as fn(&str) -> _, header as fn(&str) -> _);
     let copied = settings.read_pairs("copyFields", CONDITIONS, "field", readers, findings);
     let copied =

@@ -49,8 +49,8 @@ fn activate(filter: &Filter, activation: &mut Activation<'_>) {
 }
 
 impl EditHead for ClientHeaders {
-    /// Sets both headers. At this stage, `head` has no other spelling of them, and has
-    /// `X-Forwarded-Port` only if a trusted proxy sent it.
+    /// Sets `X-Real-IP`, and `X-Forwarded-Port` unless a trusted proxy has sent it. Other spellings
+    /// of both, and a port from an untrusted client, were already removed from `head`.
     fn edit(&self, head: &mut HeaderMap, request: &ReceivedRequest<'_>) {
         head.insert(REAL_IP, request.client.clone());
         head.entry(FORWARDED_PORT).or_insert_with(|| port(request));
@@ -70,7 +70,8 @@ impl EditHead for ClientHeaders {
     }
 }
 
-/// The port in the client's URL. The listener's port differs behind a Service or a load balancer.
+/// Returns the port in the client's URL. The listener's port is not used, because it may differ
+/// behind a Kubernetes Service or a load balancer.
 fn port(request: &ReceivedRequest<'_>) -> HeaderValue {
     let host = request.value(RequestValue::Host);
     let given = host.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());

@@ -84,7 +84,7 @@ impl CompressResponse for Compression {
             return false;
         }
 
-        // One pass costs less than a look-up for each name.
+        // Check the headers in one pass, which costs less than a look-up for each name.
         let mut kind = None;
         for (name, value) in headers {
             match *name {

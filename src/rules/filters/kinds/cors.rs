@@ -5,8 +5,9 @@
 //! without them. The target's own CORS headers are replaced, because browsers reject duplicate
 //! values.
 //!
-//! Invariant: a cache can give a stored response to any page. With `*` the headers are the same for every
-//! request, also for one without `Origin`; otherwise the response has `Vary: Origin`.
+//! Invariant: a cache never gives a page the CORS headers meant for another origin. With `*`, the
+//! headers are the same for every request, even for one without `Origin`. Otherwise the response
+//! has `Vary: Origin`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +50,6 @@ pub(crate) const KIND: FilterKind = FilterKind {
     describe,
 };
 
-/// The settings of the `cors` filter.
 #[derive(Clone, Debug, PartialEq)]
 struct CorsSettings {
     origins: Vec<OriginPattern>,

@@ -18,7 +18,8 @@ pub(crate) const KIND: FilterKind = FilterKind {
     name: "errors",
     format: 1,
     effect: FilterEffect::Modifies,
-    // If a filter has no page for the status, the next filter is tried.
+    // The sites' filters apply too, because a filter without a page for the status falls through to
+    // the next one.
     inheritance: Inheritance::All,
     allowed_in: AllowedIn::AllButReady,
     with_passthrough: WithPassthrough::Refused,

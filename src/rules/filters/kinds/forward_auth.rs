@@ -46,6 +46,7 @@ fn read(
     let rule = settings.read("rule", rule_id, findings);
     let path = settings.read("path", text::target_path, findings);
 
+    // Read what is copied from the auth service's response.
     let copied = settings.read_list("copyHeaders", CONDITIONS, header, findings);
     let copied = copied.iter().filter_map(|name| name.parse().ok()).collect();
     let copied_cookies = settings.read_list("copyCookies", CONDITIONS, text::cookie_name, findings);
@@ -54,6 +55,7 @@ fn read(
         findings.add(&settings.pointer_to("copyCookies"), flaw);
     }
 
+    // Read how approvals are reused.
     let remembered = settings.read("remember", remembered, findings).unwrap_or_default();
     let remembered_by = settings
         .section("rememberBy", findings)

@@ -28,7 +28,8 @@ pub const KIND: FilterKind = FilterKind {
 
 #[derive(Debug, PartialEq)]
 pub struct GroupHeaders {
-    /// The `Target::group` that the affected targets have once the rule is joined with its pools.
+    /// The group of targets whose requests are edited. For a pool, this is the `Target::group` that
+    /// the pool's targets get when they are added to the rule.
     group: Arc<str>,
     edits: HeaderEdits,
     template_parts: Vec<TemplatePart>,

@@ -6,8 +6,8 @@ pub(crate) const MAX_BCRYPT_COST: u32 = 17;
 pub(crate) const MAX_SHA_ROUNDS: u32 = 5_000_000;
 /// The fewest rounds that SHA crypt allows.
 pub const MIN_SHA_ROUNDS: u32 = 1_000;
-/// The longest password in bytes, as in libxcrypt. The work of SHA crypt grows with the square of
-/// the length.
+/// The longest password in bytes, as in libxcrypt. A limit is needed because the work of SHA crypt
+/// grows with the square of the length.
 pub const MAX_PASSWORD_BYTES: usize = 512;
 
 /// The parameters of a password hash that determine how long a check takes.
@@ -60,7 +60,7 @@ impl HashCost {
         }
     }
 
-    /// Whether a node computes hashes of this cost.
+    /// Whether the cost is low enough for a node to check passwords against such a hash.
     pub fn is_allowed(self) -> bool {
         match self.kind {
             HashKind::Bcrypt => self.work <= MAX_BCRYPT_COST,

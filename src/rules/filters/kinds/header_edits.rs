@@ -129,8 +129,8 @@ fn header_name(name: &str) -> Result<String, Flaw> {
 pub(crate) struct ActiveEdits {
     remove: Vec<HeaderName>,
     /// The headers whose other spellings (such as `x_user` for `x-user`) are removed from the
-    /// client's request. `without` keeps this list, because the edits of a more specific level do
-    /// not replace those spellings.
+    /// client's request. This list stays complete even if a rule or a more specific site overrides
+    /// the edit (`without`), because its edits do not replace those spellings.
     remove_spellings: Vec<HeaderName>,
     set: Vec<(HeaderName, ActiveText)>,
     add: Vec<(HeaderName, ActiveText)>,
@@ -193,10 +193,11 @@ pub(super) fn describe(edits: &HeaderEdits) -> String {
     given.map(|(verb, names)| format!("{verb} {names}")).collect::<Vec<_>>().join("; ")
 }
 
-/// Whether another spelling of this header could reach the target.
+/// Whether an edit of this header must also remove its other spellings, such as `x_user` for
+/// `x-user`.
 ///
-/// The proxy already drops other spellings of the headers that it writes itself. Also, `remove:
-/// [x_forwarded_for]` must not remove the proxy's own `X-Forwarded-For`.
+/// The headers that the proxy writes itself are exempt, because it already drops their other
+/// spellings. Also, `remove: [x_forwarded_for]` must not remove the proxy's own `X-Forwarded-For`.
 fn has_spellings_to_remove(name: &str) -> bool {
     let is_own = begins_as(name.as_bytes(), b"x-forwarded-")
         || is_read_as(name, "x-request-id")
@@ -277,7 +278,8 @@ impl EditHead for ActiveEdits {
 
 /// Adds the security headers that the response lacks. The application's values take precedence.
 fn add_security(head: &mut HeaderMap, scheme: &str) {
-    // HSTS, the first entry, is valid only over TLS (RFC 6797, section 7.2).
+    // Without TLS, skip the first entry. That is HSTS, which is valid only over TLS (RFC 6797,
+    // section 7.2).
     let skipped = usize::from(scheme != "https");
     for (name, value) in &SECURITY_HEADERS[skipped..] {
         head.entry(name).or_insert_with(|| value.clone());
@@ -306,7 +308,8 @@ static SECURITY_HEADERS: [(HeaderName, HeaderValue); 4] = [
     (REFERRER_POLICY, HeaderValue::from_static("strict-origin-when-cross-origin")),
 ];
 
-// Forwarding sets the hop-by-hop headers (RFC 9110, section 7.6.1) and the framing headers itself.
+// The headers that rules may not edit. The proxy sets the hop-by-hop headers (RFC 9110, section
+// 7.6.1) and the framing headers itself.
 const NOT_EDITABLE: [&str; 10] = [
     "connection",
     "content-length",

@@ -46,20 +46,22 @@ fn read(
         None => None,
     };
 
+    // Read the requirements for the token's claims.
     let mut issuers = Vec::from_iter(settings.read("issuer", non_blank_text, findings));
     issuers.extend(settings.read_list("issuers", CONDITIONS, non_blank_text, findings));
     let audience = settings.read_list("audience", CONDITIONS, non_blank_text, findings);
     let readers = (non_blank_text as fn(&str) -> _, non_blank_text as fn(&str) -> _);
     let claims = settings.read_pairs("claims", CONDITIONS, "claim", readers, findings);
 
+    // Read which claims the target receives as headers.
     let readers = (non_blank_text as fn(&str) -> _, header as fn(&str) -> _);
     let copied = settings.read_pairs("copyClaims", CONDITIONS, "claim", readers, findings);
     let copied = copied.into_iter().filter_map(|(claim, name)| Some((claim, name.parse().ok()?)));
     let copied: Vec<(String, HeaderName)> = copied.collect();
 
     let source = read_source(settings, findings);
-    // The headers of `copyClaims` are removed from the request before the token is read, so none of
-    // them can carry the token.
+    // Refuse a token header that is also in `copyClaims`. Those headers are removed from the
+    // request before the token is read.
     let is_copied_to = |name: &HeaderName| {
         copied.iter().any(|(_, header)| is_read_as(header.as_str(), name.as_str()))
     };

@@ -40,7 +40,7 @@ fn read(
     })))
 }
 
-/// Reads `startTls`.
+/// Reads `startTls`, and returns whether it is set. Its only valid value is `postgres`.
 pub(super) fn answers_postgres(settings: &mut Section<'_>, findings: &mut Findings) -> bool {
     let protocol = |text: &str| match text {
         "postgres" => Ok("postgres"),

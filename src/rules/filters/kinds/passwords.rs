@@ -45,7 +45,7 @@ pub(crate) fn read_accepted_line(line: &str) -> Result<User, Flaw> {
         return Err(Flaw::new("a user is NAME:HASH").hint(USAGE));
     };
 
-    // A third field is a comment, as for nginx and Apache.
+    // Drop a third field, which nginx and Apache treat as a comment.
     let hash = hash.split_once(':').map_or(hash, |(hash, _)| hash);
     if hash.is_empty() || hash == HIDDEN {
         let flaw = Flaw::new(format!("the password of {} is not shown here", quoted(name)));
@@ -90,7 +90,7 @@ pub fn verify(password: &str, hash: &str) -> Option<bool> {
     }
 }
 
-/// Does the work of `verify` for a hash of this cost, and discards the result.
+/// Takes as long as `verify` would for a hash of this cost, by computing a hash and discarding it.
 pub fn compute_decoy(password: &str, cost: HashCost) {
     const SALT: [u8; 16] = [b'a'; 16];
     let password = black_box(password.as_bytes());
@@ -127,6 +127,8 @@ fn apr1(password: &[u8], salt: &[u8]) -> String {
     let second =
         Md5::new().chain_update(password).chain_update(salt).chain_update(password).finalize();
 
+    // Build the initial digest from the password, the salt and one byte of `second` for each byte
+    // of the password.
     let mut first = Md5::new().chain_update(password).chain_update(b"$apr1$").chain_update(salt);
     let mut left = password.len();
     while left > 0 {
@@ -134,6 +136,7 @@ fn apr1(password: &[u8], salt: &[u8]) -> String {
         left = left.saturating_sub(16);
     }
 
+    // Add one byte for each bit of the password's length.
     let mut bits = password.len();
     while bits > 0 {
         let byte = if bits & 1 == 1 { 0 } else { password[0] };
@@ -141,6 +144,7 @@ fn apr1(password: &[u8], salt: &[u8]) -> String {
         bits >>= 1;
     }
 
+    // Hash the digest 1,000 times, mixing in the password and the salt in a fixed pattern.
     let mut hash = first.finalize();
     for round in 0..1_000 {
         let mut next = Md5::new();
@@ -166,7 +170,7 @@ fn apr1(password: &[u8], salt: &[u8]) -> String {
         hash = next.finalize();
     }
 
-    // The encoding takes the bytes in this shuffled order, three at a time.
+    // Encode the digest, taking its bytes three at a time in this shuffled order.
     let orders = [(0, 6, 12), (1, 7, 13), (2, 8, 14), (3, 9, 15), (4, 10, 5)];
     let mut text = String::with_capacity(22);
     let mut write = |mut value: u32, digits: usize| {

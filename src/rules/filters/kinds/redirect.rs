@@ -1,5 +1,5 @@
-//! `redirect`: sends clients elsewhere before the rule responds. A rule that does nothing else has the
-//! field `redirect`, with the same settings.
+//! `redirect`: sends clients elsewhere before the rule responds. A rule that only redirects uses
+//! its field `redirect` instead of this filter. Both have the same settings.
 
 use std::sync::Arc;
 
@@ -22,7 +22,8 @@ pub(crate) const KIND: FilterKind = FilterKind {
     name: "redirect",
     format: 1,
     effect: FilterEffect::Responds,
-    // A redirect to the requested URL does nothing, and then the next redirect applies.
+    // The sites' filters apply too, because a redirect to the requested URL is skipped in favour of
+    // the next one.
     inheritance: Inheritance::All,
     allowed_in: AllowedIn::AllButReady,
     with_passthrough: WithPassthrough::Refused,

@@ -47,7 +47,7 @@ pub(super) fn read_edits(
         findings.add(&settings.pointer_to("security"), flaw.hint("write it in responseHeaders"));
     }
 
-    // These headers are needed to detect forwarding loops.
+    // Refuse edits of `Via` and `CDN-Loop`, which the proxy needs to detect forwarding loops.
     for (at, name) in header_edits::names(settings) {
         if ["via", "cdn-loop"].contains(&name.to_ascii_lowercase().as_str()) {
             let detail = format!("{} on requests is set by the proxy", quoted(name));

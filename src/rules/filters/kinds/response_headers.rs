@@ -39,7 +39,7 @@ fn read(
 
 fn activate(filter: &Filter, activation: &mut Activation<'_>) {
     if let Filter::ResponseHeaders(edits) = filter {
-        // This step comes first, so that the rule's own edits can replace `Vary`.
+        // Add to `Vary` before the edits run, so that the rule's own edits can replace it.
         activation.vary_by_templates(filter);
         activation.edit_response(Arc::new(ActiveEdits::of(edits)));
     }

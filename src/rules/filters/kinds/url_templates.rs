@@ -1,7 +1,8 @@
 //! `hostTemplate` and `pathTemplate`: a host and a path that are made for each request.
 //!
-//! This module only parses the templates, and the proxy fills them in. Invariant: if each value is
-//! a DNS label or a path segment, the templates produce a valid host and a valid path.
+//! This module only parses the templates, and the proxy fills them in. Invariant: if each
+//! placeholder is filled with a DNS label or a path segment, the result is a valid host and a valid
+//! path.
 
 use tradewind_model::rule::{RequestValue, TemplatePart, UrlTemplates};
 
@@ -44,7 +45,8 @@ fn checked(
 ) -> Result<Vec<TemplatePart>, Flaw> {
     let read = |text: &str| check(template::parse(text, matching)?, text);
     read(text).map_err(|flaw| {
-        // `{path}` is enough, because a template without a query keeps the request's query.
+        // nginx's `$request_uri` includes the query. Suggest only `{path}` for it, because a
+        // template without a query keeps the request's query.
         let meant = variable::translate(&text.replace("$request_uri", "{path}"), Braces::Values);
         match meant.filter(|meant| read(meant).is_ok()) {
             Some(meant) => flaw.did_you_mean(&meant),
