@@ -38,18 +38,18 @@ pub struct AppliedFilter<'r> {
 pub fn applied_filters<'r>(
     levels: &[(&'r Rule, Extent)],
 ) -> impl Iterator<Item = AppliedFilter<'r>> {
-    let all = levels.iter().enumerate().flat_map(|(level, (rule, _))| {
+    let filters = levels.iter().enumerate().flat_map(|(level, (rule, _))| {
         rule.listed_filters().enumerate().map(move |(index, filter)| (level, index, filter))
     });
 
     let mut replaced_kinds: Vec<&str> = Vec::new();
     let mut edited: Vec<(usize, (Inheritance, &str))> = Vec::new();
-    all.filter_map(move |(level, index, filter)| {
+    filters.filter_map(move |(level, index, filter)| {
         // Skip a filter that is replaced, or that its site does not pass on to the rule.
         let kind = kind_of(filter)?;
-        let (own, extent) = levels[level];
+        let (owner, extent) = levels[level];
         if replaced_kinds.contains(&kind.name)
-            || extent == Extent::Protection && !(kind.protects() && own.protects())
+            || extent == Extent::Protection && !(kind.protects() && owner.protects())
             || level > 0 && !inherits(levels[0].0, kind)
         {
             return None;
