@@ -19,7 +19,8 @@ use crate::schema::read_state::ReadState;
 use crate::schema::section::{Normal, Section};
 use crate::schema::{never_matches, text};
 
-/// Reads the list of alternatives under `key`, which may have at most `most` entries.
+/// Reads the list of conditions under `key`, which may have at most `most` entries. Each entry is
+/// one alternative.
 pub(crate) fn list(
     section: &mut Section<'_>,
     (key, most): (&str, usize),
@@ -171,7 +172,8 @@ fn text_condition(
     }
 }
 
-/// Reads a regular expression for paths. In a new rule, it must be able to match.
+/// Reads a regular expression for paths. In a new rule, an expression that can never match is
+/// refused.
 fn path_regex(text: &str, state: &mut ReadState) -> Result<String, Flaw> {
     let is_new = state.is_new();
     let never = |text: &str| if is_new { never_matches::regex(text) } else { Ok(()) };
@@ -204,7 +206,7 @@ fn checked_regex(
     }
 
     if state.is_exceeded() {
-        // The exceeded limit is already reported, and compiling more expressions would take long.
+        // Skip compiling, which would take long. The exceeded memory limit is already reported.
         return Ok(text.to_owned());
     }
 

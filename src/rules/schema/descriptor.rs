@@ -77,7 +77,8 @@ pub(crate) struct Messages {
 
 impl Messages {
     fn read() -> Messages {
-        // The build generates these bytes. If they were unreadable, every field would be unknown.
+        // Decoding should not fail, because the build generates these bytes. If it did, every field
+        // would be unknown.
         let files = FileDescriptorSet::decode(DESCRIPTORS).unwrap_or_default().file;
         let mut found = Vec::new();
         for file in &files {
@@ -150,7 +151,6 @@ impl MessageType {
     }
 }
 
-/// An iterator over the fields of an encoded message.
 pub struct EncodedFields<'m, 'b> {
     message: &'m MessageType,
     rest: &'b [u8],

@@ -25,7 +25,8 @@ struct InheritedList {
     remedy: &'static str,
 }
 
-/// The inherited lists under `retry`. `retry.on` is missing, because it must never be empty.
+/// The lists under `retry` that a rule inherits from its sites. `retry.on` is left out, because an
+/// empty list there is an error.
 static FIELDS: [InheritedList; 2] = [
     InheritedList {
         key: "methods",

@@ -38,6 +38,7 @@ enum Value<'b> {
 /// Decodes a message into a document with the fields that are present, in declaration order.
 /// Unknown fields are ignored.
 pub(crate) fn decode(message: &MessageType, bytes: &[u8]) -> Result<Tree, MalformedMessage> {
+    // Collect the values of each field, which may occur several times.
     let mut given: BTreeMap<usize, (&FieldDescriptor, Value<'_>)> = BTreeMap::new();
     let mut fields = message.fields(bytes);
     for (field, content) in fields.by_ref() {
@@ -68,7 +69,8 @@ pub(crate) fn decode(message: &MessageType, bytes: &[u8]) -> Result<Tree, Malfor
             (kind, content) => {
                 let value = single(kind, content)?;
                 if !field.repeated && !field.optional && is_default(&value) {
-                    // In protobuf, a default value means "absent", and it overrides earlier values.
+                    // Remove the field, because in protobuf a default value means "absent" and
+                    // overrides earlier values.
                     given.remove(&field.position);
                 } else if !field.repeated {
                     given.insert(field.position, (field, Value::One(value)));
@@ -85,6 +87,7 @@ pub(crate) fn decode(message: &MessageType, bytes: &[u8]) -> Result<Tree, Malfor
         return Err(MalformedMessage("it ends within a field, or is no message"));
     }
 
+    // Convert the values to a tree, decoding nested messages.
     let mut entries = Vec::with_capacity(given.len());
     for (field, value) in given.into_values() {
         let tree = match value {
@@ -96,11 +99,12 @@ pub(crate) fn decode(message: &MessageType, bytes: &[u8]) -> Result<Tree, Malfor
         entries.push((field.name.clone(), tree));
     }
 
+    // Adapt the messages that documents write differently.
     if message.plain_list().is_some() {
         return Ok(entries.pop().map_or(Tree::List(Vec::new()), |(_, list)| list));
     }
     if message.name == "Header" && !entries.iter().any(|(key, _)| key != "name") {
-        // Protobuf omits empty strings, but a header may have an empty value.
+        // Restore a header's empty value, which protobuf omits.
         entries.push((String::from("value"), Tree::text("")));
     }
     Ok(Tree::Map(entries))

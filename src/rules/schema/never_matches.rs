@@ -51,7 +51,8 @@ pub(crate) fn regex(text: &str) -> Result<(), Flaw> {
         return Err(flaw.hint("it has to match the whole path: begin it with / or .*"));
     }
 
-    // An expression that ends in a repetition is assumed to be meant for the whole path.
+    // Refuse an expression such as `^/api`, which was meant as a prefix. One that ends in `$` or in
+    // a repetition is assumed to be meant for the whole path.
     let is_open = text.starts_with('^') && !text.ends_with(['$', '*', '+', '?', '}']);
     if is_open {
         let flaw = Flaw::new(format!("{} has to match the whole path", quoted(text)));

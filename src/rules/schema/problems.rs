@@ -172,8 +172,9 @@ impl Flaw {
         Flaw { meant: Some(value.to_owned()), ..self.hint(hint) }
     }
 
-    /// Suggests the valid word that `written` probably means, if any: its translation in
-    /// `other_words`, or else a similar word from `words`.
+    /// Suggests the valid word that `written` probably means, if any. `other_words` maps known
+    /// synonyms to valid words, and is tried first. Otherwise a similar word from `words` is
+    /// suggested.
     pub(crate) fn suggest(
         self,
         written: &str,

@@ -33,8 +33,11 @@ impl Normal for Size {
     }
 }
 
-/// Reads a GEP-2257 duration: one to four numbers of at most five digits, each with its unit.
-/// It also takes `d` for 24 hours. That unit is never printed, because earlier releases do not read it.
+/// Parses a duration in the format of the Gateway API (GEP-2257), such as `1m30s`: one to four
+/// numbers of at most five digits, each with its unit.
+///
+/// It also takes `d` for 24 hours. That unit is never printed, because earlier releases do not read
+/// it.
 pub fn parse_duration(text: &str) -> Result<Duration, Flaw> {
     parse_duration_for(text, |_| true)
 }
@@ -90,6 +93,7 @@ fn duration_flaw(text: &str, fits: &dyn Fn(Duration) -> bool) -> Flaw {
     };
     let usage = format!("write it such as {usage}");
 
+    // For a bare number, suggest seconds or milliseconds.
     if unit.is_empty() && !digits.is_empty() {
         let readings = [("s", "seconds"), ("ms", "milliseconds")].into_iter();
         let readings: Vec<String> = readings
@@ -100,6 +104,7 @@ fn duration_flaw(text: &str, fits: &dyn Fn(Duration) -> bool) -> Flaw {
         return Flaw::new(format!("{} has no unit", quoted(text))).hint(hint);
     }
 
+    // If the unit is valid, the number may only be too long.
     match with_unit(unit) {
         Some(meant) => Flaw::new(format!("{} has a number of more than 5 digits", quoted(text)))
             .hint(format!("write {meant}")),
@@ -175,7 +180,8 @@ impl Percent {
     }
 }
 
-/// Formats a share from 0 to 1 as a percentage with at most two decimals. Only 0 becomes `0%`.
+/// Formats a share from 0 to 1 as a percentage with at most two decimals. A share above 0 is shown
+/// as at least `0.01%`.
 pub fn show_share(share: f64) -> String {
     let least = if share > 0.0 { 1.0 } else { 0.0 };
     format!("{}%", (share * 10_000.0).round().clamp(least, 10_000.0) / 100.0)

@@ -13,9 +13,9 @@ use tradewind_model::limits::{REGEX_LEDGER_BYTES, REGEX_RULE_BYTES};
 use crate::schema::empty_list::EmptyList;
 use crate::schema::problems::{Flaw, ProblemCode, Problems};
 
-/// How many bytes of rules are read again to check the hints of one document. An ordinary rule
-/// takes 1 KiB for each guess; the limit keeps a hostile document from costing more than a large
-/// valid one.
+/// The budget for checking the hints of one document, in bytes of rules that are validated again.
+/// Each guess for an ordinary rule takes 1 KiB. The limit keeps a hostile document from costing
+/// more than a large valid one.
 const TRIAL_BYTES_MAX: usize = 16 << 20;
 
 /// Whether the rule with this id is stored with exactly this data.
@@ -26,7 +26,8 @@ pub struct ReadState {
     pub(crate) is_stored: Option<IsStored>,
     /// The stored rules that would be refused if they were new, and why.
     pub tolerated: Vec<(RuleId, Problems)>,
-    /// The empty lists found so far. They are recorded here because the canonical data omits them.
+    /// The empty lists under `retry` that have been found so far. They are recorded here for
+    /// warnings, because the canonical data omits them.
     pub empty_lists: Vec<EmptyList>,
     is_new: bool,
     allows_hidden_passwords: bool,
@@ -50,22 +51,25 @@ impl ReadState {
         }
     }
 
-    /// Creates the state for the rules of a write. A rule that equals the stored rule is exempt
-    /// from checks that later releases added, so that an upgrade blocks no deployment.
+    /// Creates the state for rules that are about to be stored. A rule that equals its stored
+    /// version is exempt from checks that later releases added, so that an upgrade blocks no
+    /// deployment.
     pub fn of_write(is_stored: IsStored) -> ReadState {
         ReadState { is_stored: Some(is_stored), ..ReadState::of_new_rules() }
     }
 
     /// Creates the state for rules that were accepted before, possibly by another release.
     ///
-    /// Such a rule stays in force even if parts of it can never match. Its expressions may take
-    /// twice the memory, because estimates can differ a little.
+    /// Such a rule stays in force even if parts of it can never match. Its regular expressions may
+    /// take twice the usual memory, because another release may have estimated their size
+    /// differently.
     pub fn of_accepted_file() -> ReadState {
         ReadState { is_new: false, ..ReadState::of_new_rules() }
     }
 
-    /// Like `of_accepted_file`, for a rule that a node or an orchestrator stores or shows. It also
-    /// allows `…` in place of password hashes, which is what read-only clients receive.
+    /// Creates the state for an accepted rule that a node or an orchestrator stores or shows.
+    /// Unlike `of_accepted_file`, it allows `…` in place of password hashes, which is what
+    /// read-only clients receive.
     pub(crate) fn of_accepted_rule() -> ReadState {
         ReadState { allows_hidden_passwords: true, ..ReadState::of_accepted_file() }
     }
@@ -89,7 +93,8 @@ impl ReadState {
         let mut state = ReadState { is_new: self.is_new, ..ReadState::of_new_rules() };
         let read = read(&mut state);
 
-        // Compiling costs less time per byte than reading a rule.
+        // Charge compiled expressions to the budget too, but at an eighth, because compiling takes
+        // less time per byte than reading a rule.
         self.trial_bytes += state.regex_bytes / 8;
         Some(read)
     }

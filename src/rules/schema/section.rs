@@ -4,7 +4,8 @@
 //! The descriptor of the mapping's message defines the valid keys. Each value that is read is
 //! replaced by its normal form, so that equal rules become equal documents and equal bytes.
 //!
-//! Invariant: a method that returns nothing for a present key has recorded a problem.
+//! Invariant: if a key is present but a method returns no value for it, that method has recorded a
+//! problem.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -82,7 +83,8 @@ impl<'a> Section<'a> {
         findings.take(&self.at, self.chosen(keys))
     }
 
-    /// Like `choice`, but returns the flaw instead of reporting it.
+    /// Returns which of `keys` is present, or a flaw unless it is exactly one. Unlike `choice`, it
+    /// reports nothing.
     pub(crate) fn chosen<'k>(&self, keys: &[&'k str]) -> Result<&'k str, Flaw> {
         let given: Vec<&str> = keys.iter().copied().filter(|key| self.has(key)).collect();
         let (code, detail) = match given[..] {
@@ -302,6 +304,7 @@ impl<'a> Section<'a> {
         let Some(message) = self.message_of(key) else { return Vec::new() };
         let Some(field) = message.plain_list() else { return Vec::new() };
 
+        // Report a flat list, and suggest the nested form.
         if let Some(Tree::List(items)) = self.tree(key)
             && let Some(scalar) = items.iter().find(|item| item.is_scalar())
         {
@@ -316,6 +319,7 @@ impl<'a> Section<'a> {
             return Vec::new();
         }
 
+        // Read each inner list, unwrapping it first if it is written as a mapping.
         let mut lists = Vec::new();
         for (mut at, mut tree) in self.list(key, most_lists, findings) {
             if matches!(tree, Tree::Map(_)) {
@@ -516,7 +520,8 @@ fn parsed<T>(
 ) -> Option<T> {
     if let Tree::Number(_) | Tree::Flag(_) = tree {
         match parse(&tree.inline()) {
-            // Quotes would not help, so report the real mistake, such as a missing unit.
+            // The value would be invalid even in quotes, so report that mistake, such as a missing
+            // unit.
             Err(flaw) => findings.add(&at(), flaw.code(ProblemCode::WrongType)),
             Ok(_) => _ = text(tree, at, findings),
         }

@@ -36,6 +36,7 @@ impl UrlHost {
             return Err(host_of_url(text, |host| UrlHost::parse(host).is_ok()));
         }
 
+        // Recognise IP addresses.
         if let Some(inner) = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
             return inner
                 .parse()
@@ -53,6 +54,7 @@ impl UrlHost {
             return Ok(UrlHost::V4(address));
         }
 
+        // Anything else must be a DNS name.
         let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
         if name.len() > HOST_BYTES {
             let flaw = Flaw::new(format!("a host name has at most {HOST_BYTES} bytes"));
@@ -90,7 +92,7 @@ impl UrlHost {
 }
 
 /// The flaw for a URL or a host with a path, where only a host is expected. Suggests the host part
-/// if it `fits`.
+/// if `fits` accepts it.
 fn host_of_url(text: &str, fits: impl Fn(&str) -> bool) -> Flaw {
     let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
     let authority = rest.split('/').next().unwrap_or_default();
@@ -105,6 +107,7 @@ fn host_of_url(text: &str, fits: impl Fn(&str) -> bool) -> Flaw {
 
 /// Reads a host pattern: a host, or `*.` and a name.
 pub fn host_pattern(text: &str) -> Result<HostPattern, Flaw> {
+    // Refuse URLs and misplaced wildcards.
     if text == "*" {
         let flaw = Flaw::new("\"*\" is not a host pattern");
         return Err(flaw.hint("leave hosts out to match any host"));
@@ -119,6 +122,7 @@ pub fn host_pattern(text: &str) -> Result<HostPattern, Flaw> {
         return Err(Flaw::new(format!("{}: a wildcard is a leading \"*.\"", quoted(text))));
     }
 
+    // Refuse a port, and suggest the pattern without it.
     if let Some((host, port)) = split_port(rest)
         && !port.is_empty()
         && is_all(port, |b| b.is_ascii_digit())
@@ -188,7 +192,8 @@ pub(crate) fn authority(text: &str) -> Result<String, Flaw> {
     Ok(format!("{}:{}", UrlHost::parse(host)?.in_authority(), parse_port(port)?))
 }
 
-/// Splits a port off, minding the colons of an IPv6 address in brackets.
+/// Splits `host:port` into its two parts. The colons of an IPv6 address are not mistaken for the
+/// separator.
 pub(crate) fn split_port(text: &str) -> Option<(&str, &str)> {
     let (host, port) = text.rsplit_once(':')?;
     let inside_brackets = port.contains(']');
@@ -242,7 +247,8 @@ pub fn target_path(text: &str) -> Result<String, Flaw> {
     path_like(text, |meant| target_path(meant).is_ok())
 }
 
-/// Checks the syntax of a path with an optional query. Hints suggest only a path that `fits`.
+/// Checks the syntax of a path with an optional query. Hints suggest only a path that `fits`
+/// accepts.
 fn path_like(text: &str, fits: impl Fn(&str) -> bool) -> Result<String, Flaw> {
     let wrong = |why: &str| Flaw::new(format!("{} {why}", quoted(text)));
     if text.len() > PATH_BYTES {
@@ -250,6 +256,7 @@ fn path_like(text: &str, fits: impl Fn(&str) -> bool) -> Result<String, Flaw> {
         return Err(flaw.code(ProblemCode::TooLarge));
     }
 
+    // Require a leading slash, and suggest what was probably meant.
     if !text.starts_with('/') {
         let flaw = wrong("does not begin with \"/\"");
         let meant = format!("/{text}");
@@ -262,6 +269,7 @@ fn path_like(text: &str, fits: impl Fn(&str) -> bool) -> Result<String, Flaw> {
         });
     }
 
+    // Refuse characters that a request's path cannot contain.
     if text.contains('#') {
         return Err(wrong("contains a \"#\""));
     }

@@ -4,7 +4,7 @@
 //! The module recognises the variables of nginx, Apache, Caddy, HAProxy, Envoy and Traefik,
 //! captured groups, and the placeholders of Tradewind's own templates.
 
-/// A variable in a text.
+/// A variable of another proxy, such as `$host`, that was found in a text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ProxyVariable<'t> {
     /// The variable as it is written, such as `$remote_addr`.

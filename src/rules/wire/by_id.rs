@@ -24,6 +24,7 @@ pub fn read_rules<T>(
     state: &mut ReadState,
     keep: impl Fn(ParsedRule) -> T,
 ) -> Result<Vec<T>, JsonRulesError> {
+    // Check the size before building anything in memory.
     let values = count_json(text)?;
     if !text.trim_start().starts_with('{') {
         return Err(JsonRulesError::NotAnObject);
@@ -34,6 +35,7 @@ pub fn read_rules<T>(
         return Err(too_large(format!("one write has at most {COMMIT_RULES} rules")));
     }
 
+    // Read an object that is a single rule as a whole.
     if !is_by_id(&entries) {
         if values > 2 * RULE_VALUES {
             return Err(too_large(format!("a rule has at most {RULE_VALUES} values")));
@@ -42,6 +44,7 @@ pub fn read_rules<T>(
         return Ok(rules.into_iter().map(keep).collect());
     }
 
+    // Otherwise read one rule at a time, and report duplicate ids.
     let mut findings = Findings::default();
     let mut ids = BTreeSet::new();
     let mut kept = Vec::new();
@@ -87,8 +90,8 @@ fn is_by_id(entries: &[(String, &RawValue)]) -> bool {
         && entries.iter().any(|(_, rule)| has_data(rule))
 }
 
-/// The unparsed entries of a JSON object, in order and including duplicates. At most `COMMIT_RULES
-/// + 1` entries are kept, which is enough to detect that there are too many.
+/// The unparsed entries of a JSON object, in order and including duplicates. At most one entry more
+/// than `COMMIT_RULES` is kept, which is enough to detect that there are too many.
 struct RawEntries<'a>(Vec<(String, &'a RawValue)>);
 
 impl<'de: 'a, 'a> Deserialize<'de> for RawEntries<'a> {

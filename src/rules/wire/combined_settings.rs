@@ -57,7 +57,8 @@ pub struct Setting {
     pub from: String,
 }
 
-/// Returns the effective settings of these levels, which are ordered most specific first.
+/// Returns the effective settings of a rule and its sites. `levels` lists them with the most
+/// specific first.
 pub fn combined(levels: &[SettingsLevel]) -> Vec<Setting> {
     let mut settings = Vec::new();
     let mut with_fields: Vec<&SettingsLevel> =
@@ -67,6 +68,7 @@ pub fn combined(levels: &[SettingsLevel]) -> Vec<Setting> {
         with_fields.truncate(1);
     }
 
+    // Take each inheritable field from the most specific level, or from all that apply.
     for field in rule_fields().filter(|field| field.inheritance != Inheritance::Never) {
         let pointer = format!("/{}", field.path.replace('.', "/"));
         for level in &with_fields {
@@ -78,6 +80,7 @@ pub fn combined(levels: &[SettingsLevel]) -> Vec<Setting> {
         }
     }
 
+    // Add the filters in their order, without the header edits that others override.
     let rules: Vec<(&Rule, Extent)> = levels.iter().map(|it| (&*it.rule, it.extent)).collect();
     let mut applied: Vec<_> = applied_filters(&rules).collect();
     applied.sort_by_key(|one| one.kind.order());

@@ -15,7 +15,7 @@ use tradewind_proto::v1 as proto;
 use crate::schema::descriptor::{FieldDescriptor, FieldKind, MESSAGES, MessageType, WireValue};
 use crate::schema::problems::{ProblemCode, Problems};
 
-/// The most values in one rule. A rule of 1 MiB, the largest that is stored, has fewer.
+/// The most JSON values in one rule. Even the largest rule that can be stored, of 1 MiB, has fewer.
 pub(crate) const RULE_VALUES: usize = 500_000;
 
 /// The most memory that one decoded request may take: enough for 200,000 rules of the usual size.
@@ -174,15 +174,16 @@ impl<'de> Visitor<'de> for CountingVisitor<'_> {
     }
 }
 
-/// Subtracts the decoded size of a message's lists and maps from `left`, and returns `None` if it
-/// runs out. Other fields are included in the size of their message.
+/// Subtracts the decoded size of a message's lists and maps from the budget `left`, and returns
+/// `None` if the budget runs out. Other fields are not counted separately, because they are part of
+/// their message's size.
 fn take_decoded(
     message: &MessageType,
     bytes: &[u8],
     levels: usize,
     left: &mut usize,
 ) -> Option<()> {
-    // Decoding refuses a message that is nested this deeply.
+    // Stop counting at the depth limit, because decoding will refuse such a message anyway.
     let Some(levels) = levels.checked_sub(1) else { return Some(()) };
 
     for (field, content) in message.fields(bytes) {

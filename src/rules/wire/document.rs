@@ -44,13 +44,13 @@ pub struct ParsedRule {
     pub version: Option<Version>,
 }
 
-/// Reads all rules of a text. The text may be one or more documents, a list, or the output of `GET
-/// /v1/configuration` or of a command that shows rules.
+/// Reads all rules of a text. It may have one or more documents, or a list. It may also be the
+/// output of `GET /v1/configuration`, or of a command that shows rules.
 pub fn rules_from_yaml_or_json(text: &str) -> Result<Vec<ParsedRule>, Problems> {
     read_text(text, &mut ReadState::of_new_rules())
 }
 
-/// Like `rules_from_yaml_or_json`, with the caller's `ReadState`.
+/// Reads all rules of a YAML or JSON text, with the validation mode and the budgets in `state`.
 pub(crate) fn read_text(text: &str, state: &mut ReadState) -> Result<Vec<ParsedRule>, Problems> {
     read_entries(entries_of(&mut parse_text(text)?), state)
 }
@@ -94,6 +94,7 @@ fn read_entries(
     let mut rules = Vec::new();
     let mut pointers = BTreeMap::new();
 
+    // Read each rule, adding hints to its problems, and report duplicate ids.
     for mut entry in entries {
         let at = entry.id_pointer();
         let mut found = Findings::default();
@@ -111,6 +112,7 @@ fn read_entries(
         rules.push(parsed);
     }
 
+    // Report rules that cannot share their port.
     let claims: Vec<_> = rules.iter().filter_map(|it| PortClaim::of(&it.id, &it.data)).collect();
     for conflict in PortConflict::among(claims.iter()) {
         let detail = format!("{conflict}; {}", PortConflict::REMEDY);
@@ -122,8 +124,8 @@ fn read_entries(
 
 /// Adds hints to a rule's problems, and drops the problems that only follow from others.
 fn explained(entry: &RawRule<'_>, problems: Problems, state: &mut ReadState) -> Problems {
-    // An oversized rule may be slow to read again, and a truncated list of problems cannot be
-    // compared.
+    // Give no hints for a rule that is too large or has too many problems. Checking a hint means
+    // reading the rule again, which could be slow, and comparing complete lists of problems.
     let is_excessive = |problems: &Problems| {
         problems.more() > 0 || problems.list().iter().any(|it| it.code == ProblemCode::TooLarge)
     };
@@ -217,7 +219,7 @@ pub fn has_expressions(bytes: &Bytes) -> bool {
 
 /// The hosts of a maintenance rule, with `*` for all hosts. Returns `None` for other rules.
 pub fn maintenance_hosts(bytes: &[u8]) -> Option<Vec<String>> {
-    // The top-level fields rule out most rules without decoding them.
+    // Look at the top-level field names first, so that most rules need not be decoded.
     let bytes = &*shown(bytes);
     let fields = rule_data().fields(bytes);
     let mut names = fields.filter_map(|(field, _)| Some(field.ok()?.name.as_str()));
@@ -325,6 +327,7 @@ fn read_entry(
     state: &mut ReadState,
     findings: &mut Findings,
 ) -> Option<ParsedRule> {
+    // Check the keys, which depend on whether the rule is listed under its id.
     let keys: &[&str] = if entry.id.is_some() {
         &["version", "origin", "overlay", "data"]
     } else {
@@ -333,10 +336,11 @@ fn read_entry(
     let at = entry.at.clone();
     let mut section = Section::open_beside(entry.tree, at, keys, &METADATA_KEYS, findings)?;
     if section.has("overlay") && !section.has("data") {
-        // A node also shows its temporary rules, which must not be written elsewhere.
+        // Skip a temporary rule in a node's output, because it must not be written elsewhere.
         return None;
     }
 
+    // Read the id and the version, and then the data.
     let id = match entry.id {
         Some(id) => findings.take(&section.at, read_id(id)),
         None => {

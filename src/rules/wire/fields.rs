@@ -16,8 +16,8 @@ use crate::schema::descriptor::rule_data;
 /// The properties of fields outside `filters`, in the order in which settings are shown.
 ///
 /// Each row has the format that introduced the fields, the path to their message, their names,
-/// their inheritance and their effect with passthrough. A message with several paths is listed
-/// under only one of them.
+/// their inheritance and their effect with passthrough. A message type that occurs at several paths
+/// is listed under only one of them.
 const TABLE: &[(u32, &str, &str, Inheritance, WithPassthrough)] = &[
     (0, "match.", "any", Never, Refused),
     (17, "match.", "ports", Never, Applies),
@@ -70,7 +70,7 @@ const LATER_FILTER_FIELDS: &[(u32, &str, &str)] = &[
     (19, "filters[].tcp.", "startTls"),
 ];
 
-/// A field, or a kind of value, that a rule format has introduced.
+/// A field, or a kind of value, with the version of the rule format that introduced it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Feature {
     pub format: u32,

@@ -18,7 +18,7 @@ const WHEN_GROUPS_FORMAT: u32 = 11;
 
 /// The feature with the highest format in one version of a rule.
 pub fn newest_feature(data: &[u8]) -> Feature {
-    // The byte search avoids decoding rules that have no named group.
+    // Search the bytes for a named regex group first, so that most rules need not be decoded.
     let uses_groups = data.windows(3).any(|it| it == b"(?<" || it == b"(?P")
         && decode_rule_data(data).is_ok_and(|rule| rule.uses_groups_of_when());
     let of_groups =

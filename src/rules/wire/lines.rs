@@ -18,7 +18,8 @@ pub fn problems_of_file(name: &str, text: &str, problems: &Problems) -> Vec<Stri
     let documents: Vec<Spanned<SpannedTree>> =
         serde_saphyr::from_multiple(text).unwrap_or_default();
     let listed = problems.list().iter().map(|problem| {
-        // A problem with the whole text, such as a syntax error, states its own position.
+        // Add no line number to a problem with the whole text. A syntax error, for example, states
+        // its own position.
         let line = Some(&problem.pointer).filter(|pointer| !pointer.is_empty());
         match line.and_then(|pointer| line_of(&documents, pointer)) {
             Some(line) => format!("{name}:{line}: {problem}"),
@@ -31,7 +32,8 @@ pub fn problems_of_file(name: &str, text: &str, problems: &Problems) -> Vec<Stri
         lines.push(format!("{name}: … and {} more", problems.more()));
     }
 
-    // A pasted no-break space looks like a space, so the problems that it causes need this hint.
+    // Point out a pasted character such as a no-break space. It looks like a space, so the problems
+    // that it causes would be puzzling.
     let hidden = copied(text).filter(|hint| !lines.iter().any(|line| line.contains(hint)));
     lines.extend(hidden.map(|hint| format!("{name}: {hint}")));
     lines
@@ -46,6 +48,7 @@ enum SpannedTree {
 
 /// The line of the innermost part that a JSON pointer leads to.
 fn line_of(documents: &[Spanned<SpannedTree>], pointer: &str) -> Option<u64> {
+    // Find the document or the rule at which the pointer starts.
     let mut keys = pointer_keys(pointer);
     let first = match documents {
         [lone] => lone,
@@ -60,6 +63,7 @@ fn line_of(documents: &[Spanned<SpannedTree>], pointer: &str) -> Option<u64> {
         }
     };
 
+    // Follow the remaining keys as far as they exist.
     let mut line = first.referenced.line();
     let mut part = &first.value;
     for key in keys {

@@ -38,6 +38,7 @@ impl OtherProxy {
             return Some(OtherProxy::Traefik);
         }
 
+        // HAProxy shares some keywords with nginx, but has no braces or semicolons.
         if begins(&["frontend", "backend", "listen"]) && begins(&["bind", "server", "use_backend"])
         {
             let has_blocks = has_line(|line| line.ends_with('{') || line.ends_with(';'));

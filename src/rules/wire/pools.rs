@@ -32,8 +32,8 @@ pub struct PoolUse {
     pub waits_for_target: bool,
 }
 
-/// The host suffix of imported rules that receive only mirrored requests. The token of every `sync`
-/// allows these hosts.
+/// The host suffix of imported rules that receive only mirrored requests. Every token for
+/// `tradewind sync` may write rules for these hosts.
 pub const MIRROR_HOST_SUFFIX: &str = ".mirror.owner.invalid";
 
 /// A rule with `home`, reduced to what is compared with the rules of other regions.
@@ -144,8 +144,8 @@ pub fn home_rule(data: &Bytes) -> Option<HomeRule> {
     Some(HomeRule { region, requests: digest(&requests), settings: digest(&comparable(data)) })
 }
 
-/// Whether two rules are the same route, written by two sources: they differ only in `home`, or
-/// they are equal and use pools. Such rules do not conflict.
+/// Whether two rules are copies of one route, which two sources have written. That is so if they
+/// differ only in `home`, or if they are equal and use pools. Such rules do not conflict.
 pub fn is_same_route(one: &Bytes, other: &Bytes) -> bool {
     let one = newest(one);
     let other = newest(other);

@@ -29,7 +29,8 @@ pub struct PortClaim {
 /// How much of a port's traffic a rule takes.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Share {
-    /// A site or a maintenance rule, which only affects the other rules of the port.
+    /// The rule takes no traffic. It is a site or a maintenance rule, which only affects the other
+    /// rules of the port.
     Nothing,
     Part,
     Whole,

@@ -22,11 +22,12 @@ use crate::schema::descriptor::{FieldDescriptor, MessageType, WireValue, rule_da
 use crate::schema::quantity::parse_duration;
 use crate::schema::text;
 
-/// The field numbers of `Filter` that are reserved for filters which never protect. A node can
-/// therefore tell that an unknown filter in this range refuses no requests.
+/// The protobuf field numbers of `Filter` that are reserved for filters which never refuse
+/// requests. From the number alone, a node can tell that an unknown filter protects nothing.
 pub(super) const UNPROTECTING_FILTERS: std::ops::Range<u64> = 200..300;
 
-/// Reads the outlines of stored rules. During a rollout it reads the old version, if there is one.
+/// Reads the outlines of stored rules, which are the parts that the control plane needs. During a
+/// rollout it reads the old version, if there is one.
 pub struct StoredRules;
 
 /// The restrictions by which a rule's `clientCertificate` filters refuse certificates of trusted
@@ -134,7 +135,8 @@ pub fn client_authorities(data: &[u8]) -> Vec<Vec<Vec<u8>>> {
     settings.filter_map(|it| certificates(&it.ca).ok()).collect()
 }
 
-/// The limits of the `clientCertificate` filters in one version of a rule, if it has such a filter.
+/// The name restrictions and revocations of the `clientCertificate` filters in one version of a
+/// rule, if it has such a filter.
 pub fn certificate_limits(data: &[u8]) -> Option<CertificateLimits> {
     let filters = proto::RuleData::decode(&*shown(data)).ok()?.filters;
     let settings = Vec::from_iter(filters.iter().flat_map(|filter| &filter.client_certificate));
@@ -162,8 +164,10 @@ pub fn serves_https(data: &[u8]) -> bool {
     is_route && (alternatives.is_empty() || alternatives.iter().any(|it| it.scheme != "http"))
 }
 
-/// The highest format among the rule's filters outside `UNPROTECTING_FILTERS`. A node with a lower
-/// format does not know one of these filters, and assumes that it protects.
+/// The highest rule format among the rule's filters outside `UNPROTECTING_FILTERS`.
+///
+/// A node with a lower format does not know one of these filters. It assumes that the filter
+/// protects, and so refuses the requests that it covers.
 pub fn format_of_closing_filters(data: &[u8]) -> u32 {
     let data = shown(data);
     let fields = Encoded::rule(&data).all("filters").flat_map(Encoded::messages);
@@ -193,8 +197,8 @@ pub fn format_already_lacking(id: &RuleId, held: &Bytes, new: &Bytes) -> u32 {
         return 0;
     }
 
-    // A TCP rule's pool is empty while its pods are replaced, and then only appears to need an
-    // older format.
+    // Assume that an empty pool already needs the format of `tcp`. A TCP rule's pool is empty while
+    // its pods are replaced, and then only appears to need an older format.
     if is_pool(new) && pool(&held).is_some_and(|it| it.targets.is_empty()) {
         return filters::kinds::tcp::KIND.format;
     }

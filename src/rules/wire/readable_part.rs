@@ -147,7 +147,7 @@ impl PartlyKnownRule {
     fn may_protect(&self, at: &str) -> bool {
         let settings = |kind: &'static FilterKind| Some((kind, self.tree.at(at)?.get(kind.name)?));
         match KINDS.iter().find_map(settings) {
-            // The hosts of a passthrough rule must not fall through to a wildcard rule.
+            // Treat passthrough as protection, or its hosts would fall through to a wildcard rule.
             Some((FilterKind { name: "passthrough", .. }, _)) => true,
             Some((kind, settings)) => kind.protection(settings.get("dryRun").is_some()).is_some(),
             None => self.unknown_in(at).any(|number| !UNPROTECTING_FILTERS.contains(&number)),
@@ -177,7 +177,7 @@ impl PartlyKnownRule {
             entries.push(entry.clone());
         }
 
-        // The key of a rate limit may use what `match` captures.
+        // Include `match`, because the key of a rate limit may use what it captures.
         let matching = self.tree.get("match").map(|matching| ("match", matching.clone()));
         let part = matching.into_iter().chain([("filters", Tree::List(entries))]);
         read_part(part.collect()).map(|rule| rule.listed_filters().cloned().collect())

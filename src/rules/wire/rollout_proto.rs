@@ -130,7 +130,7 @@ pub fn shown(bytes: &[u8]) -> Cow<'_, [u8]> {
     }
 }
 
-/// Removes the rollout from a body in a rule's history, so that the body can be written again.
+/// Removes the rollout from an entry of a rule's history, so that the entry can be written again.
 pub fn without_rollout(body: Body) -> Body {
     match body {
         Body::Live(data) => match shown(&data) {

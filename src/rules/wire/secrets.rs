@@ -13,8 +13,8 @@ use tradewind_proto::v1 as proto;
 use super::rollout_proto;
 use crate::filters::kinds::passwords::HIDDEN;
 
-/// Replaces each secret in a rule with `…`. A version stays unchanged if `sees` returns `true` for
-/// the rule's id and that version's data.
+/// Replaces each secret in a rule with `…`. `sees` receives the rule's id and the data of one
+/// version, and returns whether the client may see that version's secrets.
 pub fn hide(stored: &mut proto::StoredRule, sees: impl Fn(&str, &Bytes) -> bool) {
     let Some(proto::Rule { id, data }) = &mut stored.rule else { return };
     if let Some(data) = data

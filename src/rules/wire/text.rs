@@ -32,7 +32,7 @@ pub fn parse_text(text: &str) -> Result<Vec<Tree>, Problems> {
 
     match parse_json(text) {
         Ok(document) => Ok(vec![document]),
-        // A YAML flow mapping also begins with a brace.
+        // Try YAML too, because a YAML flow mapping also begins with a brace.
         Err(json_error) => {
             parse_yaml(text).map_err(|yaml_error| likelier_error(text, json_error, yaml_error))
         }

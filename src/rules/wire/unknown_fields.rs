@@ -78,6 +78,8 @@ fn walk(
             }
         };
 
+        // Descend into a nested message. In a list, its index is the number of earlier occurrences
+        // of the field.
         let index = seen.entry(field.position).or_default();
         if let (FieldKind::Message(inner) | FieldKind::Map(inner), WireValue::Bytes(bytes)) =
             (&field.kind, content)

@@ -17,11 +17,11 @@ const TEMPLATE_VALUES: &str = "a template knows {clientAddress}, {host}, {scheme
 /// What a text is used for.
 #[derive(Clone, Copy, PartialEq)]
 enum TextRole {
-    /// A header value in a filter, where `template` is available instead.
+    /// A header's `value` in a filter, which could have a `template` instead.
     EditedHeader,
     /// The value of a header of a fixed response.
     FixedHeader,
-    /// A fixed path, where `pathTemplate` is available instead.
+    /// A fixed path, which could be a `pathTemplate` instead.
     Path,
     /// The path that is requested from an auth service.
     AuthPath,
@@ -80,6 +80,7 @@ fn warning(role: TextRole, text: &str, pointer: String) -> Option<Problem> {
     let braces = if is_template { Braces::Values } else { Braces::Text };
     let found = variable::find_in(text, braces)?;
 
+    // Say what happens to the text, and then what to write instead.
     let effect = match role {
         TextRole::KeyTemplate if !text.contains('{') => {
             "is fixed text, so all clients share one limit"

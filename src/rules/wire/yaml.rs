@@ -17,9 +17,9 @@ pub(crate) fn document_to_yaml(document: &Tree) -> Result<String, serde_saphyr::
 
 /// Copies a document, replacing each invisible character with two `MARK`s and its code point.
 ///
-/// The YAML library leaves most invisible characters unescaped. It does escape `MARK`, and
-/// therefore puts the text in double quotes. `document_to_yaml` then turns the escaped marks into
-/// `\U`.
+/// This forces an escape, because the YAML library leaves most invisible characters unescaped. It
+/// does escape `MARK`, and therefore puts the text in double quotes. `document_to_yaml` then turns
+/// the two escaped marks into `\U`, which gives an escape such as `\U0000200B`.
 fn marked(tree: &Tree) -> Tree {
     match tree {
         Tree::Text(text) => Tree::Text(marked_text(text)),
@@ -50,7 +50,8 @@ fn marked_text(text: &str) -> String {
     marked
 }
 
-/// A Unicode noncharacter, which does not occur in ordinary text.
+/// The marker for invisible characters that must be escaped. It is a Unicode noncharacter, so it
+/// does not occur in ordinary text.
 const MARK: char = '\u{fffe}';
 const ESCAPED_MARK: &str = "\\uFFFE\\uFFFE";
 

@@ -1,6 +1,6 @@
 //! A change to a document that may correct a mistake, and the hint that describes it.
 //!
-//! Invariant: an edit overwrites nothing but the place of the mistake.
+//! Invariant: an edit overwrites no value except the mistaken one.
 
 use super::location::ProblemLocation;
 use crate::schema::section::pointer_to;
@@ -156,7 +156,9 @@ fn merge(target: &mut Tree, patch: &Tree, placement: MergeMode) -> Option<()> {
         }
         (Tree::List(items), Tree::List(added)) => match &added[..] {
             [item @ Tree::Map(entries)] if placement == MergeMode::IntoItems => {
-                // A filter's setting belongs only in the entries that have this filter.
+                // Merge into the items that already have one of the patch's keys, or else into all.
+                // A setting of `cors`, for example, belongs only in the `cors` entries of
+                // `filters`.
                 let has_key = |it: &Tree| entries.iter().any(|(key, _)| it.get(key).is_some());
                 let is_for_all = !items.iter().any(has_key);
                 for present in items.iter_mut().filter(|it| is_for_all || has_key(it)) {

@@ -14,8 +14,9 @@ use crate::schema::tree::Tree;
 /// How many levels of nested messages are searched for an unknown key.
 const MAX_DEPTH: usize = 3;
 
-/// The fields of enclosing mappings that are also searched for an unknown key. In other fields, an
-/// equal name is a coincidence: `window` in a rate limit is not meant for `retry.budget`.
+/// The fields of enclosing mappings inside which an unknown key is also looked for. Inside other
+/// fields, an equal name is a coincidence: `window` in a rate limit is not meant for
+/// `retry.budget`.
 const SHARED_FIELDS: [&str; 3] = ["match", "filters", "when"];
 
 /// A field that the author may have meant by an unknown key.
@@ -38,13 +39,14 @@ pub(super) fn guesses(document: &Tree, location: &ProblemLocation) -> Vec<Edit> 
         return Vec::new();
     }
 
+    // First try to rewrite the entry where it stands.
     let mut edits = Vec::new();
     for patch in entries_in_place_of(own.message, &location.key, value) {
         let edit = Edit::remove(location, Wording::write());
         edits.push(edit.adding(&own.at, patch, MergeMode::Append));
     }
 
-    // Edits that keep the written value come before edits with an example value.
+    // Then try the written value in each field that may be meant.
     let destinations = destinations(document, location);
     for destination in &destinations {
         for form in values::forms(destination.field, value) {
@@ -54,7 +56,8 @@ pub(super) fn guesses(document: &Tree, location: &ProblemLocation) -> Vec<Edit> 
         }
     }
 
-    // Conditions get no example: if the value is not a condition, the name matched by chance.
+    // Finally try those fields with example values. Skip fields in `when`: if the written value is
+    // not a condition, the name has matched by chance.
     for destination in destinations.iter().filter(|it| !it.is_guessed_condition()) {
         let Some(example) = comments::field_example(destination.message, destination.field) else {
             continue;
@@ -112,8 +115,9 @@ fn destinations<'l>(document: &Tree, location: &'l ProblemLocation) -> Vec<Candi
     found
 }
 
-/// Finds nested fields with this name: one level down, or deeper if the name means the same
-/// everywhere. Fields under keys that the mapping already has come first.
+/// Finds the fields named `key` in the messages below `level`. Fields more than one level down are
+/// included only if the name means the same everywhere. Fields under keys that the mapping already
+/// has come first.
 fn nested_fields<'l>(
     document: &Tree,
     level: &'l EnclosingMapping,
@@ -178,8 +182,8 @@ impl<'l> CandidateField<'l> {
         CandidateField::of(level, route, last)
     }
 
-    /// Returns the edits that move `value` to this field. Without an `introduction`, the problem
-    /// keeps its own hint.
+    /// Returns the edits that move `value` to this field. `introduction` is the hint's words before
+    /// the suggested YAML, such as "write". Without it, the problem keeps its own hint.
     ///
     /// The first edits also move unknown sibling keys that belong to the same message, because
     /// several wrongly indented lines are one mistake.
@@ -190,6 +194,7 @@ impl<'l> CandidateField<'l> {
         value: Tree,
         introduction: Option<&str>,
     ) -> Vec<Edit> {
+        // Choose what to move: the key with its misplaced siblings, or the key alone.
         let alone = vec![(self.field.name.clone(), value)];
         let companions = self.companions(document, location);
         let mut groups = vec![alone.clone()];
@@ -197,11 +202,13 @@ impl<'l> CandidateField<'l> {
             groups.insert(0, [alone, companions].concat());
         }
 
+        // Choose how to merge it: into the existing list items, or appended.
         let mut placements = vec![MergeMode::Append];
         if self.has_items(document) {
             placements.insert(0, MergeMode::IntoItems);
         }
 
+        // Build an edit for each combination.
         let mut edits = Vec::new();
         for entries in groups {
             let moved: Vec<String> = entries.iter().skip(1).map(|(key, _)| key.clone()).collect();
@@ -237,12 +244,12 @@ impl<'l> CandidateField<'l> {
         entries.iter().filter_map(companion).collect()
     }
 
-    /// Whether the field is inside a filter's `when`, which only the key's name suggests.
+    /// Whether this guess would move the unknown key into a filter's `when`.
     fn is_guessed_condition(&self) -> bool {
         self.route.iter().any(|field| field.name == "when")
     }
 
-    /// Whether the route leads through a list that has items already.
+    /// Whether the way to the field leads through a list that already exists in the document.
     fn has_items(&self, document: &Tree) -> bool {
         let Some(list) = self.route.iter().position(|field| field.repeated) else { return false };
         document.at(&format!("{}{}", self.level.at, pointer(&self.route[..=list]))).is_some()
@@ -258,6 +265,7 @@ impl<'l> CandidateField<'l> {
         let names: Vec<&str> = self.route.iter().map(|field| field.name.as_str()).collect();
         let route = names.join(".");
 
+        // Point to the existing list items that the key belongs in.
         if placement == MergeMode::IntoItems {
             let is_list = self.route.last().is_some_and(|field| field.repeated);
             let entries = if is_list { "the entries of " } else { "" };
@@ -268,6 +276,7 @@ impl<'l> CandidateField<'l> {
             };
         }
 
+        // Otherwise say what the key is called, or where it belongs.
         let location_text = if self.field.name != location.key {
             format!("it is called {}", self.field.name)
         } else if route.is_empty() {
@@ -287,7 +296,7 @@ impl<'l> CandidateField<'l> {
     }
 }
 
-/// The JSON pointer along a route, through the first item of each list.
+/// The JSON pointer that follows these nested fields, through the first item of each list.
 fn pointer(route: &[&FieldDescriptor]) -> String {
     let step = |field: &&FieldDescriptor| {
         format!("/{}{}", field.name, if field.repeated { "/0" } else { "" })

@@ -38,6 +38,7 @@ pub(crate) struct InvalidDocument<'d> {
 impl InvalidDocument<'_> {
     /// Adds hints to the problems, and keeps only one problem for each mistake.
     pub(crate) fn explain(mut self, problems: Problems) -> Problems {
+        // Correct the problems one by one. One correction may resolve several of them.
         let mut open = problems.list().to_vec();
         let mut corrected: Vec<(&Problem, Option<String>)> = Vec::new();
         for problem in problems.list() {
@@ -50,16 +51,18 @@ impl InvalidDocument<'_> {
             }
         }
 
-        // A missing key is not reported beside an uncorrected unknown key, which was probably meant
-        // as the missing one.
+        // Find the mappings whose missing keys are not worth reporting. One kind has an uncorrected
+        // unknown key, which was probably meant as the missing one.
         let unknown = open.iter().filter(|it| it.code == ProblemCode::UnknownKey);
         let mut unclear: Vec<&str> = unknown.map(|it| parent(&it.pointer)).collect();
-        // A mapping whose keys all belong elsewhere is to be removed, not completed.
+        // The other kind is empty after the corrections, so it should be removed, not completed.
         let is_emptied = |at: &&str| self.part(at) == Some(&Tree::Map(Vec::new()));
         unclear.extend(corrected.iter().map(|(it, _)| parent(&it.pointer)).filter(is_emptied));
+
         let missing = open.iter().filter(|it| it.code == ProblemCode::Missing);
         let incomplete: Vec<&str> = missing.map(|it| self.incomplete_mapping(it)).collect();
 
+        // Give each problem its hint, and drop those that only follow from another mistake.
         problems.filter_map(|problem| {
             let hint = match corrected.iter().find(|(it, _)| *it == problem) {
                 Some((_, hint)) => hint.clone(),

@@ -9,8 +9,8 @@ use crate::schema::descriptor::{FieldDescriptor, FieldKind, MESSAGES, MessageTyp
 use crate::schema::tree::Tree;
 use crate::schema::{comments, variable};
 
-/// The largest value that is converted, because each guess holds a copy. The longest valid list of
-/// addresses fits.
+/// The size of the largest value for which conversions are guessed. It is limited because each
+/// guess holds a copy, but the longest valid list of addresses still fits.
 const MAX_VALUE_BYTES: usize = 64 << 10;
 
 /// The edits that may correct the value at this location.
@@ -66,7 +66,8 @@ pub(super) fn example(document: &Tree, location: &ProblemLocation) -> Option<Edi
         example = example.at("/0")?.clone();
     }
 
-    // If the example is `{}`, it is the complete correction and not just an example.
+    // If `{}` replaces `true` or an empty value, the hint says "write" instead of "for example",
+    // because `{}` is the complete correction.
     let is_complete = example == Tree::Map(Vec::new())
         && location.value(document).is_some_and(|it| *it == Tree::Null || flag(it) == Some(true));
     let wording = if is_complete { Wording::write() } else { Wording::example() };
@@ -131,7 +132,8 @@ pub(super) fn forms(field: &FieldDescriptor, value: &Tree) -> Vec<Tree> {
     }
 }
 
-/// Converts items for a list field: either into one mapping with all items, or item by item.
+/// Returns the possible conversions of `items` for a list field: a list with one mapping that holds
+/// them all, or a list with each item converted.
 fn lists(field: &FieldDescriptor, items: &[Tree]) -> Vec<Tree> {
     let mut lists = Vec::new();
     if let Some(inner) = field.message()
@@ -188,8 +190,10 @@ fn converted(message: &MessageType, (key, value): &(String, Tree)) -> (String, T
     field.and_then(form).unwrap_or_else(|| (key.clone(), value.clone()))
 }
 
-/// The mappings that a scalar or a list may be short for.
+/// The mappings that a scalar or a list may be short for. For a target, for example, a bare URL is
+/// short for `{ url: … }`.
 pub(super) fn mappings(message: &MessageType, value: &Tree) -> Vec<Tree> {
+    // Parse the short forms that particular messages have in other proxies.
     let mut found = Vec::new();
     if let Tree::Text(text) = value {
         found.extend(match message.name.as_str() {
@@ -203,6 +207,7 @@ pub(super) fn mappings(message: &MessageType, value: &Tree) -> Vec<Tree> {
         });
     }
 
+    // Put the value under each field whose values look like it.
     let items = match value {
         Tree::List(items) => &items[..],
         one => std::slice::from_ref(one),
@@ -230,6 +235,7 @@ fn named_filter(filter: &MessageType, name: &str) -> Option<Tree> {
 
 /// Converts a redirect as nginx and Caddy write it, such as `301 https://$host$request_uri`.
 fn redirect_to(text: &str) -> Option<Tree> {
+    // Split off the status, which may come before or after the URL.
     let mut entries = Vec::new();
     let (status, url) = match text.split_once(' ') {
         Some((status, url)) if !status.contains('/') => (Some(status), url),
@@ -238,6 +244,7 @@ fn redirect_to(text: &str) -> Option<Tree> {
     };
     let (scheme, rest) = url.split_once("://")?;
 
+    // Set the scheme and the host, unless they are variables for the request's own.
     let is_requested = |text: &str, value: &str| {
         variable::find(text).is_some_and(|it| it.written == text && it.same == Some(value))
     };
@@ -253,6 +260,7 @@ fn redirect_to(text: &str) -> Option<Tree> {
         entries.push(("host", Tree::text(host)));
     }
 
+    // Give up if the path is not fixed text.
     if variable::find(path).is_some() || (!path.is_empty() && !url.ends_with(path)) {
         return None;
     }

@@ -60,7 +60,7 @@ fn entry(keys: &[&str]) -> Value {
         // A pattern allows the metadata keys without making editors suggest them.
         "patternProperties": { format!("^({})$", METADATA_KEYS.join("|")): {} },
         "additionalProperties": false,
-        // A node also shows its temporary rules, which are ignored.
+        // Require nothing of a temporary rule in a node's output, because it is ignored.
         "if": { "required": ["overlay"], "not": { "required": ["data"] } },
         "else": {
             "required": keys,

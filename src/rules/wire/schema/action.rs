@@ -58,7 +58,7 @@ pub(super) fn read(
         targets(data, extras, findings).map(Action::Forward),
         redirect(data, matching, findings).map(Action::Redirect),
         fixed_response(data, ("respond", 200), findings).map(Action::Respond),
-        // Nodes that do not know this field see a rule without an action, and refuse it.
+        // Releases without `maintenance` see such a rule as having no action, and refuse it.
         fixed_response(data, ("maintenance", 503), findings).map(Action::Maintenance),
         data.section("site", findings).map(|_| Action::Site),
         readiness::ready(data, findings).map(Action::Ready),
@@ -94,7 +94,7 @@ fn target_list(
     findings: &mut Findings,
 ) -> Vec<Target> {
     if let Some(Tree::List(items)) = data.tree_mut("targets") {
-        // A bare URL is short for `{ url: URL }`.
+        // Expand each bare URL to `{ url: URL }`.
         for item in
             items.iter_mut().filter(|it| matches!(it, Tree::Text(url) if url.contains("://")))
         {
@@ -106,6 +106,8 @@ fn target_list(
     let mut seen: BTreeSet<TargetAddress> = BTreeSet::new();
     for element in data.elements("targets", TARGETS_PER_RULE, findings) {
         let Some(mut section) = element.open(findings) else { continue };
+
+        // Handle an entry that names a pool, which is allowed only outside pools.
         match entries.as_deref_mut() {
             None => pools::check_member(&section, findings),
             Some(entries) if section.has("pool") => {
@@ -117,9 +119,11 @@ fn target_list(
             continue;
         }
 
+        // Read an ordinary target, and report a duplicate address.
         let known_problems = findings.count();
         let Some(target) = target(&mut section, fallbacks, findings) else { continue };
-        // With a problem in `via` or `region`, it is not known which address is meant.
+        // Do not report a duplicate if `via` or `region` may be wrong, because they are part of the
+        // address.
         let is_unclear = section.has("via") && findings.count() > known_problems;
         let is_accepted = is_unclear || seen.insert(target.address.clone());
         if is_accepted {
@@ -149,6 +153,7 @@ fn target(
     let idle_timeout = section.read("idleTimeout", policies::deadline, findings);
     let (priority, leaving) = balance::rank(section, findings);
 
+    // Read `via`, which needs a region, and apply it to the address.
     let has_region = section.tree("region").is_some_and(|region| *region != Tree::text(""));
     let via = section.read("via", |text| via(text, has_region), findings);
     if via.is_some() && !has_region {
@@ -164,6 +169,7 @@ fn target(
         None => {}
     }
 
+    // Refuse TLS settings for a target without TLS.
     if address.scheme != Scheme::Https && section.has("serverName") {
         let flaw = Flaw::new(format!("{address} does not use TLS"));
         let flaw = flaw.code(ProblemCode::Conflict).hint("write https://");

@@ -21,7 +21,8 @@ use crate::schema::text;
 use crate::schema::tree::Tree;
 use crate::wire::schema::policies::deadline;
 
-/// Browsers ignore longer attributes of a cookie (RFC 6265bis, section 5.6).
+/// The longest path of a sticky cookie. Browsers ignore longer cookie attributes (RFC 6265bis,
+/// section 5.6).
 const COOKIE_PATH_BYTES: usize = 1024;
 
 /// Reads the policy and the options in `balance`.
@@ -76,6 +77,7 @@ pub(super) fn check_regions(
     );
 
     for (index, entry) in entries.iter().enumerate() {
+        // Find the regions whose nodes no earlier entry has taken.
         let earlier = &entries[..index];
         let is_new = |region: &&String| RegionPreference::of_node(earlier, region).is_none();
         let from: Vec<&String> = entry.from.iter().filter(is_new).collect();
@@ -85,6 +87,8 @@ pub(super) fn check_regions(
         let is_shadowed = earlier.iter().any(|earlier| earlier.from.is_empty())
             || from.is_empty() && !entry.from.is_empty();
 
+        // Report the entry if it applies to no node, or allows no target. The targets of pools are
+        // not known here.
         let flaw = if is_shadowed {
             Flaw::new("never applies, because earlier entries apply to all of its nodes")
                 .hint("the first entry for a node applies: move this one up")
@@ -122,7 +126,8 @@ fn policy(section: &mut Section<'_>, findings: &mut Findings) -> Balance {
         Some(Policy::LeastRequests) => Balance::LeastRequests,
         Some(Policy::RoundRobin) => Balance::RoundRobin,
         Some(Policy::First) => Balance::First,
-        // A missing key was already reported, so the default is never used.
+        // The default never takes effect, because a missing `hash` has already been reported as a
+        // problem.
         Some(Policy::Hash) => hash.map_or_else(Balance::default, Balance::Hash),
     }
 }

@@ -59,6 +59,7 @@ fn check(
         refuse_hidden_values(&section, &options, findings);
     }
 
+    // Apply the defaults, and refuse a written timeout that exceeds the interval.
     let are_comparable = timeout.is_some() && interval.is_some() == section.has("interval");
     let interval = interval.unwrap_or(PROBE_INTERVAL);
     let timeout = timeout.unwrap_or(PROBE_TIMEOUT.min(interval));
@@ -93,8 +94,8 @@ fn refuse_useless_fields(check: &Section<'_>, probe: &Probe, findings: &mut Find
     }
 }
 
-/// Refuses the placeholder `…`, so that writing back a redacted rule cannot replace the real
-/// values.
+/// Refuses the placeholder `…`, so that writing back a rule with hidden secrets cannot replace the
+/// real values.
 fn refuse_hidden_values(check: &Section<'_>, options: &CheckOptions, findings: &mut Findings) {
     let has_hidden_header = options.headers.values().any(|value| value == HIDDEN);
     for (key, is_hidden) in [("headers", has_hidden_header), ("send", options.send == HIDDEN)] {

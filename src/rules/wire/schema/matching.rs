@@ -30,6 +30,8 @@ pub(super) fn read(
 ) -> Matching {
     let known_problems = findings.count();
     let mut matching = Matching::default();
+
+    // Read the hosts, the ports and the alternatives.
     if let Some(mut section) = data.section("match", findings) {
         let is_new = state.is_new();
         let host = |text: &str| {
@@ -55,12 +57,14 @@ pub(super) fn read(
         matching.for_filters.captures = captures(&matching.hosts, &matching.alternatives);
     }
 
+    // Summarise the match for the validation of filters.
     let has_own_ports =
         !matching.ports.is_empty() && matching.ports.iter().all(|it| it != DEFAULT_PORT);
     matching.for_filters.has_hosts_or_own_ports = !matching.hosts.is_empty() || has_own_ports;
     matching.for_filters.only_prefixes = data.tree("match").is_some_and(may_ask_for_prefixes);
     matching.for_filters.has_problems = findings.count() > known_problems;
 
+    // Without alternatives, the rule matches every request to its hosts.
     if matching.alternatives.is_empty() {
         matching.alternatives.push(Alternative::default());
     }
@@ -75,7 +79,8 @@ fn port_name(text: &str) -> Result<String, Flaw> {
     Err(flaw.hint("start nodes with --port NAME=ADDRESS, and write that name here"))
 }
 
-/// The names of the groups that are captured whichever host and alternative a request matches.
+/// The names of the capture groups that every matching request has, whichever host and alternative
+/// it matches.
 fn captures(hosts: &[HostPattern], alternatives: &[Alternative]) -> Vec<String> {
     let mut names = captures::common_names(alternatives);
     if !hosts.is_empty() && hosts.iter().all(|host| matches!(host, HostPattern::Suffix(_))) {
@@ -85,7 +90,7 @@ fn captures(hosts: &[HostPattern], alternatives: &[Alternative]) -> Vec<String> 
 }
 
 /// Whether every alternative of this `match` has a path prefix. A part of the wrong type is assumed
-/// to have one, because it is already reported.
+/// to have one, so that its mistake is not reported twice.
 fn may_ask_for_prefixes(matching: &Tree) -> bool {
     let may_have = |tree: &Tree, key: &str, inner: &dyn Fn(&Tree) -> bool| {
         !matches!(tree, Tree::Map(_)) || tree.get(key).is_some_and(inner)

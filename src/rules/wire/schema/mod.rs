@@ -55,10 +55,12 @@ pub(crate) fn read_data(
     state.begin_rule();
     let known_problems = findings.count();
 
+    // Read the match, and the filters that depend on it.
     let matching = matching::read(&mut data, state, findings);
     let mut reading = ReadContext { matching: &matching.for_filters, state };
     let mut filters = filters::read(&mut data, &mut reading, findings);
 
+    // Read the action, and refuse settings that do not suit it.
     let mut extras = action::TargetExtras::default();
     let action = action::read(&mut data, &matching.for_filters, &mut extras, findings);
     let action::TargetExtras { entries, fallbacks } = extras;
@@ -69,6 +71,7 @@ pub(crate) fn read_data(
         readiness::check_ready(&data, &matching.alternatives, findings);
     }
 
+    // Read the policies.
     let mut extensions =
         RuleExtensions { fallbacks, ports: matching.ports, ..RuleExtensions::NONE };
     let (balance, balance_options) = balance::read(&mut data, &mut extensions, findings);
@@ -85,9 +88,10 @@ pub(crate) fn read_data(
     let home = pools::home(&mut data, findings);
     extensions.is_muted = data.flag("notify", findings) == Some(false);
 
+    // Check the policies against the targets.
     if let Some(Action::Forward(targets)) = &action {
         refuse_grpc_over_http1(&data, &health, targets, findings);
-        // After an earlier problem, the regions and targets may be incomplete.
+        // Skip the regions after an earlier problem, because they or the targets may be incomplete.
         if let Some(options) = &balance_options
             && findings.count() == known_problems
         {

@@ -17,6 +17,7 @@ pub(super) fn check(data: &Section<'_>, rule: &Rule, findings: &mut Findings) {
         findings.add(&format!("{}/{at}", data.at), flaw);
     };
 
+    // Check the targets' schemes. This also applies to rules that serve HTTP.
     let carried = Passthrough::of(rule).map(|it| it.carried);
     if let Some((detail, hint)) = unfit_target(rule, carried) {
         refuse("targets", &detail, hint);
@@ -27,6 +28,7 @@ pub(super) fn check(data: &Section<'_>, rule: &Rule, findings: &mut Findings) {
         refuse("match", detail, hint);
     }
 
+    // Refuse the fields and the filters that need a request.
     for field in rule_fields().filter(|it| it.with_passthrough == WithPassthrough::Refused) {
         let at = &field.path.replace('.', "/");
         let (key, rest) = at.split_at(at.find('/').unwrap_or(at.len()));

@@ -55,6 +55,7 @@ pub(super) fn add_entry(
         return;
     }
 
+    // Refuse the settings that belong to single targets.
     for key in target.other_keys(&["pool", "weight", "priority"]) {
         let flaw = Flaw::new("an entry with pool can have only weight and priority");
         let hint = match key {
@@ -69,6 +70,7 @@ pub(super) fn add_entry(
     let priority = priority.and_then(|priority| u8::try_from(priority).ok()).unwrap_or(0);
     let Some(name) = target.read("pool", text::pool_name, findings) else { return };
 
+    // Add the entry, unless it is a duplicate or one too many.
     if entries.iter().any(|entry| entry.name == name) {
         let detail = format!("the rule uses the pool {name} already");
         findings.note(&target.pointer_to("pool"), ProblemCode::Duplicate, detail);

@@ -41,8 +41,8 @@ pub(super) fn check(filters: &[proto::Filter], warnings: &mut Vec<Problem>) {
 
 /// Warns about a `jwt` filter that checks no issuer or no audience.
 ///
-/// Identity providers use the same keys for many applications, and sometimes for all tenants (RFC
-/// 8725, sections 3.8 and 3.9).
+/// Such a filter accepts other people's tokens, because identity providers use the same keys for
+/// many applications, and sometimes for all tenants (RFC 8725, sections 3.8 and 3.9).
 fn unchecked_claims(jwt: &proto::Jwt, warn: &mut impl FnMut(&str, &str, &str)) {
     if jwt.issuer.is_empty() && jwt.issuers.is_empty() && !jwt.claims.contains_key("iss") {
         let detail = "has no issuer, so it accepts tokens of every tenant that shares these keys";
@@ -66,7 +66,8 @@ fn identity_headers(filter: &proto::Filter) -> impl Iterator<Item = &str> {
     names.filter(|name| !name.is_empty() && *name != "authorization")
 }
 
-/// The request headers that a filter reads before authentication runs, each with its field.
+/// The request headers that a filter reads before authentication runs. Each comes with the filter's
+/// field that names it, such as `when`.
 fn read_before_authentication(filter: &proto::Filter) -> Vec<(&'static str, &str)> {
     let access = filter.access.iter().flat_map(|access| access.allow.iter().chain(&access.deny));
     let mut found = Vec::new();
