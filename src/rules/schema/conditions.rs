@@ -41,24 +41,14 @@ pub(crate) fn alternative(
     findings: &mut Findings,
 ) -> Alternative {
     let path = path(section, state, findings);
-
     let is_new = state.is_new();
-    let method = |text: &str| {
-        if is_new {
-            never_matches::method(text)?;
-        }
-        if text == "CONNECT" || text == "TRACE" {
-            let flaw = Flaw::new("the proxy answers CONNECT and TRACE itself");
-            return Err(flaw.code(ProblemCode::Unsupported));
-        }
-        text::method(text)
-    };
-    let methods = section.read_list("methods", CONDITIONS, method, findings);
+    let methods = section.read_list("methods", CONDITIONS, |text| method(text, is_new), findings);
 
-    let headers = (header_name as fn(&str) -> _, text::header_value as fn(&str) -> _);
-    let headers = section.read_pairs("headers", CONDITIONS, "header", headers, findings);
-    let query = (parameter_name as fn(&str) -> _, text::query_part as fn(&str) -> _);
-    let query = section.read_pairs("query", CONDITIONS, "parameter", query, findings);
+    let header_parsers = (header_name as fn(&str) -> _, text::header_value as fn(&str) -> _);
+    let headers = section.read_pairs("headers", CONDITIONS, "header", header_parsers, findings);
+    let query_parsers = (parameter_name as fn(&str) -> _, text::query_part as fn(&str) -> _);
+    let query = section.read_pairs("query", CONDITIONS, "parameter", query_parsers, findings);
+
     let scheme = section.read("scheme", text::client_scheme, findings);
     let further = further(section, state, findings);
 
@@ -71,6 +61,17 @@ pub(crate) fn alternative(
         scheme,
         further: (!further.is_empty()).then(|| Box::new(further)),
     }
+}
+
+fn method(text: &str, is_new_rule: bool) -> Result<String, Flaw> {
+    if is_new_rule {
+        never_matches::method(text)?;
+    }
+    if text == "CONNECT" || text == "TRACE" {
+        let flaw = Flaw::new("the proxy answers CONNECT and TRACE itself");
+        return Err(flaw.code(ProblemCode::Unsupported));
+    }
+    text::method(text)
 }
 
 fn path(

@@ -77,21 +77,8 @@ fn read_duration(text: &str) -> Option<Duration> {
 /// Explains why a text is not a duration, and suggests the intended duration if possible.
 fn duration_flaw(text: &str, fits: &dyn Fn(Duration) -> bool) -> Flaw {
     let (digits, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
-    // This closure returns a valid spelling of the written number with the given unit.
-    let with_unit = |unit: &str| {
-        let (_, factor) = DURATION_UNITS.into_iter().find(|(known, _)| *known == unit)?;
-        let millis = u64::checked_mul(digits.parse().ok()?, factor)?;
-        let texts = [format!("{digits}{unit}"), show_duration(Duration::from_millis(millis))];
-        texts.into_iter().find(|text| read_duration(text).is_some_and(fits))
-    };
-
-    let examples = ["250ms", "5s", "1m30s"].into_iter();
-    let examples: Vec<&str> = examples.filter(|it| read_duration(it).is_some_and(fits)).collect();
-    let usage = match examples.split_last() {
-        Some((last, others)) if !others.is_empty() => format!("{} or {last}", others.join(", ")),
-        _ => examples.concat(),
-    };
-    let usage = format!("write it such as {usage}");
+    let with_unit = |unit: &str| spell_duration(digits, unit, fits);
+    let usage = duration_usage(fits);
 
     // For a bare number, suggest seconds or milliseconds.
     if unit.is_empty() && !digits.is_empty() {
@@ -110,6 +97,25 @@ fn duration_flaw(text: &str, fits: &dyn Fn(Duration) -> bool) -> Flaw {
             .hint(format!("write {meant}")),
         None => Flaw::new(format!("{} is not a duration", quoted(text))).hint(usage),
     }
+}
+
+/// Returns a valid spelling of the number `digits` with `unit`, if `fits` accepts that duration.
+fn spell_duration(digits: &str, unit: &str, fits: &dyn Fn(Duration) -> bool) -> Option<String> {
+    let (_, factor) = DURATION_UNITS.into_iter().find(|(known, _)| *known == unit)?;
+    let millis = u64::checked_mul(digits.parse().ok()?, factor)?;
+    let texts = [format!("{digits}{unit}"), show_duration(Duration::from_millis(millis))];
+    texts.into_iter().find(|text| read_duration(text).is_some_and(fits))
+}
+
+/// Returns a hint with example durations that `fits` accepts.
+fn duration_usage(fits: &dyn Fn(Duration) -> bool) -> String {
+    let examples = ["250ms", "5s", "1m30s"].into_iter();
+    let examples: Vec<&str> = examples.filter(|it| read_duration(it).is_some_and(fits)).collect();
+    let listed = match examples.split_last() {
+        Some((last, others)) if !others.is_empty() => format!("{} or {last}", others.join(", ")),
+        _ => examples.concat(),
+    };
+    format!("write it such as {listed}")
 }
 
 /// Prints a duration in the largest units first: `1m30s`, `250ms`, `0s`.

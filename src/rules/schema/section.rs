@@ -357,25 +357,32 @@ impl<'a> Section<'a> {
         }
 
         let at = self.pointer_to(key);
-        match self.tree_mut(key) {
-            None => {}
-            Some(Tree::Map(entries)) if entries.len() <= most => {
-                for (name, tree) in entries {
-                    let at = pointer_to(&at, name);
-                    let read = findings.take(&at, parse_name(name));
-                    let value = parsed(tree, &|| at.clone(), parse_value, findings);
-                    let (Some(read), Some(value)) = (read, value) else { continue };
-
-                    *name = read.clone();
-                    *tree = Tree::text(&value);
-                    if pairs.insert(read, value).is_some() {
-                        let detail = format!("this {what} appears here twice");
-                        findings.note(&at, ProblemCode::Duplicate, detail);
-                    }
-                }
+        let entries = match self.tree_mut(key) {
+            Some(Tree::Map(entries)) => entries,
+            Some(other) => {
+                findings.add(&at, wrong_type("a mapping", other));
+                return pairs;
             }
-            Some(Tree::Map(entries)) => findings.add(&at, too_many(entries.len(), most)),
-            Some(other) => findings.add(&at, wrong_type("a mapping", other)),
+            None => return pairs,
+        };
+        if entries.len() > most {
+            findings.add(&at, too_many(entries.len(), most));
+            return pairs;
+        }
+
+        // Parse each entry, and write its normal form back into the document.
+        for (written_name, tree) in entries {
+            let at = pointer_to(&at, written_name);
+            let name = findings.take(&at, parse_name(written_name));
+            let value = parsed(tree, &|| at.clone(), parse_value, findings);
+            let (Some(name), Some(value)) = (name, value) else { continue };
+
+            *written_name = name.clone();
+            *tree = Tree::text(&value);
+            if pairs.insert(name, value).is_some() {
+                let detail = format!("this {what} appears here twice");
+                findings.note(&at, ProblemCode::Duplicate, detail);
+            }
         }
 
         pairs

@@ -130,8 +130,8 @@ pub fn host_pattern(text: &str) -> Result<HostPattern, Flaw> {
         let star = if suffix.is_some() { "*." } else { "" };
         let meant = format!("{star}{host}");
         let flaw = Flaw::new(format!("{}: ports are not matched", quoted(text)));
-        let is_one = host_pattern(&meant).is_ok();
-        return Err(if is_one { flaw.did_you_mean(&meant) } else { flaw });
+        let is_valid = host_pattern(&meant).is_ok();
+        return Err(if is_valid { flaw.did_you_mean(&meant) } else { flaw });
     }
 
     match (UrlHost::parse(rest)?, suffix) {

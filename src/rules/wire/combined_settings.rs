@@ -83,11 +83,11 @@ pub fn combined(levels: &[SettingsLevel]) -> Vec<Setting> {
     // Add the filters in their order, without the header edits that others override.
     let rules: Vec<(&Rule, Extent)> = levels.iter().map(|it| (&*it.rule, it.extent)).collect();
     let mut applied: Vec<_> = applied_filters(&rules).collect();
-    applied.sort_by_key(|one| one.kind.order());
-    for one in applied {
-        let level = &levels[one.level];
-        let mut entry = level.data["filters"][one.index].clone();
-        if remove_edits(&mut entry[one.kind.name], &one.replaced_headers) {
+    applied.sort_by_key(|filter| filter.kind.order());
+    for filter in applied {
+        let level = &levels[filter.level];
+        let mut entry = level.data["filters"][filter.index].clone();
+        if remove_edits(&mut entry[filter.kind.name], &filter.replaced_headers) {
             settings.push(setting("filters", entry, level));
         }
     }

@@ -17,7 +17,7 @@ impl OtherProxy {
     /// Detects which proxy a configuration text is written for.
     pub fn of(text: &str) -> Option<OtherProxy> {
         let lines = || text.lines().map(str::trim).filter(|line| !line.starts_with('#'));
-        let begins = |words: &[&str]| {
+        let has_directive = |words: &[&str]| {
             lines().any(|line| {
                 let first = line.split([' ', '\t', '{']).next().unwrap_or_default();
                 words.contains(&first)
@@ -39,7 +39,8 @@ impl OtherProxy {
         }
 
         // HAProxy shares some keywords with nginx, but has no braces or semicolons.
-        if begins(&["frontend", "backend", "listen"]) && begins(&["bind", "server", "use_backend"])
+        if has_directive(&["frontend", "backend", "listen"])
+            && has_directive(&["bind", "server", "use_backend"])
         {
             let has_blocks = has_line(|line| line.ends_with('{') || line.ends_with(';'));
             if !has_blocks {
@@ -48,13 +49,18 @@ impl OtherProxy {
         }
 
         if has_line(|line| line.contains(';'))
-            && begins(&["server", "location", "upstream", "proxy_pass", "server_name"])
+            && has_directive(&["server", "location", "upstream", "proxy_pass", "server_name"])
         {
             return Some(OtherProxy::Nginx);
         }
 
-        let is_caddy =
-            begins(&["reverse_proxy", "handle", "handle_path", "file_server", "php_fastcgi"]);
+        let is_caddy = has_directive(&[
+            "reverse_proxy",
+            "handle",
+            "handle_path",
+            "file_server",
+            "php_fastcgi",
+        ]);
         (is_caddy && has_line(|line| line.ends_with('{'))).then_some(OtherProxy::Caddy)
     }
 

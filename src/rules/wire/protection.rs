@@ -63,11 +63,13 @@ impl OutlineReader for StoredRules {
 
         let proto::Match { hosts, ports, .. } = decoded.r#match.unwrap_or_default();
         let nodes = decoded.nodes.unwrap_or_default();
-        let auth_rule = |one: &proto::Filter| RuleId::parse(&one.forward_auth.as_ref()?.rule);
-        let of_all_urls = decoded.filters.iter().filter(|one| applies_to_all_urls(one));
         let alternatives = rule.all("match").flat_map(|matching| matching.all("any"));
+
+        let filters = &decoded.filters;
+        let auth_rule = |filter: &proto::Filter| RuleId::parse(&filter.forward_auth.as_ref()?.rule);
+        let of_all_urls = filters.iter().filter(|filter| applies_to_all_urls(filter));
         let mut claims =
-            decoded.filters.iter().flat_map(|one| &one.jwt).flat_map(|it| it.claims.keys());
+            filters.iter().flat_map(|filter| &filter.jwt).flat_map(|jwt| jwt.claims.keys());
 
         let outline = Outline {
             hosts: hosts.iter().filter_map(|host| text::host_pattern(host).ok()).collect(),
@@ -78,9 +80,9 @@ impl OutlineReader for StoredRules {
             },
             is_site: decoded.site.is_some(),
             has_limits: decoded.limits.is_some(),
-            has_cache: decoded.filters.iter().any(|one| one.cache.is_some()),
+            has_cache: filters.iter().any(|filter| filter.cache.is_some()),
             protections: rule.all("filters").filter_map(protection_of).collect(),
-            auth_rules: decoded.filters.iter().filter_map(auth_rule).collect(),
+            auth_rules: filters.iter().filter_map(auth_rule).collect(),
             auth_rules_of_all_urls: of_all_urls.filter_map(auth_rule).collect(),
             format: newest_feature(&data).format,
             newer_claim: claims.find(|claim| is_compared_differently(claim)).cloned(),

@@ -67,7 +67,7 @@ fn walk(
 ) -> Option<()> {
     let levels = levels.checked_sub(1)?;
 
-    let mut seen: BTreeMap<usize, usize> = BTreeMap::new();
+    let mut occurrences: BTreeMap<usize, usize> = BTreeMap::new();
     for (field, content) in message.fields(bytes) {
         let field = match field {
             Ok(field) => field,
@@ -80,7 +80,7 @@ fn walk(
 
         // Descend into a nested message. In a list, its index is the number of earlier occurrences
         // of the field.
-        let index = seen.entry(field.position).or_default();
+        let index = occurrences.entry(field.position).or_default();
         if let (FieldKind::Message(inner) | FieldKind::Map(inner), WireValue::Bytes(bytes)) =
             (&field.kind, content)
         {

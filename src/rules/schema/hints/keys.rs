@@ -33,17 +33,17 @@ struct CandidateField<'l> {
 
 /// The edits that may correct the unknown key at this location.
 pub(super) fn guesses(document: &Tree, location: &ProblemLocation) -> Vec<Edit> {
-    let own = location.mapping();
+    let mapping = location.mapping();
     let Some(value) = location.value(document) else { return Vec::new() };
-    if vocabulary::advice(own.message, &location.key).is_some() {
+    if vocabulary::advice(mapping.message, &location.key).is_some() {
         return Vec::new();
     }
 
     // First try to rewrite the entry where it stands.
     let mut edits = Vec::new();
-    for patch in entries_in_place_of(own.message, &location.key, value) {
+    for patch in entries_in_place_of(mapping.message, &location.key, value) {
         let edit = Edit::remove(location, Wording::write());
-        edits.push(edit.adding(&own.at, patch, MergeMode::Append));
+        edits.push(edit.adding(&mapping.at, patch, MergeMode::Append));
     }
 
     // Then try the written value in each field that may be meant.
