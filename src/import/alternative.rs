@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 use super::syntax::expression::literal_start;
 
-/// The conditions of one alternative.
+/// One entry of `match.any`: the conditions that a request must all meet.
 pub(super) type Alternative = Map<String, Value>;
 
 /// A condition on the path of a request. The variants are listed from lowest to highest precedence.
@@ -100,7 +100,8 @@ pub(super) fn overlap(one: &Alternative, other: &Alternative) -> bool {
         && !negations(other).any(|not| unmet(not, one).is_empty())
 }
 
-/// Returns the `conditions` that `given` does not imply. The key `not` is never returned.
+/// Returns the `conditions` that a request may still fail although it matches `given`. The key
+/// `not` is never returned.
 pub(super) fn unmet(conditions: &Alternative, given: &Alternative) -> Alternative {
     let follows = |key: &str, value: &Value| match key {
         "not" => true,
@@ -112,7 +113,7 @@ pub(super) fn unmet(conditions: &Alternative, given: &Alternative) -> Alternativ
     unmet.map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
-/// The alternatives in `not`.
+/// The entries of the alternative's `not` list, which a request must not match.
 pub(super) fn negations(alternative: &Alternative) -> impl Iterator<Item = &Alternative> {
     list(alternative, "not").iter().filter_map(Value::as_object)
 }

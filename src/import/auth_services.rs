@@ -1,8 +1,9 @@
 //! Creates rules for the auth services that `forwardAuth` calls.
 //!
 //! Other proxies name an auth service by its URL, while `forwardAuth` names a rule. Drafts hold the
-//! URL until this step replaces it. With `--pools`, sources that name the same URL share a pool, so
-//! a region that has lost its auth service uses another region's.
+//! URL until this step replaces it. With `--pools`, all rules for the same URL share a pool, even
+//! if they come from different sources. A region that has lost its auth service then uses another
+//! region's.
 
 use std::collections::BTreeMap;
 

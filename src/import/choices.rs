@@ -13,7 +13,8 @@ use self::gateway_verdict::GatewayVerdict;
 pub use super::draft::NodePort;
 use super::placement::TargetPlacement;
 
-/// The entrances that the user has named. An empty list means that the flag was not given.
+/// The user's choice of entry points, ingress classes and Gateways to serve, and of how to
+/// translate their routes. An empty list means that the flag was not given.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Choices {
     pub entry_points: Vec<String>,
@@ -28,14 +29,14 @@ pub struct Choices {
     pub gateway_classes: Vec<String>,
     /// The Gateways to serve, each as `NAMESPACE/NAME` or `NAME`.
     pub gateways: Vec<String>,
-    /// Whether `sync` has completed `ingress_classes` and `gateways`. An empty list then means that
-    /// none is served.
+    /// Whether `sync` has already decided which `ingress_classes` and `gateways` are served. An
+    /// empty list then means that none is served, rather than that the flag is missing.
     pub are_final: bool,
     /// The ports of the Gateway listeners that are served; empty for 80 and 443.
     pub listener_ports: Vec<u16>,
     /// The `NAMESPACE/NAME` of each Gateway that `sync` has seen listening both at port 80 or 443
-    /// and at another port. The other ports may be private, even after ports 80 and 443 are
-    /// removed.
+    /// and at another port. The other ports may be private, so the Gateway is remembered even after
+    /// its ports 80 and 443 are removed.
     pub mixed_gateways: BTreeSet<String>,
     /// Whether `sync` creates a Service for each Gateway. In this mode, `sync` also follows the
     /// Gateway API in the cases where earlier releases deviate from it.
@@ -49,7 +50,7 @@ pub struct Choices {
     pub nginx_config_map: Option<(String, String)>,
     /// Whether ingress-nginx runs without `--enable-ssl-passthrough`.
     pub ignores_ssl_passthrough: bool,
-    /// How the targets behind these entrances are written.
+    /// How backends are written as the targets of rules, for example as pools.
     pub placement: TargetPlacement,
 }
 
@@ -60,11 +61,12 @@ pub(crate) enum Entrance {
     Gateway,
 }
 
-/// The input has several entrances of one kind, and the user has not chosen which to serve.
+/// The input has several entry points, ingress classes or Gateways, and the user has not chosen
+/// which to serve.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MissingChoice {
     pub(crate) kind: Entrance,
-    /// All entrances of this kind in the input.
+    /// The names from which the user has to choose.
     pub(crate) names: BTreeSet<String>,
 }
 
@@ -90,7 +92,6 @@ impl Choices {
 }
 
 impl MissingChoice {
-    /// What the user has to do.
     pub fn next_step(&self) -> String {
         let flag = match self.kind {
             Entrance::EntryPoint => "--entry-point",

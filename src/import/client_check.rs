@@ -33,7 +33,8 @@ impl ClientCheck {
         (!ca.is_empty()).then(|| ClientCheck { ca, ..ClientCheck::default() })
     }
 
-    /// Adds the filter. With `spares_http`, requests over plain HTTP need no certificate.
+    /// Adds the `clientCertificate` filter to `draft`. With `spares_http`, requests over plain HTTP
+    /// need no certificate.
     pub(crate) fn apply(&self, draft: &mut Draft, spares_http: bool) {
         let mut filter = json!({ "ca": self.ca });
         if !self.common_names.is_empty() {

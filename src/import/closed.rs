@@ -43,7 +43,8 @@ pub(super) fn check_match(hosts: &[String], alternatives: &[Alternative]) -> Res
     draft.check("match").map(drop)
 }
 
-/// Removes the conditions that are not valid, and keeps the start of an invalid path.
+/// Removes invalid conditions, so that the alternatives match more requests. An invalid path is
+/// replaced by a prefix made of its literal start.
 pub(super) fn widen(alternatives: &mut [Alternative]) {
     let is_valid = |key: &str, value: &Value| {
         check_match(&[], &[Alternative::from_iter([(key.to_owned(), value.clone())])]).is_ok()

@@ -52,16 +52,19 @@ impl Documents {
         text: &str,
         variables: Variables<'_>,
     ) -> Result<(), Problems> {
-        // A file with only comments is a common placeholder.
+        // Accept a file with only comments, which is a common placeholder.
         if is_blank(text) {
             return Ok(());
         }
 
+        // Resolve Traefik's templates or Compose's tags, which the parsers do not understand.
         let text = if looks_dynamic(text) {
             render_templates(text, variables)?
         } else {
             with_tags_in_keys(text)
         };
+
+        // Parse the text. Without the extension `.toml`, try TOML only after YAML and JSON.
         let documents = if name.to_ascii_lowercase().ends_with(".toml") {
             vec![parse_toml(&text)?]
         } else {
@@ -69,6 +72,7 @@ impl Documents {
                 .or_else(|problems| parse_toml(&text).map(|one| vec![one]).map_err(|_| problems))?
         };
 
+        // Add the documents, and refuse the file if none is of a known kind.
         let mut is_known = false;
         for document in documents {
             let document = Value::from(document);
@@ -105,7 +109,6 @@ impl Documents {
         self.traefik.instances.extend(instances);
     }
 
-    /// Whether a static file of Traefik has been read.
     pub fn has_static_file(&self) -> bool {
         !self.traefik.static_files.is_empty()
     }
@@ -120,6 +123,7 @@ impl Documents {
             return is_known;
         }
 
+        // Recognise a Kubernetes object.
         if document["kind"].is_string() && document["apiVersion"].is_string() {
             if let Some(object) = AnyObject::read(None, document.clone(), name) {
                 self.note_installation(&object, name);
@@ -128,11 +132,13 @@ impl Documents {
             return true;
         }
 
+        // Recognise a Compose file.
         if document["services"].is_object() || document["include"].is_array() {
             self.compose_files.push(projects::File { path: PathBuf::from(name), document });
             return true;
         }
 
+        // Recognise a file of Traefik, which may hold both dynamic and static settings.
         let has = |keys: &[&str]| {
             let mut own = document.as_object().into_iter().flat_map(|entries| entries.keys());
             own.any(|own| keys.iter().any(|key| own.eq_ignore_ascii_case(key)))
@@ -149,7 +155,8 @@ impl Documents {
             self.traefik.dynamic_files.push(PathBuf::from(name));
         }
 
-        // By convention, keys that start with `x-` only hold YAML anchors.
+        // Treat the remaining keys as static settings, or else report them as unknown. Keys that
+        // start with `x-` only hold YAML anchors.
         let rest = root.rest().into_iter().filter(|(key, _)| !key.starts_with("x-"));
         if is_static {
             self.traefik.static_files.push((name.to_owned(), Value::Object(rest.collect())));
@@ -163,8 +170,8 @@ impl Documents {
         true
     }
 
-    /// Records a Kubernetes object that installs Traefik or ingress-nginx, because its settings are
-    /// not read.
+    /// Records a Kubernetes object that installs Traefik or ingress-nginx. The user must be warned,
+    /// because the import does not read its settings, which may protect routes.
     fn note_installation(&mut self, object: &Object, file: &str) {
         let kind = object.key.0.as_str();
         let is_chart = ["HelmChart", "HelmChartConfig", "HelmRelease"].contains(&kind);
@@ -206,9 +213,10 @@ impl Documents {
     }
 }
 
-/// Describes a structural mistake in a dynamic file, if there is one. Such a mistake may hide
-/// routers, which cannot be closed because their hosts are unknown. The whole file is therefore
-/// refused.
+/// Describes a structural mistake in a dynamic file, such as `routers` outside `http`.
+///
+/// The caller refuses such a file. The mistake may hide routers, and without their hosts no rule
+/// can be written that refuses their requests.
 fn misplaced_key(document: &Value) -> Option<String> {
     const SECTIONS: [&str; 4] = ["routers", "middlewares", "services", "serversTransports"];
     let has_http = document.as_object()?.keys().any(|key| key.eq_ignore_ascii_case("http"));
@@ -248,7 +256,8 @@ fn looks_dynamic(text: &str) -> bool {
 fn render_templates(text: &str, variables: Variables<'_>) -> Result<String, Problems> {
     let mut rendered = String::new();
     for (index, line) in text.split_inclusive('\n').enumerate() {
-        // The file may also hold static settings, whose `defaultRule` is rendered per container.
+        // Leave comments and `defaultRule` as they are. `defaultRule` is a static setting that is
+        // rendered later, for each container.
         if line.trim_start().starts_with('#') || line.to_ascii_lowercase().contains("defaultrule") {
             rendered.push_str(line);
             continue;

@@ -27,8 +27,8 @@ pub(crate) struct Draft {
     /// The origin of the draft, as shown in messages.
     pub(super) source: String,
     pub(super) port: NodePort,
-    /// Whether the rule lists the ordinary ports explicitly. Otherwise a site without `port`
-    /// applies at every port.
+    /// Whether `match.ports` lists the ordinary ports when `port` is `None`. A site that lists no
+    /// ports would apply at every port.
     pub(super) names_ordinary_ports: bool,
     /// The host patterns, sorted. An empty list matches every host.
     pub(super) hosts: Vec<String>,
@@ -51,11 +51,12 @@ pub(crate) struct Draft {
     /// The route's position in the order of the other proxy. `None` if rule precedence already
     /// yields that order.
     pub(super) order: Option<Order>,
-    /// The route's claim to the TLS connections of its hosts. `None` if the rule does not compete
-    /// with TLS passthrough, such as a helper rule for another route.
+    /// Decides whether this route gets the TLS connections of a host that both a TLS passthrough
+    /// route and an HTTP route want. `None` if the rule does not compete for them, such as a helper
+    /// rule for another route.
     pub(super) claim: Option<TlsHostClaim>,
-    /// The path at which the auth service redirects clients by itself. Used for releases without
-    /// `signInUrl`.
+    /// The path at which the auth service itself redirects clients to sign in. It is the fallback
+    /// for nodes of a release that lacks `signInUrl`.
     pub(super) redirecting_auth_path: Option<&'static str>,
 }
 
@@ -165,12 +166,14 @@ impl Draft {
         Ok(rules.remove(0))
     }
 
-    /// The rule as a document. A closed rule keeps its targets, so that removing one filter opens it.
+    /// Builds the rule as it would appear in a rules file.
     fn document(&self, id: &str) -> Value {
         let mut filters = self.filters.clone();
         let mut data = self.data.clone();
         let is_site = self.is_site();
 
+        // Close the rule if a note demands it. The targets stay, so that removing one filter opens
+        // the rule again.
         if self.notes.iter().any(|note| note.closes) {
             filters.close();
             if !["targets", "redirect", "respond", "site"].iter().any(|key| data.contains_key(*key))
@@ -179,8 +182,8 @@ impl Draft {
             }
         }
 
+        // Drop the settings that only affect targets, which are invalid in a rule without any.
         if !self.has_targets() {
-            // Without targets, validation refuses the settings that only affect targets.
             filters.0.retain(|one| !one.contains_key("rewrite") && !one.contains_key("targetTls"));
             let kept: &[&str] = if is_site {
                 &["site", "limits", "timeouts", "retry", "home"]
@@ -194,11 +197,13 @@ impl Draft {
             });
         }
 
+        // Add the request headers that apply to a single service.
         for set in self.sets.iter().filter(|set| self.has_targets() && !set.active().is_empty()) {
             set.add_headers("group", &set.name, &mut filters);
         }
+
+        // Turn off health checks of the placeholder target, whose host cannot be resolved.
         if data.get("targets") == Some(&no_endpoints()) {
-            // A health check would try to resolve the placeholder host.
             remove_in(&mut data, "health", "active");
             remove_in(&mut data, "health", "standby");
         }
@@ -229,8 +234,8 @@ impl Draft {
     }
 }
 
-/// The placeholder `targets` of a rule without endpoints. No release contacts a target whose weight
-/// is 0.
+/// The placeholder `targets` of a rule without endpoints. The weight is 0, so nodes of all releases
+/// send it no requests.
 fn no_endpoints() -> Value {
     json!([{ "url": format!("http://{NO_ENDPOINTS_HOST}"), "weight": 0 }])
 }

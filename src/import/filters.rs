@@ -83,7 +83,7 @@ impl Filters {
     }
 }
 
-/// The `access` filter of a closed rule.
+/// The settings of an `access` filter that refuses every request, and so closes a rule.
 pub fn deny_all() -> Value {
     json!({ "deny": [{ "path": { "prefix": "/" } }] })
 }

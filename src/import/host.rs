@@ -8,7 +8,6 @@ pub(crate) type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// The machine on which the configuration is stored.
 pub trait ConfigHost {
-    /// The value of an environment variable.
     fn variable(&self, name: &str) -> Option<String>;
     /// Reads a file. Returns `None` if the file does not exist.
     fn read(&self, path: &Path) -> std::io::Result<Option<String>>;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 const MAX_ID_BYTES: usize = 128;
 
-/// Appends a named port to the name of a rule. Each port has its own ids, so all versions of a rule
-/// are at the same port.
+/// Appends a named port to the name of a rule, as in `shop.at-internal`. A route that moves to
+/// another port therefore gets a new rule, and no rule changes its port between versions.
 pub(super) fn at_port(name: &str, port: Option<&str>) -> String {
     port.map_or_else(|| name.to_owned(), |port| format!("{name}.at-{port}"))
 }

@@ -17,10 +17,11 @@ pub struct InputState {
     pub hides_routes: bool,
     /// Whether an Ingress relies on the defaults of ingress-nginx.
     pub has_nginx_class: bool,
-    /// Whether the ConfigMap of an nginx class is missing, so that the fleet's rules are used in
-    /// its place.
+    /// Whether the ConfigMap of ingress-nginx is missing. Its settings are then taken from the
+    /// rules that are already published.
     pub lacks_nginx_config_map: bool,
-    /// How ingress-nginx found the client's address for the Ingresses that have an address list.
+    /// How ingress-nginx determined the client's address, which matters for Ingresses that allow or
+    /// deny addresses.
     pub balancer: BalancerSettings,
     pub stored: StoredInput,
 }
@@ -31,11 +32,11 @@ pub struct InputState {
 pub struct StoredInput {
     /// The ConfigMap of each ingress class, reduced to the keys that affect rules.
     pub config_maps: BTreeMap<String, Value>,
-    /// The cross-namespace references from routes to Services that were allowed. `None` if there
-    /// was no route, or an earlier release wrote the rules.
+    /// The references from routes to Services in other namespaces that a ReferenceGrant allowed.
+    /// `None` if there was no route, or an earlier release wrote the rules.
     pub granted: Option<BTreeSet<String>>,
-    /// Whether the ConfigMap was already missing when the first route was written. In that case, no
-    /// rule relies on the ConfigMap for protection.
+    /// Whether the ConfigMap of ingress-nginx was already missing when the first route was written.
+    /// In that case, no rule relies on the ConfigMap for protection.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub began_without_config_map: bool,
     /// The uid of each Gateway that is served at the shared address, by `NAMESPACE/NAME`. None if no

@@ -32,6 +32,8 @@ pub(super) fn extract_rules(
 
             // Mirrored requests contain client data, so they are restricted to the route's regions.
             service.regions = draft.regions;
+
+            // Create the receiving rule, unless an equal mirror already has one.
             let (id, _) = rules.entry(name(&service)).or_insert_with_key(|name| {
                 let id = new_id(name);
                 service.hosts = vec![format!("{}{MIRROR_HOST_SUFFIX}", digest(&id))];

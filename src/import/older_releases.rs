@@ -12,7 +12,8 @@ use super::missing::Note;
 
 const WHY: &str = "the fleet has nodes or an orchestrator of an earlier release";
 const INSTEAD: &str = "upgrade them, or `tradewind forget` nodes that are gone";
-/// The factor by which a primary target outweighs its standby.
+/// The factor by which a primary target's weight is multiplied where priorities are not available.
+/// The standby then gets about one request in a million.
 const PRIMARY_WEIGHT: u64 = 999_999;
 
 /// A rule without the fields that earlier releases lack.
@@ -34,11 +35,14 @@ pub(super) fn substitute(draft: &Draft, id: &str) -> Option<Substitute> {
 
     let mut older = draft.clone();
     let mut notes = Vec::new();
+
+    // Drop the restriction to regions.
     if has_regions {
         older.remove_in("balance", "regions");
         notes.extend(draft.regions.note(WHY, INSTEAD));
     }
 
+    // Imitate failover with weights.
     if has_standby {
         for set in &mut older.sets {
             if set.priority == 0 {
@@ -54,6 +58,7 @@ pub(super) fn substitute(draft: &Draft, id: &str) -> Option<Substitute> {
         notes.push(Note::new(what, INSTEAD));
     }
 
+    // Replace the sticky cookie by a hash of the client's address.
     if draft.is_sticky() {
         older.set("balance", json!({ "policy": "hash", "hash": { "clientIp": true } }));
         let what = format!("sticky cookie: clients keep their target by address, because {WHY}");

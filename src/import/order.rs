@@ -79,13 +79,16 @@ pub(super) fn apply(drafts: &mut Vec<Draft>) -> Vec<Draft> {
 fn exclude_earlier_routes(draft: &mut Draft, index: &Index) -> bool {
     let mut kept = Vec::new();
     for mut alternative in draft.all_alternatives() {
+        // Collect a `not` entry for each earlier alternative that this one would take requests
+        // from.
         let mut excluded: Vec<Alternative> = negations(&alternative).cloned().collect();
         let mut notes = Vec::new();
         let mut is_shadowed = false;
         for (host, earlier) in overtaken(draft, &alternative, index) {
             let condition = earlier.exclusion(host, draft, &alternative);
             if negations(&earlier.alternative).any(|not| overlap(not, &alternative)) {
-                // `not` cannot be nested, so more is excluded than the earlier route takes.
+                // Warn that the earlier route's own `not` is lost, because `not` cannot be nested.
+                // This rule therefore excludes more requests than that route takes.
                 notes.push(Note::new(
                     format!("priority: this rule does not get the requests that {} excludes", earlier.source),
                     "add an alternative for them to this rule; tradewind explain URL names the rule",
@@ -101,6 +104,8 @@ fn exclude_earlier_routes(draft: &mut Draft, index: &Index) -> bool {
         for note in notes {
             draft.note(note);
         }
+
+        // Drop an alternative that has no request left, or else write its exclusions.
         if is_shadowed {
             continue;
         }
@@ -129,6 +134,8 @@ fn overtaken<'a>(
     let (conditions, further) = condition_rank(alternative);
     let start = path.start().to_lowercase();
 
+    // Find the overlapping alternatives that do not outrank this one. Those that outrank it only by
+    // their number of further conditions go into `close`.
     let mut overtaken = Vec::new();
     let mut close = Vec::new();
     for host in host_patterns::of(draft) {
@@ -137,7 +144,8 @@ fn overtaken<'a>(
                 let (earlier_conditions, earlier_further) = condition_rank(&earlier.alternative);
                 let earlier_rank =
                     (0, PathCondition::of(&earlier.alternative).rank(), earlier_conditions);
-                // A more specific host takes precedence over everything else.
+                // A `level` above 0 means that this draft has the more specific host, which takes
+                // precedence over everything else.
                 let list = match (level, path.rank(), conditions).cmp(&earlier_rank) {
                     Ordering::Less => continue,
                     Ordering::Equal if further < earlier_further => &mut close,
@@ -151,8 +159,8 @@ fn overtaken<'a>(
         }
     }
 
-    // Exclusions raise the rank of `alternative`, so it may then also overtake the entries of
-    // `close`.
+    // Each exclusion is a further condition, and so raises the rank of `alternative`. Once it has
+    // any, it may also overtake the entries of `close`.
     if !overtaken.is_empty() {
         overtaken.append(&mut close);
     }
@@ -224,8 +232,8 @@ impl EarlierAlternative {
         self.host_regex.get_or_init(compile).as_ref()
     }
 
-    /// Builds the entry for the `not` of `later` that leaves this alternative's requests for `host`
-    /// alone. Conditions that `later` already implies are omitted.
+    /// Builds the `not` entry that stops `later` from taking this alternative's requests for
+    /// `host`. Conditions that `later` already implies are omitted.
     fn exclusion(&self, host: &str, draft: &Draft, later: &Alternative) -> Alternative {
         let mut condition = unmet(&self.alternative, later);
         let is_decided = host_patterns::is_exact(host) && self.host_regex().is_some();

@@ -15,9 +15,10 @@ use super::alternative::Alternative;
 use super::draft::Draft;
 use super::missing::Note;
 
-/// A route's claim to the TLS connections of its hosts. Claims can conflict, because nodes pass a
-/// host through at all ordinary ports, whereas other proxies can also serve it over HTTPS at a
-/// different port.
+/// A route's claim to the TLS connections of its hosts.
+///
+/// Other proxies can pass a host's TLS through at one port, and serve it over HTTPS at another.
+/// Nodes pass a host through at all ordinary ports, so only one of the two routes can have it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TlsHostClaim {
     /// The creation time of the Ingress or Gateway API route, as a text that sorts chronologically.
@@ -72,8 +73,8 @@ pub(super) fn settle_whole_port(drafts: &mut Vec<Draft>) -> Option<(Vec<Draft>, 
     let (index, first) =
         claimants.min_by_key(|(_, it)| Reverse(it.order.as_ref().map(|it| &it.priority)))?;
 
-    // A catch-all that terminates TLS gets only the server names that no other route has. A rule
-    // cannot express that.
+    // A catch-all that terminates TLS gives way to routes with server names. In the other proxy, it
+    // got only the remaining names, which a rule cannot express.
     let has_name = |it: &Draft| {
         !it.hosts.is_empty()
             && (it.forwards_connections() || it.claim.is_some() && it.serves_https())
@@ -109,6 +110,7 @@ pub(super) fn settle(drafts: &mut Vec<Draft>) -> Vec<Draft> {
     passing.sort_by_cached_key(|it| Reverse(it.order.clone().map(|it| it.priority)));
     let websites = websites(drafts);
 
+    // In order of priority, let each draft keep the hosts that no other route has won.
     let mut taken = BTreeSet::new();
     let mut kept = Vec::new();
     let mut shadowed = Vec::new();
@@ -172,7 +174,8 @@ fn strip_http_settings(draft: &mut Draft) {
     };
     draft.filters.0.retain(|filter| filter.keys().any(is_kept));
 
-    // The other timeouts of the source are for requests, and would end connections.
+    // Keep only the connect timeout. The others are meant for requests, and would cut off
+    // connections.
     let connect = draft.data.get("timeouts").and_then(|it| it.get("connect")).cloned();
     draft.data.retain(|key, _| ["targets", "respond", "home", "health"].contains(&key.as_str()));
     if let Some(time) = connect {
@@ -190,6 +193,7 @@ fn strip_http_settings(draft: &mut Draft) {
         draft.filters.add("access", json!({ "deny": draft.exclusions }));
     }
 
-    // This alternative is only used if the rule is closed, and therefore has to answer requests.
+    // Match HTTPS, in case the rule is closed and has to answer requests. A rule that forwards
+    // connections ignores its alternatives.
     draft.alternatives = vec![Alternative::from_iter([("scheme".to_owned(), json!("https"))])];
 }

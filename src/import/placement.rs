@@ -103,8 +103,10 @@ fn note_missing_region(draft: &mut Draft) {
     }
 }
 
-/// Whether a route matches only ACME HTTP challenges, like a solver of cert-manager. Such a route
-/// gets no `home`: it exists in only one cluster, but the CA may connect to any node.
+/// Whether a route matches only ACME HTTP challenges, like a solver of cert-manager.
+///
+/// Such a route gets no `home` region. It exists in only one cluster, but every node must use it,
+/// because the CA may connect to any node.
 fn is_acme_solver(draft: &Draft) -> bool {
     draft.all_alternatives().iter().all(|alternative| match PathCondition::of(alternative) {
         PathCondition::Any => false,

@@ -39,7 +39,8 @@ impl<'a> ServicePools<'a> {
             return;
         }
 
-        // A rule can name a pool only once.
+        // Add up the weights of each service at its first priority, because a rule can name a pool
+        // only once.
         let mut shares: BTreeMap<String, (u8, u64)> = BTreeMap::new();
         draft.sets.sort_by_key(|set| set.priority);
         for set in std::mem::take(&mut draft.sets) {
@@ -52,6 +53,7 @@ impl<'a> ServicePools<'a> {
             self.add(set);
         }
 
+        // Write a target for each pool. It needs a weight only if another pool has its priority.
         let highest = shares.values().map(|(_, weight)| *weight).max().unwrap_or_default();
         let mut entries = Vec::new();
         for (service, (priority, weight)) in &shares {
@@ -109,7 +111,8 @@ pub(super) fn pool_rule(id: &str, name: &str, set: TargetSet) -> Option<Imported
     let count = targets.len();
     targets.retain(|target| check(id, name, std::slice::from_ref(target)).is_some());
     targets.truncate(TARGETS_PER_RULE);
-    // Targets that are valid on their own can still conflict, such as two spellings of one address.
+    // Leave the pool empty if it is still invalid. Targets that are valid on their own can
+    // conflict, such as two spellings of one address.
     let rule = check(id, name, &targets).or_else(|| {
         targets.clear();
         check(id, name, &targets)

@@ -13,6 +13,7 @@ use super::host_patterns;
 
 /// Moves common settings to sites.
 pub(super) fn gather(drafts: &mut Vec<Draft>) {
+    // Group the rules that have exactly the same hosts.
     let mut groups: BTreeMap<Vec<String>, Vec<usize>> = BTreeMap::new();
     for (index, draft) in drafts.iter().enumerate().filter(|(_, draft)| !draft.is_site()) {
         groups.entry(draft.hosts.clone()).or_default().push(index);
@@ -23,6 +24,7 @@ pub(super) fn gather(drafts: &mut Vec<Draft>) {
     for (hosts, members) in
         groups.iter().filter(|(hosts, members)| members.len() > 1 && !hosts.is_empty())
     {
+        // Find the filters that are in every rule which can get a request for these hosts.
         let all = || overlapping.rules(hosts).filter(|index| !is_redirect(&drafts[*index]));
         let Some(first) = members.iter().find(|index| !is_redirect(&drafts[**index])) else {
             continue;
@@ -34,12 +36,14 @@ pub(super) fn gather(drafts: &mut Vec<Draft>) {
             is_shared
                 && !has_templates
                 && MOVABLE_FILTERS.iter().any(|key| filter.contains_key(*key))
-                // Nodes of earlier releases would serve the rules without their site.
+                // Keep `access` in the rules. Nodes of earlier releases would serve them without
+                // their site, and so without protection.
                 && !filter.contains_key("access")
         };
         let common: Vec<Map<String, Value>> =
             drafts[*first].filters.0.iter().filter(can_move).cloned().collect();
 
+        // Move the filters into a new site if at least two routes share them.
         let sources: BTreeSet<&str> =
             members.iter().map(|index| drafts[*index].source.as_str()).collect();
         if common.is_empty() || sources.len() < 2 {
@@ -65,13 +69,14 @@ pub(super) fn gather(drafts: &mut Vec<Draft>) {
     drafts.extend(sites);
 }
 
-/// Merges all sites of each host into one. Otherwise only the protecting filters of the newer site
-/// would apply.
+/// Merges all sites of each host into one. If a host had two sites, nodes would apply only those
+/// filters of the newer site that restrict access.
 pub(super) fn join_sites(drafts: &mut Vec<Draft>) {
     let (sites, rules): (Vec<Draft>, Vec<Draft>) =
         std::mem::take(drafts).into_iter().partition(Draft::is_site);
     *drafts = rules;
 
+    // Split the sites by host, and merge the parts that have the same host.
     let mut by_host: BTreeMap<Option<String>, Draft> = BTreeMap::new();
     for site in sites {
         let hosts: Vec<Option<String>> = if site.hosts.is_empty() {

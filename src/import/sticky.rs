@@ -36,6 +36,7 @@ impl Cookie {
             draft.note(Note::new(format!("{setting}: {what}"), instead));
         };
 
+        // Copy each attribute of the cookie, or note why it differs.
         match &self.name {
             Some(name) if text::cookie_name(name).is_ok() => sticky["cookie"] = json!(name),
             Some(_) => ignore("the cookie's name is not valid, so it gets another", "correct it"),
@@ -68,6 +69,7 @@ impl Cookie {
             ignore(what, "use balance.hash with a cookie of the application");
         }
 
+        // Replace a hash policy by the cookie.
         if draft.data.get("balance").is_some_and(|balance| balance["policy"] == "hash") {
             draft.data.remove("balance");
         }

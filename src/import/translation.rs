@@ -31,7 +31,7 @@ pub struct Translation {
     pub(super) services: Vec<TargetSet>,
     /// Notes that belong to no rule, each with its location in the input.
     pub(super) notes: BTreeSet<(String, Note)>,
-    /// The entrances that this fleet serves.
+    /// The user's choice of entry points, ingress classes and Gateways to serve.
     pub(super) choices: Choices,
     /// The choices that the user still has to make. The affected routes are closed.
     pub(super) missing_choices: BTreeSet<MissingChoice>,
@@ -54,8 +54,8 @@ pub struct Imported {
     pub notes: Vec<Note>,
     /// The rule that `sync` writes instead while part of the fleet runs an earlier release.
     pub substitute: Option<Substitute>,
-    /// The path at which the auth service redirects clients by itself. Used for releases without
-    /// `signInUrl`.
+    /// The path at which the auth service itself redirects clients to sign in. It is the fallback
+    /// for nodes of a release that lacks `signInUrl`.
     pub redirecting_auth_path: Option<&'static str>,
     pub(super) recipe: Option<Recipe>,
 }
@@ -84,7 +84,8 @@ impl Imported {
 
         let imported = match draft.check(id) {
             Ok(rule) => Imported {
-                // Earlier releases have no pools at all.
+                // A rule with pools gets no substitute, because earlier releases have no pools at
+                // all.
                 substitute: if placement.has_pools() { None } else { substitute(&draft, id) },
                 redirecting_auth_path: draft.redirecting_auth_path,
                 ..Imported::new(rule, source, notes)
@@ -143,8 +144,8 @@ impl Translation {
 
     /// Assigns ids that begin with `prefix`, and validates all drafts.
     pub fn finish(mut self, prefix: &str) -> Import {
-        // The summary counts a site as a route only if it changes or closes the routes of its
-        // hosts.
+        // List the routes for the summary. A site is included only if it changes or closes the
+        // routes of its hosts.
         let routes = self
             .drafts
             .iter()
@@ -153,6 +154,7 @@ impl Translation {
 
         let displaced = self.arrange_ports();
 
+        // Create the rules for auth services and mirrors, and give every draft its id.
         let mut ids = BTreeSet::new();
         let mut drafts =
             auth_services::extract_rules(&mut self.drafts, |name| id(prefix, name, &mut ids));
@@ -164,6 +166,7 @@ impl Translation {
         ));
         drafts.extend(self.drafts.drain(..).map(|it| (id(prefix, &it.name, &mut ids), it)));
 
+        // Add regions and pools, and validate the drafts.
         let pools = self.place_targets(&mut drafts, |name| id(prefix, name, &mut ids));
         let mut rules: Vec<Imported> =
             drafts.into_iter().filter_map(|(id, draft)| self.check(&id, draft)).collect();
@@ -181,13 +184,15 @@ impl Translation {
         import
     }
 
-    /// Arranges the drafts separately for each port. Returns the value for `Import::displaced`.
+    /// Resolves the conflicts between drafts, separately for each port. Returns the routes that are
+    /// left out because they cannot share their port.
     fn arrange_ports(&mut self) -> BTreeMap<SourceAtPort, Note> {
         let mut by_port: BTreeMap<NodePort, Vec<Draft>> = BTreeMap::new();
         for draft in self.drafts.drain(..) {
             by_port.entry(draft.port.clone()).or_default().push(draft);
         }
 
+        // At each port, remove the drafts that lose to others, and name the rest after the port.
         let mut displaced = BTreeMap::new();
         let mut shadowed = Vec::new();
         for (port, mut drafts) in by_port {
@@ -207,8 +212,8 @@ impl Translation {
 
         self.note_shadowed(shadowed);
 
-        // A router without `entryPoints` is at every port, including TCP ports. It needs a note
-        // only if no port serves it.
+        // Report a displaced route only if no other port serves it. A router without `entryPoints`
+        // is at every port, so it is routinely displaced from TCP ports.
         let served: BTreeSet<&String> = self.drafts.iter().map(|it| &it.source).collect();
         let lost = displaced.iter().filter(|((source, _), _)| !served.contains(source));
         self.notes.extend(lost.map(|((source, _), note)| (source.clone(), note.clone())));
@@ -233,7 +238,8 @@ impl Translation {
         }
         shadowed.extend(order::apply(drafts));
 
-        // A site would also apply to the routes of other sources, which may differ.
+        // With pools, leave common filters in their rules. A site would also apply to the routes
+        // that other sources have for the same host, and those may differ.
         if !self.choices.placement.has_pools() {
             shared_sites::gather(drafts);
         }

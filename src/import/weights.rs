@@ -21,8 +21,8 @@ pub(super) struct TargetSet {
     pub(super) leaving: Vec<Value>,
     /// Request header edits that apply only to these targets.
     pub(super) request_headers: Option<Value>,
-    /// The Kubernetes Service whose endpoints are the targets, if any. It is recorded because
-    /// endpoints change often.
+    /// The Kubernetes Service whose endpoints are the targets, if any. With it, the targets can be
+    /// refreshed without a new translation when the endpoints change.
     pub(super) origin: Option<EndpointSource>,
 }
 
@@ -80,11 +80,13 @@ pub(super) fn targets(sets: &[TargetSet], keeps_leaving: bool) -> Vec<Value> {
 
     let mut all: Vec<Value> = Vec::new();
     for level in sets.chunk_by(|one, next| one.priority == next.priority) {
+        // Divide each set's weight among its targets. A common multiple keeps the results whole.
         let size = |set: &TargetSet| set.active().len() as u64;
         let product = level.iter().fold(1, |all, set| common_multiple(all, size(set)));
         let weight = |set: &TargetSet| set.weight.saturating_mul(product / size(set));
         let highest = level.iter().map(|set| weight(set)).max().unwrap_or_default();
 
+        // List each URL once, with the weight, group and priority of its set.
         for set in level {
             let mut own = set.active().to_vec();
             if keeps_leaving && !set.targets.is_empty() {
@@ -129,8 +131,8 @@ fn common_multiple(a: u64, b: u64) -> u64 {
         y = remainder;
     }
 
-    // Sets are small, so the cap is rarely reached. Beyond it, the shares are still approximately
-    // right.
+    // Keep `a` if the multiple would reach 2^40. That is rare, and the shares of the targets are
+    // then still approximately right.
     (a / x.max(1)).checked_mul(b).filter(|all| *all < 1 << 40).unwrap_or(a)
 }
 

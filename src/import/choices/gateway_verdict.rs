@@ -40,8 +40,8 @@ pub enum GatewayObstacle {
 }
 
 impl GatewayVerdict {
-    /// The default verdict, which leaves the decision to the flags. All Gateways in manifests have
-    /// it.
+    /// The default verdict, which leaves the decision to `--gateway` and `--map-listener`. It
+    /// applies to all Gateways that are imported from manifests.
     pub const BY_FLAGS: &GatewayVerdict =
         &GatewayVerdict { place: GatewayPlace::ByFlags, obstacle: None };
 
@@ -49,7 +49,8 @@ impl GatewayVerdict {
         self.place != GatewayPlace::ByFlags
     }
 
-    /// Whether another `sync` may be responsible for the Gateway, and for the statuses that name it.
+    /// Whether this `sync` does not serve the Gateway's class. Another `sync` may then be
+    /// responsible for the Gateway, and for the statuses that name it.
     pub fn is_of_other_class(&self) -> bool {
         matches!(
             self.obstacle,

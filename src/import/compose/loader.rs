@@ -20,7 +20,6 @@ const MAX_INCLUDES: usize = 20_000;
 /// The key under which a resolved service keeps the name of the file that defines it.
 pub(super) const DEFINED_IN: &str = "x-defined-in";
 
-/// A parsed Compose file.
 #[derive(Clone, Debug)]
 pub(crate) struct File {
     pub(crate) path: PathBuf,
@@ -86,6 +85,7 @@ impl<'a> Loader<'a> {
             return Err(problem(from, "include: the files include each other"));
         }
 
+        // Find the included files and their base directory.
         let paths = |value: &Value| -> Vec<PathBuf> {
             list(value)
                 .iter()
@@ -97,6 +97,7 @@ impl<'a> Loader<'a> {
         let first = named.first().ok_or_else(|| problem(from, "include: an entry has no path"))?;
         let directory = paths(&entry["project_directory"]).pop().unwrap_or(directory_of(first));
 
+        // Read the entry's env files. Variables of the including project take precedence.
         let mut own = BTreeMap::new();
         if entry["env_file"].is_null() {
             self.default_env(&directory, scope.variables, &mut own)?;

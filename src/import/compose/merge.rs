@@ -28,8 +28,9 @@ pub(crate) fn with_tags_in_keys(text: &str) -> String {
     text
 }
 
-/// Merges `over` into `base`. The result has no tags.
+/// Merges `over` into `base`. The tags `!reset` and `!override` are applied and removed.
 pub(super) fn merge(base: &mut Value, over: Value) {
+    // Append lists and replace single values. Only mappings are merged key by key.
     let entries = match (&mut *base, over) {
         (_, Value::Null) => return,
         (_, Value::Object(entries)) => entries,
@@ -48,6 +49,7 @@ pub(super) fn merge(base: &mut Value, over: Value) {
             continue;
         }
 
+        // Discard the old value of a command, and of a key with `!override`.
         let name = key.strip_suffix(OVERRIDE).unwrap_or(&key);
         let slot = base.entry(name).or_insert(Value::Null);
         let is_command = matches!(name, "command" | "entrypoint") && !value.is_object();

@@ -23,7 +23,7 @@ const OVERRIDE_FILES: [&str; 4] = [
     "docker-compose.override.yaml",
 ];
 
-/// A resolved project.
+/// A Compose project whose files have been interpolated and merged.
 #[derive(Debug)]
 pub(crate) struct Project {
     /// The project name. Empty if neither the files nor their directory provide one.
@@ -40,28 +40,30 @@ pub(crate) fn resolve(
     host: &dyn ConfigHost,
     all: &mut Translation,
 ) -> Result<Vec<Project>, Problems> {
-    // Default files must come first, but a directory lists `compose.prod.yaml` before the
-    // `compose.yaml` that it overrides.
+    // Put default files first, because later files override earlier ones. A directory listing has
+    // `compose.prod.yaml` before the `compose.yaml` that it overrides.
     files.sort_by_key(|file| !is_default(&file.path));
 
     let mut groups: Vec<Vec<File>> = Vec::new();
     let mut by_directory: BTreeMap<PathBuf, usize> = BTreeMap::new();
     let mut by_service: BTreeMap<String, usize> = BTreeMap::new();
     for file in files {
-        // Files in one directory form one project, unless they have different `name`s.
+        // Look for a project in the file's directory, unless it has a different `name`.
         let directory = host.absolute(&directory_of(&file.path));
         let beside = by_directory.get(&directory).copied().filter(|index| {
             let names = (groups[*index][0].document.get("name"), file.document.get("name"));
             !matches!(names, (Some(one), Some(other)) if one != other)
         });
 
+        // Otherwise look for the project that this file overrides. A service without an image of
+        // its own overrides one that is defined in an earlier file.
         let services = || file.document["services"].as_object().into_iter().flatten();
-        // A service that has no image of its own overrides one that is defined in an earlier file.
         let mut partial = services().filter(|(_, service)| {
             ["image", "build", "extends"].iter().all(|key| service[key].is_null())
         });
         let index = beside.or_else(|| partial.find_map(|(name, _)| by_service.get(name).copied()));
 
+        // Otherwise start a new project.
         let index = index.unwrap_or_else(|| {
             by_directory.insert(directory, groups.len());
             groups.push(Vec::new());
@@ -69,6 +71,7 @@ pub(crate) fn resolve(
         });
         by_service.extend(services().map(|(name, _)| (name.clone(), index)));
 
+        // Add the file, and tell the user if it is merged into another.
         if let Some(base) = groups[index].first().filter(|base| base.path != file.path) {
             let what =
                 format!("it is merged into {}, as by docker compose -f", base.path.display());
@@ -87,12 +90,14 @@ fn resolve_project(
     loader: &Loader<'_>,
     all: &mut Translation,
 ) -> Result<Project, Problems> {
+    // Read `.env`. Exported variables take precedence over it.
     let directory = directory_of(&files[0].path);
     let exported = |name: &str| loader.host.variable(name);
     let mut own = BTreeMap::new();
     loader.default_env(&directory, &exported, &mut own)?;
     let variables = |name: &str| exported(name).or_else(|| own.get(name).cloned());
 
+    // Add the override files that Compose would read by itself.
     if files.len() == 1 && is_default(&files[0].path) {
         for path in unnamed_files(&files[0].path, variables("COMPOSE_FILE"), loader)? {
             let what = "this file was not named, but is merged because docker compose uses it";
@@ -102,6 +107,7 @@ fn resolve_project(
         }
     }
 
+    // Take the project's name from `COMPOSE_PROJECT_NAME`, else the files, else the directory.
     let written = files.iter().rev().find_map(|file| file.document.get("name"));
     let mut written = written.cloned().unwrap_or_default();
     super::variables::interpolate_all(&mut written, &variables);
@@ -112,6 +118,7 @@ fn resolve_project(
     let mut name = unset::removed(name).to_ascii_lowercase();
     name.retain(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_');
 
+    // Merge the files, which may use that name as a variable.
     let with_name = |key: &str| match key {
         "COMPOSE_PROJECT_NAME" => Some(name.clone()),
         key => variables(key),

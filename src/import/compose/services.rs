@@ -24,11 +24,13 @@ pub(crate) fn read(
     projects: &[Project],
     host: &dyn ConfigHost,
 ) -> Result<(Vec<Container>, Vec<Instance>), Problems> {
+    // Count the projects that define each service, because a shared name is no unique address.
     let mut uses: BTreeMap<&str, usize> = BTreeMap::new();
     for (name, _) in projects.iter().flat_map(services) {
         *uses.entry(name).or_default() += 1;
     }
 
+    // Describe each service as the container that Compose would start for it.
     let loader = Loader::new(host);
     let mut containers = Vec::new();
     let mut instances = Vec::new();
@@ -89,6 +91,7 @@ fn address(
     service: &str,
     uses: &BTreeMap<&str, usize>,
 ) -> (String, Option<Note>) {
+    // Follow `network_mode: service:NAME` to the service that owns the network.
     let mode = |name: &str| {
         project.document["services"][name]["network_mode"].as_str().unwrap_or_default()
     };
@@ -103,6 +106,7 @@ fn address(
         return ("127.0.0.1".to_owned(), Some(Note::new(what, instead)));
     }
 
+    // Use the name of that service, unless only a container name identifies it.
     let (address, note) = match mode(owner).strip_prefix("container:") {
         Some(container) => (container.to_owned(), None),
         None if uses.get(owner).is_some_and(|projects| *projects > 1) => {
@@ -114,6 +118,7 @@ fn address(
         None => (owner.to_owned(), None),
     };
 
+    // Report an address that depends on an unset variable.
     if unset::is_in(&address) || unset::is_in(mode(owner)) {
         return (owner.to_owned(), Some(unset::note(&format!("{address}{}", mode(owner)))));
     }
@@ -148,6 +153,8 @@ fn instance(
     }
 
     let mut instance = Instance { source: source.to_owned(), arguments, ..Instance::default() };
+
+    // Collect the variables. Those in `environment` override those in `env_file`.
     let variables =
         |name: &str| host.variable(name).or_else(|| project.variables.get(name).cloned());
     for entry in list(&service["env_file"]) {
@@ -165,6 +172,7 @@ fn instance(
         instance.environment.extend(value.map(|value| (name, value)));
     }
 
+    // Record where volumes and configs are mounted.
     for volume in list(&service["volumes"]) {
         let source = if volume["type"] == "bind" { volume["source"].as_str() } else { None };
         let target = volume["target"].as_str().unwrap_or_default();

@@ -7,7 +7,8 @@ use serde_json::Value;
 use crate::host::Variables;
 use crate::unset;
 
-/// How deeply defaults may be nested. Deeper ones are treated as variables without a value.
+/// How deeply defaults may be nested, as in `${A:-${B:-c}}`. Deeper ones are treated as variables
+/// without a value.
 const MAX_DEPTH: usize = 32;
 
 /// Interpolates all values of a document. Compose leaves keys as they are.

@@ -14,7 +14,8 @@ use crate::{syntax::labels, template, unset};
 pub(crate) const SERVICE_LABEL: &str = "com.docker.compose.service";
 pub(crate) const PROJECT_LABEL: &str = "com.docker.compose.project";
 const PREFIX: &str = "traefik.";
-/// Labels that choose the address of a container, or that only Traefik 1 used for that purpose.
+/// Labels that are not reported as unknown, because they only choose how a container is reached.
+/// Some exist only in Traefik 1.
 const HARMLESS_LABELS: [&str; 9] = [
     "backend",
     "docker.allownonrunning",
@@ -87,6 +88,7 @@ pub(super) fn add(
         return BTreeMap::new();
     };
 
+    // Parse the labels into the sections of a dynamic file.
     let usable = usable_labels(container, providers, &mut notes, all);
     let tree = labels::tree(usable.iter().map(|(name, value)| (name.as_str(), *value)));
     let mut root = UnreadFields::of(tree);
@@ -94,6 +96,7 @@ pub(super) fn add(
     let tcp = root.section("tcp");
     let others = root.rest();
 
+    // Complete the HTTP section. Without routers or other sections, it gets a default router.
     let mut routers = http.entries("routers");
     if routers.is_empty() && others.is_empty() && tcp.is_none() {
         routers.insert(container.service_name(), json!({}));
@@ -101,6 +104,7 @@ pub(super) fn add(
     let (http, mut by_router) = complete_section(http, routers, (container, provider), &notes);
     let mut whole = json!({ "http": http });
 
+    // Complete the TCP section.
     if let Some(mut tcp) = tcp {
         let routers = tcp.entries("routers");
         let (tcp, tcp_notes) = complete_section(tcp, routers, (container, provider), &notes);
@@ -110,6 +114,7 @@ pub(super) fn add(
         }
     }
 
+    // Add both to the configuration, with the other sections unchanged.
     for (key, value) in others {
         whole[key] = value;
     }
@@ -125,6 +130,7 @@ fn complete_section(
     (container, provider): (&Container, &DockerProvider),
     notes: &[Note],
 ) -> (Value, BTreeMap<String, Vec<Note>>) {
+    // Point every service at the container. If there is none, add a default service.
     let mut services = section.entries("services");
     if services.is_empty() {
         services.insert(container.service_name(), json!({ "loadBalancer": {} }));
@@ -140,6 +146,7 @@ fn complete_section(
         let mut notes = notes.to_vec();
         complete_router(router, container, provider, &mut notes);
 
+        // A router that names no service uses the container's only one.
         let named = UnreadFields::of(router.clone()).text("service");
         match (&named, services.keys().next()) {
             (None, Some(only)) if services.len() == 1 => router["service"] = json!(only),
@@ -150,12 +157,14 @@ fn complete_section(
             _ => {}
         }
 
+        // Pass a problem with the service's address on to the router.
         let service = named.as_deref().or(router["service"].as_str()).unwrap_or_default();
         let own = address_notes.get(service.trim_end_matches("@docker"));
         notes.extend(own.cloned().flatten());
         by_router.insert(name.clone(), notes);
     }
 
+    // Put the section together again.
     let mut whole = json!({ "routers": routers, "services": services });
     for (key, value) in section.rest() {
         whole[key] = value;
@@ -170,6 +179,8 @@ fn provider_of<'a>(
     all: &mut Translation,
 ) -> Option<(&'a DockerProvider, Vec<Note>)> {
     let mut notes = container.notes.clone();
+
+    // Read `traefik.enable`. An invalid value keeps the container, but closes its routes.
     let enable = label(&container.labels, "traefik.enable").map(|text| {
         boolean(text).unwrap_or_else(|| {
             let wrong =
@@ -179,6 +190,7 @@ fn provider_of<'a>(
         })
     });
 
+    // Leave out a container that no provider exposes.
     let exposing: Vec<&DockerProvider> =
         providers.iter().filter(|one| one.exposes(enable, &container.labels)).collect();
     let has_labels = container.labels.keys().any(|name| setting(name).is_some());
@@ -190,6 +202,7 @@ fn provider_of<'a>(
         return None;
     };
 
+    // Leave out a container without Traefik labels.
     if !has_labels {
         if provider.default_rule.is_some() {
             let what = "it is left out, although Traefik may serve it with defaultRule";
@@ -198,6 +211,7 @@ fn provider_of<'a>(
         return None;
     }
 
+    // Close the routes if the providers disagree about the container.
     if exposing.len() < providers.len() {
         let what = "there are several Traefik configurations, and only some serve this container";
         let instead =
@@ -230,6 +244,7 @@ fn usable_labels<'a>(
             notes.push(unset::note(value));
         }
 
+        // Skip labels that are not dynamic configuration, and report the unknown ones.
         let Some(written) = setting(full_name) else { continue };
         let name = unset::replace(written, |_, variable| variable.to_ascii_lowercase());
         let lower = name.to_ascii_lowercase();
@@ -240,7 +255,7 @@ fn usable_labels<'a>(
             continue;
         }
 
-        // Unset variables in the values of a router are left to `complete_router`.
+        // Report unset variables. Those in the values of a router are left to `complete_router`.
         let is_of_router = lower.starts_with("http.routers.") && !unset::is_in(written);
         if unset::is_in(&both) && !is_of_router {
             match middleware(&name) {
@@ -258,7 +273,8 @@ fn usable_labels<'a>(
         usable.push((name, value.as_str()));
     }
 
-    // A missing middleware closes every router that uses it, also in other containers.
+    // Drop each middleware that has an unset variable. Its absence closes every router that uses
+    // it, also in other containers.
     usable.retain(|(name, _)| middleware(name).is_none_or(|name| !incomplete.contains(&name)));
     usable
 }
@@ -275,6 +291,7 @@ fn complete_router(
         *router = json!({});
     }
 
+    // Take the router's own rule, or else the provider's default.
     let rule = UnreadFields::of(router.clone()).text("rule").filter(|rule| !rule.is_empty());
     let rule = rule.map_or_else(|| default_rule(container, provider), Ok).unwrap_or_else(|why| {
         let instead = "give the container the label …routers.NAME.rule";
@@ -282,6 +299,7 @@ fn complete_router(
         format!("Host(`{}.invalid`)", container.service_name())
     });
 
+    // Report and remove settings with unset variables.
     if let Value::Object(entries) = router {
         entries.retain(|key, value| {
             let text = texts(value).into_iter().find(|text| unset::is_in(text));
@@ -293,8 +311,8 @@ fn complete_router(
         notes.push(unset::note(&rule));
     }
 
-    // An unset variable in a host must not make the rule match every host. In a path, the variable
-    // is dropped, which shortens the path.
+    // Write the rule back without its unset variables. In a host, a placeholder takes their place,
+    // so that the rule does not match every host. In a path, they are dropped.
     router["rule"] = json!(unset::replace(&rule, |before, _| match before.rsplit_once('(') {
         Some((matcher, _)) if matcher.ends_with("Host") => "unset.invalid".to_owned(),
         Some(_) => String::new(),
@@ -362,6 +380,7 @@ fn url_of(
         return (None, Some(Note::new(what, "start it, and connect it to a network")));
     };
 
+    // Take the port from the label, else from the container, else assume 80.
     let how = "name it in the label …services.NAME.loadbalancer.server.port";
     let (port, note) = match (server.text("port").map(|port| port.trim().parse()), container.port) {
         (Some(Ok(port)), _) | (None, Some(port)) => (port, None),
@@ -377,6 +396,7 @@ fn url_of(
         ),
     };
 
+    // If nodes reach the container through its machine, use the published port.
     let outside = container.published.as_ref().map_or(Some(&port), |ports| ports.get(&port));
     let Some(outside) = outside else {
         let what = format!("service {name}: port {port} is not published");

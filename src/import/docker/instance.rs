@@ -39,7 +39,7 @@ pub struct Instance {
     pub source: String,
     pub arguments: Vec<String>,
     pub environment: BTreeMap<String, String>,
-    /// Files with further variables that could not be read.
+    /// The paths of the env files that could not be read.
     pub unread_env_files: Vec<String>,
     /// Maps each mount point in the container to its path on the host, if that is known.
     pub mounts: BTreeMap<PathBuf, Option<PathBuf>>,

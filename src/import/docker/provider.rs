@@ -9,7 +9,7 @@ use crate::syntax::fields::{UnreadFields, boolean, text_of};
 use crate::traefik::constraints::Constraints;
 use crate::unset;
 
-/// Settings that only say how Traefik reaches the daemon.
+/// Provider settings that can be ignored, because they only say how Traefik reaches the daemon.
 const HARMLESS_SETTINGS: [&str; 10] = [
     "endpoint",
     "httpClientTimeout",
@@ -28,7 +28,7 @@ const HARMLESS_SETTINGS: [&str; 10] = [
 pub(crate) struct Providers {
     /// The Docker and Swarm providers.
     pub(super) docker: Vec<DockerProvider>,
-    /// The file or directory of the file provider, as Traefik sees it.
+    /// The file or directory that Traefik's file provider reads, before it is mapped to the host.
     pub(super) dynamic_path: Option<String>,
     /// Notes that apply to every route.
     pub(super) notes: Vec<Note>,
@@ -54,6 +54,7 @@ impl Providers {
         let Value::Object(entries) = section else { return providers };
 
         for (name, settings) in entries {
+            // Skip a provider that is switched off.
             if text_of(&settings).and_then(|text| boolean(&text)) == Some(false) {
                 continue;
             }
@@ -71,7 +72,8 @@ impl Providers {
                     let what = "providers.precedence: it does not order routers of equal priority";
                     providers.notes.push(Note::new(what, "give such routers a priority"));
                 }
-                // Kubernetes objects are imported separately, and have their own entrances.
+                // Kubernetes objects are imported separately. Their ingress class or Gateway
+                // decides whether they are served.
                 other if other.starts_with("kubernetes") => {}
                 _ => {
                     let what = format!(
@@ -91,6 +93,7 @@ impl DockerProvider {
     fn read(name: &str, mut settings: UnreadFields) -> DockerProvider {
         let mut provider = DockerProvider::default();
 
+        // Read the settings that are text, and report a value of another type.
         let mut text = |key: &str| {
             let value = settings.take(key)?;
             let text = text_of(&value);
@@ -104,6 +107,7 @@ impl DockerProvider {
         provider.default_rule = default_rule;
         provider.network = network;
 
+        // Parse the two settings that select containers.
         match exposed.as_deref().map_or(Some(true), boolean) {
             Some(is_exposed) => provider.needs_enable_label = !is_exposed,
             None => {
@@ -120,6 +124,7 @@ impl DockerProvider {
             }
         }
 
+        // Report the settings that are not translated.
         if settings.flag("useBindPortIP") {
             let what =
                 format!("providers.{name}.useBindPortIP: published ports are not the targets");
@@ -138,8 +143,8 @@ impl DockerProvider {
 
     /// Whether Traefik may serve a container. `enable` is the value of its label `traefik.enable`.
     pub(super) fn exposes(&self, enable: Option<bool>, labels: &BTreeMap<String, String>) -> bool {
-        // If a relevant label has an unset variable, the container is kept and its routes are
-        // closed.
+        // The constraints cannot be evaluated on a label with an unset variable. Such a container
+        // is kept here, and its routes are closed later.
         let is_unknown = labels.iter().any(|(name, value)| self.uses(name) && unset::is_in(value));
         let is_selected = self.constraints.as_ref().is_none_or(|one| one.select(labels));
         enable.unwrap_or(!self.needs_enable_label) && (is_selected || is_unknown)

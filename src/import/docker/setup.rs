@@ -47,7 +47,8 @@ pub(crate) struct TraefikSetup {
     /// The dynamic files that were added to `configuration`.
     pub(crate) dynamic_files: Vec<PathBuf>,
     pub(crate) instances: Vec<Instance>,
-    /// Kubernetes objects that hold a static configuration in a form that is not read.
+    /// Kubernetes objects that hold Traefik's static configuration in a form that the import cannot
+    /// read.
     pub(crate) installations: Vec<String>,
     pub(crate) containers: Vec<Container>,
     providers: Vec<DockerProvider>,
@@ -61,6 +62,7 @@ impl TraefikSetup {
     /// Adds the drafts of all routers to `all`. Returns a note for each file that Traefik reads but
     /// that is missing from the inputs.
     pub(crate) fn translate(mut self, host: &dyn ConfigHost, all: &mut Translation) -> Vec<Note> {
+        // Close all routes if the static configuration exists only in a form that is not read.
         if let (Some(object), []) = (self.installations.first(), &self.static_files[..]) {
             let what = format!("{object}: its settings are not read, and may protect the route");
             let instead =
@@ -99,7 +101,7 @@ impl TraefikSetup {
             self.providers.push(provider);
         }
 
-        // Containers can share a router, which then gets the notes of all of them.
+        // Add the containers. Several can share a router, which then gets the notes of all of them.
         let mut by_router: BTreeMap<String, BTreeSet<Note>> = BTreeMap::new();
         let mut router_of_source = BTreeMap::new();
         for container in &self.containers {
@@ -114,7 +116,8 @@ impl TraefikSetup {
         self.configuration.has_pools = all.choices.placement.has_pools();
         traefik::translate(&self.configuration, all);
 
-        // A closed site would also close the rules of the fleet that do not come from Traefik.
+        // Attach the notes to the drafts. Skip sites, because a note that closes a site would also
+        // close rules of the fleet that do not come from Traefik.
         for draft in all.drafts.iter_mut().filter(|draft| !draft.is_site()) {
             let router = router_of_source.get(&draft.source);
             let own = router.and_then(|name| by_router.get(name)).into_iter().flatten();
@@ -139,6 +142,7 @@ impl TraefikSetup {
 
     /// Adds the flags or the variables of a Traefik that has no static file.
     fn add_instance(&mut self, instance: &Instance, host: &dyn ConfigHost, all: &mut Translation) {
+        // Like Traefik, use the variables only if there are no flags.
         let mut source = "the flags of Traefik";
         let mut settings = instance.flags();
         if settings.is_empty() {
@@ -153,14 +157,15 @@ impl TraefikSetup {
             all.note(&instance.source, Note::advice(what, "write those that you need as flags"));
         }
 
-        // An unset variable may also have expanded to entire flags.
+        // Report arguments that begin with an unset variable, which may stand for entire flags.
         let unknown_flags =
             instance.arguments.iter().filter(|word| word.starts_with(unset::is_mark));
         self.notes.extend(unknown_flags.map(|word| unset::note(word)));
 
+        // Remove unset variables from the settings, and report those that may affect access.
         for (name, value) in &mut settings {
             let is_harmless = |part: &str| HARMLESS_IF_UNSET.contains(&&*part.to_ascii_lowercase());
-            // The second segment is skipped, because it is a name that the user has chosen.
+            // Skip the second segment, which the user chooses, such as `api` in `entrypoints.api`.
             let mut parts = name.split('.');
             let is_harmless =
                 parts.next().is_some_and(is_harmless) || parts.skip(1).any(is_harmless);
@@ -208,7 +213,8 @@ impl TraefikSetup {
         }
     }
 
-    /// Checks that the files of the file provider are among the inputs, possibly as copies.
+    /// Reports each file of Traefik's file provider that is missing from the inputs. A copy in
+    /// another directory is accepted.
     fn require_dynamic_files(&mut self, source: &str, path: &Path, host: &dyn ConfigHost) {
         let is_empty = |file: &Path| matches!(host.read(file), Ok(Some(text)) if is_blank(&text));
         let Some(files) = host.list(path) else {

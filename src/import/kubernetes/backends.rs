@@ -32,7 +32,8 @@ pub(super) struct Backends {
     pub(super) granted: Vec<String>,
     /// The error of the first reference that cannot be resolved.
     pub(super) failure: Option<RouteCondition>,
-    /// The total weight of the unresolved references, if their share of the requests has to fail.
+    /// The total weight of the unresolved references, whose share of the requests gets a 500. It
+    /// stays 0 if the other backends take over that share.
     failing_weight: u64,
     notes: Vec<Note>,
 }
@@ -79,6 +80,7 @@ impl Backends {
             let weight = reference.weight.unwrap_or(1);
             let sets_before = backends.sets.len();
 
+            // Add the Service, if the route may refer to it.
             if kind != "Service" || !matches!(&*reference.group, "" | "core") {
                 backends.fail("InvalidKind", format!("{kind} {name} is no Service"));
             } else if !may_use(route, namespace, name, cluster) {
@@ -92,6 +94,7 @@ impl Backends {
                 backends.add_with_policy(&ServiceReference { weight, ..plain }, surroundings);
             }
 
+            // Count the share of an unresolved reference, or apply the filters of a resolved one.
             let is_unresolved = backends.sets.len() == sets_before;
             if is_unresolved {
                 if surroundings.gateways.choices.has_gateway_services {
@@ -152,6 +155,8 @@ impl Backends {
     /// Adds the targets of a Service, or records why the reference cannot be resolved.
     pub(super) fn add(&mut self, reference: &ServiceReference<'_>, cluster: &Cluster) {
         let ServiceReference { namespace, name, port, weight, scheme, server_name } = *reference;
+
+        // Find the Service and its port. Manifests need not contain the Service.
         let service = cluster.find::<Service>(namespace, name).map(|it| &*it.spec);
         if service.is_none() && cluster.is_live() {
             return self.fail("BackendNotFound", format!("there is no Service {namespace}/{name}"));
@@ -173,6 +178,7 @@ impl Backends {
             return self.fail("BackendNotFound", message);
         };
 
+        // Let the port's `appProtocol` override the scheme.
         let own_scheme = match own.and_then(|own| own.app_protocol.as_deref()) {
             _ if server_name.is_some() || scheme == "tcp" => None,
             Some("kubernetes.io/h2c") => Some("h2c"),
@@ -180,16 +186,17 @@ impl Backends {
             _ => None,
         };
 
+        // Name the pool. Its targets contain the scheme, so a route that chooses another scheme
+        // needs a separate pool.
         let mut identity = format!("{}/{}/{number}", segment(namespace), segment(name));
-        // Targets contain the scheme, so a route that chooses another scheme needs a pool of its
-        // own.
         if own_scheme.is_none() && scheme != "http" {
             identity = format!("{identity}/{scheme}");
         }
         identity.extend(server_name.map(|name| format!("/{}", segment(name))));
         let scheme = own_scheme.unwrap_or(scheme);
 
-        // Pods have certificates for the name of their Service, and not for their addresses.
+        // Describe how the endpoints are reached. Over TLS, expect the name of the Service, because
+        // pods have no certificates for their addresses.
         let has_pods = service.is_some_and(|one| one.selector.is_some());
         let own_name =
             (scheme == "https" && has_pods && cluster.is_live()).then(|| dns_name(reference));
@@ -200,6 +207,7 @@ impl Backends {
             server_name: server_name.map(str::to_owned).or(own_name),
         };
 
+        // Build the targets from a DNS name, or else from the endpoints.
         let group = format!("{name}-{number}");
         let group = group[group.len().saturating_sub(60)..].trim_start_matches('-').to_owned();
         let mut set = TargetSet { name: group, service: identity, weight, ..TargetSet::default() };
@@ -249,13 +257,15 @@ impl Backends {
             draft.note(note);
         }
 
+        // Fail the share of the requests that belongs to unresolved references.
         if self.failing_weight > 0 && !sets.is_empty() {
             let total = self.failing_weight + sets.iter().map(|set| set.weight).sum::<u64>();
             let percent = show_share(self.failing_weight as f64 / total as f64);
             draft.filters.add("abort", json!({ "percent": percent }));
         }
 
-        // A rule for connections cannot respond. Without endpoints, it closes them.
+        // Without backends, respond with 500. A rule that forwards connections cannot respond, so
+        // it gets no endpoints instead, which closes the connections.
         if sets.is_empty() && !draft.forwards_connections() {
             draft.set("respond", json!({ "status": 500 }));
         } else {
@@ -264,8 +274,8 @@ impl Backends {
     }
 }
 
-/// Returns a set for each TCP port of each Service, for use by the routes of other clusters and by
-/// handwritten rules.
+/// Returns the targets of each TCP port of each Service, for use by the routes of other clusters
+/// and by handwritten rules.
 pub(super) fn all_services(cluster: &Cluster) -> Vec<TargetSet> {
     let mut backends = Backends::default();
     for service in cluster.all::<Service>() {
@@ -278,8 +288,8 @@ pub(super) fn all_services(cluster: &Cluster) -> Vec<TargetSet> {
                 continue;
             }
 
-            // The routes or policies that chose another scheme may be unreadable, so their
-            // published pools are kept.
+            // Keep this port's published pools for other schemes. The routes or policies that need
+            // them may be among the objects that cannot be read.
             for suffix in cluster.published.suffixes(&format!("pool.{namespace}.{name}.{number}")) {
                 let mut parts = suffix.splitn(2, '.');
                 let reference =
@@ -313,7 +323,8 @@ fn named_address(
     } else if cluster.is_live() {
         return None;
     } else if spec.is_some_and(|it| it.cluster_ip == "None") {
-        // The name of a headless Service resolves to its pods.
+        // Use the target port, because the name of a headless Service resolves directly to its
+        // pods.
         format!("{}:{target_port}", dns_name(reference))
     } else {
         format!("{}:{number}", dns_name(reference))

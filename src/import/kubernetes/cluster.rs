@@ -94,6 +94,7 @@ impl Cluster {
 
     /// Adds a document: an object, or a list of them.
     pub(crate) fn add(&mut self, body: Value, file: &str, all: &mut Translation) {
+        // Unpack a list.
         if let Ok(ObjectList { kind, items: Some(items), .. }) = ObjectList::deserialize(&body)
             && kind.ends_with("List")
         {
@@ -108,8 +109,9 @@ impl Cluster {
             return self.policies.push(object);
         }
 
+        // Store the kinds that are translated, and report other kinds that configure a proxy.
         let group = object.group.as_str();
-        // Istio has a kind with the same name.
+        // Istio has its own kind called `Gateway`, which is not translated.
         let is_other_gateway = object.key.0 == "Gateway" && group != GATEWAY_GROUP;
         if KINDS.contains(&&*object.key.0) && !is_other_gateway
             || object.key.0 == "TCPRoute" && !all.choices.mapped_listeners.is_empty()
@@ -229,13 +231,14 @@ impl Cluster {
         self.get(T::NAME, namespace, name)?.typed()
     }
 
-    /// Whether the objects come from an API server. Unlike manifests, it has every object that
-    /// exists.
+    /// Whether the objects come from an API server rather than from manifests. Only then does a
+    /// missing object mean that it does not exist.
     pub(super) fn is_live(&self) -> bool {
         self.controller.is_some()
     }
 
-    /// Whether unreadable kinds could make a served object look as if it were not served.
+    /// Whether the API server denies access to a kind that decides what is served, such as Gateway
+    /// or IngressClass. A route may then wrongly appear not to be served.
     pub fn hides_entrances(&self) -> bool {
         let kinds = ["Ingress", "IngressClass", "Gateway", "GatewayClass", "ReferenceGrant"];
         kinds.iter().any(|kind| self.unreadable.contains(kind)) || self.hides_listener_sets()

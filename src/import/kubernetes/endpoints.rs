@@ -14,6 +14,7 @@ use crate::weights::TargetSet;
 pub(super) fn fill(set: &mut TargetSet, cluster: &Cluster) {
     let Some(origin) = &set.origin else { return };
 
+    // Sort the addresses of all EndpointSlices into ready and terminating ones.
     let mut ready = BTreeSet::new();
     let mut terminating = BTreeSet::new();
     for slice in cluster.slices(&origin.service.0, &origin.service.1) {
@@ -61,6 +62,7 @@ pub fn refresh_endpoints(
             continue;
         }
 
+        // Rebuild the pool or rule with the current endpoints.
         let mut draft = recipe.draft(|set| fill(set, cluster));
         let id = old.rule.id.as_str();
         let new = if let Action::Pool(pool) = &old.rule.rule.action {
@@ -72,6 +74,7 @@ pub fn refresh_endpoints(
             Imported::of_draft(id, draft, placement).ok()?
         };
 
+        // Give up if the notes differ, as they do when a rule becomes valid or invalid.
         if new.notes != old.notes {
             return None;
         }

@@ -51,10 +51,12 @@ impl Gateways {
         Gateways { names, choices: choices.clone() }
     }
 
-    /// Extends `names` by the fewest Gateways that account for the published routes. If a route has
-    /// several Gateways, only the oldest is added, because the others may be private.
+    /// Adds Gateways to `names` until each route with published rules has one of its Gateways in
+    /// it, adding as few as possible. Of a route's Gateways, only the oldest is added, because the
+    /// others may be private.
     pub fn published(cluster: &Cluster, mut names: BTreeSet<String>) -> BTreeSet<String> {
-        // A published route may have moved to a new, private Gateway while no `sync` was running.
+        // Consider only the Gateways that were recorded as shared, if there is a record. A
+        // published route may have moved to a new, private Gateway while no `sync` was running.
         let recorded = cluster.published.input.shared_gateways.as_ref();
         let is_candidate = |gateway: &&Gateway| {
             cluster.has_gateway(gateway)
@@ -107,8 +109,11 @@ impl Gateways {
         self.choices.gateways.iter().any(|chosen| is_named(gateway, chosen))
     }
 
-    /// Whether a listener accepts new routes. A Gateway without any public port is assumed to be
-    /// behind a port mapping, unless `--map-listener` names it.
+    /// Whether this fleet serves the listener's port, so that the listener accepts new routes.
+    ///
+    /// The served ports are those of `--listener-port`, or else 80 and 443. A Gateway that has none
+    /// of them is assumed to be behind a port mapping, such as 80 to 8000, unless `--map-listener`
+    /// names it.
     pub fn serves_port(&self, listener: &Listener, gateway: &Gateway, cluster: &Cluster) -> bool {
         let named = &self.choices.listener_ports;
         let is_chosen = |listener: &Listener| {
@@ -116,8 +121,8 @@ impl Gateways {
         };
 
         if self.choices.maps_gateway(&gateway.full_name()) {
-            // If the Gateway's port 443 is private, a listener that is added at port 80 is not
-            // public either.
+            // A Gateway whose port 80 or 443 is mapped to a named port is private. A listener that
+            // is added to it later must not become public by default.
             let is_private = self.choices.mapped_listeners.iter().any(|((name, number), port)| {
                 *name == gateway.full_name() && matches!(number, 80 | 443) && port.is_some()
             });
@@ -140,7 +145,7 @@ impl Gateways {
         self.choices.gateways.is_empty() && !self.choices.are_final
     }
 
-    /// The note that closes every route until the user has chosen.
+    /// The note that closes every route until the user has chosen Gateways with `--gateway`.
     pub(super) fn choice_note(&self) -> Note {
         let missing = self.missing_choice();
         Note::closing(missing.to_string(), missing.next_step())
@@ -239,7 +244,7 @@ impl<'a> ParentGateway<'a> {
             return Some(ParentGateway { namespace, name, object: Some(gateway), set });
         }
 
-        // A manifest without a namespace can be applied to any namespace.
+        // Fall back to a Gateway without a namespace, whose manifest can be applied to any.
         let object =
             cluster.find(namespace, name).or_else(|| cluster.unscoped("Gateway", name)?.typed());
         Some(ParentGateway { namespace, name, object, set: None })

@@ -58,20 +58,24 @@ pub(super) fn group(served: &[&ServedHost], tls_hosts: &TlsHosts) -> Vec<HostGro
 
     let mut groups: Vec<HostGroup> = Vec::new();
     for (host, listeners) in by_host.into_iter().flat_map(divide) {
+        // Restrict the host to one scheme if its listeners require that.
         let scheme = if listeners.iter().all(|one| one.is_tls) {
             Some("https")
         } else if listeners.iter().all(|one| !one.is_tls) && tls_hosts.includes(host) {
             Some("http")
         } else {
-            // Without an HTTPS listener, a load balancer in front of the Gateway may terminate TLS.
+            // Serve both schemes. A host without any HTTPS listener also gets both, because a load
+            // balancer in front of the Gateway may have terminated TLS.
             None
         };
 
+        // Combine the requirements of the host's listeners.
         let notes: BTreeSet<Note> =
             listeners.iter().flat_map(|one| one.notes.iter().cloned()).collect();
         let client_checks = listeners.iter().filter_map(|one| one.client_check.clone()).collect();
         let excluded = excluded(&listeners, scheme, served, tls_hosts);
 
+        // Join a group with the same settings, or start a new one.
         let same = groups.iter_mut().find(|group| {
             group.scheme == scheme
                 && group.excluded == excluded
@@ -106,8 +110,8 @@ fn divide((host, listeners): AtListeners<'_>) -> impl Iterator<Item = AtListener
     [others, closed].into_iter().filter(|part| !part.is_empty()).map(move |part| (host, part))
 }
 
-/// Computes `HostGroup::excluded` from the listeners of one host. `served` has all hosts of the
-/// route.
+/// Returns the host patterns that a route must leave to more specific listeners, over HTTP and over
+/// HTTPS. `listeners` are those of one host, and `served` has all hosts of the route.
 fn excluded(
     listeners: &[&ServedHost],
     scheme: Option<&str>,

@@ -7,7 +7,8 @@ use super::api::route::{HttpMatch, MatchType, NamedValueMatch};
 use crate::missing::Note;
 use crate::syntax::expression::{literal, literal_start};
 
-/// One entry of `matches`. A condition that cannot be translated is left out, with a closing note.
+/// One entry of a route's `matches`. A condition that cannot be translated is left out, and a note
+/// then makes the rule refuse the matching requests.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Match {
     pub(super) alternative: Map<String, Value>,
@@ -65,6 +66,7 @@ pub(super) fn add_text_conditions(
 ) -> usize {
     let mut names = Vec::new();
     for condition in conditions {
+        // Skip a name that already has a condition.
         let [name, value] =
             [&condition.name, &condition.value].map(|it| it.as_deref().unwrap_or(""));
         let key = if exact == "headers" { name.to_ascii_lowercase() } else { name.to_owned() };
@@ -73,13 +75,15 @@ pub(super) fn add_text_conditions(
         }
         names.push(key.clone());
 
+        // Close the match if the condition cannot be translated.
         let kind = condition.r#type.as_deref().unwrap_or("Exact");
         let is_expression = kind == "RegularExpression";
         let is_usable = kind == "Exact" || (is_expression && found.check_expression(value));
         if !is_usable || condition.name.is_none() || condition.value.is_none() {
             let what = format!("matches: the condition on {name} cannot be translated");
             found.notes.push(Note::closing(what, "correct the condition"));
-            // Requests without the header or parameter belong to other routes in any case.
+            // Close only the requests that have this header or parameter. The others belong to
+            // other routes in any case.
             if !name.is_empty() {
                 push_condition(
                     &mut found.alternative,
@@ -90,6 +94,7 @@ pub(super) fn add_text_conditions(
             continue;
         }
 
+        // Write a plain value into the `exact` field, and any other condition into `other`.
         let alternative = &mut found.alternative;
         let is_plain = exact == "headers"
             || [name, value].iter().all(|text| {

@@ -68,8 +68,8 @@ impl<'a> Listeners<'a> {
             }
         }
 
-        // The Gateway's own listeners never conflict, because the ages of their routes decide
-        // between them.
+        // Report no conflict among the Gateway's own listeners. The ages of their routes decide
+        // which route gets a request.
         if owner.key == gateway.key {
             conflict = None;
         }

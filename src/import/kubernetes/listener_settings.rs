@@ -107,8 +107,9 @@ pub(super) fn check_clients(
         let instead = "provide that object, with a ReferenceGrant if it is in another namespace";
         host.notes.push(Note::closing(what, instead));
 
-        // If the CA may merely be unreadable, the rule is not split by scheme, so that `sync` can
-        // keep the rule's former CA.
+        // Set `lacks_ca` only if the CA is certainly missing, because it splits the rule by scheme.
+        // If the CA may merely be unreadable, the rule stays whole, so that `sync` can keep its
+        // former CA.
         let kinds = ["ConfigMap", "Secret", "ReferenceGrant"];
         host.lacks_ca = !kinds.iter().any(|kind| cluster.unreadable.contains(kind));
     }

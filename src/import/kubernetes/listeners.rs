@@ -84,7 +84,8 @@ impl Attachment {
 
         if route.spec.parent_refs.is_empty() && !cluster.is_live() {
             let mut notes = Vec::new();
-            // If the input has Gateways, a route that refers to none of them was not public.
+            // Close the route if the input has Gateways. It is attached to none of them, so it was
+            // not public before.
             if !gateways.names.is_empty() {
                 let what = "parentRefs: the route names no Gateway";
                 notes.push(Note::closing(what, "add the Gateway to parentRefs"));
@@ -131,10 +132,13 @@ impl Attachment {
         surroundings: &Surroundings<'_>,
     ) {
         let Surroundings { cluster, gateways, policies, .. } = surroundings;
+
+        // Ignore the Gateways of other controllers, and those that a live cluster does not have.
         if !gateway.object.map_or(!cluster.is_live(), |object| cluster.has_gateway(object)) {
             return;
         }
 
+        // Decide whether this fleet serves the Gateway, and reports the route's status for it.
         let name = gateway.full_name();
         let is_mapped = gateways.choices.maps_gateway(&name);
         let is_served = is_mapped || gateways.serves(&name);
@@ -154,6 +158,7 @@ impl Attachment {
             accepted: RouteCondition::holds("Accepted"),
         };
 
+        // Attach the route to the listeners. If manifests lack the Gateway, guess its listener.
         if let Some(owner) = gateway.set.map(|it| &**it).or(gateway.object.map(|it| &**it)) {
             self.add_listeners(gateway, owner, &mut parent, route, surroundings);
         } else if is_mapped {
@@ -182,6 +187,7 @@ impl Attachment {
         route: &Route,
         surroundings: &Surroundings<'_>,
     ) {
+        // Select the listeners that the route refers to, and that take its kind.
         let mut referenced = surroundings.listeners.of_owner(owner).to_vec();
         referenced.retain(|it| it.conflict.is_none() && is_referenced(it.spec, &parent.reference));
         let mut refusal = if referenced.is_empty() {
@@ -194,8 +200,8 @@ impl Attachment {
         };
         referenced.retain(|it| it.spec.route_kinds().contains(&&*route.key.0));
 
-        // A published route is kept at a listener whose port is not served. The status lists such a
-        // listener only if the route has no other.
+        // Attach the route to each of them. A listener whose port is not served only keeps a route
+        // that is already published.
         let mut only_kept = Vec::new();
         for listener in referenced {
             let name = listener.spec.name.clone().unwrap_or_default();
@@ -207,6 +213,7 @@ impl Attachment {
             }
         }
 
+        // List the listeners that only keep the route if there is no other, or else refuse it.
         if parent.listeners.is_empty() {
             parent.listeners = only_kept;
         }
@@ -227,6 +234,7 @@ impl Attachment {
         let port = at.port()?;
         let mut settings = at.settings();
 
+        // Check that the listener admits the route, and record any reason to doubt it.
         let mut doubt = at.is_held_back().then(|| held_back(listener.spec));
         match at.allows_route() {
             Some(true) => {}
@@ -234,11 +242,13 @@ impl Attachment {
                 let message = "allowedRoutes leaves this route out";
                 return Err(RouteCondition::fails("NotAllowedByListeners", message));
             }
-            // A closed rule would let a namespace that is not selected block the hosts of others.
+            // In a live cluster, withhold the route rather than close it. With a closed rule, a
+            // namespace that is not selected could block the hosts of others.
             None if cluster.is_live() => doubt = Some(unknown_labels(route, cluster)),
             None => settings.notes.push(unknown_labels(route, cluster)),
         }
 
+        // Find the hosts of the route that this listener receives.
         let mut hosts = common_hosts(route, listener.spec.host().as_deref());
         if hosts.is_empty() {
             let message = "no host of the route is one of the listener's";
@@ -250,6 +260,7 @@ impl Attachment {
         };
         self.isolated.extend(hosts.extract_if(.., is_taken).flatten());
 
+        // Keep what was published at the shared address before the Gateway got its own.
         let verdict = gateways.choices.verdict(&listener.gateway.full_name());
         if verdict.place == GatewayPlace::OwnAndShared && listener.spec.is_supported() {
             self.hosts.extend(at.kept(hosts.clone(), &settings));
@@ -257,6 +268,7 @@ impl Attachment {
         let Some(port) = port else { return Ok(()) };
         settings.port.clone_from(&port);
 
+        // In case of doubt, serve only the hosts that are already published.
         if let Some(note) = doubt {
             hosts.retain(|host| at.is_published(host.as_ref(), &port));
             if hosts.is_empty() {
@@ -264,8 +276,9 @@ impl Attachment {
             }
         }
 
+        // Add the hosts. A Gateway with an obstacle keeps its published hosts, but gets no new one.
         match &verdict.obstacle {
-            // Unknown parameters close every route, so a new one publishes nothing.
+            // Unknown parameters are exempt. They close every route, so a new one exposes nothing.
             Some(obstacle) if !listener_settings::has_unknown_parameters(listener.gateway) => {
                 let kept = at.kept(hosts, &settings);
                 if kept.is_empty() {

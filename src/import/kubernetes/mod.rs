@@ -1,7 +1,7 @@
 //! Translates the routing objects of Kubernetes, from the Gateway API and Ingress, into rules.
 //!
-//! The same code handles manifests and the objects of an API server. Only with an API server are
-//! endpoints known, and references refused that are not allowed.
+//! The same code handles manifests and the objects of an API server. There are two differences:
+//! manifests provide no endpoints, and their references need no ReferenceGrant.
 
 pub mod api;
 

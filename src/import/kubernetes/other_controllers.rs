@@ -49,12 +49,14 @@ pub(crate) fn effect(key: &str, value: &Value) -> AnnotationEffect {
     let text = text_of(value).unwrap_or_else(|| value.to_string()).to_ascii_lowercase();
     let is_listed = |list: &str| list.split_whitespace().any(|word| word == name);
 
+    // Ignore empty annotations, those of other tools, and those that do not affect requests.
     let is_controller = contains_any(prefix, CONTROLLERS)
         || prefix == "kubernetes.io" && name.starts_with("ingress.");
     if !is_controller || is_listed(WITHOUT_EFFECT) || value.is_null() || text.is_empty() {
         return AnnotationEffect::Nothing;
     }
 
+    // Decide whether the annotation restricts access: special cases first, then by its name.
     let values: Vec<&str> = text.split(',').map(str::trim).collect();
     let protects = match name {
         "ingress.allow-http" if text == "false" => return AnnotationEffect::RequiresHttps,
@@ -68,7 +70,7 @@ pub(crate) fn effect(key: &str, value: &Value) -> AnnotationEffect {
         "listen-ports" if !text.contains("\"http\"") => return AnnotationEffect::RequiresHttps,
         "scheme" if text == "internet-facing" => return AnnotationEffect::Nothing,
         "scheme" => true,
-        // Pomerium refuses every request that no annotation allows.
+        // Every annotation of Pomerium protects, because it refuses what none of them allows.
         _ if prefix.ends_with("pomerium.io") => true,
         _ if text == "false" && contains_any(name, "public external") => true,
         _ if text == "false" => return AnnotationEffect::Nothing,

@@ -13,7 +13,8 @@ use crate::missing::{Missing, Note};
 
 const ANNOTATION: &str = "tradewind.dev/filters";
 const GUIDE: &str = "docs/guides/replacing-ingress-nginx.md#snippets";
-/// The fields of `basicAuth` that refine the authentication of other annotations.
+/// The fields of `basicAuth` that the annotation may set. They are added to the filter that
+/// `auth-type: basic` has created.
 const BASIC_AUTH_FIELDS: [&str; 2] = ["userHeader", "forward"];
 
 type Filter = Map<String, Value>;

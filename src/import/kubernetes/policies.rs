@@ -113,7 +113,8 @@ impl<'a> Policies<'a> {
     pub(super) fn notes(&self, target: PolicyTarget<'_>) -> Vec<Note> {
         let object = self.cluster.get(target.kind, target.namespace, target.name);
         let is_unscoped = matches!(target.kind, "GatewayClass" | "Namespace");
-        // A manifest without a namespace can be applied to any namespace.
+        // Policies from any namespace apply to a target without one, such as a manifest that could
+        // be installed anywhere.
         let is_anywhere = is_unscoped || object.is_some_and(|object| !object.has_namespace());
         let is_beside = |policy: &Object| {
             is_anywhere || !policy.has_namespace() || policy.namespace() == target.namespace

@@ -30,6 +30,7 @@ pub fn policy_states<'a>(cluster: &'a Cluster, routes: &'a [RouteState]) -> Vec<
     let mut states = Vec::new();
 
     for policy in policies {
+        // Collect the Gateways of the policy's Services, and check for an older policy on each.
         let mut gateways = BTreeSet::new();
         let mut refusal = None;
         for target in policy.spec.target_refs.iter().filter(|it| it.has_kind("Service")) {
@@ -43,6 +44,7 @@ pub fn policy_states<'a>(cluster: &'a Cluster, routes: &'a [RouteState]) -> Vec<
             refusal = refusal.or_else(|| missing_port(policy, target, cluster));
         }
 
+        // Check the policy's own settings and CAs.
         let unresolved = authorities(policy, cluster).err();
         let reason = if unresolved.is_some() { "NoValidCACertificate" } else { "Invalid" };
         let flaw =

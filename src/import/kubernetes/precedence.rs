@@ -82,12 +82,14 @@ fn slots(draft: &Draft) -> Vec<Slot<'_>> {
 fn split(candidate: &RankedRule) -> Vec<Draft> {
     let RankedRule { draft, conditions, position } = candidate;
 
+    // Group the hosts by how specific they are.
     let mut by_host: BTreeMap<usize, Vec<String>> = BTreeMap::new();
     for host in hosts(draft) {
         let rank = if host.is_empty() || host.starts_with('*') { host.len() } else { EXACT_HOST };
         by_host.entry(rank).or_default().extend((!host.is_empty()).then(|| host.to_owned()));
     }
 
+    // Group the matches by their path, and then by their numbers of conditions.
     let mut by_match: BTreeMap<Vec<usize>, Vec<Map<String, Value>>> = BTreeMap::new();
     for (alternative, [method, headers, query]) in draft.alternatives.iter().zip(conditions) {
         let (kind, text) = path(alternative);
@@ -95,6 +97,7 @@ fn split(candidate: &RankedRule) -> Vec<Draft> {
         by_match.entry(rank).or_default().push(alternative.clone());
     }
 
+    // Make a draft for each pair of groups. The older route and the earlier rule break ties.
     let signed = |number: &usize| i64::try_from(*number).unwrap_or(i64::MAX);
     let mut parts: Vec<Draft> = Vec::new();
     for (host_rank, hosts) in by_host.iter().rev() {

@@ -1,8 +1,11 @@
 //! The routes that `sync` has already published, reconstructed from the fleet's rules.
 //!
-//! A restarted `sync` keeps serving these routes even where it would refuse new ones: beside a
-//! second Gateway, at another port, or without permission to read the objects that admit them. It
-//! also keeps their HSTS header as long as the ConfigMap of ingress-nginx has never been read.
+//! A restarted `sync` keeps serving these routes even where it would refuse new ones. This happens
+//! beside a second Gateway, at another port, or without permission to read the objects that admit
+//! them.
+//!
+//! The routes also keep their HSTS header as long as the ConfigMap of ingress-nginx has never been
+//! read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -85,7 +88,7 @@ impl PublishedRules {
         names.iter().any(|name| self.hosts_of(name, rules).any(fits))
     }
 
-    /// Returns the rest of each rule id that begins with the prefix, `name` and a dot.
+    /// Returns `SUFFIX` for each rule in `rules` whose id is `{prefix}{name}.SUFFIX`.
     pub(super) fn suffixes(&self, name: &str) -> impl Iterator<Item = &str> {
         let start = format!("{}{name}.", self.prefix);
         self.rules.range(start.clone()..).map_while(move |(id, _)| id.strip_prefix(&start))
@@ -99,7 +102,8 @@ impl PublishedRules {
         rules: &'a HostsById,
     ) -> impl Iterator<Item = &'a Vec<String>> {
         let first = id(&self.prefix, name, &mut BTreeSet::new());
-        // A suffix begins with `-` or `.`, and `/` is the next character after these.
+        // Ending the range at `/` includes every id with a suffix. A suffix begins with `-` or `.`,
+        // which sort just before `/`.
         let end = format!("{first}/");
         rules.range(first..end).map(|(_, hosts)| hosts)
     }

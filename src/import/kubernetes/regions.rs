@@ -1,7 +1,7 @@
 //! The annotation `tradewind.dev/regions` of a route or an Ingress.
 //!
-//! The annotation can keep requests within a jurisdiction, so a misspelt name or value closes the
-//! route.
+//! A misspelt name or value closes the route, because the annotation may be what keeps requests
+//! within a jurisdiction.
 
 use super::api::object::Object;
 use crate::draft::Draft;

@@ -128,8 +128,8 @@ fn cors(cors: &Cors, draft: &mut Draft) {
     }
 
     let mut settings = json!({});
-    // An absent list allows everything in a rule. In the Gateway API, it allows only the values
-    // that the Fetch standard safelists.
+    // Copy the lists, and write the values that the Fetch standard safelists for an absent one. The
+    // Gateway API allows only those, whereas a rule without a list allows everything.
     for (names, field, safelisted) in [
         (&cors.allow_methods, "methods", &["GET", "HEAD", "POST"][..]),
         (&cors.allow_headers, "headers", &["accept", "accept-language", "content-language"]),
@@ -143,6 +143,7 @@ fn cors(cors: &Cors, draft: &mut Draft) {
         }
     }
 
+    // Set the origins. Credentials cannot be allowed for `*`.
     let is_any = origins.iter().any(|it| it == "*");
     settings["origins"] = if is_any { json!(["*"]) } else { json!(origins) };
     if cors.allow_credentials {

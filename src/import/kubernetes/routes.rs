@@ -38,8 +38,8 @@ pub struct RouteState {
     pub unserved: Vec<(String, ParentReference)>,
     /// The `ResolvedRefs` condition: whether all references of the route could be resolved.
     pub references: RouteCondition,
-    /// The source label of each rule of the route. An `Import` lists the rule's notes under this
-    /// label.
+    /// How messages name each rule of the route, such as `HTTPRoute shop/web, rule 1`. An `Import`
+    /// lists the rule's notes under this name.
     pub sources: Vec<String>,
 }
 
@@ -52,6 +52,7 @@ struct RouteVariant {
 
 /// Adds the rules of all routes.
 pub(super) fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteState> {
+    // Attach each route to its listeners.
     let gateways = Gateways::of(cluster, &all.choices);
     let listeners = Listeners::of(cluster);
     let policies = Policies::of(cluster);
@@ -60,6 +61,7 @@ pub(super) fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteSt
         cluster.routes().map(|route| (route, Attachment::of(route, &surroundings))).collect();
     let tls_hosts = tls_hosts(&attached, &surroundings);
 
+    // Record the shared Gateways for `sync`. While routes may be missing, keep its earlier records.
     let stored = &mut all.input.stored;
     if all.input.hides_routes {
         stored.granted.clone_from(&cluster.published.input.granted);
@@ -70,6 +72,7 @@ pub(super) fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteSt
         stored.shared_gateways.get_or_insert_default().extend(shared);
     }
 
+    // Translate each rule of each route, once for each port and group of hosts.
     let ages = positions_by_age(cluster);
     let mut candidates = Vec::new();
     let mut states = Vec::new();
@@ -106,6 +109,7 @@ pub(super) fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteSt
     surroundings.gateways.report(&left_out, all);
     surroundings.gateways.report_unknown_listeners(cluster, all);
 
+    // Order the TLS and TCP rules, and then the HTTP rules.
     for RankedRule { mut draft, position, .. } in
         candidates.extract_if(.., |it| it.draft.forwards_connections())
     {
@@ -210,6 +214,7 @@ fn read_rule(
         draft.carry(carried);
     }
 
+    // Read the matches. A rule without any gets the default match.
     let read_match = if is_grpc || draft.forwards_connections() {
         grpc_route::read_match
     } else {
@@ -220,6 +225,7 @@ fn read_rule(
         matches.push(read_match(&Value::Null));
     }
 
+    // Collect the notes about unknown fields, policies and a missing choice of Gateways.
     let mut notes = route.spec.notes("spec");
     notes.extend(rule.notes("spec.rules"));
     notes.extend(policy_notes(rule, route, &surroundings.policies));
@@ -238,6 +244,7 @@ fn read_rule(
         draft.note(note);
     }
 
+    // Add the filters and, unless the rule redirects, its backends.
     regions::read(route, &mut draft);
     route_filters::apply(&rule.filters, &mut draft);
     if let [only] = &rule.backend_refs[..] {
@@ -268,6 +275,7 @@ fn add_backends(
         None => "http",
     };
 
+    // Resolving references also records their failures and ReferenceGrants.
     let mut resolve = |references| {
         let backends = Backends::of_references(references, scheme, route, surroundings);
         if let Some(failure) = &backends.failure {
@@ -342,7 +350,8 @@ fn for_each_group(candidate: &RankedRule, groups: &[HostGroup]) -> Vec<RankedRul
 /// Returns the conditions that exclude the requests which belong to other listeners.
 fn exclusions(group: &HostGroup, draft: &Draft) -> Vec<Value> {
     let [http, https] = &group.excluded;
-    // A redirect to HTTPS takes no request from an HTTPS listener.
+    // A plain redirect to HTTPS takes no request from an HTTPS listener, so it only needs the
+    // exclusions for HTTP.
     let only_upgrades = |it: &Value| {
         it["scheme"] == "https"
             && ["host", "port", "path", "prefix"].iter().all(|key| it[key].is_null())
@@ -368,11 +377,12 @@ fn report_unserved_hosts(
         all.note(&source, note.clone());
     }
 
-    // In a cluster, the status of the route has the reason.
+    // In a live cluster, the remaining reasons appear in the route's status instead.
     if cluster.is_live() {
         return;
     }
 
+    // If no host is served, report why each Gateway refuses the route.
     if attachment.hosts.is_empty() {
         for parent in attachment.parents.iter().filter(|parent| !parent.accepted.holds) {
             let instead = "correct parentRefs or hostnames, or the listeners of the Gateway";
@@ -381,6 +391,7 @@ fn report_unserved_hosts(
         return;
     }
 
+    // Otherwise report each host that matches no listener.
     for host in hostnames(route).into_iter().filter(|it| !attachment.isolated.contains(it)) {
         let mut served = attachment.hosts.iter().map(|one| one.host.as_deref());
         if !served.any(|served| served.is_none_or(|own| intersection(own, &host).is_some())) {

@@ -30,8 +30,8 @@ pub struct ServedObjects<'a> {
     pub ingresses: Vec<&'a Ingress>,
     /// The Gateways that are reached at the ordinary ports.
     pub gateways: Vec<&'a Gateway>,
-    /// The Gateways that have their own address, or that an `GatewayObstacle` keeps from taking new routes
-    /// at the shared address.
+    /// The Gateways that have their own address, or that a `GatewayObstacle` keeps from taking new
+    /// routes at the shared address.
     pub with_other_address: BTreeSet<&'a Key>,
     /// The served listeners, at both ordinary and named ports.
     pub(super) listeners: Vec<GatewayListener<'a>>,
@@ -62,10 +62,12 @@ enum CertificateHosts {
 
 impl<'a> ServedObjects<'a> {
     pub fn of(cluster: &'a Cluster, choices: &Choices) -> ServedObjects<'a> {
+        // Select the Ingresses by their class.
         let classes = IngressClasses::read(cluster, choices);
         let mut ingresses: Vec<&Ingress> = cluster.all().collect();
         ingresses.retain(|ingress| matches!(classes.admit(*ingress), ClassAdmission::Served));
 
+        // Find the Gateways that take no new routes at the shared address.
         let chosen = Gateways::of(cluster, choices);
         let has_other_address = |gateway: &&Gateway| {
             let name = gateway.full_name();
@@ -83,6 +85,7 @@ impl<'a> ServedObjects<'a> {
             listeners: Vec::new(),
         };
 
+        // Collect the served listeners, and the Gateways that have one at the ordinary ports.
         for listener @ GatewayListener { gateway, spec, .. } in Listeners::of(cluster).all() {
             let name = gateway.full_name();
             let mapping = choices.mapping(gateway, spec);

@@ -1,4 +1,5 @@
-//! Reports the kinds that `sync` may not read, as far as the cluster's routes can depend on them.
+//! Reports the kinds of objects that `sync` has no permission to list, if the cluster's routes may
+//! depend on them.
 
 use super::api::gateway::FromNamespaces;
 use super::cluster::Cluster;
@@ -13,7 +14,8 @@ pub(super) fn report(cluster: &Cluster, all: &mut Translation) {
 
     for kind in &cluster.unreadable {
         let matters = match *kind {
-            // An ingress class reports its own missing ConfigMap.
+            // Only the CAs of policies matter here. A missing ConfigMap of ingress-nginx is
+            // reported for its ingress class.
             "ConfigMap" => cluster.of_kind("BackendTLSPolicy").next().is_some(),
             "Secret" | "Ingress" | "IngressClass" | "Gateway" | "GatewayClass" => true,
             "ListenerSet" => cluster.hides_listener_sets(),

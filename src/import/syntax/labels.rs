@@ -9,8 +9,8 @@ use serde_json::{Map, Value, json};
 /// `a.0.b`.
 pub(crate) fn tree<'a>(entries: impl IntoIterator<Item = (&'a str, &'a str)>) -> Value {
     let mut root = Value::Object(Map::new());
-    // Names are case-insensitive, so the first spelling of each segment is kept, keyed by its
-    // lower-case path.
+    // Names are case-insensitive, so all spellings of a segment must become one key. This maps each
+    // lower-case path to the first spelling of its last segment.
     let mut spellings: BTreeMap<String, String> = BTreeMap::new();
 
     for (name, value) in entries {

@@ -124,6 +124,7 @@ pub(super) fn forward_auth(
         return route.draft.note(Missing::LoginService.note(location));
     }
 
+    // Translate the address, and the headers and cookies to copy from the response.
     let mut login = json!({ "rule": url });
     login["path"] = json!(if path.is_empty() { "/" } else { path });
     let copied = settings.texts("authResponseHeaders");
@@ -139,6 +140,7 @@ pub(super) fn forward_auth(
         login["copyCookies"] = json!(cookies);
     }
 
+    // Translate the sign-in URL, and report harmless differences.
     if settings.flag("preserveRequestMethod") {
         let what = format!("{location}, preserveRequestMethod: the auth service always gets a GET");
         route.draft.note(Note::new(what, "let the service read X-Forwarded-Method"));
@@ -152,6 +154,7 @@ pub(super) fn forward_auth(
     }
     route.note_untranslated(&mut settings, &["tls", "headerField"], location);
 
+    // Close the route if leaving out a setting would weaken the check.
     if settings.is_set("authResponseHeadersRegex") {
         let what =
             format!("{location}, authResponseHeadersRegex: clients could send these headers");
@@ -163,7 +166,8 @@ pub(super) fn forward_auth(
         route.draft.note(Note::closing(what, "remove it, if the service needs only the headers"));
     }
 
-    // The service gets all headers and no body, and its `Location` is always preserved.
+    // Ignore the settings for behaviour that is fixed. The auth service always gets all headers and
+    // no body, and its `Location` is always preserved.
     settings.ignore(&[
         "trustForwardHeader",
         "authRequestHeaders",

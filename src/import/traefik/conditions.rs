@@ -65,8 +65,8 @@ pub(super) fn conditions(rule: &str) -> (Vec<RouterConditions>, Vec<String>) {
     (rules, problems)
 }
 
-/// Expands a conjunction into alternatives, because a matcher with several values matches any of
-/// them.
+/// Expands matchers that are joined by `&&` into alternatives. There can be several, because a
+/// matcher such as `Host("a", "b")` matches any of its values.
 fn combinations(conjunction: &[Matcher], problems: &mut Vec<String>) -> Vec<AlternativeBuilder> {
     let mut found = vec![AlternativeBuilder::default()];
     for matcher in conjunction {
@@ -333,8 +333,8 @@ fn braces_to_expression(text: &str, any: &str) -> String {
     format!("{expression}$")
 }
 
-/// Derives a wildcard such as `*.example.com` that covers a host expression. The wildcard makes the
-/// rule as specific as its author intended.
+/// Derives a wildcard such as `*.example.com` that covers a host expression. Without it, the rule
+/// would have no hosts, and so would rank lower than its author intended.
 fn wildcard(expression: &str) -> Option<String> {
     let plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-' || c == '.';
     let unescaped = expression.replace("[.]", ".").replace(r"\.", ".");
@@ -357,7 +357,7 @@ fn text_conditions(name: &str, arguments: &[String]) -> Result<Vec<(String, Valu
         _ => return Err(format!("there is no condition like {name}")),
     };
 
-    // The older syntax is `Query("a=1", "b=2")`.
+    // Read the arguments as names and values. The older syntax is `Query("a=1", "b=2")`.
     let is_older = name.eq_ignore_ascii_case("query")
         && arguments.first().is_some_and(|one| one.contains('='));
     let pairs: Vec<(&str, Option<&str>)> = match arguments {
@@ -370,6 +370,7 @@ fn text_conditions(name: &str, arguments: &[String]) -> Result<Vec<(String, Valu
         _ => return Err(format!("{name} has a name and a value")),
     };
 
+    // Turn each pair into a condition.
     let entry = |(name, value): (&str, Option<&str>)| {
         let entry = match value {
             None | Some("") if is_older => json!({ "name": name, "present": true }),

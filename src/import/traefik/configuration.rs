@@ -72,11 +72,13 @@ impl Configuration {
             further_servers: Vec::new(),
         };
 
+        // Report the UDP routers, and convert the TCP section into the form of the HTTP section.
         for name in section("udp").entries("routers").keys() {
             all.note(source, Missing::Udp.note(&format!("udp router {name}")));
         }
         let mut tcp = tcp::as_http(section("tcp"), source, all);
 
+        // Report the certificates, and store the TLS options.
         let mut tls = section("tls");
         for key in ["certificates", "stores"] {
             if tls.is_set(key) {
@@ -95,6 +97,7 @@ impl Configuration {
             self.tls_options.insert(name, part);
         }
 
+        // Store the HTTP and TCP definitions together.
         let mut http = section("http");
         for (key, parts) in [
             ("routers", &mut self.routers),
@@ -110,6 +113,7 @@ impl Configuration {
             self.services.insert_service(name, part(settings));
         }
 
+        // Record unknown keys, which close all routers of this source.
         for note in [tls.unknown("tls"), http.unknown("http")].concat() {
             all.note(source, note.clone());
             self.unknown.entry(source.to_owned()).or_default().push(note);
@@ -157,8 +161,8 @@ impl Definitions {
 
     fn insert(&mut self, name: String, part: Definition) {
         let known = self.0.entry((name, part.provider.clone())).or_default();
-        // Replicas repeat their labels. Comparing with the first and the last definition is enough,
-        // because further duplicates only add to an existing conflict.
+        // Skip a repeated definition, as from the replicas of a container. Comparing with the first
+        // and the last is enough, because a longer list is a conflict in any case.
         let is_same = |one: &Definition| lower_keys(&one.settings) == lower_keys(&part.settings);
         if !known.first().is_some_and(is_same) && !known.last().is_some_and(is_same) {
             known.push(part);

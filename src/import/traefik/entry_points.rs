@@ -18,8 +18,8 @@ use crate::translation::Translation;
 
 /// The entry points for HTTP and HTTPS that are served without `--entry-point`.
 const PUBLIC_NAMES: [&str; 2] = ["web", "websecure"];
-/// Entry points that are served without `--entry-point` only if Traefik has no others. For example,
-/// `https` is private if there is also an `https-external`.
+/// Entry points that are served without `--entry-point` only if Traefik has no others. Otherwise
+/// they may be private, such as `https` beside an `https-external`.
 const USUAL_NAMES: [&str; 2] = ["http", "https"];
 /// The entry point of Traefik's own API and metrics.
 const INTERNAL_NAME: &str = "traefik";
@@ -99,6 +99,7 @@ impl EntryPoints {
         named: BTreeSet<&str>,
         translation: &mut Translation,
     ) -> EntryPoints {
+        // Take the entry points from the static configuration, or else infer them from the routers.
         let mut all = settings.entry_points.clone();
         all.retain(|_, entry_point| !entry_point.is_udp);
         let own: Vec<String> = all.keys().filter(|name| *name != INTERNAL_NAME).cloned().collect();
@@ -116,6 +117,7 @@ impl EntryPoints {
             }
         }
 
+        // Serve those that `--entry-point` names, or else those that are usually public.
         let chosen = translation.choices.entry_points.iter();
         let mut served: BTreeSet<String> = chosen.map(|name| name.to_ascii_lowercase()).collect();
         for name in served.iter().filter(|name| !all.contains_key(*name)) {
@@ -130,6 +132,7 @@ impl EntryPoints {
             }
         }
 
+        // Also serve those that `--map-entry-point` names.
         let mapped = translation.choices.mapped_entry_points.clone();
         for name in mapped.keys().filter(|name| !all.contains_key(*name)) {
             let known = Vec::from_iter(all.keys().map(String::as_str)).join(", ");
@@ -140,6 +143,7 @@ impl EntryPoints {
         }
         served.extend(mapped.keys().cloned());
 
+        // Choose the entry points for routers that name none.
         let mut defaults = own;
         if all.values().any(|entry_point| entry_point.is_default) {
             defaults.retain(|name| all[name].is_default);
@@ -190,6 +194,7 @@ impl EntryPoints {
         tls: Option<&TlsSection>,
         translation: &mut Translation,
     ) -> RouterPlacement {
+        // If nothing is known about the entry points, the router's own `tls` decides the scheme.
         if names.is_empty() && !self.are_defined {
             return RouterPlacement::Served(vec![RouterListener {
                 scheme: Some(ListenerScheme::of(tls)),
@@ -199,6 +204,7 @@ impl EntryPoints {
             }]);
         }
 
+        // Merge the router's served entry points into one listener for each scheme.
         let names = if names.is_empty() { &self.defaults[..] } else { names };
         let mut listeners: Vec<RouterListener> = Vec::new();
         let mut obstacle = None;
@@ -227,6 +233,7 @@ impl EntryPoints {
             }
         }
 
+        // Without any listener, close the router or leave it out.
         if !listeners.is_empty() {
             return RouterPlacement::Served(listeners);
         }
@@ -268,6 +275,7 @@ impl EntryPoints {
                 continue;
             }
 
+            // Skip a redirect that would lead back to the same scheme and port of the nodes.
             let mapping = self.mapped.get(&redirection.to).unwrap_or(&None);
             let changes_port = self.all.contains_key(&redirection.to) && *mapping != self.port;
             if redirection.scheme == from.name() && !changes_port {
@@ -361,9 +369,10 @@ impl EntryPoints {
         if self.are_defined && self.all.len() == 1 { None } else { ListenerScheme::of_name(name) }
     }
 
-    /// Whether a load balancer may terminate TLS in front of an HTTP entry point. Traefik chooses
-    /// routers by the connection, whereas a rule's `scheme` follows the balancer's
-    /// `X-Forwarded-Proto`.
+    /// Whether a load balancer may terminate TLS in front of an HTTP entry point.
+    ///
+    /// Traefik gives such requests to its HTTP routers. A rule sees them as HTTPS, because its
+    /// `scheme` follows the balancer's `X-Forwarded-Proto`, so it must match both schemes.
     fn may_get_https(&self, entry_point: &EntryPoint) -> bool {
         let is_https = |other: &String| self.scheme(other) == Some(ListenerScheme::Https);
         !self.are_defined || entry_point.trusts_proxies || !self.all.keys().any(is_https)

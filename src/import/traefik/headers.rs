@@ -9,6 +9,7 @@ use crate::missing::Note;
 use crate::syntax::expression::literal;
 
 pub(super) fn apply(mut headers: TraefikSettings, location: &str, route: &mut RouteBuilder) {
+    // Set the custom headers. An empty value removes the header.
     for (key, target) in
         [("customRequestHeaders", "requestHeaders"), ("customResponseHeaders", "responseHeaders")]
     {
@@ -25,6 +26,7 @@ pub(super) fn apply(mut headers: TraefikSettings, location: &str, route: &mut Ro
     cors(&mut headers, location, route);
     security(&mut headers, route);
 
+    // Translate the redirect to HTTPS.
     let status = if headers.flag("sslTemporaryRedirect") { 307 } else { 308 };
     if headers.flag("sslRedirect") {
         let redirect = json!({ "scheme": "https", "status": status });
@@ -36,6 +38,7 @@ pub(super) fn apply(mut headers: TraefikSettings, location: &str, route: &mut Ro
         route.draft.note(Note::new(what, "start nodes with --trusted-proxies"));
     }
 
+    // Refuse hosts that are not in `allowedHosts`.
     let hosts = headers.texts("allowedHosts");
     if !hosts.is_empty() {
         let names: Vec<String> =
@@ -52,6 +55,7 @@ fn cors(headers: &mut TraefikSettings, location: &str, route: &mut RouteBuilder)
     let origins = headers.texts("accessControlAllowOriginList");
     let expressions = headers.texts("accessControlAllowOriginListRegex");
 
+    // Copy the lists, except those with `*`. In a rule, an absent list allows everything.
     let mut cors = json!({});
     for (key, field) in [
         ("accessControlAllowMethods", "methods"),
@@ -79,6 +83,7 @@ fn cors(headers: &mut TraefikSettings, location: &str, route: &mut RouteBuilder)
         route.draft.note(Note::new(what, "cors: { origins: [\"https://*.shop.example\"] }"));
     }
 
+    // Add the filter only if origins are listed.
     if origins.is_empty() {
         return;
     }
@@ -91,6 +96,7 @@ fn security(headers: &mut TraefikSettings, route: &mut RouteBuilder) {
         route.draft.filters.header("responseHeaders", HeaderEdit::Set, name, value);
     };
 
+    // Set the headers that a flag switches on. A custom value takes precedence.
     let frame = headers.text("customFrameOptionsValue");
     let denies = headers.flag("frameDeny");
     if let Some(value) = frame.or(denies.then(|| "DENY".to_owned())) {
@@ -106,6 +112,7 @@ fn security(headers: &mut TraefikSettings, route: &mut RouteBuilder) {
         set("x-xss-protection", &value);
     }
 
+    // Copy the policies as they are.
     for (key, name) in [
         ("contentSecurityPolicy", "content-security-policy"),
         ("contentSecurityPolicyReportOnly", "content-security-policy-report-only"),
@@ -118,6 +125,7 @@ fn security(headers: &mut TraefikSettings, route: &mut RouteBuilder) {
         }
     }
 
+    // Build the HSTS header, which is sent only over HTTPS unless it is forced.
     let seconds = headers.number("stsSeconds").filter(|seconds| *seconds > 0);
     let parts = [("stsIncludeSubdomains", "; includeSubDomains"), ("stsPreload", "; preload")];
     let parts: String =

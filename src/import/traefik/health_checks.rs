@@ -122,7 +122,8 @@ fn translate(check: &mut TraefikSettings, carried: Option<Carried>) -> Result<Va
     }
     check.ignore(&["unhealthyInterval", "headers", "send", "expect"]);
 
-    // A GET has the same status as a HEAD (RFC 9110, section 9.3.2).
+    // Nodes check with GET. That can replace HEAD, which has the same status (RFC 9110, section
+    // 9.3.2), but no other method.
     if check.text("method").is_some_and(|it| !["GET", "HEAD"].contains(&&*it.to_uppercase())) {
         return Err(format!("method: {}", left_out::reason("method")));
     }
@@ -154,7 +155,8 @@ fn http_check(check: &mut TraefikSettings) -> Value {
     let follows_redirects = check.optional_flag("followRedirects") != Some(false);
     let mut active = match (check.text("mode").as_deref(), number(check, "status")) {
         (Some("grpc"), _) => json!({ "grpc": {} }),
-        // Traefik checks the status after following redirects, but nodes do not follow them.
+        // Accept a redirect too. Traefik checks the status after following it, but nodes do not
+        // follow redirects.
         (_, Some(status)) if follows_redirects => {
             json!({ "path": path, "statuses": [status, "3xx"] })
         }
@@ -165,7 +167,7 @@ fn http_check(check: &mut TraefikSettings) -> Value {
     if let Some(host) = check.text("hostname") {
         active["host"] = json!(host);
     }
-    // Traefik takes the host only from `hostname`.
+    // Skip a `Host` header, because Traefik takes the host only from `hostname`.
     for (name, value) in check.pairs("headers") {
         if !name.eq_ignore_ascii_case("host") {
             active["headers"][name.to_ascii_lowercase()] = json!(value);

@@ -52,6 +52,7 @@ impl HttpsHosts {
     pub(super) fn protected_hosts(&self, configuration: &Configuration) -> Vec<Draft> {
         let mut drafts = Vec::new();
         for (host, options) in &self.0 {
+            // Consider only hosts with their own options that a wider router also serves.
             let Some(Some(name)) = options.first() else { continue };
             let is_covered = covering(host).iter().skip(1).any(|other| self.0.contains_key(other));
             if !is_covered || self.falls_back_to_default(host) {
@@ -68,6 +69,7 @@ impl HttpsHosts {
                 ..Draft::default()
             };
 
+            // Close HTTPS for the host if the options cannot be translated, or else enforce them.
             if !notes.is_empty() {
                 let alternatives = vec![Map::from_iter([("scheme".to_owned(), json!("https"))])];
                 drafts.push(Draft {

@@ -23,6 +23,7 @@ pub(super) fn apply(
         return;
     }
 
+    // Look up the middleware and its kind.
     let part = match configuration.middlewares.find("middleware", name, provider) {
         Ok(part) => part,
         Err(note) => return route.draft.note(note),
@@ -35,6 +36,7 @@ pub(super) fn apply(
         return route.draft.note(Note::closing(what, "define one middleware for each kind"));
     };
 
+    // Apply each member of a chain, or else the middleware itself.
     let mut settings = TraefikSettings::of(settings);
     let location = format!("middleware {name}, {kind}");
     if kind.eq_ignore_ascii_case("chain") {
@@ -106,7 +108,7 @@ fn apply_kind(kind: &str, mut settings: TraefikSettings, location: &str, route: 
             route.note_untranslated(&mut settings, &RETRY_CONDITIONS, location);
         }
 
-        // Failing targets are always ejected, and content types are never guessed.
+        // These need no filter. Nodes always eject failing targets, and never guess content types.
         "circuitbreaker" | "contenttype" => return,
         "stripprefixregex" => {
             let what = format!("{location}: rules remove prefixes by their names");
@@ -177,7 +179,8 @@ fn allow(settings: &mut TraefikSettings, location: &str, route: &mut RouteBuilde
     }
     route.draft.filters.add("access", access);
 
-    // The address of the proxy in front may itself be in an allowed network.
+    // Close the route if Traefik took the client's address from a header. Nodes might check the
+    // address of the proxy in front instead, which may itself be in an allowed network.
     if let Some(note) = clients::ip_strategy(settings, location, route) {
         let instead =
             "start nodes with --trusted-proxies, and use the filter access with clientAddress";

@@ -129,13 +129,15 @@ impl RewrittenPath {
 }
 
 fn apply_move(alternative: Alternative, prefixes: &[String], to: &str) -> Result<Edited, String> {
-    // Traefik stops at the first prefix that fits, and removing `/` changes nothing.
+    // Ignore `/` and all later prefixes. Traefik stops at the first prefix that fits, and `/` fits
+    // every path without changing it.
     let prefixes = prefixes.iter().take_while(|prefix| *prefix != "/");
     let prefixes: Vec<String> = prefixes.map(|prefix| encoded(prefix)).collect();
     let Some(taken) = text_prefix(alternative.get("path")) else {
         return moved_in_pattern(alternative, &prefixes, to).map(|edited| vec![edited]);
     };
 
+    // Split off the paths of each prefix, except those that an earlier prefix has taken.
     let mut found = Vec::new();
     let mut earlier: Vec<&String> = Vec::new();
     let except_earlier = |start: &str, earlier: &[&String]| {
@@ -157,7 +159,8 @@ fn apply_move(alternative: Alternative, prefixes: &[String], to: &str) -> Result
         }
     }
 
-    // Any condition on the path takes precedence over the root, which therefore needs no exceptions.
+    // Leave the remaining paths unchanged. A rule for `/` need not exclude the prefixes, because
+    // their rules take precedence over it anyway.
     let rest = if taken == "/" { alternative.clone() } else { except_earlier(&taken, &earlier) };
     found.push((rest, RewrittenPath::AsReceived));
     Ok(found)
@@ -234,6 +237,7 @@ fn apply_expression(
         return Err(unclear());
     }
 
+    // Convert the expression into one for the whole path, and the replacement into a template.
     let named = with_named_groups(expression.strip_prefix('^').unwrap_or(expression));
     let mut path = template(replacement).ok_or_else(unclear)?;
     let is_open = !named.ends_with('$') && !named.ends_with(".*)") && !named.ends_with(".*");
@@ -258,6 +262,7 @@ fn apply_expression(
         return Err(unclear());
     }
 
+    // Check that the expression lies entirely inside, or entirely outside, the router's prefix.
     let start = literal_start(&regex).0;
     let taken = text_prefix(alternative.get("path")).ok_or_else(unclear)?;
     if !start.starts_with(&taken) && taken != "/" {
@@ -269,6 +274,7 @@ fn apply_expression(
         };
     }
 
+    // Split the alternative into the paths that are rewritten, and all others.
     let condition = json!({ "regex": regex });
     let mut changed = alternative.clone();
     changed.insert("path".to_owned(), condition.clone());

@@ -45,6 +45,7 @@ impl UrlRedirect {
         let status = if settings.flag("permanent") { 308 } else { 307 };
         let unclear = || format!("{regex} cannot be taken apart into host and path");
 
+        // Split the expression into scheme, host and path.
         let expression = regex.strip_prefix('^').unwrap_or(&regex);
         let (scheme, groups, rest) = SCHEMES
             .iter()
@@ -59,6 +60,7 @@ impl UrlRedirect {
         let is_open = !["$", ".*", ".*)", ".+)"].iter().any(|end| named.ends_with(end));
         let (host, path) = split_host(named.trim_end_matches('$'));
 
+        // Split the replacement in the same way.
         let (new_scheme, new_rest) = replacement.split_once("://").ok_or_else(unclear)?;
         let (new_host, new_path) = match new_rest.find('/') {
             Some(at) => new_rest.split_at(at),
@@ -109,9 +111,10 @@ impl UrlRedirect {
         Ok(UrlRedirect { scheme, host: HostPart::of(host), path, settings: redirect })
     }
 
-    /// Whether the redirect may lead to the requested URL itself. Traefik serves such a request,
-    /// and so does a rule with the filter `redirect`. A redirect rule would pass the request on to
-    /// another rule.
+    /// Whether the redirect may lead to the requested URL itself.
+    ///
+    /// Traefik then serves the request without redirecting it. Only the filter `redirect` does the
+    /// same, whereas a redirect rule would pass the request on to another rule.
     pub(super) fn may_keep_url(&self) -> bool {
         let keeps_host = match &self.host {
             HostPart::Any => true,
@@ -123,7 +126,7 @@ impl UrlRedirect {
     }
 
     /// Returns the `when` for a `redirect` filter, or `None` if a redirect rule is used instead. A
-    /// filter's templates cannot use the capture groups of its `when`.
+    /// `hostTemplate` needs a rule, because a filter cannot use the capture groups of its `when`.
     pub(super) fn as_filter(&self) -> Option<Value> {
         if !self.may_keep_url() || self.settings.get("hostTemplate").is_some() {
             return None;
@@ -155,6 +158,8 @@ impl UrlRedirect {
         router: &RouterConditions,
     ) -> Result<Option<(RouterConditions, Alternative)>, String> {
         let condition = self.condition();
+
+        // Narrow the router's hosts to the one that the redirect names.
         let mut hosts = router.hosts.clone();
         if let HostPart::Name(name) = &self.host {
             if !hosts.is_empty() && !hosts.iter().any(|pattern| includes(pattern, name)) {
@@ -163,6 +168,7 @@ impl UrlRedirect {
             hosts = vec![name.clone()];
         }
 
+        // Add the redirect's conditions to each alternative whose scheme and path can meet them.
         let mut alternatives = Vec::new();
         for alternative in &router.alternatives {
             if alternative.get("scheme").zip(self.scheme).is_some_and(|(own, asked)| own != asked) {
@@ -229,7 +235,7 @@ impl HostPart {
         match rest {
             "" => HostPart::Name(name),
             ".*" | ".+" | "[^/]+" | "[^/]*" if name.is_empty() => HostPart::Any,
-            // People rarely escape the dots of a name.
+            // Read `shop.example` as a plain name, because people rarely escape the dots.
             _ if expression.chars().all(|c| c.is_ascii_alphanumeric() || "-.".contains(c)) => {
                 HostPart::Name(expression.to_owned())
             }

@@ -71,6 +71,7 @@ fn add_port(
     configuration: &Configuration,
     all: &mut Translation,
 ) {
+    // Find the listeners of each router, and collect the hosts that are served over HTTPS.
     let mut https_hosts = HttpsHosts::default();
     let mut placed = Vec::new();
     for mut router in routers.iter().filter(|it| entry_points.includes(&it.entry_points)).cloned() {
@@ -210,17 +211,19 @@ impl Router {
         let mut notes: Vec<Note> =
             problems.iter().map(|why| Note::closing(format!("rule: {why}"), instead)).collect();
 
+        // As in Traefik, the default priority is the length of the rule.
         let length = i64::try_from(rule.len()).unwrap_or(i64::MAX);
         let given = settings.parsed("priority").filter(|priority: &i64| *priority != 0);
         let mut priority = Some(given.unwrap_or(length));
 
-        // A closed router that has lost all its conditions must come last, or it would close every
-        // site.
+        // Put a router last if none of its conditions could be translated. Its closed rule would
+        // otherwise refuse the requests of every host.
         if !problems.is_empty() && groups.iter().any(RouterConditions::is_unconditional) {
             priority = None;
         }
 
-        // A parent router has no service, so its closed rule takes the requests of its children.
+        // Close a child router, and put it last. Its requests go to the rule of its parent, which
+        // is closed because a parent has no service.
         if settings.is_set("parentRefs") {
             let what = "parentRefs: rules do not pass requests on to other rules";
             notes.push(Note::closing(what, "write one rule with the conditions of both routers"));
@@ -242,8 +245,9 @@ impl Router {
             notes,
         };
 
+        // Determine what a TCP router forwards.
         if name.starts_with(tcp::PREFIX) {
-            // The only path in a TCP router is the placeholder for `HostSNI(*)`.
+            // Remove the path, which in a TCP router is only a placeholder for `HostSNI(*)`.
             for alternative in router.groups.iter_mut().flat_map(|it| &mut it.alternatives) {
                 alternative.remove("path");
             }
@@ -258,6 +262,7 @@ impl Router {
             entry_point.make_ascii_lowercase();
         }
 
+        // Warn about the syntax of Traefik 2, unless the router asks for it.
         let is_older = settings.text("ruleSyntax").is_some_and(|syntax| syntax == "v2");
         if !is_older && !rule.contains("${") && super::conditions::has_placeholders(&rule) {
             let what =
@@ -295,6 +300,8 @@ impl Router {
         https_hosts: &HttpsHosts,
         configuration: &Configuration,
     ) -> Vec<RouterListener> {
+        // Serve an HTTP router over HTTPS too, if TLS may end in front and no HTTPS router
+        // competes.
         let has_service = self.service.as_deref() != Some(NO_SERVICE);
         if let [listener] = &listeners[..]
             && listener.may_get_https
@@ -313,6 +320,7 @@ impl Router {
             self.add_tls_options(listener, https_hosts, configuration);
         }
 
+        // Merge the two listeners if their rules would be the same.
         let closes = |listener: &RouterListener| listener.notes.iter().any(|note| note.closes);
         if let [one, other] = &listeners[..]
             && one.middlewares == other.middlewares
@@ -336,6 +344,7 @@ impl Router {
         let falls_back = self.hosts().any(|host| https_hosts.falls_back_to_default(host));
 
         for tls in tls {
+            // Check clients by the router's options, and by the defaults if Traefik uses those.
             let mut read = |name| read_options(name, &self.provider, configuration, notes);
             let own = read(tls.options.as_deref());
             let applied = if falls_back { read(None) } else { own.clone() };
@@ -369,6 +378,7 @@ impl Router {
             route.draft.carry(carried);
         }
 
+        // Apply the client checks and the middlewares, beginning with those of the entry points.
         route.add_notes(self.notes.iter().chain(&listener.notes).cloned());
         for check in &listener.client_checks {
             check.apply(&mut route.draft, false);
@@ -380,6 +390,7 @@ impl Router {
             return route;
         }
 
+        // Add the service.
         match self.service.as_deref() {
             None => {
                 let note = Note::closing("the router names no service", "name its service");

@@ -25,8 +25,8 @@ pub(super) fn conjunctions(text: &str) -> Result<Vec<Vec<Matcher>>, String> {
     }
 }
 
-/// Recovers matchers from an expression that cannot be parsed: its hosts, and a path if it applies
-/// to all requests.
+/// Recovers the hosts from an expression that cannot be parsed. Also recovers its first path,
+/// unless a `||` or `!` could let requests for other paths match.
 pub(super) fn hosts_and_paths(text: &str) -> Vec<Matcher> {
     let named = |start: &'static str| {
         text.match_indices(start).filter_map(|(at, _)| {

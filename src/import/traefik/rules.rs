@@ -29,7 +29,8 @@ pub(super) struct RouteBuilder {
     /// The `Host` that targets receive.
     pub(super) host: Option<String>,
     pub(super) checks: Vec<ServiceCheck>,
-    /// The services with `passHostHeader: false`, except where setting `host` has the same effect.
+    /// The services whose targets must each get their own name as `Host` (`passHostHeader: false`).
+    /// A lone server's name is put into `host` instead.
     pub(super) with_own_host: Vec<String>,
     references: usize,
 }
@@ -102,6 +103,7 @@ pub(super) fn drafts(
         }
     }
 
+    // Split the router into redirects, and one rule for each rewrite of the path.
     let mut redirects = Vec::new();
     let mut rules = Vec::new();
     for mut group in groups {
@@ -109,6 +111,7 @@ pub(super) fn drafts(
         rules.extend(split_by_path(&mut route, &group));
     }
 
+    // Give each draft a unique name.
     for (index, draft) in redirects.iter_mut().enumerate() {
         draft.name.push_str("-redirect");
         if index > 0 {
@@ -127,6 +130,7 @@ pub(super) fn drafts(
         None => vec![i64::MIN],
     };
 
+    // Copy the route's notes. A redirect needs only those that close it.
     for draft in &mut redirects {
         draft.notes = route.draft.notes.iter().filter(|note| note.closes).cloned().collect();
     }

@@ -63,6 +63,7 @@ pub(super) fn answer(
         return;
     }
 
+    // Report a service without servers, unless the route is closed anyway.
     if sets.iter().all(|set| set.targets.is_empty()) {
         if route.draft.notes.iter().any(|note| note.closes) {
             return;
@@ -71,6 +72,7 @@ pub(super) fn answer(
         route.draft.note(Note::new(format!("service {name}: it has no servers"), instead));
     }
 
+    // Write the targets, or respond with 503 if there is no service at all.
     if sets.is_empty() {
         route.draft.set("respond", json!({ "status": 503 }));
     } else {
@@ -124,6 +126,7 @@ fn collect(
         Err(note) => return route.draft.note(note),
     };
 
+    // Apply the service's middlewares, which is possible only if the router names it directly.
     let mut service = TraefikSettings::of(part.settings.clone());
     let location = format!("service {name}");
     for middleware in service.texts("middlewares") {
@@ -135,6 +138,7 @@ fn collect(
         }
     }
 
+    // Name the service's pool.
     let short_name = name.split('@').next().unwrap_or_default();
     let mut identity = identity(short_name, &part.provider);
     if route.draft.is_tcp() {
@@ -143,8 +147,8 @@ fn collect(
         identity.push_str("/tcp");
     }
 
-    // Only one kind of service is read. Traefik refuses a second kind, which is reported as unknown
-    // here.
+    // Add the servers of a load balancer, or the children of a composite service. A second kind,
+    // which Traefik refuses, stays unread and is reported as unknown.
     if let Some(mut balancer) = service.section("loadBalancer") {
         sticky(&mut balancer, &identity, route);
         let targets = servers(balancer, reference, part, configuration, route);
@@ -200,6 +204,7 @@ fn add_mirrors(
     configuration: &Configuration,
     route: &mut RouteBuilder,
 ) {
+    // Translate the settings for the body, which all mirrors share.
     let size = settings.parsed::<i64>("maxBodySize").filter(|size| *size > 0);
     let mut filter = match (settings.optional_flag("mirrorBody"), size) {
         (Some(false), _) => json!({ "omitBody": true }),
@@ -215,6 +220,7 @@ fn add_mirrors(
             return route.draft.note(mirrors::left_out(&why));
         }
 
+        // Build the rule that receives the copies.
         let mut copy = RouteBuilder::default();
         let mut sets = Vec::new();
         let name = &mirror.text("name").unwrap_or_default();
@@ -285,6 +291,7 @@ fn servers(
     let mut found = Vec::new();
     let mut hosts = Vec::new();
 
+    // Add the servers of the service's other containers.
     let mut servers = balancer.list("servers");
     if !part.further_servers.is_empty() {
         // Sorting makes the rule independent of the order of the containers.
@@ -293,6 +300,7 @@ fn servers(
         servers.dedup();
     }
 
+    // Turn each server into a target.
     for mut server in servers.into_iter().map(TraefikSettings::of) {
         let Some(url) = server.text("url") else {
             route.close_for_unknown(server, &format!("service {name}, server"));
@@ -318,8 +326,10 @@ fn servers(
         found.push(target);
     }
 
+    // Send each server its own name as `Host`, if the service asks for that.
     if balancer.optional_flag("passHostHeader") == Some(false) {
-        // A pool also has the containers of other machines.
+        // A fixed host works only for a single server, and a pool may gain others from other
+        // machines.
         let has_others = configuration.has_pools && part.provider != FILE_PROVIDER;
         match &hosts[..] {
             [host] if depth == 0 && !has_others => route.host = Some(host.clone()),
@@ -327,6 +337,7 @@ fn servers(
         }
     }
 
+    // Apply the health check, the transport and the balancing strategy.
     health_checks::add(balancer.section("healthCheck"), name, reference.priority > 0, route);
     proxy_protocol(&mut balancer, &format!("service {name}"), route);
 
@@ -346,7 +357,7 @@ fn servers(
         }
     }
 
-    // Responses are never held back, and failing servers are always ejected.
+    // These need no translation. Nodes never hold responses back, and always eject failing servers.
     balancer.ignore(&["responseForwarding", "passiveHealthCheck"]);
     route.close_for_unknown(balancer, &format!("service {name}"));
     found
@@ -417,6 +428,7 @@ fn transport(settings: &Value, location: &str, targets: &mut [Value], route: &mu
     let mut transport = TraefikSettings::of(settings.clone());
     proxy_protocol(&mut transport, location, route);
 
+    // Give the HTTPS targets their server name, and find out whether TLS is used at all.
     let server_name = transport.text("serverName");
     let mut has_tls = route.checks.last().is_some_and(|check| check.active["scheme"] == "https");
     for target in targets {
@@ -428,6 +440,7 @@ fn transport(settings: &Value, location: &str, targets: &mut [Value], route: &mu
         }
     }
 
+    // Apply or report the other TLS settings, which matter only if it is.
     if transport.flag("insecureSkipVerify") && has_tls {
         route.draft.accept_any_certificate();
         let what = format!("{location}, insecureSkipVerify: the rule accepts every certificate");

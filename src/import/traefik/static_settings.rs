@@ -12,7 +12,8 @@ use super::tls::TlsSection;
 use crate::missing::Note;
 use crate::translation::Translation;
 
-/// Sections that affect neither routing nor protection. Plugins close the routers that use them.
+/// Sections of the static configuration that affect neither routing nor protection. `experimental`
+/// declares plugins, but a router that uses one is closed by its middleware.
 const HARMLESS_SECTIONS: [&str; 14] = [
     "providers",
     "api",
@@ -78,7 +79,7 @@ pub(super) struct Redirection {
 impl StaticSettings {
     pub(super) fn add(&mut self, mut settings: Value, source: &str, all: &mut Translation) {
         if let Some(entries) = settings.as_object_mut() {
-            // By convention, such keys only hold YAML anchors.
+            // Drop the keys that by convention only hold YAML anchors.
             entries.retain(|key, _| !key.starts_with("x-") && !key.starts_with('.'));
         }
 
@@ -160,6 +161,7 @@ impl EntryPoint {
             }
         }
 
+        // Merge the TLS settings with those of an earlier source, whose options must not differ.
         if let Some(settings) = http.section("tls") {
             let mut tls = TlsSection::read(settings, &format!("{location}.tls"), &mut self.notes);
             let earlier = self.tls.take().and_then(|earlier| earlier.options);
@@ -186,6 +188,7 @@ impl EntryPoint {
             self.notes.extend(redirections.unknown(&location));
         }
 
+        // Close the routers if Traefik blocks paths or headers that nodes let through.
         for (key, value) in http.pairs("encodedCharacters") {
             if !value.eq_ignore_ascii_case("true") {
                 let what = format!("{location}.encodedCharacters, {key}: rules accept such paths");
@@ -199,7 +202,8 @@ impl EntryPoint {
             self.notes.push(Note::closing(what, instead));
         }
 
-        // Protection applies to every spelling of a path, and nodes limit the size of headers.
+        // These are safe to ignore. A rule's protection applies to every spelling of a path, and
+        // nodes limit the size of headers themselves.
         http.ignore(&["sanitizePath", "encodeQuerySemicolons", "maxHeaderBytes"]);
         self.notes.extend(http.unknown(location));
     }

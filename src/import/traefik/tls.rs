@@ -49,6 +49,7 @@ pub(super) fn read_options(
     configuration: &Configuration,
     notes: &mut Vec<Note>,
 ) -> Option<ClientCheck> {
+    // Look up the options. The default options need not be defined.
     let options = &configuration.tls_options;
     let found = match name {
         Some(name) => options.find("tls.options", name, provider),
@@ -65,6 +66,7 @@ pub(super) fn read_options(
         }
     };
 
+    // Translate `clientAuth`, and report the other settings.
     let mut settings = TraefikSettings::of(part.settings.clone());
     let location = format!("tls.options {}", name.unwrap_or(DEFAULT_OPTIONS));
     let check = settings.section("clientAuth").and_then(|client_auth| {
@@ -89,6 +91,7 @@ fn client_check(
     let kind = settings.text("clientAuthType");
     notes.extend(settings.unknown(location));
 
+    // Decide whether a certificate is required, optional or not checked.
     let is_optional = match kind.as_deref() {
         None if files.is_empty() => return None,
         Some("NoClientCert") => return None,
@@ -103,7 +106,7 @@ fn client_check(
         }
     };
 
-    // An entry is the path of a file, or its content.
+    // Load the CAs. Each entry of `caFiles` is either the path of a file or its content.
     let text = |file: &String| configuration.ca_files.get(file).unwrap_or(file).clone();
     let Some(mut check) = ClientCheck::trusting(&Vec::from_iter(files.iter().map(text))) else {
         let what = format!("{location}: the certificate of a CA was not found");

@@ -1,6 +1,7 @@
 //! Decodes as much of a document as fits its type, and records the rest.
 //!
-//! A route with an unknown field is closed, which still requires its hosts and paths to be read.
+//! A route with an unknown field gets a rule that refuses its requests. That rule needs the route's
+//! hosts and paths, so decoding must continue after an error.
 
 use std::ops::Deref;
 
@@ -11,8 +12,8 @@ use serde_path_to_error::Segment;
 
 use crate::missing::Note;
 
-/// A decoded value, with the fields that could not be decoded. A nested `Checked` keeps its own
-/// flaws.
+/// A decoded value, with a list of the fields that could not be decoded. The list omits fields
+/// inside a nested `Checked`, which has its own list.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Checked<T> {
     value: T,
@@ -87,8 +88,10 @@ impl<'de, T: DeserializeOwned + Default> Deserialize<'de> for Checked<T> {
     }
 }
 
-/// Removes the value at `path` and returns it. With `needs_list`, the value is wrapped in a list
-/// instead, so that `hostnames: shop.example` closes that host and not all hosts.
+/// Removes the invalid value at `path` and returns it.
+///
+/// With `needs_list`, the value is wrapped in a list instead. Removing `hostnames: shop.example`
+/// would make the route match all hosts, and its closed rule would then refuse them all.
 fn repair(document: &mut Value, path: &[&Segment], needs_list: bool) -> Option<Value> {
     match (document, path) {
         (value, []) if needs_list && !value.is_null() => {

@@ -1,6 +1,7 @@
 //! The objects of Kubernetes as types, with only the fields that are used or known to be harmless.
 //!
-//! Where an unknown field could protect a route, the type is strict, and `Checked` reports that field.
+//! A type is declared with `strict!` if an unknown field could be one that protects a route.
+//! `Checked` then reports such a field.
 
 /// Defines types that ignore unknown fields. An absent field gets its default value.
 macro_rules! lenient {
@@ -11,7 +12,7 @@ macro_rules! lenient {
     )*};
 }
 
-/// Defines types for which an unknown field is a flaw.
+/// Defines types that refuse unknown fields, so that `Checked` reports them.
 macro_rules! strict {
     ($($item:item)*) => { lenient! { $(#[serde(deny_unknown_fields)] $item)* } };
 }

@@ -95,7 +95,8 @@ kinds! {
 
 /// An HTTPRoute, a GRPCRoute, a TLSRoute or a TCPRoute.
 pub type Route = KubernetesResource<route::RouteSpec>;
-/// An object of a kind that has no type of its own. It is a policy if it has targets.
+/// An object of any kind that has no Rust type of its own. It is treated as a policy if it targets
+/// other objects, for example with `targetRef`.
 pub type Policy = KubernetesResource<policy::PolicySpec>;
 
 lenient! {
@@ -170,6 +171,7 @@ impl AnyObject {
         let key = (kind, namespace.to_owned(), text_of(&metadata.name)?);
         let group = api_version.split_once('/').map_or("", |(group, _)| group).to_owned();
 
+        // Use the top-level fields for the kinds that have no `spec`.
         let has_spec = !matches!(&*key.0, "ConfigMap" | "Secret" | "EndpointSlice");
         let spec = if has_spec { spec } else { rest.into() };
 
@@ -296,7 +298,8 @@ impl Object {
         format!("{kind} {namespace}/{name}{file}")
     }
 
-    /// The claim with which this object's routes compete for their hosts.
+    /// The object's creation time, as the claim that decides between a TLS passthrough route and an
+    /// HTTP route for the same host.
     pub(crate) fn claim(&self) -> TlsHostClaim {
         TlsHostClaim { created: self.metadata.creation_timestamp.clone() }
     }

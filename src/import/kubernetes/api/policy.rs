@@ -1,4 +1,4 @@
-//! Policies of any group (GEP-713).
+//! Policies of any API group that attach to routes, Gateways or Services (GEP-713).
 
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value};

@@ -26,8 +26,8 @@ lenient! {
         pub cluster_ips: Vec<String>,
         #[serde(rename = "externalIPs")]
         pub external_ips: Vec<String>,
-        /// All other fields, which are kept because the template for the Services of Gateways can
-        /// set any field.
+        /// All other fields. They are kept because `sync` creates each Gateway's Service from a
+        /// template, which can set any field.
         #[serde(flatten)]
         pub rest: Map<String, Value>,
     }

@@ -59,7 +59,8 @@ lenient! {
     }
 
     pub struct StatusAddress {
-        /// A Gateway has its addresses and host names in `value`.
+        /// The IP address. In the status of a Gateway, the field is called `value` and may also
+        /// hold a host name.
         #[serde(alias = "value")]
         ip: Option<String>,
         hostname: String,

@@ -1,4 +1,5 @@
-//! Traefik's custom resources, as far as they differ from its files: mostly in their references.
+//! Traefik's custom resources. Only the fields that differ from Traefik's configuration files are
+//! typed, and most of those refer to other objects.
 //!
 //! All other fields are kept in `rest`, so that the translation of routers decides what is unknown.
 

@@ -41,7 +41,7 @@ pub(super) fn split(
         drafts.push(own);
     }
 
-    // The remaining requests are split by weight.
+    // Split the remaining requests by weight, unless a note closes only the canary.
     let mut shared = of_main();
     let own_notes = ingress.annotations.template.notes.iter().chain(&entry.notes);
     let obstacle = own_notes.filter(|note| note.closes).find(|note| !draft.notes.contains(note));

@@ -27,7 +27,6 @@ pub(crate) struct IngressClasses<'a> {
     is_live: bool,
 }
 
-/// An object that has a class.
 pub(crate) trait HasIngressClass: Deref<Target = Object> {
     fn class_name(&self) -> Option<&str>;
 }
@@ -55,12 +54,14 @@ pub(crate) enum ClassAdmission {
 
 impl<'a> IngressClasses<'a> {
     pub(crate) fn read(cluster: &'a Cluster, choices: &Choices) -> IngressClasses<'a> {
+        // Collect the IngressClass objects of this controller.
         let is_ours =
             |it: &&IngressClass| !cluster.is_live() || it.spec.controller == cluster.controller;
         let declared = cluster.all().filter(is_ours);
         let declared: BTreeMap<&str, &IngressClass> =
             declared.map(|one| (one.name(), one)).collect();
 
+        // Find the default class. Manifests with several defaults are treated as having none.
         let mut defaults = declared.iter().filter(|(_, class)| {
             let flag =
                 class.metadata.annotations.get("ingressclass.kubernetes.io/is-default-class");
@@ -82,6 +83,7 @@ impl<'a> IngressClasses<'a> {
             is_live: cluster.is_live(),
         };
 
+        // Add the classes that objects use although no IngressClass declares them.
         if classes.is_live {
             // A chosen class needs no IngressClass, because uninstalling the former controller
             // deletes that object.
@@ -105,7 +107,6 @@ impl<'a> IngressClasses<'a> {
         named.unwrap_or(if object.key.0 == "IngressRoute" { TRAEFIK_CLASS } else { self.default })
     }
 
-    /// The classes that objects may have.
     pub(crate) fn names(&self) -> impl Iterator<Item = &'a str> {
         self.names.iter().copied()
     }
@@ -147,6 +148,7 @@ impl<'a> IngressClasses<'a> {
 
     /// Reports a missing choice, the objects that are left out, and flags that name no class.
     pub(crate) fn report(&self, cluster: &'a Cluster, all: &mut Translation) {
+        // Report the objects that are left out, and find out whether any waits for a choice.
         let mut is_needed = false;
         let is_left_out = |it| matches!(self.admit(it), ClassAdmission::LeftOut);
         for object in routed(cluster) {
@@ -167,12 +169,14 @@ impl<'a> IngressClasses<'a> {
             all.missing_choices.extend(self.missing_choice());
         }
 
+        // Report each `--ingress-class` that names no class.
         for name in &self.chosen {
             let flag = format!("--ingress-class {name}");
             if self.is_live && self.object(name).is_none() {
                 let what = "no IngressClass of this name and of --controller was found";
                 all.note(&flag, Note::fault(what, "create it, or correct the flags"));
-                // A wrong flag must not delete the rules of the Ingresses that it was meant for.
+                // Mark the input as incomplete, so that a mistyped flag does not delete the rules
+                // of the Ingresses that it was meant for.
                 if !self.names.contains(name.as_str()) && routed(cluster).any(is_left_out) {
                     all.input.is_incomplete = true;
                     all.input.hides_ingresses = true;
@@ -212,7 +216,8 @@ impl<'a> IngressClasses<'a> {
             self.object(class).and_then(|one| one.spec.controller.as_deref()).unwrap_or(class)
         };
         let is_used = |part: &str| used.iter().any(|class| name_of(class).contains(part));
-        // Traefik serves the Ingresses without a class, and its entry points may protect them.
+        // If Traefik is the only controller, assign the Ingresses without a class to it. It serves
+        // them, and its entry points may protect them.
         let is_only_controller = (cluster.has_traefik || is_used("traefik")) && !is_used("nginx");
 
         used.retain(|class| {
@@ -225,7 +230,7 @@ impl<'a> IngressClasses<'a> {
     }
 }
 
-/// The objects that have a class.
+/// All Ingresses and IngressRoutes.
 fn routed(cluster: &Cluster) -> impl Iterator<Item = &dyn HasIngressClass> {
     let ingresses = cluster.all::<Ingress>().map(|it| it as &dyn HasIngressClass);
     ingresses.chain(cluster.all::<IngressRoute>().map(|it| it as &dyn HasIngressClass))

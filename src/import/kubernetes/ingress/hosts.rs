@@ -44,6 +44,7 @@ impl<'a> IngressHosts<'a> {
         // These host patterns serve some paths over plain HTTP, so no site may redirect them.
         let mut with_plain_http = BTreeSet::new();
 
+        // Merge the settings of each Ingress into its hosts.
         for ingress in ingresses {
             let solved = ingress.solvers.iter().flat_map(|entry| &entry.hosts);
             with_plain_http.extend(solved.flat_map(|name| covering(name)));
@@ -73,7 +74,7 @@ impl<'a> IngressHosts<'a> {
             }
         }
 
-        // An alias is ignored if an Ingress has that host itself.
+        // Drop the aliases that are hosts of an Ingress, and find the hosts that serve plain HTTP.
         let names: BTreeSet<&str> = hosts.keys().copied().collect();
         for (name, host) in &mut hosts {
             host.aliases.retain(|alias| !names.contains(alias));
@@ -82,6 +83,7 @@ impl<'a> IngressHosts<'a> {
             }
         }
 
+        // Let one site do the redirect to HTTPS for each of the other hosts.
         for (name, host) in &mut hosts {
             let mut names = host.aliases.iter().chain([name]);
             host.has_redirect_site =
@@ -106,7 +108,8 @@ impl<'a> IngressHosts<'a> {
         });
         let (ingress, entry) = *matching.max_by_key(|(_, entry)| entry.path.len())?;
 
-        // The root belongs to the application, which could approve every request.
+        // The caller looks for an auth service. The path `/` leads to the application instead,
+        // which could answer every check with success.
         let is_usable = entry.path != "/" && !uses_expressions(entry, &ingress.annotations);
         is_usable.then_some((ingress, entry))
     }

@@ -13,7 +13,7 @@ use crate::syntax::expression::{literal, literal_start, template, whole, with_na
 /// Characters that show that a path is meant as a regular expression.
 const OPERATORS: [char; 10] = ['(', '[', '{', '*', '+', '?', '|', '^', '$', '\\'];
 
-/// nginx has the variables `$1` to `$9`.
+/// The number of capture groups that a rewrite can refer to. nginx has the variables `$1` to `$9`.
 const MAX_GROUPS: usize = 9;
 
 /// Whether this path makes nginx read all paths of its host as regular expressions.
@@ -21,7 +21,8 @@ pub(super) fn uses_expressions(entry: &PathEntry, annotations: &Annotations) -> 
     annotations.use_regex || rewrite_target(entry, annotations).is_some()
 }
 
-/// Sets the alternatives and the rewrite of a draft that already has its protection.
+/// Sets the path conditions and the rewrite of a draft. Filters that restrict access must be added
+/// first, because a protected path gets wider conditions.
 pub(super) fn apply(
     entry: &PathEntry,
     annotations: &Annotations,
@@ -105,7 +106,7 @@ fn plain_conditions(
 ) -> Vec<Value> {
     let is_specific = entry.kind == PathKind::ImplementationSpecific;
     let mut path = entry.path.as_str();
-    // Cloud load balancers write a prefix as `/api/*`.
+    // Drop a trailing `*`, because cloud load balancers write a prefix as `/api/*`.
     if is_specific && !annotations.is_for_nginx {
         path = path.strip_suffix('*').unwrap_or(path);
         if path.contains(OPERATORS) {
@@ -131,6 +132,7 @@ fn plain_conditions(
 
 /// Adds `rewrite-target`, which replaces the whole path. nginx redirects if it is a URL.
 fn rewrite(target: &str, groups: usize, draft: &mut Draft) {
+    // Split off the scheme and host if the target is a URL.
     let url = target.split_once("://").filter(|(scheme, _)| matches!(*scheme, "http" | "https"));
     let (host, path) = match url {
         Some((_, rest)) => rest.split_at(rest.find(['/', '$']).unwrap_or(rest.len())),
@@ -148,6 +150,7 @@ fn rewrite(target: &str, groups: usize, draft: &mut Draft) {
         pattern = pattern.replace(&format!("{{part{missing}}}"), "");
     }
 
+    // Write a redirect for a URL, and a rewrite for a path.
     let mut settings = match pattern.as_str() {
         "" => json!({ "path": "/" }),
         fixed if !fixed.contains(['{', '}', '?']) => json!({ "path": fixed }),

@@ -84,6 +84,7 @@ pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) {
     }
     keep_older_websites(&mut served, all);
 
+    // Merge the settings of each host. Canaries do not contribute to them.
     let (canaries, mains): (Vec<&Ingress<'_>>, Vec<&Ingress<'_>>) =
         served.iter().partition(|ingress| ingress.annotations.canary.is_some());
     let hosts = IngressHosts::gather(mains.iter().copied());
@@ -91,12 +92,14 @@ pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) {
     let mut context =
         IngressContext { cluster, hosts, has_client_checks, canaries: BTreeMap::new() };
 
+    // Attach each canary to the paths of its main Ingress.
     let main_entries = mains.iter().flat_map(|ingress| &ingress.entries);
     let taken: BTreeSet<HostPath<'_>> = main_entries.flat_map(host_paths).collect();
     for canary in canaries {
         context.add_canary(canary, &taken, all);
     }
 
+    // Add the rules of each main Ingress.
     for ingress in mains {
         all.drafts.extend(context.redirect_rules(ingress));
         for entry in &ingress.entries {
@@ -106,6 +109,7 @@ pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) {
             .extend(ingress.solvers.iter().map(|entry| solvers::draft(ingress, entry, cluster)));
     }
 
+    // Add the rules that belong to whole hosts.
     all.drafts.extend(context.hosts.not_found_rules());
     all.input.has_nginx_class = served.iter().any(|ingress| ingress.annotations.has_nginx_class);
     all.drafts.extend(context.hosts.redirect_sites());
@@ -250,6 +254,7 @@ impl<'a> IngressContext<'a> {
         let mut drafts = Vec::new();
 
         for host_path in host_paths(entry) {
+            // Add a draft for TLS passthrough. It suffices if a site redirects all plain HTTP.
             let host = self.hosts.get(host_path.0);
             if let Some(host) = host.filter(|host| host.passes_to(entry) && !host_path.0.is_empty())
             {
@@ -259,6 +264,7 @@ impl<'a> IngressContext<'a> {
                 }
             }
 
+            // Group the host and its aliases with the other hosts that get the same rule.
             let canary = self.canaries.get(&host_path).copied();
             let canary_name = canary.map(|(_, entry)| &entry.name);
             let aliases = host.into_iter().flat_map(|host| &host.aliases);
@@ -308,8 +314,8 @@ impl<'a> IngressContext<'a> {
     }
 
     /// Returns the draft for the TLS connections of a host with `ssl-passthrough`. ingress-nginx
-    /// ignores all other annotations for these connections, but this draft keeps the annotations
-    /// that protect.
+    /// ignores all other annotations for these connections, but this draft keeps those that
+    /// restrict access.
     fn passing_draft(&self, ingress: &Ingress<'_>, entry: &PathEntry, host: &str) -> Draft {
         let mut draft = self.draft(ingress, entry, host, host);
         draft.name = format!("{}.{host}.tls", ingress.object.id());
@@ -343,6 +349,7 @@ impl<'a> IngressContext<'a> {
             draft.hosts.push(name.to_owned());
         }
 
+        // Collect the notes of the path, and those caused by other Ingresses of the host.
         let shared = self.hosts.get(host);
         let host_notes = shared.into_iter().flat_map(|host| &host.notes).copied();
         for note in entry.notes.iter().chain(host_notes) {
@@ -354,6 +361,8 @@ impl<'a> IngressContext<'a> {
             draft.notes.extend(annotations.own_filters.snippet_note(&snippet, "this Ingress"));
         }
 
+        // Add the redirect to HTTPS and the authentication, and then the path, which depends on the
+        // latter.
         if shared
             .is_some_and(|host| !host.has_redirect_site && host.redirects_to_https(ingress, entry))
         {
@@ -371,6 +380,7 @@ impl<'a> IngressContext<'a> {
         let has_expressions = shared.is_some_and(|host| host.has_expressions);
         paths::apply(entry, annotations, has_expressions, &mut draft);
 
+        // Leave HTTPS to the host's passthrough rule, if there is one.
         if let Some(shared) = shared.filter(|it| it.passes_tls) {
             let note = shared.passthrough_note(host, ingress);
             // If the passthrough rule is closed, nodes terminate TLS, so this rule must match HTTPS
@@ -385,6 +395,7 @@ impl<'a> IngressContext<'a> {
             draft.claim = Some(ingress.object.claim());
         }
 
+        // Report what affects only unpublished routes, and a backend that cannot be translated.
         if !self.cluster.published.has_host_path(name, &draft) {
             draft.notes.extend(annotations.note_for_new_routes.clone());
         }
@@ -419,6 +430,7 @@ impl<'a> IngressContext<'a> {
         let hosts = ingress.entries.iter().flat_map(|entry| &entry.hosts);
         let hosts: BTreeSet<&String> = hosts.filter(|host| !host.is_empty()).collect();
 
+        // Redirect `/` to the `app-root`.
         let mut rules = Vec::new();
         if let Some(root) = &annotations.app_root
             && !ingress.entries.is_empty()
@@ -436,6 +448,8 @@ impl<'a> IngressContext<'a> {
             rules.push(draft);
         }
 
+        // Redirect from each host's name with or without `www.`, unless an Ingress serves that
+        // name.
         for host in hosts.iter().filter(|host| annotations.www_redirect && !host.starts_with('*')) {
             let other =
                 host.strip_prefix("www.").map_or_else(|| format!("www.{host}"), str::to_owned);

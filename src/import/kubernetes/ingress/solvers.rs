@@ -1,8 +1,8 @@
 //! The paths at which cert-manager's solvers answer HTTP-01 challenges.
 //!
-//! A certificate authority cannot authenticate, and HTTPS needs the certificate first. Invariant:
-//! no setting of the Ingress, its host or the ConfigMap applies to a solver, and a solver matches
-//! only its exact path.
+//! Invariant: no setting of the Ingress, its host or the ConfigMap applies to a solver, and a
+//! solver matches only its exact path. A certificate authority could not pass authentication, nor
+//! follow a redirect to HTTPS before it has issued the certificate.
 
 use serde_json::{Map, json};
 

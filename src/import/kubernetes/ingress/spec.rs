@@ -34,13 +34,14 @@ pub(crate) struct BackendService {
 
 /// The paths of an Ingress, followed by its default backend and its ACME solvers.
 pub(crate) fn entries(ingress: &Ingress) -> Vec<PathEntry> {
+    // Make one entry for each distinct path and backend, and collect its hosts.
     let mut entries: Vec<PathEntry> = Vec::new();
     let mut positions = BTreeMap::new();
     for rule in &ingress.spec.rules {
         let host = rule.host();
         let paths = &rule.http.paths;
 
-        // A rule whose paths cannot be read still claims its whole host.
+        // If a rule's paths cannot be read, use `/` instead, so that the whole host is closed.
         let whole_host = [Checked::<IngressPath>::default()];
         let is_unreadable = paths.is_empty() && !rule.flaws.is_empty();
         for path in if is_unreadable { &whole_host[..] } else { paths } {
@@ -59,7 +60,8 @@ pub(crate) fn entries(ingress: &Ingress) -> Vec<PathEntry> {
         entries.push(PathEntry { hosts: vec![String::new()], ..default });
     }
 
-    // cert-manager inserts its path at the beginning, which must not rename the other rules.
+    // Number the entries, with ACME solvers last. cert-manager inserts its path at the beginning,
+    // which would otherwise rename the other rules.
     entries.sort_by_key(is_solver);
     for (index, entry) in entries.iter_mut().enumerate() {
         entry.name = format!("{}.ingress.{:02}", ingress.id(), index + 1);

@@ -14,12 +14,12 @@ use crate::kubernetes::cluster::Cluster;
 use crate::kubernetes::secrets;
 use crate::missing::{Missing, Note};
 
-/// The largest rate and burst of a rule.
+/// The largest rate and burst that a `rateLimit` filter accepts.
 const MAX_RATE: u64 = 1_000_000;
 
 /// Translates the allow list and the deny list of client networks into an `access` filter.
 pub(super) fn networks(settings: &mut NginxSettings, draft: &mut Draft) {
-    // The newer name takes precedence over the older one.
+    // Discard `whitelist-source-range` if its newer name is set too.
     if settings.values.contains_key("allowlist-source-range") {
         settings.text("whitelist-source-range");
     }
@@ -67,6 +67,7 @@ pub(super) fn basic_auth(
         _ => return settings.reject("auth-type", &kind),
     }
 
+    // Read the users from the Secret.
     let mut data = match global.secret("auth-secret", &secret, ingress, cluster) {
         Ok(data) => data,
         Err(note) => return draft.note(note),
@@ -78,6 +79,7 @@ pub(super) fn basic_auth(
         _ => secrets::lines(&data.remove("auth").unwrap_or_default()),
     };
 
+    // Close the route if there is no user, or an entry is invalid.
     if users.is_empty() {
         let (_, namespace, name) = secrets::key(&secret, ingress);
         let what = format!("auth-secret: no users were found in the Secret {namespace}/{name}");

@@ -29,7 +29,7 @@ pub(crate) struct Annotations {
     /// The check of client certificates for all paths of the Ingress's hosts, or a note that closes
     /// these paths.
     pub(crate) client_check: Option<Result<ClientCheck, Note>>,
-    /// A note that closes the paths that the fleet does not serve yet.
+    /// A note that closes only new paths. Paths that are already published stay open.
     pub(crate) note_for_new_routes: Option<Note>,
     pub(crate) has_server_snippet: bool,
     pub(crate) own_filters: OwnFilters,
@@ -81,6 +81,7 @@ impl Annotations {
         }
         template.notes.extend(ingress.metadata.annotations.notes("metadata.annotations"));
 
+        // Record what the Ingress sets itself, and then add the defaults from the ConfigMap.
         let is_for_nginx = global.is_for_nginx() || !settings.values.is_empty();
         let has_cookie_path = settings.values.contains_key("session-cookie-path");
         regions::read(ingress, &mut template);
@@ -89,6 +90,7 @@ impl Annotations {
             global.apply(ingress, cluster, &mut settings, &mut template);
         }
 
+        // Translate the settings that become the same filters and fields for all paths.
         access::networks(&mut settings, &mut template);
         access::basic_auth(&mut settings, ingress, global, cluster, &mut template);
         access::cors(&mut settings, &mut template);
@@ -99,6 +101,7 @@ impl Annotations {
         mirror::read(&mut settings, &mut template);
         redirects::fixed(&mut settings, &mut template);
 
+        // Choose how the pods are reached.
         let names_protocol = settings.values.contains_key("backend-protocol");
         let scheme = backend_protocol::scheme(&mut settings, &mut template);
         let server_name = match scheme {
@@ -106,6 +109,7 @@ impl Annotations {
             _ => None,
         };
 
+        // Add the Ingress's own filters, and keep the settings that depend on the host or path.
         let own_filters = apply_own_filters(ingress, &mut settings, &mut template);
         let mut read = Annotations {
             passes_tls: settings.text("ssl-passthrough").is_some_and(|value| !is_off(&value)),
@@ -176,7 +180,8 @@ fn apply_own_filters(
 fn snippet_note(settings: &mut NginxSettings, own_filters: &OwnFilters) -> Option<Note> {
     let snippet = settings.text("configuration-snippet")?;
     let mut note = own_filters.snippet_note("configuration-snippet", "this Ingress")?;
-    // Unless a filter sets the header that carried `$remote_user`, clients could forge it.
+    // Point to `userHeader` if the snippet passes on the user's name. Unless a filter sets that
+    // header, clients could forge it.
     if snippet.contains("$remote_user") {
         note.instead += "; a header with $remote_user needs `- basicAuth: { userHeader: NAME }`";
     }

@@ -29,6 +29,7 @@ impl Canary {
         let value = settings.text("canary-by-header-value");
         let pattern = settings.text("canary-by-header-pattern");
 
+        // List the conditions by precedence: first the header, then the cookie.
         let mut conditions = Vec::new();
         let mut add =
             |header, selects_canary| conditions.push(CanaryCondition { header, selects_canary });
@@ -50,7 +51,8 @@ impl Canary {
             }
         }
 
-        // Without a weight, the remaining requests go to the main Ingress anyway.
+        // Without a weight, drop a final `never` condition. Its requests go to the main Ingress
+        // anyway.
         if weight == 0 {
             conditions.pop_if(|last| !last.selects_canary);
         }

@@ -35,6 +35,7 @@ pub(super) fn read(
         return None;
     }
 
+    // Take these settings even if the check is off, so they are not reported as untranslated.
     let mode = settings.text("auth-tls-verify-client");
     let pattern = settings.text("auth-tls-match-cn");
     let passes_pem = settings.flag("auth-tls-pass-certificate-to-upstream") == Some(true);
@@ -43,12 +44,14 @@ pub(super) fn read(
     }
     let secret = secret?;
 
+    // Trust the CA of the Secret, and then apply the mode, the allowed names and the headers.
     let location = |name: &str| format!("auth-tls-{name} of the Ingress {}", ingress.full_name());
     let check =
         trusting(&secret, &location("secret"), ingress, global, cluster).and_then(|mut check| {
             check.is_optional = match mode.as_deref() {
                 None | Some("on") => false,
-                // A client without a certificate has no name that could match.
+                // With `auth-tls-match-cn`, a certificate is still required, because a client
+                // without one has no name that could match.
                 Some("optional") => pattern.is_none(),
                 Some(_) => return Err(Missing::ClientCertificate.note(&location("verify-client"))),
             };

@@ -28,7 +28,7 @@ const DEFAULTS: &str = "whitelist-source-range allowlist-source-range denylist-s
 
 const SNIPPETS: &str = "main-snippet http-snippet server-snippet location-snippet";
 
-/// Keys that correspond to flags of nodes.
+/// Keys that say how the client's address is found. Nodes are told this by flags, not by rules.
 const NODE_KEYS: &str = "use-forwarded-headers use-proxy-protocol enable-real-ip proxy-real-ip-cidr \
     forwarded-for-header forwarded-for-proxy-protocol-header compute-full-forwarded-for";
 
@@ -74,7 +74,7 @@ pub(crate) struct Global {
     /// The match conditions for requests that the `block-…` keys refuse.
     blocked: Vec<Value>,
     pub(super) closing_notes: Vec<Note>,
-    /// A note that closes the paths that the fleet does not serve yet.
+    /// A note that closes only new paths. Paths that are already published stay open.
     pub(super) note_for_new_routes: Option<Note>,
     /// How the controller finds the address of a client.
     pub(crate) balancer: BalancerSettings,
@@ -119,10 +119,10 @@ impl Global {
             settings.insert(key, value);
         }
 
+        // Find out where nginx took the client's address from. The PROXY protocol takes precedence
+        // over forwarded headers.
         let is_on =
             |key: &str| settings.values.get(key).is_some_and(|it| boolean(it) == Some(true));
-        // With the PROXY protocol, nginx ignores forwarded headers as a source of the client's
-        // address.
         let proxy_protocol = is_on("use-proxy-protocol");
         let trusted_proxies =
             !proxy_protocol && (is_on("use-forwarded-headers") || is_on("enable-real-ip"));
@@ -137,6 +137,7 @@ impl Global {
         };
         global.closing_notes = settings.invalid;
 
+        // Sort the remaining keys into defaults, reasons to close the routes, and warnings.
         let source = object.source();
         for (key, value) in settings.values {
             let location = format!("{key} of the ConfigMap {}", object.name());

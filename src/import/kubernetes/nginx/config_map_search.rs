@@ -1,7 +1,8 @@
 //! Finds the ConfigMap of ingress-nginx for each ingress class. While it is missing, the copy that
 //! `sync` has stored applies.
 //!
-//! Invariant: in a cluster, a ConfigMap in a team's namespace never applies, whatever it is called.
+//! Invariant: in a live cluster, the search never picks a ConfigMap in an application's namespace,
+//! whatever it is called.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +24,7 @@ const DISTINCTIVE: &str = "whitelist-source-range allowlist-source-range denylis
     global-auth-url block-cidrs block-user-agents block-referers force-ssl-redirect \
     allow-snippet-annotations enable-modsecurity server-snippet location-snippet http-snippet";
 
-/// Where the manifests of ingress-nginx, RKE2 and MicroK8s install the controller.
+/// The namespaces in which ingress-nginx, RKE2 and MicroK8s install the controller.
 const NAMESPACES: &str = "ingress-nginx kube-system ingress";
 
 /// The ConfigMaps of ingress-nginx in the input, and the resulting settings of each ingress class.
@@ -88,9 +89,9 @@ impl<'a> ConfigMaps<'a> {
             return Global::read(found, all);
         }
 
+        // Fall back to the copy that `sync` has stored. For a new class, consider every copy,
+        // because its Ingresses may come from any former class.
         let is_nginx = self.is_nginx(name, class) == Some(true);
-        // The Ingresses of a new class may come from any former class, so every stored copy is
-        // considered.
         let copies = match self.stored(name) {
             Some(own) => vec![own],
             None if is_nginx => self.all_stored().collect(),
@@ -102,6 +103,7 @@ impl<'a> ConfigMaps<'a> {
             return Global::default();
         }
 
+        // Close the routes if several different ConfigMaps or copies could apply.
         all.input.lacks_nginx_config_map = true;
         let mut global = Global::without_config_map(DefaultHeaders::unknown());
         if !candidates.is_empty() || stored.is_none() && !copies.is_empty() {
@@ -110,6 +112,7 @@ impl<'a> ConfigMaps<'a> {
             return global;
         }
 
+        // Report that the ConfigMap is missing, and use the stored copy if there is one.
         let location = format!("ingress class {name}");
         let wanted = self.named.as_ref().map(|(namespace, name)| format!("{namespace}/{name}"));
         let (why, instead) = self.why_missing(wanted.clone().or(stored.map(|it| it.full_name())));
@@ -130,9 +133,9 @@ impl<'a> ConfigMaps<'a> {
 
             global = Global::read(stored, all);
         } else if self.cluster.is_live() || wanted.is_some() {
-            // The input is marked as incomplete only if rules may have protection from a ConfigMap.
-            // Otherwise an address list that was edited while `sync` was down would be kept beside
-            // its new version.
+            // Mark the input as incomplete only if published rules may have protection from a
+            // ConfigMap. The mark makes `sync` keep their former protection. An address list that
+            // was edited while `sync` was down would then stay beside its new version.
             let was_incomplete = all.input.is_incomplete;
             let has_nothing_to_keep = self.has_never_applied();
             all.note_gap(&location, &why, &instead);
@@ -140,6 +143,8 @@ impl<'a> ConfigMaps<'a> {
             all.input.stored.began_without_config_map = has_nothing_to_keep;
         }
 
+        // Close new routes while a named ConfigMap has never been read. If nothing suggests that
+        // there is one, assume the defaults of ingress-nginx.
         if wanted.is_some() && wanted != stored.map(|it| it.full_name()) && self.cluster.is_live() {
             global.note_for_new_routes =
                 Some(Note::closing(format!("{why}, and has never been read"), instead));
@@ -193,15 +198,15 @@ impl<'a> ConfigMaps<'a> {
             });
         }
 
-        // Helm gives a class and its ConfigMap the same instance label.
+        // Prefer the ConfigMaps of the class's Helm release, which have the same instance label.
         let instance = class.and_then(|class| label(class, "instance"));
         let mut own = trusted.clone();
         own.retain(|one| instance.is_some() && label(one, "instance") == instance);
 
         match self.stored(name) {
             _ if !own.is_empty() => own,
-            // The ConfigMap of a second, public controller must not replace the ConfigMap of a
-            // private controller.
+            // Accept only the ConfigMap that the stored copy was made from. Otherwise the ConfigMap
+            // of a second, public controller could replace that of a private one.
             Some(stored) => {
                 self.objects.iter().copied().filter(|it| it.key == stored.key).collect()
             }

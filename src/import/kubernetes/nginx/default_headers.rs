@@ -78,6 +78,6 @@ fn published_hsts<'a>(
 ) -> Option<&'a Option<String>> {
     let rules = &ingress.spec.rules;
     let hosts = rules.iter().map(|rule| rule.host()).chain(rules.is_empty().then(String::new));
-    // A host without HSTS sorts first.
+    // If any published host lacks HSTS, all get none, because `None` is the minimum.
     hosts.filter_map(|host| published.hsts.get(&host)).min()
 }

@@ -1,7 +1,8 @@
 //! `auth-url` and the annotations that refine it, as the filter `forwardAuth`.
 //!
-//! The nginx endpoints of Authelia and authentik need `X-Original-URL`. Rules therefore use their
-//! endpoints for forward authentication, which redirect to the sign-in page themselves.
+//! The nginx endpoints of Authelia and authentik need `X-Original-URL`, which `forwardAuth` does
+//! not send. Rules therefore use their endpoints for forward authentication, which redirect to the
+//! sign-in page themselves.
 
 use serde_json::{Value, json};
 use tradewind_rules::filters::SignInUrl;
@@ -53,6 +54,7 @@ impl ExternalAuth {
             })
         })?;
 
+        // Read the sign-in URL, and the headers to copy from the auth service's response.
         let parameter = settings.text("auth-signin-redirect-param");
         let parameter = parameter.as_deref().unwrap_or("rd");
         auth.signin = settings.text("auth-signin").map(|url| signin_template(&url, parameter));
@@ -61,6 +63,7 @@ impl ExternalAuth {
         // reach the client.
         auth.response_headers.retain(|name| !name.eq_ignore_ascii_case("set-cookie"));
 
+        // Close the route if the auth service would get a different request than from nginx.
         if !is_implied(&settings.text("auth-snippet").unwrap_or_default()) {
             draft.note(Missing::Snippet.note("auth-snippet"));
         }
@@ -120,9 +123,10 @@ impl ExternalAuth {
         }
 
         let Some(signin) = &self.signin else { return json!({ "path": self.path }) };
-        // oauth2-proxy redirects by itself at `/`, but that path is not always safe to use. Behind
-        // a public name, it may lead to an application that approves every request. A query such as
-        // `?allowed_groups=` is checked only at the original path.
+        // Record `/` as a fallback for `signInUrl`, because oauth2-proxy redirects by itself there.
+        // This is safe only for a Service, and without a query. Behind a public name, `/` may lead
+        // to an application that approves every request. A query such as `?allowed_groups=` is
+        // checked only at the original path.
         draft.redirecting_auth_path = (self.path == OAUTH2_PROXY_PATH && is_service).then_some("/");
         if SignInUrl::parse(signin).is_ok() {
             return json!({ "path": self.path, "signInUrl": signin });

@@ -12,7 +12,8 @@ pub(super) fn read(settings: &mut NginxSettings, draft: &mut Draft) {
     let (scheme, rest) = target.split_once("://").unwrap_or(("http", &target));
     let (authority, path) = rest.split_at(rest.find(['/', '$']).unwrap_or(rest.len()));
 
-    // ingress-nginx sends the name of the target without its port.
+    // Rewrite the host and path of the copies. As in ingress-nginx, the default host is the name of
+    // the target without its port.
     let name = authority.rsplit_once(':').filter(|(_, port)| !port.ends_with(']'));
     let host = settings.text("mirror-host");
     let mut rewrite =
@@ -29,6 +30,7 @@ pub(super) fn read(settings: &mut NginxSettings, draft: &mut Draft) {
         return draft.note(note);
     }
 
+    // Build the rule that receives the copies.
     let mut service = Draft::default();
     service.filters.add("rewrite", rewrite);
     if scheme == "https" {

@@ -1,7 +1,8 @@
 //! The annotations and the ConfigMap of ingress-nginx as parts of a rule.
 //!
 //! Invariant: every key that ingress-nginx knows is translated, or is listed in `untranslated` or
-//! `config_map`. Other keys had no effect there. A value that cannot be parsed closes the route.
+//! `config_map`. Any other key had no effect in ingress-nginx either. A value that cannot be parsed
+//! closes the route.
 
 mod annotations;
 mod settings;

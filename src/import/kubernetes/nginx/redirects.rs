@@ -51,6 +51,8 @@ pub(super) fn aliases(settings: &mut NginxSettings, draft: &mut Draft) -> Vec<St
 fn redirect(url: &str) -> Option<Value> {
     let mut settings = json!({});
     let mut path = url;
+
+    // Translate the scheme and the host of an absolute URL.
     if !url.starts_with('/')
         && let Some((scheme, rest)) = url.split_once("://")
     {
@@ -70,6 +72,7 @@ fn redirect(url: &str) -> Option<Value> {
         }
     }
 
+    // Translate the path. A final `$request_uri` stands for the request's path and query.
     match path.strip_suffix("$request_uri") {
         Some("") => {}
         Some(before) if before.contains('?') => return None,

@@ -17,7 +17,8 @@ use crate::translation::Translation;
 
 /// Adds a rule for each mapped port, and a note for each unmapped port.
 pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) {
-    // In a live cluster, any team could create a ConfigMap whose name contains `tcp`.
+    // Skip a live cluster. These ConfigMaps are recognised only by `tcp` in their name, so any team
+    // could create one there.
     if cluster.is_live() {
         return;
     }
@@ -48,6 +49,7 @@ fn draft(
     cluster: &Cluster,
     mapped: Option<&NodePort>,
 ) -> Result<Draft, Note> {
+    // Parse `NAMESPACE/SERVICE:PORT`.
     let mut parts = value.trim().split(':');
     let service = parts.next().and_then(|name| name.split_once('/'));
     let Some(((namespace, name), port)) = service.zip(parts.next()) else {
@@ -75,6 +77,7 @@ fn draft(
     };
     draft.carry(Carried::Tcp);
 
+    // Read the two `:PROXY` suffixes: the first is for clients, and the second for the Service.
     let mut has_proxy_header = || parts.next().is_some_and(|it| it.eq_ignore_ascii_case("PROXY"));
     if has_proxy_header() {
         draft.note(Note::advice(

@@ -14,7 +14,7 @@ pub(super) const LOWEST_PRIORITY: u64 = 1;
 pub(super) struct Dynamic(pub(super) Value);
 
 impl Dynamic {
-    /// Adds a part to a section of `http`, such as `routers`.
+    /// Adds a named entry to a section of `http`, such as `routers`.
     pub(super) fn add(&mut self, section: &str, name: &str, settings: Value) {
         self.0["http"][section][name] = settings;
     }

@@ -54,6 +54,7 @@ fn read_annotations(ingress: &Object, all: &mut Translation) -> RouterAnnotation
     let mut unknown = Vec::new();
 
     for (key, value) in ingress.annotations() {
+        // Report the annotations of other controllers.
         let Some(name) = key.strip_prefix(PREFIX) else {
             match effect(key, value) {
                 AnnotationEffect::Untranslated(note) if note.closes => unknown.push(key.clone()),
@@ -72,6 +73,7 @@ fn read_annotations(ingress: &Object, all: &mut Translation) -> RouterAnnotation
             continue;
         };
 
+        // Copy Traefik's annotation into the router's settings.
         match (name.to_ascii_lowercase().as_str(), text.as_str()) {
             (_, "") | ("router.tls", "false") => {}
             ("router.entrypoints", _) => router["entryPoints"] = names(&text),
@@ -94,7 +96,7 @@ fn read_annotations(ingress: &Object, all: &mut Translation) -> RouterAnnotation
                     router["tls"] = json!({});
                 }
             }
-            // Traefik reads the annotations for services only from a Service.
+            // Ignore telemetry, and `service.…`, which Traefik reads only from a Service.
             (name, _)
                 if name.starts_with("router.observability.") || name.starts_with("service.") => {}
             _ => unknown.push(key.clone()),
@@ -126,7 +128,7 @@ fn target(entry: &PathEntry, services: &Services<'_>, unknown: &mut Vec<String>)
             name if name.starts_with("service.sticky.") => {
                 cookie[name.trim_start_matches("service.sticky.cookie.")] = value.clone();
             }
-            // Traefik reads the annotations for routers only from an Ingress.
+            // Ignore `router.…`, which Traefik reads only from an Ingress.
             name if name.starts_with("router.") => {}
             _ => unknown.push(key.clone()),
         }

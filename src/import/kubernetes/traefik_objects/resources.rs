@@ -33,6 +33,7 @@ pub(crate) fn add_traefik_objects(
         let mut services = Services { cluster, namespace, dynamic: Dynamic::default() };
         let name = name_of(object);
 
+        // Convert the object according to its kind.
         let mut provider = "kubernetescrd";
         if let Some(routes) = object.typed::<IngressRoute>() {
             add_routes(routes, classes.admit(routes), &mut services, all);
@@ -51,6 +52,7 @@ pub(crate) fn add_traefik_objects(
             ingresses::add_routers(ingress, &mut services, all);
         }
 
+        // The TCP kinds were converted like their HTTP counterparts, so move the result to `tcp`.
         if object.key.0.ends_with("TCP") {
             services.dynamic.0 = json!({ "tcp": services.dynamic.0["http"] });
         }
@@ -72,16 +74,20 @@ fn add_routes(
 ) {
     let spec = &object.spec;
     let namespace = object.namespace();
+
+    // Collect the untranslated settings, which close all routers of the object.
     let others = UnreadFields::of(json!(spec.rest)).rest().into_iter();
     let mut unknown: Vec<String> =
         others.map(|(key, _)| format!("spec.{key}")).chain(unread(spec)).collect();
 
-    // The routes of a child IngressRoute match only the requests that its parent passes on.
+    // Close the routes of a child IngressRoute, and give them the lowest priority. In Traefik, they
+    // match only the requests that its parent passes on.
     let mut is_last = !spec.parent_refs.is_empty();
     if is_last {
         unknown.push("spec.parentRefs".to_owned());
     }
 
+    // Do the same if the ingress class may be private.
     match admission {
         ClassAdmission::Served => {}
         ClassAdmission::LeftOut => return,
@@ -96,6 +102,7 @@ fn add_routes(
         all.note(&object.source(), Note::new("spec.routes: it lists no route", "check the object"));
     }
 
+    // Build a router for each route.
     for (index, route) in spec.routes.iter().enumerate() {
         let name = format!("{}.route.{:02}", object.id(), index + 1);
         let mut router = json!(route.rest);
@@ -111,6 +118,7 @@ fn add_routes(
             router["tls"] = router_tls(tls, namespace);
         }
 
+        // Combine several services into a weighted one.
         router["service"] = json!(if let [only] = &route.services[..] {
             services.add(&name, only)
         } else {
@@ -151,8 +159,8 @@ fn middleware(object: &Middleware, cluster: &Cluster, all: &mut Translation) -> 
         settings[kind]["service"] = json!(service.as_ref().map(|it| reference(it, namespace)));
 
         let Some(secret) = secret else { continue };
-        // Traefik expects one key. A Secret with two keys holds a user name and a password in clear
-        // text.
+        // Accept only a Secret with one key, which is an htpasswd file. One with two keys holds a
+        // user name and a password in clear text.
         let files: Vec<String> = secrets::data(cluster, namespace, secret).into_values().collect();
         if let [file] = &files[..] {
             settings[kind]["users"] = json!(secrets::lines(file));

@@ -8,8 +8,8 @@ use crate::kubernetes::api::object::Service;
 use crate::kubernetes::api::traefik::{Backend, NameReference, TraefikServiceSpec};
 use crate::kubernetes::cluster::Cluster;
 
-/// Keys of a reference that are not load balancer settings. They choose how pods are reached, or
-/// belong to `mirroring`.
+/// Keys of a reference to a Service that are not copied into its `loadBalancer`. They choose how
+/// pods are reached, or belong to `mirroring`.
 const NOT_OF_SERVICE: [&str; 5] =
     ["nativeLB", "nodePortLB", "percent", "mirrorBody", "maxBodySize"];
 
