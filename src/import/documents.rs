@@ -140,8 +140,8 @@ impl Documents {
 
         // Recognise a file of Traefik, which may hold both dynamic and static settings.
         let has = |keys: &[&str]| {
-            let mut own = document.as_object().into_iter().flat_map(|entries| entries.keys());
-            own.any(|own| keys.iter().any(|key| own.eq_ignore_ascii_case(key)))
+            let mut present = document.as_object().into_iter().flat_map(|entries| entries.keys());
+            present.any(|found| keys.iter().any(|key| found.eq_ignore_ascii_case(key)))
         };
         let is_dynamic = has(&["http", "tcp", "udp", "tls"]);
         let is_static = has(&["entryPoints", "certificatesResolvers", "providers"]);

@@ -208,6 +208,17 @@ impl Draft {
             remove_in(&mut data, "health", "standby");
         }
 
+        let matching = self.match_section();
+        if !matching.is_empty() {
+            data.insert("match".to_owned(), Value::Object(matching));
+        }
+        if !filters.0.is_empty() {
+            data.insert("filters".to_owned(), json!(filters.0));
+        }
+        json!({ "id": id, "data": data })
+    }
+
+    fn match_section(&self) -> Map<String, Value> {
         let mut matching = Map::new();
         if let Some(port) =
             self.port.as_deref().or(self.names_ordinary_ports.then_some(DEFAULT_PORT))
@@ -217,6 +228,7 @@ impl Draft {
         if !self.hosts.is_empty() {
             matching.insert("hosts".to_owned(), json!(self.hosts));
         }
+
         let alternatives = self.with_exclusions();
         let is_any = alternatives.iter().any(Map::is_empty)
             || self.forwards_connections() && self.has_targets();
@@ -224,13 +236,7 @@ impl Draft {
             matching.insert("any".to_owned(), json!(alternatives));
         }
 
-        if !matching.is_empty() {
-            data.insert("match".to_owned(), Value::Object(matching));
-        }
-        if !filters.0.is_empty() {
-            data.insert("filters".to_owned(), json!(filters.0));
-        }
-        json!({ "id": id, "data": data })
+        matching
     }
 }
 

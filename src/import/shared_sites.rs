@@ -25,13 +25,13 @@ pub(super) fn gather(drafts: &mut Vec<Draft>) {
         groups.iter().filter(|(hosts, members)| members.len() > 1 && !hosts.is_empty())
     {
         // Find the filters that are in every rule which can get a request for these hosts.
-        let all = || overlapping.rules(hosts).filter(|index| !is_redirect(&drafts[*index]));
+        let competing = || overlapping.rules(hosts).filter(|index| !is_redirect(&drafts[*index]));
         let Some(first) = members.iter().find(|index| !is_redirect(&drafts[**index])) else {
             continue;
         };
 
         let can_move = |filter: &&Map<String, Value>| {
-            let is_shared = all().all(|index| drafts[index].filters.0.contains(filter));
+            let is_shared = competing().all(|index| drafts[index].filters.0.contains(filter));
             let has_templates = Value::Object((*filter).clone()).to_string().contains("emplate\"");
             is_shared
                 && !has_templates

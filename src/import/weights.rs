@@ -78,23 +78,23 @@ pub(super) fn targets(sets: &[TargetSet], keeps_leaving: bool) -> Vec<Value> {
     let mut sets: Vec<&TargetSet> = sets.iter().filter(|set| !set.active().is_empty()).collect();
     sets.sort_by_key(|set| set.priority);
 
-    let mut all: Vec<Value> = Vec::new();
+    let mut targets: Vec<Value> = Vec::new();
     for level in sets.chunk_by(|one, next| one.priority == next.priority) {
         // Divide each set's weight among its targets. A common multiple keeps the results whole.
         let size = |set: &TargetSet| set.active().len() as u64;
-        let product = level.iter().fold(1, |all, set| common_multiple(all, size(set)));
-        let weight = |set: &TargetSet| set.weight.saturating_mul(product / size(set));
+        let multiple = level.iter().fold(1, |so_far, set| common_multiple(so_far, size(set)));
+        let weight = |set: &TargetSet| set.weight.saturating_mul(multiple / size(set));
         let highest = level.iter().map(|set| weight(set)).max().unwrap_or_default();
 
         // List each URL once, with the weight, group and priority of its set.
         for set in level {
-            let mut own = set.active().to_vec();
+            let mut members = set.active().to_vec();
             if keeps_leaving && !set.targets.is_empty() {
-                own.extend(set.marked_leaving());
+                members.extend(set.marked_leaving());
             }
 
-            for mut target in own {
-                if all.iter().any(|known| known["url"] == target["url"]) {
+            for mut target in members {
+                if targets.iter().any(|known| known["url"] == target["url"]) {
                     continue;
                 }
 
@@ -105,12 +105,12 @@ pub(super) fn targets(sets: &[TargetSet], keeps_leaving: bool) -> Vec<Value> {
                 if set.priority > 0 {
                     target["priority"] = json!(set.priority);
                 }
-                all.push(target);
+                targets.push(target);
             }
         }
     }
 
-    all
+    targets
 }
 
 /// Scales a weight into the range that rules allow. `highest` is the highest weight in the rule.

@@ -98,14 +98,15 @@ impl<'a> Loader<'a> {
         let directory = paths(&entry["project_directory"]).pop().unwrap_or(directory_of(first));
 
         // Read the entry's env files. Variables of the including project take precedence.
-        let mut own = BTreeMap::new();
+        let mut env_entries = BTreeMap::new();
         if entry["env_file"].is_null() {
-            self.default_env(&directory, scope.variables, &mut own)?;
+            self.default_env(&directory, scope.variables, &mut env_entries)?;
         }
         for path in paths(&entry["env_file"]) {
-            read_env(&self.text(&path)?, scope.variables, &mut own);
+            read_env(&self.text(&path)?, scope.variables, &mut env_entries);
         }
-        let variables = |name: &str| (scope.variables)(name).or_else(|| own.get(name).cloned());
+        let variables =
+            |name: &str| (scope.variables)(name).or_else(|| env_entries.get(name).cloned());
 
         let files = named.iter().map(|path| self.file(path)).collect::<Result<_, _>>()?;
         self.load(
@@ -185,43 +186,49 @@ impl<'a> Loader<'a> {
 fn prepare(file: &mut File, scope: LoadContext<'_>) {
     interpolate_all(&mut file.document, scope.variables);
 
-    let resolve = |path: &mut Value| {
-        if let Value::String(text) = path {
-            *text = scope.directory.join(text.trim_start_matches("./")).display().to_string();
-        }
-    };
     for config in values_mut(&mut file.document, "configs") {
         if let Some(path) = config.get_mut("file") {
-            resolve(path);
+            resolve_path(path, scope.directory);
         }
     }
 
     for service in values_mut(&mut file.document, "services") {
-        for (key, value) in service.as_object_mut().into_iter().flatten() {
-            let key = key.split('!').next().unwrap_or_default();
-            if !matches!(key, "label_file" | "env_file" | "volumes") {
-                continue;
-            }
+        resolve_service_paths(service, scope.directory);
+    }
+}
 
-            let mut entries = list(value).to_vec();
-            for entry in &mut entries {
-                match (key, entry) {
-                    ("volumes", entry) => {
-                        *entry = long_volume(entry);
-                        if entry["type"] == "bind" {
-                            resolve(&mut entry["source"]);
-                        }
-                    }
-                    (_, Value::Object(long)) => {
-                        if let Some(path) = long.get_mut("path") {
-                            resolve(path);
-                        }
-                    }
-                    (_, path) => resolve(path),
-                }
-            }
-            *value = Value::Array(entries);
+fn resolve_service_paths(service: &mut Value, directory: &Path) {
+    for (key, value) in service.as_object_mut().into_iter().flatten() {
+        // Ignore a tag in the key, as in `volumes!override`.
+        let key = key.split('!').next().unwrap_or_default();
+        if !matches!(key, "label_file" | "env_file" | "volumes") {
+            continue;
         }
+
+        let mut entries = list(value).to_vec();
+        for entry in &mut entries {
+            match (key, entry) {
+                ("volumes", entry) => {
+                    *entry = long_volume(entry);
+                    if entry["type"] == "bind" {
+                        resolve_path(&mut entry["source"], directory);
+                    }
+                }
+                (_, Value::Object(long)) => {
+                    if let Some(path) = long.get_mut("path") {
+                        resolve_path(path, directory);
+                    }
+                }
+                (_, path) => resolve_path(path, directory),
+            }
+        }
+        *value = Value::Array(entries);
+    }
+}
+
+fn resolve_path(path: &mut Value, directory: &Path) {
+    if let Value::String(text) = path {
+        *text = directory.join(text.trim_start_matches("./")).display().to_string();
     }
 }
 

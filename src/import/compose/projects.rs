@@ -93,9 +93,9 @@ fn resolve_project(
     // Read `.env`. Exported variables take precedence over it.
     let directory = directory_of(&files[0].path);
     let exported = |name: &str| loader.host.variable(name);
-    let mut own = BTreeMap::new();
-    loader.default_env(&directory, &exported, &mut own)?;
-    let variables = |name: &str| exported(name).or_else(|| own.get(name).cloned());
+    let mut env_entries = BTreeMap::new();
+    loader.default_env(&directory, &exported, &mut env_entries)?;
+    let variables = |name: &str| exported(name).or_else(|| env_entries.get(name).cloned());
 
     // Add the override files that Compose would read by itself.
     if files.len() == 1 && is_default(&files[0].path) {
@@ -125,7 +125,7 @@ fn resolve_project(
     };
     let scope = LoadContext { directory: &directory, variables: &with_name, depth: 0 };
     let document = loader.load(files, scope)?;
-    Ok(Project { name, document, variables: own })
+    Ok(Project { name, document, variables: env_entries })
 }
 
 /// The files that `docker compose` without `-f` merges into its default file.

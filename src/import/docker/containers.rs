@@ -159,8 +159,8 @@ fn complete_section(
 
         // Pass a problem with the service's address on to the router.
         let service = named.as_deref().or(router["service"].as_str()).unwrap_or_default();
-        let own = address_notes.get(service.trim_end_matches("@docker"));
-        notes.extend(own.cloned().flatten());
+        let address_note = address_notes.get(service.trim_end_matches("@docker"));
+        notes.extend(address_note.cloned().flatten());
         by_router.insert(name.clone(), notes);
     }
 
@@ -238,7 +238,7 @@ fn usable_labels<'a>(
     let mut usable = Vec::new();
     let mut incomplete = BTreeSet::new();
     for (full_name, value) in &container.labels {
-        let both = format!("{full_name}={value}");
+        // Report an unset variable in a label that `constraints` or `defaultRule` reads.
         let is_read = providers.iter().any(|provider| provider.uses(full_name));
         if is_read && unset::is_in(value) {
             notes.push(unset::note(value));
@@ -256,14 +256,15 @@ fn usable_labels<'a>(
         }
 
         // Report unset variables. Those in the values of a router are left to `complete_router`.
+        let whole_label = format!("{full_name}={value}");
         let is_of_router = lower.starts_with("http.routers.") && !unset::is_in(written);
-        if unset::is_in(&both) && !is_of_router {
+        if unset::is_in(&whole_label) && !is_of_router {
             match middleware(&name) {
                 Some(middleware) => {
-                    all.note(&container.source, unset::note(&both));
+                    all.note(&container.source, unset::note(&whole_label));
                     incomplete.insert(middleware);
                 }
-                None => notes.push(unset::note(&both)),
+                None => notes.push(unset::note(&whole_label)),
             }
             if unset::is_in(value) && !lower.starts_with("http.routers.") {
                 continue;

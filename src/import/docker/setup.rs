@@ -75,31 +75,8 @@ impl TraefikSetup {
             host.read(mounted.as_deref().unwrap_or(Path::new(path))).ok()?
         });
 
-        // Each instance takes its static settings either from a file, or from flags or variables.
-        let mut file_reader = None;
-        for instance in std::mem::take(&mut self.instances) {
-            match instance.static_file(host) {
-                Some(path) => {
-                    self.require_static_file(&instance, &path, all);
-                    file_reader = Some(instance);
-                }
-                None => self.add_instance(&instance, host, all),
-            }
-        }
-
-        let file_reader = file_reader.unwrap_or_default();
-        for (name, settings) in self.static_files.clone() {
-            self.add_static(settings, &name, &file_reader, host, all);
-        }
-
-        if self.providers.is_empty() {
-            let mut provider = DockerProvider::default();
-            if self.has_other_providers {
-                let what = "Traefik has no Docker provider, so it does not serve this container";
-                provider.notes.push(Note::closing(what, "add providers.docker to its settings"));
-            }
-            self.providers.push(provider);
-        }
+        self.add_static_settings(host, all);
+        self.ensure_docker_provider();
 
         // Add the containers. Several can share a router, which then gets the notes of all of them.
         let mut by_router: BTreeMap<String, BTreeSet<Note>> = BTreeMap::new();
@@ -120,13 +97,46 @@ impl TraefikSetup {
         // close rules of the fleet that do not come from Traefik.
         for draft in all.drafts.iter_mut().filter(|draft| !draft.is_site()) {
             let router = router_of_source.get(&draft.source);
-            let own = router.and_then(|name| by_router.get(name)).into_iter().flatten();
-            for note in own.chain(&self.notes).chain(&self.unread_files) {
+            let router_notes = router.and_then(|name| by_router.get(name)).into_iter().flatten();
+            for note in router_notes.chain(&self.notes).chain(&self.unread_files) {
                 draft.note(note.clone());
             }
         }
 
         self.unread_files
+    }
+
+    /// Adds the static settings of each Traefik, from its file or else from its flags or variables.
+    fn add_static_settings(&mut self, host: &dyn ConfigHost, all: &mut Translation) {
+        let mut file_reader = None;
+        for instance in std::mem::take(&mut self.instances) {
+            match instance.static_file(host) {
+                Some(path) => {
+                    self.require_static_file(&instance, &path, all);
+                    file_reader = Some(instance);
+                }
+                None => self.add_instance(&instance, host, all),
+            }
+        }
+
+        let file_reader = file_reader.unwrap_or_default();
+        for (name, settings) in self.static_files.clone() {
+            self.add_static(settings, &name, &file_reader, host, all);
+        }
+    }
+
+    /// Adds a default Docker provider if the static settings define none.
+    fn ensure_docker_provider(&mut self) {
+        if !self.providers.is_empty() {
+            return;
+        }
+
+        let mut provider = DockerProvider::default();
+        if self.has_other_providers {
+            let what = "Traefik has no Docker provider, so it does not serve this container";
+            provider.notes.push(Note::closing(what, "add providers.docker to its settings"));
+        }
+        self.providers.push(provider);
     }
 
     fn require_static_file(&mut self, instance: &Instance, path: &Path, all: &mut Translation) {

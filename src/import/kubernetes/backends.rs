@@ -170,16 +170,18 @@ impl Backends {
             return self.fail("BackendNotFound", message);
         }
 
-        let own = service.and_then(|service| service.port(port));
-        let has_port = own.is_some() || is_external || service.is_none_or(|it| it.ports.is_empty());
-        let number = if has_port { own.map_or(port.number(), |own| own.port) } else { None };
+        let declared = service.and_then(|service| service.port(port));
+        let has_port =
+            declared.is_some() || is_external || service.is_none_or(|it| it.ports.is_empty());
+        let number =
+            if has_port { declared.map_or(port.number(), |declared| declared.port) } else { None };
         let Some(number) = number else {
             let message = format!("{namespace}/{name} has no port {}", json!(port));
             return self.fail("BackendNotFound", message);
         };
 
         // Let the port's `appProtocol` override the scheme.
-        let own_scheme = match own.and_then(|own| own.app_protocol.as_deref()) {
+        let port_scheme = match declared.and_then(|port| port.app_protocol.as_deref()) {
             _ if server_name.is_some() || scheme == "tcp" => None,
             Some("kubernetes.io/h2c") => Some("h2c"),
             Some("https") => Some("https"),
@@ -189,29 +191,29 @@ impl Backends {
         // Name the pool. Its targets contain the scheme, so a route that chooses another scheme
         // needs a separate pool.
         let mut identity = format!("{}/{}/{number}", segment(namespace), segment(name));
-        if own_scheme.is_none() && scheme != "http" {
+        if port_scheme.is_none() && scheme != "http" {
             identity = format!("{identity}/{scheme}");
         }
         identity.extend(server_name.map(|name| format!("/{}", segment(name))));
-        let scheme = own_scheme.unwrap_or(scheme);
+        let scheme = port_scheme.unwrap_or(scheme);
 
         // Describe how the endpoints are reached. Over TLS, expect the name of the Service, because
         // pods have no certificates for their addresses.
         let has_pods = service.is_some_and(|one| one.selector.is_some());
-        let own_name =
+        let default_server_name =
             (scheme == "https" && has_pods && cluster.is_live()).then(|| dns_name(reference));
         let origin = EndpointSource {
             service: (namespace.to_owned(), name.to_owned()),
-            port_name: own.map(|own| own.name.clone()).unwrap_or_default(),
+            port_name: declared.map(|port| port.name.clone()).unwrap_or_default(),
             scheme: scheme.to_owned(),
-            server_name: server_name.map(str::to_owned).or(own_name),
+            server_name: server_name.map(str::to_owned).or(default_server_name),
         };
 
         // Build the targets from a DNS name, or else from the endpoints.
         let group = format!("{name}-{number}");
         let group = group[group.len().saturating_sub(60)..].trim_start_matches('-').to_owned();
         let mut set = TargetSet { name: group, service: identity, weight, ..TargetSet::default() };
-        match named_address(reference, own, number, cluster) {
+        match named_address(reference, declared, number, cluster) {
             Some(address) => set.targets.push(origin.target(&address)),
             None => set.origin = Some(origin),
         }

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::static_settings::{EntryPoint, Redirection, StaticSettings};
 use super::tls::TlsSection;
@@ -102,8 +102,9 @@ impl EntryPoints {
         // Take the entry points from the static configuration, or else infer them from the routers.
         let mut all = settings.entry_points.clone();
         all.retain(|_, entry_point| !entry_point.is_udp);
-        let own: Vec<String> = all.keys().filter(|name| *name != INTERNAL_NAME).cloned().collect();
-        let are_defined = !own.is_empty();
+        let defined: Vec<String> =
+            all.keys().filter(|name| *name != INTERNAL_NAME).cloned().collect();
+        let are_defined = !defined.is_empty();
 
         if !are_defined && !named.is_empty() {
             let what =
@@ -127,8 +128,8 @@ impl EntryPoints {
 
         if served.is_empty() {
             served.extend(PUBLIC_NAMES.map(str::to_owned));
-            if own.len() == 1 || own == USUAL_NAMES {
-                served.extend(own.clone());
+            if defined.len() == 1 || defined == USUAL_NAMES {
+                served.extend(defined.clone());
             }
         }
 
@@ -144,7 +145,7 @@ impl EntryPoints {
         served.extend(mapped.keys().cloned());
 
         // Choose the entry points for routers that name none.
-        let mut defaults = own;
+        let mut defaults = defined;
         if all.values().any(|entry_point| entry_point.is_default) {
             defaults.retain(|name| all[name].is_default);
         }
@@ -286,29 +287,15 @@ impl EntryPoints {
                 continue;
             }
 
-            let status = if redirection.is_permanent { 308 } else { 307 };
-            let mut redirect = json!({ "scheme": redirection.scheme, "status": status });
-            let port = redirection.to.strip_prefix(':').and_then(|port| port.parse::<u16>().ok());
-            let port =
-                port.or(mapping.as_ref().and(self.all.get(&redirection.to)).and_then(|it| it.port));
-
-            // A redirect within one scheme needs an explicit port, or it keeps the port of the
-            // request.
-            let usual = if from == ListenerScheme::Https { 443 } else { 80 };
-            let port = port.filter(|port| *port != 443);
-            let port = port.or((redirection.scheme == from.name()).then_some(usual));
-            // A redirect from a named port to HTTPS also needs an explicit port.
-            let leaves_port = self.port.is_some() && redirection.scheme == "https";
-            if let Some(port) = port.or(leaves_port.then_some(443)) {
-                redirect["port"] = json!(port);
-            }
-
+            let redirect = self.redirect_settings(redirection, from, mapping);
             let mut draft = Draft {
                 name: format!("entry-point-{name}"),
                 source: entry_point.source.clone(),
                 ..Draft::default()
             };
 
+            // Use a site if all requests of this scheme are redirected. Otherwise use a rule, as a
+            // site would also redirect routers that have a higher priority or another entry point.
             let mut others = self
                 .served()
                 .filter(|(other, _)| self.scheme(other).is_none_or(|scheme| scheme == from));
@@ -316,8 +303,6 @@ impl EntryPoints {
                 draft.set("site", json!({}));
                 draft.filters.add_when("redirect", redirect, json!([{ "scheme": from.name() }]));
             } else {
-                // A site would also redirect routers that have a higher priority or another entry
-                // point.
                 draft.set("redirect", redirect);
                 draft
                     .alternatives
@@ -328,6 +313,33 @@ impl EntryPoints {
 
             translation.drafts.push(draft);
         }
+    }
+
+    /// Builds the `redirect` for requests of the scheme `from`. `mapping` is the node port of the
+    /// entry point that they are redirected to.
+    fn redirect_settings(
+        &self,
+        redirection: &Redirection,
+        from: ListenerScheme,
+        mapping: &NodePort,
+    ) -> Value {
+        let status = if redirection.is_permanent { 308 } else { 307 };
+        let mut redirect = json!({ "scheme": redirection.scheme, "status": status });
+        let port = redirection.to.strip_prefix(':').and_then(|port| port.parse::<u16>().ok());
+        let port =
+            port.or(mapping.as_ref().and(self.all.get(&redirection.to)).and_then(|it| it.port));
+
+        // A redirect within one scheme needs an explicit port, or it keeps the port of the request.
+        let usual = if from == ListenerScheme::Https { 443 } else { 80 };
+        let port = port.filter(|port| *port != 443);
+        let port = port.or((redirection.scheme == from.name()).then_some(usual));
+
+        // A redirect from a named port to HTTPS also needs an explicit port.
+        let leaves_port = self.port.is_some() && redirection.scheme == "https";
+        if let Some(port) = port.or(leaves_port.then_some(443)) {
+            redirect["port"] = json!(port);
+        }
+        redirect
     }
 
     /// Whether a served entry point takes the client's address from a proxy in front.

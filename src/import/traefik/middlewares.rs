@@ -74,19 +74,7 @@ fn apply_kind(kind: &str, mut settings: TraefikSettings, location: &str, route: 
             }
         }
         "redirectscheme" => redirect_scheme(&mut settings, location, route),
-        "redirectregex" => match UrlRedirect::read(&mut settings) {
-            Ok(redirect) => match redirect.as_filter() {
-                Some(when) => {
-                    route.draft.filters.add_when("redirect", redirect.settings().clone(), when);
-                }
-                None => route.redirects.push(redirect),
-            },
-            Err(why) => {
-                let instead =
-                    "write a rule with redirect: docs/guides/recipes.md#moving-a-part-of-the-path";
-                route.draft.note(Note::closing(format!("{location}: {why}"), instead));
-            }
-        },
+        "redirectregex" => redirect_regex(&mut settings, location, route),
 
         "headers" => return headers::apply(settings, location, route),
         "ratelimit" => return clients::rate_limit(settings, location, route),
@@ -96,17 +84,7 @@ fn apply_kind(kind: &str, mut settings: TraefikSettings, location: &str, route: 
         "ipallowlist" | "ipwhitelist" => allow(&mut settings, location, route),
         "inflightreq" => in_flight(&mut settings, location, route),
         "buffering" => buffering(&mut settings, location, route),
-        "retry" => {
-            let attempts = settings.number("attempts").unwrap_or(1).clamp(1, 10);
-            route.draft.set_in("retry", "attempts", json!(attempts));
-            if let Some(time) = settings.text("timeout") {
-                route.draft.set_in("timeouts", "perTry", json!(duration(&time)));
-            }
-
-            // Nodes choose the pause between attempts themselves.
-            settings.ignore(&["initialInterval"]);
-            route.note_untranslated(&mut settings, &RETRY_CONDITIONS, location);
-        }
+        "retry" => retry(&mut settings, location, route),
 
         // These need no filter. Nodes always eject failing targets, and never guess content types.
         "circuitbreaker" | "contenttype" => return,
@@ -163,6 +141,22 @@ fn redirect_scheme(settings: &mut TraefikSettings, location: &str, route: &mut R
         route.draft.set("redirect", redirect);
     } else {
         route.draft.filters.add("redirect", redirect);
+    }
+}
+
+fn redirect_regex(settings: &mut TraefikSettings, location: &str, route: &mut RouteBuilder) {
+    match UrlRedirect::read(settings) {
+        Ok(redirect) => match redirect.as_filter() {
+            Some(when) => {
+                route.draft.filters.add_when("redirect", redirect.settings().clone(), when);
+            }
+            None => route.redirects.push(redirect),
+        },
+        Err(why) => {
+            let instead =
+                "write a rule with redirect: docs/guides/recipes.md#moving-a-part-of-the-path";
+            route.draft.note(Note::closing(format!("{location}: {why}"), instead));
+        }
     }
 }
 
@@ -223,6 +217,18 @@ fn buffering(settings: &mut TraefikSettings, location: &str, route: &mut RouteBu
         "disableResponseBuffer",
     ];
     route.note_untranslated(settings, &others, location);
+}
+
+fn retry(settings: &mut TraefikSettings, location: &str, route: &mut RouteBuilder) {
+    let attempts = settings.number("attempts").unwrap_or(1).clamp(1, 10);
+    route.draft.set_in("retry", "attempts", json!(attempts));
+    if let Some(time) = settings.text("timeout") {
+        route.draft.set_in("timeouts", "perTry", json!(duration(&time)));
+    }
+
+    // Nodes choose the pause between attempts themselves.
+    settings.ignore(&["initialInterval"]);
+    route.note_untranslated(settings, &RETRY_CONDITIONS, location);
 }
 
 /// The settings of `retry` that choose which requests are repeated.

@@ -72,21 +72,8 @@ impl UrlRedirect {
             redirect["scheme"] = json!(new_scheme);
         }
 
-        // The last group of the host may also capture the path, as in `^https?://www[.](.+)`.
-        let last = host
-            .rsplit_once("(?<part")
-            .and_then(|(_, group)| group.strip_suffix(">.*)").or(group.strip_suffix(">.+)")));
-        let is_placeholder = |text: &str, group: &str| {
-            text.ends_with(&format!("${group}")) || text.ends_with(&format!("${{{group}}}"))
-        };
-        let kept = match (path, last) {
-            ("", Some(group)) => new_path.is_empty() && is_placeholder(new_host, group),
-            ("", None) => is_open && new_path.is_empty(),
-            (path, _) => rest_group(path).is_some_and(|group| {
-                new_path.len() <= "/${9}".len() && is_placeholder(new_path, group)
-            }),
-        };
-
+        // Unless the path stays as it is, derive a condition and a template for it.
+        let kept = keeps_path(host, path, is_open, new_host, new_path);
         let mut condition = (!kept && !path.is_empty()).then(|| path.to_owned());
         if !kept {
             let new_path = if new_path.is_empty() { "/" } else { new_path };
@@ -260,6 +247,28 @@ fn split_host(expression: &str) -> (&str, &str) {
     }
 
     (expression, "")
+}
+
+/// Whether a redirect leaves the path of the request as it is.
+///
+/// `host` and `path` are the parts of its expression, and `new_host` and `new_path` those of its
+/// replacement. `is_open` means that the match can end before the URL does.
+fn keeps_path(host: &str, path: &str, is_open: bool, new_host: &str, new_path: &str) -> bool {
+    // The last group of the host may also capture the path, as in `^https?://www[.](.+)`.
+    let last = host
+        .rsplit_once("(?<part")
+        .and_then(|(_, group)| group.strip_suffix(">.*)").or(group.strip_suffix(">.+)")));
+    let is_placeholder = |text: &str, group: &str| {
+        text.ends_with(&format!("${group}")) || text.ends_with(&format!("${{{group}}}"))
+    };
+
+    match (path, last) {
+        ("", Some(group)) => new_path.is_empty() && is_placeholder(new_host, group),
+        ("", None) => is_open && new_path.is_empty(),
+        (path, _) => rest_group(path).is_some_and(|group| {
+            new_path.len() <= "/${9}".len() && is_placeholder(new_path, group)
+        }),
+    }
 }
 
 /// Returns the group number if the whole path expression is `/(.*)` or `/(.+)`, with its group

@@ -115,31 +115,7 @@ fn add_port(
 
     // Drafts are built in a second pass, because they depend on the HTTPS hosts of all routers.
     for (router, listeners) in placed {
-        // Traefik prefers an HTTPS router to a TCP router, regardless of which is older.
-        let has_tls = listeners.iter().any(|it| it.scheme == Some(ListenerScheme::Https));
-        let listeners = router.complete_listeners(listeners, &https_hosts, configuration);
-
-        for listener in &listeners {
-            let mut route = router.route(listener, configuration);
-            if !router
-                .access_logs
-                .unwrap_or_else(|| entry_points.logs_by_default(&router.entry_points))
-            {
-                route.draft.disable_access_log();
-            }
-            route.draft.claim = has_tls.then(TlsHostClaim::default);
-            if listeners.len() > 1 && listener.scheme == Some(ListenerScheme::Http) {
-                route.draft.name.push_str("-http");
-            }
-
-            let mut drafts = rules::drafts(route, router.groups.clone(), router.priority);
-            if entry_points.trust_proxies() {
-                for draft in &mut drafts {
-                    match_by_connection(draft);
-                }
-            }
-            all.drafts.extend(drafts);
-        }
+        router.add_drafts(listeners, &https_hosts, entry_points, configuration, all);
     }
 
     all.drafts.extend(https_hosts.protected_hosts(configuration));
@@ -290,6 +266,42 @@ impl Router {
         self.groups.iter().flat_map(|group| {
             group.hosts.iter().map(String::as_str).chain(group.hosts.is_empty().then_some(""))
         })
+    }
+
+    /// Adds the drafts of the router for each of its listeners.
+    fn add_drafts(
+        &self,
+        listeners: Vec<RouterListener>,
+        https_hosts: &HttpsHosts,
+        entry_points: &EntryPoints,
+        configuration: &Configuration,
+        all: &mut Translation,
+    ) {
+        let has_tls = listeners.iter().any(|it| it.scheme == Some(ListenerScheme::Https));
+        let listeners = self.complete_listeners(listeners, https_hosts, configuration);
+
+        for listener in &listeners {
+            let mut route = self.route(listener, configuration);
+            if !self.access_logs.unwrap_or_else(|| entry_points.logs_by_default(&self.entry_points))
+            {
+                route.draft.disable_access_log();
+            }
+
+            // Traefik prefers an HTTPS router to a TCP router, regardless of which is older. The
+            // claim therefore has no creation time, so that it always wins.
+            route.draft.claim = has_tls.then(TlsHostClaim::default);
+            if listeners.len() > 1 && listener.scheme == Some(ListenerScheme::Http) {
+                route.draft.name.push_str("-http");
+            }
+
+            let mut drafts = rules::drafts(route, self.groups.clone(), self.priority);
+            if entry_points.trust_proxies() {
+                for draft in &mut drafts {
+                    match_by_connection(draft);
+                }
+            }
+            all.drafts.extend(drafts);
+        }
     }
 
     /// Adds the TLS options to the listeners, and merges the HTTP and HTTPS listeners if they

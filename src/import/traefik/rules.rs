@@ -138,11 +138,12 @@ pub(super) fn drafts(
         draft.notes.clone_from(&route.draft.notes);
     }
 
-    redirects.extend(rules);
-    for draft in &mut redirects {
+    let mut drafts = redirects;
+    drafts.extend(rules);
+    for draft in &mut drafts {
         draft.order = Some(order(priority.clone()));
     }
-    redirects
+    drafts
 }
 
 /// Builds a draft for each `redirectRegex`, and excludes the redirected requests from `group`.

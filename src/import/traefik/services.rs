@@ -165,37 +165,50 @@ fn collect(
         COMPOSITE_KINDS.into_iter().find_map(|kind| Some((kind, service.section(kind)?)))
     {
         sticky(&mut settings, &identity, route);
-        if kind == "mirroring" {
-            let own = TraefikServiceReference { provider: &part.provider, ..reference };
-            add_mirrors(&mut settings, own, configuration, route);
-        }
-
-        let children = children(kind, settings, &format!("{location}, {kind}"), route);
-        let first = sets.len();
-        for (name, share) in &children {
-            // A fallback comes after all levels of the main service.
-            let lowest = sets[first..].iter().map(|set| set.priority).max();
-            let priority = match lowest {
-                Some(lowest) if kind == "failover" => (lowest + 1).min(MAX_PRIORITY),
-                _ => priority,
-            };
-
-            let weight = weight.saturating_mul(*share);
-            let provider = part.provider.as_str();
-            let child =
-                TraefikServiceReference { name, provider, weight, priority, depth: depth + 1 };
-            collect(child, configuration, route, sets);
-        }
-
-        let has_fallback = sets[first..].iter().any(|set| set.priority > priority);
-        if kind != "failover" && children.len() > 1 && has_fallback {
-            let what =
-                format!("{location}: a fallback is used only when all main services are down");
-            route.draft.note(Note::new(what, "put the weighted service inside the failover one"));
-        }
+        let parent = TraefikServiceReference { provider: &part.provider, ..reference };
+        collect_children(kind, settings, parent, configuration, route, sets);
     }
 
     route.close_for_unknown(service, &location);
+}
+
+/// Adds the targets of the services that a composite service consists of. Their names are resolved
+/// in `parent.provider`.
+fn collect_children(
+    kind: &str,
+    mut settings: TraefikSettings,
+    parent: TraefikServiceReference<'_>,
+    configuration: &Configuration,
+    route: &mut RouteBuilder,
+    sets: &mut Vec<TargetSet>,
+) {
+    if kind == "mirroring" {
+        add_mirrors(&mut settings, parent, configuration, route);
+    }
+
+    let location = format!("service {}", parent.name);
+    let children = children(kind, settings, &format!("{location}, {kind}"), route);
+    let first = sets.len();
+    for (name, share) in &children {
+        // A fallback comes after all priority levels of the main service.
+        let lowest = sets[first..].iter().map(|set| set.priority).max();
+        let priority = match lowest {
+            Some(lowest) if kind == "failover" => (lowest + 1).min(MAX_PRIORITY),
+            _ => parent.priority,
+        };
+
+        let weight = parent.weight.saturating_mul(*share);
+        let depth = parent.depth + 1;
+        let child = TraefikServiceReference { name, weight, priority, depth, ..parent };
+        collect(child, configuration, route, sets);
+    }
+
+    // Warn about a failover inside a weighted service, because priorities apply to the whole rule.
+    let has_fallback = sets[first..].iter().any(|set| set.priority > parent.priority);
+    if kind != "failover" && children.len() > 1 && has_fallback {
+        let what = format!("{location}: a fallback is used only when all main services are down");
+        route.draft.note(Note::new(what, "put the weighted service inside the failover one"));
+    }
 }
 
 fn add_mirrors(
@@ -288,7 +301,7 @@ fn servers(
     route: &mut RouteBuilder,
 ) -> Vec<Value> {
     let TraefikServiceReference { name, depth, .. } = reference;
-    let mut found = Vec::new();
+    let mut targets = Vec::new();
     let mut hosts = Vec::new();
 
     // Add the servers of the service's other containers.
@@ -323,7 +336,7 @@ fn servers(
         server.ignore(&["port", "scheme"]);
         route.close_for_unknown(server, &format!("service {name}, server"));
         hosts.extend(address.split_once("://").map(|(_, host)| host.to_owned()));
-        found.push(target);
+        targets.push(target);
     }
 
     // Send each server its own name as `Host`, if the service asks for that.
@@ -343,7 +356,7 @@ fn servers(
 
     let transport_name = balancer.text("serversTransport");
     match find_transport(transport_name.as_deref(), &part.provider, configuration) {
-        Ok(Some((settings, location))) => transport(settings, &location, &mut found, route),
+        Ok(Some((settings, location))) => transport(settings, &location, &mut targets, route),
         Ok(None) => {}
         Err(note) => route.draft.note(note),
     }
@@ -360,7 +373,7 @@ fn servers(
     // These need no translation. Nodes never hold responses back, and always eject failing servers.
     balancer.ignore(&["responseForwarding", "passiveHealthCheck"]);
     route.close_for_unknown(balancer, &format!("service {name}"));
-    found
+    targets
 }
 
 pub(super) fn split_url(url: &str) -> (&str, &str) {

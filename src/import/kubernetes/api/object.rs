@@ -175,27 +175,8 @@ impl AnyObject {
         let has_spec = !matches!(&*key.0, "ConfigMap" | "Secret" | "EndpointSlice");
         let spec = if has_spec { spec } else { rest.into() };
 
-        let ObjectMeta {
-            labels,
-            annotations,
-            uid,
-            generation,
-            creation_timestamp,
-            deletion_timestamp,
-            ..
-        } = &metadata;
-        let input = (
-            &spec,
-            labels,
-            &**annotations,
-            uid,
-            generation,
-            creation_timestamp,
-            deletion_timestamp,
-        );
-
         let object = Object {
-            input_hash: HASHER.hash_one(input),
+            input_hash: input_hash(&spec, &metadata),
             key,
             metadata,
             status: status.into_inner(),
@@ -327,4 +308,17 @@ impl Deref for AnyObject {
     fn deref(&self) -> &Object {
         &self.0
     }
+}
+
+/// Hashes all fields of an object that a translation may read.
+fn input_hash(spec: &Value, metadata: &ObjectMeta) -> u64 {
+    HASHER.hash_one((
+        spec,
+        &metadata.labels,
+        &*metadata.annotations,
+        &metadata.uid,
+        &metadata.generation,
+        &metadata.creation_timestamp,
+        &metadata.deletion_timestamp,
+    ))
 }

@@ -29,16 +29,17 @@ pub(super) fn split(
     let mut drafts = Vec::new();
     let count = canary.conditions.len();
     for (index, condition) in canary.conditions.iter().enumerate() {
-        let mut own = with_condition(&draft, &condition.header, count - index);
-        own.name = if index == 0 { entry.name.clone() } else { format!("{}.{index}", entry.name) };
-        own.source = ingress.source(entry);
+        let mut conditional = with_condition(&draft, &condition.header, count - index);
+        conditional.name =
+            if index == 0 { entry.name.clone() } else { format!("{}.{index}", entry.name) };
+        conditional.source = ingress.source(entry);
         if condition.selects_canary {
-            add_own_protection(&mut own, ingress, entry);
-            of_canary().write(&mut own);
+            add_own_protection(&mut conditional, ingress, entry);
+            of_canary().write(&mut conditional);
         } else {
-            of_main().write(&mut own);
+            of_main().write(&mut conditional);
         }
-        drafts.push(own);
+        drafts.push(conditional);
     }
 
     // Split the remaining requests by weight, unless a note closes only the canary.

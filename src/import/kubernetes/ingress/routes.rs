@@ -53,35 +53,7 @@ pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) {
     let classes = IngressClasses::read(cluster, &all.choices);
     classes.report(cluster, all);
 
-    let mut config_maps = ConfigMaps::find(cluster, &all.choices);
-    all.input.stored.config_maps =
-        config_maps.to_store(classes.names().map(|it| (it, classes.object(it))));
-
-    let mut served = Vec::new();
-    for (position, object) in cluster.all::<object::Ingress>().enumerate() {
-        let doubt = match classes.admit(object) {
-            ClassAdmission::Served if !classes.is_for_traefik(object) => None,
-            ClassAdmission::Doubtful(note) => Some(note),
-            ClassAdmission::Served | ClassAdmission::LeftOut => continue,
-        };
-
-        let class = classes.of(object);
-        let global = config_maps.of_class(class, classes.object(class), all);
-        let mut annotations = Annotations::read(object, global, cluster);
-        annotations.passes_tls &= !all.choices.ignores_ssl_passthrough;
-        if annotations.template.filters.reads_client_address() {
-            all.input.balancer.add(global.balancer);
-        }
-
-        let ingress = Ingress::new(object, annotations, position, cluster);
-        match doubt {
-            None => served.push(ingress),
-            Some(note) => {
-                let closed = |entry| ingress.closed(entry, &note);
-                all.drafts.extend(ingress.entries.iter().map(closed));
-            }
-        }
-    }
+    let mut served = read_served(cluster, &classes, all);
     keep_older_websites(&mut served, all);
 
     // Merge the settings of each host. Canaries do not contribute to them.
@@ -113,6 +85,48 @@ pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) {
     all.drafts.extend(context.hosts.not_found_rules());
     all.input.has_nginx_class = served.iter().any(|ingress| ingress.annotations.has_nginx_class);
     all.drafts.extend(context.hosts.redirect_sites());
+}
+
+/// Parses the Ingresses that this fleet serves. An Ingress whose class may be private is not
+/// returned, and gets closed drafts instead.
+fn read_served<'a>(
+    cluster: &'a Cluster,
+    classes: &IngressClasses<'a>,
+    all: &mut Translation,
+) -> Vec<Ingress<'a>> {
+    let mut config_maps = ConfigMaps::find(cluster, &all.choices);
+    all.input.stored.config_maps =
+        config_maps.to_store(classes.names().map(|it| (it, classes.object(it))));
+
+    let mut served = Vec::new();
+    for (position, object) in cluster.all::<object::Ingress>().enumerate() {
+        let doubt = match classes.admit(object) {
+            ClassAdmission::Served if !classes.is_for_traefik(object) => None,
+            ClassAdmission::Doubtful(note) => Some(note),
+            ClassAdmission::Served | ClassAdmission::LeftOut => continue,
+        };
+
+        // Read the annotations, with the defaults from the ConfigMap of the class.
+        let class = classes.of(object);
+        let global = config_maps.of_class(class, classes.object(class), all);
+        let mut annotations = Annotations::read(object, global, cluster);
+        annotations.passes_tls &= !all.choices.ignores_ssl_passthrough;
+        if annotations.template.filters.reads_client_address() {
+            all.input.balancer.add(global.balancer);
+        }
+
+        // Serve the Ingress, or close its paths.
+        let ingress = Ingress::new(object, annotations, position, cluster);
+        match doubt {
+            None => served.push(ingress),
+            Some(note) => {
+                let closed = |entry| ingress.closed(entry, &note);
+                all.drafts.extend(ingress.entries.iter().map(closed));
+            }
+        }
+    }
+
+    served
 }
 
 /// Resolves the backend of a path. Without `annotations`, the targets use plain HTTP.

@@ -57,29 +57,7 @@ pub(crate) struct Annotations {
 impl Annotations {
     pub(crate) fn read(ingress: &Ingress, global: &Global, cluster: &Cluster) -> Annotations {
         let mut template = Draft::default();
-        let mut settings = NginxSettings::default();
-        let mut requires_https = false;
-
-        for (key, value) in ingress.annotations() {
-            if let Some(name) = key.strip_prefix(PREFIX) {
-                settings.insert(name, value);
-                continue;
-            }
-            // Strimzi repeats this annotation with the prefixes of other controllers.
-            if key.ends_with("/ssl-passthrough") && asks_for_passthrough(ingress) {
-                continue;
-            }
-
-            match effect(key, value) {
-                AnnotationEffect::Nothing => {}
-                AnnotationEffect::RequiresHttps => requires_https = true,
-                AnnotationEffect::Untranslated(note) if global.is_for_nginx() && !note.closes => {
-                    template.note(untranslated::ignored(key));
-                }
-                AnnotationEffect::Untranslated(note) => template.note(note),
-            }
-        }
-        template.notes.extend(ingress.metadata.annotations.notes("metadata.annotations"));
+        let (mut settings, requires_https) = collect_settings(ingress, global, &mut template);
 
         // Record what the Ingress sets itself, and then add the defaults from the ConfigMap.
         let is_for_nginx = global.is_for_nginx() || !settings.values.is_empty();
@@ -111,7 +89,7 @@ impl Annotations {
 
         // Add the Ingress's own filters, and keep the settings that depend on the host or path.
         let own_filters = apply_own_filters(ingress, &mut settings, &mut template);
-        let mut read = Annotations {
+        let mut annotations = Annotations {
             passes_tls: settings.text("ssl-passthrough").is_some_and(|value| !is_off(&value)),
             client_check: client_certificates::read(&mut settings, ingress, global, cluster),
             note_for_new_routes: global.note_for_new_routes.clone(),
@@ -135,8 +113,8 @@ impl Annotations {
             template,
         };
 
-        untranslated::report_remaining(settings, &mut read.template);
-        read
+        untranslated::report_remaining(settings, &mut annotations.template);
+        annotations
     }
 
     /// Returns a warning about `ssl-passthrough`, unless the pods are known to speak TLS. By
@@ -154,6 +132,40 @@ impl Annotations {
             _ => Some(Note::advice(what, instead)),
         }
     }
+}
+
+/// Returns the annotations for ingress-nginx, and whether an annotation for another controller
+/// requires HTTPS. Notes about the other annotations are added to `template`.
+fn collect_settings(
+    ingress: &Ingress,
+    global: &Global,
+    template: &mut Draft,
+) -> (NginxSettings, bool) {
+    let mut settings = NginxSettings::default();
+    let mut requires_https = false;
+
+    for (key, value) in ingress.annotations() {
+        if let Some(name) = key.strip_prefix(PREFIX) {
+            settings.insert(name, value);
+            continue;
+        }
+        // Skip the copies of `ssl-passthrough` that Strimzi adds for other controllers.
+        if key.ends_with("/ssl-passthrough") && asks_for_passthrough(ingress) {
+            continue;
+        }
+
+        match effect(key, value) {
+            AnnotationEffect::Nothing => {}
+            AnnotationEffect::RequiresHttps => requires_https = true,
+            AnnotationEffect::Untranslated(note) if global.is_for_nginx() && !note.closes => {
+                template.note(untranslated::ignored(key));
+            }
+            AnnotationEffect::Untranslated(note) => template.note(note),
+        }
+    }
+    template.notes.extend(ingress.metadata.annotations.notes("metadata.annotations"));
+
+    (settings, requires_https)
 }
 
 fn asks_for_passthrough(ingress: &Ingress) -> bool {

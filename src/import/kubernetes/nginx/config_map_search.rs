@@ -118,19 +118,7 @@ impl<'a> ConfigMaps<'a> {
         let (why, instead) = self.why_missing(wanted.clone().or(stored.map(|it| it.full_name())));
 
         if let Some(stored) = stored {
-            let keys = Vec::from_iter(
-                stored.spec.data.keys().chain(stored.metadata.annotations.keys()).cloned(),
-            );
-            let instead = format!(
-                "{instead}; it needs these keys, or the routes lose them; their values are in the \
-                 rule {}sync.input",
-                self.cluster.published.prefix
-            );
-            let keys = if keys.is_empty() { "only defaults".to_owned() } else { keys.join(", ") };
-            let what =
-                format!("{why}, so the stored copy of {} applies: {keys}", stored.full_name());
-            all.note(&location, Note::fault(what, instead.as_str()));
-
+            all.note(&location, self.stored_copy_note(stored, &why, &instead));
             global = Global::read(stored, all);
         } else if self.cluster.is_live() || wanted.is_some() {
             // Mark the input as incomplete only if published rules may have protection from a
@@ -153,6 +141,22 @@ impl<'a> ConfigMaps<'a> {
         }
 
         global
+    }
+
+    /// Returns the note that `stored` applies in place of the missing ConfigMap.
+    fn stored_copy_note(&self, stored: &ConfigMap, why: &str, instead: &str) -> Note {
+        let keys = Vec::from_iter(
+            stored.spec.data.keys().chain(stored.metadata.annotations.keys()).cloned(),
+        );
+        let keys = if keys.is_empty() { "only defaults".to_owned() } else { keys.join(", ") };
+
+        let what = format!("{why}, so the stored copy of {} applies: {keys}", stored.full_name());
+        let instead = format!(
+            "{instead}; it needs these keys, or the routes lose them; their values are in the \
+             rule {}sync.input",
+            self.cluster.published.prefix
+        );
+        Note::fault(what, instead)
     }
 
     /// Whether it is certain that no published rule has protection from a ConfigMap.

@@ -65,12 +65,12 @@ impl Services<'_> {
     /// Adds the `spec` of a TraefikService.
     pub(super) fn add_traefik_service(&mut self, name: &str, spec: &Checked<TraefikServiceSpec>) {
         let mut service = with_unread(json!(spec.rest), spec);
-        for (kind, own) in
+        for (kind, weighted) in
             [("weighted", &spec.weighted), ("highestRandomWeight", &spec.highest_random_weight)]
         {
-            if let Some(own) = own {
-                service[kind] = json!(own.rest);
-                service[kind]["services"] = self.add_weighted(name, &own.services);
+            if let Some(weighted) = weighted {
+                service[kind] = json!(weighted.rest);
+                service[kind]["services"] = self.add_weighted(name, &weighted.services);
             }
         }
 
