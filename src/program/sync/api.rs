@@ -160,6 +160,7 @@ impl Api {
         path: &str,
         body: Option<&Value>,
     ) -> Result<Request<Bytes>, ApiRequestError> {
+        // Choose the media types, by which Kubernetes selects metadata and the kind of patch.
         let accept = if !self.omits_content {
             "application/json"
         } else if path.contains("watch=1") {

@@ -18,7 +18,7 @@ impl ConfigHost for LocalMachine {
         match std::fs::read(path) {
             Ok(bytes) => file_text::decode(bytes).map(Some).map_err(io::Error::other),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            // Python's virtual environments are often directories with this name.
+            // Ignore a directory called `.env`, which is often a virtual environment of Python.
             Err(_) if path.ends_with(".env") && path.is_dir() => Ok(None),
             Err(error) => Err(error),
         }

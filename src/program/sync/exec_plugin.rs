@@ -25,7 +25,7 @@ use super::connection;
 pub(super) struct ExecSettings {
     api_version: String,
     command: String,
-    /// The plugin's arguments. They are not strings, because YAML parses some arguments as numbers.
+    /// The plugin's arguments. They are untyped, because YAML parses some of them as numbers.
     args: Vec<Value>,
     env: Vec<ExecEnvVar>,
     install_hint: String,
@@ -157,7 +157,7 @@ impl ExecPlugin {
             .env("KUBERNETES_EXEC_INFO", self.request.to_string())
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
-            // Plugins print their errors and sign-in URLs to stderr.
+            // Show stderr to the user, because plugins print their errors and sign-in URLs there.
             .stderr(Stdio::inherit())
             .kill_on_drop(true)
             .spawn()

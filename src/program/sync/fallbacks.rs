@@ -50,7 +50,7 @@ enum RuleFallback {
     Unchanged,
 }
 
-/// The writes of one commit, and the rules that will differ from their source after it.
+/// The writes of one commit, and the rules that could not be written as they were translated.
 pub(super) struct CommitPlan {
     pub(super) writes: Vec<ClientWrite>,
     pub(super) refused: BTreeMap<RuleId, RuleRefusal>,
@@ -109,6 +109,7 @@ impl Denied {
         held: &[FetchedRule],
         is_due: impl Fn(Option<&Bytes>) -> bool,
     ) -> CommitPlan {
+        // Pair each write with the stored version of its rule.
         let held: BTreeMap<&str, &Bytes> =
             held.iter().filter_map(|rule| Some((rule.id.as_str(), rule.data.as_ref()?))).collect();
         let change = |write: ClientWrite| {
@@ -117,6 +118,7 @@ impl Denied {
         };
         let mut changes: Vec<PlannedWrite<'_>> = wanted.into_iter().map(change).collect();
 
+        // Replace the denied writes by fallbacks, and then the writes that are unsafe without them.
         if !self.writes.is_empty() {
             let mut gaps = Gaps::default();
             for change in &mut changes {
@@ -127,6 +129,7 @@ impl Denied {
             }
         }
 
+        // Leave the rules that are not due as they are, along with what they still use.
         for change in &mut changes {
             if !is_due(change.write.data.as_ref().or(change.former)) {
                 change.keep(String::new());
@@ -134,6 +137,7 @@ impl Denied {
         }
         keep_used(&mut changes);
 
+        // Collect the writes that change something, unless their fallback was denied too.
         let mut plan = CommitPlan { writes: Vec::new(), refused: BTreeMap::new() };
         for mut change in changes {
             if change.is_needed()
@@ -159,6 +163,7 @@ impl Denied {
 
     /// Replaces a denied write by a fallback, and records the affected hosts in `gaps`.
     fn replace(&self, change: &mut PlannedWrite<'_>, gaps: &mut Gaps) {
+        // A denied deletion or pool has no fallback, so its former version stays.
         let id = change.write.id.clone();
         let why = self.why(&id, change.write.data.as_ref());
         let Some((data, rule)) = change.write.data.clone().zip(change.new_rule()) else {
@@ -168,6 +173,7 @@ impl Denied {
             return;
         };
 
+        // Find the denied hosts, and record that they lack this rule.
         let (denied, allowed): (Vec<_>, Vec<_>) =
             rule.hosts.iter().cloned().partition(|host| self.hosts.contains_key(host));
         let of_host = |host: &HostPattern| format!("host {}: {}", host.normal(), self.hosts[host]);
@@ -179,6 +185,7 @@ impl Denied {
             gaps.unguarded.push((id.clone(), RulePorts::of(&rule), denied));
         }
 
+        // If no host is allowed, keep an equally protected former version, or delete the rule.
         let can_stay = change.former_rule().is_some_and(|former| protects_alike(&former, &rule));
         if allowed.is_empty() {
             return if can_stay {
@@ -202,6 +209,7 @@ impl Denied {
             return change.set(closed, RuleFallback::Closed, why);
         }
 
+        // As a last resort, change nothing, and record the hosts that may now lack protection.
         if is_site || rule.protects() && !can_stay {
             gaps.unguarded.push((id, RulePorts::of(&rule), allowed));
         }
@@ -210,7 +218,7 @@ impl Denied {
 }
 
 impl Gaps {
-    /// Replaces a write that is safe only together with one of the missing rules.
+    /// Replaces a write by a fallback if it would be unsafe without one of the refused rules.
     fn guard(&self, change: &mut PlannedWrite<'_>) {
         if !change.is_needed() {
             return;
@@ -220,8 +228,8 @@ impl Gaps {
         let new = change.new_rule();
         let needs = |id: &RuleId| format!("it depends on rule {id}, which was refused");
 
-        // A stored site or protecting route stays, because the refused rule may be meant to replace
-        // it.
+        // Keep a stored site or protecting route. The refused rule may be its replacement, so
+        // removing it could leave requests unprotected.
         if let Some(former) = &former
             && (former.protects() || matches!(former.action, Action::Site))
             && !new.as_ref().is_some_and(|new| matches_alike(former, new))

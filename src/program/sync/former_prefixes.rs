@@ -18,11 +18,11 @@ use super::prefix::SharedPrefix;
 use crate::console::client::{ClientWrite, FetchedRule};
 use crate::console::failure::CommandFailure;
 
-/// The pause after the first round. In most clusters, it is long enough for the current prefix to
-/// upload its certificates.
+/// The pause after the first search for former prefixes. In most clusters, it is long enough for
+/// the current prefix to upload its certificates.
 const FIRST_PAUSE: Duration = Duration::from_secs(3);
-/// The pause between later rounds. It is longer than a replica with the former prefix needs to
-/// write its rules again.
+/// The pause between later searches for former prefixes. A replica that still uses a former prefix
+/// rewrites its rules within this time, so the next search finds them.
 const CHECK_INTERVAL: Duration = Duration::from_secs(40);
 
 /// An older prefix of this source that shares routes with the current prefix.
@@ -45,8 +45,8 @@ pub(super) async fn remove(prefix: SharedPrefix) {
                 warnings.extend(former.delete(&prefix).await.err());
             }
 
-            // The first attempt fails if another replica is faster, so its warnings are not
-            // reported.
+            // Report failures only from the second round on. The first may fail merely because
+            // another replica was faster.
             if round > 0 {
                 for warning in &warnings {
                     tracing::warn!("{}", warning.cause);
@@ -54,12 +54,14 @@ pub(super) async fn remove(prefix: SharedPrefix) {
                 prefix.health.warn(SyncActivity::Moving, warnings);
             }
 
+            // Remove the certificates of the prefixes whose rules are gone.
             for former in known.iter().filter(|text| found.iter().all(|it| it.text != *text)) {
                 if let Err(failure) = remove_uploads(former, &prefix).await {
                     tracing::warn!(why = failure.summary(), "the certificates of {former} stay");
                 }
             }
 
+            // Stop when nothing is left, and deleted rules have had time to reappear.
             if found.is_empty() && (known.is_empty() || round > 1) {
                 return;
             }
@@ -92,6 +94,7 @@ pub(super) fn find<'a>(
     own: &str,
     known: &BTreeSet<String>,
 ) -> Vec<FormerPrefix<'a>> {
+    // Find all prefixes by their owner markers.
     let marked =
         |rule: &'a FetchedRule| Some((rule.id.strip_suffix(Marker::Owner.as_str())?, rule));
     let marks: Vec<(&str, &FetchedRule)> = all.iter().filter_map(marked).collect();
@@ -108,6 +111,7 @@ pub(super) fn find<'a>(
             .collect()
     };
 
+    // Select the older prefixes that have the same owner, and share a route with this one.
     let mut found = Vec::new();
     for (text, mark) in &marks {
         if mark.data != own_mark.data

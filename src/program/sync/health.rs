@@ -22,7 +22,8 @@ pub(super) struct SyncHealthState {
     balancer: BalancerSettings,
 }
 
-/// A part of `sync` that can fail independently. If several fail, the first variant is reported.
+/// A part of `sync` that can fail independently. If several fail, the one that is listed first here
+/// is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum SyncActivity {
     /// The process as a whole, which is about to exit.
@@ -41,7 +42,8 @@ pub(super) enum SyncActivity {
     Publishing,
     /// Reloading Traefik's files.
     Reloading,
-    /// Writing the rules that the token does not allow, while the others are written.
+    /// Writing rules that the token does not allow. This can fail while all other rules are
+    /// written.
     Authorizing,
     /// Writing rules that nodes of earlier releases understand.
     Adapting,
@@ -61,14 +63,12 @@ impl SyncHealth {
         }))
     }
 
-    /// Records that the last attempt at an activity has failed.
     pub(super) fn record_failure(&self, activity: SyncActivity, failure: &CommandFailure) {
         let next = failure.next_step().unwrap_or(SEE_LOG).to_owned();
         let failure = SyncFailure { cause: failure.summary(), next };
         self.0.send_if_modified(|all| all.failures.insert(activity, failure).is_none());
     }
 
-    /// Records that the last attempt at an activity has succeeded.
     pub(super) fn record_success(&self, activity: SyncActivity) {
         self.0.send_if_modified(|all| all.failures.remove(&activity).is_some());
     }
@@ -94,8 +94,8 @@ impl SyncHealth {
         });
     }
 
-    /// The warnings to report. A failure to list Kubernetes objects is included, because failures
-    /// are otherwise reported only after the heartbeat timeout.
+    /// The warnings to report. A failure to list Kubernetes objects is repeated here so that it
+    /// shows at once. As a failure, it would show only after the heartbeat timeout.
     pub(super) fn warnings(&self) -> Vec<SyncFailure> {
         let state = self.0.borrow();
         let listing = state.failures.iter().find(|(it, _)| matches!(it, SyncActivity::Listing(_)));

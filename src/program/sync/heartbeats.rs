@@ -66,7 +66,8 @@ impl HeartbeatSender {
         let mut changes = self.prefix.health.changes();
 
         loop {
-            // A change of health is reported at once, and so is the first update.
+            // Wait for the interval to pass, or for the health to change, as it does after the
+            // first update.
             drop(timeout(interval - pause, changes.changed()).await);
             match self.send().await {
                 Ok(()) => self.logged.clear(),
@@ -79,8 +80,8 @@ impl HeartbeatSender {
     async fn send(&mut self) -> Result<(), CommandFailure> {
         let heartbeat = self.heartbeat();
         let acknowledgement = self.client.send(&heartbeat).await?;
-        // If the orchestrator does not support heartbeats, the marker that announces them must be
-        // deleted.
+        // Record whether the orchestrator supports heartbeats. If it does not, the marker rule that
+        // announces them must be deleted.
         self.prefix.set_sends_heartbeats(acknowledgement != Acknowledgement::Unsupported);
 
         match acknowledgement {
@@ -102,7 +103,8 @@ impl HeartbeatSender {
             marker.ok_or_else(|| CommandFailure::failed("the heartbeat marker is not valid"))?;
         let writes = [ClientWrite::new(marker.id, Some(marker.data))];
 
-        // A store that hangs must not hold up the heartbeats.
+        // Limit the wait, so that a hanging store at the orchestrator cannot hold up the
+        // heartbeats.
         let written = timeout(REGISTER_TIMEOUT, client.apply(&writes, false)).await;
         written.map_err(|_| {
             CommandFailure::failed("the heartbeat marker was not written in time")

@@ -66,6 +66,7 @@ impl InheritedRules {
             return Vec::new();
         }
 
+        // Take the snapshot if there is none yet, and index its routes by host.
         let formers =
             self.0.get_or_insert_with(|| held.iter().filter_map(|it| FormerRule::of(it)).collect());
         let mut by_host: BTreeMap<Option<HostPattern>, BTreeSet<usize>> = BTreeMap::new();
@@ -75,8 +76,8 @@ impl InheritedRules {
             }
         }
 
-        // Each wanted route is paired with the former routes of its hosts (`beside`), and with its
-        // own former versions (`own`).
+        // Pair each wanted route with the former routes of its hosts (`beside`), and with those
+        // that are earlier versions of itself.
         let ids: BTreeSet<&RuleId> = wanted.iter().map(|it| it.id).collect();
         let mut routes = Vec::new();
         for one in wanted.iter_mut().filter(|it| is_route(it.rule)) {
@@ -92,6 +93,7 @@ impl InheritedRules {
                     || formers[*it].route().is_some_and(|it| shares_path(it, one.rule))
             });
 
+            // An earlier version is explained if the route still has all of its protection.
             for index in &own {
                 let former = &mut formers[*index];
                 former.was_seen = true;
@@ -101,8 +103,9 @@ impl InheritedRules {
             routes.push((one, own, beside));
         }
 
+        // Add the protection of the former routes that are not explained.
         for (one, own, beside) in routes {
-            // A new path may take requests from any route of its host.
+            // A new path inherits from all routes of its host, as it may take requests from any.
             let is_same_route = !own.is_empty();
             let inherited_from = if is_same_route { own } else { beside };
             for former in inherited_from.into_iter().map(|index| &formers[index]) {
@@ -157,6 +160,7 @@ fn remaining(
         former.was_seen |= ids.contains(&former.id);
     }
 
+    // Find the auth services that inherited filters may still call.
     let filters = formers
         .iter()
         .filter(|it| !it.is_explained)
@@ -165,6 +169,7 @@ fn remaining(
     let auth_services: BTreeSet<&RuleId> =
         filters.filter_map(|it| Some(&it.parts().0.settings::<ForwardAuth>()?.rule)).collect();
 
+    // Keep pools without their addresses, and rules that are in use or may merely be unreadable.
     let kept = |former: &FormerRule| {
         let Some(rule) = &former.rule else {
             return without_addresses(&former.id, &former.data).map(|it| it.data);
@@ -204,6 +209,7 @@ fn with_protection(new: &WantedRule<'_>, former: &Bytes, is_same_route: bool) ->
     let after = rule_data_to_json(&new.data).ok()?;
     let before = rule_data_to_json(former).ok()?;
 
+    // Never switch a route from TLS to plain text.
     let can_stay = is_same_route && ports_of(former) == ports_of(&new.data);
     let fallback = || if can_stay { Some(former.clone()) } else { closed(new.id, &new.data) };
     if is_same_route && uses_tls(&before) && !uses_tls(&after) {
@@ -211,8 +217,8 @@ fn with_protection(new: &WantedRule<'_>, former: &Bytes, is_same_route: bool) ->
     }
 
     let mut filters = list(&after["filters"]).to_vec();
-    // A route that was closed for lack of a Secret is reopened, because the former version has the
-    // Secret's contents.
+    // Reopen a route that was closed for lack of a Secret. The filter that it inherits below has
+    // the Secret's contents.
     let is_lost =
         |kind: &FilterKind| has_filter(&before, kind.name) && !has_filter(&after, kind.name);
     let mut of_secrets = KINDS.iter().filter(|it| it.kept_by_sync == KeptBySync::InPlaceOfSecret);
@@ -220,6 +226,7 @@ fn with_protection(new: &WantedRule<'_>, former: &Bytes, is_same_route: bool) ->
         filters.retain(|filter| filter["access"] != deny_all());
     }
 
+    // Copy the inheritable filters that the new rule lacks.
     let count = filters.len();
     let is_kept = |kind: &&FilterKind| match kind.kept_by_sync {
         KeptBySync::Nowhere => false,
@@ -230,8 +237,8 @@ fn with_protection(new: &WantedRule<'_>, former: &Bytes, is_same_route: bool) ->
 
     for mut filter in list(&before["filters"]).iter().cloned() {
         let Some(kind) = kinds.iter().find(|kind| !filter[**kind].is_null()) else { continue };
-        // The route's own `access` filter does not replace an `access` filter from the controller's
-        // settings.
+        // Any filter of the same kind replaces the former one, except for `access`. The former list
+        // may come from the controller's settings, and then applies beside the route's own.
         let is_access = *kind == "access";
         let replaces =
             |own: &Value| own[kind] == filter[kind] || !is_access && !own[kind].is_null();
@@ -276,6 +283,7 @@ pub(super) fn published(prefix: &str, documents: Documents) -> PublishedRules {
         let hosts: Vec<String> = hosts.map(str::to_owned).collect();
         let port = data["match"]["ports"][0].as_str().filter(|it| *it != DEFAULT_PORT);
 
+        // List closed rules, and open rules at named ports, under their port.
         if is_closed {
             let at_port = published.closed.entry(port.map(str::to_owned)).or_default();
             at_port.insert(id.clone(), hosts.clone());
@@ -287,6 +295,7 @@ pub(super) fn published(prefix: &str, documents: Documents) -> PublishedRules {
             continue;
         }
 
+        // At the ordinary ports, also record the paths and the HSTS header of each host.
         let is_for_all_hosts = hosts.is_empty() && data["pool"].is_null();
         for host in hosts.iter().cloned().chain(is_for_all_hosts.then(String::new)) {
             if !is_closed && data["site"].is_null() {

@@ -1,9 +1,11 @@
 //! Writes pools at a node while no orchestrator answers.
 //!
-//! Routes wait for an orchestrator, which checks them against the whole fleet. Invariant: every
-//! write has a higher version than all earlier overrides, including the first write at the
-//! orchestrator after the outage. An override that is adopted late therefore never undoes a newer
-//! state.
+//! Routes wait for an orchestrator, which checks them against the whole fleet. A pool that is
+//! written at a node is an *override*, which an orchestrator later adopts into its ledger.
+//!
+//! Invariant: every write has a higher version than all earlier overrides. This includes the first
+//! write at the orchestrator after the outage. An override that is adopted late therefore never
+//! undoes a newer state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -48,7 +50,8 @@ pub(crate) struct NodeWriter {
     reconnecting: JoinSet<()>,
     /// The rules of the prefix at the first node.
     held: Option<RulesAtNode>,
-    /// The highest known version of each pool that an orchestrator may still have to adopt.
+    /// The highest known version of each pool that was written at a node, and that an orchestrator
+    /// may not have stored yet.
     overrides: BTreeMap<RuleId, u64>,
     /// The rules that the token did not allow before the outage.
     refused: BTreeSet<RuleId>,
@@ -115,9 +118,11 @@ impl NodeWriter {
         !self.reconnecting.is_empty()
     }
 
-    /// The version that a write at the orchestrator needs to supersede a pool's override. Returns
-    /// `None` if the ledger's version is already high enough, or is too far behind to catch up in
-    /// one write.
+    /// The version that a write at the orchestrator needs in order to supersede a pool that was
+    /// written at a node.
+    ///
+    /// `in_ledger` is the orchestrator's version. Returns `None` if that is already high enough, or
+    /// is too far behind to catch up in one write.
     pub(super) fn overtaking_version(&self, id: &RuleId, in_ledger: u64) -> Option<u64> {
         let version = self.overrides.get(id)? + 1;
         (2..=VERSION_JUMP).contains(&version.saturating_sub(in_ledger)).then_some(version)
@@ -146,8 +151,8 @@ impl NodeWriter {
         import: &Import,
         mark: &ParsedRule,
     ) -> Result<(), CommandFailure> {
-        // There is one more attempt than there are nodes, because a replica may have raised a
-        // version.
+        // Try one time more than there are nodes. A write can fail merely because a replica has
+        // raised a version, and then succeeds after the rules are read again.
         let mut remaining = self.nodes.len();
         loop {
             if self.held.as_ref().is_none_or(|held| held.read_at.elapsed() > READ_INTERVAL) {
@@ -204,6 +209,7 @@ impl NodeWriter {
         import: &Import,
         mark: &ParsedRule,
     ) -> Result<(), CommandFailure> {
+        // Write only if the node's rules show that this source owns the prefix.
         let is_owned = |held: &&mut RulesAtNode| held.mark.as_ref() == Some(&mark.data);
         let Some(held) = self.held.as_mut().filter(is_owned) else {
             return Err(CommandFailure::failed(format!(
@@ -218,6 +224,7 @@ impl NodeWriter {
             return Ok(());
         }
 
+        // Send each changed pool with a version above all that are known.
         let mut body = Map::new();
         for rule in &changed {
             let data = rule_data_to_json(&rule.data)
@@ -234,6 +241,7 @@ impl NodeWriter {
         let sent = self.nodes[0].json_with(Method::POST, PATH, Some(&body), self.headers.clone());
         let response = in_time(WRITE_TIMEOUT, sent).await?;
 
+        // Remember the versions, which later writes must exceed.
         for ParsedRule { id, data, .. } in changed {
             let version = response["results"][id.as_str()]["version"].as_u64().unwrap_or_default();
             tracing::info!(rule = id.as_str(), version, "a pool was written at a node");
@@ -245,8 +253,10 @@ impl NodeWriter {
 }
 
 impl RulesAtNode {
-    /// Returns the pools that must be written at the node. The pool of a deleted service only loses
-    /// its addresses, because its routes stay, and one request cannot both write and delete rules.
+    /// Returns the pools that must be written at the node.
+    ///
+    /// The pool of a deleted service is not deleted, but loses its addresses. Its routes stay until
+    /// an orchestrator answers, and one request cannot both write and delete rules.
     fn changed_pools(&self, import: &Import) -> Vec<ParsedRule> {
         let pools = import.rules.iter().filter(|one| one.is_pool());
         let wanted: BTreeMap<&RuleId, &ParsedRule> =

@@ -23,8 +23,10 @@ pub(crate) struct PredecessorPods {
 }
 
 impl PredecessorPods {
-    /// Waits until none of the pods is ready. Gives up if the pods cannot be listed, because
-    /// briefly alternating rules are better than stale rules.
+    /// Waits until none of the pods is ready.
+    ///
+    /// Gives up if the pods cannot be listed. Old and new replicas may then undo each other's rules
+    /// for a while, which is better than rules that nobody updates.
     pub(crate) async fn wait(&self, api: &Api) {
         let mut has_logged = false;
         loop {
@@ -51,7 +53,7 @@ impl FromStr for PredecessorPods {
 
     fn from_str(text: &str) -> Result<PredecessorPods, &'static str> {
         let (namespace, selector) = text.split_once('/').unwrap_or_default();
-        // Namespaces have the same syntax as the names of nodes.
+        // Validate the namespace as the name of a node, which has the same syntax.
         if NodeId::parse(namespace).is_none() || selector.is_empty() {
             return Err("give a namespace and a label selector, such as edge/app=sync,version!=2");
         }

@@ -72,7 +72,7 @@ pub(crate) struct PrefixWriter {
     shared: SharedPrefix,
     mark: ParsedRule,
     heartbeat_marker: RuleId,
-    /// The marker with the stored input of the newest import.
+    /// The marker rule that stores the `StoredInput` of the newest import, such as its ConfigMaps.
     input_marker: Option<ParsedRule>,
     takes_over: bool,
     has_started: bool,
@@ -83,7 +83,8 @@ pub(crate) struct PrefixWriter {
     inherited: InheritedRules,
     /// The task that removes former prefixes. It is started after the first commit.
     moving: JoinSet<()>,
-    /// The time of the last full comparison and write, and the mark's version after it.
+    /// The time of the last full comparison and write, and the version that the owner's marker rule
+    /// (`mark`) had after it.
     compared: Option<(Instant, u64)>,
     /// The notes that have been logged, so that each is logged only once.
     logged_notes: BTreeSet<String>,
@@ -199,8 +200,8 @@ impl PrefixWriter {
         import: &Import,
         changed: Option<BTreeSet<usize>>,
     ) -> Result<ComparedRules, NotWritten> {
-        // A missing choice is fatal only at the start. An entrance that appears later must not stop
-        // the updates of all other routes.
+        // Refuse to start if the user has yet to choose among entry points, classes or Gateways.
+        // One that appears later is not fatal, as it must not stop the updates of all other routes.
         let is_first = !std::mem::replace(&mut self.has_started, true);
         if is_first && let Some(missing) = import.missing_choices.first() {
             let failure = CommandFailure::usage(format!("no rule was changed, because {missing}"));
@@ -211,7 +212,8 @@ impl PrefixWriter {
             self.log_notes(import);
         }
 
-        // The node is read because an earlier process or a replica may also have written overrides.
+        // At the start and after an outage, learn which pools were written at a node. An earlier
+        // process or a replica may have written some too.
         if let Some(nodes) = &mut self.nodes
             && (nodes.end_outage() || is_first)
             && let Err(failure) = nodes.read(&self.mark.id).await
@@ -219,6 +221,7 @@ impl PrefixWriter {
             tracing::warn!(why = failure.summary(), "no node of --node can be read");
         }
 
+        // Write at the orchestrator, and fall back to a node if it stops answering.
         if !self.is_in_outage() {
             let client = self.shared.client.clone();
             let is_watched = self.nodes.is_some();
@@ -282,16 +285,17 @@ impl PrefixWriter {
         self.input_marker =
             stored_input::rule(&import.input.stored, text, source).map_err(NotWritten::Failed)?;
 
+        // Find out which rule formats the fleet supports.
         self.releases.update(import, &self.shared).await.map_err(NotWritten::Failed)?;
         if self.releases.has_older() {
             self.log_notes(import);
         }
 
+        // Write, and retry after a failure. Usually a replica was faster, and the retry finds
+        // nothing left to write. Refusals get more retries, one for each fallback.
         self.refusals.forget_expired();
         let mut written = self.write(import, CommitScope::All).await;
         for retry in 0..MAX_DENIED_RETRIES {
-            // A failure usually means that a replica was faster, so the retry finds nothing left to
-            // write.
             let Err(NotWritten::Failed(failure)) = &written else { break };
             let is_refused = failure.is_denied() || failure.is_configuration();
             if retry >= MAX_RETRIES && !(is_refused && self.refusals.has_denials()) {
@@ -301,14 +305,15 @@ impl PrefixWriter {
             written = self.write(import, CommitScope::All).await;
         }
 
+        // After the first success, start to remove the rules of former prefixes.
         if written.is_ok() && self.moving.is_empty() {
             self.moving.spawn(former_prefixes::remove(self.shared.clone()));
         }
 
         match written {
             Err(NotWritten::Failed(failure)) if import.rules.iter().any(Imported::is_pool) => {
-                // Routes that the fleet refuses must not freeze the endpoints of all services. A
-                // second error is ignored, because the first one has the cause.
+                // Still write the pools, so that a refused route does not freeze the endpoints of
+                // all services. A second error is ignored, because the first one has the cause.
                 drop(self.write(import, CommitScope::Pools).await);
                 Err(NotWritten::Failed(self.releases.explain(failure, &self.shared).await))
             }
@@ -317,6 +322,7 @@ impl PrefixWriter {
     }
 
     async fn write(&mut self, import: &Import, scope: CommitScope) -> Result<(), NotWritten> {
+        // Plan the writes, and check that this source may write under the prefix.
         let held = self.list().await.map_err(NotWritten::Failed)?;
         let CommitPlan { mut writes, refused } = self.plan(import, &held, scope);
         let marked = self.check_mark(&held)?;
@@ -332,6 +338,7 @@ impl PrefixWriter {
             return Ok(());
         }
 
+        // Commit, on the condition that the owner's mark has not changed meanwhile.
         let expected = Some(marked.map_or(0, |mark| mark.version));
         writes.push(ClientWrite { expected, ..self.mark_write() });
         let applied = self.apply(&writes).await.map_err(NotWritten::Failed)?;
@@ -339,8 +346,8 @@ impl PrefixWriter {
         log_writes(&applied);
         self.takes_over = false;
 
-        // A pool that is new to the ledger gets its version from the orchestrator, and only a second
-        // write can overtake its override.
+        // Fail, and so retry, if a new pool is still behind its version at a node. The orchestrator
+        // chooses the first version of a rule, so only a second write can raise it.
         let is_behind = |write: &ClientWrite| {
             let rule = applied.rules.iter().find(|rule| rule.id == write.id.as_str());
             rule.is_some_and(|rule| self.overtaking_version(&write.id, rule.version).is_some())
@@ -377,7 +384,7 @@ impl PrefixWriter {
 
     async fn list(&self) -> Result<Vec<FetchedRule>, CommandFailure> {
         let mut held = self.shared.client.list(&self.shared.text).await?;
-        // Drains belong to operators, whatever the prefix is.
+        // Ignore drain rules. They belong to operators, even if their ids begin with the prefix.
         held.retain(|rule| !is_drain_rule_id(&rule.id));
         if self.shared.sends_heartbeats() {
             held.retain(|rule| rule.id != self.heartbeat_marker.as_str());
@@ -478,7 +485,8 @@ impl PrefixWriter {
     /// The routes that the prefix serves now.
     pub(super) async fn published(&mut self) -> Result<PublishedRules, CommandFailure> {
         let mut documents = self.documents().await?;
-        // After a change of --prefix, the former prefix has the stored input.
+        // If the prefix is new, as after a change of `--prefix`, take the stored input from this
+        // source's former prefix.
         if !documents.contains_key(self.mark.id.as_str()) && !self.is_in_outage() {
             let SharedPrefix { client, text, source, .. } = &self.shared;
             let markers = client
@@ -598,8 +606,8 @@ const NO_ORCHESTRATOR: &str = "no orchestrator answers";
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How many times a failed commit is immediately planned and sent again.
 const MAX_RETRIES: usize = 2;
-/// How many times a commit is retried after denials. The limit is higher because each fallback of a
-/// rule can be denied in turn.
+/// How many times a commit is retried after denials. This exceeds `MAX_RETRIES`, because each
+/// fallback of a rule can be denied in turn.
 const MAX_DENIED_RETRIES: usize = 6;
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 

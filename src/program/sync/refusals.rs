@@ -25,8 +25,8 @@ use crate::console::client::ClientWrite;
 use crate::console::escape::one_line;
 use crate::console::failure::CommandFailure;
 
-/// How long a denial is cached. It expires because a host becomes available once the rules of
-/// others no longer name it.
+/// How long a denied write is remembered. It is tried again afterwards, because a host becomes
+/// available once the rules of other writers no longer name it.
 const DENIAL_LIFETIME: Duration = Duration::from_secs(60);
 /// The maximum number of refused rules that a heartbeat names.
 const MAX_NAMED: usize = 3;
@@ -56,8 +56,8 @@ impl RefusalTracker {
         }
     }
 
-    /// Bisects a denied commit to find the denied writes. Fails if `mark` is denied, because every
-    /// commit contains the mark.
+    /// Bisects a denied commit to find the denied writes. Fails if even `mark`, the rule that
+    /// records the prefix's owner, is denied, because every commit contains it.
     pub(super) async fn find(
         &mut self,
         prefix: &SharedPrefix,
@@ -174,7 +174,8 @@ async fn denial(
     match prefix.client.apply(&writes, true).await {
         Ok(_) => Ok(None),
         Err(failure) if is_refusal(&failure, &writes) => Ok(Some(failure.summary())),
-        // The orchestrator checks rights before validity, so the token allows these writes.
+        // An invalid write is no denial. The orchestrator checks rights before validity, so the
+        // token has allowed it.
         Err(failure) if failure.is_usage() || failure.is_configuration() => Ok(None),
         Err(failure) => Err(failure),
     }

@@ -64,7 +64,8 @@ const MIRROR_FORMAT: u32 = kinds::mirror::KIND.format;
 pub(super) struct Releases {
     /// Whether the fleet supports each rule format that has been needed.
     answers: BTreeMap<u32, FormatSupport>,
-    /// The format of each published rule that is not downgraded, although a node lacks that format.
+    /// The published rules that are exempt from a downgrade, each with the format that it may keep
+    /// although some node lacks it.
     kept: BTreeMap<RuleId, u32>,
     /// Whether the orchestrator's release is 0.4.0 or earlier. Such an orchestrator refuses to
     /// update the rules that would be in `kept`.
@@ -78,7 +79,7 @@ struct FormatSupport {
 }
 
 impl Releases {
-    /// Whether the fleet lacks pools, priorities and sticky cookies.
+    /// Whether the fleet has a release that is too old for pools, priorities and sticky cookies.
     pub(super) fn has_older(&self) -> bool {
         self.lacks(POOLS_FORMAT)
     }
@@ -96,8 +97,10 @@ impl Releases {
         self.ask(import.rules.iter().flat_map(needed_formats).collect(), prefix).await
     }
 
-    /// Exempts published rules from a downgrade that would take them out of service at all nodes.
-    /// Only an older node that joins later then lacks these rules.
+    /// Exempts published rules from a downgrade that would take them out of service.
+    ///
+    /// When a node of an earlier release joins, only that node then lacks these rules. A downgrade
+    /// would break them at all nodes.
     pub(super) fn keep_published(&mut self, import: &Import, held: &BTreeMap<&str, &Bytes>) {
         self.kept.clear();
         if self.has_older_orchestrator
@@ -158,6 +161,7 @@ impl Releases {
         let lowest = prefix.client.writable_format().await?;
         self.has_older_orchestrator = lowest.is_none();
 
+        // Compare each format with the fleet's lowest, or probe an orchestrator that reports none.
         for format in formats {
             let refusal = match lowest {
                 Some(lowest) => (lowest < format).then(|| {

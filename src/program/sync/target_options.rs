@@ -48,12 +48,13 @@ pub(super) fn remove(data: &mut Value, one: &Imported, knows_statuses: bool) {
 /// Reduces the health checks to the single check that 0.4.0 wrote: the check of the last service
 /// that has one, without headers.
 ///
-/// A healthy server may refuse the simplified probe. Such statuses are accepted, so that an upgrade
-/// takes no server out of service.
+/// A healthy server may refuse the simplified probe, for example with 401 for a missing header.
+/// Such statuses are accepted, so that an upgrade takes no server out of service.
 fn simplify_check(health: &mut Value, knows_statuses: bool) {
     let Some(mut check) = take(health, "active") else { return };
     let mut refusals = Vec::new();
 
+    // Use one check for both the main and the standby targets.
     if let Some(standby) = take(health, "standby") {
         if standby.get("tcp").is_none() {
             check = standby;
@@ -62,12 +63,14 @@ fn simplify_check(health: &mut Value, knows_statuses: bool) {
             take(&mut check, key);
         }
         refusals = vec!["4xx"];
-        // The other service may not speak gRPC, which would make the rule invalid.
+        // Drop a gRPC check entirely. The other service may not speak gRPC, which would make the
+        // rule invalid.
         if check.get("grpc").is_some() {
             return;
         }
     }
 
+    // Remove the headers, and the texts that a TCP check sends and expects.
     if take(&mut check, "headers").is_some() && refusals.is_empty() {
         refusals = vec!["400", "401", "403"];
     }
@@ -77,6 +80,7 @@ fn simplify_check(health: &mut Value, knows_statuses: bool) {
         }
     }
 
+    // Accept the statuses with which a healthy server may now refuse the probe.
     if knows_statuses && !refusals.is_empty() && check.get("path").is_some() {
         let mut statuses =
             check["statuses"].as_array().cloned().unwrap_or(vec![json!("2xx"), json!("3xx")]);

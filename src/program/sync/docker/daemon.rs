@@ -68,7 +68,7 @@ impl Docker {
         // Podman reports a new random id each time, so its per-user root directory is used instead.
         let is_podman = info.get("BuildahVersion").is_some();
         let id = text(if is_podman { "DockerRootDir" } else { "ID" });
-        // Clones of a virtual machine have the same id, but usually different names.
+        // Add the name, because clones of a virtual machine share their id but rarely their name.
         let identity = format!("{id} {}", text("Name"));
 
         Ok(SourceIdentity { kind: SourceKind::Docker, identity, name: text("Name") })
@@ -124,6 +124,7 @@ impl Docker {
                 Err(ended) => return ended,
             };
 
+            // Write the rules, and record the outcome for the heartbeats.
             let mut next_comparison = RESYNC_INTERVAL;
             match prefix.keep(&import).await {
                 Ok(()) => {
@@ -133,8 +134,8 @@ impl Docker {
                     prefix.shared().health.record_success(SyncActivity::Updating);
                 }
                 Err(NotWritten::Refused(failure)) => return FollowError::Refused(failure),
-                // During an outage, pools are still written at a node, so events must still be
-                // handled.
+                // Keep handling events while no orchestrator answers, because pools can still be
+                // written at a node.
                 Err(NotWritten::Failed(failure)) if prefix.is_in_outage() => {
                     self.has_started = true;
                     prefix.shared().health.record_failure(SyncActivity::Updating, &failure);
@@ -171,7 +172,7 @@ impl Docker {
 
     /// Translates the current containers and Traefik's files into rules.
     async fn rules(&mut self, prefix: &mut PrefixWriter, ids: &str) -> Result<Import, FollowError> {
-        // Stopped containers are listed too, because Traefik's container may be among them.
+        // List the containers. Include stopped ones, because Traefik's may be among them.
         let listed: Value = self.api.get("/containers/json?all=1").await?;
         let listing = ContainerListing::new(&listed, &self.addressing);
         self.traefiks.update(&listing, &self.api).await?;
@@ -180,6 +181,8 @@ impl Docker {
         containers.extend(self.traefiks.containers());
         containers.sort_by(|one, other| one.source.cmp(&other.source));
 
+        // Translate them with Traefik's files. A static file replaces Traefik's flags and
+        // variables.
         let mut documents =
             self.files.documents(self.choices.clone()).map_err(FollowError::Refused)?;
         let has_static_file = documents.has_static_file();
@@ -191,7 +194,7 @@ impl Docker {
             translated.map_err(|problems| FollowError::Invalid(problems.to_string()))?;
         let markers = self.traefiks.markers(ids, has_static_file).map_err(FollowError::Refused)?;
 
-        // A new process changes nothing if it lacks settings that may protect routes.
+        // Refuse to start if settings that may protect routes are missing.
         if !self.has_started {
             if let Some(note) = translated.unread_files.first() {
                 let failure = CommandFailure::usage(format!("no rule was changed: {}", note.what));
@@ -238,6 +241,7 @@ async fn wait(
     let ended = || ApiRequestError::lost("the Docker daemon has ended the events");
     let deadline = Instant::now() + next_comparison;
 
+    // Wait for the first event, and poll Traefik's files meanwhile.
     let first = loop {
         let event = tokio::time::timeout(FILE_POLL_INTERVAL, events.next::<Value>()).await;
 

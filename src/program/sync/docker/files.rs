@@ -43,7 +43,6 @@ impl TraefikFiles {
         Ok(files)
     }
 
-    /// Parses the texts that are in use.
     pub(super) fn documents(&self, choices: Choices) -> Result<Documents, CommandFailure> {
         self.parse(&self.in_use, choices)
     }
@@ -92,7 +91,7 @@ impl TraefikFiles {
 
             match files_below(path) {
                 Ok(mut files) => {
-                    // Traefik ignores JSON files there, such as `acme.json`.
+                    // Skip JSON files such as `acme.json`, as Traefik's file provider does.
                     files.retain(|file| file.extension().is_some_and(|ending| ending != "json"));
                     files.retain(|file| Some(file) != self.static_file.as_ref());
                     texts.extend(files.into_iter().map(read));

@@ -75,6 +75,7 @@ impl<'a> ContainerListing<'a> {
             return container;
         }
 
+        // Choose the address: the Docker host, loopback, or one of the container's networks.
         if let Some(machine) = &self.addressing.published_at {
             let published = ports(owner).filter_map(|(inside, outside)| Some((inside, outside?)));
             container.published = Some(published.collect());
@@ -105,8 +106,8 @@ fn is_ready(entry: &Value) -> bool {
 }
 
 fn runs_traefik(entry: &Value) -> bool {
-    // Once a tag has moved, the daemon lists only the image's id. The image's labels still identify
-    // Traefik.
+    // Check the image's label too. After a tag has moved to a newer image, the daemon lists the old
+    // image only by its id.
     entry["Labels"]["org.opencontainers.image.title"] == "Traefik"
         || is_traefik(text(&entry["Image"]), &words(text(&entry["Command"])))
 }

@@ -52,6 +52,7 @@ impl Traefiks {
             .map(|one| (one.container.service_name(), (one.id, one.container)))
             .collect();
 
+        // Keep the settings of removed containers, but forget their addresses.
         for (name, known) in &mut self.0 {
             if !listed.contains_key(name) && !known.is_removed {
                 tracing::warn!(
@@ -65,6 +66,7 @@ impl Traefiks {
             }
         }
 
+        // Record the listed containers. Inspect only those that are new.
         for (name, (id, container)) in listed {
             let instance = match self.0.get(&name).filter(|known| known.id == id) {
                 Some(known) => known.instance.clone(),
@@ -87,8 +89,9 @@ impl Traefiks {
         self.0.values().map(|known| known.instance.clone()).collect()
     }
 
-    /// Builds the marker rules, which are sites without effect: one for the static file if there is
-    /// one, and otherwise one for each container.
+    /// Builds the marker rules, which record the settings of Traefik that the routes depend on.
+    /// There is one for the static file, or else one for each container. A marker is a site without
+    /// effect.
     pub(super) fn markers(
         &self,
         prefix: &str,

@@ -8,8 +8,8 @@ use tradewind_import::translation::{Import, Imported, SourceAtPort};
 
 use crate::sync::fallbacks::RuleRefusal;
 
-/// An index of the rules of an import that do not work, keyed by the route rule that is their
-/// source.
+/// An index of which translated rules work, and why the others do not. Its keys are sources, which
+/// are the rules of Kubernetes routes that they were made from.
 pub(super) struct ClosedRules<'a> {
     /// The first note that closes each source.
     closed: BTreeMap<&'a str, &'a Note>,
@@ -56,8 +56,8 @@ impl<'a> ClosedRules<'a> {
 
         for (index, source) in route.sources.iter().enumerate() {
             for key in parent.ports.iter().map(|port| (source.clone(), port.clone())) {
-                // The Gateway API accepts a TCPRoute even if an older TCPRoute occupies its
-                // listener.
+                // Report a rule that has lost its port to another route. TCPRoutes are exempt,
+                // because the Gateway API accepts one even if an older one has its listener.
                 if let Some(Note { what, instead, .. }) = self.displaced.get(&key)
                     && route.route.0 != "TCPRoute"
                 {
@@ -65,6 +65,7 @@ impl<'a> ClosedRules<'a> {
                     continue;
                 }
 
+                // Report a rule that is refused or closed. It may still work for some hosts.
                 let is_working = self.working.contains(&key);
                 let is_whole = is_working && !self.impaired.contains(&key);
                 let note = if is_whole { None } else { self.closed.get(source.as_str()) };
@@ -94,5 +95,5 @@ impl<'a> ClosedRules<'a> {
     }
 }
 
-/// The API server refuses a condition whose message has more than 32,768 bytes.
+/// The longest message of a status condition. The API server refuses more than 32,768 bytes.
 const MAX_MESSAGE_CHARS: usize = 4_000;

@@ -28,6 +28,7 @@ pub(crate) fn find(kubeconfig: Option<&Path>) -> Result<Api, CommandFailure> {
         return kubeconfig::api(path);
     }
 
+    // Inside a pod, use its service account.
     if let Some(host) = variable("KUBERNETES_SERVICE_HOST")
         && let Some(port) = variable("KUBERNETES_SERVICE_PORT")
     {

@@ -100,16 +100,18 @@ pub(super) fn patches(
         let is_same = are_same(held, addresses);
         let ours = if is_ingress { &for_ingresses } else { &for_gateways };
 
+        // Skip an object that is held back, has another address, or may only appear to be unserved.
         let is_served = served.contains(&object.key);
         let is_held_back = closed.contains(object.source().as_str()) && !is_written_by_sync(object);
         if is_held_back || served_elsewhere.contains(&object.key) || !is_served && hides_entrances {
             continue;
         }
 
+        // Write the addresses of a served object, or else remove those that `sync` has written.
         let new = if is_served && !ours.is_empty() {
             (!is_same).then(|| json!(ours))
         } else {
-            // If an unserved object has different addresses, they belong to the `sync` of another
+            // Leave different addresses on an unserved object. They belong to the `sync` of another
             // fleet.
             let is_stale = !held.is_empty() && (is_served || is_same);
             (is_stale && is_written_by_sync(object)).then_some(Value::Null)

@@ -55,8 +55,9 @@ pub(super) fn content(secret: &SecretData) -> Content {
     })
 }
 
-/// The source under which the orchestrator stores the certificate of a Secret. The default
-/// certificate is the last of the `references`.
+/// The name under which the orchestrator stores a Secret's certificate, such as
+/// `{prefix}secret/NAMESPACE/NAME`. The default certificate has a fixed name, and must be the last
+/// of the `references`.
 pub(super) fn source(prefix: &str, secret: &SecretName, references: &[TlsReference]) -> String {
     if references.last().is_some_and(|last| last.is_default && last.secret == *secret) {
         return format!("{prefix}{DEFAULT_SOURCE}");
@@ -73,6 +74,7 @@ pub(super) fn plan<'a>(
     prefix: &str,
     now: WallTime,
 ) -> CertificatePlan<'a> {
+    // Index the uploads of this prefix by their source and host name.
     let own = format!("{prefix}secret/");
     let mut by_source: BTreeMap<&str, BTreeMap<&str, &UploadRow>> = BTreeMap::new();
     for row in held.iter().filter(|row| row.source.starts_with(&own)) {
@@ -86,8 +88,8 @@ pub(super) fn plan<'a>(
     for reference in references {
         let secret = &reference.secret;
         let names = match usable(secrets.get(secret), now) {
-            // Nodes prefer any other certificate to one without DNS names, so it cannot take a host
-            // from another namespace.
+            // A certificate without DNS names needs no check of the host's owner. Nodes prefer any
+            // other certificate to it, so it cannot take a host from another namespace.
             Ok(pair) if pair.names.is_empty() => {
                 wanted.entry(secret).or_default().extend(reference.names_without_proof());
                 continue;
@@ -96,6 +98,7 @@ pub(super) fn plan<'a>(
             Err(why) => {
                 plan.add_fault(secret, why);
 
+                // While the Secret exists, keep the names of its last upload.
                 let source = source(prefix, secret, references);
                 let mut uploaded_names = Vec::new();
                 if secrets.contains_key(secret)
@@ -107,6 +110,7 @@ pub(super) fn plan<'a>(
             }
         };
 
+        // Give each name to the namespace that claims it first.
         let kept = wanted.entry(secret).or_default();
         for name in names {
             let owner = *owners.entry(name.clone()).or_insert(&reference.namespace);
@@ -122,6 +126,7 @@ pub(super) fn plan<'a>(
         }
     }
 
+    // Warn about the hosts that are left without a certificate.
     for reference in references {
         if let Ok(pair) = usable(secrets.get(&reference.secret), now) {
             plan.warnings.extend(unserved_hosts(reference, pair, &owners));
@@ -139,6 +144,7 @@ pub(super) fn plan<'a>(
         plan.add_removals(rows.into_values());
     }
 
+    // Remove the uploads of Secrets that nothing refers to any more.
     plan.add_removals(by_source.into_values().flat_map(BTreeMap::into_values));
     plan
 }

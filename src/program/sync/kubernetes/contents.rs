@@ -15,7 +15,8 @@ use super::resources::object_path;
 use super::watch::ObjectChange;
 use crate::sync::api::{Api, ApiRequestError};
 
-/// The timeout for reading one object. Updates of pod addresses wait for these reads.
+/// The timeout for reading one object. It is short, because updates of pod addresses wait for these
+/// reads.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
@@ -37,6 +38,7 @@ impl ContentFetcher {
     /// Fetches the `needed` objects that are new or have changed. Returns them together with
     /// removals for the objects that are deleted or no longer needed.
     pub(super) async fn changes(&mut self, api: &Api, needed: &BTreeSet<Key>) -> Vec<ObjectChange> {
+        // Look up the current versions, and drop the objects that are gone or no longer needed.
         let existing = needed
             .iter()
             .filter_map(|(kind, namespace, name)| self.index.get(kind, namespace, name));
@@ -47,10 +49,12 @@ impl ContentFetcher {
         let mut changes: Vec<ObjectChange> = gone.cloned().map(ObjectChange::Removed).collect();
         self.read_at.retain(|key, _| versions.contains_key(key));
 
+        // After a failure, read nothing until the backoff has passed.
         if self.failure.as_ref().is_some_and(|(_, due)| Instant::now() < *due) {
             return changes;
         }
 
+        // Read the objects whose version has changed.
         let mut failure: Option<ApiRequestError> = None;
         for (key, version) in versions {
             if self.read_at.get(key) == Some(version)
@@ -67,12 +71,13 @@ impl ContentFetcher {
                     changes.extend(AnyObject::of_kind(&key.0, body).map(ObjectChange::Put));
                     self.read_at.insert(key.clone(), version.clone());
                 }
-                // The watch is about to report that the object was deleted.
+                // Ignore a deleted object, whose deletion the watch is about to report.
                 Err(refused) if refused.status == Some(StatusCode::NOT_FOUND) => {}
                 Err(refused) => failure = Some(refused),
             }
         }
 
+        // Reset the backoff, or schedule the next attempt.
         if failure.is_none() {
             self.backoff = Backoff::default();
         }

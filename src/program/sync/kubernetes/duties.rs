@@ -30,7 +30,8 @@ use crate::console::failure::CommandFailure;
 use crate::sync::api::Api;
 use crate::sync::prefix::{PrefixWriter, SharedPrefix};
 
-/// The duties that the flags ask for.
+/// The work besides routing that the flags ask for: addresses, Services of Gateways and TLS
+/// Secrets.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Duties {
     pub(crate) publish: Option<Publish>,
@@ -162,6 +163,7 @@ impl RunningDuties {
         outcome.unreachable.clone_from(&plan.obstacles);
         outcome.service_notes.clone_from(&plan.notes);
 
+        // Report the writes that have failed and are still needed.
         let failures = self.failures.borrow().clone();
         for (name, why) in failures.gateways.iter().filter(|it| plan.writes.contains_key(it.0)) {
             let message = format!("its Service cannot be written: {why}");
@@ -179,9 +181,11 @@ impl RunningDuties {
             outcome.service_notes.extend(affected.map(|it| (it.full_name(), note.clone())));
         }
 
-        // Even an unchanged plan is sent, because its changes have not taken effect yet.
+        // Send the plan even if it is the same as before. Any changes that it still lists have not
+        // taken effect yet.
         self.plans.send_replace(plan);
 
+        // Publish each Gateway's address if it works, or else record why it does not.
         let mut patches = Vec::new();
         for gateway in cluster.gateways() {
             if !outcome.gateways.choices.verdict(&gateway.full_name()).updates_service() {

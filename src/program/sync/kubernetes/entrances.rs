@@ -16,17 +16,18 @@ use tradewind_import::kubernetes::{Cluster, Gateways, ServedObjects, is_named};
 use super::gateway_choice::{has_private_mark, was_not_chosen};
 use super::gateway_classes;
 
-/// The entrances that this process serves.
+/// The Gateways and ingress classes that this process serves.
 pub(super) struct Entrances {
     flags: Choices,
     gateways: EntranceSelection,
     classes: EntranceSelection,
-    /// The value of `Choices::mixed_gateways`. A Gateway stays in this set even if it is deleted
-    /// and created again.
+    /// The Gateways that have had port 80 or 443 beside another, possibly private, port
+    /// (`Choices::mixed_gateways`). A Gateway stays in this set even if it is deleted and created
+    /// again.
     mixed_gateways: BTreeSet<String>,
 }
 
-/// The choice among the entrances of one kind.
+/// The choice among either the Gateways or the ingress classes.
 #[derive(Default)]
 struct EntranceSelection {
     served: BTreeSet<String>,
@@ -75,8 +76,8 @@ impl Entrances {
         }
     }
 
-    /// Whether Gateways or ingress classes exist but none is served. Another replica may have
-    /// chosen one in the meantime.
+    /// Whether Gateways or ingress classes exist but none is served. The published rules should
+    /// then be read again, because another replica may have chosen one in the meantime.
     pub(super) fn is_undecided(&self) -> bool {
         let is_open = |it: &EntranceSelection| it.served.is_empty() && !it.left_out.is_empty();
         is_open(&self.classes) || is_open(&self.gateways) && !self.flags.has_gateway_services
@@ -129,6 +130,7 @@ impl EntranceSelection {
         flags: &[String],
         published: impl Fn() -> BTreeSet<String>,
     ) -> Vec<String> {
+        // Serve each entrance that a flag names unambiguously.
         let is_first = self.served.is_empty();
         let mut unknown = Vec::new();
         let mut is_clear = !flags.is_empty();
@@ -145,9 +147,12 @@ impl EntranceSelection {
             }
         }
 
+        // At the start, keep what is already published, unless the flags leave no doubt.
         if is_first && !is_clear && !names.is_empty() {
             self.served.extend(&(&published() & names) - marked);
         }
+
+        // Without flags, serve a sole entrance, unless it was left out before.
         if flags.is_empty() && names.len() == 1 {
             self.served.extend(&(names - &self.left_out) - marked);
         }

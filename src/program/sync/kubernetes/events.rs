@@ -64,6 +64,8 @@ fn event(object: &Object, note: &Note, now: WallTime) -> ((String, String), Valu
     };
     let message = format!("{}. Next: {}", cause(note), note.instead);
 
+    // Name the Event after its content and the current interval, so that it is created once in
+    // each.
     let content = format!("{involved} {message} {}", now.0 / REPEAT_INTERVAL_MS);
     let event_name = format!("tradewind.{}", &blake3::hash(content.as_bytes()).to_hex()[..24]);
     let event = json!({
@@ -97,8 +99,8 @@ pub(super) async fn create(api: Api, mut newest: Receiver<Events>) {
                     newest.mark_changed();
                     break;
                 }
-                // This is logged only once, because the RBAC roles of earlier releases do not allow
-                // Events.
+                // Log this only once. The RBAC roles of earlier releases do not allow Events, so
+                // with such a role every attempt fails.
                 Err(refused) if refused.status != Some(StatusCode::CONFLICT) && !has_logged => {
                     tracing::warn!(why = refused.why, "an Event cannot be created");
                     has_logged = true;

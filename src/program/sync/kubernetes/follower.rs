@@ -75,10 +75,12 @@ impl Kubernetes {
         let mut next_comparison = Instant::now() + RESYNC_INTERVAL;
         let mut logged = String::new();
         loop {
+            // Wait for a batch of changes, or for the next full comparison.
             let batch = next_batch(&mut changes, next_comparison - Instant::now()).await;
             let is_time = next_comparison <= Instant::now();
             let due = batch.into_iter().map(|change| follower.apply(change)).max();
 
+            // Do the smallest update that the changes need.
             let updated = match due {
                 None | Some(Due::Nothing) if !is_time => continue,
                 Some(Due::Endpoints) if !is_time => match follower.update_endpoints(prefix).await {
@@ -89,6 +91,7 @@ impl Kubernetes {
                 _ => follower.update(prefix).await,
             };
 
+            // Schedule the next comparison, which is soon after a failure.
             let pause = match updated {
                 Ok(pause) => pause,
                 Err(NotWritten::Refused(failure)) => return failure,
@@ -113,6 +116,7 @@ impl Kubernetes {
         now: fn() -> WallTime,
         tasks: &mut JoinSet<()>,
     ) -> ClusterFollower {
+        // Watch each kind of object that the flags need.
         let mut watched = RESOURCES.to_vec();
         let has_services = self.choices.has_gateway_services;
         if self.duties.serves_secrets {
@@ -134,6 +138,7 @@ impl Kubernetes {
             ));
         }
 
+        // Start the writers of statuses and Events.
         let [statuses, optional_statuses] = std::array::from_fn(|_| {
             let (patches, newest_patches) = channel(Vec::new());
             tasks.spawn(StatusWriter::new(self.api.clone()).run(newest_patches));
@@ -193,6 +198,7 @@ impl ClusterFollower {
             return Ok(RESYNC_INTERVAL);
         }
 
+        // Choose the Gateways and classes to serve, which depends on what is already published.
         let health = prefix.shared().health.clone();
         if !self.knows_published || self.entrances.is_undecided() {
             self.objects.set_published(prefix.published().await.map_err(NotWritten::Failed)?);
@@ -202,6 +208,7 @@ impl ClusterFollower {
         let mut choices = self.entrances.update(&self.objects.cluster);
         self.duties.add_verdicts(&self.objects.cluster, &mut choices);
 
+        // Fetch the ConfigMaps and Secrets that they need, and translate the cluster.
         let unread = self.objects.fetch(&self.api, &choices).await;
         match &unread {
             None => health.record_success(SyncActivity::Fetching),
@@ -216,6 +223,7 @@ impl ClusterFollower {
             return Ok(RETRY_INTERVAL);
         };
 
+        // Start again with freshly read rules if the translation relies on them in a new way.
         choices.verdicts.retain(|_, verdict| verdict.relies_on_published());
         let reliance = Reliance {
             lacks_nginx_config_map: outcome.import.input.lacks_nginx_config_map,
@@ -229,8 +237,9 @@ impl ClusterFollower {
         }
 
         health.rely_on(outcome.import.input.balancer);
-        // The Secrets are read first, so that nodes which have activated the rules also have these
-        // certificates.
+
+        // Note the uploaded Secrets, and only then write the rules. Nodes that have activated the
+        // rules are then sure to have these certificates too.
         outcome.secrets = self.duties.checked_secrets();
         if !prefix.was_compared_within(COMPARISON_LIFETIME) {
             outcome.unwritten = None;
@@ -238,6 +247,7 @@ impl ClusterFollower {
         write_rules(prefix, outcome).await?;
         let is_in_force = prefix.is_in_force().await.map_err(NotWritten::Failed)?;
 
+        // Update addresses, Services and certificates, and report the warnings.
         let now = (self.now)();
         self.duties.update(cluster, outcome, now);
         let warnings = Warnings::of(cluster, outcome);
@@ -245,9 +255,9 @@ impl ClusterFollower {
         health.record_success(SyncActivity::Updating);
         self.events.send_replace(events::events(cluster, &warnings, now));
 
+        // Write the statuses, but first give the nodes a moment to activate the rules. The usual
+        // short delay should not appear in a status.
         self.pending = if is_in_force { None } else { self.pending.or(Some(now)) };
-        // Nodes usually activate the rules within moments, and such a short delay should not appear
-        // in a status.
         if self.pending.is_none_or(|since| now.0.saturating_sub(since.0) > PENDING_MS) {
             let all = patches(cluster, outcome, is_in_force, &time(now.0));
             let (optional, others) = all.into_iter().partition(Patch::is_optional);
@@ -300,13 +310,13 @@ const MAX_QUEUED_CHANGES: usize = 1_024;
 /// The pause that ends a batch. The changes of one `kubectl apply` arrive within this time of each
 /// other.
 const BATCH_WINDOW: Duration = Duration::from_millis(50);
-/// The longest time for which a batch is collected. A large cluster is never quiet for a whole
-/// `BATCH_WINDOW`.
+/// The longest time for which a batch is collected. Without it, a batch would not end in a large
+/// cluster, which is never quiet for a whole `BATCH_WINDOW`.
 pub(super) const MAX_BATCH_DELAY: Duration = Duration::from_millis(250);
 /// How often all rules are compared even if no object changes, to undo manual edits.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
-/// How long a full comparison stays valid, so that only changed rules are written. It is shorter
-/// than `RESYNC_INTERVAL`.
+/// For how long after a full comparison only the changed rules are written. It is shorter than
+/// `RESYNC_INTERVAL`, so that each periodic update compares all rules.
 const COMPARISON_LIFETIME: Duration = Duration::from_secs(25);
 /// How often `sync` checks whether the nodes have activated the rules.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -17,6 +17,7 @@ pub(super) fn missing_address(
     actual: &[PublishedAddress],
     place: GatewayPlace,
 ) -> Option<GatewayObstacle> {
+    // Collect the requested addresses, and refuse the types that cannot be requested.
     let is_own = place != GatewayPlace::ByFlags;
     let mut wanted = Vec::new();
     for address in gateway.spec.addresses.iter() {
@@ -33,6 +34,7 @@ pub(super) fn missing_address(
         }
     }
 
+    // Explain why the first missing one is not available.
     let missing = wanted
         .iter()
         .find(|it| PublishedAddress::parse(it).is_none_or(|it| !actual.contains(&it)))?;
@@ -69,6 +71,7 @@ pub(super) fn working_addresses(
         return Err(problem);
     }
 
+    // The Service must exist and have an address.
     let service = service.ok_or(RouteCondition::fails(NOT_ASSIGNED, "it has no Service yet"))?;
     let addresses = of_service(service);
     if addresses.is_empty() {
@@ -78,12 +81,14 @@ pub(super) fn working_addresses(
         ));
     }
 
+    // None of its ports on the nodes may be refused.
     let mapped =
         outcome.gateways.choices.mapped_listeners.range((name.clone(), 0)..=(name, u16::MAX));
     if let Some(why) = mapped.flat_map(|(_, port)| port).find_map(|it| outcome.port_refusal(it)) {
         return Err(RouteCondition::fails(PENDING, why));
     }
 
+    // At least one ready node must have all of these ports.
     let is_ready = cluster.slices(service.namespace(), service.name()).any(|slice| {
         slice.spec.ports.len() == service.spec.ports.len()
             && slice.spec.endpoints.iter().any(|it| it.conditions.ready != Some(false))

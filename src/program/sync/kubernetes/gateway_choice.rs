@@ -44,10 +44,10 @@ pub(super) fn has_private_mark(gateway: &Gateway) -> bool {
         .any(|it| it.r#type == MAY_BE_PRIVATE)
 }
 
-/// Whether no fleet serves a Gateway.
+/// Whether no fleet serves a Gateway, judging by its status.
 ///
-/// A fleet that serves a Gateway writes the status of its listeners. That status is ignored as
-/// stale if the Gateway has lost its own address.
+/// A fleet that serves a Gateway writes the status of its listeners, so an empty list means that
+/// none does. If the Gateway has lost its own address, the list is left over, and is ignored.
 pub(super) fn is_unclaimed(gateway: &Gateway, gateways: &Gateways) -> bool {
     let name = gateway.full_name();
     match gateways.choices.verdict(&name).obstacle {
@@ -74,8 +74,8 @@ pub(super) fn is_served(name: &str, gateways: &Gateways) -> bool {
 }
 
 /// Returns the `Accepted` condition for a Gateway that this fleet does not serve, and for its
-/// routes. A fleet that serves the Gateway overwrites it. Returns `None` if such a fleet is known
-/// to exist.
+/// routes. Another fleet that serves the Gateway overwrites it. Returns `None` if the Gateway is
+/// known to belong to another release of the chart.
 pub(super) fn left_out(verdict: &GatewayVerdict) -> Option<RouteCondition> {
     match &verdict.obstacle {
         Some(GatewayObstacle::OtherRelease) => None,

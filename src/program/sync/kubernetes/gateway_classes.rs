@@ -19,7 +19,8 @@ pub(super) fn is_served(class: &GatewayClass, cluster: &Cluster, choices: &Choic
         return false;
     }
 
-    // The chart passes its default name even if the operator has made a class of another name.
+    // Serve an unlisted class if none of the listed classes exists for this controller. The chart
+    // lists its default name even if the operator has made a class of another name.
     let mut listed = cluster.all::<GatewayClass>().filter(|it| is_listed(it));
     !listed.any(|it| it.spec.controller_name == class.spec.controller_name)
 }

@@ -29,6 +29,7 @@ pub(super) fn add_patches(
     now: &str,
     patches: &mut Vec<Patch>,
 ) {
+    // Group the ListenerSets by their Gateway.
     let mut sets: BTreeMap<&Key, Vec<&ListenerSet>> = BTreeMap::new();
     for set in cluster.all::<ListenerSet>() {
         if let Some(gateway) = gateway_of(set, cluster) {
@@ -40,14 +41,15 @@ pub(super) fn add_patches(
     let listeners = Listeners::of(cluster);
     let mut statuses = GatewayStatuses { context, listeners, is_in_force, patches };
 
+    // Write the full status of each served Gateway, and mark those that no fleet serves.
     for gateway in cluster.gateways() {
         let name = gateway.full_name();
         let verdict = outcome.gateways.choices.verdict(&name);
         if !is_left_out(&name, &outcome.gateways) {
             statuses.add_gateway(gateway, &sets.remove(&gateway.key).unwrap_or_default());
         } else if verdict.is_of_other_class() && was_not_chosen(gateway) {
-            // The fleet that serves the Gateway's class has written this status, and would restore
-            // it.
+            // Leave this status alone. The fleet that serves the Gateway's class has written it,
+            // and would restore it.
             continue;
         } else if is_unclaimed(gateway, &outcome.gateways)
             && let Some(condition) = left_out(verdict)
@@ -71,12 +73,14 @@ impl GatewayStatuses<'_> {
         let refusal = verdict.refusal().cloned();
         let reached = refusal.clone().unwrap_or_else(|| self.reachability(&gateway.full_name()));
 
+        // Write the statuses of the ListenerSets, and count the accepted ones.
         let mut attached = 0;
         for set in sets {
             let is_accepted = self.add_set(set, &reached);
             attached += usize::from(is_accepted);
         }
 
+        // Derive the Gateway's conditions from its own listeners and its reachability.
         let context = &self.context;
         let own = self.listeners.of_owner(gateway);
         let accepted =
@@ -93,6 +97,7 @@ impl GatewayStatuses<'_> {
             (SHARED_ADDRESS, shared_address(verdict.place)),
         ];
 
+        // Patch the status if anything differs.
         let held = &gateway.status;
         let conditions = context.conditions(gateway, &held.conditions, &ours);
         let listeners = Vec::from_iter(own.iter().map(|it| context.status(*it, &reached)));

@@ -55,6 +55,7 @@ impl VerdictInputs<'_> {
         class: &GatewayClass,
         were_shared: &BTreeSet<String>,
     ) -> GatewayVerdict {
+        // Decide at which address the Gateway belongs.
         let name = gateway.full_name();
         let is_chosen = self.is_chosen(&name);
         let place = if is_chosen || self.services.is_none() {
@@ -65,14 +66,15 @@ impl VerdictInputs<'_> {
             GatewayPlace::Own
         };
 
-        // Without `--gateway-services`, `Entrances` has already checked the class of a chosen
-        // Gateway.
+        // Serve the Gateway if its class is served. Without `--gateway-services`, being chosen is
+        // enough, because `Entrances` has already checked the class.
         let is_served = gateway_classes::is_served(class, self.cluster, self.choices)
             || is_chosen && self.services.is_none();
         if is_served {
             return GatewayVerdict { place, obstacle: self.obstacle(gateway, class, place) };
         }
 
+        // Leave the Gateway to another release of the chart if that release owns its class.
         let is_of_other_release = gateway_classes::is_from_chart(class)
             && !self.services.is_some_and(|it| it.template.may_share_release_with(class));
         if is_of_other_release && !is_chosen {
@@ -82,6 +84,7 @@ impl VerdictInputs<'_> {
             };
         }
 
+        // The class is not listed, so the Gateway keeps what it has, but gets nothing new.
         let service = self.services.and_then(|it| it.service_of(gateway, self.cluster));
         let has_nothing = place == GatewayPlace::Own && service.is_none();
         GatewayVerdict {
@@ -101,8 +104,8 @@ impl VerdictInputs<'_> {
         class: &GatewayClass,
         place: GatewayPlace,
     ) -> Option<GatewayObstacle> {
-        // Even parameters that only describe a deployment may make the Gateway's load balancer
-        // private.
+        // Refuse parameters that may restrict access. With its own address, that includes those
+        // which only describe a deployment, since they may make its load balancer private.
         if let Some(parameters) = &gateway.spec.infrastructure.parameters_ref
             && (place != GatewayPlace::ByFlags || may_decide_access(parameters))
         {
@@ -122,7 +125,8 @@ impl VerdictInputs<'_> {
             return self.obstacle_at_own_address(gateway);
         }
 
-        // With `--map-listener`, the operator has chosen where the Gateway's listeners are served.
+        // Check the requested addresses only for a Gateway at the shared address. With
+        // `--map-listener`, the operator has chosen where its listeners are served.
         let name = gateway.full_name();
         if self.choices.maps_gateway(&name) || !self.choices.gateways.contains(&name) {
             return None;

@@ -100,6 +100,7 @@ pub(super) fn api(list: &Path) -> Result<Api, CommandFailure> {
     let files = read_files(list)?;
     let wrong = |why: &str| CommandFailure::configuration(format!("{}: {why}", list.display()));
 
+    // Find the cluster and the user of the current context.
     let mut current = files.iter().map(|file| &file.content.current_context);
     let current = current.find(|name| !name.is_null() && **name != "").unwrap_or(&Value::Null);
     let context = named::<Context>(&files, |it| &it.contexts, current)?;
@@ -108,6 +109,7 @@ pub(super) fn api(list: &Path) -> Result<Api, CommandFailure> {
     let cluster = cluster.ok_or_else(|| wrong("the context names no cluster"))?;
     let user = named::<User>(&files, |it| &it.users, &context.user)?.unwrap_or_default();
 
+    // Parse the server's URL.
     let Cluster { server, certificate_authority: file, certificate_authority_data: data, .. } =
         &cluster.content;
     let uri: http::Uri = server.parse().unwrap_or_default();
@@ -116,6 +118,7 @@ pub(super) fn api(list: &Path) -> Result<Api, CommandFailure> {
     let default_scheme = if file.is_empty() && data.is_empty() { "http" } else { "https" };
     let scheme = uri.scheme_str().unwrap_or(default_scheme);
 
+    // Set up TLS and the proxy.
     let mut dialer = HttpDialer::default();
     let mut server_ca = None;
     if scheme == "https" {
@@ -129,6 +132,7 @@ pub(super) fn api(list: &Path) -> Result<Api, CommandFailure> {
     }
     cluster.configure_dialer(&mut dialer)?;
 
+    // Add the user's credentials.
     let base = format!("{scheme}://{address}{}", uri.path().trim_end_matches('/'));
     let token = user.token(&cluster.content, &dialer, server_ca)?;
     let mut api = Api::new(dialer, base, token);

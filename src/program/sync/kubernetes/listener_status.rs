@@ -55,6 +55,7 @@ impl<'a> ListenerStatusContext<'a> {
         let held = owner.status.listeners.iter().find(|held| held.name == name);
         let held = held.map_or(&[][..], |it| &it.conditions);
 
+        // Work out `Accepted`, `ResolvedRefs` and `Programmed`.
         let accepted = self.acceptance(one);
         let mut resolved = self.references(one);
         let mut programmed = match conflict {
@@ -72,6 +73,7 @@ impl<'a> ListenerStatusContext<'a> {
             resolved = RouteCondition::fails("InvalidRouteKinds", message);
         }
 
+        // Add the conditions that appear only for a conflict, or for a port that may be private.
         let conflicted = conflict.map(|_| RouteCondition { holds: true, ..accepted.clone() });
         let is_mixed = choices.mixed_gateways.contains(&gateway.full_name()) && !is_own;
         let mark = (is_mixed && spec.is_supported() && !spec.has_default_port()).then(|| {
@@ -133,6 +135,7 @@ impl<'a> ListenerStatusContext<'a> {
             return RouteCondition::fails(reason, message);
         }
 
+        // Check that the protocol is known, and can be served at this port.
         if spec.route_kinds().is_empty() {
             return RouteCondition::fails(
                 "UnsupportedProtocol",

@@ -56,8 +56,8 @@ pub(super) const TCP_ROUTES: WatchedKind = WatchedKind::new(
 pub(super) const LISTENER_SETS: WatchedKind =
     WatchedKind::new("ListenerSet", &[GATEWAY], Need::IfInstalled);
 
-/// Without permission to read Secrets, pod addresses are still updated, but certificates are not
-/// renewed.
+/// Secrets are watched only with `--secrets`. Without permission to read them, pod addresses are
+/// still updated, but certificates are not renewed.
 pub(super) const SECRETS: WatchedKind = WatchedKind::new("Secret", &[CORE], Need::IfAllowed);
 
 /// A kind of object that `sync` watches.
@@ -96,7 +96,7 @@ pub(super) fn plural(kind: &str) -> String {
     format!("{name}{}", if name.ends_with('s') { "es" } else { "s" })
 }
 
-/// The path of the API version of a kind that has a status, or whose contents are fetched.
+/// The path of a kind's preferred API version, such as `/apis/networking.k8s.io/v1`.
 pub(super) fn version_path(kind: &str) -> &'static str {
     RESOURCES
         .iter()

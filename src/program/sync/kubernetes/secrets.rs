@@ -48,7 +48,7 @@ pub(super) struct References {
     pub(super) wants_placeholder: bool,
 }
 
-/// The task of `--secrets`.
+/// The task that uploads the certificates of TLS Secrets to the orchestrator (`--secrets`).
 pub(super) struct SecretSync {
     api: Api,
     prefix: SharedPrefix,
@@ -91,6 +91,7 @@ impl SecretSync {
 
         let mut next_comparison = Instant::now() + RESYNC_INTERVAL;
         loop {
+            // Wait for new references, a change to a referenced Secret, or the next comparison.
             tokio::select! {
                 changed = references.changed() => if changed.is_err() { return },
                 Some(change) = changes.recv() => {
@@ -105,6 +106,7 @@ impl SecretSync {
                 self.apply(change, None);
             }
 
+            // Update the uploads once both the references and the Secrets are known.
             let newest = references.borrow_and_update().clone();
             let mut pause = RESYNC_INTERVAL;
             if let Some(newest) = newest
@@ -117,9 +119,10 @@ impl SecretSync {
             }
             next_comparison = Instant::now() + pause;
 
+            // Pass a new result on to the main loop, which writes the statuses.
             if *checked.borrow() != self.checked {
                 checked.send_replace(self.checked.clone());
-                // A full channel wakes its receiver anyway.
+                // Ignore a full channel, whose receiver is about to wake anyway.
                 let _ = wake.try_send(ObjectChange::DutyDone);
             }
         }
@@ -208,6 +211,7 @@ impl SecretSync {
             plan.removals.clear();
         }
 
+        // Upload the new and changed certificates.
         let mut result = Ok(());
         let mut refused_names = BTreeSet::new();
         for (secret, pair, names) in std::mem::take(&mut plan.uploads) {
@@ -237,6 +241,7 @@ impl SecretSync {
             }
         }
 
+        // Remove the obsolete ones, except where the replacement was refused.
         for (source, mut names) in std::mem::take(&mut plan.removals) {
             names.retain(|name| !refused_names.contains(name));
             if names.is_empty() {

@@ -26,7 +26,8 @@ pub(super) fn patches(
     now: &str,
 ) -> Vec<Patch> {
     let mut patches = Vec::new();
-    // Without these kinds, every route would seem to have lost its Gateway.
+    // Write no status while these kinds cannot be read, because every route would seem to have lost
+    // its Gateway.
     if ["Gateway", "GatewayClass"].iter().any(|kind| cluster.unreadable.contains(kind)) {
         return patches;
     }
@@ -78,6 +79,7 @@ fn route_parents(
         ParentStatus { parent_ref, controller_name: controller.to_owned(), conditions }
     };
 
+    // Update or drop this fleet's entries, keep those of others, and append the new ones.
     let mut missing: Vec<&RouteParent> = state.parents.iter().collect();
     let mut entries = Vec::new();
     for held in &route.status.parents {

@@ -97,11 +97,12 @@ impl StatusWriter {
         let content = without_times(&patch.status);
         let last = self.recent.get(&key);
 
-        // The watch has not delivered the result of the last patch yet.
+        // Skip a version that was already patched. The watch has yet to deliver the result.
         if last.is_some_and(|last| last.version == version) {
             return Ok(());
         }
 
+        // Stop repeating a status that another process keeps undoing.
         let count = last.filter(|last| last.content == content).map_or(0, |last| last.count) + 1;
         if count > MAX_REPEATS {
             return Ok(());

@@ -38,7 +38,8 @@ impl Translator {
     pub(super) fn note(&mut self, change: &ObjectChange, cluster: &Cluster) -> Due {
         let Some(latest) = &self.latest else { return Due::Everything };
 
-        // With pools, every Service has a rule.
+        // Ignore a Service that no route uses. With pools there is none, because every Service has
+        // a rule.
         let is_unused = |key: &Key| {
             key.0 == "Service"
                 && !latest.gateways.choices.placement.has_pools()
@@ -48,6 +49,7 @@ impl Translator {
             return Due::Nothing;
         }
 
+        // Record the Service that a changed EndpointSlice belonged to.
         let former =
             change.key().and_then(|(kind, namespace, name)| cluster.get(kind, namespace, name));
         self.services.extend(former.and_then(|it| it.service_of_slice()));
@@ -61,7 +63,7 @@ impl Translator {
             ObjectChange::Put(object) if former.is_some_and(|it| it.has_same_input(object)) => {
                 Due::Statuses
             }
-            // A kind that is not installed is listed again and again.
+            // Ignore the empty lists that a kind which is not installed keeps producing.
             ObjectChange::Listed(kind, objects)
                 if objects.is_empty()
                     && cluster.of_kind(kind).next().is_none()

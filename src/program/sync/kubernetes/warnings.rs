@@ -22,8 +22,8 @@ impl Warnings {
     pub(super) fn of(cluster: &Cluster, outcome: &SyncOutcome) -> Warnings {
         let mut warnings = Warnings(BTreeMap::new());
 
-        // Advice is shown only for ConfigMaps, because other advice concerns objects that another
-        // fleet may serve.
+        // Add the notes of the translation. Include advice only for ConfigMaps, because other
+        // advice concerns objects that another fleet may serve.
         let config_maps: Vec<String> = cluster.of_kind("ConfigMap").map(|it| it.source()).collect();
         let is_shown = |(location, note): &(&str, &Note)| {
             !note.is_advice || config_maps.iter().any(|it| it == location)
@@ -32,14 +32,15 @@ impl Warnings {
             warnings.add(location, note.clone());
         }
 
-        // Refused rules get only a plain note, because the heartbeats already report them as a
-        // failure.
+        // Add the refused rules. Their notes are not marked as faults, because the heartbeats
+        // already report them to `tradewind check` as a failure.
         for ((location, _), refusal) in &outcome.refused {
             let note =
                 Note::new(format!("its rule was refused: {refusal}"), "see `tradewind check`");
             warnings.add(location, note);
         }
 
+        // Add the TLS Secrets that cannot be used.
         for reference in &outcome.tls_references {
             if let Some(fault) =
                 outcome.secrets.as_ref().and_then(|it| it.faults.get(&reference.secret))

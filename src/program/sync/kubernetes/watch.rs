@@ -107,7 +107,7 @@ pub(super) async fn watch(
         let followed = watcher.follow().await;
         let is_forbidden = followed.as_ref().is_err_and(ApiRequestError::is_forbidden);
 
-        // The first 403 may come from an API server that is still starting.
+        // Try again after the first 403, which may come from an API server that is still starting.
         let is_newly_forbidden = is_forbidden && !was_forbidden;
         was_forbidden = is_forbidden;
         if is_newly_forbidden {
@@ -120,8 +120,8 @@ pub(super) async fn watch(
             continue;
         };
 
-        // After a 429 the watch resumes at its version, because a new list would add to the
-        // server's load.
+        // Start again with a new list. After a 429, resume the watch instead, because a list would
+        // add to the server's load.
         if refused.status != Some(StatusCode::TOO_MANY_REQUESTS) {
             watcher.version = None;
         }
@@ -129,12 +129,15 @@ pub(super) async fn watch(
             continue;
         }
 
+        // Treat a kind that is not installed as empty, and check again later.
         if need == Need::IfInstalled && watcher.is_missing(&refused).await {
             watcher.send(ObjectChange::Listed(kind, Vec::new())).await;
             sleep(MISSING_KIND_INTERVAL).await;
             continue;
         }
 
+        // Carry on without a forbidden optional kind. Of these, only Secrets are reported as a
+        // failure.
         let goes_on = need != Need::Always && is_forbidden;
         if goes_on {
             let _ = watcher.changes.send(ObjectChange::Forbidden(kind)).await;
@@ -280,7 +283,7 @@ impl KindWatcher {
 
     async fn send(&self, change: ObjectChange) {
         self.health.record_success(SyncActivity::Listing(self.resource.kind));
-        // Without a receiver, the task ends after this watch.
+        // Ignore a dropped receiver. The task then ends after the current watch.
         let _ = self.changes.send(change).await;
     }
 }

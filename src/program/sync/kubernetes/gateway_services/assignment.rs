@@ -15,11 +15,11 @@ use super::settings::GatewayServices;
 pub(super) const OWNER_LABEL: &str = "tradewind.dev/gateway-of";
 /// The label of a Gateway's Service that holds the UID of the Gateway.
 pub(super) const UID_LABEL: &str = "tradewind.dev/gateway-uid";
-/// The name of a `containerPort`, without its index. Services refer to ports by name, so that a pod
-/// that lacks the port does not become an endpoint.
+/// The prefix of the names of the nodes' spare `containerPort`s, such as `gateway-3`. Services
+/// refer to ports by name, so that a pod that lacks the port does not become an endpoint.
 pub(super) const CONTAINER_PORT_PREFIX: &str = "gateway-";
 
-/// The holder of a lease: the UID of a Gateway, and one of its ports.
+/// The user of a spare port of the nodes: the UID of a Gateway, and one of its listener ports.
 pub(super) type Holder = (String, u16);
 /// The index of the spare port for each port of a Gateway.
 pub(super) type Ports = BTreeMap<u16, usize>;

@@ -1,8 +1,8 @@
 //! Leases record which Gateway holds each spare port of the nodes, or held it last.
 //!
 //! The leases are stored in one annotation of the nodes' Service, and are updated only if its
-//! `resourceVersion` is unchanged. The anchor (see `owners`) has a copy, from which they are
-//! restored when the nodes' Service is replaced.
+//! `resourceVersion` is unchanged. A second Service, the anchor (see `owners`), has a copy. The
+//! leases are restored from it when the nodes' Service is replaced.
 //!
 //! Invariant: no Service gets a port before its lease is stored, so two replicas never assign the
 //! same port.
@@ -56,9 +56,10 @@ impl Leases {
         }
     }
 
-    /// Whether the Service of `holder` may target the spare port `index`. Editing a Service cannot
-    /// take a port from another Gateway. If the leases are lost, however, the Services determine
-    /// the assignment.
+    /// Whether the Service of `holder` may target the spare port `index`.
+    ///
+    /// The lease decides, so editing a Service cannot take a port from another Gateway. If neither
+    /// the port nor the holder has a lease, as after the leases were lost, the Service is trusted.
     pub(super) fn allows(&self, index: usize, holder: &Holder) -> bool {
         match self.0.get(&index) {
             Some(lease) => lease.holder == *holder,
@@ -96,6 +97,7 @@ impl Leases {
             self.grant(*index, holder);
         }
 
+        // Give each remaining holder the port that has been free for longest.
         for holder in wanted {
             if !assigned.contains_key(holder)
                 && let Some(index) = self.longest_unused(count, now)

@@ -36,6 +36,7 @@ impl GatewayServices {
         let held = self.service_of(gateway, cluster);
         let infrastructure = &gateway.spec.infrastructure;
 
+        // Combine the Gateway's labels and annotations with those of `sync` and the template.
         let mut labels = json!(*infrastructure.labels);
         labels[OWNER_LABEL] = json!(self.template.owner);
         labels[UID_LABEL] = json!(gateway.uid());
@@ -47,6 +48,7 @@ impl GatewayServices {
         annotations.extend(BTreeMap::clone(&infrastructure.annotations));
         annotations.insert(GATEWAY_ANNOTATION.to_owned(), gateway.full_name());
 
+        // Add the ports and the source ranges to the template's `spec`.
         let mut spec = self.template.spec.clone();
         let is_load_balancer = self.is_for_load_balancers();
         spec.insert(
@@ -58,8 +60,8 @@ impl GatewayServices {
             spec.insert(source_ranges::FIELD.to_owned(), json!(ranges));
         }
 
-        // `externalIPs` is not used, because it would let the owner of a Gateway intercept the
-        // cluster's traffic to any address.
+        // Request the Gateway's address from the load balancer. `externalIPs` is not used, because
+        // it would let the owner of a Gateway intercept the cluster's traffic to any address.
         if let Some(address) = gateway.spec.addresses.iter().find(|it| !it.value.is_empty())
             && is_load_balancer
             && !METALLB_ANNOTATIONS.iter().any(|key| annotations.contains_key(*key))
@@ -67,8 +69,8 @@ impl GatewayServices {
             spec.insert(ADDRESS_FIELD.to_owned(), json!(address.value));
         }
 
-        // The digest covers only one owner, as in release 0.5.0, so that replicas of that release
-        // find nothing to change.
+        // Assemble and hash the manifest, and only then add the second owner. The digest thereby
+        // equals that of release 0.5.0, so replicas of that release find nothing to change.
         let metadata = json!({
             "name": self.service_name(gateway),
             "namespace": self.template.namespace,
@@ -82,6 +84,7 @@ impl GatewayServices {
         service["metadata"]["annotations"][DIGEST_ANNOTATION] = json!(digest[..16]);
         service["metadata"]["ownerReferences"] = references(&self.owners(cluster));
 
+        // Keep the class of an existing load balancer, which cannot be changed.
         if let Some(held) = held
             && is_load_balancer
             && held.spec.r#type == "LoadBalancer"
@@ -106,6 +109,7 @@ impl GatewayServices {
         held: &Service,
         cluster: &Cluster,
     ) -> Option<Value> {
+        // Start from the usual manifest, and keep the existing annotations and labels.
         let mut service = self.manifest(gateway, &ports(held).collect(), cluster);
         let metadata = &mut service["metadata"];
         for (key, value) in held.metadata.annotations.iter() {
@@ -119,12 +123,14 @@ impl GatewayServices {
             }
         }
 
+        // Keep the address that the Service has requested so far.
         let spec = service["spec"].as_object_mut()?;
         match held.spec.rest.get(ADDRESS_FIELD) {
             Some(address) => spec.insert(ADDRESS_FIELD.to_owned(), address.clone()),
             None => spec.remove(ADDRESS_FIELD),
         };
 
+        // Keep the source ranges if the Gateway's own are now missing or invalid.
         let has_lost_ranges = match self.template.source_ranges(gateway) {
             Ok(ranges) => ranges.is_none() && held.annotation(source_ranges::ANNOTATION).is_some(),
             Err(_) => true,
@@ -143,8 +149,10 @@ impl GatewayServices {
     }
 
     /// Whether `sync` has yet to write annotations or source ranges to the existing Service of a
-    /// Gateway. A value that an admission webhook has replaced is ignored, because it would never
-    /// match.
+    /// Gateway.
+    ///
+    /// A Service with the current digest is up to date even if a value differs. An admission
+    /// webhook may have replaced that value, which would then never match.
     pub(crate) fn lacks_new_settings(&self, gateway: &Gateway, cluster: &Cluster) -> bool {
         let Some(held) = self.service_of(gateway, cluster) else { return false };
         let wanted = self.manifest(gateway, &ports(held).collect(), cluster);

@@ -42,6 +42,7 @@ impl GatewayServices {
         let owners = self.owners_of_anchor(nodes, cluster);
         let annotations = json!({ leases::ANNOTATION: leases.to_annotation() });
 
+        // Create the anchor once there are leases to keep.
         let Some(anchor) = self.anchor(cluster) else {
             if *leases == Leases::default() {
                 return None;
@@ -59,6 +60,7 @@ impl GatewayServices {
             return Some(ServiceChange::apply(None, manifest));
         };
 
+        // Update an existing anchor if it lacks an owner or has other leases.
         let mut metadata = json!({ "annotations": annotations });
         match with_owners(anchor, &owners) {
             Some(references) => metadata["ownerReferences"] = references,
@@ -71,8 +73,8 @@ impl GatewayServices {
     /// Returns the owners of the anchor: the nodes' Service and their headless Services, such as
     /// the chart's Service for peers.
     ///
-    /// Without a headless Service the anchor has no owner, because uninstalling could not be
-    /// distinguished from replacing the nodes' Service.
+    /// Without a headless Service, the anchor gets no owner. If the nodes' Service were its only
+    /// owner, replacing that Service would delete the anchor, just as uninstalling does.
     fn owners_of_anchor<'a>(&self, nodes: &'a Service, cluster: &'a Cluster) -> Vec<&'a Service> {
         let is_headless_sibling = |it: &&Service| {
             it.spec.cluster_ip == "None"

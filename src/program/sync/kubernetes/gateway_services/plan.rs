@@ -71,6 +71,7 @@ impl GatewayServices {
             return plan;
         };
 
+        // Lease a spare port for each listener port, and store the leases and their copy.
         let mut holders: Vec<Holder> = Vec::new();
         for (gateway, numbers) in &wanted {
             holders.extend(numbers.iter().map(|number| (gateway.uid().to_owned(), *number)));
@@ -83,6 +84,7 @@ impl GatewayServices {
         }
         plan.anchor = self.anchor_change(&leases, nodes, cluster);
 
+        // Write the Service of each Gateway that has got ports.
         let mut updated = BTreeSet::new();
         for (gateway, numbers) in wanted {
             let name = gateway.full_name();

@@ -35,8 +35,8 @@ pub(crate) struct PortRange {
 }
 
 impl Template {
-    /// Whether an object of the chart may belong to the same Helm release as the nodes. A missing
-    /// release namespace matches, because `helm template` does not record it.
+    /// Whether an object of the chart may belong to the same Helm release as the nodes. An object
+    /// without a release namespace may do so, because `helm template` does not record it.
     pub(crate) fn may_share_release_with(&self, object: &Object) -> bool {
         const RELEASE_LABEL: &str = "app.kubernetes.io/instance";
         let namespace = object.annotation("meta.helm.sh/release-namespace");

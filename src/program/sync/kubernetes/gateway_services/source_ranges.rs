@@ -1,6 +1,8 @@
 //! The clients that the load balancer of a Gateway admits.
 //!
-//! Cloud controllers ignore the annotation for source ranges if the `spec` of the Service has ranges too.
+//! A Gateway sets its ranges in an annotation, and the template in the `spec` of the Service. Cloud
+//! controllers ignore the annotation if the `spec` has ranges too, so `sync` writes the
+//! intersection to both.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +14,8 @@ use super::settings::Template;
 
 pub(super) const ANNOTATION: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 pub(super) const FIELD: &str = "loadBalancerSourceRanges";
-/// An address that no client has (RFC 5737). An empty list would admit everybody.
+/// A source range that admits no client (RFC 5737). It replaces an empty list, which would admit
+/// everybody.
 const NOBODY: &str = "192.0.2.0/32";
 
 impl Template {
@@ -54,7 +57,7 @@ impl Template {
 fn intersection(limits: &[IpNet], ranges: Vec<IpNet>) -> Vec<String> {
     let mut common = BTreeSet::new();
     for range in ranges {
-        // Of two ranges that overlap, one contains the other.
+        // Keep the smaller of two overlapping CIDR ranges, since one always contains the other.
         if limits.iter().any(|limit| limit.contains(&range)) {
             common.insert(range);
         } else {

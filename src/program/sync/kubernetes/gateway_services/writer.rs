@@ -43,14 +43,14 @@ pub(crate) async fn run(
         let mut found = ServiceFailures::default();
         let written = write(&api, &plan, &mut found).await;
 
-        // A conflict usually means that a newer plan is on its way, so it is reported only if the
-        // same plan fails again.
+        // Publish the failures. A conflict usually means that a newer plan is on its way, so it is
+        // published only if the same plan fails again.
         let is_repeated = failed_plan.take().as_ref() == Some(&plan);
         let is_reported = is_repeated || !written.as_ref().is_err_and(may_be_outdated);
         if is_reported {
             let previous = failures.send_replace(found.clone());
             if previous != found {
-                // A full channel wakes its receiver anyway.
+                // Ignore a full channel, whose receiver is about to wake anyway.
                 let _ = wake.try_send(ObjectChange::DutyDone);
             }
         }
@@ -68,8 +68,8 @@ pub(crate) async fn run(
             logged.clone_from(&refused.why);
         }
 
-        // A new plan ends the backoff, so that one team's invalid Gateway does not delay the
-        // others.
+        // Retry after the backoff. A new plan ends the wait, so that one team's invalid Gateway
+        // does not delay the others.
         if let Ok(Err(_)) = timeout(backoff.after(&refused), plans.wait_for(|it| *it != plan)).await
         {
             return;
@@ -85,6 +85,7 @@ async fn write(
     plan: &ServicePlan,
     failures: &mut ServiceFailures,
 ) -> Result<(), ApiRequestError> {
+    // Store the leases first, because no Service may use a port without one.
     if let Some(change) = &plan.leases
         && let Err(refused) = send(api, change).await
     {
@@ -94,6 +95,7 @@ async fn write(
         return Err(refused);
     }
 
+    // Send the other changes, even if some of them fail.
     let mut result = Ok(());
     for (gateway, change) in &plan.writes {
         if let Err(refused) = send(api, change).await {
@@ -122,7 +124,8 @@ async fn send(api: &Api, change: &ServiceChange) -> Result<(), ApiRequestError> 
     }
 }
 
-/// Whether the object may have been changed or deleted meanwhile. A ResourceQuota causes conflicts too.
+/// Whether a write may have failed because the object was changed or deleted meanwhile. This is not
+/// certain, because a ResourceQuota causes conflicts too.
 fn may_be_outdated(refused: &ApiRequestError) -> bool {
     matches!(refused.status, Some(StatusCode::CONFLICT | StatusCode::NOT_FOUND))
 }
