@@ -37,8 +37,9 @@ pub(super) struct FormerPrefix<'a> {
 pub(super) async fn remove(prefix: SharedPrefix) {
     let mut known = BTreeSet::new();
     for round in 0_u64.. {
-        if let Ok(all) = prefix.client.list("").await {
-            let found = find(&all, &prefix.text, &known);
+        if let Ok(stored) = prefix.client.list("").await {
+            // Delete the rules of each former prefix.
+            let found = find(&stored, &prefix.text, &known);
             let mut warnings = Vec::new();
             for former in &found {
                 known.insert(former.text.to_owned());

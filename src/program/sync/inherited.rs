@@ -87,27 +87,27 @@ impl InheritedRules {
             let has_port = |it: &FormerRule| it.route().and_then(port_of) == port_of(one.rule);
             beside.retain(|it| has_port(&formers[*it]) || has_moved(&formers[*it]));
 
-            let mut own = beside.clone();
-            own.retain(|it| {
+            let mut versions = beside.clone();
+            versions.retain(|it| {
                 has_moved(&formers[*it])
                     || formers[*it].route().is_some_and(|it| shares_path(it, one.rule))
             });
 
             // An earlier version is explained if the route still has all of its protection.
-            for index in &own {
+            for index in &versions {
                 let former = &mut formers[*index];
                 former.was_seen = true;
                 former.is_explained =
                     former.is_explained || with_protection(one, &former.data, true).is_none();
             }
-            routes.push((one, own, beside));
+            routes.push((one, versions, beside));
         }
 
         // Add the protection of the former routes that are not explained.
-        for (one, own, beside) in routes {
+        for (one, versions, beside) in routes {
             // A new path inherits from all routes of its host, as it may take requests from any.
-            let is_same_route = !own.is_empty();
-            let inherited_from = if is_same_route { own } else { beside };
+            let is_same_route = !versions.is_empty();
+            let inherited_from = if is_same_route { versions } else { beside };
             for former in inherited_from.into_iter().map(|index| &formers[index]) {
                 if !former.is_explained
                     && let Some(data) = with_protection(one, &former.data, is_same_route)

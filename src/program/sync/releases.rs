@@ -234,8 +234,29 @@ impl Releases {
         let everywhere = if self.lacks(PORTS_FORMAT) { site_for_every_port(rule) } else { None };
         let rule = everywhere.as_ref().unwrap_or(rule);
 
+        // Close a rule that has no older form, and downgrade any other that the fleet cannot read.
+        let older = if self.obstacle(&rule.rule).is_some() {
+            let wider = edited(&rule.id, &rule.data, match_all_peers);
+            closed(&rule.id, wider.as_ref().map_or(&rule.data, |it| &it.data))
+        } else if needed_formats(one).any(|format| self.lacks(format)) {
+            let downgrade = |data: &mut Value| {
+                self.downgrade_filters(data, &rule.rule, one, source);
+                self.downgrade_fields(data, &rule.rule, one);
+            };
+            edited(&rule.id, &rule.data, downgrade).map(|it| it.data)
+        } else {
+            None
+        };
+
+        older.unwrap_or_else(|| rule.data.clone())
+    }
+
+    /// Replaces or drops the filters that part of the fleet lacks. `data` is `rule` as JSON.
+    fn downgrade_filters(&self, data: &mut Value, rule: &Rule, one: &Imported, source: SourceKind) {
+        let Some(filters) = data.get_mut("filters").and_then(Value::as_array_mut) else { return };
+
         let lacks_headers = self.lacks(CLIENT_HEADERS_FORMAT);
-        let lacks_tls = self.lacks(TARGET_TLS_FORMAT) && TargetTrust::of(&rule.rule).is_some();
+        let lacks_tls = self.lacks(TARGET_TLS_FORMAT) && TargetTrust::of(rule).is_some();
         let lacks_log =
             self.lacks(ACCESS_LOG_FORMAT) && has_filter::<AccessLogSettings>(&one.rule.rule);
         let in_older_form = |filter: Value| {
@@ -251,41 +272,32 @@ impl Releases {
                 vec![filter]
             }
         };
+        *filters = filters.drain(..).flat_map(in_older_form).collect();
 
-        let older = if self.obstacle(&rule.rule).is_some() {
-            let wider = edited(&rule.id, &rule.data, match_all_peers);
-            closed(&rule.id, wider.as_ref().map_or(&rule.data, |it| &it.data))
-        } else if needed_formats(one).any(|format| self.lacks(format)) {
-            let edit = |data: &mut Value| {
-                if let Some(filters) = data.get_mut("filters").and_then(Value::as_array_mut) {
-                    *filters = filters.drain(..).flat_map(in_older_form).collect();
-                    if self.lacks(AUTH_FIELDS_FORMAT) {
-                        for filter in filters {
-                            replace_auth_fields(filter, one);
-                        }
-                    }
-                }
+        if self.lacks(AUTH_FIELDS_FORMAT) {
+            for filter in filters {
+                replace_auth_fields(filter, one);
+            }
+        }
+    }
 
-                if self.lacks(MIRROR_FORMAT)
-                    && let Some(redirect) = data.get_mut("redirect")
-                {
-                    take(redirect, "keepPort");
-                }
+    /// Removes the options of redirects, targets and health checks that part of the fleet lacks.
+    /// `data` is `rule` as JSON.
+    fn downgrade_fields(&self, data: &mut Value, rule: &Rule, one: &Imported) {
+        if self.lacks(MIRROR_FORMAT)
+            && let Some(redirect) = data.get_mut("redirect")
+        {
+            take(redirect, "keepPort");
+        }
 
-                if self.lacks(target_options::FORMAT) {
-                    target_options::remove(data, one, !self.lacks(CHECK_OPTIONS_FORMAT));
-                }
-                // Without its options, a check could fail at healthy targets.
-                if self.lacks(CHECK_OPTIONS_FORMAT) && has_check_options(&rule.rule) {
-                    take(&mut data["health"], "active");
-                }
-            };
-            edited(&rule.id, &rule.data, edit).map(|it| it.data)
-        } else {
-            None
-        };
+        if self.lacks(target_options::FORMAT) {
+            target_options::remove(data, one, !self.lacks(CHECK_OPTIONS_FORMAT));
+        }
 
-        older.unwrap_or_else(|| rule.data.clone())
+        // Drop the health check, because without its options it could fail at healthy targets.
+        if self.lacks(CHECK_OPTIONS_FORMAT) && has_check_options(rule) {
+            take(&mut data["health"], "active");
+        }
     }
 
     /// Adds an explanation to a failure if its cause is that earlier releases lack pools.

@@ -75,9 +75,9 @@ pub(super) fn plan<'a>(
     now: WallTime,
 ) -> CertificatePlan<'a> {
     // Index the uploads of this prefix by their source and host name.
-    let own = format!("{prefix}secret/");
+    let source_prefix = format!("{prefix}secret/");
     let mut by_source: BTreeMap<&str, BTreeMap<&str, &UploadRow>> = BTreeMap::new();
-    for row in held.iter().filter(|row| row.source.starts_with(&own)) {
+    for row in held.iter().filter(|row| row.source.starts_with(&source_prefix)) {
         by_source.entry(&row.source).or_default().insert(&row.name, row);
     }
 
