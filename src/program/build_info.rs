@@ -1,6 +1,6 @@
 //! The build information that the root crate passes to its nodes and orchestrators.
 //!
-//! The commit id is read here, so that a new commit recompiles no other crate.
+//! The commit id is read in the root crate, so that a new commit recompiles no other crate.
 
 use std::path::PathBuf;
 
@@ -16,7 +16,8 @@ pub fn commit() -> Option<&'static str> {
     commit_of(RELEASE)
 }
 
-/// Completes the options of an orchestrator with this program's release and its `explain`.
+/// Adds to an orchestrator's options what only the root crate can supply: the release, and the
+/// function that explains how a request is routed.
 pub(crate) fn complete(options: OrchestratorOptions) -> OrchestratorOptions {
     OrchestratorOptions {
         release: RELEASE,

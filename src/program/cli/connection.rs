@@ -68,12 +68,14 @@ struct FleetDestination {
     name: Option<String>,
     urls: Vec<String>,
     credential: CommandCredential,
-    /// Whether the user has saved other fleets, so that a write should print where it goes.
+    /// Whether the user has saved other fleets too. If so, a command that writes prints which fleet
+    /// it changes.
     has_choice: bool,
 }
 
 impl FleetDestination {
-    /// Returns the orchestrator on this machine, or the orchestrator whose address is in the token.
+    /// Returns the default destination: the orchestrator whose address is in the token, or else the
+    /// one on this machine.
     fn here(
         given: Option<CommandCredential>,
         saved: &Clusters,
@@ -105,8 +107,10 @@ impl FleetDestination {
         Err(failed)
     }
 
-    /// Retries until an orchestrator answers. Returns an unconnected client instead as soon as the
-    /// token for one of `nodes` is known.
+    /// Retries until an orchestrator answers.
+    ///
+    /// The wait also ends as soon as a token for one of `nodes` is known, because the command can
+    /// write at that node meanwhile. The returned client is then not connected yet.
     async fn wait_for_client(
         &self,
         nodes: &[String],
@@ -211,6 +215,7 @@ impl FleetArguments {
         let urls = entries(&self.orchestrator);
         let given = self.token_file.as_deref().map(CommandCredential::read).transpose()?;
 
+        // Work out which saved cluster is selected, if any.
         let name = match &urls[..] {
             [] if given.is_some() => None,
             [] => saved.current.as_deref(),
@@ -218,6 +223,7 @@ impl FleetArguments {
             _ => None,
         };
 
+        // Without a saved cluster, use the default orchestrator or the given URLs.
         let Some(name) = name.filter(|name| *name != LOCAL_CLUSTER) else {
             if urls.is_empty() || urls == [LOCAL_CLUSTER] {
                 return FleetDestination::here(given, &saved);
@@ -230,6 +236,7 @@ impl FleetArguments {
             return Ok(FleetDestination { name: None, urls, credential, has_choice });
         };
 
+        // Use the saved cluster. `--token-file` takes precedence over its token.
         let Some(cluster) = saved.clusters.get(name) else {
             let cause = format!("{name} is neither a URL such as {ORCHESTRATOR} nor a known fleet");
             return Err(CommandFailure::usage(cause).next("tradewind cluster list"));
@@ -362,7 +369,8 @@ impl ClientArguments {
         }
 
         if self.fleet.is_default()? {
-            // The local orchestrator may have no node on its machine, or in its container.
+            // Check that a node listens here, because a local orchestrator may run without one, for
+            // example in a container.
             let has_node = TcpStream::connect(NODE).await.is_ok();
             if has_node || self.connect().await.is_err() {
                 return self.fleet.node_at(&format!("http://{NODE}")).await;
@@ -373,8 +381,8 @@ impl ClientArguments {
         Ok(node)
     }
 
-    /// Returns the name and a client of the node given by `--node`, or else of up to `most`
-    /// connected nodes. Fails if there is none.
+    /// Returns the node given by `--node`, or else up to `most` connected nodes, each as its name
+    /// and an HTTP client. Fails if there is none.
     pub(crate) async fn nodes(&self, most: usize) -> Result<Vec<(String, Http)>, CommandFailure> {
         if let Some(node) = self.node().await? {
             return Ok(vec![(self.node.clone().unwrap_or_default(), node)]);
@@ -414,8 +422,10 @@ impl ClientArguments {
         }
     }
 
-    /// Returns the node given by `--node`, for a write. For a node name, first prints the selected
-    /// fleet if the user knows several.
+    /// Returns the node given by `--node`, for a write.
+    ///
+    /// A node's name, unlike a URL, is resolved in the selected fleet. That fleet is therefore
+    /// printed first, if the user knows several.
     pub(crate) async fn node_to_write(&self) -> Result<Option<Http>, CommandFailure> {
         if self.node.as_deref().is_some_and(|node| NodeId::parse(node).is_some()) {
             self.fleet.destination()?.announce();

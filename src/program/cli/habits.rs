@@ -48,7 +48,7 @@ pub(super) fn rewrite(
         return Err(CommandFailure::usage(format!("there is no command `{typed}`")).next(next));
     }
 
-    // The user may have typed a subcommand of `rule` without `rule`.
+    // Recognise a subcommand of `rule` that was typed without `rule`, such as `tradewind ls`.
     let typed = words.get(1).and_then(|word| word.to_str()).unwrap_or_default();
     let synonym = RULE_SYNONYMS.iter().find(|(synonym, _)| *synonym == typed);
     let meant = synonym.map_or(typed, |(_, name)| name);
@@ -75,7 +75,8 @@ pub(super) fn rewrite(
 fn command_hint(words: &[OsString]) -> Option<(String, String)> {
     let words: Vec<&str> = words.iter().skip(1).map(|it| it.to_str().unwrap_or_default()).collect();
 
-    // `token create` without a further word is valid: it makes a token for a holder named `create`.
+    // Recognise `token create NAME` and the like. A plain `token create` gets no hint, because it
+    // is valid: it makes a token for a holder named `create`.
     if let ["token", verb, name, ..] = words[..]
         && !name.starts_with('-')
     {
@@ -118,7 +119,7 @@ fn join_share(words: &mut Vec<OsString>) {
 
     let is_path = words[1] == "apply" && Path::new(share).exists();
     if share == "all" && words[1] == "purge" {
-        // A purge always waits for all nodes.
+        // Drop the `all`, because a purge always waits for all nodes.
         words.remove(flag + 1);
     } else if (share == "all" || share.ends_with('%')) && !is_path {
         words[flag] = format!("--wait={share}").into();

@@ -52,7 +52,8 @@ fn group_flags(mut server: Command) -> Command {
     for (order, (heading, name)) in flags.enumerate() {
         let flag = server.get_arguments().find(|flag| flag.get_long() == Some(name));
         if let Some(id) = flag.map(|flag| flag.get_id().clone()) {
-            // `mut_arg` also moves the flag to the end, which puts the headings in order.
+            // `mut_arg` also moves the flag to the end of clap's list, so the headings appear in
+            // the order of `FLAGS`.
             server = server.mut_arg(id, |flag| flag.help_heading(heading).display_order(order));
         }
     }
@@ -99,7 +100,7 @@ pub(super) const COMMANDS: [(&str, &str); 7] = [
     ("Other", "bench completion version"),
 ];
 
-/// The commands whose flags have headings.
+/// The commands that run a server. Their help groups the flags under headings.
 const SERVERS: [&str; 3] = ["serve", "orchestrator", "node"];
 
 /// The headings in a server's help, each with its flags. No server has all of the flags.

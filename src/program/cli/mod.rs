@@ -65,9 +65,9 @@ fn parse(
 }
 
 fn run(arguments: Arguments) -> Result<(), CommandFailure> {
-    // The soft limit on open files (1,024 on Linux, 256 on macOS) is too low for servers and for
-    // commands that query every node. An error is ignored, because the code that opens sockets
-    // handles reaching the limit.
+    // Raise the soft limit on open files. Its default (1,024 on Linux, 256 on macOS) is too low for
+    // servers and for commands that query every node. An error is ignored, because the code that
+    // opens sockets handles reaching the limit.
     let _ = rlimit::increase_nofile_limit(u64::MAX);
 
     match arguments.command {

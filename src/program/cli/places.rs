@@ -1,12 +1,14 @@
 //! The table of places that `explain` and `latency` print.
+//!
+//! A place is a set of targets in one region that are about equally far from the node.
 
 use tradewind_rules::wire::explanation::PlaceEntry;
 
 use crate::cli::json::or_dash;
 use crate::console::output;
 
-/// Formats the places of rules as a table after an empty line, or returns an empty string if there
-/// are none. The RULE column appears only if the rules come with ids.
+/// Formats the places (sets of nearby targets) of rules as a table after an empty line, or returns
+/// an empty string if there are none. The RULE column appears only if the rules come with ids.
 pub(crate) fn table<'a>(
     rules: impl Iterator<Item = (Option<&'a str>, &'a [PlaceEntry])>,
 ) -> String {

@@ -37,12 +37,15 @@ fn reference() -> String {
     let mut root = help::grouped(Arguments::command());
     root.build();
     let command = |name: &str| root.find_subcommand(name).unwrap();
+
+    // Collect the options that are described once, and linked to from other commands.
     let shared = OptionSection { title: "Shared options".to_owned(), rows: shared_rows(&root) };
     let servers = ["node", "orchestrator"].map(|name| OptionSection {
         title: format!("tradewind {name}"),
         rows: arguments(command(name)).map(ArgumentRow::of).collect(),
     });
 
+    // Write the table of contents.
     let mut page = String::from("\n## All commands\n\n| Task | Commands |\n|---|---|\n");
     for (heading, names) in help::COMMANDS {
         let links: Vec<String> =
@@ -53,10 +56,11 @@ fn reference() -> String {
     page += "\n## Shared options\n\nEach command below lists which of these options it takes.\n\n";
     page.extend(shared.rows.iter().map(|row| row.text.as_str()));
 
+    // Write a section for each command.
     for (heading, names) in help::COMMANDS {
         page += &format!("\n## {heading}\n");
         for name in names.split_whitespace() {
-            // `serve` runs both servers, and has most of their flags.
+            // Link from `serve` to `node` and `orchestrator`, because it has most of their flags.
             let elsewhere =
                 if name == "serve" { &servers[..] } else { std::slice::from_ref(&shared) };
             // The subcommands of `bench` are documented on the page about benchmarks.
@@ -105,11 +109,13 @@ fn command_section(command: &Command, elsewhere: &[OptionSection]) -> String {
     let usage: Vec<&str> = usage.trim_start_matches("Usage:").lines().map(str::trim).collect();
     let usage = usage.join("\n");
 
+    // Write the heading and the description. Add the usage only if it names arguments.
     let mut text = format!("\n{level} {name}\n\n{about}\n");
     if usage.trim_end_matches(" [OPTIONS]").trim_end_matches(" <COMMAND>") != name {
         text += &format!("\n```text\n{usage}\n```\n");
     }
 
+    // Replace the arguments that another section describes with a link to it.
     let mut own: Vec<&Arg> = arguments(command).collect();
     own.sort_by_key(|argument| !argument.is_positional());
     let mut links = String::new();
@@ -120,6 +126,7 @@ fn command_section(command: &Command, elsewhere: &[OptionSection]) -> String {
         links += &link_to(section, &linked);
     }
 
+    // Describe the remaining arguments under their headings.
     for group in own.chunk_by(|one, next| one.get_help_heading() == next.get_help_heading()) {
         if let Some(heading) = group[0].get_help_heading() {
             text += &format!("\n**{heading}**\n");

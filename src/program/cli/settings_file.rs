@@ -74,10 +74,13 @@ impl SettingsReader<'_> {
         }
     }
 
+    /// Validates one setting of the file, and adds it as a flag unless the command line or the
+    /// environment already sets it.
     fn setting(&mut self, name: &str, argument: &Arg, value: &Value) {
         let variable = argument.get_env().and_then(|name| name.to_str());
         let has_flag = self.rest.iter().any(|word| is_flag(word, name));
 
+        // Check the type and the number of the values.
         let Some(values) = flag_values(value) else {
             self.wrong.push(format!("{name}: a text, a number or a list of them is expected"));
             return;
@@ -88,6 +91,7 @@ impl SettingsReader<'_> {
             return;
         }
 
+        // Spell the setting as flags, and let clap validate each.
         let before = self.wrong.len();
         let words: Vec<String> = match &values[..] {
             _ if argument.get_action().takes_values() => {
@@ -106,7 +110,8 @@ impl SettingsReader<'_> {
             }
         }
 
-        // Precedence is applied last, so that an overruled setting is still validated.
+        // Add the flags unless a real flag or a variable takes precedence. This comes last, so that
+        // an overruled setting is still validated.
         let overruled = has_flag || variable.is_some_and(|name| (self.is_set)(name).is_some());
         if before == self.wrong.len() && !overruled {
             self.added.extend(words.into_iter().map(OsString::from));

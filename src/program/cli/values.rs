@@ -44,6 +44,8 @@ pub(super) fn advertised(text: &str) -> Result<String, String> {
         !host.is_empty()
             && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
     };
+
+    // Normalise an IP address, and leave a host name as it is.
     let literal = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
     let (ip, read) = match (literal.parse::<IpAddr>(), text.parse::<SocketAddr>()) {
         (Ok(ip @ IpAddr::V6(_)), _) => (Some(ip), format!("[{ip}]")),
@@ -59,6 +61,7 @@ pub(super) fn advertised(text: &str) -> Result<String, String> {
         return Err(format!("no other machine can connect to port 0: {example}"));
     }
 
+    // Check the syntax of a host name and of its optional port.
     let (host, port) = text.rsplit_once(':').unwrap_or((text, "1"));
     if ip.is_none() && !(is_host(host) && port.parse::<u16>().is_ok_and(|port| port > 0)) {
         return Err(format!("it is not HOST or HOST:PORT: {example}"));

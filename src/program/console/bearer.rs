@@ -1,8 +1,9 @@
 //! The token that a client sends with each request. A long-running command reloads it from its
 //! file.
 //!
-//! Invariant: a token is only replaced by one of the same kind and cluster, because the connection
-//! was verified, or left unencrypted, for the first one.
+//! Invariant: a token is only replaced by one of the same kind (personal or shared) and the same
+//! cluster. The first token has decided whether the connection uses TLS, and which cluster it
+//! trusts.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};

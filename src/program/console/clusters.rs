@@ -61,7 +61,7 @@ impl Clusters {
         clusters
     }
 
-    /// Replaces the file, and returns its path.
+    /// Writes `clusters.toml`, and returns its path.
     pub(crate) fn save(&self) -> Result<PathBuf, CommandFailure> {
         let directory =
             directory().ok_or_else(|| CommandFailure::failed("there is no home directory"))?;

@@ -65,7 +65,8 @@ impl CommandCredential {
 impl ClusterToken {
     fn of_current(clusters: &Clusters) -> Option<ClusterToken> {
         let cluster = clusters.clusters.get(clusters.current.as_ref()?)?;
-        // The command may be for another cluster, so a file that cannot be read is no failure.
+        // Ignore a token file that cannot be read, because the command may be for another cluster
+        // and not need it.
         let in_file = || token::read(cluster.token_file.as_deref()).ok().flatten();
         let token = cluster.token.clone().or_else(in_file)?;
         let hosts = cluster.orchestrator.iter().filter_map(|url| host(url)).collect();
@@ -93,6 +94,7 @@ async fn personal_token(tokens: &[String], url: &str) -> Result<Option<String>, 
         return Ok(None);
     }
 
+    // Prepare TLS that trusts the cluster keys of all logins.
     let Some(host) = uri.host() else { return Ok(None) };
     let port = uri.port_u16().unwrap_or(80);
     let host = without_brackets(host);
@@ -107,14 +109,15 @@ async fn personal_token(tokens: &[String], url: &str) -> Result<Option<String>, 
             .evidence(error.to_string())
     })?;
 
+    // A successful handshake proves to which cluster the server belongs.
     let is_here = stream.peer_addr().is_ok_and(|at| at.ip().to_canonical().is_loopback());
     if let Ok((_, peer)) = stream::connect(stream, &tls).await {
         let is_its = |grant: &Grant| grant.identity.cluster == peer.identity.cluster;
         return Ok(known.iter().find(|(_, grant)| is_its(grant)).map(|(it, _)| (*it).clone()));
     }
 
-    // A failed handshake on loopback may just be another cluster. A remote server may be
-    // impersonating the login's cluster.
+    // The handshake has failed. Report that for a remote server at a login's address, which may be
+    // an impostor. On loopback, it may just be another local cluster.
     let address = uri.authority().map_or("", |authority| authority.as_str());
     if !is_here && known.iter().any(|(_, grant)| grant.address == address) {
         let cause = format!("{url} does not prove that it belongs to the fleet of your login");
@@ -131,8 +134,8 @@ pub(crate) fn local_operator() -> Result<Option<String>, CommandFailure> {
     token::read(file.as_deref())
 }
 
-/// Builds the connector for a command. The token of a cluster with a CA is only sent over TLS, to a
-/// server that the cluster has certified.
+/// Builds the connector for a command. With a personal token, it uses TLS, and accepts only servers
+/// that the token's cluster has certified.
 pub(crate) fn connector(token: Option<&str>) -> Connector {
     let key = token.and_then(cluster_key_of);
     let tls: Option<Arc<ControlTls>> = key.and_then(|key| ControlTls::new(vec![key], None).ok());
@@ -155,7 +158,6 @@ pub(crate) fn after_refusal(token: Option<&str>) -> &'static str {
     }
 }
 
-/// The name of the file with the operator token.
 pub(crate) const OPERATOR_TOKEN: &str = "operator.token";
 /// The advice on how to get a first token.
 pub(crate) const GET_A_TOKEN: &str = "give a token: `tradewind login TOKEN`, or --token-file FILE. \

@@ -90,6 +90,7 @@ impl Http {
             return Err(self.with_next_step(failure, status));
         }
 
+        // Split the stream into lines, and pass on the JSON of each `data:` line.
         let mut body = response.into_body();
         let mut text = Vec::new();
         while let Some(frame) = body.frame().await {
@@ -165,8 +166,8 @@ impl Http {
         self.json(Method::GET, path, None).await
     }
 
-    /// Fetches the status of a node. Checks the document, because a target behind a traffic port
-    /// may also answer with JSON.
+    /// Fetches the status of a node, and checks that the response really is one. If the URL is a
+    /// traffic port by mistake, a target behind it may answer with other JSON.
     pub(crate) async fn node_status(&self) -> Result<Value, CommandFailure> {
         let status = self.get("/v1/status").await?;
         if status["node"].is_string() {
@@ -206,6 +207,7 @@ impl Http {
             });
         }
 
+        // The request has failed. Take the cause and the evidence from the problem document.
         let said = ProblemDocument::from_json(&answer.body).map_err(|_| {
             CommandFailure::failed(format!("{}{path} answered {}", self.base, answer.status))
                 .next(PEER_PORT_ADVICE)
@@ -226,9 +228,10 @@ impl Http {
         let failure =
             CommandFailure::failed(format!("{base}{path} answered {status} {code}: {detail}"));
 
+        // Add advice for a wrong port or a refused token.
         let is_other_port = answer.status == 404 && is_from_orchestrator(&said);
         let failure = if is_other_port { failure.next(PEER_PORT_ADVICE) } else { failure };
-        // The node's own certificate is the cause, so another token of the caller would not help.
+        // `node_not_allowed` is about the node's own certificate, so do not suggest another token.
         let is_of_node = code == "node_not_allowed";
         let failure = if is_of_node { failure } else { self.with_next_step(failure, status) };
 
@@ -257,8 +260,10 @@ pub(super) fn without_scheme_of_tls(url: &str, token: Option<&str>) -> String {
     if has_own { url.replacen("https://", "http://", 1) } else { url.to_owned() }
 }
 
-/// Refuses an invalid URL, and `https` without a personal token. The connection would then be
-/// unencrypted, although the user expects TLS.
+/// Accepts only a valid `http://` URL.
+///
+/// `https://` is refused, because the connection would be unencrypted although the user expects
+/// TLS. TLS needs a personal token, and `without_scheme_of_tls` rewrites the URL if there is one.
 pub(crate) fn check_url(url: &str, example: &str) -> Result<(), CommandFailure> {
     let uri = url.parse::<http::Uri>().ok().filter(|uri| uri.authority().is_some());
     match uri.as_ref().and_then(http::Uri::scheme_str) {

@@ -28,19 +28,23 @@ pub(crate) fn find(file: &str) -> Option<PathBuf> {
     named.next().or_else(|| known.next())
 }
 
-/// The directory that a command has named, or else the one on this machine with a cluster key.
+/// Returns the data directory `named`, or else finds the one on this machine that has a cluster
+/// key.
 pub(crate) fn or_found(named: Option<PathBuf>) -> PathBuf {
     named.or_else(|| find("cluster.key")).unwrap_or_else(|| PathBuf::from(RELATIVE_DIRECTORIES[0]))
 }
 
-/// The default data directory of `tradewind serve`. It is independent of the working directory,
-/// because starting elsewhere would otherwise order all certificates again.
+/// The default data directory of `tradewind serve`.
+///
+/// It does not depend on the working directory. Otherwise a start from elsewhere would find no
+/// data, and order all certificates again.
 pub(crate) fn of_user() -> Option<PathBuf> {
     let home = || Some(variable("HOME")?.join(".local/share"));
     Some(variable("XDG_DATA_HOME").or_else(home)?.join("tradewind"))
 }
 
-/// Lets the commands of this user find this directory from now on.
+/// Records `data` in a symbolic link, so that this user's commands find the data directory from now
+/// on.
 pub(crate) fn remember(data: &Path) -> io::Result<()> {
     let data = fs::canonicalize(data)?;
     if fs::canonicalize(SERVE_UNIT_DIRECTORY).is_ok_and(|of_service| of_service == data) {

@@ -107,8 +107,10 @@ pub(crate) fn lines<T: AsRef<str>>(lines: impl IntoIterator<Item = T>) -> String
     escaped.collect::<Vec<_>>().join("\n")
 }
 
-/// Prints a value in the requested format. The `table` closure is only called for `Format::Table`,
-/// and returns the result of [`table`] or [`lines`], or YAML.
+/// Prints a value in the requested format.
+///
+/// The `table` closure supplies the text for `Format::Table`, and is not called otherwise. That
+/// text should come from [`table`] or [`lines`], or be YAML.
 pub(crate) fn print(
     format: Format,
     value: &Value,

@@ -6,6 +6,7 @@ use super::client::{NodeRejection, NodeStatus, Propagation, RejectedRule};
 use super::output::lines;
 
 pub(crate) fn propagation_text(state: &Propagation) -> String {
+    // Say how many nodes have the commit, how fast they got it, and from where.
     let ms = |value: f64| format!("{} ms", value.round());
     let mut reached = format!("reached    {}/{}", state.reached, state.connected);
     if state.timed && state.reached > 0 {
@@ -22,6 +23,7 @@ pub(crate) fn propagation_text(state: &Propagation) -> String {
         state.by_stream, state.by_peer
     ));
 
+    // List the nodes that reject it, have not confirmed it, or cannot be reached.
     let mut text = vec![reached];
     for NodeRejection { node, rejected } in &state.rejections {
         let RejectedRule { id: rule, why, .. } = rejected.clone().unwrap_or_default();

@@ -7,7 +7,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::failure::CommandFailure;
 
-/// The limit on control threads. Further threads would mostly wait for the table of nodes.
+/// The limit on control threads. Further threads would mostly wait for access to the orchestrator's
+/// table of nodes.
 const MAX_CONTROL_THREADS: usize = 16;
 
 /// A boxed command. All commands use this one type, because the runtime's code is compiled again
@@ -26,7 +27,7 @@ pub(crate) fn wait_for(
         .block_on(command)
 }
 
-/// Runs a command that has control tasks, with a thread for each core.
+/// Runs a long command, such as an orchestrator, on a runtime with a thread for each core.
 pub(crate) fn run_control(
     command: impl Future<Output = Result<(), CommandFailure>>,
 ) -> Result<(), CommandFailure> {
@@ -45,8 +46,10 @@ pub(crate) fn control_runtime(threads: usize) -> Result<tokio::runtime::Runtime,
         .map_err(|error| CommandFailure::failed(format!("cannot start a runtime: {error}")))
 }
 
-/// The signal handlers of a process. SIGTERM and SIGINT end the process. SIGHUP does not, because
-/// the terminal may close, and because nodes use it to reload files.
+/// The signal handlers of a process.
+///
+/// SIGTERM and SIGINT end the process. SIGHUP does not, so that a server outlives its terminal, and
+/// because nodes use it to reload files.
 pub(crate) struct Signals {
     term: Signal,
     int: Signal,

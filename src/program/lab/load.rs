@@ -2,8 +2,10 @@
 //! loop, and includes a minimal HTTP/1.1 client.
 //!
 //! In an open loop, an operation starts when it is due, regardless of earlier operations. Its
-//! latency is measured from that moment, which avoids coordinated omission. The client sends
-//! requests as raw bytes, and requires a `Content-Length` in responses.
+//! latency is measured from that moment, so that a stalled server cannot hide its delays by slowing
+//! the client down (coordinated omission).
+//!
+//! The client sends requests as raw bytes, and requires a `Content-Length` in responses.
 
 use std::io;
 use std::pin::Pin;
@@ -103,6 +105,7 @@ impl LoadProfile {
         let schedule = Arc::new(tokio::sync::Mutex::new(schedule));
         let act = Arc::new(act);
 
+        // Start a worker for each concurrent operation. All take their work from one schedule.
         let mut workers = JoinSet::new();
         for _ in 0..connections {
             let schedule = schedule.clone();
@@ -120,8 +123,9 @@ impl LoadProfile {
             });
         }
 
+        // Wait until all workers have finished.
         while on_time && !workers.is_empty() {
-            // This loop spins, because a sleeping thread would wake up late.
+            // Spin to keep the thread awake. If it slept, it would start operations late.
             while workers.try_join_next().is_some() {}
             yield_now().await;
         }
@@ -269,7 +273,8 @@ impl LoadSchedule {
 pub(crate) struct RequestSet {
     /// The encoded requests, which are sent in turn. Never empty.
     pub(crate) sent: Arc<[Bytes]>,
-    /// The required body size. It exposes a proxy that responds by itself instead of forwarding.
+    /// The body size that a good response must have. This catches a proxy that responds by itself
+    /// instead of forwarding.
     pub(crate) expected: Option<usize>,
     /// Whether each request uses a new connection.
     pub(crate) fresh: bool,
@@ -320,8 +325,8 @@ impl LoadClientPool {
         let idle = self.idle.locked().pop();
         let mut client = idle.unwrap_or_else(|| LoadClient::new(self.at.clone(), tls.clone()));
 
-        // The stride sends all requests equally often, but keeps neighbouring requests far apart in
-        // time, so that caches do not help.
+        // Jump through the list of requests. Each is still sent equally often, but adjacent ones
+        // are far apart in time, so that caches do not help.
         let request = &sent[number.wrapping_mul(STRIDE) % sent.len()];
         let answer = tokio::time::timeout(RESPONSE_TIMEOUT, client.exchange(request)).await;
         let answer = answer.map_err(|_| "no answer")??;
@@ -396,6 +401,7 @@ impl LoadClient {
 
     /// Sends a request and reads its response.
     pub(crate) async fn exchange(&mut self, request: &[u8]) -> io::Result<LoadResponse<'_>> {
+        // Reuse the connection if it is still usable, or else open a new one.
         let mut kept = self.stream.take();
         if let Some(stream) = &mut kept
             && !is_quiet(stream).await
@@ -410,6 +416,7 @@ impl LoadClient {
         stream.write_all(request).await?;
         stream.flush().await?;
 
+        // Read the head.
         self.received.clear();
         let head = read_head(&mut stream, &mut self.received).await?;
         let text = str::from_utf8(&self.received[..head]).map_err(io::Error::other)?;
@@ -417,6 +424,7 @@ impl LoadClient {
         let length = length.ok_or(io::ErrorKind::InvalidData)?;
         let closes = field(text, "connection").is_some_and(|it| it.eq_ignore_ascii_case("close"));
 
+        // Read the body.
         self.received.reserve((head + length).saturating_sub(self.received.len()));
         while self.received.len() < head + length {
             if stream.read_buf(&mut self.received).await? == 0 {
@@ -424,6 +432,7 @@ impl LoadClient {
             }
         }
 
+        // Keep the connection unless the server is closing it.
         self.stream = (!closes).then_some(stream);
         let (head, body) = self.received.split_at(head);
         let head = str::from_utf8(head).map_err(io::Error::other)?;
@@ -488,8 +497,8 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_LATENESS_SECONDS: f64 = 0.1;
 /// The average latency, in seconds, above which the machine is considered too slow for its load.
 const OVERLOAD_LATENCY_SECONDS: f64 = 0.25;
-/// The step between consecutive requests in `RequestSet::sent`. As a large prime, it visits every
-/// request.
+/// The step with which the client jumps through `RequestSet::sent`. It is a large prime, so every
+/// request is visited whatever the length of the list.
 const STRIDE: usize = 2_654_435_761;
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! The public paths of released versions, wherever their items are defined today.
+//! Re-exports items at the paths under which earlier releases published them, wherever they are
+//! defined today.
 //!
 //! Items are listed by name, so that an item which becomes `pub` for another crate of the workspace
 //! is not published. `tests/it/library.rs` checks this list against the released API.
@@ -31,5 +32,5 @@ pub mod proxy {
 /// Has no public items: a program runs a node through [`crate::cli::main`].
 pub mod node {}
 
-/// Has no public items.
+/// An empty module, which is kept because earlier releases had this path.
 pub mod telemetry {}

@@ -119,6 +119,7 @@ async fn wait(
             check_order(row, chosen)?;
         }
 
+        // Report the names that now have a new certificate, and keep waiting for the rest.
         let is_new = |row: &&CertificateRow| row.expires_ms > 0 && row.renew_ms > 0;
         let (done, rest): (Vec<String>, Vec<String>) =
             names.into_iter().partition(|name| state(name).filter(is_new).is_some());

@@ -61,12 +61,14 @@ pub(crate) async fn log_in(arguments: LoginArguments) -> Result<(), CommandFailu
         })?,
     };
     let token = token.trim();
+
     let mut urls = entries(&arguments.orchestrator);
     let name = arguments.name.map(check_name).transpose()?;
     if JoinToken::parse(token).is_some() {
         return Err(CommandFailure::usage(BadToken::ForJoining.as_str()));
     }
 
+    // Verify and record the token: a personal one (a grant), or else the shared cluster token.
     let mut saved = Clusters::read()?;
     let (name, destination) = match Grant::parse(token) {
         Some(grant) => {
@@ -104,7 +106,8 @@ fn check_personal(grant: &Grant, urls: &[String]) -> Result<(), CommandFailure> 
 /// Asks the orchestrator whether it accepts a shared cluster token. Such a token has no format that
 /// could be verified locally.
 async fn check_shared(token: &str, urls: &[String]) -> Result<(), CommandFailure> {
-    // A personal token that was cut off must not be sent without encryption.
+    // A truncated personal token looks like a shared one. Refuse it here, so that it is not sent
+    // without encryption.
     let is_damaged = token.contains(grant::PREFIX) || token.contains(['\r', '\n']);
     if is_damaged || token.len() < token::MIN_TOKEN_LENGTH {
         let cause = "this is no token of `tradewind token`: copy it as a whole";

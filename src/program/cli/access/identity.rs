@@ -92,6 +92,8 @@ pub(crate) struct TokenArguments {
 
 pub(crate) async fn join_token(arguments: JoinTokenArguments) -> Result<(), CommandFailure> {
     let JoinTokenArguments { id, group, region, from, write, valid, replace, client } = arguments;
+
+    // Create a token that all nodes of a group share, and point out what it gives access to.
     if let Some(group) = group {
         let valid = duration(valid.as_deref().unwrap_or("90d"))?;
         let connected = client.connect_to_write().await?;
@@ -117,6 +119,7 @@ pub(crate) async fn join_token(arguments: JoinTokenArguments) -> Result<(), Comm
         return hand_out(token, expires, &client, None);
     }
 
+    // Otherwise create a token for a single node.
     let valid_ms = millis(duration(valid.as_deref().unwrap_or("1h"))?);
     let request = TokenRequest {
         name: id.unwrap_or_default(),
@@ -140,7 +143,8 @@ pub(crate) async fn token(arguments: TokenArguments) -> Result<(), CommandFailur
         return output::print(client.output, &json!({ "token": token }), || token);
     }
 
-    // The user probably meant these words as subcommands, not as the name of a holder.
+    // Refuse `tradewind token list` and the like. The user probably meant a subcommand, not a token
+    // for a holder named "list".
     if let Some(word @ ("list" | "ls" | "revoke" | "show" | "help")) = name.as_deref()
         && role.is_none()
     {

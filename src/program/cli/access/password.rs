@@ -50,5 +50,5 @@ fn read() -> std::io::Result<String> {
     Ok(line.trim_end_matches(['\r', '\n']).to_owned())
 }
 
-/// The bcrypt cost. Checking a password takes about 50 ms.
+/// The bcrypt cost factor. At this cost, checking a password takes about 50 ms.
 const COST: u32 = 10;

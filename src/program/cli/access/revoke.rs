@@ -96,7 +96,8 @@ fn summary(name: &str, revoked: &Revoked) -> Vec<String> {
     lines
 }
 
-/// Describes the certificates whose private keys are exposed.
+/// Returns the lines that report which certificates had their private keys exposed to the revoked
+/// node or group.
 fn exposure(replaced: u32, uploads: &[String], cause: &str) -> Vec<String> {
     let mut lines = Vec::new();
     if replaced > 0 {
@@ -171,7 +172,8 @@ fn warnings(name: &str, revoked: &Revoked, drain: bool) -> Vec<String> {
     warnings
 }
 
-/// Refuses an unknown group. Its name may be misspelt, and the leaked token would then stay valid.
+/// Refuses to revoke an unknown group. If its name were misspelt, the command would seem to succeed
+/// while the leaked token stayed valid.
 fn check_known(group: &str, known: &[GroupRow]) -> Result<(), CommandFailure> {
     let names: Vec<&str> = known.iter().map(|known| known.name.as_str()).collect();
     if names.contains(&group) {
@@ -208,6 +210,7 @@ async fn revoke_group(group: &str, arguments: &RevokeArguments) -> Result<(), Co
         "uploads": uploads, "drained": drained,
     });
     output::print(client.output, &value, || {
+        // Say what was revoked.
         let running = plural(nodes, "running node");
         let mut lines = vec![match (nodes, tokens_only) {
             (0, _) => {
@@ -225,6 +228,7 @@ async fn revoke_group(group: &str, arguments: &RevokeArguments) -> Result<(), Co
         }];
         lines.extend(exposure(certificates, &uploads, "the token gave access to"));
 
+        // Say whether the group's nodes still take clients.
         if drained > 0 {
             lines.push(format!("drained {}, until they join again", plural(drained, "node")));
         } else if drain && nodes == 0 {

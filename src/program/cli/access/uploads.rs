@@ -61,6 +61,7 @@ pub(super) async fn put(arguments: &PutArguments) -> Result<(), CommandFailure> 
         );
     }
 
+    // Read the uploads back, to report for each name whether the new certificate is in use.
     let listed = client.certificates().await?;
     let states = States::of(&listed);
     let is_new = |row: &&UploadRow| row.source == MANUAL_SOURCE && names.contains(&row.name);
@@ -86,6 +87,7 @@ pub(super) async fn remove(arguments: &RemoveArguments) -> Result<(), CommandFai
     let from = arguments.from.as_deref();
     let uploads = chosen_uploads(&listed, name.as_deref(), from)?;
 
+    // Remove the chosen uploads, or else the name's ACME certificate.
     for (source, names) in &uploads {
         client.remove_uploads(source, names).await?;
     }
@@ -95,6 +97,7 @@ pub(super) async fn remove(arguments: &RemoveArguments) -> Result<(), CommandFai
         client.remove_certificate(name).await?;
     }
 
+    // Report what nodes no longer serve.
     let value = json!({ "name": arguments.name, "removed": true, "uploads": uploads });
     output::print(arguments.client.output, &value, || {
         let what = match &arguments.name {
@@ -129,7 +132,7 @@ pub(super) fn check_renewable(listed: &CertificateList, name: &str) -> Result<()
     )))
 }
 
-/// The rows of the uploads in the table of `certificate list`.
+/// Returns the table rows that `certificate list` shows for uploaded certificates.
 pub(super) fn table_rows(listed: &CertificateList) -> Vec<Vec<String>> {
     let states = States::of(listed);
     let cells = |row: &UploadRow| {
@@ -151,7 +154,8 @@ pub(super) fn row_json(row: &UploadRow) -> Value {
     })
 }
 
-/// Returns the warning of `revoke` about uploads whose private keys are exposed.
+/// Returns the lines with which `tradewind revoke` warns that the private keys of uploaded
+/// certificates are exposed.
 pub(super) fn exposure_warning(uploads: &[String]) -> Vec<String> {
     if uploads.is_empty() {
         return Vec::new();
@@ -194,6 +198,7 @@ impl<'a> States<'a> {
     /// Describes the problems of an upload, and why it is not in use. Returns an empty string if
     /// there is nothing to report.
     fn of_row(&self, row: &UploadRow) -> String {
+        // Look for a certificate that nodes prefer to this upload.
         let best = self.best.get(row.name.as_str());
         let longer = best.filter(|&&(has_issuer, expires, _)| {
             (has_issuer, expires) > (!row.self_signed, row.expires_ms)
@@ -205,6 +210,7 @@ impl<'a> States<'a> {
             .chain(wildcard)
             .find(|&&(has_issuer, ..)| has_issuer && row.self_signed);
 
+        // Say why the upload is not in use.
         let mut parts = Vec::new();
         if row.expires_ms <= self.now {
             parts.push("expired".to_owned());
@@ -218,6 +224,7 @@ impl<'a> States<'a> {
             parts.push(format!("not in use, because the one from {source} lasts longer"));
         }
 
+        // Add the problems of its private key.
         if row.digest.is_empty() {
             parts.push("its key cannot be decrypted, so upload it again".to_owned());
         }
@@ -246,6 +253,7 @@ fn chosen_uploads<'a>(
         }
     }
 
+    // Refuse a `--from` that matches nothing, and a name that is ambiguous without `--from`.
     let ordered = listed.certificates.iter().filter(|row| Some(row.name.as_str()) == name);
     let origins = ordered.map(|row| row.origin.as_str()).filter(|origin| is_chosen(origin));
     let sources: Vec<&str> = origins.chain(uploads.keys().copied()).collect();
@@ -272,6 +280,8 @@ fn chosen_uploads<'a>(
 /// file.
 fn read(path: &Path, key: Option<&Path>) -> Result<CertificatePair, CommandFailure> {
     let unusable = |file: UnusableFile| CommandFailure::configuration(file.to_string());
+
+    // Find the one certificate file.
     let found = certificate_files(path);
     let found = found.map_err(|why| unusable(CertificateError::Read(why).at(path)))?;
     let file = match &found[..] {
@@ -290,6 +300,7 @@ fn read(path: &Path, key: Option<&Path>) -> Result<CertificatePair, CommandFailu
         None => CertificateFiles::read(file).map_err(|why| why.at(file)),
     };
 
+    // Parse the files. If the certificate or the key is missing, suggest `--key`.
     let pair = CertificatePair::of_files(&files.map_err(unusable)?);
     pair.and_then(CertificatePair::with_names).map_err(|why| {
         let next = match why {

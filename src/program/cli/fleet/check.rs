@@ -20,8 +20,10 @@ use crate::console::http::read;
 use crate::console::output::{self, Format, say};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How far back `--watch` reads the journal. This exceeds the delay between the last sighting of a
-/// problem and its end.
+/// How far back each poll of `--watch` reads the journal of problems.
+///
+/// A problem is recorded as ended only some time after it was last seen. This period is longer than
+/// that delay, so that no end is missed.
 const WATCHED_PERIOD: Duration = Duration::from_secs(900);
 
 #[derive(Debug, Args)]
@@ -47,6 +49,7 @@ pub(crate) async fn run(arguments: &CheckArguments) -> Result<(), CommandFailure
     let period = since.as_deref().map(duration).transpose()?;
     let rule = rule.as_deref().map(rule_id).transpose()?;
 
+    // With `--node`, only the open problems are available.
     if let Some(node) = client.node().await? {
         if period.is_some() || arguments.watch {
             let cause = "--since and --watch read the journal, which only orchestrators keep";
@@ -57,8 +60,8 @@ pub(crate) async fn run(arguments: &CheckArguments) -> Result<(), CommandFailure
 
     let orchestrator = client.connect_or_suggest_node("check").await?;
     if let Some(id) = &rule {
-        // A misspelt rule must not be reported as healthy. A deleted rule passes, because it still
-        // has a history.
+        // Refuse an unknown rule, so that a misspelt id is not reported as healthy. A deleted rule
+        // is accepted, because it still has a history.
         orchestrator
             .require_rule(id.as_str())
             .await
@@ -108,8 +111,7 @@ impl CheckArguments {
             output::print(format, &document(&fleet), String::new)?;
         }
 
-        // Errors are printed here and not with the final failure, so that the worst problem comes
-        // first.
+        // Print the errors now, ahead of the warnings, so that the worst problem comes first.
         for problem in of("error") {
             eprintln!("error: {}", problem_line(problem));
         }
@@ -128,6 +130,7 @@ impl CheckArguments {
             }
         }
 
+        // Decide the exit code.
         let failures = self.failures(&fleet);
         if failures == 0 {
             return Ok(());
@@ -145,13 +148,14 @@ impl CheckArguments {
         let mut fleet = orchestrator.nodes().await?;
         let mut problems = orchestrator.journal(period).await?;
 
-        // The open problems are added, because the journal lags by a few seconds.
+        // Add the open problems that the journal lacks, because it lags by a few seconds.
         fleet.problems.retain(|new| {
             new.part_of.is_none()
                 && !problems.iter().any(|it| it.ended.is_none() && it.id == new.id)
         });
         problems.append(&mut fleet.problems);
 
+        // Apply `--rule`.
         problems.retain(|it| self.includes(it));
         fleet.notices = problems.iter().filter_map(ProblemEntry::notice).collect();
         fleet.problems = problems;
@@ -164,6 +168,7 @@ impl CheckArguments {
             Vec::from_iter(fleet.problems.iter().map(journal_entry)).join("\n")
         })?;
 
+        // Decide the exit code.
         let noun = if self.fail_on_warning { "problem" } else { "error" };
         match self.failures(&fleet) {
             0 => Ok(()),
@@ -180,13 +185,17 @@ impl CheckArguments {
         mut orchestrator: OrchestratorClient,
         period: Duration,
     ) -> Result<(), CommandFailure> {
-        // Problems are compared by id, because their times differ between orchestrators.
+        // Index problems by id. Their times cannot identify them, because those differ between
+        // orchestrators.
         let latest = |problems: Vec<ProblemEntry>| {
             BTreeMap::from_iter(problems.into_iter().map(|it| (it.id.clone(), it)))
         };
+
+        // Note the problems that have already ended, so that they do not show up as changes.
         let mut known = latest(orchestrator.journal(WATCHED_PERIOD).await?);
         known.retain(|_, problem| problem.ended.is_some());
 
+        // Print the requested period.
         let first = orchestrator.journal(period).await?;
         for problem in &first {
             self.show_change(problem)?;
@@ -195,6 +204,7 @@ impl CheckArguments {
 
         let mut lost: Option<Instant> = None;
         loop {
+            // Poll the journal. After an outage, also read the time that was missed.
             tokio::time::sleep(POLL_INTERVAL).await;
             let missed = lost.map(|since| since.elapsed()).unwrap_or_default();
             let problems = match orchestrator.journal(WATCHED_PERIOD + missed).await {
@@ -214,6 +224,7 @@ impl CheckArguments {
                 eprintln!("an orchestrator answers again");
             }
 
+            // Print each problem that has begun, ended, or become or ceased to be an error.
             let state = |problem: &ProblemEntry| (problem.ended.is_some(), problem.is_error());
             for problem in problems.values() {
                 if known.get(&problem.id).map(state) != Some(state(problem)) {

@@ -1,4 +1,5 @@
-//! Reads the fleet document from the node given by `--node`, or else from an orchestrator.
+//! Reads the fleet document (the JSON of `/v1/fleet`) from the node given by `--node`, or else from
+//! an orchestrator.
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};

@@ -32,8 +32,8 @@ const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for a node to refresh its view of the fleet. A node does so once a second, and
 /// only while the view is being read.
 const NODE_REFRESH_TIME: Duration = Duration::from_millis(1_500);
-/// Part of the error with which an older orchestrator refuses a drain rule. The cause is only
-/// available as text.
+/// Part of the error message with which an older orchestrator refuses a drain rule. It is matched
+/// as text, because the error has no field for this cause.
 const OLDER_RELEASE_UNKNOWN_FIELD: &str = "there is no field with the number";
 
 /// Where the rule of a drain is written.
@@ -61,7 +61,8 @@ pub(crate) async fn drain(arguments: &DrainArguments) -> Result<(), CommandFailu
     let regions =
         RegionStates::new(&read(&destination.fleet_document().await?)?, &drained_regions(&held));
 
-    // Without an orchestrator, a node may know only the regions of its neighbours.
+    // Look the region up. At a node, `--force` accepts an unknown name, because a node without an
+    // orchestrator may know only the regions of its neighbours.
     let is_at_node = matches!(destination, DrainDestination::Node(_));
     let found = regions.find(region).map_err(|it| {
         CommandFailure::usage(it.cause).evidence(it.evidence).next("tradewind status")
@@ -85,6 +86,7 @@ pub(crate) async fn drain(arguments: &DrainArguments) -> Result<(), CommandFailu
         })?;
     }
 
+    // Build and write the drain rule.
     let older_nodes = destination.older_nodes_warning(region).await?;
     let mut data = json!({ "drain": { "region": region } });
     let note = subject.note.note();
@@ -93,12 +95,14 @@ pub(crate) async fn drain(arguments: &DrainArguments) -> Result<(), CommandFailu
     }
 
     let written = destination.write(rule_id(region)?, Some(data), subject).await;
-    // This check precedes the warnings, which would be wrong for an older orchestrator: it reports
-    // neither `ready` rules nor the rule formats of its nodes.
+
+    // Stop here if the orchestrator is too old for drains. The warnings below would be wrong,
+    // because it reports neither `ready` rules nor the rule formats of its nodes.
     if let Some(too_old) = written.as_ref().err().and_then(older_orchestrator) {
         return Err(too_old);
     }
 
+    // Print the warnings, even if the write has failed.
     let has_ready_rule = warn_without_ready_rule(&held, region);
     if let Some(warning) = older_nodes {
         eprintln!("warning: {warning}");
@@ -187,6 +191,8 @@ impl DrainDestination {
         match self {
             DrainDestination::Orchestrator(client) => client.fleet_document().await,
             DrainDestination::Node(node) => {
+                // The first request makes the node refresh its view, and the second reads the
+                // result.
                 node.get("/v1/fleet").await?;
                 tokio::time::sleep(NODE_REFRESH_TIME).await;
                 node.get("/v1/fleet").await

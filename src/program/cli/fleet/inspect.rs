@@ -72,7 +72,7 @@ pub(crate) async fn neighbours(
     output::print(client.fleet.output, &value, || {
         let rows = list(&value).iter().map(|one| {
             let rtt = one["rttMs"].as_f64().map_or("-".to_string(), |ms| format!("{ms:.1} ms"));
-            // Earlier releases have no `url`.
+            // Fall back to `address` for nodes of earlier releases, which report no `url`.
             let address = if one["url"].is_string() { "url" } else { "address" };
             let [node, region, kind, address] =
                 ["node", "region", "kind", address].map(|name| word(one, name));
@@ -96,7 +96,8 @@ pub(crate) async fn healthcheck(
     node: Option<&str>,
     orchestrator: Option<&str>,
 ) -> Result<(), CommandFailure> {
-    // `--orchestrator` takes precedence, because `node` may only come from `TRADEWIND_NODE`.
+    // `--orchestrator` takes precedence, because the user may not have typed `--node` at all: its
+    // value can come from `TRADEWIND_NODE`.
     let asked: Vec<&str> = match (node, orchestrator) {
         (_, Some(orchestrator)) => vec![orchestrator],
         (Some(node), None) => vec![node],

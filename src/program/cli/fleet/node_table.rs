@@ -84,13 +84,14 @@ pub(super) fn row_json(node: &NodeStatus) -> Value {
     row
 }
 
-/// Whether the node belongs to a group and is silent or gone. Such a loss is not a problem by
-/// itself.
+/// Whether the node is a member of a group and is silent or gone. For a group, losing a member is
+/// not a problem by itself.
 pub(super) fn is_lost(node: &NodeStatus) -> bool {
     !node.group.is_empty() && node.fed_by.is_empty() && matches!(&*node.state, "gone" | "silent")
 }
 
-/// Whether the node needs no row of its own, because the row of its group covers it.
+/// Whether `status` leaves the node out of the table of nodes, because the row of its group covers
+/// it.
 pub(super) fn is_summarised(node: &NodeStatus) -> bool {
     let is_well = matches!(node.state.as_str(), "live" | "draining" | "shut_down");
     !node.group.is_empty() && is_well || is_lost(node)

@@ -69,6 +69,7 @@ pub(crate) async fn run(arguments: &PurgeArguments) -> Result<(), CommandFailure
         )
     })?;
 
+    // Send the purge to the node given by `--node`, or else to the orchestrator.
     let answer = match client.node_to_write().await? {
         Some(node) => node.json(Method::POST, "/v1/purge", Some(&json!(fields))).await?,
         None => {
@@ -89,6 +90,7 @@ pub(crate) async fn run(arguments: &PurgeArguments) -> Result<(), CommandFailure
         eprintln!("warning: {warning}");
     }
 
+    // Fail if `--wait` has timed out.
     let progress = &answer["progress"];
     if progress["complete"] == false {
         let cause = format!("{} did not confirm the purge in time", nodes(progress, "waiting"));
@@ -104,7 +106,8 @@ impl PurgeArguments {
         let timeout = self.timeout.as_deref().map(parse_duration).transpose();
         let timeout =
             timeout.map_err(|flaw| CommandFailure::usage(format!("--timeout: {}", flaw.detail)))?;
-        // A timeout of 0 selects the default, so an explicit timeout is at least 1 ms.
+        // Send an explicit timeout as at least 1 ms, because the server takes 0 to mean its
+        // default.
         let timeout_ms = timeout.map_or(0, |timeout| timeout.as_millis().max(1));
 
         Ok(PurgeFields {

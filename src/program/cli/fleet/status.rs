@@ -32,13 +32,16 @@ pub(crate) struct StatusArguments {
 
 pub(crate) async fn status(arguments: &StatusArguments) -> Result<(), CommandFailure> {
     let StatusArguments { name, all, client } = arguments;
+
+    // With `--node`, show that node's own status.
     if name.is_none()
         && let Some(node) = client.node().await?
     {
         let value = node.node_status().await?;
         let status: StatusDocument = read(&value)?;
 
-        // Without an orchestrator, the node is the only source of information about the fleet.
+        // If the node follows no orchestrator, also show what it knows about the fleet, because
+        // there is no other source for that.
         let follows_orchestrator = status.not_following.is_none() && status.feed != "lost";
         let known = if follows_orchestrator {
             None
@@ -52,6 +55,7 @@ pub(crate) async fn status(arguments: &StatusArguments) -> Result<(), CommandFai
         });
     }
 
+    // Otherwise show the orchestrator's view of the fleet.
     let orchestrator = client.connect_or_suggest_node("status").await?;
     let mut fleet = orchestrator.nodes().await?;
     let drained_regions = super::drain::status(&orchestrator, &fleet).await?;

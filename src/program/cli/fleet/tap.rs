@@ -51,6 +51,7 @@ pub(crate) async fn run(arguments: &TapArguments) -> Result<(), CommandFailure> 
         }
     }
 
+    // Follow each node in a task of its own, and merge their requests into one queue.
     let (requests, mut received) = mpsc::channel(QUEUE_CAPACITY);
     let mut following = tokio::task::JoinSet::new();
     for (name, node) in nodes {
@@ -68,6 +69,7 @@ pub(crate) async fn run(arguments: &TapArguments) -> Result<(), CommandFailure> 
     }
     drop(requests);
 
+    // Print requests until the streams of all nodes have ended.
     let mut last = CommandFailure::failed("the nodes have ended");
     loop {
         tokio::select! {
@@ -155,7 +157,6 @@ fn refusal(request: &Value) -> Option<String> {
     Some(format!("[{} refused{by}{detail}] ", word(request, "client")))
 }
 
-/// The maximum number of nodes to sample.
 const MAX_NODES: usize = 100;
 /// The capacity of the queue of requests to print.
 const QUEUE_CAPACITY: usize = 256;

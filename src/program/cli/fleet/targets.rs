@@ -155,7 +155,7 @@ fn reason(target: &TargetEntry, now: u64) -> String {
     let reason = target.fault.as_ref().unwrap_or(&target.detail);
     match target.since {
         Some(since) => format!("{reason}, for {}", span(now.saturating_sub(since))),
-        // The state `ok` proves little for a target that has had no requests.
+        // Point out a target that has had no requests, because its state `ok` then proves little.
         None if reason.is_empty()
             && target.failed_share.is_none()
             && target.connections.is_none() =>

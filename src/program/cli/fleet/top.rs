@@ -63,6 +63,7 @@ fn narrow_to_rule(fleet: FleetDocument, id: &str, list: FleetList) -> FleetDocum
         fleet;
     let FleetList { rules, targets, flows, .. } = list;
 
+    // Keep only what concerns the rule, its sites or its targets.
     let sites = rules.iter().flat_map(|rule| &rule.sites);
     let applies = |by: &Option<String>| {
         by.as_ref().is_some_and(|by| by == id || sites.clone().any(|site| site == by))
@@ -183,7 +184,8 @@ fn figure_cells(figures: &Figures) -> Vec<String> {
     ]
 }
 
-/// The most frequent causes of refusals, each with the rule or site that decided.
+/// Lists the most frequent reasons why requests were refused, each with the rule or site that
+/// refused them.
 fn refusal_rows(document: &FleetDocument) -> Vec<Vec<String>> {
     let rows = document.refusals.iter().take(MAX_ROWS).map(|refusal| {
         let by = refusal.rule.as_deref().unwrap_or("-").to_owned();

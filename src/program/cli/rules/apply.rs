@@ -48,6 +48,7 @@ pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), CommandFailu
     let wait = arguments.wait.read()?;
     let staging = arguments.rollout.staging()?;
 
+    // With `--node`, write at that node instead of the orchestrator.
     if let Some(node) = arguments.what.client.node_to_write().await? {
         if staging.as_ref().is_some_and(|staging| !staging.by_prefix) {
             let cause = "--rollout needs an orchestrator: a node cannot compare itself with others";
@@ -71,6 +72,7 @@ pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), CommandFailu
     };
     let mut writes: Vec<ClientWrite> = rules.iter().map(put).collect();
 
+    // Compare with the current rules, but fetch them only if a check or the output needs them.
     let mut differences = Vec::new();
     let mut effects = SiteEffects::default();
     if arguments.prune.prune || shows_changes || has_sites(&rules) || !empty_lists.is_empty() {
@@ -86,7 +88,7 @@ pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), CommandFailu
         }
     }
 
-    // The effects are printed first, because the commit may wait for a rollout.
+    // Print the effects of sites before the commit, which may wait a long time for a rollout.
     effects.warn();
     effects.print(format);
 
@@ -131,6 +133,7 @@ async fn apply_at(
     rules: &[ParsedRule],
     arguments: &ApplyArguments,
 ) -> Result<(), CommandFailure> {
+    // Build the request.
     let mut body = Map::new();
     for rule in rules {
         let data = rule_data_to_json(&rule.data)
@@ -145,6 +148,7 @@ async fn apply_at(
     let condition = arguments.if_version.map(condition).into_iter();
     let headers = condition.chain(arguments.note.headers()).collect();
 
+    // Show how the written sites affect the node's rules.
     let format = arguments.what.client.fleet.output;
     if has_sites(rules) {
         let effects = HeldRules::of_node(node).await?.site_effects(rules, &[]);
@@ -152,6 +156,7 @@ async fn apply_at(
         effects.print(format);
     }
 
+    // Send the request. After a dry run, show what would change.
     let answer = node.json_with(Method::POST, &path, Some(&body), headers).await?;
     if format == Format::Table && arguments.dry_run {
         say!("the node would accept {}", plural(rules.len(), "rule"));

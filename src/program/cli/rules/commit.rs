@@ -64,6 +64,7 @@ pub(crate) async fn commit(
         say_applied(&applied, dry_run);
     }
 
+    // With `--wait`, follow the rollout if one has begun, and otherwise the propagation.
     let mut outcome = applied_json(&applied, dry_run);
     let mut result = Ok(());
     if !dry_run && let Some(Started { id, rules }) = started {
@@ -213,8 +214,8 @@ impl Wait {
                 return self.for_commit(client, revision).await;
             };
 
-            // The orchestrator limits the duration of a call, so a long `--timeout` takes several
-            // calls.
+            // Call again unless the wait is over. The orchestrator limits the duration of a call,
+            // so a long `--timeout` takes several.
             let state = response.propagation.unwrap_or_default();
             if self.is_over(&state, begun) {
                 for id in response.without_nodes {
@@ -227,8 +228,8 @@ impl Wait {
         }
     }
 
-    /// Waits by polling, for orchestrators up to 0.5.0, which only report the propagation of a
-    /// whole commit.
+    /// Polls the propagation of the whole commit. This is the fallback for orchestrators up to
+    /// 0.5.0, which cannot report on single rules.
     async fn for_commit(
         &self,
         client: &OrchestratorClient,

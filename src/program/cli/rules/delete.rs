@@ -86,8 +86,8 @@ async fn delete_at(
     outcome
 }
 
-/// Sorts protecting rules and sites last, so that no rule serves unprotected between two deletions.
-/// Fails for an unknown id.
+/// Sorts the ids so that sites and rules with protection, such as authentication, are deleted last.
+/// Otherwise a rule could serve unprotected between two deletions. Fails for an unknown id.
 fn put_protection_last(ids: &mut [RuleId], held: &HeldRules) -> Result<(), CommandFailure> {
     let held: BTreeMap<_, _> = held.iter().collect();
     if let Some(unknown) = ids.iter().find(|id| !held.contains_key(id)) {

@@ -70,15 +70,18 @@ pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), CommandFailure
     let gone = held.surplus(&rules, &arguments.prune);
     empty_lists::check(&empty_lists, &rules, &held, &gone)?;
 
+    // Warn about rules that would never match.
     let left = held.0.iter().filter(|(id, _)| gone.iter().all(|write| write.id != **id));
     let left = left.map(|(id, held)| (id, &held.data, held.created));
     never_matching::warn_before(&rules, left);
 
+    // Collect the differences, and the effects of changed sites.
     let mut differences = held.changed_by(&rules);
     differences.extend(held.deleted(&gone));
     let effects = held.site_effects(&rules, &gone);
     effects.warn();
 
+    // Warn about protection that would be lost, and about conflicts over ports.
     let writes = data_by_id(&rules, &gone);
     lost_protection::warn(&held.iter().collect(), &writes);
     let claims = || held.iter().filter_map(|(id, data)| PortClaim::of(id, data)).collect();
@@ -86,6 +89,7 @@ pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), CommandFailure
         eprintln!("warning: {conflict}; {}", PortConflict::REMEDY);
     }
 
+    // Print the differences, and fail if there are any.
     let format = arguments.what.client.fleet.output;
     if format != Format::Table {
         for difference in &mut differences {
@@ -206,7 +210,7 @@ impl HeldRules {
         changed.collect()
     }
 
-    /// Determines the effects of the sites that are written or deleted.
+    /// Determines how the sites that are written or deleted affect other rules.
     pub(super) fn site_effects(&self, rules: &[ParsedRule], writes: &[ClientWrite]) -> SiteEffects {
         SiteEffects::of(&self.iter().collect(), &data_by_id(rules, writes))
     }

@@ -1,6 +1,7 @@
-//! Refuses a rule that uses an empty list to opt out of a list that it inherits from a site.
+//! Refuses a rule that sets a list to `[]` in an attempt to switch off the list that it inherits
+//! from a site.
 //!
-//! The command has to check this, because an empty list is not visible in the encoded rule.
+//! The server cannot check this, because an empty list and an omitted one are encoded alike.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,6 +40,7 @@ pub(super) fn check(
         .collect();
     let index = SiteIndex::new(sites.iter().map(|(id, site)| ((*id).clone(), Scope::of(site))));
 
+    // Find the empty lists for which the rule would inherit a site's list.
     let mut refused = Vec::new();
     for list in lists {
         let rule = written[&list.rule];
@@ -60,7 +62,8 @@ pub(super) fn check(
     Err(CommandFailure::configuration(cause).evidence(refused.join("\n")))
 }
 
-/// The sites from which a rule inherits. A site inherits nothing from a more specific one.
+/// Returns the sites from which a rule inherits. If the rule is a site itself, sites with more
+/// specific hosts are left out.
 fn sites_above<'i>(rule: &Rule, index: &'i SiteIndex) -> impl Iterator<Item = &'i RuleId> {
     let scope = Scope::of(rule);
     index.sites_of(&scope).into_iter().map(|(id, _)| id).filter(move |site| {

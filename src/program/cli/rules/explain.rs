@@ -22,7 +22,7 @@ use crate::console::failure::CommandFailure;
 use crate::console::http::read;
 use crate::console::output::{self, Format};
 
-/// The maximum length of the lists of non-matching rules and of rejected rules.
+/// How many non-matching rules, and how many rejected rules, an explanation lists at most.
 const MAX_NAMED: usize = 5;
 
 pub(crate) async fn run(arguments: &ExplainArguments) -> Result<(), CommandFailure> {
@@ -87,8 +87,8 @@ fn verdict_text(verdict: &VerdictEntry) -> String {
     }
 }
 
-/// Formats the steps that apply as a table. Avoids `output::table`, which would truncate the
-/// results on a terminal.
+/// Formats the steps of the request as a table, without the skipped ones. It does not use
+/// `output::table`, which would truncate the results on a terminal.
 fn steps_text(steps: &[StepEntry]) -> String {
     let applying = steps.iter().filter(|step| step.result != "skipped");
     let rows = applying.map(|step| [step.phase.clone(), source(step), or_dash(Some(&step.text))]);
@@ -169,6 +169,7 @@ fn targets_text(explained: &ExplanationDocument, targets: &[TargetEntry]) -> Str
     text.push_str(&places::table(std::iter::once((None, &explained.places[..]))));
     text.push_str(&pools::origins_text(targets));
 
+    // Add a line for each problem of a target.
     for target in targets {
         let url = one_line(&target.url);
         if let Some(why) = &target.left_out {
@@ -188,6 +189,7 @@ fn targets_text(explained: &ExplanationDocument, targets: &[TargetEntry]) -> Str
         }
     }
 
+    // Add the problems of relays and of whole sets.
     for problem in explained.relay_problems.iter().flatten() {
         let RelayProblemEntry { text: what, next, .. } = problem;
         text.push_str(&format!("\n{}\n  next: {}", one_line(what), one_line(&or_dash(Some(next)))));
@@ -203,7 +205,8 @@ fn targets_text(explained: &ExplanationDocument, targets: &[TargetEntry]) -> Str
 /// Returns the table row of a target, followed by the rows of its relays and addresses.
 fn target_rows(target: &TargetEntry, has_levels: bool) -> Vec<Vec<String>> {
     let share = target.share.map_or("-".into(), |share| format!("{:.1} %", share * 1e2));
-    // While no relay is available, the reported state does not reflect the target's health.
+    // Show "no relay" instead of the state if no relay is available, because the state then says
+    // nothing about the target's health.
     let is_blocked = target.blocked_by_relays == Some(true);
     let mut rows = vec![vec![
         target.url.clone(),
@@ -258,8 +261,8 @@ fn millis(ms: Option<f64>) -> String {
     ms.map_or("-".into(), |ms| format!("{ms:.1} ms"))
 }
 
-/// Formats the answer of an older node, which sends no steps: the rule, its sites, and the node's
-/// own response.
+/// Formats the explanation of an older node, which sends no steps. It names the rule, its sites,
+/// and any response that the node generates itself.
 fn earlier_release_text(explained: &ExplanationDocument) -> String {
     let Some(rule) = &explained.rule else {
         return one_line(if explained.why.is_empty() { "no rule" } else { &explained.why })

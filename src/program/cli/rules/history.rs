@@ -84,12 +84,13 @@ pub(super) async fn show_commits(
     let connected = client.connect().await?;
     let mut changes = connected.changes(since).await?;
     if let (None, Ok(hour)) = (since, since_ms("1h")) {
-        // A request without a time returns only one page, so the whole hour is requested too.
-        // Earlier releases support only the first form.
+        // Ask again for the whole last hour, because the request without a time returned only one
+        // page. That page is the fallback for earlier releases, which do not accept a time.
         let whole = connected.changes(Some(hour)).await.unwrap_or_default();
         changes = if whole.len() > changes.len() { whole } else { changes };
     }
 
+    // Point out a rule whose history is full, and may therefore be incomplete.
     let mut edits: BTreeMap<&str, usize> = BTreeMap::new();
     for change in changes.iter().flat_map(|commit| &commit.rules) {
         *edits.entry(&change.id).or_default() += 1;
@@ -171,6 +172,7 @@ pub(super) async fn roll_back(
     let current = versions.iter().find(|one| was_in_force(one));
     let is_staged = current.is_some_and(|one| one.rollout.is_some());
 
+    // Choose the write: restore a lost edit, delete a new rule, or restore an earlier version.
     let write = if to_conflict {
         restore_conflict(rule, &versions)?
     } else if to.is_none()
@@ -180,14 +182,16 @@ pub(super) async fn roll_back(
         ClientWrite { expected: Some(version), ..ClientWrite::new(rule, None) }
     } else {
         let write = rollback(rule, versions, to)?;
-        // A new rule that is still rolling out is deleted without asking, as by `rollout abort`.
-        // Scripts rely on the deletion, so only a user at a terminal is asked.
+        // Confirm a rollback that deletes the rule, but only at a terminal, because scripts rely on
+        // the deletion. A new rule that is still rolling out is deleted without asking, as `rollout
+        // abort` would do.
         if write.data.is_none() && !is_staged && can_ask() {
             ask(&format!("The rule {id} did not exist before its last change. Delete it?"))?;
         }
         write
     };
 
+    // If the rule is or was a site, show the effects on other rules before the commit.
     let writes = [write];
     if was_site {
         let effects = HeldRules::of_orchestrator(&client).await?.site_effects(&[], &writes);
@@ -241,8 +245,8 @@ fn rollback(
 
 /// Builds the write that restores the newest edit that lost a conflict.
 ///
-/// A version number cannot identify this edit, because both sides of a partition assign the same
-/// numbers.
+/// A version number cannot identify this edit. During a network partition, both sides give the same
+/// numbers to different edits.
 fn restore_conflict(id: RuleId, versions: &[FetchedRule]) -> Result<ClientWrite, CommandFailure> {
     let current = versions.iter().find(|one| was_in_force(one)).map(|one| &one.data);
     let since_last_write =
@@ -289,7 +293,8 @@ fn before_current(versions: Vec<FetchedRule>, id: &str) -> Result<Option<Bytes>,
     }
 }
 
-/// Returns the data of a version, or the old data if the version was being rolled out.
+/// Returns the data of a history entry, ignoring any rollout. For an entry that was being rolled
+/// out, this is the data from before the rollout.
 pub(super) fn settled(version: &FetchedRule) -> Option<&Bytes> {
     // If a rollout creates the rule, `data` holds the new version, and there is no old one.
     let is_new = |data: &&Bytes| version.rollout.as_ref().is_some_and(|it| it.next == **data);
@@ -318,7 +323,6 @@ fn find(
     })
 }
 
-/// Converts a stored rule to its JSON output.
 pub(super) fn stored_rule_json(rule: &FetchedRule) -> Value {
     let data = rule.data.as_ref().and_then(|data| rule_data_to_json(data).ok());
     let mut value = json!({

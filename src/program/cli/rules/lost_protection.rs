@@ -1,7 +1,7 @@
 //! The warnings of `diff` about protection that a change would remove.
 //!
 //! The server returns the same warnings for a write. `diff` computes them locally, because a
-//! reader's token may not request a dry run.
+//! read-only token is not allowed to request a dry run.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,8 @@ use tradewind_model::rule::outline::{OutlineReader, RuleChange};
 use tradewind_orchestrator::{passthrough_warnings, side_effect_warnings};
 use tradewind_rules::wire::protection::{StoredRules, is_site};
 
-/// Prints the warnings to standard error. A write without data deletes its rule.
+/// Warns on standard error about protection that `writes` would remove. An entry of `None` in
+/// `writes` deletes its rule.
 pub(super) fn warn(held: &BTreeMap<&RuleId, &Bytes>, writes: &BTreeMap<&RuleId, Option<&Bytes>>) {
     let changes = Vec::from_iter(writes.iter().map(|(id, data)| RuleChange {
         id: RuleId::clone(id),

@@ -100,7 +100,8 @@ async fn on(arguments: &OnArguments) -> Result<(), CommandFailure> {
     commit(&client, &writes, wait_for_all_nodes(arguments.client.output)).await
 }
 
-/// Warns about hosts that no route names. After a typo, the intended host would keep serving.
+/// Warns about hosts that no routing rule names. Such a host is probably misspelt, in which case
+/// the intended host keeps serving.
 fn warn_of_unknown_hosts(hosts: &[String], rules: &[FetchedRule]) {
     let named =
         rules.iter().filter_map(|rule| rule.data.as_ref()).flat_map(NamedHosts::of_versions);
@@ -189,6 +190,8 @@ async fn off(
 
 async fn list(arguments: &FleetArguments) -> Result<(), CommandFailure> {
     let client = arguments.connect().await?;
+
+    // Build a row for each host, with the author and the message from its rule's history.
     let mut rows = Vec::new();
     for one in rules(&client).await? {
         let written = client.history(&one.rule.id).await?.into_iter();
@@ -243,7 +246,6 @@ async fn rules(client: &OrchestratorClient) -> Result<Vec<MaintenanceRule>, Comm
     Ok(rules.collect())
 }
 
-/// Returns commit options that wait until the commit is active on all nodes.
 fn wait_for_all_nodes(format: Format) -> CommitOptions {
     let wait = Some(Wait { share: 1.0, time: Some(PROPAGATION_TIMEOUT) });
     CommitOptions::immediate(format, wait)

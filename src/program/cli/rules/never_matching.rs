@@ -18,8 +18,10 @@ use crate::console::failure::CommandFailure;
 /// The id, the data and, if known, the creation time of an existing rule.
 pub(super) type Held<'a> = (&'a RuleId, &'a Bytes, Option<WallTime>);
 
-/// Asks the orchestrator which of the written rules never match, and warns about them. Fails if
-/// such a rule was meant to protect requests that stay unprotected.
+/// Asks the orchestrator which of the written rules never match, and warns about them.
+///
+/// Fails if such a rule has protection, such as authentication, that is missing from the rule that
+/// takes its requests.
 pub(super) async fn check_after(
     client: &OrchestratorClient,
     rules: &[ParsedRule],
@@ -70,7 +72,8 @@ pub(super) fn warn_before<'a>(rules: &[ParsedRule], held: impl Iterator<Item = H
         shadowing.set(&rule.id, &rule.rule, age(rule).unwrap_or_default());
     }
 
-    // Age decides which of two rules never matches, so rules of unknown age are skipped.
+    // Skip rules of unknown age. Of two equal rules the older one matches, so the outcome for these
+    // is unknown.
     for rule in rules.iter().filter(|rule| age(rule).is_some()) {
         if let Some(by) = shadowing.shadowed_by(&rule.id) {
             warn(rule.id.as_str(), by.as_str());

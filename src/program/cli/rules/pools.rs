@@ -16,8 +16,8 @@ use crate::console::escape::one_line;
 use crate::console::failure::CommandFailure;
 use crate::console::output::{self, Format};
 
-/// Returns the targets that a rule gets from its pools. For a pool rule, returns all targets of its
-/// pool.
+/// Returns the targets that a rule gets from the pools that it uses. For a rule that fills a pool,
+/// returns all targets of that pool.
 pub(super) fn effective_targets(rule: &Rule, all: &[FetchedRule]) -> Vec<PoolTarget> {
     let mut user = rule.clone();
     if let Action::Pool(own) = &rule.action {
@@ -39,7 +39,8 @@ pub(super) fn effective_targets(rule: &Rule, all: &[FetchedRule]) -> Vec<PoolTar
     pools.join(&user, "").map(|joined| pool_targets(&joined)).unwrap_or_default()
 }
 
-/// Prints the output of `rule get --effective` for a pool rule, to which no site applies.
+/// Prints `rule get --effective` for a rule that fills a pool. It shows only targets, because no
+/// site applies to such a rule.
 pub(super) fn show_pool(targets: &[PoolTarget], format: Format) -> Result<(), CommandFailure> {
     let shown = json!([{ "hosts": [], "settings": [], "poolTargets": targets }]);
     output::print(format, &shown, || targets_table(targets))

@@ -56,7 +56,7 @@ pub(crate) async fn run(arguments: RecoverArguments) -> Result<(), CommandFailur
         dry_run,
     };
 
-    // A dry run comes first, because its findings are useful even if the recovery is refused.
+    // Show the findings of a dry run first. They are useful even if the recovery is then refused.
     if format == Format::Table || arguments.dry_run {
         let found = client.recover(request(true)).await?;
         output::print(format, &recovery_json(&found), || found_text(&found))?;
@@ -65,6 +65,7 @@ pub(crate) async fn run(arguments: RecoverArguments) -> Result<(), CommandFailur
         }
     }
 
+    // Recover, and report the outcome.
     let recovery = client.recover(request(false)).await?;
     if format != Format::Table {
         return output::print(format, &recovery_json(&recovery), String::new);

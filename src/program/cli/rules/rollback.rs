@@ -68,22 +68,26 @@ pub(crate) async fn run(arguments: &RollbackArguments) -> Result<(), CommandFail
     let client = arguments.client.connect_to_write().await?;
     let client = client.with_note(arguments.note.note_or(&message));
 
+    // Find the rules that the one revision has changed, or with `--to`, all that changed since.
     let (before, next_only) = match revision {
         Some(revision) => (revision - 1, true),
         None => (to.unwrap_or(0), false),
     };
     let mut changed = client.changed_since(before, prefix, next_only).await?;
-    // A return to earlier rules neither ends a drain nor brings back a former one.
+
+    // `--to` leaves drain rules alone, so that it neither ends a drain nor revives a former one.
     changed.retain(|rule| next_only || !is_drain_rule_id(&rule.id));
 
     let held = client.list(prefix).await?.into_iter().map(|rule| (rule.id.clone(), rule));
     let held: BTreeMap<String, FetchedRule> = held.collect();
-    // Pools are not returned to an earlier state, because their earlier targets may be gone.
+
+    // `--to` leaves pools alone, because their earlier targets may be gone.
     changed.retain(|rule| next_only || !is_only_a_pool(rule, held.get(&rule.id)));
     if let Some(revision) = revision {
         check_undoable(&changed, *revision)?;
     }
 
+    // Build the writes, and show what they would change.
     let writes = writes(&changed, &held, before)?;
     let differences = writes.iter().map(|write| {
         let held = held.get(write.id.as_str());
@@ -98,6 +102,7 @@ pub(crate) async fn run(arguments: &RollbackArguments) -> Result<(), CommandFail
         }
     }
 
+    // Confirm and commit, unless there is nothing to write or this is a dry run.
     match writes.len() {
         0 if is_text => {
             say!("nothing to do: the rules are as they were after revision {before}");
@@ -125,8 +130,8 @@ pub(crate) async fn run(arguments: &RollbackArguments) -> Result<(), CommandFail
     output::print(arguments.client.output, &json!({ "differences": differences }), String::new)
 }
 
-/// Whether a rule is a pool rule both now and at the earlier revision, ignoring a time at which it
-/// did not exist.
+/// Whether the earlier and the current version of a rule are both pool rules. If only one of them
+/// exists, that one decides.
 fn is_only_a_pool(earlier: &RuleChangedSince, current: Option<&FetchedRule>) -> bool {
     let versions = earlier.then.iter().chain(current).filter_map(|rule| rule.data.as_ref());
     let kinds: Vec<bool> = versions.map(|data| is_pool(data)).collect();
@@ -165,6 +170,7 @@ fn writes(
     held: &BTreeMap<String, FetchedRule>,
     revision: u64,
 ) -> Result<Vec<ClientWrite>, CommandFailure> {
+    // Fail if an earlier version has left the history, or is unreadable for this release.
     let unknown = |one: &&RuleChangedSince| {
         let is_later = |then: &FetchedRule| then.data.is_none() && then.rollout.is_none();
         one.is_forgotten || one.then.as_ref().is_some_and(is_later)
@@ -178,6 +184,7 @@ fn writes(
         return Err(CommandFailure::failed(cause).evidence(output::lines(unknown)).next(next));
     }
 
+    // Write only the rules that differ from their earlier version.
     let mut writes = Vec::new();
     for one in changed {
         let data: Option<Bytes> = one.then.as_ref().and_then(settled).cloned();

@@ -24,10 +24,11 @@ pub(super) async fn wait(
     let next = format!("tradewind rollout status {id}");
 
     loop {
+        // Fetch the state of the rollout.
         let found = match client.rollouts(id).await {
             Ok(rollouts) => rollouts.into_iter().next(),
-            // Errors are retried for a while, because a restarted orchestrator continues the
-            // rollout.
+            // Give up on errors only after a while, because the orchestrator may be restarting, and
+            // then continues the rollout.
             Err(failure) if begun.elapsed() >= time.unwrap_or(RETRY_PERIOD) => {
                 return (Value::Null, Err(failure));
             }
@@ -44,6 +45,7 @@ pub(super) async fn wait(
             );
         };
 
+        // Return if the rollout has ended.
         let value = rollout_json(&rollout);
         match rollout.state.as_str() {
             "running" | "paused" => {}
@@ -59,6 +61,7 @@ pub(super) async fn wait(
             }
         }
 
+        // Print each new state or stage, and say once why a stage is waiting.
         let state = format!("{} {}", rollout.state, rollout.stage);
         if format == Format::Table && state != printed_state {
             let all = plural(rollout.nodes_new + rollout.nodes_old, "node");

@@ -85,6 +85,7 @@ pub(crate) async fn get(arguments: &GetArguments) -> Result<(), CommandFailure> 
     let arguments = &arguments.rule;
     let format = arguments.client.fleet.output;
 
+    // With `--node`, show that node's current version.
     if let Some(node) = arguments.client.node().await? {
         if version.is_some() {
             let cause = "--version needs an orchestrator: a node has the current version only";
@@ -105,6 +106,7 @@ pub(crate) async fn get(arguments: &GetArguments) -> Result<(), CommandFailure> 
         });
     }
 
+    // Otherwise ask the orchestrator.
     let client = arguments.client.connect().await?;
     if effective {
         return sites::show_effective(&client, &arguments.id, format).await;
@@ -225,13 +227,13 @@ async fn rename(
     print_applied(&applied, arguments.output)
 }
 
-/// Returns the pairs of rules whose precedence depends only on age and id, sorted by id. Copies of
-/// the same route are excluded.
+/// Returns the pairs of rules that match the same requests, so that only age and id decide between
+/// them. The pairs are sorted by id. Copies of the same route are left out.
 fn conflicts(rules: &[FetchedRule]) -> Vec<(RuleId, RuleId)> {
     let mut table = Table::new(rand::random());
     for stored in rules {
         let rule = stored.data.as_ref().and_then(|data| decode_rule_data(data).ok());
-        // Conflicts do not depend on the creation time.
+        // Any creation time will do, because it does not affect which rules conflict.
         let made = WallTime(0);
         let route = RuleId::parse(&stored.id)
             .zip(rule)

@@ -78,15 +78,16 @@ pub(super) fn read(paths: &[String]) -> Result<Vec<ParsedRule>, CommandFailure> 
 /// Reads rules for a write. A rule that equals its stored version need not pass checks that were
 /// added in a later release.
 ///
-/// `stored` is awaited only if the result depends on it. The caller must check the empty lists.
+/// `stored` tells which rules are unchanged. It is awaited only if a rule fails such a check. The
+/// caller must check `empty_lists` in the result.
 pub(super) async fn read_for_write(
     paths: &[String],
     stored: impl Future<Output = Result<IsStored, CommandFailure>>,
 ) -> Result<ParsedFiles, CommandFailure> {
     let sources = all_sources(paths)?;
 
-    // A first pass treats all rules as stored. Only if it tolerates a problem do the stored rules
-    // matter.
+    // Parse once as if all rules were unchanged. If that tolerates no problem, the stored rules
+    // need not be fetched.
     let all_stored: IsStored = Arc::new(|_, _| true);
     let is_stored = match parse(&sources, Some(&all_stored)) {
         Ok(parsed) if parsed.warnings.is_empty() => return Ok(parsed),
@@ -124,7 +125,7 @@ pub(crate) fn read_content(
     parse(&[RuleFileText::of_file(path, content)?], Some(is_stored)).map(ParsedFiles::warned)
 }
 
-/// Prints warnings about settings without effect to standard error.
+/// Warns on standard error about settings that have no effect.
 pub(crate) fn warn(rules: &[ParsedRule]) {
     for rule in rules {
         for warning in warnings(&rule.data) {
@@ -133,8 +134,10 @@ pub(crate) fn warn(rules: &[ParsedRule]) {
     }
 }
 
-/// Prints warnings about sites that protect their own auth service. A write gets them from the
-/// server instead, which also knows the rules that are not in these files.
+/// Warns about sites that protect their own auth service.
+///
+/// Only `validate` needs this. A write gets the warning from the server, which also knows the rules
+/// that are not in these files.
 pub(super) fn warn_of_protected_auth_services(rules: &[ParsedRule]) {
     let outline_of =
         |id: &RuleId| StoredRules.outline(&rules.iter().find(|rule| rule.id == *id)?.data);
@@ -181,6 +184,7 @@ fn parse(
     let mut locations: BTreeMap<RuleId, &str> = BTreeMap::new();
     let mut wrong = Vec::new();
 
+    // Parse every file, and collect its problems instead of stopping at the first.
     for RuleFileText { name, text, folder } in sources {
         let beside = |path: &str| {
             let bytes = std::fs::read(folder.join(path)).map_err(|error| error.to_string());
@@ -212,6 +216,7 @@ fn parse(
         }
     }
 
+    // Check for conflicts over ports, across all files.
     let claims = Vec::from_iter(rules.iter().filter_map(|it| PortClaim::of(&it.id, &it.data)));
     for conflict in PortConflict::among(claims.iter()) {
         wrong.push(format!("{}: {conflict}; {}", locations[&conflict.other], PortConflict::REMEDY));
@@ -251,8 +256,8 @@ impl ParsedFiles {
         }
     }
 
-    /// Prints the warnings and returns the rules. Every empty list gets a warning, because the
-    /// fleet's sites are not known here.
+    /// Prints the warnings and returns the rules. Every empty list gets a warning, because without
+    /// the fleet's sites it is unknown whether the rule would inherit a list in its place.
     fn warned(self) -> Vec<ParsedRule> {
         self.warn();
         for list in &self.empty_lists {

@@ -32,7 +32,8 @@ struct SiteEffect {
 }
 
 impl SiteEffects {
-    /// Compares the rules in force with those after a write. A rule in `written` without data is deleted.
+    /// Compares the effects of sites before and after a write. An entry of `None` in `written`
+    /// deletes its rule.
     pub(super) fn of(
         held: &BTreeMap<&RuleId, &Bytes>,
         written: &BTreeMap<&RuleId, Option<&Bytes>>,
@@ -73,7 +74,8 @@ impl SiteEffects {
         }
     }
 
-    /// Adds `affects` and `affected` to the difference of a site.
+    /// Adds the hosts and rules of a site to its JSON difference: under `affects` for after the
+    /// change, and under `affected` for before it.
     pub(super) fn add_to(&self, difference: &mut Value) {
         let Some(id) = difference["id"].as_str().and_then(RuleId::parse) else { return };
         for (key, effects) in [("affects", &self.after), ("affected", &self.before)] {
@@ -152,8 +154,8 @@ fn effects(ids: &[&RuleId], rules: &BTreeMap<&RuleId, &Bytes>) -> BTreeMap<RuleI
     effects
 }
 
-/// Whether a site is a marker of `sync`. Markers are stored as sites for a host that no client
-/// requests.
+/// Whether a site is only a marker, in which `tradewind sync` records its own state. A marker is
+/// stored as a site for a host that no client requests.
 fn is_marker(site: &Scope) -> bool {
     site.hosts.first().is_some_and(|host| host.text().ends_with(".owner.invalid"))
 }

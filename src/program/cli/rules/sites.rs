@@ -24,12 +24,14 @@ pub(super) async fn show_effective(
     id: &str,
     format: Format,
 ) -> Result<(), CommandFailure> {
+    // Fetch the rule, and index all sites.
     let rule = client.get(id).await?;
     let all = client.list("").await?;
     let sites = sites(&all);
     let listed = sites.iter().map(|(id, (created, site))| (*created, id, &*site.rule));
     let summary = SiteSummary::new(listed, std::iter::empty::<(Scope, RulePorts)>());
 
+    // A pool rule has no settings, so show only its targets.
     let own = level(&rule).ok_or_else(|| CommandFailure::failed(format!("{id} cannot be read")))?;
     let decoded = own.rule.clone();
     let targets = pools::effective_targets(&decoded, &all);
@@ -37,7 +39,8 @@ pub(super) async fn show_effective(
         return pools::show_pool(&targets, format);
     }
 
-    // Hosts may have different sites. Hosts that end up with equal settings are shown together.
+    // Combine the settings for each host separately, because hosts may have different sites. Group
+    // the hosts that end up with equal settings.
     let own = (decoded.action != Action::Site).then_some(own);
     let mut groups: Vec<(Vec<String>, Vec<Setting>)> = Vec::new();
     for pattern in Scope::of(&decoded).patterns() {
@@ -57,6 +60,7 @@ pub(super) async fn show_effective(
         }
     }
 
+    // Print each group, with the targets from pools.
     let mut shown: Vec<Value> = groups
         .iter()
         .map(|(hosts, settings)| json!({ "hosts": hosts, "settings": settings }))

@@ -73,6 +73,7 @@ impl AcmeArguments {
             };
         };
 
+        // Check that the contacts are mail addresses.
         let wrong = |contact: &&String| {
             let parts = contact.split_once('@');
             parts.is_none_or(|(user, host)| user.is_empty() || host.is_empty())
@@ -94,6 +95,7 @@ impl AcmeArguments {
             }
         };
 
+        // Check the URL of `--acme-ask`, and load the CAs that verify it.
         let is_http = |url: &&String| {
             let url = url.parse::<http::Uri>().ok().filter(|url| url.host().is_some());
             url.is_some_and(|url| matches!(url.scheme_str(), Some("http" | "https")))

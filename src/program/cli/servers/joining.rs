@@ -47,8 +47,8 @@ fn credential() -> Option<String> {
     Path::new(&path).exists().then_some(path)
 }
 
-/// Converts a join error to a message and an exit code. A refusal is a configuration error, so that
-/// a service manager does not restart the node.
+/// Converts a join error to a message and an exit code. A refusal gets the exit code of a
+/// configuration error, so that a service manager does not keep restarting the node.
 pub(super) fn failure(error: JoinError) -> CommandFailure {
     match error {
         JoinError::NoToken(why) => {

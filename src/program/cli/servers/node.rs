@@ -54,11 +54,12 @@ pub(crate) fn run(arguments: NodeArguments) -> Result<(), CommandFailure> {
 
     // The control tasks of a node share one thread; see `node/blocking.rs`.
     run_to_end(1, options, async move |options| {
+        // Start the node.
         let mut signals = Signals::new()?;
         let joined = options.joined.clone();
         let (running, before, handover) = tokio::select! {
             biased;
-            // A signal during startup ends this process, and the old process keeps serving.
+            // Exit on a signal during startup. In a hand-over, the old process keeps serving.
             () = signals.ended() => return Ok(()),
             started = start(options, admission, passed, arguments.hand_over) => started?,
         };
@@ -67,6 +68,7 @@ pub(crate) fn run(arguments: NodeArguments) -> Result<(), CommandFailure> {
             ports = running.named_ports(), "the node is up"
         );
 
+        // Complete a hand-over from an old process, and report readiness.
         if let Some(before) = before
             && let Err(error) = before.replaced()
         {
@@ -76,6 +78,7 @@ pub(crate) fn run(arguments: NodeArguments) -> Result<(), CommandFailure> {
         let handover = handover.and_then(HandoverSocket::open);
         service::notify(&service::ready());
 
+        // Serve until the node is stopped or replaced, or until the fleet refuses it.
         let mut refusal = None;
         let refused = async {
             match &joined {
@@ -97,11 +100,12 @@ async fn start(
     path: Option<PathBuf>,
 ) -> Result<(Node, Option<OldProcess>, Option<HandoverSocket>), CommandFailure> {
     if let Some(NodeAdmission::Candidate(candidate)) = admission {
-        // Joining may take long and may use the token up, so wrong settings are reported first.
+        // Check the settings before joining, which may take long and may use up the token.
         options.check().map_err(|error| CommandFailure::configuration(error.to_string()))?;
         waiting::join(&candidate, &options, &mut passed).await.map_err(joining::failure)?;
     }
 
+    // Collect the sockets of the old process and of the service manager.
     let taken = match &path {
         Some(path) => take_sockets(path.clone(), &options).await?,
         None => None,
@@ -110,7 +114,8 @@ async fn start(
     let mut inherited = inherited.unwrap_or_default();
     inherited.extend(passed);
 
-    // A wrong path is reported before the node serves anything.
+    // Create the socket for the next hand-over now, so that a wrong path is reported before the
+    // node serves anything.
     let handover = path.as_deref().map(HandoverSocket::make).transpose().map_err(|error| {
         CommandFailure::configuration(format!(
             "cannot listen on the socket of --hand-over: {error}"
@@ -172,12 +177,14 @@ pub(super) async fn serve(
     let hurry = CancellationToken::new();
 
     let signalled = async {
+        // Wait for a reason to stop, and inform the service manager.
         tokio::select! {
             () = signals.ended() => service::notify("STOPPING=1"),
             () = stop => service::notify("STOPPING=1"),
             () = leaving.cancelled() => {
-                // With the systemd unit of an earlier release, a reload waits for this process to
-                // exit, so its timeout has to cover the drain.
+                // A new process has taken over. Extend systemd's timeout to cover the drain,
+                // because with the unit file of an earlier release, a reload waits for this process
+                // to exit.
                 let time = pace.hand_over.saturating_mul(2);
                 service::notify(&format!("EXTEND_TIMEOUT_USEC={}", time.as_micros()));
             }
@@ -279,6 +286,7 @@ pub(super) fn node_options(
     arguments: &NodeArguments,
     joined: Option<Joined>,
 ) -> Result<NodeOptions, CommandFailure> {
+    // Parse the flags, and note each invalid one.
     let mut wrong = Vec::new();
     let own = joined.as_ref().map(|joined| joined.identity.clone());
     let mut note = |what: String| wrong.push(what);
@@ -306,11 +314,13 @@ pub(super) fn node_options(
     let distances = arguments.simulate.as_deref().map(read_distances);
     let distances = distances.and_then(|read| read.map_err(&mut note).ok());
 
+    // Fail if any flag was invalid.
     let id = match id {
         Some(id) if wrong.is_empty() => id,
         _ => return Err(CommandFailure::configuration(wrong.join("\n"))),
     };
 
+    // Derive the remaining values. The region in the certificate overrides `--region`.
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let threads = arguments.common.traffic_threads;
     let region = own.map_or_else(|| arguments.common.region.trim().to_string(), |own| own.region);
@@ -392,8 +402,8 @@ fn orchestrators(arguments: &NodeArguments, joined: Option<&Joined>) -> Vec<Stri
     joined.map_or_else(|| entries(&arguments.orchestrators), |it| it.orchestrators.clone())
 }
 
-/// Adds the label `host` for a member of a node group, because its name does not show where it
-/// runs. A label that the operator has set takes precedence.
+/// Adds the machine's name as the label `host` if the node is a member of a group, because a
+/// member's name does not show where it runs. A label that the operator has set takes precedence.
 fn with_host_label(
     given: Vec<(String, String)>,
     own: Option<&Identity>,

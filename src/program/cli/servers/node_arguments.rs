@@ -175,7 +175,6 @@ impl NodeArguments {
     }
 }
 
-/// The default number of closest neighbours.
 const DEFAULT_NEAR_NEIGHBOURS: usize = 5;
 /// The default number of random neighbours.
 const DEFAULT_FAR_NEIGHBOURS: usize = 2;

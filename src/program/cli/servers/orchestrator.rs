@@ -21,6 +21,7 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), CommandFailure
         return run_command(command);
     }
 
+    // Validate the flags.
     let token = token::read(arguments.token_file.as_deref())?;
     let token_keeper = token_keeper(&arguments)?;
     let store = arguments.store.as_deref().filter(|store| !store.is_empty());
@@ -42,6 +43,7 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), CommandFailure
         CommandFailure::configuration(cause).next("pass stream sockets only: ListenStream=")
     })?;
 
+    // Listen on loopback by default, and on all interfaces with `--advertise`.
     let loopback = IpAddr::from([127, 0, 0, 1]);
     let ip = if arguments.advertise.is_some() { all_interfaces() } else { loopback };
     let or_default =
@@ -57,7 +59,8 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), CommandFailure
             keys: arguments.keys,
             cluster: arguments.cluster,
             token,
-            // With several orchestrators, a shorter interval lets nodes fail over sooner.
+            // A shared store means several orchestrators. More frequent beacons let nodes notice a
+            // failed one sooner, and switch to another.
             beacon_interval: Duration::from_millis(if store.is_some() { 500 } else { 1_000 }),
             store,
             traces,
@@ -78,6 +81,7 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), CommandFailure
             CommandFailure::failed(format!("the orchestrator cannot start: {error}"))
         })?;
 
+        // Run until a signal arrives, and renew the tokens of `--token-secret` meanwhile.
         service::notify(&service::ready());
         match token_keeper {
             Some(keeper) => tokio::select! {
@@ -87,6 +91,7 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), CommandFailure
             None => signals.ended().await,
         }
 
+        // Shut down. A second signal ends the wait.
         service::notify("STOPPING=1");
         tokio::select! {
             () = running.shutdown() => {}

@@ -186,7 +186,8 @@ impl TrafficArguments {
         flags.into_iter().find(|(is_given, _)| *is_given).map(|(_, flag)| flag)
     }
 
-    /// Serves HTTPS at these addresses and redirects to it, unless flags say otherwise.
+    /// Turns on HTTPS at `addresses`, and the redirect to it, unless `--listen-tls` or
+    /// `--redirect-https` says otherwise.
     pub(super) fn default_to_https(&mut self, addresses: BTreeSet<SocketAddr>) {
         if self.listen_tls.is_empty() {
             self.listen_tls.extend(addresses);
@@ -214,7 +215,7 @@ impl TrafficArguments {
 
         let memory = size_limit("--max-memory", self.max_memory.as_deref(), note);
         let body = size_limit("--max-request-body", self.max_request_body.as_deref(), note);
-        // For the cache, 0 means no memory instead of no limit.
+        // `size_limit` turns 0 into "no limit". Undo that for the cache, which 0 turns off.
         let cache = size_limit("--cache-memory", self.cache_memory.as_deref(), note);
         let cache = cache.map(|size| if size == u64::MAX { 0 } else { size });
         if cache.zip(memory).is_some_and(|(cache, memory)| cache >= memory) {
@@ -268,7 +269,8 @@ impl TrafficArguments {
     }
 }
 
-/// Parses a size limit, and converts 0 to `u64::MAX`. Reports an invalid size to `note`.
+/// Parses a size limit, in which 0 means no limit and becomes `u64::MAX`. Reports an invalid size
+/// to `note`.
 fn size_limit(flag: &str, size: Option<&str>, note: &mut impl FnMut(String)) -> Option<u64> {
     let size = size?.trim();
     if size == "0" {

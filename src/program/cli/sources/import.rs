@@ -48,6 +48,7 @@ pub(crate) fn run(arguments: &ImportArguments) -> Result<(), CommandFailure> {
     let mut choices = arguments.kubernetes.added_to(arguments.traefik.choices()?)?;
     choices.mapped_tcp_services = unambiguous("--map-tcp-service", &arguments.map_tcp_service)?;
 
+    // Read all files, and collect their problems.
     let mut documents = Documents::new(choices);
     let mut wrong = Vec::new();
     for InputFile { path: file, is_nested } in files(&arguments.files)? {
@@ -72,6 +73,7 @@ pub(crate) fn run(arguments: &ImportArguments) -> Result<(), CommandFailure> {
         return Err(failure.evidence(wrong.join("\n")));
     }
 
+    // Translate them together, because they may refer to each other.
     let translated = documents.translate_on(&LocalMachine).map_err(|problems| {
         CommandFailure::configuration("not every file can be read; nothing was translated")
             .evidence(problems.to_string())
@@ -84,6 +86,7 @@ pub(crate) fn run(arguments: &ImportArguments) -> Result<(), CommandFailure> {
         return Err(CommandFailure::configuration("the files have nothing that becomes a rule"));
     }
 
+    // Print the rules, and then the summary.
     let text = import.to_yaml().map_err(|problems| CommandFailure::failed(problems.to_string()))?;
     output::print(Format::Table, &Value::Null, || text)?;
     if arguments.strict && !import.summary.is_whole() {

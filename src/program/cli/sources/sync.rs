@@ -140,6 +140,7 @@ pub(crate) async fn run(command: &SyncCommand) -> Result<(), CommandFailure> {
                 docker.files = TraefikFiles::read(traefik_config.as_deref(), traefik_dynamic)?;
                 docker.choices = what.added_to(entrances.choices()?);
 
+                // Follow the daemon, and send heartbeats meanwhile. This ends only with an error.
                 let (mut prefix, ids) = what.prefix(docker.source().await?).await?;
                 Err(HeartbeatSender::new(&prefix)
                     .send_during(docker.follow(&mut prefix, &ids))
@@ -161,12 +162,14 @@ pub(crate) async fn run(command: &SyncCommand) -> Result<(), CommandFailure> {
                 kubernetes.choices.has_gateway_services =
                     kubernetes.duties.gateway_services.is_some();
 
+                // Connect to the fleet, and wait for the pods of `--after-pods`.
                 let (mut prefix, _) = what.prefix(kubernetes.source().await?).await?;
                 kubernetes.duties.check(&prefix)?;
                 if let Some(predecessors) = after_pods {
                     predecessors.wait(&kubernetes.api).await;
                 }
 
+                // Follow the cluster, and send heartbeats meanwhile. This ends only with an error.
                 let heartbeats = HeartbeatSender::new(&prefix);
                 Err(heartbeats.send_during(kubernetes.follow(&mut prefix, now)).await)
             }

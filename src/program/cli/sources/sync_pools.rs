@@ -62,7 +62,8 @@ fn region(name: &str) -> Result<String, &'static str> {
 }
 
 fn node_url(url: &str) -> Result<String, &'static str> {
-    // With a personal token, either scheme means TLS. Without one, the client refuses https.
+    // Accept `https://` too, because with a personal token either scheme means TLS. Without such a
+    // token, the client refuses `https://` later.
     check_url(&url.replacen("https://", "http://", 1), "")
         .map_err(|_| "give the URL of a node's peer port, such as http://10.1.0.5:7500")?;
     Ok(url.to_owned())

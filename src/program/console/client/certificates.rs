@@ -10,9 +10,11 @@ use tradewind_proto::v1::certificate_service_client::CertificateServiceClient;
 use super::OrchestratorClient;
 use crate::console::failure::CommandFailure;
 
-/// The error message with which an older orchestrator refuses names in a field that it does not
-/// know. Only the message identifies this case: the status has no details, and the same code as for
-/// an invalid name.
+/// The error message of an older orchestrator that gets names only in a field that it does not
+/// know, such as `dns_names`.
+///
+/// It is matched as text, because the status has no details and the same code as for an invalid
+/// name.
 const OLDER_RELEASE_NO_NAMES: &str = "give at least one name";
 
 /// The status of a name for which the fleet has certificates. Times are in milliseconds since 1970,
@@ -22,7 +24,7 @@ pub(crate) type CertificateRow = proto::CertificateStatus;
 /// An uploaded certificate, for one of its names. Times are in milliseconds since 1970.
 pub(crate) type UploadRow = proto::UploadStatus;
 
-/// The certificates in the ledger.
+/// The fleet's certificates, both ordered and uploaded.
 pub(crate) type CertificateList = proto::ListCertificatesResponse;
 
 impl OrchestratorClient {
@@ -65,8 +67,7 @@ impl OrchestratorClient {
         self.ask("the certificates cannot be listed", listed).await
     }
 
-    /// Fails unless the connection is encrypted. Encryption requires a token that names the
-    /// cluster.
+    /// Fails unless the connection is encrypted, which it is only with a personal token.
     pub(crate) fn check_encrypted(&self) -> Result<(), CommandFailure> {
         if self.token.current().as_deref().and_then(Grant::parse).is_some() {
             return Ok(());

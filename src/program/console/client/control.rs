@@ -18,7 +18,7 @@ pub(crate) struct Recovery {
     pub(crate) branch: Option<Position>,
     pub(crate) rules: u64,
     pub(crate) archived: u64,
-    /// The nodes without a usable ledger, and the reasons.
+    /// The nodes from which no rules could be recovered, each with the reason.
     pub(crate) failures: Vec<(String, String)>,
     pub(crate) nodes: Vec<proto::RecoveryNode>,
     /// Rules that change, and versions that are archived.
@@ -30,7 +30,8 @@ impl OrchestratorClient {
         ControlServiceClient::new(self.channel()).max_decoding_message_size(64 << 20)
     }
 
-    /// Merges the rules of the fleet into a fenced orchestrator.
+    /// Merges the rules that the nodes hold into an orchestrator that is fenced, which means that
+    /// it refuses writes.
     pub(crate) async fn recover(
         &self,
         request: RecoverRequest,

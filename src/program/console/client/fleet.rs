@@ -78,7 +78,8 @@ impl OrchestratorClient {
         Ok(fleet)
     }
 
-    /// The newest rule format that this client can write. Orchestrators up to 0.4.0 report none.
+    /// Returns the newest rule format that the fleet accepts from this client. Orchestrators up to
+    /// 0.4.0 report none.
     pub(crate) async fn writable_format(&self) -> Result<Option<u32>, CommandFailure> {
         let answer = self.node_page(1, String::new(), "").await?;
         Ok(if self.note.is_forced() { answer.rule_format } else { answer.lowest_rule_format })
@@ -120,7 +121,7 @@ impl OrchestratorClient {
         Some(head.cluster).filter(|cluster| !cluster.is_empty())
     }
 
-    /// Removes a node that is gone from the fleet table.
+    /// Removes a node that is gone for good from the orchestrator's list of nodes.
     pub(crate) async fn forget(&self, node: &str) -> Result<(), CommandFailure> {
         let request = proto::ForgetNodeRequest { node: node.to_string() };
         let mut client = self.fleet();
@@ -159,8 +160,8 @@ impl OrchestratorClient {
     ) -> Result<Option<proto::WaitForRulesResponse>, CommandFailure> {
         match self.fleet().wait_for_rules(self.request(request)).await {
             Ok(response) => Ok(Some(response.into_inner())),
-            // An old orchestrator may also deny a method because it does not know the required
-            // permission.
+            // `PermissionDenied` also means "too old": an orchestrator may deny a method that it
+            // does not know, because it cannot tell which permission is required.
             Err(status)
                 if matches!(
                     status.code(),
@@ -211,6 +212,8 @@ impl FleetStatus {
         });
 
         let notices = document.problems.iter().filter_map(ProblemEntry::notice).collect();
+
+        // Warn if the view is outdated, or covers only the node and its neighbours.
         let age_ms = document.age_ms;
         let outdated = (age_ms > OUTDATED_MS).then(|| ProblemEntry {
             severity: "warning".to_owned(),
@@ -251,6 +254,7 @@ impl FleetStatus {
             self.problems.push(error(text));
         }
 
+        // List the problems of each node. The first one determines its state.
         for row in &mut self.nodes {
             let node = &row.node;
             let report = row.report.clone().unwrap_or_default();
@@ -275,8 +279,8 @@ impl FleetStatus {
     }
 }
 
-/// Applies a neighbour's sighting of the node, which takes precedence over the node's own, older
-/// report.
+/// Updates a node's revision and rejected rules with what a neighbour has seen of it (a sighting).
+/// That is newer than the node's own last report.
 fn with_sighting(mut node: NodeStatus) -> NodeStatus {
     if let Some(sighting) = &node.sighting {
         let report = node.report.get_or_insert_default();

@@ -42,7 +42,7 @@ impl OrchestratorClient {
         self.about_group(&format!("group {group} was not revoked"), answer)
     }
 
-    /// Removes the nodes of a group that are not connected from the fleet table.
+    /// Removes the disconnected nodes of a group from the orchestrator's list of nodes.
     pub(crate) async fn forget_group(&self, group: &str) -> Result<ForgottenGroup, CommandFailure> {
         let request = proto::ForgetGroupRequest { group: group.to_owned() };
         let mut client = FleetServiceClient::new(self.channel());

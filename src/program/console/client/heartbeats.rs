@@ -13,12 +13,13 @@ use super::OrchestratorClient;
 use super::rules::is_lost;
 use crate::console::failure::CommandFailure;
 
-/// Sends heartbeats. If its orchestrator stops responding, it moves the client and all of its clones
-/// to another one.
+/// Sends the heartbeats of `tradewind sync`. If the orchestrator stops responding, it switches the
+/// wrapped client and all of its clones to another one.
 pub(crate) struct HeartbeatClient {
     client: OrchestratorClient,
-    /// The id of the cluster. It is fetched in advance, because a dead orchestrator cannot be asked
-    /// for it.
+    /// The id of the cluster, with which a fail-over checks that the new orchestrator belongs to
+    /// the same fleet. It is fetched in advance, because a dead orchestrator cannot be asked for
+    /// it.
     cluster: Option<Bytes>,
 }
 
@@ -27,9 +28,10 @@ pub(crate) struct HeartbeatClient {
 pub(crate) enum Acknowledgement {
     /// The orchestrator's release does not know heartbeats.
     Unsupported,
-    /// The source does not own its prefix.
+    /// The sending `sync` process does not own its prefix of rule ids.
     NotOwner,
-    /// The source owns its prefix, but orchestrators would not report missing heartbeats.
+    /// The sending `sync` process owns its prefix of rule ids, but orchestrators would not report
+    /// missing heartbeats.
     Unregistered,
     /// Orchestrators expect further heartbeats.
     Registered,
@@ -74,6 +76,6 @@ impl HeartbeatClient {
     }
 }
 
-/// The timeout for one heartbeat. It is short enough to fail over to another orchestrator before
-/// the source is reported as silent by default.
+/// The timeout for one heartbeat. It leaves time to fail over to another orchestrator before the
+/// default `--heartbeat-timeout` expires.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);

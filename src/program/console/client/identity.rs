@@ -26,7 +26,8 @@ impl OrchestratorClient {
         let answer = client.create_token(self.request(request));
         let answer = self.ask("no token was made", answer).await?;
 
-        // An earlier release ignores the pools, so its token may have fewer limits than were asked for.
+        // Refuse a token that lacks a requested limit. An earlier release silently ignores limits
+        // that it does not know, such as pools and ports.
         let lacks_pools = |grant: Grant| grant.identity.pools().next().is_none();
         if has_pools && Grant::parse(&answer.token).is_none_or(lacks_pools) {
             let cause = "no token was made: the orchestrator's release does not know pools";
@@ -85,7 +86,7 @@ impl OrchestratorClient {
     /// Revokes all credentials that have been issued to `name` so far.
     pub(crate) async fn revoke(&self, name: &str, drain: bool) -> Result<Revoked, CommandFailure> {
         let request = proto::RevokeRequest { name: name.to_owned(), drain };
-        // The response lists every token that the holder has made.
+        // Lift the size limit, because the response lists every token that the holder has made.
         let mut client =
             IdentityServiceClient::new(self.channel()).max_decoding_message_size(usize::MAX);
         let done = client.revoke(self.request(request));

@@ -67,7 +67,6 @@ struct OrchestratorConnection {
 }
 
 impl OrchestratorClient {
-    /// Connects to the orchestrator at `url`.
     pub(crate) async fn connect(
         url: &str,
         token: Option<&str>,
@@ -136,8 +135,8 @@ impl OrchestratorClient {
             .next(NO_ORCHESTRATOR_ADVICE))
     }
 
-    /// Connects and runs a health check, with a short timeout because other orchestrators can be
-    /// tried.
+    /// Connects and runs a health check. The timeout is short, because the caller can try another
+    /// orchestrator.
     async fn connect_answering(
         url: &str,
         token: Option<&str>,
@@ -216,7 +215,9 @@ impl OrchestratorClient {
         answer.map_err(|status| self.failed(what, &status))
     }
 
+    /// Converts a gRPC error into a failure whose message begins with `what`.
     fn failed(&self, what: &str, status: &tonic::Status) -> CommandFailure {
+        // Collect evidence from the details of the status.
         let details = status.get_error_details();
         let mut lines: Vec<String> = Vec::new();
         if let Some(bad) = details.bad_request() {
@@ -235,6 +236,7 @@ impl OrchestratorClient {
             lines.push(format!("  the current version is v{version}"));
         }
 
+        // Choose the exit code and the advice by the kind of error.
         let cause = format!("{what}: {}", status.message());
         let url = &self.connection.load().url;
         let failure = match status.code() {
@@ -264,6 +266,7 @@ impl OrchestratorClient {
             _ => CommandFailure::failed(cause),
         };
 
+        // Prefer the orchestrator's own advice.
         let next = info.and_then(|info| info.metadata.get("next"));
         let failure = match next {
             Some(next) => failure.next(next),

@@ -10,8 +10,10 @@ use crate::console::credential::connector;
 use crate::console::failure::CommandFailure;
 use crate::console::http::{Http, without_scheme_of_tls};
 
-/// The timeout for an orchestrator's health check. It is short because a false alarm costs little,
-/// whereas pods stop serving within seconds.
+/// The timeout for an orchestrator's health check.
+///
+/// It is short, because pods stop serving within seconds, so changes to them must not wait for a
+/// dead orchestrator. A false alarm costs little.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl OrchestratorClient {

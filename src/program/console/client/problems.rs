@@ -52,7 +52,6 @@ impl OrchestratorClient {
         Vec::from_wire(&answer.silences, "silences").map_err(malformed)
     }
 
-    /// Makes the orchestrator send a test notification.
     pub(crate) async fn test_notification(&self) -> Result<(), CommandFailure> {
         let request = self.request(proto::TestNotificationRequest {});
         self.ask("the test was not delivered", self.problems().test_notification(request))

@@ -25,7 +25,7 @@ pub(crate) struct ClientWrite {
     /// The encoded rule, or `None` to delete the rule.
     pub(crate) data: Option<Bytes>,
     pub(crate) expected: Option<u64>,
-    /// An explicit version number, to skip ahead of the next version.
+    /// The version number that the rule is to get, if it should jump beyond the next one.
     pub(crate) version: Option<u64>,
     /// The rule's former id. A separate write deletes the rule with that id.
     pub(crate) renamed_from: Option<RuleId>,
@@ -65,7 +65,7 @@ pub(crate) struct AppliedRule {
     pub(crate) warnings: Vec<String>,
 }
 
-/// A rule in the ledger or in the history.
+/// A current or earlier version of a rule, as fetched from the orchestrator.
 #[cfg_attr(test, derive(Default))]
 pub(crate) struct FetchedRule {
     pub(crate) id: String,
@@ -75,9 +75,11 @@ pub(crate) struct FetchedRule {
     pub(crate) created_ms: u64,
     pub(crate) changed_ms: u64,
     pub(crate) retired: bool,
-    /// How the version was created. Only set in a history.
+    /// How the version came about, such as `written` or `conflict`. Only set for an entry of the
+    /// rule's history.
     pub(crate) kind: String,
-    /// The node that wrote the version as an override. Only set in a history.
+    /// The node at which the version was written without an orchestrator (an override). Only set
+    /// for an entry of the rule's history.
     pub(crate) node: String,
     pub(crate) author: String,
     pub(crate) message: String,
@@ -196,7 +198,7 @@ impl OrchestratorClient {
         Ok(rules.filter_map(|stored| Some(stored.rule?.id)).collect())
     }
 
-    /// Returns the `rules` that can never match, each with a rule that shadows it.
+    /// Returns those of `rules` that can never match, each with a rule that takes all its requests.
     pub(crate) async fn never_matching(
         &self,
         rules: Vec<String>,
@@ -339,7 +341,8 @@ impl FailedWrite {
     /// Combines this failure with the `status` of a failed retry at another orchestrator.
     fn repeated(&self, status: tonic::Status) -> FailedWrite {
         use tonic::Code::{Aborted, InvalidArgument, NotFound, OutOfRange};
-        // These refusals are based on the newest rules, so the first attempt would be refused too.
+        // If the retry was refused for its content, the first attempt cannot succeed either,
+        // because both are judged against the newest rules.
         let is_judged = matches!(status.code(), Aborted | InvalidArgument | NotFound | OutOfRange);
         let again = FailedWrite::first(status);
         let may_be_made = again.may_be_made || self.may_be_made && !is_judged;
@@ -448,7 +451,7 @@ fn stored(rule: proto::StoredRule) -> FetchedRule {
     }
 }
 
-/// The page size for the history of a rule, which is the maximum.
+/// The page size for the history of a rule. It is the largest that the orchestrator allows.
 const HISTORY_PAGE: u32 = 1_000;
 /// The message size limit, which is large enough for a whole configuration.
 pub(super) const MESSAGE_BYTES: usize = 256 << 20;

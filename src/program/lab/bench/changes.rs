@@ -1,7 +1,8 @@
 //! Measures how rule changes under load affect the requests and WebSockets of other rules.
 //!
 //! Clients send requests at a fixed rate to one rule, and hold WebSockets open on another. Further
-//! rules change continuously, through overlays at the node's peer port. Each round has four phases:
+//! rules change continuously, through overlays (temporary writes) at the node's peer port. Each
+//! round has four phases:
 //!
 //! 1. No changes.
 //! 2. Changes.
@@ -94,6 +95,7 @@ pub(super) async fn run(arguments: &ChangesArguments, directory: &Path) -> Resul
         return Err(CommandFailure::usage(format!("--rules must be at least {least}")).into());
     }
 
+    // Start the origins, the node under test, and a second node without clients.
     let steady = origin::start(RESPONSE_BYTES).await?;
     let [sockets] = free_ports()?;
     let _sockets = origin::spawn(&directory.join("origin"), sockets, 0).await?;
@@ -107,6 +109,7 @@ pub(super) async fn run(arguments: &ChangesArguments, directory: &Path) -> Resul
         node.process.wait_until_up(&LoadClientPool::new(node.at, &requests)).await?;
     }
 
+    // Open the WebSockets.
     let count = arguments.websockets;
     let begun = Instant::now();
     let (single, shared) = split(count, arguments.connections);
@@ -124,6 +127,7 @@ pub(super) async fn run(arguments: &ChangesArguments, directory: &Path) -> Resul
     // This warm-up phase opens the connections and lets buffers grow. Its results are discarded.
     site.phase(None, Duration::from_secs(2)).await?;
 
+    // Measure the four phases in each round.
     let length = Duration::from_secs(arguments.seconds);
     let mut rounds = Vec::new();
     for _ in 0..arguments.rounds.max(1) {
@@ -136,6 +140,7 @@ pub(super) async fn run(arguments: &ChangesArguments, directory: &Path) -> Resul
     }
     let last = site.held.echo_all().await;
 
+    // Print all rounds, and then those that the hypervisor did not disturb.
     print("all", &rounds.iter().collect::<Vec<_>>());
     let is_calm = |round: &&[PhaseResults; 4]| round.iter().all(|phase| phase.is_calm);
     let calm: Vec<_> = rounds.iter().filter(is_calm).collect();
@@ -144,6 +149,7 @@ pub(super) async fn run(arguments: &ChangesArguments, directory: &Path) -> Resul
     }
     say!("load {before} before and {} after", load());
 
+    // Fail if a request, a WebSocket or a change was lost.
     let sum =
         |figure: fn(&PhaseResults) -> usize| rounds.iter().flatten().map(figure).sum::<usize>();
     let failed = sum(|phase| phase.errors);
@@ -165,9 +171,11 @@ impl ChangesBench<'_> {
         change: Option<(SocketAddr, SocketAddr)>,
         lasting: Duration,
     ) -> Result<PhaseResults, AnyError> {
+        // Discard the echo times of the previous phase.
         self.held.times();
         let before = stolen();
 
+        // Send requests and change rules at the same time.
         let &ChangesArguments { rate, connections, .. } = self.arguments;
         let load = LoadProfile {
             arrivals: Arrivals::Even(rate),
@@ -201,7 +209,8 @@ impl ChangesBench<'_> {
     /// Changes the rules in turn for the time `lasting`. Returns the changes per second and the
     /// number of lost changes.
     ///
-    /// Each operator has its own rules, so that the changes of one rule stay in order.
+    /// Several simulated operators write concurrently. Each has its own rules, so that the changes
+    /// of one rule stay in order.
     async fn change(
         &self,
         (control, traffic): (SocketAddr, SocketAddr),
@@ -211,6 +220,7 @@ impl ChangesBench<'_> {
         let begun = Instant::now();
         let steady = self.steady;
 
+        // Define one operator, which posts its batches of changes on schedule.
         let operate = async |operator: usize| {
             // `last` records the latest value of each rule.
             let mut connection = Operator::new(control);
@@ -235,11 +245,13 @@ impl ChangesBench<'_> {
             Ok::<_, AnyError>(last)
         };
 
+        // Run all operators, and compute the rate that they achieved.
         let (a, b, c, d) = tokio::try_join!(operate(0), operate(1), operate(2), operate(3))?;
         let last: BTreeMap<usize, usize> = [a, b, c, d].into_iter().flatten().collect();
         let applied = last.values().max().copied().unwrap_or(0);
         let rate = applied as f64 / begun.elapsed().as_secs_f64();
 
+        // Count the rules that do not serve their last value.
         let mut client = LoadClient::new(traffic.to_string(), None);
         let mut stale = 0;
         for (which, value) in last {
@@ -283,8 +295,9 @@ fn rules(count: usize, steady: SocketAddr, sockets: SocketAddr) -> String {
 
 /// Returns how many WebSockets get their own connection, and how many share HTTP/2 connections.
 ///
-/// A node needs two file descriptors for each client connection. It also stops keeping connections
-/// alive when less than a sixteenth of its limit is left.
+/// As many as possible get their own connection, within the limit on open files. A node needs two
+/// file descriptors for each client connection, and stops keeping connections alive when less than
+/// a sixteenth of its limit is left.
 fn split(websockets: usize, connections: usize) -> (usize, usize) {
     let limit = rlimit::Resource::NOFILE.get().map_or(1_024, |(soft, _)| soft);
     let permits = usize::try_from(limit).unwrap_or(usize::MAX).saturating_sub(512) / 2;
@@ -294,9 +307,9 @@ fn split(websockets: usize, connections: usize) -> (usize, usize) {
 
 /// Prints a table of the rounds.
 ///
-/// The first ratio compares a phase's 99th percentile with the quiet phases of the same round,
-/// which cancels out slowdowns that last for minutes. The second ratio pools the requests of all
-/// rounds.
+/// Two ratios compare a phase's 99th percentile with that of the quiet phases. The first compares
+/// within each round, which cancels out slowdowns that last for minutes. The second pools the
+/// requests of all rounds.
 fn print(what: &str, rounds: &[&[PhaseResults; 4]]) {
     let what = format!("{what} {} rounds", rounds.len());
     let times = format!("{:>25} {:>25} {:>31}", "p50 ms", "p99 ms", "p99 to quiet, and of all");

@@ -66,10 +66,10 @@ pub(crate) enum BenchCommand {
     },
 }
 
-/// Runs `tradewind bench`.
 pub(crate) fn run(command: BenchCommand) -> Result<(), CommandFailure> {
     logs::begin("error");
 
+    // Handle the commands that measure nothing.
     if let BenchCommand::Origin { listen, size } = command {
         return origin::alone(listen, size).map_err(as_failure);
     }
@@ -79,6 +79,7 @@ pub(crate) fn run(command: BenchCommand) -> Result<(), CommandFailure> {
         return proxy::show_config(arguments).map_err(as_failure);
     }
 
+    // Describe the conditions of the measurement.
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     say!("machine    {cores} cores, load {}", load());
     if let Some(warning) = unoptimised_warning() {
@@ -88,6 +89,7 @@ pub(crate) fn run(command: BenchCommand) -> Result<(), CommandFailure> {
         say!("warning    CPU time and memory are measured only on Linux, and are shown as 0 here");
     }
 
+    // Run the benchmark in a temporary directory.
     let directory = std::env::temp_dir().join(format!("tradewind-bench-{}", std::process::id()));
     std::fs::create_dir_all(&directory)
         .map_err(|error| CommandFailure::failed(error.to_string()))?;

@@ -182,8 +182,8 @@ fn with_site(
 /// Starts two nodes for each rule count: one whose rules differ by host, and one whose rules differ
 /// by path.
 ///
-/// Clients request all rules equally often, which defeats caches. For larger counts, an additional
-/// node gets requests for only as many rules as the first count has.
+/// Clients request all rules equally often, which defeats caches. For comparison, each larger count
+/// gets an additional node whose clients request only a few rules: as many as the first count.
 fn with_rules(
     directory: &Path,
     origin: SocketAddr,

@@ -23,15 +23,18 @@ pub(super) async fn run(
     (count, rules, rounds): (usize, usize, usize),
     directory: &Path,
 ) -> Result<(), AnyError> {
+    // Start an orchestrator with the initial rules.
     let orchestrator = Orchestrator::start(local_orchestrator(directory)).await?;
     let url = format!("http://{}", orchestrator.grpc_addr());
     let client = OrchestratorClient::connect(&url, None).await?;
     apply_all(&client, &(0..rules).map(|number| rule(number, 0)).collect::<Vec<_>>()).await?;
 
+    // Start the followers, and wait until they have those rules.
     let begun = Instant::now();
     let mut followers = SimulatedFleet::start(&url, count, None);
     followers.wait_for(1, begun).await?;
 
+    // Change one rule in each round, and time its propagation.
     let mut figures = [const { Vec::new() }; 4];
     for round in 1..=rounds {
         let write = ClientWrite::all_of(&rule(round % rules.max(1), round))?;

@@ -1,4 +1,4 @@
-//! Simulated nodes, which have a stream and a ledger but serve no requests.
+//! Simulated nodes, which follow an orchestrator's rules but serve no requests.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -47,7 +47,8 @@ struct FollowStream {
     said: mpsc::Sender<proto::FollowRequest>,
     messages: Streaming<proto::FollowResponse>,
     reader: OrchestratorReader,
-    /// The latest summary interval that the orchestrator has sent since its `Welcome`.
+    /// How often the orchestrator wants a traffic summary, if it has sent a new interval since its
+    /// `Welcome`.
     summary_interval: Option<Duration>,
 }
 
@@ -191,7 +192,8 @@ impl SimulatedNode {
         let hello = Hello { region: region_name(region), head: self.head, ..hello(self.number) };
         let mut stream = FollowStream::open(Connector::new(None), url, hello).await?;
 
-        // Dropping the `JoinSet` stops this task when the stream ends.
+        // Poll the fleet's outline in the background. Dropping the `JoinSet` stops that when the
+        // stream ends.
         let mut outlines = JoinSet::new();
         outlines.spawn(fetch_outlines(url.to_owned()));
 
@@ -203,6 +205,7 @@ impl SimulatedNode {
         let mut last = Instant::now();
 
         loop {
+            // Handle a message of the orchestrator, or send a traffic summary if one is due.
             let mut details = ReportDetails::default();
             let has_changed = tokio::select! {
                 message = stream.next() => match message? {
@@ -243,6 +246,7 @@ impl SimulatedNode {
                 }
             };
 
+            // Pass a new revision on to the benchmark, and report the position to the orchestrator.
             let Some(head) = &self.head else { continue };
             if has_changed {
                 self.sender.send((head.head.revision.0, Instant::now()))?;
@@ -254,8 +258,8 @@ impl SimulatedNode {
     }
 }
 
-/// Polls the fleet's outline over a separate connection, like a node whose dashboard has no
-/// readers.
+/// Polls the fleet's outline (a short form of the fleet document) over a separate connection, as a
+/// real node does while nobody has its dashboard open.
 async fn fetch_outlines(url: String) -> Result<(), AnyError> {
     let endpoint = Endpoint::from_shared(url)?;
     let mut held = FleetOutline::default();
@@ -290,7 +294,7 @@ fn outcomes(summary: &TrafficSummary) -> OutcomeSummary {
     }
 }
 
-/// Builds links with a few neighbours, and the maximum number of targets for a report.
+/// Makes up a node's latencies to a few neighbours, and to as many targets as a report can hold.
 fn links() -> Arc<NodeLinks> {
     let time = Duration::from_millis(5);
     let neighbour = |number| NeighbourLink {
@@ -342,6 +346,7 @@ fn summary(
         });
     }
 
+    // Make up the round-trip times to the other regions.
     let rtt = |other: usize| {
         (region_name(other), Duration::from_millis(9 * other.abs_diff(region) as u64))
     };
@@ -349,7 +354,6 @@ fn summary(
     all
 }
 
-/// The name of the region with this number.
 pub(super) fn region_name(number: usize) -> String {
     format!("r{number}")
 }

@@ -52,7 +52,8 @@ pub(super) async fn spawn(
 /// `tradewind bench origin`: runs until a signal arrives or the process that started it has ended,
 /// and completes running requests.
 pub(super) fn alone(at: SocketAddr, size: usize) -> Result<(), AnyError> {
-    // On systems without this signal, the caller has to end the origin.
+    // Ask for a signal when the parent ends. Where the system cannot do that, the parent has to end
+    // the origin itself.
     let _ = os::end_with_parent();
 
     control_runtime(2)?.block_on(async move {
@@ -101,12 +102,15 @@ async fn serve_connection(
             _ = leaving.wait_for(|leaving| *leaving) => return Ok(()),
         };
         let head = str::from_utf8(&received[..end]).map_err(io::Error::other)?;
+
+        // Accept a WebSocket, and echo its bytes until it closes.
         if let Some(key) = field(head, "sec-websocket-key") {
             stream.write_all(websocket_accept(key).as_bytes()).await?;
             let (mut from, mut to) = stream.split();
             return tokio::io::copy(&mut from, &mut to).await.map(drop);
         }
 
+        // Find out which response is requested, and how long the request body is.
         let path = head.split(' ').nth(1).unwrap_or_default();
         let named = path.split_once("?bytes=").and_then(|(_, bytes)| bytes.parse::<usize>().ok());
         let mut upload = match field(head, "content-length") {
@@ -116,7 +120,7 @@ async fn serve_connection(
         };
         let file = SITE.iter().find(|file| file.0 == path);
 
-        // The request body is read and discarded.
+        // Read and discard the request body.
         received.drain(..end);
         while upload > received.len() {
             upload -= received.len();

@@ -57,6 +57,7 @@ pub(super) async fn run(arguments: &PageArguments, directory: &Path) -> Result<(
         Process::start("the orchestrator", command, directory)
     };
 
+    // Start the orchestrator, and give it the rules.
     let mut orchestrator = start()?;
     let page = Http::new(&format!("http://{http}"), None);
     let url = format!("http://{grpc}");
@@ -67,6 +68,7 @@ pub(super) async fn run(arguments: &PageArguments, directory: &Path) -> Result<(
     let rules: Vec<String> = (0..count).map(|number| rule(number, regions)).collect();
     apply_all(&client, &rules).await?;
 
+    // Connect the simulated nodes.
     let empty = orchestrator.resident_kib();
     let begun = Instant::now();
     let mut followers = SimulatedFleet::start(
@@ -84,6 +86,7 @@ pub(super) async fn run(arguments: &PageArguments, directory: &Path) -> Result<(
         return Ok(());
     }
 
+    // Measure CPU time and memory, without and with a reader of the dashboard.
     let mut most_kib: f64 = 0.0;
     for (what, is_read) in [("without an open dashboard", false), ("with one", true)] {
         let share = cpu_percent(&orchestrator, &page, is_read, &mut most_kib).await;
@@ -95,6 +98,7 @@ pub(super) async fn run(arguments: &PageArguments, directory: &Path) -> Result<(
         (most_kib - empty).max(0.0) / nodes as f64
     );
 
+    // Measure writes while the dashboard is read.
     let (times, _) =
         tokio::join!(time_writes(&client), cpu_percent(&orchestrator, &page, true, &mut most_kib));
     let times = times?;
@@ -105,6 +109,7 @@ pub(super) async fn run(arguments: &PageArguments, directory: &Path) -> Result<(
         quantile(&times, 0.99)
     );
 
+    // Measure the recovery from a crash.
     orchestrator.kill();
     let begun = Instant::now();
     orchestrator = start()?;
@@ -145,7 +150,7 @@ async fn cpu_percent(
     while begun.elapsed() < MEASUREMENT_TIME {
         ticks.tick().await;
         if is_read {
-            // A failure is ignored, because it shows up as an implausibly low figure.
+            // Ignore a failed request. It would be noticed as an implausibly low CPU usage.
             let _ = page.get("/v1/fleet").await;
         }
         *most_kib = most_kib.max(orchestrator.resident_kib());

@@ -148,6 +148,7 @@ impl Description {
         let addresses =
             [("listen", at), ("tls_listen", tls), ("control", control), ("origin", origins[0])];
 
+        // Replace the placeholders in a text with the values of this run.
         let fill = |text: &str| {
             let mut text = text.to_string();
             for key in self.site.keys() {
@@ -167,6 +168,7 @@ impl Description {
                 .replace("{both}", &identity.both.display().to_string())
         };
 
+        // Write the proxy's files, and start it.
         for (name, text) in &self.files {
             std::fs::write(own.join(name), fill(&expand_targets(text, origins)))?;
         }
@@ -178,6 +180,7 @@ impl Description {
         let output = File::options().create(true).append(true).open(&log)?;
         let process = Process::start_with_output(&self.name, command, &own, output.into())?;
 
+        // The proxy serves TLS only if its description uses that address.
         let mut texts = self.command.iter().chain(self.env.values()).chain(self.files.values());
         let tls = texts.any(|text| text.contains("{tls_listen")).then_some(tls);
         Ok(RunningProxy { at, tls, process })

@@ -12,7 +12,8 @@ use crate::lab::load::{AnyError, LoadClientPool};
 
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A running program, whose figures include its descendants. Dropping this value stops the program.
+/// A running program. Its resource usage is summed over all its descendants. Dropping this value
+/// stops the program.
 pub(super) struct Process {
     name: String,
     child: Child,
@@ -69,7 +70,8 @@ impl Process {
         if is_up { Ok(()) } else { Err(self.startup_failure()) }
     }
 
-    /// Returns once the process has ended, and leaves its exit status for `child`.
+    /// Returns once the process has ended. Does not reap it, so that `child` can still read the
+    /// exit status.
     async fn exited(&self) {
         let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
         while matches!(waitid(WaitId::Pid(Pid::from_child(&self.child)), options), Ok(None)) {
@@ -112,7 +114,7 @@ impl Process {
 
     /// Sends SIGTERM and waits for the process to exit. Kills it after two seconds.
     pub(super) fn end(&mut self) {
-        // The process id of an ended process may already belong to another one.
+        // Do not signal a process that has ended, because its id may already belong to another one.
         if !self.is_running() {
             return;
         }

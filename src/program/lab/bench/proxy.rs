@@ -35,7 +35,7 @@ pub(super) async fn run(arguments: &ProxyArguments, directory: &Path) -> Result<
     }
 
     let mut results = Vec::new();
-    // A file that cannot be written is reported before anything is measured.
+    // Write the file now, so that a wrong path is reported before anything is measured.
     write_json(arguments, &results)?;
     for (number, work) in works.iter().enumerate() {
         let own = directory.join(number.to_string());
@@ -75,6 +75,7 @@ async fn measure(
     let origin = clients.spawn(origin::start(size)).await??;
     let setup = ContenderSetup { origin, size, connections, rules: &arguments.rules, proxies };
 
+    // Plan the rounds. Expensive workloads get fewer requests.
     let requests = match work {
         Work::Upload => arguments.requests / 100,
         Work::Large | Work::Connect | Work::Handshake | Work::Site => arguments.requests / 4,
@@ -88,6 +89,7 @@ async fn measure(
         load: LoadProfile { connections, requests: requests.max(1), ..LoadProfile::default() },
     };
 
+    // Start the contenders `--starts` times, and run all rounds after each start.
     let before = load();
     let mut all = Vec::new();
     let mut transfers = Vec::new();
@@ -101,6 +103,8 @@ async fn measure(
         }
 
         transfers = inspect_site(&contenders, &plan.clients).await?;
+
+        // Fix the rate once. It defaults to half of what the first contender can serve.
         if matches!(work, Work::Rate | Work::Random) && !plan.load.on_time {
             let rate = match rate {
                 Some(rate) => rate,
@@ -120,6 +124,7 @@ async fn measure(
         return Ok(None);
     }
 
+    // Print the results.
     let LoadProfile { arrivals, connections, requests, .. } = plan.load;
     let word = format!("{work:?}").to_lowercase();
     let starts = arguments.starts;
@@ -144,7 +149,8 @@ async fn measure(
 
 fn print_tables(work: Work, all: &[ProxySeries]) {
     let upload = if work == Work::Upload { contenders::UPLOAD_BYTES } else { 0 };
-    // HAProxy splices uploads, which makes it the fastest of the other proxies.
+    // Compare with nginx, except for uploads. There HAProxy is the fastest of the other proxies,
+    // because it uses splice(2).
     let bases: &[&str] = if work == Work::Upload { &["haproxy", "nginx"] } else { &["nginx"] };
     let base = bases.iter().copied().find(|base| all.iter().any(|series| series.name == *base));
 

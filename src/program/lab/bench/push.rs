@@ -22,6 +22,7 @@ use crate::lab::load::{self as http, AnyError, LoadClientPool, RequestSet, reque
 
 /// Measures `pushes` pushes for each rule count in `rules`.
 pub(super) async fn run(rules: &[usize], pushes: usize, directory: &Path) -> Result<(), AnyError> {
+    // Measure pushes directly to the node.
     say!("rules      from the push to the first request served by it, {pushes} pushes");
     say!("                  p50        p99       last   the push answered, p50");
     for count in rules {
@@ -32,6 +33,7 @@ pub(super) async fn run(rules: &[usize], pushes: usize, directory: &Path) -> Res
         measure(&node, *count, pushes, None, async |rule| operator.push(&rule, "1h").await).await?;
     }
 
+    // Measure pushes through an orchestrator.
     say!("through the orchestrator                                  a write of 4 KiB synced, p50");
     for count in rules {
         let own = directory.join(format!("orchestrated-{count}"));
@@ -42,7 +44,7 @@ pub(super) async fn run(rules: &[usize], pushes: usize, directory: &Path) -> Res
             (1..*count).map(filler).chain([READINESS_RULE.to_string()]).collect();
         apply_all(&client, &all).await?;
 
-        // The node's own rules file does not affect the measurement.
+        // The node needs a rules file, so give it one with a rule that no request matches.
         let settings = ["--access-log", "off", "--orchestrator", &url];
         let (node, _) = RunningProxy::node(None, &own, &filler(0), &settings)?;
         let push = async |rule: String| {
@@ -96,12 +98,14 @@ async fn measure(
             synced.push(millis(begun));
         }
 
+        // Build a rule whose response shows which push it came from.
         let answer = number.to_string();
         let rule = format!(
             "{{\"pushed\":{{\"data\":{{\"match\":{{\"hosts\":[\"push.example\"]}},\
              \"respond\":{{\"body\":\"{answer}\"}}}}}}}}"
         );
 
+        // Time the push, and poll until the new response is served.
         let begun = Instant::now();
         push(rule).await?;
         answered.push(millis(begun));
@@ -109,6 +113,7 @@ async fn measure(
         served.push(millis(begun));
     }
 
+    // Print the quantiles.
     for each in [&mut served, &mut answered, &mut synced] {
         each.sort_by(f64::total_cmp);
     }

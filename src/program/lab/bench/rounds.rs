@@ -51,8 +51,10 @@ impl RoundsPlan {
         Ok(who.send(load, &self.clients).await??)
     }
 
-    /// Returns the load of a round. Round 0 is a short warm-up. Each round continues the sequence
-    /// of requests, because the previous round's requests may still be in a cache.
+    /// Returns the load of a round. Round 0 is a short warm-up.
+    ///
+    /// A round continues the sequence of requests instead of repeating it, because the previous
+    /// round's requests may still be in a cache.
     fn round(&self, number: usize) -> LoadProfile {
         let LoadProfile { arrivals, requests, .. } = self.load;
         let arrivals = match arrivals {
@@ -66,7 +68,7 @@ impl RoundsPlan {
     }
 }
 
-/// Adds the rounds of each contender to its series.
+/// Runs all rounds, and appends the results of each contender to its series in `all`.
 pub(super) async fn run(
     contenders: &[Contender],
     plan: &RoundsPlan,
@@ -79,8 +81,8 @@ pub(super) async fn run(
     }
 
     for number in 0..=plan.rounds {
-        // The order is reversed in every other round, so each proxy follows both of its neighbours
-        // equally often.
+        // Decide who runs when. Every other round reverses the order, so that each proxy follows
+        // both of its neighbours equally often.
         let turn = |turn| (number + if number % 2 == 0 { turn } else { count - 1 - turn }) % count;
         let groups: Vec<Vec<usize>> = if plan.together {
             vec![(0..count).collect()]
@@ -90,7 +92,7 @@ pub(super) async fn run(
 
         for group in groups {
             if plan.load.on_time {
-                // A warm-up is needed, because other proxies have just used the CPU and its caches.
+                // Warm the proxy up, because other proxies have just used the CPU and its caches.
                 let requests = WARM_UP_REQUESTS * plan.load.connections;
                 plan.measure(&contenders[group[0]], LoadProfile { requests, ..plan.round(0) })
                     .await?;
@@ -104,6 +106,7 @@ pub(super) async fn run(
                 std::fs::remove_file(&file)?;
             }
 
+            // Send the round to all proxies of the group at once.
             let cpu = |which: &usize| contenders[*which].peer.process.cpu_seconds();
             let before: Vec<f64> = group.iter().map(cpu).collect();
             let begin = |which: &usize| contenders[*which].send(plan.round(number), &plan.clients);
@@ -115,6 +118,7 @@ pub(super) async fn run(
                 tokio::time::sleep(LOG_FLUSH_DELAY).await;
             }
 
+            // Record the results, except those of the warm-up round.
             for ((which, before), outcome) in group.iter().zip(before).zip(outcomes) {
                 if number > 0 {
                     all[*which].rounds.push(RoundResults::of(&outcome, cpu(which) - before));
@@ -148,6 +152,7 @@ pub(super) fn print(all: &[ProxySeries], base: &str, upload: usize) {
     let times = format!("{:>25} {:>25} {:>25}", "p50 ms", "p99 ms", "p99.9 ms");
     say!("{:22} {unit:>25} {:>9} requests/s {times}  errors", "", format!("to {base}"));
 
+    // Print a row for each proxy, with the median and the range of its rounds.
     let base = all.iter().find(|series| series.name == base);
     for series in all {
         let of =
@@ -166,6 +171,7 @@ pub(super) fn print(all: &[ProxySeries], base: &str, upload: usize) {
         );
     }
 
+    // Add the tail latencies of all rounds together.
     for series in all {
         let times = pooled(series.rounds.iter().map(|round| round.times.as_slice()));
         let [p99, p999] = [0.99, 0.999].map(|share| quantile(&times, share));

@@ -42,8 +42,8 @@ pub(crate) struct UpdatesArguments {
 struct UpdatesFleet {
     orchestrator: Process,
     client: OrchestratorClient,
-    /// The gates in front of the orchestrator. The first is for nodes whose streams keep working,
-    /// and the second for nodes whose streams stall.
+    /// The pausable TCP forwarders through which the nodes reach the orchestrator. The first is for
+    /// nodes whose streams keep working, and the second for nodes whose streams stall.
     gates: [TcpGate; 2],
     /// The nodes, each with its peer port.
     nodes: Vec<(RunningProxy, SocketAddr)>,
@@ -67,6 +67,7 @@ pub(super) async fn run(
         "streams  updates/s    kB in   kB out   CPU ms   kB to peers   CPU ms   converged after ms"
     );
 
+    // Put the streams to the orchestrator into each state, and measure all rates in it.
     for streams in ["healthy", "stalled", "none"] {
         match streams {
             "stalled" => fleet.gates[1].silence(true),
@@ -93,6 +94,7 @@ impl UpdatesFleet {
         rules: usize,
         directory: &Path,
     ) -> Result<UpdatesFleet, AnyError> {
+        // Start the orchestrator.
         let program = arguments.program.clone().map_or_else(std::env::current_exe, Ok)?;
         let [grpc, dashboard, open, stalled] = free_ports()?;
         let mut command = Command::new(&program);
@@ -102,6 +104,7 @@ impl UpdatesFleet {
             .arg(directory.join("store"));
         let orchestrator = Process::start("the orchestrator", command, directory)?;
 
+        // Once it is ready, give it the rules.
         let is_ready = http::LoadClientPool::new(
             dashboard,
             &http::RequestSet::get("localhost", "/readyz", None),
@@ -119,6 +122,7 @@ impl UpdatesFleet {
             TcpGate::start(stalled, grpc.to_string()).await?,
         ];
 
+        // Start the nodes. Four in five connect through the gate that will stall.
         let mut nodes = Vec::new();
         for number in 0..arguments.nodes.unwrap_or_default() {
             let url = format!("http://{}", if number % 5 == 0 { open } else { stalled });
@@ -133,7 +137,8 @@ impl UpdatesFleet {
             nodes.push((node, port));
         }
 
-        // New nodes look for neighbours more often, which would distort the measurement.
+        // Let the fleet settle. New nodes look for neighbours more often, which would distort the
+        // measurement.
         tokio::time::sleep(SETTLING_TIME * 4).await;
         Ok(UpdatesFleet { orchestrator, client, gates, nodes, rules, updates: 0 })
     }

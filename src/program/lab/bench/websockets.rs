@@ -64,7 +64,8 @@ impl WebSocket {
     }
 
     async fn exchange(&mut self, kind: u8, payload: &[u8]) -> bool {
-        // Clients set the first bit of the length, and the mask follows it.
+        // The frame has the opcode, the length with the mask bit set, a mask of zeros, and the
+        // payload.
         let frame = [&[kind, 0x80 | payload.len() as u8, 0, 0, 0, 0], payload].concat();
         let exchange = async {
             self.0.write_all(&frame).await?;
@@ -79,8 +80,8 @@ impl WebSocket {
 }
 
 impl Http2Connection {
-    /// Connects and completes one ordinary request. Until then, it is unknown whether the server
-    /// accepts WebSockets.
+    /// Connects and completes one ordinary request, so that the server's settings have arrived.
+    /// Only they say whether it accepts WebSockets.
     pub(super) async fn connect(at: SocketAddr, host: &str) -> Result<Http2Connection, AnyError> {
         let stream = TokioIo::new(connect(&at.to_string(), None).await?);
         let (mut sender, connection) = http2::handshake(TokioExecutor::new(), stream).await?;
@@ -131,6 +132,7 @@ impl HeldWebSockets {
         let times = Arc::<Mutex<Vec<f64>>>::default();
 
         for number in 0..single + shared {
+            // Open a connection of its own, or a stream on the latest HTTP/2 connection.
             let opened = async {
                 if number < single {
                     return WebSocket::open(at, host).await;

@@ -1,5 +1,7 @@
-//! Certificates with which the demo's nodes use each other's relays. The demo has no cluster CA, so
-//! that its APIs stay open to curl.
+//! The certificates with which the demo's nodes authenticate to each other's relays.
+//!
+//! They come from a separate CA. The demo's fleet has no cluster CA, so that its APIs stay open to
+//! curl.
 
 use std::path::Path;
 use std::sync::Arc;

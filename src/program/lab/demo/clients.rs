@@ -30,7 +30,7 @@ pub(super) struct DnsEntry {
     is_ready: AtomicBool,
 }
 
-/// The clients whose nearest node is the first of `nearest`.
+/// A group of simulated clients at one location.
 struct DemoClients {
     /// All nodes, the nearest first.
     nearest: Vec<Arc<DnsEntry>>,
@@ -86,8 +86,8 @@ impl DemoClients {
         loop {
             let idle = self.idle.locked().pop();
             let Some((index, mut client)) = idle else { break };
-            // Nothing ends the connections to a farther node, so the demo drops them when a nearer
-            // one is back.
+            // Drop a connection to a farther node once a nearer one is ready again. Nothing else
+            // would end it.
             if index <= resolved && client.is_connected().await {
                 return (index, client);
             }

@@ -70,7 +70,7 @@ fn run_demo(arguments: &DemoArguments) -> Result<(), CommandFailure> {
 
 async fn run_fleet(directory: &Path, arguments: &DemoArguments) -> Result<(), CommandFailure> {
     let &DemoArguments { check, free_ports, rate, control, .. } = arguments;
-    // Either rate takes about 40 % of one core in its build.
+    // The default rate takes about 40 % of one core, in an optimised and in an unoptimised build.
     let rate = rate.unwrap_or(if unoptimised_warning().is_some() { 10 } else { 100 });
 
     let begun = Instant::now();
@@ -149,6 +149,7 @@ fn status_text(status: &Value) -> String {
     let empty = Vec::new();
     let list = |name: &str| status[name].as_array().unwrap_or(&empty);
 
+    // Build a row for each node.
     let nodes = list("nodes").iter().map(|node| {
         let targets = node["targets"].as_object().into_iter().flatten();
         let shares: Vec<String> =
@@ -172,6 +173,7 @@ fn status_text(status: &Value) -> String {
         status["failures"]
     ));
 
+    // Add notes about an overloaded machine and about slowed targets.
     if let Some(shortfall) = status["shortfall"].as_str() {
         text.push_str(&format!("\n{shortfall}"));
     }

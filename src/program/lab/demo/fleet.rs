@@ -86,8 +86,8 @@ const REGIONS: [&str; 3] = ["fra", "iad", "sin"];
 const RTT: [(&str, &str, u64); 3] = [("fra", "iad", 88), ("fra", "sin", 160), ("iad", "sin", 220)];
 const NODES_PER_REGION: usize = 3;
 const TARGETS_PER_REGION: usize = 2;
-/// How long after the start a low request rate can be reported. The load reaches its full rate well
-/// before then.
+/// The time after the start during which a low request rate is not reported. The load reaches its
+/// full rate well within it.
 const RAMP_UP_TIME: Duration = Duration::from_secs(15);
 const NODES: usize = REGIONS.len() * NODES_PER_REGION;
 const TARGETS: usize = REGIONS.len() * TARGETS_PER_REGION;
@@ -190,6 +190,8 @@ impl DemoFleet {
             addresses.relays.iter().copied().zip(REGIONS),
         );
         let authority = RelayAuthority::new(directory);
+
+        // Start the nodes, each behind a gate that can silence its stream from the orchestrator.
         let mut nodes = Vec::new();
         for index in 0..addresses.peers.len() {
             let gate = TcpGate::start(addresses.gates[index], addresses.grpc.to_string()).await?;
@@ -420,6 +422,7 @@ impl DemoFleet {
     /// Builds the document for `demo status`, which shows the targets that answer through each
     /// node.
     pub(super) async fn status(&self) -> Value {
+        // Describe the recent traffic of each node.
         let mut nodes = Vec::new();
         for member in &self.0.nodes {
             let recent = member.tally.recent();

@@ -79,8 +79,10 @@ impl NodeTally {
     }
 }
 
-/// Calls `send` at most `rate` times a second until the process ends, and no more often than requests
-/// are answered. `send` returns the tally of the node that it used, and the target that answered.
+/// Calls `send` up to `rate` times a second until the process ends, and slows down if responses do
+/// not keep up.
+///
+/// `send` returns the tally of the node that it used, and the target that answered.
 pub(super) fn drive<F>(rate: u32, send: impl Fn(usize) -> F + Send + Sync + 'static)
 where
     F: Future<Output = (Arc<NodeTally>, Result<String, AnyError>)> + Send + 'static,
@@ -98,8 +100,8 @@ where
             let (tally, answered) = sending.await;
             let took = begun.elapsed();
 
-            // A failure long after the timeout means that the machine stalled, which is not the
-            // node's fault.
+            // Do not count a failure that comes long after the timeout. It means that the machine
+            // stalled, which is not the node's fault.
             if answered.is_ok() || took < RESPONSE_TIMEOUT + WINDOW {
                 tally.note(took, answered);
             }
@@ -130,6 +132,7 @@ pub(super) fn alone(nodes: &[String], host: &str, rate: u32) -> Result<(), Comma
     run_control(async move {
         let mut signals = Signals::new()?;
 
+        // Start the load on each node.
         let mut tallies = Vec::new();
         for node in nodes {
             let url = node.trim_start_matches("http://");
@@ -140,6 +143,7 @@ pub(super) fn alone(nodes: &[String], host: &str, rate: u32) -> Result<(), Comma
             tallies.push(tally);
         }
 
+        // Log the results periodically until a signal arrives.
         loop {
             tokio::select! {
                 () = tokio::time::sleep(LOG_INTERVAL) => {}
@@ -160,8 +164,8 @@ pub(super) fn alone(nodes: &[String], host: &str, rate: u32) -> Result<(), Comma
 
 /// The period that `NodeTally::recent` covers.
 const WINDOW: Duration = Duration::from_secs(2);
-/// The maximum number of concurrent requests per node. It sustains the default rate if the nearest
-/// target takes 300 ms.
+/// The maximum number of concurrent requests per node. It is enough for the default rate even if
+/// the nearest target takes 300 ms.
 const MAX_IN_FLIGHT: usize = 32;
 /// The interval of log lines of `tradewind demo load`.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);

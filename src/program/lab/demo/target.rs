@@ -91,7 +91,8 @@ async fn serve(mut listener: TcpListener, target: DemoTarget) {
             let service = service_fn(move |request| answer(target.clone(), request));
             let mut builder = http1::Builder::new();
             builder.timer(TokioTimer::new());
-            // Errors of a connection concern its client only.
+            // Serve until the target is cut. A connection error is ignored, because it affects only
+            // that client.
             tokio::select! {
                 _ = builder.serve_connection(TokioIo::new(stream), service) => {}
                 _ = is_cut.wait_for(|cut| *cut) => {}
@@ -102,7 +103,7 @@ async fn serve(mut listener: TcpListener, target: DemoTarget) {
 
 /// Waits until the target is no longer cut, and takes its port back.
 async fn listen_again(at: SocketAddr, is_cut: &mut watch::Receiver<bool>) -> TcpListener {
-    // The sender lives as long as the target.
+    // This cannot fail, because the sender lives as long as the target.
     let _ = is_cut.wait_for(|cut| !*cut).await;
     loop {
         match TcpListener::bind(at).await {

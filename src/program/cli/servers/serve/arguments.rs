@@ -83,7 +83,8 @@ pub(crate) struct ServeArguments {
 /// The validated settings of `tradewind serve`.
 pub(super) struct ServeSettings {
     pub(super) orchestrator: OrchestratorOptions,
-    /// The options of the node. Its membership is added later, once the orchestrator runs.
+    /// The options of the node, still without its certificate. That is added once the orchestrator
+    /// runs.
     pub(super) node: NodeOptions,
     /// Whether `--id` was given.
     pub(super) is_named: bool,
@@ -108,6 +109,7 @@ impl ServeArguments {
             acme.as_ref(),
         )?;
 
+        // Choose the data directory, and the default address of the control ports.
         let data = self.data.or_else(local_data::of_user).ok_or_else(|| {
             CommandFailure::usage("there is no home directory for the data")
                 .next("name one with --data")
@@ -116,6 +118,7 @@ impl ServeArguments {
         let control = if is_advertised { all_interfaces() } else { LOOPBACK };
         let or_default = |given: Option<SocketAddr>, port| given.unwrap_or((control, port).into());
 
+        // Configure the node.
         let is_named = self.id.is_some();
         let id = self.id.unwrap_or_else(|| node_name(&machine_name()));
         let node = NodeArguments {
@@ -125,6 +128,7 @@ impl ServeArguments {
         let drain = drain_pace(&node)?;
         let node = node_options(&node, None)?;
 
+        // Configure the orchestrator, which shares some of the node's settings.
         let grpc_listen = or_default(self.grpc_listen, 7400);
         let orchestrator = OrchestratorOptions {
             grpc_listen,

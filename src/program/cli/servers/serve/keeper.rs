@@ -39,10 +39,12 @@ impl RuleKeeper<'_> {
         let mut is_loaded = true;
 
         loop {
+            // Raise or clear the alarm.
             let problems =
                 [(!is_loaded).then_some(NOT_LOADED), (!is_in_force).then_some(NOT_WRITTEN)];
             alarm(problems.into_iter().flatten().next().map(str::to_owned)).await;
 
+            // Wait for a change of the file, or for the time to retry a failed write.
             let changed = tokio::select! {
                 changed = self.source.next(self.writer.is_stored()) => Some(changed),
                 () = tokio::time::sleep(RETRY_INTERVAL), if !is_in_force => None,

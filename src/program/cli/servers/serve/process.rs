@@ -1,8 +1,12 @@
 //! Starts and stops the orchestrator and the node of `tradewind serve`.
 //!
-//! The orchestrator starts first. After a restart it takes writes only once the node follows it, so the
-//! node starts next, and holds its clients back until the rules of the command line are in force.
-//! Certificates are ordered last, when the node can answer challenges.
+//! The order of startup matters:
+//!
+//! - The orchestrator starts first. After a restart, it accepts writes only once the node follows
+//!   it.
+//! - The node starts next. It holds its clients back until the rules of the command line are in
+//!   force.
+//! - Certificates are ordered last, when the node can answer ACME challenges.
 
 use std::path::Path;
 use std::time::Duration;
@@ -48,15 +52,17 @@ pub(crate) fn run(arguments: ServeArguments) -> Result<(), CommandFailure> {
             warn_of_loopback_targets(&rules);
         }
 
+        // Start the orchestrator, and issue the node's certificate.
         let orchestrator = start_orchestrator(orchestrator).await?;
         let served = async {
             let (options, identity) = with_membership(node, is_named, &orchestrator, &data)?;
             writer.allow_targets(&rules).await?;
 
+            // Start the node, which holds its clients back until `prepared` has written the rules.
             let mut is_written = false;
             let prepared = async {
-                // If the orchestrator refuses the write, the node serves its stored rules, and the
-                // keeper reports the cause.
+                // A refused write does not stop the start: the node serves its stored rules, and
+                // `RuleKeeper` retries and reports the cause.
                 is_written = writer.write(&rules).await.is_ok();
                 if is_written && orchestrator.fenced().is_none() {
                     wait_for_node(&data, &identity.name).await;
@@ -66,6 +72,7 @@ pub(crate) fn run(arguments: ServeArguments) -> Result<(), CommandFailure> {
             let node = node.map_err(node_failure)?;
             announce(&node, &orchestrator, &data);
 
+            // Serve until a signal arrives, and apply changes of the rules file meanwhile.
             let keeper = RuleKeeper { source, writer, orchestrator: &orchestrator, identity };
             let keeping = keeper.run(rules, is_written, node.alarm());
             tokio::select! {
@@ -75,6 +82,7 @@ pub(crate) fn run(arguments: ServeArguments) -> Result<(), CommandFailure> {
             Ok(())
         };
 
+        // Shut the orchestrator down even if the node has failed to start.
         let served = served.await;
         orchestrator.shutdown().await;
         served
@@ -101,7 +109,8 @@ fn with_membership(
     orchestrator: &Orchestrator,
     data: &Path,
 ) -> Result<(NodeOptions, Identity), CommandFailure> {
-    // Only the name and the region of an earlier membership are used, so a damaged one is replaced.
+    // Keep the name and the region of the previous start. Nothing else of the stored membership is
+    // needed, so a damaged one is simply replaced.
     let known = Joined::read(&options.data).ok().flatten().map(|known| known.identity);
     let known_id = known.as_ref().and_then(|known| NodeId::parse(&known.name));
     let id = known_id.unwrap_or_else(|| options.id.clone());
@@ -114,6 +123,7 @@ fn with_membership(
         _ => options.region.clone(),
     };
 
+    // Get a new certificate from the orchestrator.
     let grpc = orchestrator.grpc_addr();
     let address = format!("{}:{}", own_host(grpc.ip()), grpc.port());
     let orchestrators = vec![format!("http://{address}")];

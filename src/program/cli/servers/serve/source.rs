@@ -98,7 +98,7 @@ impl RuleSource {
         names
     }
 
-    /// Resolves the targets of `--to`, and returns their loopback addresses.
+    /// Resolves the targets of `--to`, and returns their loopback addresses for the node to allow.
     ///
     /// Names in the rules file are not resolved, because anyone who controls their DNS could direct
     /// requests to other ports of this machine.
@@ -142,6 +142,7 @@ fn rule_of_flags(
         ));
     }
 
+    // Without `--to` there is no rule, so the other two flags must be absent too.
     let hosts = entries(from);
     let targets = entries(to);
     if targets.is_empty() {
@@ -155,6 +156,7 @@ fn rule_of_flags(
         return Err(CommandFailure::usage("--from needs a target").next("add --to 127.0.0.1:PORT"));
     }
 
+    // Build the rule as JSON.
     let targets = targets.iter().map(|target| json!({ "url": target_url(target) }));
     let mut data = json!({ "targets": targets.collect::<Vec<Value>>() });
     if !hosts.is_empty() {
@@ -164,6 +166,7 @@ fn rule_of_flags(
         data["hostHeader"] = json!(whose);
     }
 
+    // Validate the rule, and attribute each problem to its flag.
     rule_data_from_json(FLAGS_RULE_ID, &data).map(Some).map_err(|problems| {
         let lines = problems.list().iter().map(|problem| {
             let flag = if problem.pointer.contains("/match") { "--from" } else { "--to" };
@@ -192,7 +195,8 @@ fn target_url(target: &str) -> String {
     }
 }
 
-/// Refuses hosts of `--from` that would be redirected to HTTPS and never get a certificate.
+/// Refuses hosts of `--from` for which no certificate can be ordered. Their clients would be
+/// redirected to an HTTPS that never works.
 fn check_hosts(hosts: &[HostPattern], acme: &AcmeSettings) -> Result<(), CommandFailure> {
     if hosts.is_empty() && acme.ask.is_none() {
         return Err(CommandFailure::usage("--acme needs the name of the site for its certificate")

@@ -56,6 +56,7 @@ impl RuleWriter {
         let mut hashes: Written =
             wanted.iter().map(|(id, data)| (id.clone(), blake3::hash(data))).collect();
 
+        // Without `--rules`, drop the deletions, but keep the hashes of their rules on record.
         if !self.deletes {
             for kept in writes.extract_if(.., |write| write.data.is_none()) {
                 tracing::warn!(
@@ -67,6 +68,7 @@ impl RuleWriter {
             }
         }
 
+        // Commit the changes.
         if !writes.is_empty() {
             let note = CommitNote::new("", "the command line of tradewind serve");
             for rule in client.with_note(note).apply(&writes, false).await?.rules {
@@ -80,13 +82,16 @@ impl RuleWriter {
             tracing::info!(rules = writes.len(), "wrote the rules of the command line");
         }
 
+        // Record what is configured now, for the next comparison.
         let lines = hashes.iter().map(|(id, hash)| format!("{id} {hash}\n"));
         deferred::write(&self.data.join(HASHES_FILE), lines.collect::<String>().as_bytes());
         Ok(())
     }
 
-    /// Allows the loopback targets of these rules. Also allows those of previously configured rules
-    /// that the orchestrator still has, because the node starts with these rules.
+    /// Lets the node connect to the loopback targets of `rules`.
+    ///
+    /// Also allows the loopback targets of previously configured rules that the orchestrator still
+    /// has, because those are the rules with which the node starts.
     pub(super) async fn allow_targets(&self, rules: &[ParsedRule]) -> Result<(), CommandFailure> {
         self.allow(rules.iter().flat_map(|rule| loopback_targets(&rule.rule)));
 
@@ -99,7 +104,7 @@ impl RuleWriter {
         Ok(())
     }
 
-    /// Allows these targets until the process ends.
+    /// Lets the node connect to these loopback targets until the process ends.
     pub(super) fn allow(&self, targets: impl IntoIterator<Item = SocketAddr>) {
         let mut allowed = (**self.local_targets.load()).clone();
         allowed.extend(targets);
@@ -112,8 +117,8 @@ impl RuleWriter {
         Arc::new(move |id, data| written.get(id) == Some(&blake3::hash(data)))
     }
 
-    /// Reads the recorded hashes. If the file is missing, every rule is written and none is
-    /// deleted.
+    /// Reads the hash of each rule as it was last configured. A missing file gives an empty map, so
+    /// that every rule is then written and none is deleted.
     fn written(&self) -> Written {
         let text = deferred::read(&self.data.join(HASHES_FILE)).unwrap_or_default();
         let text = String::from_utf8_lossy(&text);
@@ -152,6 +157,7 @@ fn plan(wanted: &BTreeMap<RuleId, Bytes>, written: &Written, held: &Held) -> Vec
         ..ClientWrite::new(id.clone(), data.cloned())
     };
 
+    // Write each configured rule that is missing, or whose configuration has changed.
     let mut writes = Vec::new();
     for (id, data) in wanted {
         match held.get(id) {

@@ -89,6 +89,7 @@ impl TokenKeeper {
         let TokenSecret { namespace, name, key, rights } = setting;
         check_not_revoked(&rights.holder, orchestrator)?;
 
+        // Read the tokens that the Secret holds.
         let path = format!("/api/v1/namespaces/{namespace}/secrets/{name}");
         let secret = self.api.get(&path).await.map_err(inaccessible)?;
         let secret = AnyObject::of_kind("Secret", secret);
@@ -97,8 +98,8 @@ impl TokenKeeper {
             secret.ok_or_else(|| CommandFailure::failed("the API server has sent no Secret"))?;
         let stored = stored_tokens(&secret.spec);
 
-        // An orchestrator that has lost its volume starts a new fleet. Replacing the token would
-        // move `sync` to that fleet, away from the running nodes.
+        // Leave the token of another fleet alone. An orchestrator that has lost its volume starts a
+        // new fleet, and a new token would move `sync` there, away from the running nodes.
         if stored.values().any(|token| token.cluster != orchestrator.cluster()) {
             return Err(CommandFailure::failed("it has the token of another fleet").next(
                 "restore the orchestrator's data; for a new fleet, remove the data of the Secret \
@@ -111,10 +112,11 @@ impl TokenKeeper {
         };
 
         let token = self.issue(plan.rights).await?;
-        // The check is repeated, because a revocation just before the token was issued would not
-        // cover the token.
+        // Check again, because the name may have been revoked since the first check. A revocation
+        // does not cover a token that is issued after it.
         check_not_revoked(&rights.holder, orchestrator)?;
 
+        // Write the token, on condition that the Secret has not changed since it was read.
         let mut change = json!({
             "metadata": { "resourceVersion": secret.metadata.resource_version },
             "data": { key: STANDARD.encode(token) },

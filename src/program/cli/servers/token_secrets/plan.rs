@@ -17,10 +17,11 @@ use tradewind_platform::identity::name::Role;
 use super::setting::{TokenHolder, TokenRights, TokenSecret};
 
 pub(super) const TOKEN_LIFETIME: Duration = Duration::from_secs(90 * 86_400);
-/// A token is renewed when less than this remains, so it outlasts an outage of this length.
+/// A token is renewed when its remaining lifetime falls below this. It therefore stays valid during
+/// an outage of the orchestrator of up to this length.
 const RENEWAL_MARGIN: Duration = Duration::from_secs(60 * 86_400);
-/// A token of former settings is removed when less than this remains. An orchestrator that still
-/// used those settings would have renewed it by then.
+/// A token of former settings is removed when its remaining lifetime falls below this. That is a
+/// day after its renewal was due, so no orchestrator uses those settings any more.
 const REMOVAL_MARGIN: Duration = Duration::from_secs(59 * 86_400);
 
 /// The parsed contents of a token in a Secret.
@@ -78,8 +79,8 @@ pub(super) fn plan(
     let current = stored.remove(&setting.key);
     let mut plan = SecretUpdate { rights: setting.rights.clone(), removed_keys: Vec::new() };
 
-    // The holder's tokens of former settings are either removed, or pass their rights on to a
-    // writer.
+    // Go through the holder's tokens of former settings. Remove those that nobody renews. A
+    // writer's new token inherits the rights of the others.
     let is_writer = matches!(setting.rights.holder, TokenHolder::Writer { .. });
     for (key, former) in stored {
         if former.rights.holder.name() != setting.rights.holder.name() {
@@ -101,8 +102,10 @@ pub(super) fn plan(
     (!is_current).then_some(plan)
 }
 
-/// Adds the configured prefix or pool of a former token to `rights`, so that `sync` can remove its
-/// former rules. The configured entry is the first of `former`.
+/// Adds the prefix or pool that a former token was configured with to `rights`, so that `sync` can
+/// still remove the rules that it wrote there.
+///
+/// Only the first entry of `former` was configured. The others were inherited in turn.
 fn inherit(rights: &mut Vec<String>, former: &[String]) {
     if let Some(configured) = former.first()
         && !rights.contains(configured)

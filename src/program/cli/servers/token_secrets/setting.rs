@@ -106,6 +106,7 @@ fn take_rights(
         });
     }
 
+    // Without `group=`, the token is for a writer.
     let writer = fields.remove("writer").ok_or(FORM)?;
     let name = NodeId::parse(writer).ok_or("writer= takes 1 to 63 of a-z, 0-9 and -")?.to_string();
     if prefixes.is_empty() {

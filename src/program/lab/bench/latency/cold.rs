@@ -87,11 +87,13 @@ async fn measure_cold_start(
     let begun = Instant::now();
     let clients = LoadClientPool::new(first.at, &requests());
 
+    // Keep the first node under load throughout.
     let known = async {
         load(rate, joined, plan.seed).measure(clients.clone()).await;
         load(rate / 2.0, after, !plan.seed).measure(clients.clone()).await;
     };
 
+    // After the warm-up, start the second node and measure its requests.
     let second = async {
         tokio::time::sleep_until((begun + WARM_UP).into()).await;
         let seed = with_peer.then_some(control);
@@ -100,8 +102,8 @@ async fn measure_cold_start(
         let node = Http::new(&format!("http://{control}"), None);
         tokio::time::sleep_until((begun + joined).into()).await;
 
-        // The comparison is only valid if the node knows latencies exactly when it has a peer. A
-        // slow machine needs longer than `JOIN_DELAY` for that.
+        // Wait until the node has learnt latencies from its peer, or, without a peer, until it
+        // answers that it has none. A slow machine needs longer than `JOIN_DELAY` for that.
         let knows = async || {
             let info = node.get("/v1/latency-info").await.ok()?;
             Some(!info["targets"].as_object()?.is_empty())
@@ -121,6 +123,7 @@ async fn measure_cold_start(
     let ((), second) = tokio::join!(known, second);
     let (outcome, second) = second?;
 
+    // Compare the first requests with those after the node has settled.
     let times = |samples: &[TimedRequest]| {
         let good = samples.iter().filter(|sample| sample.good);
         mean(&good.map(|sample| sample.ms).collect::<Vec<f64>>())
@@ -136,9 +139,10 @@ async fn measure_cold_start(
     Ok((cold, [first, second]))
 }
 
-/// The request rate of a cold start, as a share of the rate in other scenarios. It is low enough
-/// that two nodes do not interfere, although neither sees the other's queues. Only their knowledge
-/// of latencies then matters.
+/// The request rate of a cold start, as a share of the rate in other scenarios.
+///
+/// Neither node sees the queues that the other causes at the targets. The rate is low enough for
+/// that not to matter, so that the result depends only on their knowledge of latencies.
 pub(super) const RATE_SHARE: f64 = 0.4;
 /// The number of concurrent cold starts of each kind. Together they get about as many requests as
 /// three proxies do in the other scenarios.

@@ -73,12 +73,14 @@ pub(crate) async fn run(arguments: LatencyArguments, directory: &Path) -> Result
     let mut results = Vec::new();
     save(&results)?;
 
+    // Run the scenarios with pods, all at the same time.
     let workloads: Vec<_> = scenarios.iter().copied().filter_map(Workload::of).collect();
     if !workloads.is_empty() {
         results.extend(with_pods(&workloads, &contenders, &plan, runs, directory).await?);
         save(&results)?;
     }
 
+    // Run the scenarios with distant targets, one after another.
     let others: Vec<_> =
         scenarios.iter().copied().filter(|it| Workload::of(*it).is_none()).collect();
     if !others.is_empty() {
@@ -105,6 +107,7 @@ async fn with_pods(
         (plan.lasting * workload::DURATION_FACTOR).as_secs()
     );
 
+    // Collect the runs of each pair of workload and contender, with a new seed for each run.
     let before = load();
     let mut results = Vec::new();
     let mut all = vec![Vec::new(); workloads.len() * contenders.len()];
@@ -117,6 +120,7 @@ async fn with_pods(
         }
     }
 
+    // Report each workload.
     for (Workload { scenario, .. }, all) in workloads.iter().zip(all.chunks(contenders.len())) {
         heading(*scenario, runs, &before);
         report::scenario(*scenario, contenders, all);
@@ -133,6 +137,7 @@ async fn at_distances(
     runs: usize,
     directory: &Path,
 ) -> Result<Vec<Value>, AnyError> {
+    // Describe the setup.
     let LatencyPlan { rate, seed, .. } = *plan;
     let seconds = plan.lasting.as_secs();
     let (from, to) = plan.trouble();
@@ -149,6 +154,7 @@ async fn at_distances(
         (to - WARM_UP).as_secs_f64()
     );
 
+    // Run each scenario with a new seed for each run, and report it.
     let mut results = Vec::new();
     for scenario in scenarios {
         let before = load();

@@ -119,6 +119,7 @@ impl Pod {
             application.received.fetch_add(1, Relaxed);
         }
 
+        // Decide how long the request occupies a worker.
         let work = match path {
             "/health" => None,
             REPORT_PATH => Some(REPORT_TIME),
@@ -129,6 +130,7 @@ impl Pod {
             _ => Some(application.page_time()),
         };
 
+        // Work in a separate task, which continues even if the proxy cancels the request.
         let working = background::spawn(async move {
             self.pause().await;
             if let Some(time) = work {
@@ -137,17 +139,19 @@ impl Pod {
                 self.pause().await;
             }
 
-            // The proxy may have disconnected.
+            // Ignore an error, because the proxy may have disconnected.
             let _ = tx.try_send(Ok(Frame::data(Bytes::from_static(&[b'x'; RESPONSE_BYTES]))));
         });
 
+        // In the scenario `Streams`, send the headers before the work is done.
         if application.scenario != Scenario::Streams {
             working.await?;
         }
         Ok(response)
     }
 
-    /// Waits for the end of this pod's pause, if it has one now. The pods take turns.
+    /// In the scenario `Pauses`, waits until this pod's current pause is over. The pods pause in
+    /// turn.
     async fn pause(&self) {
         if self.application.scenario == Scenario::Pauses
             && let Some(elapsed) = self.application.measured_for()

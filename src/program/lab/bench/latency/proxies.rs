@@ -200,6 +200,6 @@ const OTHERS: [&str; 3] =
 const NODE_FLAGS: [&str; 6] = ["--access-log", "off", "--drain-delay", "1ms", "--region", "here"];
 /// The timeout of an attempt.
 const PER_TRY: &str = "2s";
-/// The timeout of an attempt with pods. It equals the request timeout, because reports and queues
-/// take seconds.
+/// The timeout of an attempt in the scenarios with pods. It equals the request timeout, because
+/// requests for `/report` and waits in a queue take seconds.
 const PER_TRY_OF_PODS: &str = "10s";

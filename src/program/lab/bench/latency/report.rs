@@ -35,7 +35,8 @@ pub(super) fn scenario(
     let rows = contenders.iter().zip(all).map(|(contender, runs)| {
         let of = |figure: fn(&LatencyRun) -> f64| shown(runs.iter().map(figure), 1);
         let sum = |figure: fn(&LatencyRun) -> usize| runs.iter().map(figure).sum::<usize>();
-        // Runs are compared in pairs, because simultaneous runs suffer the same disturbances.
+        // Count the runs in which Tradewind had the lower value. Only simultaneous runs are
+        // compared, because they suffer the same disturbances.
         let below = |figure: fn(&LatencyRun) -> f64| {
             all[0].iter().zip(runs).filter(|(ours, other)| figure(ours) < figure(other)).count()
         };

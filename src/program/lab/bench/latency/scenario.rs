@@ -110,7 +110,6 @@ impl Scenario {
         format!("{self:?}").to_lowercase()
     }
 
-    /// The fault that the scenario injects.
     pub(super) fn fault(self) -> InjectedFault {
         match self {
             Scenario::Slowed => InjectedFault::Slow(10.0),
@@ -149,12 +148,13 @@ pub(super) async fn run(
     plan: &LatencyPlan,
     directory: &Path,
 ) -> Result<Vec<LatencyRun>, AnyError> {
-    // All ports are bound first, because an outgoing connection could otherwise take one of them.
+    // Start all targets first. Later, an outgoing connection could take a port that they need.
     let mut worlds = Vec::new();
     for _ in contenders {
         worlds.push(SimulatedTarget::all(plan.seed).await?);
     }
 
+    // Adapt the targets to the scenario.
     for targets in &worlds {
         match scenario {
             Scenario::Mixed => targets.iter().for_each(SimulatedTarget::mix_durations),
@@ -166,6 +166,7 @@ pub(super) async fn run(
         }
     }
 
+    // Start each proxy in front of its own targets.
     let mut running = Vec::new();
     for (contender, targets) in contenders.iter().zip(&worlds) {
         let proxy = contender.start(directory, targets, &plan.ours)?;
@@ -173,6 +174,7 @@ pub(super) async fn run(
         running.push(proxy);
     }
 
+    // Measure all proxies at the same time.
     let start = |(proxy, targets): (_, Vec<SimulatedTarget>)| {
         background::spawn(measure_proxy(scenario, proxy, targets, plan.clone()))
     };
@@ -194,6 +196,7 @@ async fn measure_proxy(
     targets: Vec<SimulatedTarget>,
     plan: LatencyPlan,
 ) -> LatencyRun {
+    // Schedule the beginning and the end of the fault.
     let begun = Instant::now();
     let (from, to) = plan.trouble();
     let troubled = &targets[..if scenario == Scenario::Stalling { NEAR_TARGETS } else { 1 }];
@@ -209,6 +212,7 @@ async fn measure_proxy(
         }
     };
 
+    // Send the requests meanwhile, and discard those of the warm-up.
     let near_capacity = targets::capacity() * NEAR_TARGETS as f64 / targets.len() as f64;
     let rate = if scenario == Scenario::Overloaded { OVERLOAD * near_capacity } else { plan.rate };
     let end = WARM_UP + plan.lasting;
@@ -216,12 +220,14 @@ async fn measure_proxy(
     let (mut outcome, ()) = tokio::join!(asking, troubles);
     outcome.samples.retain(|sample| sample.due >= WARM_UP);
 
+    // Collect when each target received a request.
     let came = targets.iter().enumerate().flat_map(|(number, target)| {
         target.arrival_times(begun).into_iter().map(move |at| (at, number))
     });
     let attempts = came.clone().filter(|(at, _)| *at >= WARM_UP.as_secs_f64()).count();
     let shares = Shares::new(came.collect());
 
+    // Work out how fast the proxy left the faulty target, and how fast it came back.
     let [warm, from, to, end] = [WARM_UP, from, to, end].map(|at| at.as_secs_f64());
     let before = shares.of(FAULTY_TARGET, warm, from).unwrap_or(0.0);
     LatencyRun {

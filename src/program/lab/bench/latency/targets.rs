@@ -57,7 +57,7 @@ pub(super) struct SimulatedTarget {
 
 struct State {
     servers: Semaphore,
-    /// Whether some requests are slow reports, which take `REPORT_MS`.
+    /// Whether some requests stand for the generation of a report, and take `REPORT_MS`.
     is_mixed: AtomicBool,
     rng: Mutex<SmallRng>,
     fault: watch::Sender<InjectedFault>,
@@ -92,7 +92,7 @@ impl SimulatedTarget {
         Ok(targets)
     }
 
-    /// Turns some requests into slow reports, and adds enough servers for them.
+    /// Makes a share of the requests very slow, and adds enough servers that these cause no queue.
     pub(super) fn mix_durations(&self) {
         self.state.is_mixed.store(true, Relaxed);
         self.add_servers();
@@ -144,11 +144,13 @@ async fn answer(
     state: Arc<State>,
     request: Request<Incoming>,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
+    // Record the arrival, unless the request is a health check.
     let probed = request.uri().path() == "/health";
     if !probed {
         state.came.locked().push(Instant::now());
     }
 
+    // Hang for as long as that fault lasts.
     let mut faults = state.fault.subscribe();
     // This cannot fail, because the sender lives as long as the target.
     let _ = faults.wait_for(|fault| *fault != InjectedFault::Hanging).await;
@@ -158,7 +160,8 @@ async fn answer(
         tokio::time::sleep(FAILURE_DELAY).await;
         *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
     } else if !probed {
-        // The semaphore is never closed. A server is also released when the proxy disconnects.
+        // Queue for a server, and hold it for a random service time, or until the proxy
+        // disconnects. The semaphore is never closed.
         let _server = state.servers.acquire().await;
         let slowness = match *faults.borrow() {
             InjectedFault::Slow(slowness) => slowness,

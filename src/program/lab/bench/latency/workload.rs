@@ -1,4 +1,4 @@
-//! The scenarios within one region. They mostly wait, so all of them run at the same time.
+//! The scenarios with pods in one region. They need little CPU time, so all of them run at once.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -56,6 +56,7 @@ impl Workload {
                     .random_bool(REPORT_SHARE)
         };
 
+        // Spread requests for pages over all proxy instances, and send reports to the first.
         let pages: Vec<_> = proxies.iter().map(|at| LoadClientPool::new(at, &requests())).collect();
         let reports = LoadClientPool::new(
             proxies[0],
@@ -67,6 +68,7 @@ impl Workload {
             async move { clients.ask(number, |_| ()).await.is_ok() }
         };
 
+        // Send the load.
         application.measured_from.get_or_init(|| Instant::now() + WARM_UP);
         let mut load = load(self.rate, WARM_UP + plan.lasting * DURATION_FACTOR, plan.seed);
         load.connections = CONNECTIONS;
@@ -90,6 +92,7 @@ pub(super) async fn run(
     plan: &LatencyPlan,
     directory: &Path,
 ) -> Result<Vec<LatencyRun>, AnyError> {
+    // Start the pods and the proxies for each pair of workload and contender.
     let mut running = Vec::new();
     let mut measurements = Vec::new();
     for workload in workloads {
@@ -112,6 +115,7 @@ pub(super) async fn run(
         proxy.process.wait_until_up(&LoadClientPool::new(proxy.at, &requests())).await?;
     }
 
+    // Run all measurements at once, and give up if the machine cannot keep up.
     let measuring: Vec<_> = measurements.into_iter().map(background::spawn).collect();
     let mut overloaded = background::spawn(overload());
     let mut runs = Vec::new();
@@ -141,8 +145,8 @@ async fn overload() {
 }
 
 pub(super) const WARM_UP: Duration = Duration::from_secs(10);
-/// How many times longer the scenarios with pods are measured. They have lower request rates, so a
-/// p99 needs more time.
+/// The factor by which the scenarios with pods are measured longer than `--seconds`. Their request
+/// rates are lower, so it takes longer to collect enough samples for a p99.
 pub(super) const DURATION_FACTOR: u32 = 3;
 const TICK: Duration = Duration::from_millis(50);
 const MAX_LATE_TICKS: u32 = 10;

@@ -1,4 +1,5 @@
-//! Checks that a proxy has done the work of the site: in its responses, and in its access log.
+//! Checks in the responses and in the access log that a proxy has done all the work of `--work
+//! site`.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -20,7 +21,8 @@ use crate::lab::load::AnyError;
 const SECURITY_HEADERS: [HeaderName; 4] =
     [STRICT_TRANSPORT_SECURITY, X_CONTENT_TYPE_OPTIONS, X_FRAME_OPTIONS, REFERRER_POLICY];
 
-/// Checks the status and the security headers, and that exactly the text responses are gzipped.
+/// Checks the status and the security headers. Also checks that text is gzipped, and that images
+/// are not.
 pub(super) fn head(resource: &Resource, head: &Parts) -> Result<(), AnyError> {
     if head.status != StatusCode::OK {
         return Err(format!("the status is {}", head.status).into());

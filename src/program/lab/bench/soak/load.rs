@@ -40,6 +40,7 @@ pub(super) fn start(
     let restarting = RequestSet::get(RESTARTING_HOST, "/", Some(RESPONSE_BYTES));
     let fresh = |requests: &RequestSet| RequestSet { fresh: true, ..requests.clone() };
 
+    // Start the ordinary requests.
     for (kind, at, requests, rate) in [
         ("over kept connections", site.plain, plain.clone(), 250.0),
         ("over kept TLS connections", site.secure, secure.clone(), 250.0),
@@ -55,11 +56,13 @@ pub(super) fn start(
         tasks.push(repeat(site, kind, rate, CLIENTS_PER_KIND, ask));
     }
 
+    // Start the difficult clients and the WebSockets.
     let at = site.plain;
     tasks.push(repeat(site, "clients that leave", 40.0, 400, move |n| leave(at, n)));
     tasks.push(repeat(site, "slow readers", 3.0, 30, move |_| read_slowly(at)));
     tasks.push(repeat(site, "WebSockets", 10.0, 100, move |n| talk(at, n)));
 
+    // Start the rule changes.
     let operator = (Operator::new(site.control), LoadClient::new(at.to_string(), None));
     let operator = Arc::new(Mutex::new(operator));
     let steady = site.steady;
@@ -71,9 +74,10 @@ pub(super) fn start(
     Ok(tasks)
 }
 
-/// Runs `act` at `rate` times per second until the test ends. Up to `at_once` calls run
-/// concurrently, so that a slow call does not delay the others. Both numbers scale with the
-/// intensity, except for an `at_once` of 1.
+/// Runs `act` at `rate` times per second until the test ends.
+///
+/// Up to `at_once` calls run concurrently, so that a slow call does not delay the others. `rate`
+/// and `at_once` are multiplied by `--intensity`, but an `at_once` of 1 stays 1.
 fn repeat<F>(
     site: &Arc<SoakSetup>,
     kind: &'static str,
@@ -161,8 +165,8 @@ async fn read_slowly(at: SocketAddr) -> Result<(), AnyError> {
     if answer.starts_with(OK_STATUS_LINE) { Ok(()) } else { Err("no good answer".into()) }
 }
 
-/// A WebSocket, sometimes over HTTP/2, that exchanges messages and ends, sometimes without a close
-/// frame.
+/// Simulates a WebSocket client that exchanges a few messages. Every fourth uses HTTP/2, and every
+/// second leaves without a close frame.
 async fn talk(at: SocketAddr, number: usize) -> Result<(), AnyError> {
     let mut socket = match number % 4 {
         0 => Http2Connection::connect(at, HOST).await?.open().await?,
@@ -221,7 +225,8 @@ async fn restart(
 
         let number = site.tally().endings;
         site.tally().endings += 1;
-        // After SIGTERM a process runs on for a moment.
+        // Excuse failures while the target stops, which takes a moment after SIGTERM, and for a
+        // short time afterwards.
         site.tally().interrupted_until = Some(Instant::now() + MAX_STOP_TIME);
         tokio::task::block_in_place(|| {
             if number.is_multiple_of(2) { target.end() } else { target.kill() }

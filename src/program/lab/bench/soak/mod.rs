@@ -89,11 +89,14 @@ pub(super) async fn run(arguments: &SoakArguments, directory: &Path) -> Result<(
     }
 
     let length = Duration::from_secs_f64(minutes * 60.0);
+
+    // Start the two targets.
     let [steady, restarting, secure] = free_ports()?;
     let _steady = origin::spawn(&directory.join("steady"), steady, load::RESPONSE_BYTES).await?;
     let target =
         origin::spawn(&directory.join("restarting"), restarting, load::RESPONSE_BYTES).await?;
 
+    // Start the node.
     let identity = BenchCertificate::within(directory)?;
     let at = secure.to_string();
     let certificate = identity.both.display().to_string();
@@ -111,6 +114,7 @@ pub(super) async fn run(arguments: &SoakArguments, directory: &Path) -> Result<(
         SoakSetup { plain, secure, control, identity, steady, restarting, intensity, until, tally };
     let site = Arc::new(site);
 
+    // Run the load, and sample the node's resources meanwhile.
     say!("\nsoak: {minutes} minutes at intensity {intensity}");
     let before = ResourceSample::of(&node.process, Duration::ZERO);
     let tasks = load::start(&site, target, &directory.join("restarting"))?;
@@ -119,6 +123,7 @@ pub(super) async fn run(arguments: &SoakArguments, directory: &Path) -> Result<(
         task.await??;
     }
 
+    // Print the results of each kind of load.
     say!("\n{:28} {:>9} {:>8} {:>12}", "", "done", "failed", "interrupted");
     for (kind, [done, failed, interrupted]) in &site.tally().counts {
         say!("{kind:28} {done:9} {failed:8} {interrupted:12}");
@@ -128,6 +133,7 @@ pub(super) async fn run(arguments: &SoakArguments, directory: &Path) -> Result<(
         say!("failed     {wrong}");
     }
 
+    // Let the node come to rest, and compare its resources with those before the load.
     tokio::time::sleep(SETTLING_TIME.min(length)).await;
     let after = ResourceSample::of(&node.process, length);
     say!(
@@ -172,6 +178,7 @@ async fn watch(
             samples.push(sample);
         }
 
+        // Print a line of progress if one is due.
         if begun.elapsed() >= PROGRESS_INTERVAL.min(length / 5) * (lines + 1) {
             lines += 1;
             let [done, failed, interrupted] = site.tally().sums();

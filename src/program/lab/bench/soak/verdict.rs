@@ -37,6 +37,7 @@ pub(super) fn judge(
     let second = &samples[samples.len() / 2..];
     let mut wrong = Vec::new();
 
+    // Fit a line to each resource, and check its slope.
     for (name, figure, limit) in JUDGED {
         let point = |sample: &ResourceSample| (sample.at.as_secs_f64() / 3600.0, figure(sample));
         let points: Vec<(f64, f64)> = second.iter().map(point).collect();
@@ -45,7 +46,7 @@ pub(super) fn judge(
             continue;
         };
 
-        // Only growth beyond the scatter of the samples is compared with the limit.
+        // Subtract the uncertainty of the slope, so that noise is not mistaken for growth.
         let grew = rise - STANDARD_ERRORS * error > limit;
         let word = if grew { "GREW" } else { "has not grown" };
         let what = format!("{name} {word}: {rise:+.1} an hour over the second half");
