@@ -99,31 +99,34 @@ impl CheckArguments {
         }
 
         let format = self.client.fleet.output;
-        let of = |severity: &'static str| {
+        let with_severity = |severity: &'static str| {
             fleet
                 .problems
                 .iter()
                 .filter(move |problem| problem.severity == severity && problem.part_of.is_none())
         };
-        let errors = of("error").count();
+        let errors = with_severity("error").count();
 
         if format != Format::Table {
             output::print(format, &document(&fleet), String::new)?;
         }
 
         // Print the errors now, ahead of the warnings, so that the worst problem comes first.
-        for problem in of("error") {
+        for problem in with_severity("error") {
             eprintln!("error: {}", problem_line(problem));
         }
 
         if format == Format::Table {
-            for warning in of("warning") {
+            for warning in with_severity("warning") {
                 say!("warning: {}", problem_line(warning));
             }
             match &self.rule {
                 _ if errors > 0 => {}
                 Some(id) => say!("rule {id} has no errors"),
-                None => say!("{}", summary(&fleet.nodes, fleet.revision, of("warning").count())),
+                None => {
+                    let warnings = with_severity("warning").count();
+                    say!("{}", summary(&fleet.nodes, fleet.revision, warnings));
+                }
             }
             for notice in &fleet.notices {
                 say!("notice: {}", one_line(notice));

@@ -36,20 +36,7 @@ pub(crate) struct TapArguments {
 /// Shows requests until Ctrl-C.
 pub(crate) async fn run(arguments: &TapArguments) -> Result<(), CommandFailure> {
     let nodes = arguments.client.nodes(MAX_NODES).await?;
-
-    let mut path = format!("/v1/requests?rate={}", arguments.rate.div_ceil(nodes.len()));
-    let client = arguments.client_network.map(|network| network.to_string());
-    let filters = [
-        ("rule", &arguments.rule),
-        ("host", &arguments.host),
-        ("client", &client),
-        ("status", &arguments.status),
-    ];
-    for (name, value) in filters {
-        if let Some(value) = value {
-            path.push_str(&format!("&{name}={}", encode(value)));
-        }
-    }
+    let path = request_path(arguments, nodes.len());
 
     // Follow each node in a task of its own, and merge their requests into one queue.
     let (requests, mut received) = mpsc::channel(QUEUE_CAPACITY);
@@ -83,6 +70,25 @@ pub(crate) async fn run(arguments: &TapArguments) -> Result<(), CommandFailure> 
             else => return Err(last),
         }
     }
+}
+
+/// Builds the path and query of a node's request stream. The nodes share `--rate` equally.
+fn request_path(arguments: &TapArguments, node_count: usize) -> String {
+    let mut path = format!("/v1/requests?rate={}", arguments.rate.div_ceil(node_count));
+
+    let client = arguments.client_network.map(|network| network.to_string());
+    let filters = [
+        ("rule", &arguments.rule),
+        ("host", &arguments.host),
+        ("client", &client),
+        ("status", &arguments.status),
+    ];
+    for (name, value) in filters {
+        if let Some(value) = value {
+            path.push_str(&format!("&{name}={}", encode(value)));
+        }
+    }
+    path
 }
 
 fn network(text: &str) -> Result<Network, &'static str> {

@@ -111,31 +111,11 @@ fn text(document: &FleetDocument) -> String {
         text.push_str(&format!("\n{}: {}", problem.severity, one_line(&problem.text)));
     }
 
-    let regions = document.regions.iter().map(|region| {
-        let nodes = [region.name.clone(), region.nodes.to_string()];
-        [nodes.to_vec(), figure_cells(&region.figures)].concat()
-    });
     let heading = ["REGION", "NODES", "REQ/S", "FAILED", "REFUSED", "P50", "P99", "ABANDONED"];
-    append(&mut text, &heading, regions.collect());
-
-    // Unhealthy targets come first, then the busiest.
-    let mut targets: Vec<&TargetEntry> = document.targets.iter().collect();
-    let rate = |of: &TargetEntry| of.requests_per_second;
-    targets.sort_by(|a, b| {
-        (a.state == "ok").cmp(&(b.state == "ok")).then(rate(b).total_cmp(&rate(a)))
-    });
-    let rows = targets.into_iter().take(MAX_ROWS).map(|target| {
-        let TargetEntry { url, region, state, detail, .. } = target;
-        vec![url.clone(), region.clone(), number(Some(rate(target))), state.clone(), detail.clone()]
-    });
-    append(&mut text, &["TARGET", "REGION", "REQ/S", "STATE", ""], rows.collect());
-
-    let rows = document.rules.iter().take(MAX_ROWS).map(|rule| {
-        let [rate, failed, refused, _, p99, abandoned]: [String; 6] =
-            figure_cells(&rule.figures).try_into().unwrap_or_default();
-        vec![format!("{} v{}", rule.id, rule.version), rate, failed, refused, p99, abandoned]
-    });
-    append(&mut text, &["RULE", "REQ/S", "FAILED", "REFUSED", "P99", "ABANDONED"], rows.collect());
+    append(&mut text, &heading, region_rows(document));
+    append(&mut text, &["TARGET", "REGION", "REQ/S", "STATE", ""], target_rows(document));
+    let heading = ["RULE", "REQ/S", "FAILED", "REFUSED", "P99", "ABANDONED"];
+    append(&mut text, &heading, rule_rows(document));
 
     let connections = document.rules.iter().map(|rule| (&rule.id, rule.connections));
     text.push_str(&connection_table("CONNECTIONS OF", connections, MAX_ROWS));
@@ -182,6 +162,38 @@ fn figure_cells(figures: &Figures) -> Vec<String> {
         millis(figures.p99_ms),
         percent(figures.abandoned_share),
     ]
+}
+
+fn region_rows(document: &FleetDocument) -> Vec<Vec<String>> {
+    let rows = document.regions.iter().map(|region| {
+        let nodes = [region.name.clone(), region.nodes.to_string()];
+        [nodes.to_vec(), figure_cells(&region.figures)].concat()
+    });
+    rows.collect()
+}
+
+/// Lists the unhealthy targets first, then the busiest.
+fn target_rows(document: &FleetDocument) -> Vec<Vec<String>> {
+    let mut targets: Vec<&TargetEntry> = document.targets.iter().collect();
+    let rate = |of: &TargetEntry| of.requests_per_second;
+    targets.sort_by(|a, b| {
+        (a.state == "ok").cmp(&(b.state == "ok")).then(rate(b).total_cmp(&rate(a)))
+    });
+
+    let rows = targets.into_iter().take(MAX_ROWS).map(|target| {
+        let TargetEntry { url, region, state, detail, .. } = target;
+        vec![url.clone(), region.clone(), number(Some(rate(target))), state.clone(), detail.clone()]
+    });
+    rows.collect()
+}
+
+fn rule_rows(document: &FleetDocument) -> Vec<Vec<String>> {
+    let rows = document.rules.iter().take(MAX_ROWS).map(|rule| {
+        let [rate, failed, refused, _, p99, abandoned]: [String; 6] =
+            figure_cells(&rule.figures).try_into().unwrap_or_default();
+        vec![format!("{} v{}", rule.id, rule.version), rate, failed, refused, p99, abandoned]
+    });
+    rows.collect()
 }
 
 /// Lists the most frequent reasons why requests were refused, each with the rule or site that

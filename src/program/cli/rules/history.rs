@@ -41,25 +41,26 @@ pub(super) async fn show(
             return format!("{id} has not changed since {}", output::time(since));
         }
 
-        let rows = versions.iter().map(|one| {
-            let author = match (one.node.as_str(), one.author.as_str()) {
-                ("", author) => author.to_owned(),
-                (node, author) if author.is_empty() || author == node => format!("node {node}"),
-                (node, author) => format!("{author} at {node}"),
-            };
-            vec![
-                format!("v{}", one.version),
-                one.revision.to_string(),
-                one.kind.clone(),
-                output::time(one.changed_ms),
-                author,
-                subject(&one.message),
-            ]
-        });
-
         let heading = ["VERSION", "REVISION", "KIND", "TIME", "AUTHOR", "MESSAGE"];
-        output::table(&heading, rows.collect())
+        output::table(&heading, versions.iter().map(version_row).collect())
     })
+}
+
+fn version_row(rule: &FetchedRule) -> Vec<String> {
+    let author = match (rule.node.as_str(), rule.author.as_str()) {
+        ("", author) => author.to_owned(),
+        (node, author) if author.is_empty() || author == node => format!("node {node}"),
+        (node, author) => format!("{author} at {node}"),
+    };
+
+    vec![
+        format!("v{}", rule.version),
+        rule.revision.to_string(),
+        rule.kind.clone(),
+        output::time(rule.changed_ms),
+        author,
+        subject(&rule.message),
+    ]
 }
 
 /// Parses `--since` into milliseconds since the Unix epoch.

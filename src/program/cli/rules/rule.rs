@@ -17,7 +17,7 @@ use super::commit::print_applied;
 use super::history::{self, stored_rule_json};
 use super::{delete, pools, recovery, sites};
 use crate::cli::author::WriteArguments;
-use crate::cli::connection::FleetArguments;
+use crate::cli::connection::{ClientArguments, FleetArguments};
 use crate::cli::json::list;
 use crate::cli::values::rule_id;
 use crate::console::client::{ClientWrite, FetchedRule};
@@ -27,37 +27,8 @@ use crate::console::output::{self, Format, say};
 pub(crate) async fn run(command: &RuleCommand) -> Result<(), CommandFailure> {
     match command {
         RuleCommand::Get(arguments) => get(arguments).await,
-        RuleCommand::List { prefix, client } => {
-            if let Some(node) = client.node().await? {
-                let held = node.get("/v1/configuration").await?;
-                return list_at(&held, prefix, client.fleet.output);
-            }
-
-            let rules = client.connect().await?.list(prefix).await?;
-            let value: Vec<Value> = rules.iter().map(stored_rule_json).collect();
-            output::print(client.fleet.output, &json!(value), || {
-                let rows = rules.iter().zip(&value).map(|(rule, shown)| {
-                    let rollout = rule.rollout.as_ref().map_or("", |rollout| &rollout.id);
-                    let version = format!("v{}", rule.version);
-                    let (hosts, action) = summary(&shown["data"]);
-                    vec![rule.id.clone(), version, hosts, action, rollout.to_owned()]
-                });
-                output::table(&["RULE", "VERSION", "FOR", "TARGETS", "ROLLOUT"], rows.collect())
-            })
-        }
-        RuleCommand::Conflicts(client) => {
-            let client = client.fleet();
-            let pairs = conflicts(&client.connect().await?.list("").await?);
-            let rows: Vec<Vec<String>> =
-                pairs.iter().map(|(one, other)| vec![one.to_string(), other.to_string()]).collect();
-
-            output::print(client.output, &json!(rows), || {
-                if rows.is_empty() {
-                    return "no two rules match the same".to_string();
-                }
-                output::table(&["RULE", "MATCHES THE SAME"], rows.clone())
-            })
-        }
+        RuleCommand::List { prefix, client } => list_rules(prefix, client).await,
+        RuleCommand::Conflicts(client) => list_conflicts(client.fleet()).await,
         RuleCommand::Watch { prefix, client } => watch(prefix, client.fleet()).await,
         RuleCommand::Delete(arguments) => delete::run(arguments).await,
         RuleCommand::Rename { old, new, note, client } => rename((old, new), note, client).await,
@@ -148,6 +119,25 @@ fn rollout_comment(rule: &FetchedRule, rollout: &Rollout) -> String {
     text.lines().map(|line| format!("# {line}\n")).collect()
 }
 
+async fn list_rules(prefix: &str, client: &ClientArguments) -> Result<(), CommandFailure> {
+    if let Some(node) = client.node().await? {
+        let held = node.get("/v1/configuration").await?;
+        return list_at(&held, prefix, client.fleet.output);
+    }
+
+    let rules = client.connect().await?.list(prefix).await?;
+    let value: Vec<Value> = rules.iter().map(stored_rule_json).collect();
+    output::print(client.fleet.output, &json!(value), || {
+        let rows = rules.iter().zip(&value).map(|(rule, shown)| {
+            let rollout = rule.rollout.as_ref().map_or("", |rollout| &rollout.id);
+            let version = format!("v{}", rule.version);
+            let (hosts, action) = summary(&shown["data"]);
+            vec![rule.id.clone(), version, hosts, action, rollout.to_owned()]
+        });
+        output::table(&["RULE", "VERSION", "FOR", "TARGETS", "ROLLOUT"], rows.collect())
+    })
+}
+
 fn list_at(held: &Value, prefix: &str, format: output::Format) -> Result<(), CommandFailure> {
     let entries = held.as_object().into_iter().flatten();
     let entries: Vec<_> = entries.filter(|(id, _)| id.starts_with(prefix)).collect();
@@ -164,39 +154,54 @@ fn list_at(held: &Value, prefix: &str, format: output::Format) -> Result<(), Com
 
 /// Returns the FOR and TARGETS cells of a rule: which requests it matches, and where they go.
 fn summary(data: &Value) -> (String, String) {
-    let first = |texts: Vec<&str>| match &texts[..] {
-        [] => String::new(),
-        [one] => (*one).to_owned(),
-        [one, rest @ ..] => format!("{one} +{}", rest.len()),
-    };
+    (requests_cell(data), action_cell(data))
+}
 
-    let hosts = list(&data["match"]["hosts"]).iter().filter_map(Value::as_str).collect();
+/// Describes which requests a rule matches, such as `shop.example/cart at port admin`.
+fn requests_cell(data: &Value) -> String {
+    let hosts: Vec<&str> = list(&data["match"]["hosts"]).iter().filter_map(Value::as_str).collect();
+    let hosts = first_and_count(&hosts);
     let path = match list(&data["match"]["any"]) {
         [one] => one["path"].as_object().and_then(|path| path.values().next()?.as_str()),
         _ => None,
     };
 
-    let targets: Vec<String> = list(&data["targets"]).iter().map(pools::target_name).collect();
-    let targets = targets.iter().map(String::as_str);
-    let status = |action: &str| match data[action]["status"].as_u64() {
-        Some(status) => format!("{action} {status}"),
-        None => action.to_owned(),
-    };
-    let own = ["redirect", "respond", "maintenance", "site", "ready", "drain"]
-        .into_iter()
-        .find(|it| !data[it].is_null());
-
-    let mut requests = match (data["pool"]["name"].as_str(), data["home"].as_str()) {
+    let requests = match (data["pool"]["name"].as_str(), data["home"].as_str()) {
         (Some(pool), _) => format!("pool {pool}"),
-        (None, Some(home)) => format!("{}{} (home {home})", first(hosts), path.unwrap_or_default()),
-        (None, None) => format!("{}{}", first(hosts), path.unwrap_or_default()),
+        (None, Some(home)) => format!("{hosts}{} (home {home})", path.unwrap_or_default()),
+        (None, None) => format!("{hosts}{}", path.unwrap_or_default()),
     };
+
     let ports: Vec<&str> = list(&data["match"]["ports"]).iter().filter_map(Value::as_str).collect();
-    if !ports.is_empty() {
-        requests = format!("{requests} at port {}", first(ports)).trim_start().to_owned();
+    if ports.is_empty() {
+        return requests;
+    }
+    format!("{requests} at port {}", first_and_count(&ports)).trim_start().to_owned()
+}
+
+/// Names the action of a rule, such as `redirect 301`, or else its targets.
+fn action_cell(data: &Value) -> String {
+    let action = ["redirect", "respond", "maintenance", "site", "ready", "drain"]
+        .into_iter()
+        .find(|action| !data[action].is_null());
+    if let Some(action) = action {
+        return match data[action]["status"].as_u64() {
+            Some(status) => format!("{action} {status}"),
+            None => action.to_owned(),
+        };
     }
 
-    (requests, own.map_or_else(|| first(targets.collect()), status))
+    let targets: Vec<String> = list(&data["targets"]).iter().map(pools::target_name).collect();
+    first_and_count(&Vec::from_iter(targets.iter().map(String::as_str)))
+}
+
+/// Shortens a list to its first entry and the number of the others, such as `shop.example +2`.
+fn first_and_count(texts: &[&str]) -> String {
+    match texts {
+        [] => String::new(),
+        [one] => (*one).to_owned(),
+        [one, rest @ ..] => format!("{one} +{}", rest.len()),
+    }
 }
 
 /// Renames a rule in a single commit, so that every request finds either the old or the new rule.
@@ -225,6 +230,19 @@ async fn rename(
     let client = client.with_note(note.note_or(&format!("renamed from {old}")));
     let applied = client.apply(&[put, delete], false).await?;
     print_applied(&applied, arguments.output)
+}
+
+async fn list_conflicts(client: &FleetArguments) -> Result<(), CommandFailure> {
+    let pairs = conflicts(&client.connect().await?.list("").await?);
+    let rows: Vec<Vec<String>> =
+        pairs.iter().map(|(one, other)| vec![one.to_string(), other.to_string()]).collect();
+
+    output::print(client.output, &json!(rows), || {
+        if rows.is_empty() {
+            return "no two rules match the same".to_string();
+        }
+        output::table(&["RULE", "MATCHES THE SAME"], rows.clone())
+    })
 }
 
 /// Returns the pairs of rules that match the same requests, so that only age and id decide between

@@ -143,25 +143,14 @@ impl HeldWebSockets {
                 connection.as_ref().ok_or("no connection")?.open().await
             };
             let fail = |why| format!("WebSocket {number} does not open: {why}");
-            let mut socket = opened.await.map_err(fail)?;
+            let socket = opened.await.map_err(fail)?;
 
             if number >= talking {
                 silent.push(socket);
                 continue;
             }
 
-            let times = times.clone();
-            tasks.spawn(async move {
-                loop {
-                    let begun = Instant::now();
-                    if !socket.echo("a message").await {
-                        return;
-                    }
-                    let ms = begun.elapsed().as_secs_f64() * 1e3;
-                    times.locked().push(ms);
-                    tokio::time::sleep(MESSAGE_INTERVAL).await;
-                }
-            });
+            tasks.spawn(keep_talking(socket, times.clone()));
         }
 
         Ok(HeldWebSockets { silent, talking: tasks, times })
@@ -198,6 +187,19 @@ impl HeldWebSockets {
         let mut times = std::mem::take(&mut *times);
         times.sort_by(f64::total_cmp);
         times
+    }
+}
+
+/// Sends messages until one is not echoed, and records the latency of each echo in `times`.
+async fn keep_talking(mut socket: WebSocket, times: Arc<Mutex<Vec<f64>>>) {
+    loop {
+        let begun = Instant::now();
+        if !socket.echo("a message").await {
+            return;
+        }
+        let ms = begun.elapsed().as_secs_f64() * 1e3;
+        times.locked().push(ms);
+        tokio::time::sleep(MESSAGE_INTERVAL).await;
     }
 }
 

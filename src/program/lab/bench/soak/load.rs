@@ -103,25 +103,29 @@ where
             let acting = act(number);
             async move {
                 let result = acting.await;
-
-                let mut tally = site.tally();
-                let lost = tally.interrupted_until.is_some_and(|until| Instant::now() < until);
-                let end = match result {
-                    Ok(()) => 0,
-                    Err(_) if lost && kind == RESTARTS_TARGET => 2,
-                    Err(why) => {
-                        if tally.wrong.len() < MAX_SHOWN_FAILURES {
-                            tally.wrong.push(format!("{kind}: {why}"));
-                        }
-                        1
-                    }
-                };
-                tally.counts.entry(kind).or_default()[end] += 1;
+                count_result(&site, kind, result);
             }
         })
         .await;
         Ok(())
     })
+}
+
+/// Counts one operation as done, as failed, or as interrupted by a restart of the target.
+fn count_result(site: &SoakSetup, kind: &'static str, result: Result<(), AnyError>) {
+    let mut tally = site.tally();
+    let is_interrupted = tally.interrupted_until.is_some_and(|until| Instant::now() < until);
+    let column = match result {
+        Ok(()) => 0,
+        Err(_) if is_interrupted && kind == RESTARTS_TARGET => 2,
+        Err(why) => {
+            if tally.wrong.len() < MAX_SHOWN_FAILURES {
+                tally.wrong.push(format!("{kind}: {why}"));
+            }
+            1
+        }
+    };
+    tally.counts.entry(kind).or_default()[column] += 1;
 }
 
 /// Simulates a client that disconnects during its upload, before the response or during the
