@@ -1,8 +1,8 @@
 //! Checks the head of a request to a control port: its host, its origin, and the cluster's token.
 //!
-//! A web page can make a browser send requests to loopback ports, with a host name of its own that
-//! resolves to them (DNS rebinding). So a port on loopback accepts only hosts that nobody else
-//! controls. A port beyond loopback always requires the token, and accepts any host name.
+//! A web page can point its own host name at loopback, and so make a browser send requests to local
+//! ports (DNS rebinding). A port on loopback therefore accepts only host names that nobody else
+//! controls. Any other port always requires the token, and accepts any host name.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -59,6 +59,7 @@ impl PortAccess {
             PortAccess::check_origin(request)?;
         }
 
+        // Determine the host, which must be unambiguous.
         let bad = |detail| problem::refusal(StatusCode::BAD_REQUEST, "bad_host", detail);
         let mut hosts = request.headers().get_all(HOST).iter();
         // HTTP/2 carries the host in the authority of the URI.
@@ -78,7 +79,8 @@ impl PortAccess {
             (None, _, None) => return bad("there is no Host"),
         };
 
-        // DNS rebinding fails over TLS, because the certificate lacks the name of the other site.
+        // Refuse a foreign host name, to prevent DNS rebinding. TLS needs no such check, because
+        // the certificate lacks the attacker's name.
         let is_tls =
             request.extensions().get::<ConnectionDetails>().is_some_and(|ends| ends.is_tls);
         match &self.names {
@@ -117,8 +119,8 @@ impl PortAccess {
     /// Authenticates a request by its signature or by its token. For a signed request, also returns
     /// the content digest that the body must match.
     ///
-    /// `digest` is true if the request announces a digest of rules. Only nodes send such requests,
-    /// so `--peer-auth signed` refuses the plain token for them.
+    /// `digest` is unrelated to the content digest. It is true if the request announces a digest of
+    /// rules, which only nodes do. `--peer-auth signed` refuses the plain token for such a request.
     pub fn check_signature_or_token<B>(
         &self,
         request: &Request<B>,
@@ -147,8 +149,8 @@ impl PortAccess {
         caller()
     }
 
-    /// Prepares the response's `Accept-Signature` header, which is sent after a refusal and after a
-    /// signature for an old challenge.
+    /// Prepares the response's `Accept-Signature` header, which gives a node the challenge to sign.
+    /// It is sent after a refusal, and after a signature for an old challenge.
     ///
     /// A refusal has no such header if the request was sent to an address that is not known to be
     /// this port's, because a signature for that address would be invalid.
@@ -185,7 +187,8 @@ impl PortAccess {
         let method = request.method();
         let path = request.uri().path();
 
-        // A browser sends the cookie with requests of other pages of the same host, too.
+        // For a write, accept the cookie only from the dashboard's own origin, because a browser
+        // also sends it for other pages on the same host.
         let is_trusted = method.is_safe() || has_own_origin(request) == Some(true);
         let accepts_cookie = is_trusted && is_dashboard_endpoint(method, path);
         let logged_in =
@@ -229,7 +232,9 @@ impl PortAccess {
         request: Request<()>,
         response: axum::response::Response,
     ) -> axum::response::Response {
-        // A request that was authenticated by a signature stays valid until the response ends.
+        // Leave two kinds of response alone: one of known length, and one whose request had no
+        // valid token. That request was signed, and a signature stays valid until the response
+        // ends.
         let is_short = response.body().size_hint().exact().is_some();
         if is_short || self.check_token(&request).is_err() {
             return response;
@@ -242,7 +247,8 @@ impl PortAccess {
         })
     }
 
-    /// Returns the caller if it may see the fleet in the dashboard. `None` leads to the login form.
+    /// Returns the caller if it may see the fleet in the dashboard. For `None`, the dashboard shows
+    /// its login form.
     pub(super) fn reader<B>(&self, request: &Request<B>) -> Option<Caller> {
         let caller = self.caller(request).ok();
         let caller = caller.or_else(|| self.token.logged_in(request.headers()));
@@ -361,8 +367,8 @@ const PAGE_WRITES: &[&str] = &[
     "/v1/silences",
 ];
 
-/// Whether the `Via` header shows that a node forwarded the request. A rule must not lead clients
-/// to a control port.
+/// Whether the `Via` header shows that a node forwarded the request. Control ports refuse such
+/// requests, so that no rule can expose a control port to clients.
 pub fn is_proxied(headers: &HeaderMap) -> bool {
     let lines = headers.get_all(VIA).iter().map(HeaderValue::as_bytes);
     let mut words = lines.flat_map(|line| line.split(|byte| matches!(byte, b',' | b' ' | b'\t')));

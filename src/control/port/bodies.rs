@@ -39,7 +39,7 @@ pub enum BodyReadError {
     /// The memory for bodies is used up.
     #[error("too many requests are being read; try again")]
     Full,
-    /// Another large document was processed for too long.
+    /// The body is large, and has timed out waiting for another large document to be processed.
     #[error("another large document is being processed; try again")]
     Busy,
 }
@@ -62,7 +62,8 @@ impl BodyMemory {
         B: Body<Data = Bytes> + Unpin,
     {
         let declared = body.size_hint().exact().and_then(|length| usize::try_from(length).ok());
-        // Pages that nothing was written to take no memory.
+        // Allocating the declared length is safe, because pages take no memory until they are
+        // written to.
         let mut bytes = BytesMut::with_capacity(declared.unwrap_or_default().min(most));
         let mut held: Option<OwnedSemaphorePermit> = None;
 
@@ -88,6 +89,7 @@ impl BodyMemory {
             }
         }
 
+        // Let only one large body be processed at a time.
         let turn =
             if bytes.len() > SMALL_BODY_BYTES { Some(self.wait_for_turn().await?) } else { None };
         Ok((bytes.freeze(), HeldBody { _memory: Arc::new([held, turn]) }))
@@ -99,7 +101,8 @@ impl BodyMemory {
     }
 }
 
-/// Documents up to this length are read within milliseconds and a few MiB.
+/// The size up to which a body does not wait for its turn. Parsing such a document takes only
+/// milliseconds and a few MiB.
 const SMALL_BODY_BYTES: usize = 256 << 10;
 /// How long a large document waits for the large documents ahead of it.
 const TURN_TIMEOUT: Duration = Duration::from_secs(30);

@@ -32,12 +32,12 @@ pub enum Caller {
 pub enum Right {
     /// Requires no credentials.
     Open,
-    /// Allows reading the definitions of the gRPC services. Every role needs them for a generic
-    /// client.
+    /// Allows reading the definitions of the gRPC services. Every role has this right, because a
+    /// generic client such as grpcurl needs them.
     Describe,
     /// Allows reading the state of the fleet.
     Read,
-    /// Allows purging the cache. The endpoint adds the token's prefixes and hosts to each purge.
+    /// Allows purging the cache. The endpoint limits each purge to the token's prefixes and hosts.
     Purge,
     /// Allows writing rules.
     Write,
@@ -49,8 +49,8 @@ pub enum Right {
     Operate,
     /// Requires a node.
     Node,
-    /// Allows sending a digest. Nodes and operators have this right, but an operator only receives
-    /// the comparison.
+    /// Allows sending a digest (a summary of the sender's rules) to a node. Nodes and operators
+    /// have this right, but an operator only receives the result of the comparison.
     Compare,
     /// Requires a node, whose certificate may have expired.
     Renew,
@@ -107,7 +107,8 @@ impl Caller {
         match self {
             _ if RecordKind::of(id) != RecordKind::Rule => false,
             Caller::Trusted => true,
-            // A node forwards an operator's drain after it has checked the operator's right.
+            // Only an unlimited operator or a node may write a drain rule. A node does so on behalf
+            // of an operator whose right it has checked.
             _ if is_drain_rule_id(id) && !self.has(Right::Operate) && !self.has(Right::Node) => {
                 false
             }
@@ -116,8 +117,10 @@ impl Caller {
         }
     }
 
-    /// Returns the caller's identity if its token limits its hosts or pools. Prefixes also limit
-    /// pools, except for nodes, which serve all hosts and pools anyway.
+    /// Returns the caller's identity if its token limits its hosts or pools.
+    ///
+    /// A token that is limited to prefixes counts too, because that also limits its pools. This
+    /// does not apply to nodes, which serve all hosts and pools anyway.
     pub fn limited_to_hosts(&self) -> Option<&Identity> {
         match self {
             Caller::Known(identity) if !identity.hosts.is_empty() => Some(identity),

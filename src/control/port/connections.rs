@@ -44,7 +44,8 @@ impl Default for PortBounds {
             connections: 2_048,
             // Several nodes may share an address, behind NAT or on one machine.
             per_source: 256,
-            // This exceeds the interval at which neighbours compare their digests.
+            // This exceeds the interval at which neighbours compare their rules, so that their
+            // connections stay open in between.
             head: Duration::from_secs(60),
             stalled: Duration::from_secs(30),
             spare: 0,
@@ -57,7 +58,7 @@ impl Default for PortBounds {
 pub struct ConnectionDetails {
     pub(crate) local: SocketAddr,
     pub remote: SocketAddr,
-    /// See `ServerStream::is_exposed`.
+    /// Whether others on the network could read this connection. See `ServerStream::is_exposed`.
     pub(crate) is_exposed: bool,
     pub is_tls: bool,
     /// Whether the port has `--control-certificate`.
@@ -85,6 +86,7 @@ pub async fn serve(
         };
         let Some((stream, permit)) = next else { return };
 
+        // Serve the connection in its own task, until it closes or the port ends.
         let router = router.clone();
         let tls = tls.clone();
         let mut over = ended.clone();
@@ -111,6 +113,7 @@ pub fn accept(
         let mut reached = RefusalLog { at, logged: None };
 
         loop {
+            // Wait for a connection. After an error, pause and try again.
             let accepted = tokio::select! {
                 accepted = listener.accept() => accepted,
                 () = sender.closed() => return,
@@ -124,6 +127,7 @@ pub fn accept(
                 }
             };
 
+            // Close the connection if it exceeds a limit.
             let permit = match limiter.admit(stream.as_raw_fd(), peer) {
                 Ok(permit) => permit,
                 Err(limit) => {
@@ -148,6 +152,7 @@ async fn connection(stream: TcpStream, router: Router, bounds: PortBounds, tls: 
     let first_request = Arc::new(Notify::new());
     let received = first_request.clone();
 
+    // Collect the details of the connection.
     let tcp = stream.tcp();
     let is_exposed = stream.is_exposed();
     let is_tls = stream.is_tls();
@@ -161,6 +166,7 @@ async fn connection(stream: TcpStream, router: Router, bounds: PortBounds, tls: 
         has_certificate_files,
     });
 
+    // Attach the details and the peer's certified identity to each request.
     let service = hyper::service::service_fn(move |mut request: http::Request<_>| {
         received.notify_one();
         if let Some(addresses) = addresses {
@@ -172,6 +178,7 @@ async fn connection(stream: TcpStream, router: Router, bounds: PortBounds, tls: 
         router.clone().oneshot(request.map(Body::new))
     });
 
+    // Set the limits and timeouts of both protocols.
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder
         .http1()
@@ -189,9 +196,11 @@ async fn connection(stream: TcpStream, router: Router, bounds: PortBounds, tls: 
 
     let stream = TokioIo::new(WriteTimeout::new(stream, bounds.stalled));
     let mut serving = std::pin::pin!(builder.serve_connection(stream, service));
-    // Hyper applies no deadline until it knows the protocol.
+
+    // Close the connection unless its first request arrives in time. Hyper's own timeouts apply
+    // only once it knows the protocol.
     tokio::select! {
-        // How the connection ended changes nothing here.
+        // An error of the connection needs no handling.
         _ = serving.as_mut() => return,
         first = tokio::time::timeout(bounds.head, first_request.notified()) => {
             if first.is_err() {

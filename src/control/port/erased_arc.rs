@@ -1,7 +1,8 @@
 //! An `Arc` for the large state of a server, which keeps its handlers quick to compile.
 //!
-//! The compiler proves `Send` and `Sync` anew for each layer of each handler, through all fields of the state. With
-//! a plain `Arc`, that takes nearly a third of the time for a server's crate. A trait object ends the proof.
+//! The compiler proves `Send` and `Sync` anew for each layer of each handler, through all fields of
+//! the state. With a plain `Arc`, that takes nearly a third of the compile time of a server's
+//! crate. A trait object declares both traits, so the compiler need not look at the fields.
 
 use std::borrow::Borrow;
 use std::ops::Deref;

@@ -10,8 +10,8 @@ use tradewind_model::rule::Rule;
 use tradewind_routing::pools::Pools;
 use tradewind_rules::wire::explanation::ExplanationDocument;
 
-/// Explains what a ledger's rules do with the request that a query of `GET /v1/explain` describes.
-/// An error says what is wrong with the query.
+/// A function that explains how the rules in a ledger would handle a request. `query` describes the
+/// request, as for `GET /v1/explain`. An error says what is wrong with the query.
 pub type Explain = fn(query: &str, &Ledger, &Pools) -> Result<ExplainedRequest, String>;
 
 /// An explanation, and the rules behind it.
@@ -26,5 +26,5 @@ pub struct ExplainedRequest {
     pub active: ActiveRules,
 }
 
-/// Rules as a node activates them.
+/// Rules by id, in the form in which a node uses them for requests.
 pub type ActiveRules = BTreeMap<RuleId, Arc<Rule>>;

@@ -43,7 +43,8 @@ fn prefers_openmetrics(request: &HeaderMap, usual: DefaultFormat) -> bool {
         };
 
         let quality = parts.find_map(|part| part.strip_prefix("q=")?.parse::<f32>().ok());
-        // A quality value has at most three decimals (RFC 9110, section 12.4.2).
+        // Compare in thousandths, because a quality value has at most three decimals (RFC 9110,
+        // section 12.4.2).
         *best = (*best).max((quality.unwrap_or(1.0).clamp(0.0, 1.0) * 1e3) as u32);
     }
 
@@ -60,7 +61,8 @@ fn to_openmetrics(metrics: &str) -> String {
             Some((kind, name, rest)) if counters.contains(name) => {
                 match (name.strip_suffix("_total"), kind) {
                     (Some(family), _) => text.push_str(&format!("# {kind} {family} {rest}\n")),
-                    // OpenMetrics requires the samples of a counter to end in `_total`.
+                    // Declare a counter without `_total` as `unknown`, because OpenMetrics requires
+                    // that suffix.
                     (None, "TYPE") => text.push_str(&format!("# TYPE {name} unknown\n")),
                     (None, _) => text.extend([line, "\n"]),
                 }

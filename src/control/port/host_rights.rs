@@ -7,10 +7,13 @@
 //! Orchestrators and nodes run the same checks, each on its own rules. The checks may parse every
 //! rule that they receive, so call them only where blocking is allowed.
 //!
-//! A rule that adds to a pool receives the pool's traffic, and a rule that uses a pool reaches the
-//! pool's targets. A limited token needs the right to the pool in both cases, and the right to each
-//! port that its rules name. Mirrored requests bypass the protection of the receiving rule, so the
-//! token must be allowed to change that rule.
+//! A limited token also needs rights beyond hosts:
+//!
+//! - It needs the right to each pool that its rules add to or use. Adding to a pool attracts the
+//!   pool's traffic, and using one reaches the pool's targets.
+//! - It needs the right to each port that its rules name.
+//! - It must be allowed to change each rule that it mirrors to, because mirrored requests bypass
+//!   that rule's protection.
 
 use std::collections::BTreeSet;
 
@@ -37,6 +40,7 @@ pub fn refuse_changes(
     changes: &[RuleChange],
     mut rules: impl Iterator<Item = (RuleId, Bytes)>,
 ) -> Option<String> {
+    // Check the pools that the written rules add to or use.
     let written = changes.iter().filter_map(|(_, data)| data.as_ref());
     let mut pools = written.clone().flat_map(|data| named_pools(&newest(data)));
     if let Some(pool) = pools.find(|pool| !identity.has_pool(pool)) {
@@ -46,6 +50,7 @@ pub fn refuse_changes(
         ));
     }
 
+    // Check their named ports.
     let named = Vec::from_iter(written.clone().map(NamedHosts::of_newest));
     let mut ports = named.iter().flat_map(|it| &it.ports);
     if let Some(port) = ports.find(|port| !identity.has_port(port)) {
@@ -54,6 +59,7 @@ pub fn refuse_changes(
         ));
     }
 
+    // Check the rules that they mirror to.
     let mirrors: BTreeSet<String> = named.into_iter().flat_map(|it| it.mirrors).collect();
     if let Some(id) = mirrors.iter().find(|id| !identity.may_write(id)) {
         return Some(format!(
@@ -65,6 +71,7 @@ pub fn refuse_changes(
         return None;
     }
 
+    // Collect their hosts, and refuse the kinds of rule that need the right to all hosts.
     let mut hosts = Vec::new();
     for data in written.filter(|data| !is_pool(&newest(data))) {
         if identity.has_only_pools() {
@@ -86,7 +93,8 @@ pub fn refuse_changes(
         hosts.extend(newest.patterns);
     }
 
-    // A token that lists its hosts must also have the hosts of the rules that it changes.
+    // A token that lists its hosts must also have the current hosts of each existing rule that it
+    // changes or mirrors to.
     if !identity.has_unclaimed_hosts() {
         let mut changed: BTreeSet<&str> = changes.iter().map(|(id, _)| id.as_str()).collect();
         changed.extend(mirrors.iter().map(String::as_str));
@@ -161,9 +169,11 @@ pub(super) fn has_hosts_of(identity: &Identity, data: &Bytes) -> bool {
     )
 }
 
-/// Whether the rule in `data` claims one of `hosts` through its host patterns, or one of the `new`
-/// hosts through `hostRegex`. An expression such as `www[.].+` often covers the whole fleet, so it
-/// does not claim hosts that the token's own rules already have.
+/// Whether the foreign rule in `data` claims a host that a token wants to use.
+///
+/// The rule's host patterns are compared with all wanted `hosts`. Its `hostRegex` is compared only
+/// with the `new` ones, which the token's `own` rules do not have yet. Otherwise an expression such
+/// as `www[.].+`, which often covers the whole fleet, would take hosts from their owners.
 fn claims_any(
     data: &Bytes,
     hosts: &HostIndex<&HostPattern>,
@@ -183,8 +193,10 @@ fn claims_any(
     })
 }
 
-/// Whether a token with a rule for `own` keeps `host`, although a foreign rule has the pattern
-/// `named`. A wider wildcard, a site or a maintenance page does not take a host from its owner.
+/// Whether a token may go on using `host`, although a foreign rule has the pattern `named`. `own`
+/// is a host pattern of one of the token's rules.
+///
+/// A wider wildcard, a site or a maintenance page does not take a host from its owner.
 fn keeps(own: &HostPattern, host: &HostPattern, named: &HostPattern, is_route: bool) -> bool {
     if !covers(own, host) {
         return false;

@@ -10,7 +10,7 @@ use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
 use tokio::time::{Instant, Sleep};
 
-/// Whether the reader may still read.
+/// A check of whether the client's credential still allows it to read the response.
 pub type MayRead = Box<dyn Fn() -> bool + Send>;
 
 /// A response body that ends when its reader loses the right to it.

@@ -34,7 +34,8 @@ impl OwnAddress {
         if self.varies() { self.at(source_towards(other.ip())?) } else { Some(self.fixed()) }
     }
 
-    /// Returns the port's address for the peer of a connection whose local address is `local`.
+    /// Returns the address at which the remote end of a connection reaches this port. `local` is
+    /// this machine's address on that connection.
     pub fn at(&self, local: IpAddr) -> Option<SocketAddr> {
         if !self.varies() {
             return Some(self.fixed());

@@ -1,4 +1,5 @@
-//! Problem documents as responses.
+//! Builds the error responses of control ports, whose bodies are problem documents
+//! (`application/problem+json`).
 
 use axum::response::{IntoResponse, Response};
 use http::header::{CONTENT_TYPE, HeaderValue};

@@ -1,7 +1,7 @@
 //! Limits purges to what their caller may purge.
 //!
-//! The process that accepts a request checks it once. The limits then travel in the purge, and nodes
-//! apply them to their entries.
+//! The process that accepts a request checks it once. The caller's limits then travel in the purge,
+//! and each node applies them to its cached responses.
 
 use tradewind_model::protocol::purge::Purge;
 use tradewind_platform::identity::name::Role;
@@ -13,8 +13,10 @@ use super::caller::Caller;
 /// # Errors
 /// The reason, if a purge names a host that the caller does not have.
 pub fn limit_purges(caller: &Caller, purges: &mut [Purge]) -> Result<(), String> {
-    // A node only forwards purges, into which it has already written the original caller's limits.
+    // Only people and programs have limits. A node merely forwards purges, into which it has
+    // already written the original caller's limits.
     let Caller::Known(identity) = caller else { return Ok(()) };
+
     if identity.role >= Role::Node {
         return Ok(());
     }
@@ -22,7 +24,8 @@ pub fn limit_purges(caller: &Caller, purges: &mut [Purge]) -> Result<(), String>
         return Err(format!("{identity} has only pools, and no host to purge; nothing was purged"));
     }
 
-    // A token that may use unclaimed hosts is limited by its prefixes instead.
+    // Limit the hosts only if the token lists them. A token that may use any unclaimed host is
+    // limited by its rule prefixes instead.
     let lists_hosts = !identity.has_all_hosts() && !identity.has_unclaimed_hosts();
     for purge in purges {
         purge.author.clone_from(&identity.name);

@@ -58,7 +58,7 @@ impl Sessions {
         let holder = BASE64_URL_SAFE_NO_PAD.decode(parts.next()?).ok()?;
         let holder = String::from_utf8(holder).ok()?;
 
-        // Hashes compare in constant time.
+        // `==` on a `blake3::Hash` takes constant time, so timing reveals nothing about the proof.
         let is_valid = (now..=now + LIFETIME).contains(&end) && proof == self.proof(end, &holder);
         is_valid.then_some(holder)
     }

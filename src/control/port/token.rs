@@ -49,7 +49,8 @@ pub trait ClusterState: Send + Sync {
 
 #[derive(Clone)]
 struct ClusterSecret {
-    /// `blake3::Hash` compares in constant time, and shows nothing of the token.
+    /// The hash of the cluster token. Unlike the token, it compares in constant time and reveals
+    /// nothing if it is printed.
     hash: blake3::Hash,
     verifier: Arc<SignatureVerifier>,
 }
@@ -105,7 +106,6 @@ impl PortAuthenticator {
         PortAuthenticator { cluster: Some(Arc::new(state)), sessions, ..self }
     }
 
-    /// Whether the credential of `identity` has been revoked.
     pub(crate) fn is_revoked(&self, identity: &Identity) -> bool {
         identity.is_revoked(|id| self.cluster.as_ref()?.written(id))
     }
@@ -115,8 +115,10 @@ impl PortAuthenticator {
         node.is_revoked(|id| self.cluster.as_ref()?.written(&drain_with(id)?))
     }
 
-    /// Whether a certificate was revoked, or the cluster key that certified its CA was retired. A TLS
-    /// handshake does not replace this check: connections outlast a retirement.
+    /// Whether a certificate was revoked, or the cluster key that certified its CA was retired.
+    ///
+    /// A successful TLS handshake is not enough, because the key may have been retired since the
+    /// connection was opened.
     pub fn is_certificate_revoked(&self, identity: &Identity, key: &PublicKey) -> bool {
         let retirement = self.cluster.as_ref().zip(retirement_of_key(key));
         self.is_revoked(identity)
@@ -165,7 +167,8 @@ impl PortAuthenticator {
         self.secret.as_ref().map(|secret| &*secret.verifier)
     }
 
-    /// Verifies a token that a cluster key has signed, and returns its grant.
+    /// Verifies a token that a cluster key has signed, and returns its grant: its holder, rights
+    /// and expiry.
     fn grant(&self, token: &[u8], is_exposed: bool) -> Result<Grant, BadToken> {
         let state = self.cluster.as_ref().ok_or(BadToken::OtherCluster)?;
         let keys = state.keys();
@@ -173,7 +176,8 @@ impl PortAuthenticator {
         let now = WallTime(u64::try_from(now().as_millis()).unwrap_or(u64::MAX));
         let checked = Grant::check(token, (state.cluster(), &keys), now);
 
-        // Expired tokens are recorded too, so that their holders can be reported.
+        // Record that the token is in use, even if it has expired, so that its holder can be told
+        // to replace it.
         let known = match &checked {
             Ok(grant) => Some(grant.clone()),
             Err(BadToken::Expired) => Grant::parse(token),

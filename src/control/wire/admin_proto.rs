@@ -63,6 +63,7 @@ pub fn write_from_apply(
         findings.note("/writes", ProblemCode::Missing, "there is nothing to write");
     }
 
+    // Parse each write, with the former id of a renamed rule, and note duplicate ids.
     let mut intents = Vec::with_capacity(request.writes.len());
     let mut ids = std::collections::BTreeSet::new();
     let mut renamed = BTreeMap::new();
@@ -117,6 +118,7 @@ pub fn validate(
             detail: problem.detail.clone(),
         };
 
+        // A valid rule adds to the warnings, and an invalid one to the problems.
         let (list, found) = match next_rule_from_proto(rule, &mut state) {
             Ok(valid) => {
                 let located =
@@ -130,6 +132,7 @@ pub fn validate(
             Err(found) => (&mut response.problems, found.under(&at).list().to_vec()),
         };
 
+        // Add only as many as the list has room for.
         let room = limits::PROBLEM_ERRORS.saturating_sub(list.len());
         list.extend(found.iter().take(room).map(message));
     }
@@ -166,8 +169,8 @@ pub fn put_response(answer: &Answer) -> proto::PutRuleResponse {
     proto::PutRuleResponse { result, position: Some((&answer.position).into()) }
 }
 
-/// Encodes a remembered write for the store: its answer, followed by the fingerprint of its
-/// changes.
+/// Encodes a write that the orchestrator remembers in order to recognise a retry. The stored form
+/// is the write's answer, followed by the fingerprint of its changes.
 pub fn encode_remembered(remembered: &Remembered) -> Vec<u8> {
     let print = remembered.print.map_or_else(Vec::new, |print| print.0.to_vec());
     let mut bytes = apply_response(&remembered.answer).encode_to_vec();
@@ -208,7 +211,7 @@ pub fn stored_rule(record: &Record) -> proto::StoredRule {
     }
 }
 
-/// One version from a rule's history.
+/// Converts one version from a rule's history to its API form.
 pub fn historic_rule(filed: &Filed) -> proto::HistoricRule {
     proto::HistoricRule {
         rule: Some(stored_rule(&filed.record)),
@@ -219,7 +222,8 @@ pub fn historic_rule(filed: &Filed) -> proto::HistoricRule {
     }
 }
 
-/// A position from which a client may resume a watch.
+/// Converts a position in the ledger to its API form, which also names the fleet. A client can
+/// resume a watch from it.
 pub fn position_in(cluster: ClusterId, position: Position) -> proto::Position {
     proto::Position { fleet: fleet_number(cluster), ..(&position).into() }
 }
@@ -229,7 +233,8 @@ pub fn fleet_number(cluster: ClusterId) -> u64 {
     u64::from_be_bytes(std::array::from_fn(|at| cluster.0[at]))
 }
 
-/// The changes of a delta, cut into messages of about a frame each. Records about certificates are left out.
+/// Splits the changes of a delta into `WatchRules` responses of about `FRAME_BYTES` each. Records
+/// about certificates are left out.
 pub fn watch_responses(delta: &Delta) -> impl Iterator<Item = proto::WatchRulesResponse> + '_ {
     let mut rest = delta.records.as_slice();
     let mut first = true;
@@ -238,6 +243,7 @@ pub fn watch_responses(delta: &Delta) -> impl Iterator<Item = proto::WatchRulesR
             return None;
         }
 
+        // Take as many records as fit into a frame, but at least one.
         let mut bytes = 0;
         let fits = rest.iter().take_while(|record| {
             bytes += record.size();

@@ -36,7 +36,7 @@ pub fn note_headers(note: &CommitNote) -> Vec<(&'static str, String)> {
 /// Adds a note to a write over gRPC.
 pub fn add_note(metadata: &mut MetadataMap, note: &CommitNote) {
     for (name, value) in note_headers(note) {
-        // The encoded text is printable ASCII.
+        // This cannot fail, because percent-encoding leaves only printable ASCII.
         if let Ok(value) = MetadataValue::try_from(value) {
             metadata.insert(name, value);
         }

@@ -1,4 +1,4 @@
-//! Splits deltas into frames, and reassembles them.
+//! Splits deltas (the changes between two states of the ledger) into frames, and reassembles them.
 //!
 //! A delta is split by size only, so its parts must be applied together. This module does not
 //! validate the delta's meaning. Invariant: an assembly holds at most `limits::ASSEMBLY_BYTES`, and
@@ -13,8 +13,10 @@ use tradewind_model::limits;
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
 
-/// Cuts a delta into parts whose encoding stays within `limits::FRAME_BYTES`, apart from a single
-/// record that is larger by itself (up to `limits::FRAME_SLACK` more).
+/// Splits a delta into parts of at most `limits::FRAME_BYTES` each.
+///
+/// A single larger record gets a part of its own, which may exceed that size by up to
+/// `limits::FRAME_SLACK`.
 pub(crate) fn delta_to_parts(delta: &Delta) -> impl Iterator<Item = proto::DeltaPart> + '_ {
     Cutter { delta, branches: 0, records: 0, index: 0, done: false }
 }
@@ -124,7 +126,7 @@ impl DeltaAssembly {
         Ok(None)
     }
 
-    /// Whether no delta is under way.
+    /// Whether the assembly holds no parts of an incomplete delta.
     pub(crate) fn is_empty(&self) -> bool {
         self.unfinished.is_none()
     }
@@ -142,7 +144,8 @@ impl Unfinished {
         let records = self.delta.records.len() + part.records.len();
         field::at_most(records, limits::RULES + limits::RETIRED, "records")?;
 
-        // Each part adds a fixed size, so that a peer cannot send empty parts for ever.
+        // Count a fixed size for each part towards the limit, so that a peer cannot send empty
+        // parts for ever.
         self.bytes += PART_BYTES + part.branches.len() * BRANCH_BYTES;
         for branch in &part.branches {
             self.delta.branches.push(Branch::try_from(branch)?);
@@ -177,7 +180,8 @@ fn basis(part: &proto::DeltaPart) -> Result<Basis, WireError> {
 /// The space reserved for a part's position, signed head, index and end mark. Their encoding takes
 /// at most 250 bytes.
 const PART_BYTES: usize = 512;
-/// The size of a branch point, which has three hashes or keys, a signature and three numbers.
+/// The encoded size of a branch point, which records where a new epoch left the former one. It has
+/// three hashes or keys, a signature and three numbers.
 const BRANCH_BYTES: usize = 224;
 
 #[cfg(test)]

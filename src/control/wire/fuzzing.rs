@@ -40,6 +40,8 @@ use super::peer::pull::{PullDecoder, pull_frame_chunks};
 /// Panics if a parsed rule changes in a round trip through any format, or does not compile.
 pub fn rule(bytes: &[u8]) -> bool {
     let mut found = false;
+
+    // Try YAML and JSON.
     if let Ok(text) = std::str::from_utf8(bytes) {
         match rules_from_yaml_or_json(text) {
             Ok(rules) => {
@@ -52,6 +54,7 @@ pub fn rule(bytes: &[u8]) -> bool {
         }
     }
 
+    // Try the protobuf message of the API.
     if let Ok(message) = proto::Rule::decode(bytes)
         && let Ok(parsed) = rule_from_proto(message)
     {
@@ -59,6 +62,7 @@ pub fn rule(bytes: &[u8]) -> bool {
         check_new_rule(&parsed);
     }
 
+    // Try the encoding in the ledger.
     if let Ok(rule) = decode_rule_data(bytes) {
         found = true;
         // The bytes may not be canonical, but their JSON form must give the same rule.
@@ -109,6 +113,7 @@ fn check_routing(id: &RuleId, rule: &Rule) {
     let mut table = Table::new(7);
     table.insert(Arc::new(route));
 
+    // Look up a few requests, which must not panic.
     for (host, path) in [("shop.example.com", "/api/items"), ("", "/"), ("[::1]", "/v1/items")] {
         for scheme in ["http", "https"] {
             let asked = MatchInput {
@@ -123,6 +128,7 @@ fn check_routing(id: &RuleId, rule: &Rule) {
         }
     }
 
+    // Remove the rule, after which nothing may match.
     assert!(table.remove(id).is_some());
     let asked = MatchInput {
         scheme: "http",
@@ -214,8 +220,8 @@ fn same_row(again: &LatencyInfoRow, row: &LatencyInfoRow) {
     }
 }
 
-/// Whether two numbers are equal apart from the last digit. The parser for decimals trades
-/// exactness for speed.
+/// Whether two numbers are equal apart from the last digit. A round trip may change that digit,
+/// because the JSON parser trades exactness for speed.
 fn near(one: f64, other: f64) -> bool {
     one == other || (one.is_nan() && other.is_nan()) || ((one - other) / other).abs() < 1e-12
 }

@@ -32,7 +32,7 @@ pub type LogId = [u8; 16];
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntryHash(pub [u8; 32]);
 
-/// The end of the log.
+/// The head of the shared log, which identifies the log and its last entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogHead {
     pub log: LogId,
@@ -42,7 +42,7 @@ pub struct LogHead {
     pub key: PublicKey,
 }
 
-/// A value of the log.
+/// A value in the shared store, which holds one log entry or a snapshot of many.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogValue {
     pub id: LogId,
@@ -70,7 +70,7 @@ pub struct LogBase {
     pub hash: Option<EntryHash>,
 }
 
-/// A running orchestrator.
+/// A running orchestrator, as it registers itself in the shared store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogMember {
     /// The URL of the orchestrator's gRPC port.
@@ -209,6 +209,7 @@ fn entry_to_proto(entry: &LogEntry) -> proto::LogEntry {
 }
 
 fn entry_from_proto(entry: proto::LogEntry) -> Result<LogEntry, WireError> {
+    // Reassemble the delta. An entry has at most one, and it must be complete.
     let mut assembly = DeltaAssembly::default();
     let mut delta = None;
     for part in &entry.delta {
@@ -221,6 +222,7 @@ fn entry_from_proto(entry: proto::LogEntry) -> Result<LogEntry, WireError> {
         return Err(WireError::Truncated);
     }
 
+    // Decode the versions for the rules' histories, which may refer to the delta's records.
     let records = records_of(delta.as_ref());
     let none = BTreeMap::new();
     let filed = entry.filed.into_iter().map(|filed| filed_from_proto(filed, &records));
@@ -243,8 +245,8 @@ fn entry_from_proto(entry: proto::LogEntry) -> Result<LogEntry, WireError> {
     })
 }
 
-/// Converts a filed version. If the entry's delta has the same record, only the rule's id is
-/// written.
+/// Converts a version that is filed in a rule's history. If the entry's delta has the same record,
+/// only the rule's id is written.
 fn filed_to_proto(filed: &Filed, records: &Records<'_>) -> proto::LogFiled {
     let is_in_delta = records.get(&filed.record.id) == Some(&&filed.record);
     let (rule, record) = if is_in_delta {

@@ -1,7 +1,7 @@
 //! Node reports, which orchestrators send each other about their nodes, as protobuf.
 //!
-//! The messages have `Relay` in their released names, but have nothing to do with relays of
-//! regions.
+//! The protobuf messages have `Relay` in their names, which cannot change since their release. They
+//! have nothing to do with the relays that forward requests between regions.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ pub struct NodeReport {
     /// The node's message, or `None` if its stream has ended. Ledgers and overrides are never
     /// forwarded.
     pub said: Option<FromNode>,
-    /// The tick of the sender's last beacon.
+    /// The tick (sequence number) of the last beacon that the sending orchestrator has issued.
     pub tick: u64,
 }
 
@@ -61,7 +61,7 @@ pub fn passed_on_heartbeat(heartbeat: &SyncReport) -> proto::RelayResponse {
 }
 
 /// Builds a message with batches of purges. Send it only to an orchestrator that has stated its
-/// purge positions.
+/// purge positions, which say how far it has read each log of purges.
 pub fn purges_message(update: &PurgeUpdate) -> proto::RelayResponse {
     proto::RelayResponse { purges: Some(update.to_wire()), ..proto::RelayResponse::default() }
 }

@@ -1,4 +1,5 @@
-//! Encodes the heartbeats of `sync` as protobuf messages, and its markers as rules.
+//! Encodes the heartbeats of `sync` as protobuf messages, and its markers as rules. The markers
+//! record which source owns a prefix of rule ids, and whether heartbeats are expected from it.
 //!
 //! A marker is a site for a host under `.invalid`, so it has no effect, and older releases store it
 //! like any other rule. The heartbeat marker keeps its data in the labels of a selector that
@@ -57,7 +58,8 @@ pub fn read_heartbeat(message: proto::SendHeartbeatRequest) -> Result<SyncReport
     })
 }
 
-/// The fingerprint of a source with this identity.
+/// Hashes the identity of a `sync` source, such as a Docker daemon or a Kubernetes cluster, into
+/// the fingerprint that its markers carry.
 pub fn fingerprint(identity: &str) -> String {
     blake3::hash(identity.as_bytes()).to_hex()[..FINGERPRINT_DIGITS].to_owned()
 }
@@ -92,7 +94,8 @@ pub fn read_markers(ledger: &Ledger, prefix: &str) -> Markers {
 fn markers(owner: Option<proto::RuleData>, heartbeat: Option<proto::RuleData>) -> Markers {
     let owner = owner.as_ref().and_then(marked_source).map(|(fingerprint, _)| fingerprint);
     let registered = heartbeat.as_ref().and_then(registered_source);
-    // After a take-over, the heartbeat marker still names the former source.
+    // Ignore a registration by another source. It is left over from before that source's prefix was
+    // taken over.
     let registered = registered.filter(|source| owner == Some(&source.fingerprint));
     Markers { owner: owner.map(str::to_owned), registered }
 }
@@ -104,7 +107,8 @@ fn registered_source(data: &proto::RuleData) -> Option<SyncSource> {
     source(kind, fingerprint, labels.get(NAME_LABEL)?, timeout_ms).ok()
 }
 
-/// The fingerprint and the kind in the host of a marker.
+/// Extracts the source's fingerprint and kind from a marker's host,
+/// `FINGERPRINT.KIND.owner.invalid`.
 fn marked_source(data: &proto::RuleData) -> Option<(&str, &str)> {
     let host = data.r#match.as_ref()?.hosts.first()?.strip_suffix(".owner.invalid")?;
     host.trim_start_matches(HEARTBEAT_HOST).split_once('.')

@@ -39,7 +39,8 @@ pub fn token_message(record: &TokenRecord, state: TokenState) -> proto::IssuedTo
     let identity = &record.identity;
     let role = if record.is_of_group() { "group" } else { identity.role.as_str() };
 
-    // A group's first prefix only names the group. An empty prefix allows every rule.
+    // Skip a group's first prefix, which only names the group. Show an empty prefix as `*`, because
+    // it allows every rule.
     let prefixes = identity.writes.iter().skip(usize::from(record.is_of_group()));
     let prefixes = prefixes.map(|prefix| if prefix.is_empty() { "*" } else { prefix });
 

@@ -17,7 +17,8 @@ macro_rules! files {
     ($($name:literal)*) => { &[$(($name, include_str!($name))),*] };
 }
 
-/// Each path with its content. `pages/` uses `graphics/`, and both use `base/`.
+/// The dashboard's files, as `(path, content)`. The scripts in `pages/` import those in
+/// `graphics/`, and both import those in `base/`.
 const FILES: &[(&str, &str)] = files! {
     "app.js" "frame.js" "icon.svg" "incident.svg" "login.js" "overview.css" "style.css"
     "base/actions.js" "base/commands.js" "base/conditions.js" "base/dialog.js" "base/diff.js"

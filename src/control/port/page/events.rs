@@ -69,5 +69,4 @@ pub(super) async fn events(State(site): State<Dashboard>) -> Response {
 }
 
 const END: Bytes = Bytes::from_static(b"\n\n");
-/// The time between two events.
 const EVENT_INTERVAL: Duration = Duration::from_secs(1);

@@ -76,7 +76,7 @@ fn token(form: &[u8]) -> String {
     percent_decode_str(&spaced).decode_utf8_lossy().into_owned()
 }
 
-/// The largest form: tokens are short.
+/// The size limit of the login form, which holds only a short token.
 const FORM_BYTES: usize = 8 * 1_024;
 /// The timeout for receiving the whole form.
 const FORM_TIMEOUT: Duration = Duration::from_secs(10);

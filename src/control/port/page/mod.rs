@@ -73,7 +73,8 @@ async fn guard(State(site): State<Dashboard>, request: Request, next: Next) -> R
         (CONTENT_SECURITY_POLICY, POLICY),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (X_FRAME_OPTIONS, "DENY"),
-        // Without a referrer, browsers send no usable Origin with a form.
+        // `no-referrer` is not used, because browsers would then send no usable `Origin` with the
+        // login form.
         (REFERRER_POLICY, "same-origin"),
     ] {
         response.headers_mut().insert(name, HeaderValue::from_static(value));

@@ -67,7 +67,7 @@ fn health(out: &mut Markup, document: &FleetDocument) {
     out.table("Problems", &["problem", "since (UTC)", "next step"], rows);
 }
 
-/// The colour of the headline.
+/// Returns the CSS class that colours the headline.
 fn tone(document: &FleetDocument) -> &'static str {
     if document.healthy == Some(false) { "bad" } else { traffic_tone(document) }
 }
@@ -197,7 +197,7 @@ fn nodes(out: &mut Markup, document: &FleetDocument) {
     out.table(&title, &["region", "node", "state", "detail", "next step", "version"], rows);
 }
 
-/// How to start a node on the orchestrator's machine.
+/// Returns the instructions for starting a first node on the orchestrator's machine.
 fn first_node(source: &Source) -> String {
     let port = source.grpc_port.unwrap_or(7400);
     let identity = format!("--id fra1 --region fra --orchestrator http://127.0.0.1:{port}");
@@ -362,7 +362,6 @@ fn date(at: impl Into<Option<u64>>) -> String {
     rfc_3339.replace('T', " ").chars().take("2000-01-01 00:00".len()).collect()
 }
 
-/// The maximum number of rows in a table.
 const MAX_ROWS: usize = 200;
 
 #[cfg(test)]

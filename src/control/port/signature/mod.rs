@@ -115,7 +115,8 @@ fn random_word() -> String {
 
 const COMPONENTS: &str = r#"("@method" "@authority" "@request-target" "content-digest")"#;
 const ALGORITHM: &str = r#";alg="hmac-sha256";tag="tradewind-peer""#;
-/// The name of the one signature in each header.
+/// The prefix that names the signature in each signature header. A request has only this one
+/// signature.
 const LABEL: &str = "peer=";
 /// The response header that describes the signatures that a port accepts.
 pub(crate) const ACCEPT_SIGNATURE: &str = "accept-signature";

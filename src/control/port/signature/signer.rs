@@ -66,7 +66,8 @@ impl Signer {
 
         let peers = self.peers.locked();
         match peers.get(&peer) {
-            // A peer that wanted the token itself may have been upgraded since.
+            // Probe a peer again from time to time, because it may have been upgraded to
+            // signatures.
             Some((PeerCredentials::Token | PeerCredentials::Nothing, since))
                 if since.elapsed() > RECHECK_INTERVAL =>
             {
@@ -95,6 +96,7 @@ impl Signer {
             PeerCredentials::Signature(challenge) => challenge,
         };
 
+        // Sign the request with a fresh nonce.
         let parameters = parameters(challenge, Some(&random_word()));
         let digest = content_digest(body);
         let covered = Covered {
@@ -134,6 +136,7 @@ impl Signer {
             return false;
         }
 
+        // Work out from the response what the peer requires.
         let challenge = headers.get(ACCEPT_SIGNATURE).and_then(|value| {
             let (challenge, _) = parse_parameters(value.to_str().ok()?.strip_prefix(LABEL)?)?;
             Some(PeerCredentials::Signature(challenge.to_owned()))
@@ -161,6 +164,7 @@ impl Signer {
             return false;
         }
 
+        // Remember the new requirement, and warn if it exposes the token.
         let sends_token = next == PeerCredentials::Token;
         let is_new = self.remember(peer, next);
         if is_new && sends_token {
@@ -171,6 +175,7 @@ impl Signer {
             );
         }
 
+        // Send again if the request was refused, or was only a probe without its body.
         refused || *used == PeerCredentials::Unknown
     }
 

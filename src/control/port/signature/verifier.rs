@@ -81,6 +81,7 @@ impl SignatureVerifier {
         request: &Request<B>,
         own: &[SocketAddr],
     ) -> Option<ContentDigest> {
+        // Parse the signature headers.
         let headers = request.headers();
         let parameters = single_header(headers, SIGNATURE_INPUT)?.strip_prefix(LABEL)?;
         let (challenge, nonce) = parse_parameters(parameters)?;
@@ -89,6 +90,7 @@ impl SignatureVerifier {
         let signature = BASE64.decode(signature.strip_prefix(':')?.strip_suffix(':')?).ok()?;
         let digest = single_header(headers, CONTENT_DIGEST)?;
 
+        // Refuse a signature that was made for another node.
         let authority = single_header(headers, HOST.as_str())?;
         if !names_own(authority, own) {
             return None;
@@ -102,11 +104,13 @@ impl SignatureVerifier {
             parameters,
         };
 
+        // Verify the signature with the key of its challenge.
         let mut challenges = self.challenges.locked();
         let challenge = challenges.iter_mut().find(|known| known.word == challenge)?;
         hmac::verify(&challenge.key, covered.base().as_bytes(), &signature).ok()?;
 
-        // Only senders with the token get here, so others can't fill the set.
+        // Accept each nonce only once. Only senders with the token get here, so nobody else can
+        // fill the set of used nonces.
         let is_new = challenge.used.len() < 2 * NONCES_PER_CHALLENGE
             && challenge.used.insert(nonce.to_owned());
         is_new.then(|| ContentDigest(digest.to_owned()))
@@ -130,7 +134,7 @@ fn single_header<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
     }
 }
 
-/// Whether a Host is one of these addresses.
+/// Whether `authority`, the value of a `Host` header, is one of the addresses in `own`.
 pub(crate) fn names_own(authority: &str, own: &[SocketAddr]) -> bool {
     let at = authority.parse().or_else(|_| format!("{authority}:80").parse::<SocketAddr>());
     let plain = |at: SocketAddr| (at.ip().to_canonical(), at.port());
@@ -139,5 +143,6 @@ pub(crate) fn names_own(authority: &str, own: &[SocketAddr]) -> bool {
 
 /// The time after which a challenge is replaced. The previous challenge stays valid.
 const LIFETIME: Duration = Duration::from_secs(600);
-/// The number of signatures after which a challenge is replaced early. It allows for 100 a second.
+/// The number of signatures after which a challenge is replaced early. It is enough for 100
+/// signatures a second throughout `LIFETIME`.
 const NONCES_PER_CHALLENGE: usize = 60_000;

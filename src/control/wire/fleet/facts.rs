@@ -16,8 +16,8 @@ use super::selection::FleetSelection;
 /// The inputs of a fleet document.
 pub struct FleetFacts<'a> {
     pub source: Source,
-    /// The reader's selection. The writer applies it to `nodes`, whereas `rules` is already
-    /// filtered.
+    /// What the client has asked for. `rules` is already filtered by it, whereas `nodes` is
+    /// filtered when the document is written.
     pub selection: &'a FleetSelection,
     pub cluster: String,
     pub position: Position,

@@ -59,8 +59,10 @@ pub(super) fn is_failing(failed: u64, all: u64) -> bool {
     failed >= MIN_FAILURES && share(failed, all) >= FAILING_SHARE
 }
 
-/// Returns `count / all`, rounded. The share is capped at 1, because a stream may fail long after
-/// it was counted.
+/// Returns `count / all`, rounded and capped at 1.
+///
+/// `count` can exceed `all`, because a stream may fail in a later window than the one in which its
+/// request was counted.
 pub(super) fn rounded_share(count: u64, all: u64) -> f64 {
     rounded(share(count, all).min(1.0), 1e5)
 }

@@ -52,7 +52,8 @@ fn of_fleet(facts: &FleetFacts<'_>) -> History {
     history
 }
 
-/// Builds the history of a rule or node for the `steps` steps before the step `end`.
+/// Builds the history of one rule or node. Time is counted in units of `STEP`: the history covers
+/// `steps` of them, and ends at `end`.
 fn of_subject(facts: &FleetFacts<'_>, subject: &TimelineSubject, steps: u32, end: u64) -> History {
     let length = steps.div_ceil(MAX_POINTS);
     let end = u32::try_from(end).unwrap_or(u32::MAX);

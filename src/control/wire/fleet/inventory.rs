@@ -92,10 +92,11 @@ fn relay(relay: &RelayOverview) -> RelayEntry {
     }
 }
 
-/// The number of live rules with a prefix, without its markers. Only records near the prefix are
-/// read.
+/// Counts the live rules whose ids start with `prefix`, except the markers in which `sync` records
+/// its own state. Only records near the prefix are read.
 fn count_rules(ledger: &Ledger, prefix: &str) -> usize {
-    // The search starts after a valid id that sorts before the prefix.
+    // Shorten the prefix to a valid id that sorts before it, because the search has to start after
+    // such an id.
     let mut before = prefix.to_owned();
     before.pop();
     let before = before.trim_end_matches(['-', '.', '_']);

@@ -41,7 +41,7 @@ impl NodePage {
     }
 }
 
-/// One row of the fleet table.
+/// Builds a node's row in the list of nodes.
 fn node_status(follower: &Follower, seen: &Observation) -> proto::NodeStatus {
     let hello = proto::Hello::from(&follower.hello);
     let now = seen.now;
@@ -145,19 +145,23 @@ pub fn propagation_response(
     position: Position,
     seen: &Observation,
 ) -> proto::GetPropagationResponse {
-    // A commit is not expected to reach the lost nodes of a group.
+    // Split the nodes into connected and unreachable ones. Leave out the lost nodes of a group,
+    // which a commit is not expected to reach.
     let is_expected = |node: &&Follower| {
         node.hello.group().is_none() || !seen.has_lost(node, node_state(node, seen).state)
     };
     let (connected, gone): (Vec<&Follower>, Vec<&Follower>) =
         followers.iter().filter(is_expected).partition(|node| node.confirms_commits(seen.now));
 
+    // Find the nodes that have the commit according to a neighbour, but have not reported it
+    // themselves.
     let unconfirmed = followers.iter().filter_map(|node| node.fed(seen.now));
     let unconfirmed = unconfirmed.filter(|fed| {
         let reported = followers.propagation.active(&fed.sighting.node);
         fed.sighting.position >= position && reported < Some(position)
     });
 
+    // Separate the connected nodes that reject a rule from the others.
     let mut rejections = Vec::new();
     let mut willing = Vec::with_capacity(connected.len());
     for follower in &connected {
@@ -172,6 +176,7 @@ pub fn propagation_response(
         }
     }
 
+    // Find out which of the others have activated the commit, and how fast.
     let spread = followers.propagation.spread(position, willing.iter().copied());
     let Spread { timed, reached, p50, p99, last, last_node, by_stream, by_peer } = spread;
     let waiting = willing.iter().filter(|node| reached.binary_search(node).is_err());
@@ -205,7 +210,8 @@ fn count(count: usize) -> u32 {
 
 /// The maximum number of rows on a page.
 const PAGE_ROWS: usize = 1_000;
-/// The size at which a page ends. A single row is far smaller.
+/// The encoded size at which a page of nodes ends. The last row may overshoot it, but a single row
+/// is far smaller.
 const PAGE_BYTES: usize = 2 << 20;
 /// The size from which an unpaged list is shortened, to stay below the 4 MiB limit of most gRPC
 /// clients.

@@ -15,7 +15,8 @@ use super::facts::{FeedSource, FleetFacts};
 use super::figures::{figures, is_failing, rate, rounded, rounded_ms};
 use super::refusals;
 
-/// The dashboard draws the nodes of a region one by one up to this number (`picture.js`).
+/// The largest number of nodes in a region for which the dashboard still draws each node
+/// (`picture.js`).
 const MAX_SMALL_REGION: usize = 12;
 
 /// Returns the nodes to list, and the total number of nodes that match the selection.
@@ -25,6 +26,7 @@ pub(super) fn nodes(facts: &FleetFacts<'_>, regions: &[RegionEntry]) -> (Vec<Nod
     let small = regions.iter().filter(|region| region.nodes <= MAX_SMALL_REGION);
     let small: BTreeSet<&String> = small.map(|region| &region.name).collect();
 
+    // Select the nodes. List those that need attention first, and prefer small regions.
     let is_selected =
         |row: &&NodeEntry| facts.selection.includes(row.name.as_str(), || search_text(row));
     let mut rows: Vec<&NodeEntry> = facts.nodes.iter().filter(is_selected).collect();
@@ -33,6 +35,7 @@ pub(super) fn nodes(facts: &FleetFacts<'_>, regions: &[RegionEntry]) -> (Vec<Nod
         (!row.needs_attention, row.state == "live", is_in_large_region, &row.region, &row.name)
     });
 
+    // Add each node's traffic, and the details that the selection asks for.
     let entries = rows.iter().map(|row| {
         let is_there =
             !matches!(&*row.state, "gone" | "shut_down" | "unknown") || row.fed_by.is_some();
@@ -128,6 +131,7 @@ pub(super) fn regions(
     let region_of: BTreeMap<&str, &String> =
         facts.nodes.iter().map(|node| (node.name.as_str(), &node.region)).collect();
 
+    // Count the nodes of each region, their conditions, and their neighbours by region.
     let mut regions: BTreeMap<&str, RegionEntry> = BTreeMap::new();
     for node in &facts.nodes {
         let region = regions.entry(&node.region).or_default();
@@ -140,6 +144,7 @@ pub(super) fn regions(
         }
     }
 
+    // Add the traffic of each region.
     let known = &facts.overview.regions;
     let reporting: BTreeSet<&str> =
         facts.traffic.nodes(facts.now).map(|(_, it)| it.region.as_str()).collect();
@@ -174,7 +179,7 @@ pub(super) fn distances(traffic: &FleetTraffic, now: Moment) -> Vec<Distance> {
     listed.collect()
 }
 
-/// The detours that running nodes take, one for each pair of regions.
+/// Lists the detours through a third region that running nodes take, one for each pair of regions.
 pub(super) fn detours(facts: &FleetFacts<'_>) -> Vec<Detour> {
     const MAX_DETOURS: usize = 100;
     let reporting: BTreeSet<_> =

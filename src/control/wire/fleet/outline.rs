@@ -15,10 +15,11 @@ pub const INTERVAL: Duration = Duration::from_secs(60);
 const CACHED: &str = "tradewind-cached";
 const OUTLINE: &str = "tradewind-outline";
 
-/// What a caller of `GetFleet` wants in place of a new document.
+/// A cheaper response that a caller of `GetFleet` accepts instead of a freshly built fleet
+/// document.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum WantedDocument {
-    /// The document that dashboards share.
+    /// The cached document, which all dashboards share.
     Cached,
     /// The parts of the outline whose hashes differ from these.
     Outline(Hashes),

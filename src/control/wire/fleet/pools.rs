@@ -13,8 +13,8 @@ const MAX_SOURCES: usize = 16;
 /// The maximum number of targets that are listed for each contributing rule.
 const MAX_URLS: usize = 8;
 
-/// Sets a row's `home`, its `pool` if the rule adds to a pool, and its `pools` if the rule has been
-/// joined with pools.
+/// Sets a row's `home`, its `pool` if the rule adds targets to a pool, and its `pools` if the rule
+/// takes targets from pools.
 pub(super) fn add_to_row(row: &mut RuleEntry, rule: &Rule) {
     row.home = rule.home.as_ref().map(|home| home.region.to_string());
     if let Action::Pool(pool) = &rule.action {

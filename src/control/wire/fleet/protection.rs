@@ -28,11 +28,13 @@ const MAX_LISTED: usize = 20;
 /// How many filters the page of a rule lists.
 const MAX_FILTERS: usize = 100;
 
-/// The sites of one set of rules.
+/// An index of all sites, with the number of rules that each affects.
 #[derive(Default)]
 pub struct SiteSummary {
     index: SiteIndex,
-    /// Indexes each site only under the host patterns for which it is the oldest site at some node.
+    /// The index of the sites whose settings apply. Of several sites for one host pattern, only the
+    /// oldest supplies settings. A site is therefore listed only under the patterns for which it is
+    /// the oldest at some node.
     oldest: SiteIndex,
     sites: BTreeMap<RuleId, SummarisedSite>,
 }
@@ -55,6 +57,7 @@ impl SiteSummary {
             return SiteSummary::default();
         }
 
+        // Index the sites in order of precedence: those for particular ports first, then by age.
         listed.sort_by_key(|(created, id, site)| {
             (RulePorts::of(site) == RulePorts::Every, *created, *id)
         });
@@ -84,7 +87,8 @@ impl SiteSummary {
         SiteSummary { index, oldest, sites }
     }
 
-    /// The sites that apply to some requests of a scope, the most specific and then the oldest one first.
+    /// Returns the sites that apply to some requests for the hosts and nodes in `scope`, each with
+    /// the extent to which it applies. More specific sites come first, and then older ones.
     pub fn sites_of(&self, scope: &Scope, ports: &RulePorts) -> Vec<(&RuleId, Extent)> {
         let oldest: BTreeSet<&RuleId> =
             self.oldest.sites_of(scope).into_iter().map(|(id, _)| id).collect();
@@ -127,17 +131,20 @@ impl SiteSummary {
                 row.rules_affected = Some(self.sites.get(id).map_or(0, |it| it.rules_affected));
             }
 
+            // Find the sites that apply to the rule.
             let scope = Scope::of(rule);
             let sites = match rule.action {
                 // These rules handle no requests, so no site applies to them.
                 Action::Drain(_) | Action::Pool(_) | Action::Site => Vec::new(),
                 _ => self.sites_of(&scope, &RulePorts::of(rule)),
             };
-            // Maintenance responds before the protection of any site.
+            // List no sites for a maintenance rule, which responds before any site's protection
+            // runs.
             if !matches!(rule.action, Action::Maintenance(_)) {
                 row.sites = sites.iter().take(MAX_LISTED).map(|(id, _)| id.to_string()).collect();
             }
 
+            // Stack the rule and its sites. Level 0 is the rule itself.
             let mut levels = vec![(&**rule, Extent::Whole)];
             levels.extend(sites.iter().map(|(id, extent)| (&self.sites[*id].rule, *extent)));
             let entry = |applied: AppliedFilter<'_>| match applied.level.checked_sub(1) {
@@ -145,6 +152,7 @@ impl SiteSummary {
                 Some(index) => self.site_entry(&applied, sites[index].0, rule, &scope),
             };
 
+            // List the protecting filters, and all filters if details are requested.
             let applied = || applied_filters(&levels).filter(|it| can_match(it.filter, rule));
             let protecting = applied().filter(|it| it.filter.parts().0.protects());
             row.protection = protecting.take(MAX_LISTED).map(entry).collect();

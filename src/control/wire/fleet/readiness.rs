@@ -26,7 +26,7 @@ pub fn add_readiness(
             });
         }
 
-        // The causes of a region are in the order of their importance.
+        // Report the first cause, which is the most important.
         if let Some(causes) = not_ready.get(name)
             && let Some(cause) = causes.keys().next()
         {

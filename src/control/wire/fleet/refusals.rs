@@ -13,14 +13,17 @@ use super::figures::{is_failing, rate, rounded, rounded_share};
 
 const REASONS_MAX: usize = 50;
 
-/// Refusals that every public site has: the 401 before a sign-in, and scanners.
+/// The causes of refusals that are normal on any public site, such as the 401 before a sign-in and
+/// the requests of scanners.
 const USUAL_CAUSES: [&str; 3] = ["no_credentials", "no_rule", "bad_request"];
-/// The share of requests with unusual refusals at which the headline becomes a warning.
+/// The share of requests with unusual refusals at which the dashboard's headline becomes a warning.
 const WARNING_SHARE: f64 = 0.5;
-/// The share of refused requests, whatever the cause, at which the headline stops being green.
+/// The share of refused requests, whatever the cause, at which the dashboard's headline stops being
+/// green.
 const NEARLY_ALL_SHARE: f64 = 0.95;
 
-/// Chooses the headline's colour from the traffic alone, ignoring the fleet's problems.
+/// Chooses the colour of the dashboard's headline from the traffic alone, ignoring the fleet's
+/// problems.
 pub(crate) fn traffic_tone(document: &FleetDocument) -> &'static str {
     let requests = document.traffic.requests_per_second.unwrap_or_default();
     let unusual = document.refusals.iter().filter(|it| !USUAL_CAUSES.contains(&it.cause.as_str()));

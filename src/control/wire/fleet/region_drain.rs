@@ -19,7 +19,7 @@ pub struct RegionStates(Vec<RegionState>);
 struct RegionState {
     name: String,
     is_drained: bool,
-    /// Whether at least one of its nodes runs and is ready.
+    /// Whether at least one of the region's nodes runs and is ready.
     has_ready_node: bool,
 }
 
@@ -77,7 +77,8 @@ fn has_ready_node(region: &RegionEntry, all_nodes: &[NodeEntry]) -> bool {
     let stopped = nodes().filter(is_stopped).count();
     let draining = nodes().filter(|node| !is_stopped(node) && node.draining);
 
-    // With a `ready` rule, the draining nodes are among those that are not ready.
+    // Take the larger of the two counts instead of their sum, because with a `ready` rule, draining
+    // nodes are also counted as not ready.
     let not_ready = region.not_ready.as_ref().map_or(0, |not_ready| not_ready.nodes);
     let out_of_service = stopped + not_ready.max(draining.count());
     region.nodes > out_of_service

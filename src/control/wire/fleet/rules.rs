@@ -28,7 +28,8 @@ use super::{balance, cache, places, pools, refusals};
 
 /// The maximum number of hosts, paths and targets that are listed for a rule.
 const MAX_NAMES: usize = 20;
-/// The minimum number of attempts for a set's actual share to be meaningful.
+/// The number of attempts from which the `canary` label shows the actual share of a set of targets.
+/// With fewer, the share is not meaningful.
 const CANARY_REQUESTS: u64 = 50;
 
 pub(super) fn rules(
@@ -59,13 +60,14 @@ pub(super) fn rules(
         (!failing.contains(id), Reverse((failed, answered)), *id)
     });
 
-    // Nodes report only their busiest rules. A missing rule is therefore known to be idle only if
-    // the reports cover nearly all requests.
+    // Decide whether a rule without figures can be called idle. Nodes report only their busiest
+    // rules, so that holds only if the reports cover nearly all requests.
     let named: u64 = sums.values().map(|sums| sums.requests.answered).sum();
     let is_complete = share(named, facts.overview.requests.answered) > 0.98
         && !facts.traffic.has_waiting_rules(facts.now);
 
     let listed = rows.into_iter().map(|(id, (version, rule))| {
+        // Compute the rule's figures, including the requests that got no answer.
         let left = unanswered.rules.get(id).copied();
         let own = sums.get(id).or(left.and(Some(&none)));
         let all = own.map(|own| figures(own.requests, left.unwrap_or(0), &own.latencies, seconds));
@@ -75,14 +77,17 @@ pub(super) fn rules(
             rounded_share(*rejected, own.requests.answered + left.unwrap_or(0))
         });
 
+        // For a site, use the figures of the requests that it applied to.
         let site = refusals::site_figures(refusals, id, seconds);
         let may_apply = site.is_some() || rule.action == Action::Site && refusals.has_more_sites;
         if let Some(site) = site {
             figures = Figures { p99_ms: figures.p99_ms, ..site };
         }
 
+        // Label the rule.
         let mut labels = Vec::new();
-        // Readiness checks are not counted, and drains and pools take no requests.
+        // `no_traffic` would mislead for these actions: readiness checks are not counted, and
+        // drains and pools take no requests.
         let is_counted =
             !matches!(rule.action, Action::Ready(_) | Action::Drain(_) | Action::Pool(_));
         if let Some(by) = never.get(id) {
@@ -181,7 +186,8 @@ fn canary(
     let used = rule.targets();
     let mut sums: BTreeMap<_, (u64, u64, Vec<&TargetAddress>)> = BTreeMap::new();
 
-    // Standbys and leaving targets have no share while all is well.
+    // Sum the weights and the attempts of each set. Leave out standbys and leaving targets, which
+    // get no share while all is well.
     let rank = |target: &Target| (target.leaving, target.priority);
     let first = used.iter().filter(|target| target.weight > 0).map(rank).min()?;
     let has_share = |target: &Target| target.weight > 0 && rank(target) == first;
@@ -193,6 +199,7 @@ fn canary(
         addresses.push(&target.address);
     }
 
+    // Find the smallest set. It is a canary only if its share is at most 40 %.
     let weights: u64 = sums.values().map(|(weight, ..)| weight).sum();
     let attempts: u64 = sums.values().map(|(_, attempts, _)| attempts).sum();
     let (weight, got, addresses) = sums.into_values().min_by_key(|set| set.0)?;

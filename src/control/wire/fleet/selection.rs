@@ -27,7 +27,7 @@ pub const TARGET_STATES: [&str; 5] = ["ok", "draining", "slow", "ejected", "unre
 const RULE_ORDERS: &[&str] = &["name", "requests", "failed", "refused", "rejected", "p99"];
 const NODE_ORDERS: &[&str] = &["name", "region", "state", "revision", "requests", "failed", "p99"];
 const TARGET_ORDERS: &[&str] = &["name", "region", "state", "requests", "failed", "p99"];
-/// The periods of a history, in steps of ten seconds.
+/// The values of `period`, each with its length in steps of ten seconds.
 const PERIODS: [(&str, u32); 4] = [("15m", 90), ("1h", 360), ("6h", 2_160), ("24h", 8_640)];
 
 /// The part of the fleet document that a reader requests, by default all of it. `GetFleetRequest`
@@ -166,14 +166,18 @@ impl FleetSelection {
             return true;
         }
 
-        // The host and the path of `shop.example/api` are separate words of a rule's text.
+        // Search for the host and the path of `shop.example/api` separately, because they are not
+        // adjacent in a rule's search text.
         let (host, path) = self.search.split_at(self.search.find('/').unwrap_or(0));
         let text = text();
         text.as_ref().contains(host) && text.as_ref().contains(path)
     }
 
-    /// Narrows the `found` rules to those that may be listed: all `busy` rules, and the first idle
-    /// rules by name. The other rules have no figures to sort by, so they need not be decoded.
+    /// Narrows the `found` rules to those that could end up in the list: all `busy` rules, and the
+    /// first idle rules by name.
+    ///
+    /// Idle rules have no figures, so no order can move the remaining ones to the top. This saves
+    /// decoding them.
     pub fn candidates<'a>(&self, found: &'a [RuleId], busy: &BTreeSet<&RuleId>) -> Vec<&'a RuleId> {
         let (mut chosen, mut idle): (Vec<_>, Vec<_>) =
             found.iter().partition(|id| busy.contains(id));
@@ -232,7 +236,8 @@ impl FleetSelection {
         })
     }
 
-    /// Sorts targets in the requested order, and applies the limit. Each target keeps its `T`.
+    /// Sorts targets in the requested order, and applies the limit. `T` is any value that the
+    /// caller attaches to a target.
     pub(super) fn first_targets<T>(
         &self,
         all: impl Iterator<Item = (T, TargetEntry)>,

@@ -44,6 +44,7 @@ impl<'a> ListedTargets<'a> {
         let FleetFacts { overview, selection, .. } = *facts;
         let faults = reasons(facts);
 
+        // Rank the targets: unreachable ones first, then faulty ones, then the busiest.
         let mut known: Vec<Known<'a>> = overview.targets.iter().collect();
         known.retain(|(_, of)| selection.includes_target(&of.region, of.state.as_str()));
         known.sort_by_cached_key(|(address, of)| {
@@ -58,6 +59,7 @@ impl<'a> ListedTargets<'a> {
             known.sort_by_key(|(address, of)| (&of.region, *address));
         }
 
+        // Build the entries. For a list of targets, apply its search, order and limit.
         let mut listed = entries(&known, &faults, facts, seconds);
         if selection.is_of_targets() {
             listed.retain(|(_, entry)| selection.includes(&entry.url, || search_text(entry)));
@@ -89,7 +91,8 @@ fn reasons<'a>(facts: &FleetFacts<'a>) -> Reasons<'a> {
 
     let troubled = troubled_rules(traffic, rules, now);
     let faults = faults(overview, traffic, rules, now).into_iter().map(|(address, mut fault)| {
-        // Rules have health checks of their own, so a shared target may be fine for the others.
+        // Name the rule if a shared target is ejected for just one. Each rule has its own health
+        // checks, so the target may be fine for the others.
         if let Some(target) = overview.targets.get(address)
             && let [rule] = Vec::from_iter(troubled.get(address).into_iter().flatten())[..]
             && target.rules > 1
@@ -109,6 +112,7 @@ fn entries<'a>(
     facts: &FleetFacts<'_>,
     seconds: f64,
 ) -> Vec<(&'a TargetAddress, TargetEntry)> {
+    // Collect each target's latencies from all regions.
     let mut from_regions: BTreeMap<_, Vec<&Latencies>> =
         known.iter().map(|(address, _)| (*address, Vec::new())).collect();
     for ((_, address), (_, latencies)) in &facts.overview.flows {

@@ -23,6 +23,7 @@ pub fn fleet_document(facts: FleetFacts<'_>) -> FleetDocument {
     let targets = ListedTargets::choose(&facts, seconds);
     let errors = problems.iter().filter(|problem| problem.severity == Severity::Error);
 
+    // Sum the traffic of the fleet. Leave it empty if no node has reported any.
     let unanswered = traffic.recent_unanswered(now);
     let abandoned = unanswered.regions.values().sum();
     let mut totals = figures(overview.requests, abandoned, &overview.latencies, seconds);

@@ -1,4 +1,5 @@
-//! The body of a pull response: length-delimited messages, which are decoded as they arrive.
+//! The body of the response with which a node pulls rules from a neighbour. It consists of
+//! length-delimited messages, which are decoded as they arrive.
 //!
 //! The decoder reassembles deltas, so callers never see their parts. Invariant: it holds at most
 //! one frame, the bytes fed since the last `next`, and one unfinished delta. It returns no more

@@ -8,7 +8,8 @@ use tradewind_proto::convert::{decode, encode};
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
 
-/// The maximum size of an encoded update. A page may exceed `MAX_BATCH_BYTES` by one batch.
+/// The maximum size of an encoded update. It leaves room because a page of batches may exceed
+/// `MAX_BATCH_BYTES` by one batch.
 pub const MAX_UPDATE_BYTES: usize = 3 * MAX_BATCH_BYTES;
 
 /// Encodes an update for a response body.

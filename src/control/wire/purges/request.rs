@@ -58,7 +58,7 @@ message!(PurgeFields as proto::PurgeRequest {
 /// A valid request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PurgeRequest {
-    /// Invariant: there are between 1 and `MAX_PURGES` purges.
+    /// The purges to issue. Invariant: there are between 1 and `MAX_PURGES`.
     pub purges: Vec<Purge>,
     /// How long to wait for the nodes to apply the purges. `None` means not to wait.
     pub wait: Option<Duration>,
@@ -191,7 +191,7 @@ fn url_scope(url: &str) -> Result<(HostPattern, PurgeScope), InvalidPurge> {
         ));
     };
 
-    // Clients do not send the fragment.
+    // Drop the fragment, which clients never send.
     let rest = rest.split_once('#').map_or(rest, |(sent, _)| sent);
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (authority, path) = rest.find('/').map_or((rest, "/"), |at| rest.split_at(at));

@@ -116,7 +116,7 @@ pub struct PurgeEntry {
     pub number: u64,
 }
 
-/// The newest purges as a message.
+/// Lists the `count` newest purges as a gRPC response.
 pub fn list_message(logs: &PurgeLogs, count: usize) -> proto::ListPurgesResponse {
     let listed = logs.recent(count).into_iter().map(|(batch, purge)| proto::ListedPurge {
         purge: Some(abbreviate(purge.to_wire())),

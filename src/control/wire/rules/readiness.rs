@@ -14,7 +14,8 @@ use tradewind_rules::schema::descriptor::rule_data;
 use tradewind_rules::wire::protection::newest;
 use tradewind_rules::wire::rollout_proto::versions;
 
-/// A `ready` rule would name a rule without health checks. Nothing was written.
+/// The error for a write after which a `ready` rule would depend on a rule without health checks.
+/// Nothing was written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "rule {ready} names rule {required} in ready.rules, but {required} has no health.active, so a \
@@ -29,7 +30,7 @@ pub struct NoHealthCheck {
 /// The newest version of a rule, if it is a `ready` rule.
 pub fn ready_rule(id: &RuleId, data: &Bytes) -> Option<ReadyRule> {
     let data = newest(data);
-    // The top-level fields rule out most rules, which saves decoding them.
+    // Look for the field `ready` first, which saves decoding all other rules.
     let mut fields = rule_data().fields(&data);
     if !fields.any(|(field, _)| field.is_ok_and(|field| field.name == "ready")) {
         return None;
@@ -73,7 +74,8 @@ pub fn check_health_checks(
     let kept_ready = held_ready.iter().filter(|ready| !written.contains_key(&ready.id)).cloned();
 
     for ready in new_ready.chain(kept_ready) {
-        // An existing fault must not block a write that changes neither rule.
+        // Check a pair only if the write changes one of its two rules, so that an existing fault
+        // does not block unrelated writes.
         for id in ready.rules.iter().filter(|id| is_changed(&ready.id) || is_changed(id)) {
             let data = written.get(id).map_or_else(|| held(id), |data| data.map(newest));
             if data.is_some_and(|data| !required_rule(&data).has_health_check) {

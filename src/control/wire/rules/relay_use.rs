@@ -11,7 +11,8 @@ use tradewind_proto::v1 as proto;
 use tradewind_rules::wire::balance_use::region_preferences;
 use tradewind_rules::wire::protection::newest;
 
-/// What the newest version of a rule needs relays for; `None` if it needs none.
+/// Returns the regions that a rule's newest version reaches through relays, and the nodes that do
+/// so. Returns `None` if the rule uses no relay.
 pub fn relay_use(rule: &RuleId, data: &Bytes) -> Option<RelayUse> {
     let data = proto::RuleData::decode(newest(data)).ok()?;
     let relayed = data.targets.into_iter().filter(|it| it.via == "region" && it.weight != Some(0));

@@ -12,13 +12,13 @@ use tradewind_rules::schema::text;
 use tradewind_rules::wire::protection::{newest, ports_of};
 use tradewind_rules::wire::rollout_proto::{shown, versions};
 
-/// The scope of a site; `None` for other rules.
+/// Returns the hosts and nodes that a site applies to, or `None` for any other rule.
 pub fn site_scope(data: &[u8]) -> Option<Scope> {
     decode(data).filter(|rule| rule.site.is_some()).map(scope)
 }
 
-/// The scope of a rule that sites can protect; `None` for a site, maintenance, `ready`, a drain and
-/// a pool.
+/// Returns the hosts and nodes of a rule that sites can protect. Returns `None` for a site, and for
+/// a maintenance, `ready`, drain or pool rule.
 pub fn rule_scope(data: &[u8]) -> Option<Scope> {
     let rule = decode(data).filter(|rule| rule.site.is_none() && rule.maintenance.is_none());
     rule.filter(|rule| rule.ready.is_none() && rule.drain.is_none() && rule.pool.is_none())
@@ -27,8 +27,8 @@ pub fn rule_scope(data: &[u8]) -> Option<Scope> {
 
 /// Determines which hosts have rules before and after a write. `None` in `written` deletes a rule.
 ///
-/// `held` must contain the current data of the written rules, and one remaining rule for each host
-/// of interest.
+/// `held` need not list all existing rules. It must contain the current data of the written rules,
+/// and for each host of interest one rule that remains.
 pub fn served_hosts(
     held: impl Iterator<Item = (RuleId, Bytes)>,
     written: &BTreeMap<&RuleId, Option<&Bytes>>,
@@ -41,7 +41,7 @@ pub fn served_hosts(
     }
     remaining.extend(written.values().flatten().map(|data| newest(data)));
 
-    // Rules on other ports cannot receive the requests of the replaced rules.
+    // Ignore rules on other ports, which cannot receive the requests of the replaced rules.
     let changed: BTreeSet<_> = replaced.iter().map(|data| ports_of(data)).collect();
     remaining.retain(|data| changed.iter().any(|ports| ports.overlaps(&ports_of(data))));
 

@@ -141,7 +141,8 @@ const GRPC_PREFIX_BYTES: usize = 5;
 #[derive(Debug, Default)]
 pub struct NodeReader {
     assembly: DeltaAssembly,
-    /// The overrides received so far of a hand-in that spans several messages.
+    /// The overrides (rules written at a node) received so far, while the node hands in a list that
+    /// spans several messages.
     handed_in: Vec<Override>,
 }
 
@@ -152,8 +153,8 @@ pub struct OrchestratorReader {
 }
 
 impl NodeReader {
-    /// Decodes the next message. Returns `None` while a delta or a hand-in is incomplete, and for
-    /// unknown kinds.
+    /// Decodes the next message. Returns `None` while a delta or a list of overrides is incomplete,
+    /// and for unknown kinds.
     pub fn push(&mut self, message: &proto::FollowRequest) -> Result<Option<FromNode>, WireError> {
         use follow_request::Kind;
         let said = match &message.kind {
@@ -264,8 +265,8 @@ fn hand_ins(overrides: &[Override]) -> impl Iterator<Item = proto::HandIn> + '_ 
     })
 }
 
-/// The number of settled overrides in one message. Each takes at most 1.3 KiB for its mark and
-/// reason, so the message fits into a frame.
+/// How many outcomes of handed-in overrides one message carries. Each takes at most 1.3 KiB, for
+/// the override's name and the reason, so the message fits into a frame.
 const SETTLED_PER_MESSAGE: usize = 512;
 /// The size of an override without its data: names, keys, signatures and certificate.
 const OVERRIDE_BYTES: usize = 768;

@@ -23,7 +23,8 @@ pub(crate) fn report_message(report: &TrafficReport) -> proto::TrafficSummary {
     proto::TrafficSummary { outcomes: report.outcomes.to_wire(), ..message(&report.summary) }
 }
 
-/// A summary as a message, without the rules that don't fit.
+/// Converts a summary to a message of at most `SUMMARY_BYTES`, leaving out the entries that do not
+/// fit.
 pub(crate) fn message(summary: &TrafficSummary) -> proto::TrafficSummary {
     // Take out the lists, and then put back as much of each as fits.
     let mut message: proto::TrafficSummary = summary.to_wire();
@@ -39,6 +40,7 @@ pub(crate) fn message(summary: &TrafficSummary) -> proto::TrafficSummary {
     message.auth_problems = fitting_problems(auth_problems, &mut left);
     message.relay_problems = fitting_problems(relay_problems, &mut left);
 
+    // Add rollouts while a quarter of the space stays free.
     for figures in rollouts {
         let Some(rest) = left.checked_sub(figures.encoded_len() + ENTRY_BYTES) else { break };
         if rest < SUMMARY_BYTES / 4 {
@@ -52,6 +54,7 @@ pub(crate) fn message(summary: &TrafficSummary) -> proto::TrafficSummary {
     message.refusals = refusals.and_then(|refusals| fitting_refusals(refusals, &mut left));
     message.cache = cache.and_then(|cache| fitting_cache(cache, &mut left));
 
+    // Fill the rest with rules.
     for rule in rules {
         let Some(rest) = left.checked_sub(rule.encoded_len() + ENTRY_BYTES) else { break };
         left = rest;
@@ -60,8 +63,8 @@ pub(crate) fn message(summary: &TrafficSummary) -> proto::TrafficSummary {
     message
 }
 
-/// Keeps as many problems as leave half of the summary free, but at least the first one if it fits.
-/// Subtracts their size from `left`.
+/// Keeps problems while half of the summary stays free, and subtracts their size from `left`. The
+/// first problem is kept whenever it fits at all.
 fn fitting_problems<M: Message>(problems: Vec<M>, left: &mut usize) -> Vec<M> {
     let mut fitting = Vec::new();
     for problem in problems {
@@ -118,8 +121,8 @@ fn fitting_cache(mut cache: proto::CacheSummary, left: &mut usize) -> Option<pro
     Some(cache)
 }
 
-/// Encodes a report for a neighbour. The outcomes must also fit into `SUMMARY_BYTES`, because
-/// earlier releases limit the whole message.
+/// Encodes a report for a neighbour, in at most `SUMMARY_BYTES`. That includes `outcomes`, because
+/// earlier releases apply the limit to the whole message.
 pub fn encode(report: &TrafficReport) -> Vec<u8> {
     encode_within(report, SUMMARY_BYTES)
 }
@@ -200,7 +203,8 @@ const ENTRY_BYTES: usize = 4;
 const FILES_BYTES: usize = 256;
 /// The overhead of the `FileCertificates` message: its tag, its length and the field `partial`.
 const FILES_OVERHEAD_BYTES: usize = 6;
-/// The room for the rules of the cache. The first one is always sent.
+/// The space for the cache figures of individual rules. The first rule is sent even if it needs
+/// more.
 const CACHED_RULES_BYTES: usize = 320;
 
 #[cfg(test)]

@@ -144,7 +144,8 @@ message!(Silence {
     author = AsIs,
 });
 
-/// Like `EmptyIsNone`, but never refuses a value.
+/// A codec between `None` and the default value of a protobuf field. Unlike `EmptyIsNone`, it never
+/// refuses a value.
 struct IfGiven;
 
 codecs! {
@@ -210,7 +211,6 @@ impl ProblemEntry {
         self.urgency.as_deref().map_or(self.is_error(), |it| it == Urgency::High.as_str())
     }
 
-    /// Whether the rule `id` is among the rules that the problem concerns.
     pub fn concerns_rule(&self, id: &str) -> bool {
         self.rules.iter().chain(&self.rule).any(|rule| rule == id)
     }

@@ -1,4 +1,5 @@
-//! The fields that digests and replies have in common, and that plain peers neither send nor read.
+//! The optional fields that digests and their replies have in common. A plain peer, which knows
+//! only rule versions, neither sends nor reads them.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

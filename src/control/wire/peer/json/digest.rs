@@ -1,4 +1,5 @@
-//! Digests and the replies to them.
+//! The JSON of digests and their replies. In a digest, a node announces to a neighbour which rules
+//! it has.
 //!
 //! All fields but `from` and `versions` are optional, because a plain peer knows only rule
 //! versions. If a peer is known to support short messages, fields that it can derive are left out.
@@ -52,7 +53,7 @@ pub(super) struct DigestJson {
     purges: Option<String>,
 }
 
-/// The required fields of a digest, with any values.
+/// The required fields of a digest, left unparsed, so that an error can say which of them is wrong.
 #[derive(Deserialize)]
 struct RequiredJson<'a> {
     #[serde(borrow)]

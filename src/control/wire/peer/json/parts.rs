@@ -37,7 +37,8 @@ impl Binary {
     }
 
     fn exact<const N: usize>(&self, name: &'static str) -> Result<[u8; N], WireError> {
-        // The longest fixed field has 64 bytes: nothing longer is worth decoding.
+        // Refuse overlong text without decoding it. The longest fixed field has 64 bytes, or 88 in
+        // base64.
         if self.0.len() > 96 {
             return Err(WireError::Invalid(name));
         }
@@ -106,7 +107,8 @@ message!(Beacon as BeaconJson { head, tick = Required, key, signature });
 message!(OverrideSummary as SummaryJson { count, hash });
 message!(OverrideMark as MarkJson { id, version, node });
 
-// Lists are cut to what readers accept.
+// Conversions between model types and their JSON forms. A list of marks is cut to the length that
+// readers accept.
 fields! {
     ClusterId as Binary: |it| Binary::of(&it.0), |wire, name| wire.exact(name).map(ClusterId);
     PublicKey as Binary: |it| Binary::of(&it.0), |wire, name| wire.exact(name).map(PublicKey);

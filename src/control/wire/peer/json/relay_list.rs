@@ -1,4 +1,4 @@
-//! The lists of relays and parents that a node shares with its neighbours.
+//! The lists of relays and of parent caches that a node shares with its neighbours.
 
 use std::net::SocketAddr;
 

@@ -1,5 +1,5 @@
-//! Keeps the schemas at the end of `src/control/openapi.yaml` equal to the types and to `rule.proto`. It is
-//! here because the types of the peer port are private.
+//! Checks that the schemas at the end of `src/control/openapi.yaml` match the Rust types and
+//! `rule.proto`. The test is in this module because the types of the peer port are private.
 //!
 //! `UPDATE_EXPECT=1 cargo test -p tradewind-control schemas` rewrites them.
 
@@ -57,7 +57,7 @@ fn generated() -> Schemas {
     let rules = json_schema()["definitions"].to_string();
     let rules = rules.replace("#/definitions/", &format!("{REFERENCE}Rule"));
     let mut rules: Schemas = serde_json::from_str(&rules).unwrap();
-    // These two schemas describe rule files, and have keys that are meant for editors.
+    // Leave out the two schemas that describe rule files, whose keys are meant for editors.
     rules.retain(|name, _| !matches!(&**name, "Rule" | "RuleUnderItsId"));
     let count = rules.len();
     all.extend(rules.into_iter().map(|(name, schema)| (format!("Rule{name}"), schema)));
