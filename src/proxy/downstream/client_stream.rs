@@ -155,6 +155,6 @@ impl<T: TunnelEnd> TunnelEnd for ClientStream<T> {
     }
 }
 
-/// The maximum size of one read. It is small enough that the data is still in the processor's cache
-/// when it is written to the target, and that the buffer is still there for the next read.
+/// The maximum size of one read. A small read keeps the buffer in the processor's cache, both for
+/// the write to the target and for the next read.
 const READ_BYTES_MAX: usize = 32 << 10;

@@ -43,8 +43,8 @@ impl<F: Fn()> AcceptGrace<F> {
     /// connections arrive.
     pub(crate) async fn next<T>(&mut self, accept: impl Future<Output = T>) -> Option<T> {
         let mut accept = pin!(accept);
-        // The check comes first, because `changed` is never awaited while connections keep
-        // arriving.
+        // Check before each accept, because the `select!` never reaches `changed` while connections
+        // keep arriving.
         while !self.is_over() {
             tokio::select! {
                 biased;
@@ -63,7 +63,7 @@ impl<F: Fn()> AcceptGrace<F> {
             return Instant::now() >= until;
         }
 
-        // A dropped sender ends the traffic threads, too.
+        // Treat a dropped sender as a drain, because it also ends the traffic threads.
         let draining =
             *self.phase.borrow() != TrafficPhase::Serving || self.phase.has_changed().is_err();
         if draining {
@@ -76,7 +76,7 @@ impl<F: Fn()> AcceptGrace<F> {
     /// Waits until the result of `is_over` may have changed.
     async fn changed(&mut self) {
         match self.until {
-            // An error is a change, too: the sender was dropped.
+            // Ignore the error. It means that the sender was dropped, which `is_over` detects.
             None => drop(self.phase.changed().await),
             Some(until) => sleep_until(until).await,
         }
@@ -84,10 +84,11 @@ impl<F: Fn()> AcceptGrace<F> {
 }
 
 /// A future that resolves when a connection should close. It yields true after the grace period of
-/// a drain, and false immediately if the control side has dropped the phase's sender.
+/// a drain. It yields false at once if the sender of the `TrafficPhase` is dropped.
 ///
-/// The inner future is polled again only after a phase change. A connection's task is woken several
-/// times per request, but it is always the same task, so one registration is enough.
+/// After its first poll, the inner future is skipped until the phase changes. This is safe because
+/// the same task always polls it, so the first waker stays valid. It saves work, as that task wakes
+/// several times per request.
 pub(crate) struct DrainSignal<F> {
     signal: Pin<Box<F>>,
     phase: watch::Receiver<TrafficPhase>,
@@ -130,7 +131,8 @@ async fn drained(mut phase: watch::Receiver<TrafficPhase>, hand_over_grace: Dura
         Err(_) => return false,
     };
 
-    // A request may already be in flight. Its response will announce that the connection closes.
+    // Wait for a request that may already be in flight, so that its response can announce that the
+    // connection closes.
     tokio::time::sleep(grace).await;
     true
 }

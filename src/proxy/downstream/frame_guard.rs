@@ -28,7 +28,7 @@ pub(crate) struct FrameGuard<T> {
     continues: bool,
     /// The number of field blocks that have begun.
     blocks: u64,
-    /// The number of the incomplete block, and its timer.
+    /// The sequence number of the field block that is still arriving, and the timer that limits it.
     timer: Option<(u64, Pin<Box<Sleep>>)>,
 }
 

@@ -79,7 +79,7 @@ impl BufferedHead {
 
             let is_empty = matches!(self.bytes[line.clone()], [] | [b'\r']);
             match (&self.request_line, is_empty) {
-                // Empty lines may come first (RFC 9112, section 2.2).
+                // Skip empty lines before the request line (RFC 9112, section 2.2).
                 (None, true) => {}
                 (None, false) => self.request_line = Some(line),
                 (Some(_), false) => self.fields += 1,

@@ -81,10 +81,11 @@ impl HeadScan {
             *self = HeadScan { request, ..HeadScan::default() };
         }
 
+        // Check the request line, unless an earlier read has completed it.
         let mut fields = read;
         let mut in_field = self.in_field;
         if !self.line_ended {
-            // Empty lines may come first (RFC 9112, section 2.2).
+            // Skip empty lines before the request line (RFC 9112, section 2.2).
             let is_line_end = |byte: &u8| matches!(byte, b'\r' | b'\n');
             let skipped = match self.line_bytes {
                 0 => read.iter().position(|byte| !is_line_end(byte)).unwrap_or(read.len()),
@@ -108,14 +109,16 @@ impl HeadScan {
             fields = rest.get(1..).unwrap_or_default();
             in_field = false;
             if fields.len() < FIELD_BYTES_MIN * USUAL_FIELDS && fields.ends_with(b"\r\n\r\n") {
-                // Most heads are complete by now, and too short for many fields.
+                // Skip the count in the usual case: the head is complete, and too short to have too
+                // many fields.
                 return Ok(());
             }
         }
 
+        // Count the header fields.
         self.in_field = fields.last().is_some_and(|byte| *byte != b'\n');
         let lines = memchr_iter(b'\n', fields).count();
-        // Usually even the number of lines is below the limit, so no exact count is needed.
+        // Use the number of lines as a cheap upper bound while it stays below the limit.
         if self.fields + lines < USUAL_FIELDS {
             self.fields += lines;
             return Ok(());
@@ -138,7 +141,7 @@ impl HeadScan {
         let mut target = line;
         if !self.has_method {
             let Some(end) = memchr(b' ', line) else { return false };
-            // hyper refuses an invalid method immediately.
+            // Leave an invalid method to hyper, which refuses it immediately.
             if !line[..end].iter().all(u8::is_ascii_graphic) {
                 return false;
             }
@@ -198,7 +201,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for HeadInspector<'_, T> {
             return Poll::Ready(Ok(()));
         };
 
-        // hyper ignores the buffer after an error.
+        // Push the bytes back, because hyper ignores the buffer after an error.
         self.inner.unread(Bytes::copy_from_slice(read));
         self.stopped.set(Some(reason));
         Poll::Ready(Err(ErrorKind::Other.into()))

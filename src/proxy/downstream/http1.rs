@@ -54,8 +54,11 @@ pub(crate) async fn serve<T>(
     let mut state = State { closing: false, fields_max: USUAL_FIELDS };
 
     loop {
+        // Let hyper serve requests until it gives the stream back.
         let serving = serve_requests(stream, &service, drain.as_mut(), &mut check, &mut state);
-        // This future is most of an idle connection's memory, so it must hold the stream only once.
+
+        // Assign to `stream` instead of binding it again. A second binding would enlarge this
+        // future, which is most of an idle connection's memory.
         let is_idle;
         (stream, is_idle) = match Box::pin(serving).await {
             ConnectionStep::Idle(stream) => (stream, true),
@@ -64,6 +67,7 @@ pub(crate) async fn serve<T>(
             last => return Box::pin(finish(last, service, phase)).await,
         };
 
+        // Wait for the next request, or buffer the head that hyper could not read.
         let is_open = if is_idle {
             wait_idle(&mut stream, &service, drain.as_mut(), &mut check).await
         } else {
@@ -142,11 +146,13 @@ where
         waiting.begin(service.answer(parts, ClientBody::Http1(body)), has_body)
     });
 
+    // Hand the stream to hyper.
     stream.set_shuts_down(client.is_secured());
     let stopped = Cell::new(None);
     let stream = HeadInspector::new(stream, &client.activity, &stopped);
     let mut serving = builder(state.fields_max).serve_connection(TokioIo::new(stream), requests);
 
+    // Run hyper until it ends, while watching for a drain and for timeouts.
     let ended = loop {
         let driven = drive(&client.activity, &waiting, |cx| serving.poll_without_shutdown(cx));
         tokio::select! {
@@ -179,19 +185,20 @@ where
         }
     };
 
-    // The tunnel is always taken, because it would keep `client` alive if it stayed there.
+    // Take the tunnel before any early return. Left in `client`, it would keep `client` alive.
     let tunnel = client.take_tunnel();
     if let Some(why) = stopped.take() {
         let stream = take_stream(serving.into_parts());
         return Box::pin(next_when_stopped(why, stream, service)).await;
     }
 
-    // hyper is not polled after an error, because it might make a truncated body look complete.
+    // Stop polling hyper after an error, because it might make a truncated body look complete.
     if let Err(error) = ended {
         let stream = take_stream(serving.into_parts());
         return next_after_error(&error, stream, service, state.closing);
     }
 
+    // Run the tunnel, if a response has turned the connection into one.
     if let Some(tunnel) = tunnel {
         let parts = serving.into_parts();
         let mut stream = parts.io.into_inner().into_inner();
@@ -200,6 +207,7 @@ where
         return ConnectionStep::Close;
     }
 
+    // Let hyper finish, and linger if the client may still be sending.
     let complete = Pin::new(&mut serving).await.is_ok();
     let stream = take_stream(serving.into_parts());
     if complete && (stream.has_unread() || client.activity.may_send_on()) {
@@ -211,7 +219,8 @@ where
 /// Configures hyper for requests with up to `fields_max` header fields.
 fn builder(fields_max: usize) -> http1::Builder {
     let mut builder = http1::Builder::new();
-    // hyper would set a timer for each request; `check` covers the same deadline.
+    // Disable hyper's header timeout, which sets a timer for each request. The connection's `check`
+    // timer enforces the same deadline.
     builder.header_read_timeout(None).half_close(false);
     builder.max_header_size(REQUEST_HEAD_BYTES as usize);
     builder.max_buf_size(REQUEST_HEAD_BYTES as usize);
@@ -230,7 +239,7 @@ fn next_when_idle<T>(
     close_at: Instant,
     closing: bool,
 ) -> ConnectionStep<T> {
-    // Unread bytes that follow an already buffered head do not begin a new head.
+    // Treat unread bytes as the start of a new head, unless a head has already been buffered.
     if stream.has_unread() && activity.expected_request().is_some() {
         ConnectionStep::ReadHead(stream)
     } else if closing || stream.has_unread() || close_at <= Instant::now() {
@@ -274,7 +283,7 @@ fn next_after_error<T>(
     }
 
     cuts::note_client(Cut::ProtocolError, service.client.address(), error);
-    // hyper has written the response.
+    // Only record the failure, because hyper has already written the error response.
     service.record_unreadable(if error.is_parse_too_large() { 431 } else { 400 });
     ConnectionStep::Linger(stream)
 }
@@ -308,8 +317,8 @@ where
 
 /// Polls hyper's connection until it ends.
 ///
-/// Each turn of the task forwards several pieces of a request body, because the turns of other
-/// connections evict this connection's data from the processor's cache.
+/// Forwards several pieces of a request body before it yields. Once it yields, other connections
+/// evict this connection's data from the processor's cache.
 fn drive<T>(
     activity: &ConnectionActivity,
     waiting: &WaitingRequest<impl Future + Unpin>,
@@ -372,21 +381,21 @@ fn take_stream<T, S>(parts: http1::Parts<TokioIo<HeadInspector<'_, T>>, S>) -> C
     let mut stream = parts.io.into_inner().into_inner();
     let mut unread = parts.read_buf;
 
-    // Some clients send an empty line after a body. It is not part of the next head (RFC 9112,
-    // section 2.2).
+    // Skip the empty line that some clients send after a body. It is not part of the next head (RFC
+    // 9112, section 2.2).
     while let Some(end) = [&b"\r\n"[..], b"\n"].into_iter().find(|end| unread.starts_with(end)) {
         unread.advance(end.len());
     }
 
-    // An empty `Bytes` may keep hyper's buffer allocated.
+    // Do not store an empty `Bytes`, because it may keep hyper's buffer allocated.
     if !unread.is_empty() {
         stream.unread(unread);
     }
     stream
 }
 
-/// The most pieces of a body that a connection forwards in one turn. They add up to half a
-/// megabyte, which takes less than half a millisecond.
+/// The most pieces of a body that a connection forwards before its task yields. They add up to half
+/// a megabyte, which takes less than half a millisecond.
 const PIECES_PER_TURN: usize = 16;
 /// How long closing the sending direction may take.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);

@@ -36,7 +36,7 @@ where
     T: AsyncRead + AsyncWrite + Unpin,
 {
     let end = Instant::now() + timeout;
-    // If the shutdown fails, the read below fails too.
+    // Ignore an error, because the read below then fails too.
     let _ = timeout_at(end, stream.shutdown()).await;
 
     while Instant::now() < end {

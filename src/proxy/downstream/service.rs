@@ -46,7 +46,7 @@ impl ConnectionService {
         failure: RequestFailure,
     ) {
         self.record_unreadable(failure.status().as_u16());
-        // The client may have closed the connection.
+        // Ignore a write error, because the client may have closed the connection.
         let _ =
             stream.write_all(&reply::closing_response(failure, &self.pipeline.worker.node)).await;
     }
@@ -92,7 +92,7 @@ impl ConnectionService {
         self.client.has_sent_request.set(true);
 
         let is_purge = parts.method == purge::METHOD;
-        // The future takes three kilobytes, so it is built in place.
+        // Allocate first and build the future in place, to avoid copying its three kilobytes.
         let slot = Box::new_uninit();
         let serving =
             Box::write(slot, self.pipeline.clone().serve(self.client.clone(), parts, body));

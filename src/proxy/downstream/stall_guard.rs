@@ -18,11 +18,14 @@ use crate::transport::splice::pipe::PIPE_BYTES;
 use crate::transport::splice::tunnel::TunnelEnd;
 use crate::transport::stall::Stall;
 
-/// The allowed pause from which a socket may hold `SPLICED_UNSENT_BYTES`. In this time, even a
-/// client that reads 2 kB a second makes room for the content of another pipe.
+/// The shortest allowed pause for which a socket's limit is raised to `SPLICED_UNSENT_BYTES`.
+///
+/// With the higher limit, writes to a slow client block for longer. In this time, even a client
+/// that reads 2 kB a second makes room for the content of another pipe.
 const LONG_PAUSE: Duration = Duration::from_secs(15 * 60);
-/// The limit of unsent bytes in a socket that is spliced to. It leaves room for a whole pipe while
-/// the client keeps up. Sending each pipe in several parts costs 50 % more CPU time.
+/// The limit of unsent bytes in a socket that receives spliced data. It leaves room for the content
+/// of a whole pipe while the client keeps up. Sending that content in several parts costs 50 % more
+/// CPU time.
 const SPLICED_UNSENT_BYTES: u32 = PIPE_BYTES as u32 * 3 / 2;
 
 /// A byte stream to a client: a socket, or a stream of HTTP/2 or HTTP/3.
@@ -182,7 +185,8 @@ impl<T: ClientIo> AsyncWrite for StallGuard<T> {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        // A small response is a single TLS record, and `send` is cheaper than `writev`.
+        // Write a single slice with `send`, which is cheaper than `writev`. This is common, because
+        // a small response is one TLS record.
         if let [only] = slices {
             return self.poll_write(cx, only);
         }

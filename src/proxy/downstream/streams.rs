@@ -14,7 +14,6 @@ use crate::exchange::client::Client;
 use crate::transport::activity::ConnectionActivity;
 use crate::transport::cuts::{self, Cut};
 
-/// The streams of one connection.
 pub(crate) struct ClientStreamTracker {
     /// The connection's activity. It includes tunnels, which outlive the responses that open them.
     activity: Rc<ConnectionActivity>,
@@ -101,8 +100,9 @@ impl OpenClientStream {
 
     /// Records that the stream has a response, and starts a graceful shutdown if one is due.
     ///
-    /// A response that closes the connection does so only on the last open stream. In a drain the
-    /// shutdown starts at once, because a busy connection may never be down to one stream.
+    /// If the response asks to close the connection, the shutdown starts only if no other stream is
+    /// open. In a drain it starts regardless, because a busy connection may never be down to one
+    /// stream.
     pub(crate) fn answered(&mut self) {
         self.answered = true;
         let activity = &self.streams.activity;
@@ -135,19 +135,19 @@ impl Drop for OpenClientStream {
     }
 }
 
-/// The number of cancelled streams in the bucket above which a client receives a GOAWAY. It is high
-/// enough for a client to cancel all its open streams.
+/// How many recently cancelled streams a client may accumulate before it receives a GOAWAY. The
+/// limit is high enough for a client to cancel all its open streams.
 fn cancel_burst(max_streams: u32) -> u32 {
     max_streams.max(DEFAULT_STREAMS) + 128
 }
 
-/// The number of cancelled streams in the bucket above which a client is disconnected.
+/// How many recently cancelled streams a client may accumulate before it is disconnected.
 pub(crate) fn cancel_flood(max_streams: u32) -> u32 {
     cancel_burst(max_streams) + 512
 }
 
-/// The leak interval of the bucket of cancelled streams. It allows a sustained 100 cancellations a
-/// second.
+/// How often one cancelled stream is removed from a client's count. This allows a sustained 100
+/// cancellations a second.
 const CANCEL_INTERVAL: Duration = Duration::from_millis(10);
 /// The age below which a reset stream is counted as cancelled. A client that resets later has
 /// really waited for the response.

@@ -33,8 +33,8 @@ pub struct Bounds {
     pub rest: Duration,
     /// How long a client may stop reading its response, unless the rule allows more.
     pub stalled: Duration,
-    /// How long a half-closed tunnel may be silent before a new client can displace it. The
-    /// tunnel's target may still be working on its answer.
+    /// How long a half-closed tunnel may be silent before it can be closed to make room for a new
+    /// client. Until then, its target is assumed to be working on an answer.
     pub half_closed: Duration,
     /// How long a new connection may take to complete its TLS handshake.
     pub handshake: Duration,
@@ -43,8 +43,8 @@ pub struct Bounds {
     pub lingering: Duration,
     /// The interval and the timeout of pings to a silent HTTP/2 client.
     pub asked: (Duration, Duration),
-    /// While a `ready` rule reports a drain, each connection ends at a random moment within this time,
-    /// so that its clients do not all arrive at the next region together.
+    /// The period over which connections are closed while a `ready` rule reports a drain. Each ends
+    /// at a random moment, so that the clients do not all arrive at the next region together.
     pub drain_spread: Duration,
     /// How long an idle HTTP/1.1 connection stays open for one more request after a hand-over.
     ///
@@ -63,8 +63,8 @@ pub const KEEP_ALIVE: Duration = Duration::from_secs(75);
 
 /// The default limit for concurrent streams per connection, as in nginx.
 pub const DEFAULT_STREAMS: u32 = 128;
-/// The highest limit for concurrent streams. The base windows of this many streams fill at most
-/// half the window of an HTTP/2 connection.
+/// The highest allowed limit for concurrent streams. With `BASE_WINDOW` for each, this many streams
+/// fill at most half the flow control window of an HTTP/2 connection.
 pub const MAX_STREAMS: u32 = 2_048;
 
 /// The default limit for a node's idle connections to targets, unless the node has very many

@@ -107,8 +107,9 @@ impl Client {
         Client { node: Some(Box::new((node, clock))), ..Client::new(address, None, gateway) }
     }
 
-    /// Makes this client replace `plain`, with which the connection began. The port is kept, and so
-    /// is the activity tracker, which the socket's guard already holds.
+    /// Makes this client replace `plain`, the `Client` with which the connection began. Takes over
+    /// its port and its activity tracker, because the socket's `StallGuard` already reports to that
+    /// tracker.
     pub(crate) fn succeeding(self, plain: &Client) -> Rc<Client> {
         Rc::new(Client { port: plain.port, activity: plain.activity.clone(), ..self })
     }
@@ -228,7 +229,7 @@ fn address_text(address: IpAddr) -> HeaderValue {
         IpAddr::V6(address) => HeaderValue::try_from(address.to_string()),
     };
 
-    // An address is always visible ASCII.
+    // The fallback is never used, because an address is always visible ASCII.
     text.unwrap_or(HeaderValue::from_static("unknown"))
 }
 

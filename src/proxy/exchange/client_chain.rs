@@ -8,11 +8,12 @@ use rustls::pki_types::CertificateDer;
 use tradewind_platform::auth_failure::AuthFailure;
 use tradewind_rules::filters::CertificateAuth;
 
-/// How many decisions a connection remembers. A connection from a CDN carries requests for many
-/// rules.
+/// How many decisions about its certificate a connection caches. One is not enough, because a
+/// connection from a CDN carries requests for many rules.
 const DECISIONS_MAX: usize = 16;
 
-/// The headers for the target, or the reason for a refusal.
+/// A filter's verdict on a client certificate: the headers for the target, or the reason for a
+/// refusal.
 pub(crate) type Decision = Result<Vec<(HeaderName, HeaderValue)>, AuthFailure>;
 
 /// The certificate chain of a client that was asked for one, with cached decisions about the chain.

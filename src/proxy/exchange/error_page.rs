@@ -21,8 +21,8 @@ pub(crate) fn replace_own(
 ) -> Option<ProxyBody> {
     let page = replace(exchange, failure.status(), Some(failure.detail()), headers)?;
 
-    // A cache lifetime that a site sets for all its responses must not apply to a page about an
-    // outage.
+    // Remove a `Cache-Control` that allows caching. A site may set it for all its responses, but a
+    // page about an outage must not be cached.
     if !RESTRICTIONS.iter().any(|directive| lists(headers, &CACHE_CONTROL, directive)) {
         headers.remove(CACHE_CONTROL);
     }

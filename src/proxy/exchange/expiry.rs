@@ -16,8 +16,8 @@ pub(crate) const MAX_EXPIRING_BODY: u64 = 64 << 10;
 /// The smallest increase in delay that is treated as an outage. A shorter delay means a few lost
 /// packets, and makes hardly any client give up.
 const MIN_GAP: Duration = Duration::from_secs(2);
-/// How long unsafe requests are held back after an outage. TCP needs a few round trips to deliver
-/// the backlog.
+/// How long a relay holds back requests with unsafe methods after a network outage. TCP needs a few
+/// round trips to deliver the backlog, which may contain their cancellations.
 const HOLD_TIME: Duration = Duration::from_millis(750);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,8 +65,8 @@ impl SenderClock {
 
     /// Returns when a request that has just arrived expires, or `None` if the time overflows.
     pub(crate) fn deadline(&self, expiry: Expiry, now: Instant) -> Option<Instant> {
-        // A request cannot arrive before it was sent. This bound corrects a sender whose clock runs
-        // fast.
+        // Move the start back if the request would otherwise have been sent in the future. This
+        // corrects for a sender whose clock runs fast.
         let begun = self.begun.get().min(now.checked_sub(expiry.sent)?);
         self.begun.set(begun);
         (begun + expiry.sent).checked_add(expiry.lifetime)

@@ -67,6 +67,7 @@ impl TrustedForwarding {
             return None;
         }
 
+        // Collect the hops from the headers.
         let [addresses, schemes] =
             [X_FORWARDED_FOR, X_FORWARDED_PROTO].map(|it| texts(headers, &it));
         // `X-Forwarded-For` takes precedence, because a proxy that writes it may pass on a client's
@@ -78,13 +79,14 @@ impl TrustedForwarding {
             addresses.iter().map(|text| ForwardedHop { text, scheme: None }).collect()
         };
 
+        // Append the address from a PROXY header, unless it already is the last hop.
         let is_last = |hop: &ForwardedHop<'_>| address(hop.text) == Some(peer.address);
         let adds_peer = !peer.announced || !hops.last().is_some_and(is_last);
         if peer.announced && adds_peer {
             hops.push(ForwardedHop { text: peer_text, scheme: None });
         }
 
-        // The client is the nearest hop that is not a trusted proxy.
+        // Find the client, which is the nearest hop that is not a trusted proxy.
         let mut first = None;
         for (behind, hop) in hops.iter().rev().enumerate() {
             // The entries before an invalid address cannot be trusted.
@@ -97,14 +99,16 @@ impl TrustedForwarding {
         let client = first.and_then(|(it, ..)| HeaderValue::try_from(it.to_string()).ok());
         let client_address = first.map_or(peer.address, |(address, ..)| address);
 
-        // Proxies append to both the addresses and the schemes, so the lists line up from their
-        // ends. There are fewer schemes if a proxy replaces or keeps the value instead.
+        // Find the client's scheme. Proxies append to both the addresses and the schemes, so the
+        // lists line up from their ends. Fall back to the first scheme if that list is shorter, as
+        // when a proxy replaces or keeps the value.
         let without_scheme = usize::from(peer.announced && adds_peer);
         let behind = first.map_or(0, |(.., behind)| behind).saturating_sub(without_scheme);
         let stated = schemes.iter().rev().nth(behind).or(schemes.first());
         let stated = stated.and_then(|scheme| known_scheme(scheme));
         let scheme = stated.or(first.and_then(|(_, scheme, _)| scheme)).unwrap_or(peer.scheme);
 
+        // Build the headers for the target.
         let own = (!peer.announced).then_some(peer_text);
         let addresses: Vec<&str> = hops.iter().map(|hop| hop.text).chain(own).collect();
         let forwarded_for = HeaderValue::try_from(addresses.join(", ")).ok()?;
@@ -141,7 +145,7 @@ fn texts<'h>(headers: &'h HeaderMap, name: &HeaderName) -> Vec<&'h str> {
     said.filter(|text| !text.is_empty()).collect()
 }
 
-/// The elements of Forwarded.
+/// Splits the `Forwarded` headers into their elements, one for each hop.
 fn elements(headers: &HeaderMap) -> Vec<&str> {
     let lines = headers.get_all(FORWARDED).iter().filter_map(|line| line.to_str().ok());
     lines.flat_map(|line| split_outside_quotes(line, ',')).filter(|text| !text.is_empty()).collect()
@@ -161,8 +165,8 @@ fn join_elements(elements: &[&str], peer: Option<&str>) -> Option<HeaderValue> {
     HeaderValue::try_from(all.join(", ").into_bytes()).ok()
 }
 
-/// Splits `text` at the separators outside quoted strings (RFC 9110, section 5.6.4). A quoted
-/// string may contain the `Host` that a client sent.
+/// Splits `text` at the separators outside quoted strings (RFC 9110, section 5.6.4). Quotes matter
+/// because they may enclose a `Host` from the client, which can contain separators.
 fn split_outside_quotes(text: &str, separator: char) -> impl Iterator<Item = &str> {
     let mut quoted = false;
     let mut escaped = false;

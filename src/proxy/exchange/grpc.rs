@@ -15,7 +15,7 @@ use crate::transport::headers::{GRPC_STATUS, grpc_status};
 
 const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
-/// `grpc-timeout` has at most eight digits.
+/// The largest number in `grpc-timeout`, which has at most eight digits.
 const MAX_TIMEOUT_COUNT: u128 = 99_999_999;
 
 /// A gRPC call, as its head describes it.
@@ -36,7 +36,7 @@ pub(crate) fn is_call(parts: &request::Parts) -> bool {
     parts.version >= Version::HTTP_2
         && parts.headers.get(CONTENT_TYPE).is_some_and(|kind| {
             kind.as_bytes().strip_prefix(b"application/grpc").is_some_and(|rest| {
-                // gRPC-Web has another body format.
+                // Exclude `application/grpc-web`, which has another body format.
                 rest.first().is_none_or(|next| matches!(next, b'+' | b';'))
             })
         })
@@ -108,8 +108,8 @@ pub(crate) fn trailers_of(error: &BodyError) -> HeaderMap {
     ])
 }
 
-/// The gRPC status of a call that has ended with its response head. Without `grpc-status`, clients
-/// map some HTTP statuses to UNAVAILABLE.
+/// The gRPC status of a call that has ended with its response head. If `grpc-status` is missing,
+/// 429 and 502 to 504 mean UNAVAILABLE, as they do for gRPC clients.
 pub(crate) fn status_of_head(status: StatusCode, headers: &HeaderMap) -> Option<u16> {
     stated_status(headers).or(matches!(status.as_u16(), 429 | 502..=504).then_some(UNAVAILABLE))
 }
@@ -119,12 +119,11 @@ pub(crate) fn stated_status(fields: &HeaderMap) -> Option<u16> {
     grpc_status(fields)?.to_str().ok()?.parse().ok()
 }
 
-/// The gRPC status for a failure.
 pub(crate) fn status(failure: RequestFailure, overdue: bool) -> u16 {
     match failure {
         RequestFailure::ResponseTimeout => DEADLINE_EXCEEDED,
-        // Before the deadline, a connect timeout is UNAVAILABLE: nothing was sent, so the caller
-        // may retry.
+        // A connect timeout is DEADLINE_EXCEEDED only after the caller's deadline. Before it, the
+        // status is UNAVAILABLE, because nothing was sent and the caller may retry.
         RequestFailure::ConnectTimeout if overdue => DEADLINE_EXCEEDED,
         RequestFailure::NoRoute | RequestFailure::MethodRefused => UNIMPLEMENTED,
         RequestFailure::BadRequest(_)
@@ -137,7 +136,7 @@ pub(crate) fn status(failure: RequestFailure, overdue: bool) -> u16 {
         RequestFailure::Denied(_) | RequestFailure::CertificateRefused | RequestFailure::Closed => {
             PERMISSION_DENIED
         }
-        // A retry would fail in the same way.
+        // Do not use UNAVAILABLE, which invites a retry that would fail in the same way.
         RequestFailure::TooLarge | RequestFailure::TargetTooLong => RESOURCE_EXHAUSTED,
         _ => UNAVAILABLE,
     }

@@ -8,7 +8,8 @@ use tokio::time::Instant;
 
 /// The shortest delay that is recorded. Shorter delays occur on any busy machine.
 const MIN_DELAY: Duration = Duration::from_millis(400);
-/// The most times that a request waits to be scheduled before it has a response.
+/// How often, at most, a request's task waits for the scheduler before it has a response. The
+/// thread's lag can delay each of these turns.
 const TURNS: u32 = 8;
 
 /// When a task last ran late, and by how much.

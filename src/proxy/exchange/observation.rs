@@ -18,8 +18,8 @@ use crate::routes::active::{ActiveRoute, ActiveRule};
 pub(crate) struct AttemptObservation {
     index: usize,
     pub(crate) attempt: Attempt,
-    /// The rule's own cell for the target, if it had one when the attempt began. Otherwise the
-    /// target's shared cell is used.
+    /// The target's health as tracked for this rule alone, if that existed when the attempt began.
+    /// Otherwise the `TargetCell` that all rules share is used.
     own: Option<TargetCell>,
     /// The client and URL path of the response, and whether its status is 2xx.
     response: Option<(Witness, bool)>,
@@ -34,8 +34,8 @@ impl AttemptObservation {
         AttemptObservation { index, attempt, own, response: None }
     }
 
-    /// Records the request's URL path. Returns whether the caller should start a comparison of the
-    /// target with other targets.
+    /// Records the request's URL path. Returns true if the target seems to hang, so that the caller
+    /// should test it against other targets.
     pub(crate) fn ask_for(&mut self, route: &ActiveRoute, path: &str) -> bool {
         let rule = &route.payload;
         let index = self.index;
@@ -118,8 +118,9 @@ impl AttemptObservation {
     }
 }
 
-/// Returns the cost of ejecting a target. The cost is low only for a minority set, such as a
-/// canary, of a rule that does not bind requests to targets.
+/// Returns what ejecting a target would cost. The cost is low (`Steering`) only if both hold:
+/// - The target's set has less weight than the other sets together, as with a canary.
+/// - The rule does not bind requests to targets.
 fn stake_of_ejection(rule: &ActiveRule, index: usize) -> Stake {
     let upstreams = &rule.upstreams;
     if upstreams[index].set.is_none() || rule.binds_requests() {
@@ -181,9 +182,9 @@ fn log_ejection(route: &ActiveRoute, index: usize, ejected: Ejected, evidence: &
     );
 }
 
-/// Reports a success at target `index` to all targets of the rule. The success may confirm that
-/// errors of similar requests were the fault of their targets. Returns whether any errors are still
-/// in doubt.
+/// Reports a success at target `index` to all targets of the rule. If a similar request has failed
+/// at another target, the success may confirm that the target was at fault and not the client.
+/// Returns whether any errors are still unconfirmed.
 fn compare_errors(rule: &ActiveRule, index: usize, success: Witness) -> bool {
     let is_costly = rule.binds_requests() || rule.upstreams.is_standby(index);
     let stake = if is_costly { Stake::Moving } else { Stake::Steering };

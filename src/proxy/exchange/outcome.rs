@@ -21,16 +21,16 @@ pub(crate) fn of_failure(failure: RequestFailure, is_cut_short: bool) -> Request
         RequestFailure::ConnectionEnded
         | RequestFailure::BadResponse
         | RequestFailure::HeadTooLarge => AttemptFault::NoResponse,
-        // These failures are caused by the client or this node. A target is also free to decline an
-        // upgrade (RFC 9110, section 7.8).
+        // Do not blame the target for failures of the client or this node. Nor is it at fault if it
+        // declines an upgrade (RFC 9110, section 7.8).
         RequestFailure::BadRequest(_)
         | RequestFailure::SlowRequest
         | RequestFailure::TooLarge
         | RequestFailure::Refused
         | RequestFailure::Overloaded
         | RequestFailure::NoUpgrade => return RequestOutcome::Abandoned,
-        // A relay's refusal concerns only one rule: the relay lacks the rule, or the rule's health
-        // check fails there.
+        // A relay's refusal does not make the target unreachable, because it concerns only one
+        // rule. Either the relay lacks the rule, or the rule's health check fails there.
         RequestFailure::NoRelay | RequestFailure::NoTarget => AttemptFault::NoResponse,
         _ => AttemptFault::Unreachable,
     })
@@ -61,7 +61,8 @@ pub(crate) fn of_answer_to_hello(first: Option<u8>, has_client_ended: bool) -> R
 
     match first {
         Some(HANDSHAKE) => RequestOutcome::Good,
-        // The client may have offered nothing that the target supports.
+        // An alert is not the target's failure, because the client may have offered nothing that
+        // the target supports.
         Some(ALERT) => RequestOutcome::Refused,
         None if has_client_ended => RequestOutcome::Abandoned,
         _ => RequestOutcome::Failed(AttemptFault::NoResponse),

@@ -1,4 +1,5 @@
-//! What a fetch of the cache sends to a parent, and what it learns from the response.
+//! What a cache fetch sends to a parent, and what it learns from the response. A parent is a node
+//! near the target that answers from its own cache.
 
 use http::header::HeaderValue;
 use tradewind_model::ids::NodeId;

@@ -68,7 +68,8 @@ pub(crate) struct RequestRecorder {
     /// Copies from the request head for the access log, because the head is dropped before the
     /// request ends.
     texts: Cell<Option<Box<LineTexts>>>,
-    /// The request's sample, if it was chosen to help locate where the rule's requests fail.
+    /// The request's details, if it was sampled. Samples help to find out which of a rule's
+    /// requests fail.
     sample: Cell<Option<Box<RequestSample>>>,
     /// The request's trace, if the node exports traces.
     trace: OnceCell<Rc<RequestTrace>>,
@@ -349,7 +350,8 @@ impl RequestRecorder {
 
             let has_made_room = self.worker.shedding.half_closed.end_one(Limit::of_rule(in_flight));
             if !has_made_room {
-                // A refused request must hold no slot, even while its body is still being read.
+                // Give back the slots at once, because a refused request may live on while its body
+                // is read.
                 for (_, in_flight) in route.limits().take(entered + 1) {
                     in_flight.fetch_sub(1, Relaxed);
                 }
@@ -402,7 +404,6 @@ impl RequestRecorder {
         self.route.get()
     }
 
-    /// How many attempts have begun.
     pub(crate) fn attempts(&self) -> u32 {
         self.record.borrow().attempts
     }
@@ -425,7 +426,8 @@ impl RequestRecorder {
     }
 
     /// Records the time of a target's response. `waited` is the total wait for targets.
-    /// `unavailable` is the time without any target, which is left out of this target's latency.
+    /// `unavailable` is how long the rule had no usable target, which is left out of this target's
+    /// latency.
     pub(crate) fn target_responded(&self, at: Moment, waited: Duration, unavailable: Duration) {
         let mut record = self.record.borrow_mut();
         let took = at.since(record.begun);
@@ -449,6 +451,7 @@ impl RequestRecorder {
         let mut record = self.record.borrow_mut();
         record.status = status.as_u16();
 
+        // Skip requests that are not counted, or that another node counts.
         if self.is_omitted.get()
             || matches!(self.role.get(), RecorderRole::Fetch | RecorderRole::Mirror)
         {
@@ -459,6 +462,7 @@ impl RequestRecorder {
             return;
         }
 
+        // Count the request for its rule and for the node.
         let rule = self.route.get().map(|route| &route.payload.stats.counters);
         let counters = rule.unwrap_or(&self.worker.metrics.unrouted);
         if record.is_tcp {
@@ -469,6 +473,7 @@ impl RequestRecorder {
         self.worker.metrics.count_status(counters, record.status);
         self.worker.tally.answered(record.status);
 
+        // Count the cache result.
         let Some(rule) = self.route.get() else { return };
         if let Some(cache) = record.cache {
             counters.cache().count(cache, record.status);
@@ -477,8 +482,10 @@ impl RequestRecorder {
             }
         }
 
+        // Count the request for each of its sites.
         for site in rule.payload.policy.levels.iter().filter(|level| level.is_site) {
-            // A rule without targets responds with its status on purpose.
+            // A 5xx is not a failure if the rule has no targets, because such a rule sends it on
+            // purpose.
             let has_failed = status.is_server_error() && rule.forwards()
                 || record.cache.is_some_and(|cache| cache.hides_failure);
             site.stats.counters.site().count(has_failed, record.refusal.is_some());

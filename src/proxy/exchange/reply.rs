@@ -38,7 +38,8 @@ impl From<RequestFailure> for LocalReply {
     }
 }
 
-/// The value of `Allow`. Methods that it does not list are forwarded too.
+/// The value of the `Allow` header. The list is not exhaustive, because the proxy also forwards
+/// other methods.
 pub(crate) const ALLOWED: HeaderValue =
     HeaderValue::from_static("GET, HEAD, POST, PUT, DELETE, PATCH, OPTIONS");
 
@@ -66,6 +67,7 @@ pub(crate) fn failed(
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(kind));
 
+    // Add the headers that particular failures require.
     if failure == RequestFailure::MethodRefused {
         headers.insert(ALLOW, ALLOWED);
     }

@@ -97,7 +97,8 @@ pub(crate) struct Exchange {
     pub(crate) chosen_set: Option<ChosenSet>,
     /// The target to try first, provided that it is available.
     pub(crate) preferred_target: Option<usize>,
-    /// The parameters for a parent, if this is a cache fetch that tries a parent first.
+    /// What to send to the parent (a caching node near the target), if this cache fetch tries one
+    /// first.
     pub(crate) parent: Option<Box<ParentRequest>>,
     /// How many earlier attempts of a gRPC call a server may have processed.
     pub(crate) previous_attempts: Cell<u8>,
@@ -233,9 +234,10 @@ impl Exchange {
         copy
     }
 
-    /// Copies the request for a cache fetch. The request must have no body, and must have passed
-    /// all phases before the target. The copy may outlive it, and has a fresh timeout for the
-    /// response head.
+    /// Copies the request for a cache fetch. The copy may outlive the original, and has a fresh
+    /// timeout for the response head.
+    ///
+    /// The request must have no body, and must have passed all phases that precede forwarding.
     pub(crate) fn for_fetch(&self) -> Exchange {
         Exchange { is_fetch: true, ..self.duplicate(self.recorder.for_fetch(&self.parts)) }
     }
@@ -319,7 +321,7 @@ impl Exchange {
         self.deadline.map_or(due, |total| total.min(due))
     }
 
-    /// The URL that admission has parsed.
+    /// The request's URL, as parsed by the admission phase.
     pub(crate) fn url(&self) -> RequestUrl<'_> {
         self.stored_url.view(self.scheme(), &self.parts.uri)
     }

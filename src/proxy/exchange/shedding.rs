@@ -60,7 +60,8 @@ impl Shedding {
             return false;
         }
 
-        // A request may need much more memory than a silent tunnel frees.
+        // End a half-closed tunnel to make room. If memory is short, refuse anyway, because a
+        // request may need much more than the tunnel frees.
         let has_made_room = self.half_closed.end_one(Limit::Node);
         memory_is_short || !has_made_room
     }

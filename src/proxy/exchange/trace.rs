@@ -20,7 +20,8 @@ use crate::routes::active::ActiveRoute;
 use crate::transport::failure::RequestFailure;
 use crate::transport::headers::TRACEPARENT;
 
-/// The methods that keep their names in spans. A client could otherwise make up any number of names.
+/// The methods that may appear in span names. Others are replaced, because a client could make up
+/// any number of them.
 const METHODS: [&str; 11] = [
     "GET", "HEAD", "POST", "PUT", "DELETE", "PATCH", "OPTIONS", "CONNECT", "TRACE", "QUERY",
     "PURGE",
@@ -70,7 +71,6 @@ impl RequestTrace {
         RequestTrace { tracer: tracer.clone(), context, id, first_attempt, attributes, attempts }
     }
 
-    /// The id of the trace.
     pub(crate) fn id(&self) -> u128 {
         self.context.trace
     }
@@ -110,6 +110,7 @@ impl RequestTrace {
             return;
         }
 
+        // Collect the attributes of the request's span.
         let ended = record.begun + record.duration;
         let number = |number: u64| SpanValue::Number(i64::try_from(number).unwrap_or(i64::MAX));
         let mut attributes = self.attributes.clone();
@@ -130,6 +131,7 @@ impl RequestTrace {
         let (kind, error) = has_failed.then(|| error_of(record)).unzip();
         attributes.extend(kind.map(|kind| ("error.type", SpanValue::Text(kind))));
 
+        // Build the request's span, and one span for each attempt.
         let rule = route.map_or("no rule", |route| route.id.as_str());
         let mut spans = vec![Span {
             trace: self.context.trace,

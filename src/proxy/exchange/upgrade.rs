@@ -28,8 +28,8 @@ pub(crate) enum UpgradeRequest {
     Connection(HeaderValue),
     /// A WebSocket over an HTTP/2 or HTTP/3 stream (RFC 8441).
     Stream,
-    /// A passthrough connection. Only a relay receives an upgrade request, whereas a target
-    /// receives the raw bytes at once.
+    /// A passthrough connection. A target receives its raw bytes at once. A relay first receives an
+    /// HTTP upgrade request.
     ///
     /// Holds the first bytes that each attempt sends, up to the end of the TLS hello. At a relay,
     /// these bytes arrive through the tunnel instead.
@@ -37,7 +37,7 @@ pub(crate) enum UpgradeRequest {
 }
 
 impl UpgradeRequest {
-    /// Determines the tunnel that a request asks for. A WebSocket request over a stream is
+    /// Determines the tunnel that a request asks for. A WebSocket request over HTTP/2 or HTTP/3 is
     /// rewritten to its HTTP/1.1 form, so that rules and targets see no difference.
     pub(crate) fn by(
         parts: &mut request::Parts,
@@ -73,7 +73,7 @@ impl UpgradeRequest {
         !matches!(self, UpgradeRequest::None)
     }
 
-    /// Whether the request asks for a WebSocket over a stream.
+    /// Whether this is a WebSocket over HTTP/2 or HTTP/3 (extended CONNECT).
     pub(crate) fn is_stream(&self) -> bool {
         matches!(self, UpgradeRequest::Stream)
     }
@@ -100,8 +100,8 @@ impl UpgradeRequest {
     /// Returns the protocols that the target has chosen, or `None` if it has not agreed to the
     /// offered upgrade.
     ///
-    /// For a WebSocket over a stream the proxy has generated the key, so it also checks
-    /// `Sec-WebSocket-Accept`.
+    /// For a WebSocket over HTTP/2 or HTTP/3, this also checks `Sec-WebSocket-Accept`, because the
+    /// proxy generated the key and the client cannot check it.
     pub(crate) fn agreed(&self, asked: &HeaderMap, parts: &response::Parts) -> Option<HeaderValue> {
         let mut lines = parts.headers.get_all(UPGRADE).iter();
         let chosen = lines.next()?;
@@ -136,8 +136,8 @@ fn has_valid_accept(asked: &HeaderMap, answered: &HeaderMap) -> bool {
     answered.get(SEC_WEBSOCKET_ACCEPT).is_some_and(|said| said.as_bytes() == proof.as_bytes())
 }
 
-/// Joins the client's offered protocols that may be forwarded into one `Upgrade` value. Returns
-/// `None` if there are none.
+/// Builds the `Upgrade` value for the target from those of the client's protocols that are allowed.
+/// Returns `None` if none is.
 fn protocols(headers: &HeaderMap, may_open_websocket: bool) -> Option<HeaderValue> {
     let lines = headers.get_all(UPGRADE).iter();
     let offered = lines.flat_map(|line| members(line.as_bytes())).filter_map(|one| {
@@ -177,7 +177,8 @@ fn members(line: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 /// The GUID that is appended to a WebSocket key (RFC 6455, section 1.3).
 const KEY_SUFFIX: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
-/// The only protocol that is supported over a stream, and the one that browsers ask for.
+/// The name of the WebSocket protocol, which browsers ask for. No other upgrade is supported over
+/// HTTP/2 or HTTP/3.
 const WEBSOCKET: &str = "websocket";
 /// The upgrade protocol for a passthrough connection. Only nodes may request it from each other.
 pub(crate) const BYTES: &str = "tradewind-tcp";

@@ -143,6 +143,7 @@ pub(crate) fn authority<'r>(
     headers: &'r HeaderMap,
     version: Version,
 ) -> Result<RequestAuthority<'r>, BadRequest> {
+    // Read `Host`, which must not be repeated.
     let field = headers.get(HOST);
     let has_repeated_fields = headers.len() > headers.keys_len();
     if has_repeated_fields && headers.get_all(HOST).iter().nth(1).is_some() {
@@ -150,6 +151,7 @@ pub(crate) fn authority<'r>(
     }
     let host = field.map(|value| value.to_str().map_err(|_| BadRequest::BadHost)).transpose()?;
 
+    // Use the authority of an absolute URI, after checking `Host` against it.
     if let Some(scheme) = uri.scheme_str() {
         let authority = uri.authority().ok_or(BadRequest::BadTarget)?;
         if !scheme.eq_ignore_ascii_case("http") && !scheme.eq_ignore_ascii_case("https") {
@@ -174,6 +176,7 @@ pub(crate) fn authority<'r>(
         return parse(authority.as_str());
     }
 
+    // Otherwise use `Host`, which is optional only before HTTP/1.1.
     match host {
         Some(host) => Ok(RequestAuthority { field, ..parse(host)? }),
         None if version < Version::HTTP_11 => {
@@ -185,7 +188,7 @@ pub(crate) fn authority<'r>(
 
 /// Splits a valid authority into host and port, without normalising the host.
 pub(crate) fn split_port(authority: &str) -> (&str, Option<u16>) {
-    // In an IPv6 address without a port, the text after the last colon ends in `]`, so it does not
+    // Splitting at the last colon is safe for IPv6 too. For `[::1]` it leaves `1]`, which does not
     // parse as a port.
     let split = authority.rsplit_once(':');
     let split = split.and_then(|(host, port)| Some((host, Some(port.parse().ok()?))));
@@ -311,7 +314,7 @@ fn without_dot_segments(path: &str) -> Result<String, BadRequest> {
     Ok(kept)
 }
 
-/// Whether `segment` is `.` or `..`, or contains one for a target that decodes slashes.
+/// Whether `segment` is `.` or `..`, or hides one next to an encoded slash, as in `a%2F..`.
 fn has_dot_segment(segment: &str) -> bool {
     segment.split("%2F").map(str::as_bytes).any(is_dot_segment)
 }

@@ -26,7 +26,6 @@ use crate::transport::write_batch::WriteBatch;
 use crate::upstream::pool::ConnectionPool;
 use crate::upstream::relays::Relaying;
 
-/// The state of one traffic thread.
 pub(crate) struct Worker {
     pub(crate) node: String,
     /// `tradewind-NODE`: the name of this node in CDN-Loop and Via.

@@ -95,7 +95,8 @@ impl<'r> TargetAttempt<'r> {
         }
     }
 
-    /// Whether the target was chosen to renew its estimate, although another one looks faster.
+    /// Whether the target was chosen to refresh its latency estimate, although another one looks
+    /// faster.
     pub(super) fn is_exploration(&self) -> bool {
         let cell = &self.route.payload.upstreams[self.index].known.cell;
         self.observation
@@ -103,8 +104,8 @@ impl<'r> TargetAttempt<'r> {
             .is_some_and(|observation| cell.is_explored_by(&observation.attempt))
     }
 
-    /// Adds the attempt to the request's record, and starts a background comparison of the target
-    /// if one is needed.
+    /// Adds the attempt to the request's record. If the target seems to hang, starts testing it
+    /// against other targets in the background.
     #[inline]
     pub(super) fn announce(&mut self, exchange: &Exchange) {
         exchange.recorder.attempt(self.index);
@@ -158,7 +159,8 @@ impl<'r> TargetAttempt<'r> {
         }
     }
 
-    /// Shortens the timeouts for a target on trial, to leave time for a retry at another target.
+    /// Shortens the timeouts if the target is on trial, because it was ejected or slow. This leaves
+    /// time for a retry at another target.
     pub(crate) fn limit_trial(&mut self, now: Moment) {
         let rule = &self.route.payload;
         let trial = rule.cells().of(&self.target().cell).trial(&rule.stats.selector, now);
@@ -178,8 +180,8 @@ impl<'r> TargetAttempt<'r> {
         }
     }
 
-    /// Updates whether the target owes a response, which it does once it has received the whole
-    /// request body or has stopped reading it.
+    /// Updates whether the attempt is waiting for the target rather than for the client. That is so
+    /// once the target has received the whole request body or has stopped reading it.
     ///
     /// Set `elsewhere` if another task sends the body and must wake this task on completion.
     pub(crate) fn expect_response(&mut self, elsewhere: bool, cx: &Context<'_>) {
@@ -197,8 +199,8 @@ impl<'r> TargetAttempt<'r> {
         }
     }
 
-    /// Records that the request is waiting for a node rather than for the target. The target owes
-    /// no response until the next call of `expect_response`.
+    /// Records that the request is waiting for another node. The wait is not attributed to the
+    /// target until the next call of `expect_response`.
     pub(super) fn wait_for_node(&mut self) {
         if let Some(observation) = &mut self.observation {
             observation.set_due(&self.route.payload, None);
@@ -211,6 +213,8 @@ impl<'r> TargetAttempt<'r> {
         self.record_blockage(failure, now);
 
         let outcome = outcome::of_failure(error, failure.is_cut_short);
+
+        // Blame a stale connection alone if the target has answered other requests meanwhile.
         let is_only_connection = failure.cause == FailureCause::StaleConnection
             && self
                 .observation
@@ -218,8 +222,10 @@ impl<'r> TargetAttempt<'r> {
                 .is_some_and(|it| it.target_has_worked(&self.route.payload));
         let blame = if is_only_connection { Blame::Connection } else { failure.blame };
 
+        // End the attempt. The outcome `Abandoned` spares the target.
         match (blame, error) {
-            // The failing health check already keeps requests away from the target.
+            // Add no penalty, because the failing health check already keeps requests away from the
+            // target.
             _ if failure.cause == FailureCause::CheckFails => {
                 self.end(AttemptEnd::Aborted, RequestOutcome::Abandoned, now)
             }

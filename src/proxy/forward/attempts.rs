@@ -1,4 +1,5 @@
-//! Forwards the request of a client: takes its body, chooses the first target, and starts its plan.
+//! Forwards the request of a client: takes its body, chooses the first target, and starts the
+//! `Plan` that decides on paths and retries.
 
 use std::rc::Rc;
 
@@ -22,7 +23,7 @@ use crate::transport::client_body::ClientBody;
 use crate::transport::failure::RequestFailure;
 use crate::transport::{headers, unused_body};
 
-/// A request whose plan has ended without a response.
+/// A request for which no attempt has produced a response.
 struct Unserved {
     error: RequestFailure,
     unsent: Option<RequestBody>,
@@ -44,6 +45,7 @@ pub(crate) async fn forward(
     let Exchange { worker, recorder, .. } = &*exchange;
     let route = exchange.route.as_ref().ok_or(RequestFailure::NoRoute)?;
 
+    // Buffer the body before the request takes a slot in the rule's limit.
     let mut now = recorder.begun_at();
     if !body.is_end_stream() && exchange.mirrored.is_none() && !recorder.is_limit_reached() {
         // The future is boxed because most requests have no body.
@@ -56,6 +58,7 @@ pub(crate) async fn forward(
         return Err(read_unsent_body(body, exchange, full).await);
     }
 
+    // Try the targets. If none is available, wait for one and start over.
     let mut wait = TargetWait::default();
     loop {
         let Unserved { error, unsent, may_wait } =
@@ -90,8 +93,10 @@ async fn follow_plan(
     let is_hedged =
         route.payload.policy.hedge == Some(true) && hedge::applies(&route.payload, exchange, &body);
 
+    // Set up the plan and the first attempt.
     let (retries, body) = retry::prepare(&route.payload, &exchange.parts, body);
-    // A request that may have crashed its target must not be repeated after every restart.
+    // Allow no retries if the request was already delivered before it waited for a target. It may
+    // have crashed that target, and would do so again after every restart.
     let retries = if wait.was_delivered { retries.used_up() } else { retries };
     let mut plan = Plan::new(retries, PlanScope::Rule, target);
     let attempt = TargetAttempt::begin(&exchange.worker, route, target, progress, now);
@@ -106,6 +111,7 @@ async fn follow_plan(
     let unavailable = sender.waited;
     sender.announce_attempt(&plan, now);
 
+    // Run the plan, with hedging if it applies.
     let result = if is_hedged && wait.ended.is_none() {
         // The future is boxed because most rules do not hedge.
         Box::pin(hedge::run(&mut plan, &mut sender)).await

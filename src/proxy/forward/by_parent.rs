@@ -58,12 +58,14 @@ impl Sender<'_> {
             return Err(self.parent_failure(FailureCause::RelayRefused));
         };
 
+        // Record that the attempt goes through this parent.
         let exchange = self.exchange;
         parent.relay.note_request();
         exchange.recorder.relay(&parent.relay);
         self.attempt.path = TargetPath::Parent(parent.relay.clone());
         self.attempt.is_repeatable = self.is_repeatable(plan);
 
+        // Send the request, and stop waiting if the parent fails meanwhile.
         let begun = Instant::now();
         let available = self.timing().left.min(self.attempt.per_try());
         let result = tokio::select! {
@@ -77,7 +79,8 @@ impl Sender<'_> {
 
         match result {
             Ok(response) => self.read_parent_response(parent, response),
-            // The parent answers probes, so it is the target that is slow.
+            // Do not blame the parent for a timeout. It still answers probes, so the target is the
+            // slow one.
             Err(failure) if failure.cause == FailureCause::ResponseTimeout => Err(failure),
             Err(failure) if matches!(failure.blame, Blame::Connection | Blame::Path) => {
                 Err(failure)
@@ -117,7 +120,8 @@ impl Sender<'_> {
                 }
                 None => self.parent_failure(FailureCause::ParentUnusable),
             },
-            // The parent is to blame only if the target answers on the next path.
+            // The parent could not reach the target. Remember the parent, and blame it only if the
+            // target answers on the next path.
             Some(RelayFailure::Target { unsent: true, failure }) => {
                 self.cut_off_parent = Some(parent);
                 self.failure(FailureCause::ParentUnusable, RequestDelivery::Unsent, failure)
@@ -126,7 +130,8 @@ impl Sender<'_> {
                 self.failure(cause_at_target(failure), RequestDelivery::PossiblyDelivered, failure)
             }
             Some(RelayFailure::Relay | RelayFailure::Expired) => {
-                // Just after a change, the rule may still be on its way to the parent.
+                // Avoid this parent, unless the rules have just changed and may not have reached it
+                // yet.
                 if !self.has_new_rules() {
                     self.avoid_parent(&parent, "it lacks the rule or the target, or is overloaded");
                 }
@@ -207,8 +212,8 @@ async fn until_parent_fails(
             return FailureCause::RelayBroken;
         }
         if !parent.has_answered_since(begun) && clock.now().since(begun) >= available / 2 {
-            // The rule's timeout is shorter than a probe's, so the remaining time is saved for the
-            // direct path.
+            // Give up without the probe's result, which would come too late for the rule's timeout.
+            // This leaves half the time for the direct path.
             return FailureCause::ParentUnusable;
         }
         sleep(PROBE_POLL_INTERVAL).await;

@@ -35,11 +35,13 @@ impl Sender<'_> {
             ));
         };
 
+        // Record that the attempt goes through this relay.
         relay.note_request();
         self.exchange.recorder.relay(&relay);
         self.attempt.path = TargetPath::Relay(relay.clone());
         self.attempt.is_repeatable = self.is_repeatable(plan);
 
+        // Send the request. Treat a connect timeout that the relay reports like a local one.
         let begun = Instant::now();
         let watch = PathWatch::begin(&self.attempt, Some(&relay));
         let result = match self.transmit_beside_other_paths(connection, plan).await {
@@ -87,8 +89,8 @@ impl Sender<'_> {
     ) -> SendFailure {
         let has_check = self.attempt.upstream().check.is_some();
         let (cause, error) = match reported {
-            // The request has not expired here, so the nodes' clocks have drifted apart. A new
-            // connection synchronises them again.
+            // Replace the connection. The request has expired only at the relay, so the nodes'
+            // clocks have drifted apart, and a new connection synchronises them again.
             RelayFailure::Expired => {
                 response.lease.spoil();
                 (FailureCause::RefusedStream, RequestFailure::Refused)
@@ -100,6 +102,7 @@ impl Sender<'_> {
             RelayFailure::Target { failure, .. } => (cause_at_target(failure), failure),
         };
 
+        // Recover the request body for a retry.
         let lease = &mut response.lease;
         let delivery = if let RelayFailure::Target { unsent: false, .. } = reported {
             self.body.take_back_if_call(lease, plan.retries());

@@ -54,13 +54,14 @@ impl Sender<'_> {
     }
 
     /// Opens a connection to the next hop. If the rule has the default `timeouts.connect`, the wait
-    /// may exceed that timeout until a comparison finds a better option.
+    /// may exceed it, until tests find a connection, path or target that works.
     pub(super) async fn open_connection(&mut self, plan: &Plan<'_>) -> Result<Lease, SendFailure> {
         let worker = self.attempt.worker;
         let limit = self.attempt.route.payload.policy.timeouts.connect.min(self.attempt.longest);
         let begun = Instant::now();
         let until = self.exchange.head_deadline(self.attempt.progress.moved()).min(begun + limit);
 
+        // Connect, until the wait is no longer worthwhile.
         let opened = tokio::select! {
             biased;
             opened = self.dial() => Ok(opened),
@@ -82,7 +83,8 @@ impl Sender<'_> {
             self.keep_for_client(&mut lease);
         }
 
-        // The distance to a parent says nothing about the distance to the target.
+        // Record the round trip for the target, unless it was measured to a parent. That says
+        // nothing about the distance to the target.
         if let Some(round_trip) = round_trip
             && !matches!(self.attempt.path, TargetPath::Parent(_))
         {
@@ -108,7 +110,8 @@ impl Sender<'_> {
         }
     }
 
-    /// Whether `connections.reuse: false` applies. Connection-bound authentication cannot work without reuse.
+    /// Whether the request needs a new connection because of `connections.reuse: false`.
+    /// Connection-bound authentication is exempt, because it cannot work without reuse.
     #[inline]
     pub(super) fn needs_own_connection(&self) -> bool {
         !self.attempt.route.payload.policy.forwarding.reuses_connections

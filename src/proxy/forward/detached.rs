@@ -79,6 +79,7 @@ impl DetachedAttempt {
                 unanswered_since: Some(own.begun()),
             });
 
+            // Prepare the sender. A hedged copy starts late and gets no retries.
             let (retries, body) =
                 retry::prepare(&route.payload, &own.parts, RequestBody::empty(&progress));
             let mut sender = Sender::new(&own, PlanScope::Attempt, attempt, body);
@@ -90,6 +91,7 @@ impl DetachedAttempt {
                 retries
             };
 
+            // Send the request, and wait for the response head.
             let mut plan = Plan::new(retries, PlanScope::Attempt, target);
             let first = plan.first(&sender);
             let result = plan_loop::follow(&mut plan, &mut sender, first).await;
@@ -103,7 +105,8 @@ impl DetachedAttempt {
         DetachedAttempt { exchange, running, begun }
     }
 
-    /// Polls the attempt. Once it has ended, reattaches it to the request that `home` belongs to.
+    /// Polls the attempt. Once it has ended, turns it back into a `TargetAttempt` that borrows the
+    /// same worker, route and progress as `home`.
     pub(super) fn poll<'r>(
         &mut self,
         home: &TargetAttempt<'r>,

@@ -1,4 +1,5 @@
-//! Implements the plan's `Environment`, which exposes this node's state and applies verdicts.
+//! Implements `Environment`, through which a request's `Plan` reads this node's state and records
+//! its verdicts.
 
 use std::ops::Range;
 
@@ -44,7 +45,8 @@ impl Environment for Sender<'_> {
     fn pick_target(&self, tried: &[usize]) -> Option<usize> {
         let now = self.exchange.worker.clock.now();
 
-        // After a failed trial at another target, a client returns to its sticky cookie's target.
+        // Prefer the sticky cookie's target if it is still untried. That happens when the request
+        // was first sent elsewhere as a trial.
         if let Some(own) = self.exchange.sticky.target
             && self.binding(own) == Binding::Cookie
             && !tried.iter().any(|other| self.replicas_of(own).contains(other))
@@ -67,7 +69,7 @@ impl Environment for Sender<'_> {
         let endpoint = &upstream.known.endpoint;
 
         if self.scope == PlanScope::Target {
-            // No request is relayed twice.
+            // This node is the relay, and no request is relayed twice.
             TargetReach::Direct
         } else if endpoint.fallback.is_some() {
             if upstream.takes_fallback() {

@@ -103,12 +103,14 @@ impl Sender<'_> {
             RequestDelivery::PossiblyDelivered
         };
 
+        // Report a stream that the peer refused without processing it.
         if is_refused {
             let error = if self.body.is_kept() { error } else { RequestFailure::Refused };
             return self.failure(FailureCause::RefusedStream, delivery, error);
         }
 
-        // Another connection to a relay that fails its probes would only cost time.
+        // Blame a relay that fails its probes, because retrying it on another connection would only
+        // cost time.
         if error == RequestFailure::ConnectionEnded
             && self.attempt.path.node().is_some_and(|it| it.has_failed_probe())
         {
@@ -116,14 +118,16 @@ impl Sender<'_> {
             return self.connection_failure(error, delivery);
         }
 
-        // The reset of one stream does not mean that the connection was stale.
+        // Report an ordinary failure, unless a pooled connection was stale. The reset of a single
+        // stream does not show that.
         let is_connection_lost = delivery == RequestDelivery::Unsent || broken.ends_connection();
         let was_kept = lease.reused && connection == ConnectionReuse::Any;
         if !was_kept || !is_connection_lost || !is_upload_well || broken.is_request_error() {
             return self.connection_failure(error, delivery);
         }
 
-        // A silent connection reveals nothing about the target's idle timeout.
+        // Let the pool learn the target's idle timeout from the close. A connection that merely
+        // went silent reveals nothing about it.
         if !lease.is_stuck() {
             lease.closed_while_idle();
         }
@@ -145,6 +149,7 @@ impl Sender<'_> {
         let grpc_status =
             if self.body.is_call { grpc::status_of_head(status, head.headers()) } else { None };
 
+        // Accept a response that gives no reason for a retry.
         let is_named = plan.retries().names(status, grpc_status);
         let may_improve_on_stale = self.attempt.parent_result == Some(ParentResult::Stale)
             && self.is_repeatable(plan)
@@ -154,6 +159,7 @@ impl Sender<'_> {
             return None;
         }
 
+        // Recover the body of a gRPC call, unless the server forbids a retry.
         let pushback = if self.exchange.call.is_some() {
             grpc_retry::pushback(head.headers())
         } else {

@@ -71,6 +71,7 @@ pub(crate) async fn send(
     let mut ready_at = exchange.recorder.begun_at();
 
     loop {
+        // Choose a replica, and run a plan that stays within the target.
         let mut reported = RelayFailure::Target { failure: RequestFailure::NoTarget, unsent: true };
         if let Some(index) = first_replica(exchange, route, target, ready_at).await {
             let (mut retries, kept) = retry::prepare(&route.payload, &exchange.parts, body);
@@ -95,6 +96,7 @@ pub(crate) async fn send(
             body = sender.body.take(&progress).ok_or(reported)?;
         }
 
+        // Wait for a replica if the request is still unsent, and start over.
         let is_waiting = may_wait && matches!(reported, RelayFailure::Target { unsent: true, .. });
         if !is_waiting || !Box::pin(wait.until_replica(exchange, route, target, &progress)).await {
             return Err(reported);
@@ -103,8 +105,8 @@ pub(crate) async fn send(
     }
 }
 
-/// Whether this node must apply `waitForTarget`, because the sending node may not have kept the
-/// body.
+/// Whether this relay applies `waitForTarget` itself. It must do so if the sending node may not
+/// have kept the body, and so could not send it again.
 fn waits_here(route: &ActiveRoute, body: &RequestBody) -> bool {
     let policy = &route.payload.policy;
     if policy.forwarding.wait_for_target.is_zero() || policy.passthrough.is_some() {
@@ -115,7 +117,8 @@ fn waits_here(route: &ActiveRoute, body: &RequestBody) -> bool {
         Some(length) => {
             length > policy.buffering.request.unwrap_or(0).max(replay::BYTES_MAX as u64)
         }
-        // A stream that has only just begun can still go to another target.
+        // With a body of unknown length, wait only if the rule has a single target. Otherwise the
+        // sending node can still take the barely started stream to another target.
         None => !body.is_end_stream() && route.payload.upstreams.by_name().count() == 1,
     }
 }
@@ -127,8 +130,8 @@ fn report(GivenUp { error, failure }: GivenUp) -> RelayFailure {
         return RelayFailure::Relay;
     }
 
-    // Here `Overloaded` means that the target has stopped reading an upload, but the sending node
-    // would conclude that the request was never sent.
+    // Report `Overloaded` as a timeout. Here it means that the target has stopped reading an
+    // upload, but the sending node would conclude that the request was never sent.
     let failure =
         if error == RequestFailure::Overloaded { RequestFailure::ResponseTimeout } else { error };
     RelayFailure::Target { failure, unsent }
@@ -143,6 +146,8 @@ async fn first_replica(
 ) -> Option<usize> {
     let rule = &route.payload;
     let replicas = &rule.upstreams[rule.upstreams.replicas_of(target)];
+
+    // If health checks select a role, wait for their first results until one replica has passed.
     for unchecked in
         replicas.iter().filter(|it| it.awaits_role()).filter_map(|it| it.check.as_ref())
     {
@@ -151,18 +156,20 @@ async fn first_replica(
         }
     }
 
+    // Prefer the replica to which the client is bound.
     let bound = rule.bound_target(target, Visit::default(), exchange.replica_tag);
     let index = bound
         .filter(|index| is_in_service(rule, *index, now))
         .or_else(|| pick_replica(route, exchange, target, &[], now))?;
 
+    // Divert the request if similar requests keep failing at this replica.
     let replicas = rule.upstreams.replicas_of(index);
     if let Some(avoided) = witness::avoided_for_trial(rule, exchange, index, replicas) {
         return pick_replica(route, exchange, index, &avoided, now);
     }
 
-    // The sending node cannot know that this target has no health check result yet. Waiting for the
-    // result lets that node use a healthy target if the check fails.
+    // Wait for the replica's first health check result, which the sending node cannot know to be
+    // missing. If the check fails, that node can then use a healthy target.
     if let Some(check) = rule.upstreams[index].check.as_ref().filter(|it| it.is_unchecked())
         && rule.upstreams.iter().any(has_passed)
     {
@@ -202,7 +209,8 @@ fn respond(
     relay_headers::remove_all(response.headers_mut());
 
     if exchange.recorder.is_comparison.get() && exchange.replica_tag.0 > 0 {
-        // The client stays at its usual replica, so this replica must not replace its session.
+        // Drop the cookies of a replica that was used only as a test. They would replace the
+        // client's session at its usual replica.
         response.headers_mut().remove(SET_COOKIE);
     } else {
         response.headers_mut().extend(tag.map(|tag| (relay_headers::REPLICA, tag.into())));

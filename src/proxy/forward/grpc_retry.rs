@@ -1,7 +1,8 @@
 //! Implements gRFC A6 for retried gRPC calls.
 //!
-//! A retry obeys the server's pushback, gets only the remaining time, and states the number of
-//! previous attempts. The plan decides whether a call is retried at all.
+//! A retry obeys the server's pushback, which asks for a delay or forbids the retry. It gets only
+//! the remaining time, and states the number of previous attempts. The `Plan` decides whether a
+//! call is retried at all.
 
 use std::time::Duration;
 
@@ -14,8 +15,8 @@ use crate::transport::relay_headers::number;
 const PUSHBACK: HeaderName = HeaderName::from_static("grpc-retry-pushback-ms");
 const PREVIOUS_ATTEMPTS: HeaderName = HeaderName::from_static("grpc-previous-rpc-attempts");
 
-/// The longest pushback that a node waits for. A response with a longer pushback goes to the
-/// client, which can wait itself.
+/// The longest delay in `grpc-retry-pushback-ms` that a node waits for. A response that asks for
+/// more goes to the client, which can wait itself.
 const MAX_PUSHBACK: Duration = Duration::from_secs(10);
 
 /// Parses the pushback header of a response. A negative, malformed or excessive value forbids a

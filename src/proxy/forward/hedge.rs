@@ -95,6 +95,7 @@ pub(super) async fn run(plan: &mut Plan<'_>, sender: &mut Sender<'_>) -> Attempt
     let hedging = Hedging(&sender.attempt.route.payload.stats.selector);
     let begun = Instant::now();
 
+    // Send the request without hedging while the rule has too few latency samples.
     let Some(delay) = hedging.delay(&sender.attempt.target().cell) else {
         let first = plan.first(sender);
         let result = plan_loop::follow(plan, sender, first).await;
@@ -104,12 +105,14 @@ pub(super) async fn run(plan: &mut Plan<'_>, sender: &mut Sender<'_>) -> Attempt
         return result;
     };
 
+    // Race a copy after the delay, and adopt the winning attempt.
     let ended = sender.attempt.run_with_copy_after(delay, exchange, plan).await;
     earn(&ended.attempt, &ended.result, ended.took);
     exchange.recorder.adopt_attempt(&ended.recorder, ended.attempt.index);
     sender.waited += begun.elapsed();
     sender.attempt = ended.attempt;
 
+    // Return an acceptable response, or let the plan decide on a retry.
     let path = Relay::path_of(sender.attempt.path.node().map(|it| &**it));
     let failure = match ended.result {
         Ok(mut response) => {

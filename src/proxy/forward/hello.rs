@@ -24,8 +24,8 @@ use crate::transport::failure::RequestFailure;
 use crate::transport::header_presence::HeaderPresence;
 use crate::upstream::pool::Lease;
 
-/// How long a target must be silent before a bound client is moved or a standby is used. A shorter
-/// silence may be only a pause.
+/// How long a target must be silent before its client is moved, if the client is bound to it or
+/// only a standby is left. A shorter silence may be only a pause.
 const LASTING_SILENCE: Duration = Duration::from_secs(5);
 
 impl Sender<'_> {
@@ -50,8 +50,8 @@ impl Sender<'_> {
             _ => return Ok(TargetResponse { head, lease, at: clock.now() }),
         };
 
-        // Without an alternative target, a late answer is better than none, so the hello is treated
-        // as delivered.
+        // Allow a retry only if another target exists, by treating the hello as unsent. Without
+        // one, a late answer is better than none.
         let begun = Instant::now();
         let has_alternative = self.has_alternative(plan);
         let delivery = if has_alternative {
@@ -61,6 +61,7 @@ impl Sender<'_> {
         };
         let deadline = exchange.head_deadline(exchange.begun());
 
+        // Send the hello, and wait for the answer.
         self.attempt.sent(clock.at(begun.into_std()));
         let answer = tokio::select! {
             biased;
@@ -79,6 +80,7 @@ impl Sender<'_> {
                 Err(self.failure(FailureCause::BadResponse, delivery, RequestFailure::BadResponse))
             }
             Err(end) => {
+                // Work out whether the target had less time than the rule allows.
                 let connect = policy.timeouts.connect;
                 let allowed =
                     if has_alternative { deadline.min(begun + connect) } else { deadline };
@@ -120,7 +122,8 @@ impl Sender<'_> {
     /// Whether a retry could reach another server that is not failing.
     fn has_alternative(&self, plan: &Plan<'_>) -> bool {
         let attempt = &self.attempt;
-        // Only the relay knows the replicas of a name.
+        // Assume that a host name behind a relay has other replicas, because only the relay knows
+        // them.
         let may_have_replicas = matches!(attempt.path, TargetPath::Relay(_))
             && attempt.target().endpoint.address.literal().is_none();
 

@@ -42,7 +42,7 @@ impl TargetAttempt<'_> {
         }
     }
 
-    /// Returns the target's own name, as the Host of a request that has no outgoing Host.
+    /// Returns the target's own name, for use as `Host` when `outgoing.host` is `None`.
     #[cold]
     fn own_host(&self, exchange: &Exchange) -> Option<HeaderValue> {
         let endpoint = &self.target().endpoint;
@@ -94,6 +94,7 @@ impl TargetAttempt<'_> {
             out.insert(MAX_FORWARDS, HeaderValue::from(left.saturating_sub(1)));
         }
 
+        // Apply the rule's filters, and then the edits for the target's group.
         let filters = &self.route.payload.policy.filters.request;
         exchange.edit(filters, &mut out);
         for (group, edits) in filters.applying(&exchange.input).filter_map(|it| it.for_group()) {
@@ -102,9 +103,10 @@ impl TargetAttempt<'_> {
             }
         }
 
+        // Add the headers for a relay or a parent.
         if let Some(fields) = self.relay_fields(exchange) {
-            // Filters and authentication must not be able to choose where a relay sends the
-            // request.
+            // Remove relay headers that filters or authentication have set, so that they cannot
+            // choose where a relay sends the request.
             relay_headers::remove_all(&mut out);
             out.extend(fields);
             if let (TargetPath::Parent(_), Some(request)) = (&self.path, &exchange.parent) {

@@ -1,4 +1,5 @@
-//! Applies `routing::cache::parents` to one target of a rule, for fetches and for `explain`.
+//! Chooses the cache parents for one target of a rule, for fetches and for `explain`. The policy is
+//! in `routing::cache::parents`.
 
 use std::sync::Arc;
 
@@ -34,7 +35,8 @@ impl<'a> TargetParents<'a> {
         let rule = &route.rule;
         let target_region = target_region(route, index);
 
-        // A parent would refuse a target that its own region must not use.
+        // Keep the regions that this node may use, and that may themselves use the target. A parent
+        // in any other region would refuse the fetch.
         let is_allowed = |region: &&str| {
             rule.allows_region(own_region, region) && rule.allows_region(region, target_region)
         };

@@ -36,9 +36,10 @@ pub(super) fn measure(
     let parents = worker.relaying.parents.load();
     let now = worker.clock.now();
 
+    // Ask one parent in each region.
     let mut measurements = JoinSet::new();
     for region in regions {
-        // All nodes ask the same parent.
+        // Choose by the target's identity, so that all nodes ask the same parent.
         let asked = parents.for_key(&region, target.identity, |parent| {
             path_over(parent, route, index).is_avoided(now)
         });
@@ -53,6 +54,7 @@ pub(super) fn measure(
         });
     }
 
+    // Measure the direct path, and record all results together.
     let worker = worker.clone();
     spawn_local(async move {
         let direct = round_trip(&worker, &target.endpoint).await;
@@ -80,6 +82,7 @@ async fn legs_over(
     rule: &RuleId,
     target: &KnownTarget,
 ) -> Option<Legs> {
+    // Build the request for the distance.
     let endpoint = &parent.relay.endpoint;
     let request = Request::get("/")
         .header(HOST, "tradewind")
@@ -90,6 +93,7 @@ async fn legs_over(
     let mut request = request.body(body).ok()?;
     http2::rewrite(&mut request, &HeaderMap::new(), endpoint.address.scheme);
 
+    // Send it over a pooled or a new connection.
     let mut lease = match worker.pool.kept(endpoint, false, true, Instant::now()) {
         Some(lease) => lease,
         None => {

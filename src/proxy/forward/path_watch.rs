@@ -28,9 +28,10 @@ use crate::upstream::path_changes::PathToTarget;
 use crate::upstream::pool::ConnectionPool;
 use crate::upstream::relays::Relay;
 
-/// How long a cancelled request must have waited for its path to be suspected.
+/// How long a request must have waited before its cancellation suggests that its path to the target
+/// is broken.
 const MIN_WAIT: Duration = Duration::from_secs(1);
-/// How long before a timeout the paths are compared.
+/// How long before a request's timeout its path is tested against the other paths to the target.
 const COMPARISON_LEAD: Duration = Duration::from_millis(2_500);
 const PROBE_INTERVAL: Duration = Duration::from_secs(3);
 /// The timeout of a probe, which allows for one lost packet.
@@ -77,6 +78,7 @@ impl Sender<'_> {
         let via = self.attempt.path.node().cloned();
         let available = self.timing().left.min(self.attempt.per_try());
 
+        // Test the paths while the request waits, starting shortly before its timeout.
         let mut finding = None;
         let comparing = async {
             sleep(available.saturating_sub(COMPARISON_LEAD).max(available / 3)).await;
@@ -92,6 +94,7 @@ impl Sender<'_> {
             never = comparing => never,
         };
 
+        // Blame a timeout on the path if another path has passed the test.
         match (result, finding) {
             (Err(failure), Some(ComparisonResult::OtherPath(path)))
                 if failure.cause == FailureCause::ResponseTimeout =>
@@ -145,13 +148,15 @@ impl<'a> PathWatch<'a> {
             return check.refused_by(relay, now);
         }
 
-        // On a detour, the transit relay chooses the final relay, so there is no path to blame.
+        // Blame no path for a detour through a third region, because the relay there chooses the
+        // final relay.
         if relay.is_detour() {
             return;
         }
 
         let path = self.path();
-        // A long poll times out in the same way, so this is not logged as a warning.
+        // Log a response timeout only at debug level, because a healthy long poll times out in the
+        // same way.
         if cause == FailureCause::ResponseTimeout {
             let url = &path.target.address;
             tracing::debug!(%url, via = %relay, "a request got no answer, so its path is on trial");
@@ -174,7 +179,8 @@ impl<'a> PathWatch<'a> {
 
     fn direct_path_failed(&self, failure: &SendFailure) {
         if failure.cause == FailureCause::ConnectTimeout {
-            // The other replicas are probably behind the same network. If not, their first probe passes.
+            // Switch all replicas to relays, because they are probably behind the same broken
+            // network. A reachable replica switches back after its first probe.
             for replica in self.upstreams.replicas_of(self.target) {
                 self.take_fallback(replica);
             }

@@ -36,6 +36,7 @@ pub(crate) fn for_client(
         return switch_protocols(attempt, head, lease, at, exchange);
     }
 
+    // Validate the head, and record it for the target.
     let Some(framing) = headers::framing(head.status(), head.headers(), *head.body()) else {
         attempt.reject_response();
         return Err(RequestFailure::BadResponse);
@@ -44,12 +45,14 @@ pub(crate) fn for_client(
 
     let (mut parts, presence) = head.into_parts();
     if exchange.upgrade.is_stream() && parts.status.is_success() {
-        // A 2xx status would tell the client that its stream is now a tunnel. The target is not
-        // blamed, because it may ignore an Upgrade (RFC 9110, section 7.8).
+        // Do not forward a 2xx from a target that has ignored the Upgrade, because the client would
+        // take its stream for a tunnel. The target is not blamed, as it may do so (RFC 9110,
+        // section 7.8).
         return Err(RequestFailure::BadResponse);
     }
 
-    // The hop to the client has its own version (RFC 9112, section 2.3).
+    // Drop what concerns only the hop to the target: its HTTP version (RFC 9112, section 2.3) and
+    // its hop-by-hop fields.
     parts.version = Version::HTTP_11;
     let named = headers::named_by_connection(&parts.headers, presence);
     headers::for_client(&mut parts.headers, presence, &named, framing);
@@ -60,7 +63,9 @@ pub(crate) fn for_client(
     }
 
     grpc_retry::state_attempts(exchange, &mut parts.headers);
-    // The cache stores what the target has sent, and calls `adapt` for each client.
+
+    // Map URLs and apply error pages, except for a cache fetch. The cache stores what the target
+    // has sent, and calls `adapt` for each client.
     if !exchange.is_fetch {
         let target = &attempt.target().endpoint.address;
         returned_urls::map(&mut parts.headers, presence, target, exchange);
@@ -77,6 +82,7 @@ pub(crate) fn for_client(
         }
     }
 
+    // Stream the body, with buffering if the rule asks for it.
     let ahead = attempt.route.payload.policy.buffering.response.map(|bytes| {
         let buffers = attempt.worker.shedding.buffers.clone();
         Ahead { bytes, buffers }
@@ -138,8 +144,8 @@ fn switch_protocols(
     let (mut parts, presence): (response::Parts, HeaderPresence) = head.into_parts();
     let agreed = exchange.upgrade.agreed(&exchange.parts.headers, &parts);
 
-    // The target could not tell the rest of an unfinished request body from tunnel bytes. This call
-    // makes `into_stream` fail in that case.
+    // Take over the target's connection. The first call makes `into_stream` fail if the request
+    // body is unfinished, because the target could not tell its rest from tunnel bytes.
     lease.send_in_background();
     let stream = lease.into_stream();
     let Some((chosen, target)) = agreed.zip(stream) else {
@@ -154,6 +160,7 @@ fn switch_protocols(
         carried => carried,
     };
 
+    // Record how far the attempt has come.
     if carried == Some(Carried::Tls) && is_relayed {
         // The hello has yet to come through the tunnel.
         attempt.wait_for_node();
@@ -161,13 +168,14 @@ fn switch_protocols(
         // The tunnel decides the outcome by inspecting the target's answer to the hello.
         attempt.accept_head(at);
     } else {
-        // How a tunnel ends says nothing about its target.
+        // Count a success now, because how a tunnel ends says nothing about its target.
         attempt.finish(RequestOutcome::Good, at);
     }
 
     let named = headers::named_by_connection(&parts.headers, presence);
     headers::for_client(&mut parts.headers, presence, &named, Framing::NONE);
 
+    // Build the tunnel.
     let open = attempt.open_body(exchange);
     let mut tunnel =
         Tunnel::new(target, timeouts(attempt, exchange), open, exchange.recorder.clone());
@@ -175,6 +183,7 @@ fn switch_protocols(
     tunnel.target_watch =
         TargetWatch::begin(&exchange.worker, attempt.route, attempt.index, is_relayed);
 
+    // Confirm the upgrade: with a 200 over HTTP/2 or HTTP/3, and otherwise with the 101.
     if exchange.upgrade.is_stream() {
         parts.status = StatusCode::OK;
         parts.headers.remove(SEC_WEBSOCKET_ACCEPT);

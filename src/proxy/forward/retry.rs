@@ -46,7 +46,7 @@ pub(super) fn prepare<'r>(
     let is_named = policy.retry_methods.iter().any(|name| name == method.as_str());
     let is_call = (is_named || !policy.grpc_statuses.is_empty()) && grpc::is_call(parts);
 
-    // RFC 9110, section 9.2.2, defines the idempotent methods.
+    // Classify how safe a repeat is. RFC 9110, section 9.2.2, defines the idempotent methods.
     let kind = match *method {
         _ if is_named => RequestKind::Read,
         Method::GET | Method::HEAD | Method::OPTIONS if is_empty => RequestKind::Read,
@@ -67,6 +67,7 @@ pub(super) fn prepare<'r>(
     };
     let retries = Retries::new(settings, kind);
 
+    // Keep a copy of the body if a retry may need it.
     let spare = if is_empty {
         Spare::Empty
     } else if retries.has_any()

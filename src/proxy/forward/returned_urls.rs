@@ -64,7 +64,8 @@ pub(crate) fn map(
     }
 }
 
-/// The Host that this target has received because of `hostHeader: target`.
+/// Returns the `Host` that this target received if the rule has `hostHeader: target`, and otherwise
+/// `None`.
 fn own_host(target: &TargetAddress, exchange: &Exchange) -> Option<String> {
     let rule = &exchange.route.as_ref()?.payload;
     if !rule.policy.forwarding.sends_target_host {
@@ -151,6 +152,7 @@ impl<'r> Mapping<'r> {
             return self.relative.then(|| self.path(url).into_owned());
         }
 
+        // Split the absolute URL.
         let (scheme, rest) = match url.strip_prefix("//") {
             Some(rest) if self.relative || self.is_own_host => (self.scheme, rest),
             _ => url.split_once("://")?,
@@ -166,14 +168,18 @@ impl<'r> Mapping<'r> {
         // A redirect from HTTP to HTTPS must keep its scheme.
         let is_upgrade = default == 443 && self.scheme == "http";
 
+        // Map the path.
         let mapped = match self.prefix {
             _ if path.starts_with('/') => self.path(path),
             Some(_) if self.relative => self.path(&format!("/{path}")).into_owned().into(),
             _ => Cow::Borrowed(path),
         };
-        // An application behind TLS may write `http` for a page that only has a rule for HTTPS.
+
+        // Look up rules with the scheme that the client will use, not the URL's. An application
+        // behind TLS may write `http` for a page that only has a rule for HTTPS.
         let next_scheme = if is_upgrade { "https" } else { self.scheme };
 
+        // Map the scheme and authority, if the URL names the target or the requested host.
         let (scheme, authority) = if self.names_target(authority, default) {
             if is_upgrade && self.is_own_host && self.target.scheme != Scheme::Https {
                 ("https", url::split_port(self.requested).0)
@@ -256,7 +262,8 @@ impl<'r> Mapping<'r> {
             let name = name.trim();
             let value = value.trim();
 
-            // The first part is the cookie itself.
+            // Map the `Domain` and `Path` attributes. Skip the first part, which is the cookie's
+            // own name and value.
             if !parts.is_empty() && name.eq_ignore_ascii_case("domain") && self.is_rewritten(value)
             {
                 changed = true;

@@ -117,6 +117,7 @@ pub(super) fn pick_target(
 
             let picked = state.shortlist.pick((criteria, steering), all, selector, now, rng, tried);
 
+            // Measure the round trips that balancing by latency still lacks.
             if let Balance::Latency = criteria.balance
                 && let Picked::Target(chosen) = picked
                 && all.0 >= 2
@@ -163,8 +164,8 @@ pub(super) fn pick_replica(
         return (!rule.upstreams[index].candidate(&cells).down).then_some(index);
     }
 
-    // The weight is overridden, because a relay also serves targets that its own clients do not
-    // use.
+    // List the replicas, each with weight 1. The weight at this node may be 0, but a relay also
+    // serves targets that its own clients do not use.
     let candidate = |at: usize| Candidate {
         weight: 1,
         has_load_bound: rule.policy.has_bounded_load,
@@ -175,7 +176,8 @@ pub(super) fn pick_replica(
     let tried: Vec<_> = tried.collect();
 
     let mut how = criteria(rule, exchange);
-    // In a rule with several targets, `maxEjected` limits ejected targets, not ejected replicas.
+    // Rounding up to 100 % lets all replicas of a target be ejected. In a rule with several
+    // targets, `maxEjected` limits only whole targets.
     let unlimited = Outlier { max_ejected: how.outlier.max_ejected.ceil(), ..*how.outlier };
     if replicas.len() < rule.upstreams.len() {
         how.outlier = &unlimited;
@@ -244,10 +246,11 @@ fn named_by_cookie(route: &ActiveRoute, exchange: &Exchange, now: Moment) -> Opt
     bound.filter(keeps_client).or_else(sibling)
 }
 
-/// Returns a recovering primary to try with the request of a client that is bound to a standby.
+/// Returns a recovering primary target that should get this request as a trial, although the client
+/// is bound to a standby.
 ///
-/// Without new clients, nothing else would end the primary's ejection. The client stays at the
-/// standby until the primary has passed a test.
+/// A primary's ejection ends only with a trial request, and without new clients it would get none.
+/// The client stays at the standby until the primary has passed a background test.
 #[inline]
 fn primary_on_trial(
     route: &Arc<ActiveRoute>,

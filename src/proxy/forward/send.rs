@@ -36,6 +36,7 @@ impl Sender<'_> {
         let worker = self.attempt.worker;
         let progress = self.attempt.progress;
 
+        // Get a pooled or a new connection.
         self.attempt.discount_connecting(exchange);
         let mut begun = Instant::now();
         let mut lease = match self.kept_connection(connection, plan, begun) {
@@ -62,6 +63,7 @@ impl Sender<'_> {
             return Box::pin(self.pass_hello(lease, None, plan)).await;
         }
 
+        // Take the body, and read ahead where that helps over HTTP/2.
         let mut body = self.body.take(progress);
         if lease.is_http2()
             && let Some(unread) =
@@ -74,14 +76,17 @@ impl Sender<'_> {
             return Err(self.connection_failure(error, RequestDelivery::Unsent));
         };
 
+        // Write the request.
         self.begin_exchange(&mut lease, body, plan);
-        // Time spent waiting for the write batch is not the target's latency.
+        // Restart the clock after waiting for the write batch, because that wait is not the
+        // target's latency.
         if !lease.is_http2() && worker.write_batch.join().await {
             let queued = std::mem::replace(&mut begun, Instant::now());
             worker.lag.note(queued, begun);
         }
         self.attempt.sent(worker.clock.at(begun.into_std()));
 
+        // Wait for the response head.
         let idle = self.attempt.route.payload.policy.timeouts.idle;
         let per_try = self.attempt.per_try();
         let deadlines = Deadlines { per_try, idle, exchange, begun, progress };
@@ -129,6 +134,8 @@ impl Sender<'_> {
 
     fn begin_exchange(&self, lease: &mut Lease, body: RequestBody, plan: &Plan<'_>) {
         let exchange = self.exchange;
+
+        // Over HTTP/2, send the request on its stream.
         if let Some(stream) = lease.http2() {
             let mut request = self.attempt.http2_request(exchange, body);
             if matches!(self.attempt.path, TargetPath::Relay(_)) && !request.method().is_safe() {
@@ -143,12 +150,13 @@ impl Sender<'_> {
             return;
         }
 
+        // Over HTTP/1.1, choose the body's framing and write the head.
         let mut framing = BodyFraming::of(&body, &exchange.parts.headers, exchange.presence);
         let method = &exchange.parts.method;
         let has_content = matches!(*method, Method::POST | Method::PUT | Method::PATCH);
         if framing == BodyFraming::Nothing && has_content {
-            // These methods should state even an empty body's length (RFC 9110, section 8.6). An
-            // HTTP/2 client may have just ended its stream instead.
+            // Add `Content-Length: 0`, which these methods should state (RFC 9110, section 8.6). An
+            // HTTP/2 client may have simply ended its stream without it.
             framing = BodyFraming::Length(0);
         }
 
@@ -156,7 +164,7 @@ impl Sender<'_> {
         let upload = spliced::upload(exchange, &body);
         let head = |out: &mut Vec<u8>| {
             self.attempt.write_head(exchange, out);
-            // The target then closes first, so that TIME_WAIT uses up no ports of this node.
+            // Ask the target to close first, so that TIME_WAIT uses up no ports of this node.
             if self.needs_own_connection() && !exchange.upgrade.is_tunnel() {
                 out.extend_from_slice(b"connection: close\r\n");
             }
@@ -177,8 +185,9 @@ impl Sender<'_> {
         Expiry { sent, lifetime, includes_body: is_small && self.body.has_copy() }
     }
 
-    /// Determines the delivery state of a request that has timed out. A retryable write is recalled
-    /// if possible, so that it cannot arrive after its retry.
+    /// Determines how far a request that has timed out may have got. If a request with an unsafe
+    /// method may be retried, this tries to stop its delivery, so that it cannot arrive after its
+    /// retry.
     fn delivery_at_timeout(&self, lease: &Lease, plan: &Plan<'_>) -> RequestDelivery {
         let time = self.timing();
         let needs_recall = match self.attempt.path.node() {
@@ -202,7 +211,8 @@ impl Sender<'_> {
 
         lease.record_timeout(is_cut_short);
 
-        // While the client is still sending, only the overall request deadline can have expired.
+        // Blame the client if it is still sending. The target's timeouts are paused then, so only
+        // the overall deadline can have expired.
         if progress.waits_for_client() && !progress.is_complete() {
             return self.failure(
                 FailureCause::BadUpload,

@@ -39,8 +39,8 @@ pub(super) struct Sender<'r> {
     pub(super) last_error: RequestFailure,
     /// The parent that could not connect to the target of this attempt.
     pub(super) cut_off_parent: Option<Arc<Parent>>,
-    /// An alternative path that passed a test which the last send's path failed. Boxed because it
-    /// is rarely set.
+    /// Another path to the target, which worked in a test while the path of the last send did not.
+    /// Boxed because it is rarely set.
     pub(super) proven_path: Option<Box<ForwardingPath>>,
     /// The delivery state of the last failed attempt.
     last_delivery: RequestDelivery,
@@ -272,7 +272,8 @@ impl<'r> Sender<'r> {
         self.proven_path = None;
         self.attempt.path = TargetPath::Direct;
         self.exchange.recorder.no_relay();
-        // A request that has not waited yet still has all of its time.
+        // Restart the path's clock only if the request has already waited. Otherwise the next path
+        // gets the request's whole time.
         if !self.waited.is_zero() {
             self.path_since = Instant::now();
         }

@@ -42,7 +42,8 @@ pub(crate) async fn buffer_body(
     };
 
     let is_stream = grpc::is_call(&exchange.parts);
-    // A client that sends Expect withholds its body until a target asks for it.
+    // Do not buffer a request with `Expect`, unless the rule asks for it. Its client withholds the
+    // body until a target asks for it.
     let waits = asked.is_none() && exchange.parts.headers.contains_key(EXPECT);
     let held = match exchange.worker.shedding.buffers.hold(0) {
         Some(held) if !is_stream && !waits => held,
@@ -60,6 +61,7 @@ async fn receive(
     wait_for: WaitFor,
 ) -> Result<RequestBody, RequestFailure> {
     loop {
+        // Read the next frame.
         let next = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx));
         let frame = match wait_for {
             WaitFor::Complete => next.await,
@@ -73,11 +75,13 @@ async fn receive(
             return Err(body.progress().failure().unwrap_or(broken));
         }
 
+        // Store the frame.
         let has_room = received.keep::<BodyError>(&frame);
         if body.is_end_stream() {
             received.keep::<BodyError>(&None);
         }
 
+        // Stop when memory runs out, the buffer is full or the body is complete.
         let data = frame.and_then(|frame| frame.ok()?.into_data().ok());
         let is_out_of_memory = data.is_some_and(|data| !held.grow(data.len() + PIECE_OVERHEAD));
         if is_out_of_memory && !received.is_complete() {

@@ -27,7 +27,8 @@ use crate::transport::failure::RequestFailure;
 /// The maximum number of waiting requests per rule and node: a tenth of the default
 /// `--max-requests`.
 const MAX_WAITING: u16 = 10_000;
-/// How often one request may wait. A released request waits again if it still finds no target.
+/// How many times one request may wait for a target. A released request waits again if it still
+/// finds none.
 const MAX_WAITS: u16 = 64;
 const TEST_INTERVAL: Duration = Duration::from_millis(200);
 /// The interval between released requests. It is shortened if releasing all requests would exceed
@@ -156,8 +157,8 @@ impl Drop for WaitingGuard<'_> {
     }
 }
 
-/// Returns how long a request may wait. Even without `waitForTarget`, a request waits for the first
-/// result of a health check that selects a role.
+/// Returns how long a request may wait for a target. If a health check selects targets by their
+/// role, a request waits for its first result even without `waitForTarget`.
 fn limit(route: &ActiveRoute) -> Duration {
     let unchecked = route.payload.upstreams.iter().find(|target| target.awaits_role());
     let first_result =
@@ -194,6 +195,7 @@ async fn serve_queue(worker: Rc<Worker>, rule: RuleId, mut tester: Tester) {
             break route.payload.stats.waiting.load(Relaxed);
         }
 
+        // Forget the requests that have left, and stop if none remains.
         let is_empty = QUEUES.with_borrow_mut(|queues| {
             let queue = queues.entry(rule.clone()).or_default();
             queue.has_failed_test = true;
@@ -213,10 +215,11 @@ async fn serve_queue(worker: Rc<Worker>, rule: RuleId, mut tester: Tester) {
         "the wait for a target is over"
     );
 
+    // Release the requests at even intervals.
     let release_time = MAX_RELEASE_TIME.min(RELEASE_INTERVAL * u32::from(waiting_at_node));
     let interval = release_time / requests.len().max(1) as u32;
     for (position, request) in (0..).zip(requests) {
-        // This fails for a request whose client has left.
+        // Ignore the error, which means that the request's client has left.
         let _ = request.send(interval * position);
     }
 }

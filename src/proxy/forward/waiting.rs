@@ -60,19 +60,23 @@ impl TargetAttempt<'_> {
                 return polled.map(Some);
             }
 
+            // Give up if the node needs the memory of the buffered upload.
             if self.progress.poll_evicted(lease.is_http2(), cx).is_ready() {
                 return Poll::Ready(Some(Err(ExchangeError::Reset)));
             }
+
+            // Attribute the wait to the target, unless the relay is silent.
             if !is_relay_silent {
                 self.expect_response(lease.is_http2(), cx);
             }
 
+            // Sleep until the deadline or the next check of the connection.
             loop {
                 let end = deadlines.next().min(check_at);
                 ready!(timer.poll(end, cx));
                 self.worker.lag.note(end, Instant::now());
 
-                // The deadline may have moved, because the client's upload extends it.
+                // Compute the deadline again, because the client's upload may have extended it.
                 if deadlines.next() <= end {
                     return Poll::Ready(None);
                 }
@@ -104,14 +108,16 @@ impl TargetAttempt<'_> {
             return is_hopeless && (exchange.parts.method.is_safe() || lease.recall());
         }
 
-        // A write that the relay has not confirmed fails now, so that its client can send it again.
+        // The request cannot be retried here. If the relay has not confirmed it, fail it now, so
+        // that its client can send it again.
         let Some(stream) = lease.http2() else { return false };
         let is_given_up = is_hopeless && stream.is_silent() && stream.misses_ping();
         stream.set_given_up(is_given_up);
         is_given_up && stream.recall()
     }
 
-    /// Pauses the target's response clock if a connection to the relay has to be opened first.
+    /// Stops attributing the wait to the target if a connection to the relay has to be opened
+    /// first.
     #[inline]
     pub(super) fn discount_connecting(&mut self, exchange: &Exchange) {
         if let TargetPath::Relay(relay) = &self.path
@@ -121,15 +127,15 @@ impl TargetAttempt<'_> {
         }
     }
 
-    /// Pauses the target's response clock while the relay is silent. Returns whether the relay is
-    /// silent.
+    /// Stops attributing the wait to the target while the relay misses its pings. Returns whether
+    /// it does.
     fn discount_silence(&mut self, lease: &mut Lease, was_silent: bool) -> bool {
         let is_silent = lease.http2().is_some_and(|stream| stream.misses_ping());
         if is_silent {
             self.wait_for_node();
         } else if was_silent {
-            // The response may be among the first bytes after the silence. It is then recorded with
-            // the usual latency.
+            // Backdate the send by the usual latency. A response that arrives right after the
+            // silence is then recorded as neither slow nor instant.
             let target = self.target();
             let usual_ms = target.cell.net_ms()
                 + target.endpoint.learned.behind_relay.milliseconds().unwrap_or(0.0);
@@ -147,7 +153,8 @@ impl Deadlines<'_> {
         if progress.is_complete() {
             exchange.head_deadline(progress.moved()).min(moved + per_try)
         } else if progress.waits_for_client() {
-            // The body enforces its own timeout on a stalled client.
+            // Only check again later, because the body enforces its own timeout on a stalled
+            // client.
             let next_look = Instant::now() + per_try;
             exchange.deadline.map_or(next_look, |total| total.min(next_look))
         } else {

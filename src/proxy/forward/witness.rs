@@ -1,5 +1,5 @@
-//! Identifies which client and path get a target's error responses, and tries such requests
-//! elsewhere. `routing/balance/state/witnesses.rs` draws the conclusions.
+//! Identifies the client and URL path for which a target returns errors, and tries such requests at
+//! other targets. `routing/balance/state/witnesses.rs` then decides whether the target is at fault.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
@@ -40,13 +40,14 @@ pub(crate) fn avoided_for_trial(
     }
     exchange.recorder.is_comparison.set(true);
 
-    // A standby is tried only if the request has failed at all other primaries too.
+    // Avoid only the targets that are unusable or have failed such requests. A standby is then
+    // tried only if no primary is left.
     let is_useless = |index: &usize| {
         let upstream = &upstreams[*index];
         cell(*index).would_fail(request) || upstream.weight == 0 || upstream.is_down()
     };
     let useless: Vec<usize> = among.clone().filter(is_useless).collect();
 
-    // If the request has failed at every target, any other target may have been repaired since.
+    // If no target is left, avoid only `chosen`, because the others may have been repaired since.
     Some(if useless.len() < among.len() { useless } else { vec![chosen] })
 }

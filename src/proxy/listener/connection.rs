@@ -50,6 +50,7 @@ pub(crate) async fn serve(
 ) {
     let _gauge = GaugeGuard::new(&pipeline.worker.metrics, |metrics| &metrics.connections);
 
+    // Find out whether the peer is a known load balancer or proxy.
     let mut address = peer.ip();
     let is_trusted =
         |address| pipeline.worker.trusted_proxies.iter().any(|network| network.contains(address));
@@ -63,12 +64,14 @@ pub(crate) async fn serve(
         ..Gateway::default()
     };
 
-    // Other nodes send no PROXY header. Their certificates identify them.
+    // If TLS begins where a PROXY header is due, admit only other nodes. They send no such header,
+    // and their certificates identify them.
     let is_only_for_nodes = gateway.announces
         && port.serves_nodes
         && Box::pin(first_byte(&stream, &pipeline)).await == Some(HANDSHAKE_RECORD);
     gateway.announces &= !is_only_for_nodes;
 
+    // Read the client's address from the PROXY header.
     if gateway.announces {
         let header = Box::pin(proxy_protocol::read(&mut stream));
         match timeout(pipeline.worker.bounds.handshake, header).await {
@@ -77,7 +80,8 @@ pub(crate) async fn serve(
                 gateway.ended_tls = announced.uses_tls;
                 gateway.port = announced.port;
                 gateway.destination = announced.destination;
-                // The load balancer may pass on the connections of a trusted proxy.
+                // Check the announced address too, because the load balancer may pass on the
+                // connections of a trusted proxy.
                 gateway.is_trusted |= is_trusted(address);
             }
             failed => {
@@ -91,7 +95,7 @@ pub(crate) async fn serve(
     client.port = port.name;
     let client = Rc::new(client);
 
-    // A rule without a server name can take all connections of a named port.
+    // Forward plain TCP if a rule without a server name takes all connections of this named port.
     let of_whole_port = port.name.and_then(|_| {
         pipeline.worker.routes.load().passthrough(port.name, None).map(|it| it.carried)
     });
@@ -101,6 +105,7 @@ pub(crate) async fn serve(
         return Box::pin(passthrough::serve_tcp(stream, &client, &pipeline)).await;
     }
 
+    // Serve clear-text HTTP, or begin TLS.
     let uses_tls = of_whole_port.is_some()
         || !port.serves_http
         || port.serves_tls && Box::pin(asks_for_tls(&stream, &port, &pipeline)).await;
@@ -169,8 +174,7 @@ async fn begin_tls(
         }
         Ok(HandshakeOutcome::Node(mut stream, node, own)) => {
             stream.get_mut().0.is_shared = true;
-            // If the link fails, the other node's reset may be lost too. Keep-alive probes detect
-            // that.
+            // Probe the connection, because the other node's reset may be lost when the link fails.
             tcp::enable_quick_keep_alive(&stream.get_ref().0.inner);
 
             let client = Client::of_node(address, node, clock).succeeding(&plain);
@@ -195,7 +199,8 @@ async fn begin_tls(
         Err(error) => {
             metrics.failed_handshakes.fetch_add(1, Relaxed);
             if !is_hang_up(&error) {
-                // Other nodes report their own problems with relays.
+                // Count the failure only on ports that serve TLS to clients. Other nodes report
+                // their own problems with relays.
                 if port.serves_tls {
                     outcomes.failed(fault(&error));
                 }
@@ -218,7 +223,8 @@ async fn serve_secured(
     let metrics = pipeline.worker.metrics.clone();
     let Secured { stream, identity, chain, is_tcp } = secured;
 
-    // Some clients compare the names in a certificate only after the handshake, and then leave.
+    // Remember a server name that the certificate does not cover. Some clients notice that only
+    // after the handshake, and then leave.
     let name = stream.get_ref().1.server_name();
     let doubtful = match name {
         Some(name) if !identity.suits(Some(name)) && !identity.is_fallback() => {
@@ -237,6 +243,7 @@ async fn serve_secured(
         serve_http(stream, ConnectionService { pipeline, client }, phase).await;
     }
 
+    // Record whether the client used the connection despite the mismatched name.
     if let Some(name) = doubtful {
         metrics.connection_outcomes.handshake(&name, activity.was_used());
     }
@@ -257,6 +264,7 @@ async fn serve_node(
     let client = service.client.clone();
     let Some(node) = client.node() else { return };
 
+    // Answer probes.
     if let Some(alpn @ (RELAY_PROBE_ALPN | RELAY_PADDED_PROBE_ALPN)) =
         stream.get_ref().1.alpn_protocol()
     {
@@ -265,6 +273,7 @@ async fn serve_node(
         return relay_probes::answer(stream, is_padded, node, is_draining, phase).await;
     }
 
+    // Serve a detour, HTTP/1.1 or HTTP/2, as ALPN has negotiated.
     let serving = async {
         if stream.get_ref().1.alpn_protocol() == Some(RELAY_TUNNEL_ALPN) {
             return Box::pin(detours::carry(stream, node, &service.pipeline.worker, phase)).await;
@@ -284,7 +293,7 @@ async fn serve_node(
 
     tokio::select! {
         () = serving => {}
-        // A tunnel that has not begun yet would keep `client` alive.
+        // Drop a tunnel that has not begun yet, because it would keep `client` alive.
         () = node.revoked() => {
             drop(client.take_tunnel());
             cuts::note_client(Cut::Revoked, client.address(), &node.name);

@@ -41,8 +41,8 @@ const PROBES_PER_NODE_MAX: usize = 64;
 /// The timeout for connecting to one relay. It allows for an intercontinental round trip and one
 /// lost packet.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The idle timeout of a tunnel that is half-closed or draining. Its ends send a ping every second
-/// for as long as a request waits.
+/// The idle timeout of a tunnel that is half-closed or draining. It cuts off no waiting request,
+/// because the tunnel's ends then send a ping every second.
 const CLOSING_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Counts a node's tunnel against the limits until it is dropped.
@@ -63,6 +63,7 @@ pub(super) async fn carry(
         return;
     };
 
+    // Refuse the tunnel if this node has no room for it.
     let Some(counts) = worker.relaying.tunnels.as_deref() else { return };
     let is_for_probes = purpose == TUNNEL_FOR_PROBES;
     let has_room = is_for_probes || !worker.shedding.refuses(&worker.metrics.in_flight);
@@ -74,11 +75,13 @@ pub(super) async fn carry(
         return;
     };
 
+    // Connect to a relay of the region, and confirm the tunnel.
     let Some(mut far) = connect(&region, node, worker).await else { return };
     if near.write_u8(TUNNEL_OPEN).await.is_err() || near.flush().await.is_err() {
         return;
     }
 
+    // Copy bytes in both directions.
     let moved = Cell::new(Instant::now());
     let has_half_closed = Notify::new();
     let near_end = SharedEnd::new(&mut near);
@@ -97,9 +100,9 @@ pub(super) async fn carry(
         tokio::select! {
             () = has_half_closed.notified() => {}
             _ = phase.wait_for(|phase| *phase != TrafficPhase::Serving) => {
-                // Closing the probe tunnel makes the other node use new connections for new
-                // requests. The delay lets one probe be answered, because this process still
-                // accepts connections during a hand-over.
+                // Close a probe tunnel sooner, which makes the other node use new connections for
+                // new requests. Leave time to answer one probe, because this process still accepts
+                // connections during a hand-over.
                 if is_for_probes {
                     silence = Duration::from_secs(1);
                 }
@@ -116,7 +119,8 @@ pub(super) async fn carry(
         () = ending => false,
     };
     if !is_in_order {
-        // The node has given up on its requests, so this node's kernel must not deliver them later.
+        // Discard unsent bytes. The other node has given up on its requests, so this node's kernel
+        // must not deliver them later.
         far.reset_on_drop();
     }
 }
@@ -148,7 +152,8 @@ async fn connect(region: &str, node: &NodePeer, worker: &Worker) -> Option<Watch
 
         match timeout(CONNECT_TIMEOUT, worker.relaying.link_to(region, relay.address)).await {
             Ok(Ok(link)) => {
-                // The tunnel carries HTTP/2, whose requests would wait behind an upload.
+                // Keep the kernel's send queue short. The tunnel carries HTTP/2, whose requests
+                // would otherwise wait behind an upload.
                 if let Some(socket) = link.carrier() {
                     tcp::limit_unsent(socket);
                 }

@@ -82,11 +82,12 @@ pub(super) async fn handshake(
     worker: &Worker,
 ) -> io::Result<HandshakeOutcome> {
     let mut first = [0];
-    // An HTTP method begins with a letter, and a TLS record does not.
+    // Detect clear-text HTTP: a method begins with a letter, and a TLS record does not.
     if stream.inner.peek(&mut first).await? == 1 && first[0].is_ascii_uppercase() {
         return Ok(HandshakeOutcome::PlainHttp(stream));
     }
 
+    // Read the hello, which a PostgreSQL client sends only after an SSLRequest.
     let is_postgres = first == [postgres::FIRST_BYTE]
         && port.serves_tls
         && worker.routes.load().answers_postgres(port.name);
@@ -96,6 +97,7 @@ pub(super) async fn handshake(
         ReceivedHello::read(&mut stream).await?
     };
 
+    // Complete the handshake with another node, if ALPN offers a relay protocol.
     let is_for_nodes = |alpn: &[u8]| RELAY_PROTOCOLS.contains(&alpn);
     if port.serves_nodes
         && let Some(nodes) = &worker.relaying.identity
@@ -116,6 +118,7 @@ pub(super) async fn handshake(
         return Ok(HandshakeOutcome::MissingProxyHeader);
     }
 
+    // Pass the connection through if the rule for its server name says so.
     if port.serves_tls
         && worker.routes.load().takes_connections(port.name)
         && let Some(name) = server_name(&hello.bytes)
@@ -163,6 +166,7 @@ async fn handshake_with_client(
     let outcomes = &worker.metrics.connection_outcomes;
     let name = hello.client_hello().server_name().map(str::to_owned);
 
+    // Choose the certificate, and refuse a name that no rule takes.
     if let Some(certificates) = certificates {
         certificates.wait_for(name.as_deref()).await;
     }
@@ -174,6 +178,7 @@ async fn handshake_with_client(
         return Err(io::Error::new(io::ErrorKind::NotFound, format!("no rule takes {name}")));
     }
 
+    // Report a missing certificate, and refuse the client unless there is a fallback.
     let has_certificate = identity.as_ref().is_some_and(|identity| !identity.is_fallback());
     if !has_certificate {
         static LOGGED: std::sync::Once = std::sync::Once::new();
@@ -197,6 +202,7 @@ async fn handshake_with_client(
         handshake_settings(&worker.routes.load(), port.name, &identity, &hello.client_hello())
             .map_err(io::Error::other)?;
 
+    // Wait for a turn in the handshake queue, and run the handshake.
     let turn = tokio::select! {
         biased;
         turn = worker.handshakes.turn() => turn,
@@ -205,7 +211,7 @@ async fn handshake_with_client(
     let Some(turn) = turn else { return Ok(HandshakeOutcome::Shed) };
     let stream = turn.run(|| hello.into_stream(config)).await;
 
-    // The metrics record for each server name whether clients accept its certificate.
+    // Record for the server name whether the client has accepted its certificate.
     if has_certificate && let Some(name) = &name {
         match (&stream, identity.suits(Some(name))) {
             (Ok(_), true) => outcomes.handshake(name, true),

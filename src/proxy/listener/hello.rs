@@ -1,7 +1,8 @@
 //! Reads a client's TLS hello, and finds its server name.
 //!
-//! rustls exposes the name only if it could continue the handshake, which excludes TLS 1.0 and 1.1.
-//! For passthrough, only the target has to understand the rest of the hello.
+//! The name is parsed here because rustls exposes it only for a hello that it supports, which
+//! excludes TLS 1.0 and 1.1. Passthrough must work for these too, since only the target has to
+//! understand them.
 
 use std::io::{self, ErrorKind};
 
@@ -15,7 +16,7 @@ pub(super) const HELLO_MAX: usize = 64 << 10;
 pub(super) const HANDSHAKE_RECORD: u8 = 22;
 /// The size of one read, which is as much as rustls consumes at once.
 const READ_BYTES: usize = 4 << 10;
-/// The content type and the version, which precede the length of a record.
+/// The size of the content type and version fields, which precede the length of a TLS record.
 const RECORD_PREFIX_BYTES: usize = 3;
 /// The message type of a ClientHello (RFC 8446, section 4.1.2).
 const CLIENT_HELLO: [u8; 1] = [1];

@@ -35,10 +35,12 @@ pub(super) async fn serve_tls(
 ) {
     let Some(header) = proxy_header(&stream.inner, &plain) else { return };
 
-    // Several targets may get the hello, but early data (RFC 8446, section 2.3) must reach only one.
+    // Split off any early data (RFC 8446, section 2.3). Retries may send the hello to several
+    // targets, but early data must reach only one.
     let mut early = hello.split_off(handshake_length(&hello));
     if is_postgres {
-        // The answer to the SSLRequest shows that a target works, and the hello follows it.
+        // Send the SSLRequest in place of the hello, because its answer shows that a target works.
+        // The hello follows through the tunnel.
         early.splice(..0, std::mem::replace(&mut hello, SSL_REQUEST.to_vec()));
     }
 
@@ -112,7 +114,7 @@ async fn forward<S: TunnelEnd>(
 /// probably given up, and its commands must not reach a target later.
 async fn left_during_wait(socket: &TcpStream, client: &Client) {
     loop {
-        // This loop polls, because unread bytes keep the socket readable and its close wakes no
+        // Check periodically. Unread bytes keep the socket readable, so its close would wake no
         // task.
         tokio::time::sleep(LEAVE_CHECK_INTERVAL).await;
         if client.activity.has_awaited_target.get()

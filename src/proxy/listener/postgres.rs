@@ -20,7 +20,7 @@ pub(super) async fn accept_tls(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
 ) -> io::Result<()> {
     let mut request = read_request(stream).await?;
-    // A client with a Kerberos ticket asks for that kind of encryption first.
+    // Decline GSSAPI encryption, which a client with a Kerberos ticket asks for before TLS.
     if request == GSSENC_REQUEST {
         stream.write_all(b"N").await?;
         request = read_request(stream).await?;

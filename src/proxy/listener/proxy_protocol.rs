@@ -31,6 +31,7 @@ pub(crate) async fn read(stream: &mut TcpStream) -> io::Result<Announced> {
     let mut start = [0u8; SIGNATURE.len()];
     stream.read_exact(&mut start).await?;
 
+    // Read version 2, which is binary and states its length.
     if start == SIGNATURE {
         let mut fixed = [0u8; 4];
         stream.read_exact(&mut fixed).await?;
@@ -44,7 +45,7 @@ pub(crate) async fn read(stream: &mut TcpStream) -> io::Result<Announced> {
         return version_2(fixed[0], fixed[1], &rest).ok_or_else(malformed);
     }
 
-    // Version 1 is a single line of text.
+    // Read version 1, which is a single line of text.
     let mut line = start.to_vec();
     while !line.ends_with(b"\n") {
         let room = V1_BYTES_MAX - line.len();

@@ -12,10 +12,11 @@ use tokio::net::TcpListener;
 use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
 use tradewind_platform::os;
 
-/// The interval, in scheduler ticks, at which tasks run that another thread has woken.
+/// How often, in scheduler ticks, the runtime runs tasks that another thread has woken.
 ///
-/// Other threads end stalled responses to free memory. With Tokio's default of 31, a busy thread
-/// would receive megabytes of new data for each such response.
+/// The interval is short because other threads wake stalled responses to end them and free memory.
+/// With Tokio's default of 31, a busy thread would receive megabytes of new data for each response
+/// that it ends.
 const GLOBAL_QUEUE_INTERVAL: u32 = 2;
 /// The largest allocation that jemalloc caches for a traffic thread. It is large enough for the
 /// pieces of an upload.

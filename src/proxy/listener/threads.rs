@@ -175,11 +175,13 @@ impl ProxyHandle {
         let address = address.unwrap_or(SocketAddr::from(([0, 0, 0, 0], 0)));
         let fail = |reason| ListenError { address, reason };
 
+        // Duplicate the sockets for a later hand-over, and take the originals for the threads.
         let sockets = config.sockets.duplicates().map_err(fail)?;
         let rows = std::mem::take(&mut config.sockets.rows);
         let http3 = config.http3.as_ref().map(Http3Sockets::running).transpose().map_err(fail)?;
         let mut datagrams = config.http3.as_mut().map(|http3| std::mem::take(&mut http3.rows));
 
+        // Build the state that all threads share.
         let (phase, watched) = watch::channel(TrafficPhase::Serving);
         let tracer = config.tracer.clone();
         let cache = Arc::new(Cache::new(config.cache_store.clone()));
@@ -187,6 +189,7 @@ impl ProxyHandle {
         let endpoints = config.endpoints().map_err(fail)?;
         let ports = Arc::new(config.ports());
 
+        // Prepare one thread for each row of sockets.
         let mut prepared = Vec::new();
         for sockets in rows {
             let row = datagrams.as_mut().and_then(Vec::pop);
@@ -200,8 +203,8 @@ impl ProxyHandle {
             prepared.push(PreparedThread::new(sockets, serve).map_err(fail)?);
         }
 
-        // The threads start only when all are ready. A socket without a thread would still get its
-        // share of the connections.
+        // Start the threads only once all are prepared. If one had failed, its socket would still
+        // get a share of the connections.
         let threads = prepared.into_iter().map(PreparedThread::start).collect();
         Ok(ProxyHandle {
             named: config.sockets.named.clone(),
@@ -246,7 +249,7 @@ impl ProxyHandle {
         let threads = std::mem::take(&mut self.threads);
         let mut joined = tokio::task::spawn_blocking(move || {
             for thread in threads {
-                // A thread that panicked has ended, too.
+                // Ignore a panic, because it only matters that the thread has ended.
                 let _ = thread.join();
             }
         });
@@ -261,7 +264,7 @@ impl ProxyHandle {
         }
 
         if let Some(tracer) = self.tracer.take() {
-            // `flush` has its own timeout.
+            // This wait needs no limit, because `flush` has its own timeout.
             let _ = tokio::task::spawn_blocking(move || tracer.flush()).await;
         }
     }
@@ -295,6 +298,7 @@ fn run(
             tokio::task::spawn_local(log_sender.keep());
         }
 
+        // Accept TCP connections.
         let mut tasks = Vec::new();
         for listener in listeners {
             let Some(port) = listener.local_addr().ok().and_then(|at| ports.get(&at)) else {
@@ -305,6 +309,7 @@ fn run(
             tasks.push(tokio::task::spawn_local(accept));
         }
 
+        // Accept QUIC connections.
         let mut endpoints = Vec::new();
         for (settings, opened) in http3.into_iter().flat_map(ThreadSockets::open) {
             match opened {
@@ -318,13 +323,13 @@ fn run(
             }
         }
 
-        // The accept tasks end after the grace period of a drain.
+        // Wait for the accept tasks, which end after the grace period of a drain.
         for task in tasks {
-            // A task that has panicked has also stopped accepting.
+            // Ignore a panic, because it only matters that the task has stopped accepting.
             let _ = task.await;
         }
 
-        // All permits are free once the last connection has closed.
+        // Wait for the last connection to close, which frees all permits.
         let all = u32::try_from(bounds.connections).unwrap_or(u32::MAX);
         let mut ended = phase.clone();
         tokio::select! {
@@ -450,8 +455,8 @@ async fn accept(acceptor: Acceptor, pipeline: Rc<Pipeline>, phase: watch::Receiv
         }
     }
 
-    // This flag turns the cache off. It is set only after the grace period, whose traffic would
-    // otherwise all go to the targets.
+    // Record a hand-over, which turns the cache off. Doing so before the end of the grace period
+    // would send all of that period's traffic to the targets.
     let is_handed_over = *phase.borrow() == TrafficPhase::Draining(DrainCause::HandOver);
     pipeline.worker.is_handed_over.set(is_handed_over);
     pipeline.worker.shedding.is_handed_over.store(is_handed_over, Relaxed);

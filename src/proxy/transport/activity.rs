@@ -11,7 +11,6 @@ use tokio::time::Instant;
 
 use crate::transport::body::BodyProgress;
 
-/// The activity of one client's connection.
 pub(crate) struct ConnectionActivity {
     /// The number of requests since the connection was accepted.
     requests: Cell<u64>,
@@ -82,7 +81,6 @@ impl ConnectionActivity {
         self.requests.get() > 0
     }
 
-    /// Records the beginning of a request.
     pub(crate) fn begin_request(&self, bodiless: bool) {
         if self.idle_since().is_some() {
             self.allowed_pause.take();
@@ -95,7 +93,8 @@ impl ConnectionActivity {
 
         // The body is treated as unread until `set_body_progress` sets its progress.
         self.body.take();
-        // The rest of the last request's body has a deadline of its own.
+        // Clear the previous response's deadline. If that request is still uploading, its body
+        // enforces its own deadline.
         self.until.set(None);
     }
 
@@ -166,8 +165,8 @@ impl ConnectionActivity {
         self.closing.set(true);
     }
 
-    /// Whether the current response closes this HTTP/2 connection. That requires that `set_closing`
-    /// was called and no other request is in progress. Clears the flag of `set_closing`.
+    /// Whether the current response closes this HTTP/2 connection. It does if `set_closing` was
+    /// called and no other request is in progress. Clears the flag of `set_closing`.
     pub(crate) fn take_closing(&self) -> bool {
         self.closing.replace(false) && self.in_progress.get() <= 1
     }
@@ -193,7 +192,7 @@ impl ConnectionActivity {
         self.goes_away.set(true);
     }
 
-    /// Whether `set_goes_away` was called.
+    /// Whether the connection should receive a GOAWAY together with the current response.
     pub(crate) fn goes_away(&self) -> bool {
         self.goes_away.get()
     }

@@ -27,8 +27,9 @@ use crate::transport::replay::Replay;
 use crate::transport::reused_timer::Timer;
 use crate::transport::upload_stall::UploadStall;
 
-/// The announced length above which a body can be treated as stalled before its first frame. The
-/// threshold keeps small gRPC calls off the list of stalls.
+/// The announced length above which an upload can count as stalled even before its first frame is
+/// forwarded. Stalled uploads are ended when memory is short, and the threshold spares small gRPC
+/// calls.
 const LARGE_BODY_BYTES: u64 = 16 << 10;
 
 /// A request body on its way to a target.
@@ -41,7 +42,6 @@ pub(crate) struct RequestBody {
     progress: Rc<BodyProgress>,
 }
 
-/// Where a request body comes from.
 enum RequestBodySource {
     Empty,
     /// A client's body, boxed to keep requests without a body small.
@@ -177,8 +177,9 @@ impl BodyProgress {
     }
 
     /// Returns `Ready` if the request has to end, because its body waits for the target while the
-    /// node is short of memory. Call this whenever the exchange waits, with `elsewhere` set if
-    /// another task sends the body.
+    /// node is short of memory.
+    ///
+    /// Call this whenever the exchange waits. Set `elsewhere` if another task sends the body.
     #[inline]
     pub(crate) fn poll_evicted(&self, elsewhere: bool, cx: &mut Context<'_>) -> Poll<()> {
         if !self.may_pile_up.get() || self.is_complete() {
@@ -366,7 +367,8 @@ fn filter_trailers(mut frame: Frame<Bytes>, named: &[HeaderName]) -> Frame<Bytes
     frame
 }
 
-/// Whether this is the last frame. hyper's HTTP/1.1 server does not poll a body after its trailers.
+/// Whether this poll result ends the body. Trailers do, because hyper's HTTP/1.1 server does not
+/// poll a body after them.
 pub(crate) fn ends<E>(frame: &Option<Result<Frame<Bytes>, E>>) -> bool {
     frame.as_ref().is_none_or(|frame| frame.as_ref().is_ok_and(Frame::is_trailers))
 }
@@ -384,6 +386,7 @@ impl Body for RequestBody {
             body.progress.wake();
         }
 
+        // Send the buffered part first.
         if let Some(replay) = &mut body.replay {
             if let Some(frame) = replay.next() {
                 body.progress.moved.set(Instant::now());
@@ -401,6 +404,7 @@ impl Body for RequestBody {
             RequestBodySource::Client(client) => &mut **client,
         };
 
+        // Poll the client, and tell the task that awaits the response which side is waiting.
         let progress = &body.progress;
         let polled = Pin::new(&mut *received).poll_frame(cx);
         let polled = watch.check_frame(polled, &progress.answered, cx);
@@ -415,7 +419,7 @@ impl Body for RequestBody {
             progress.wake();
         }
 
-        // The frame's data is charged against the size limit.
+        // Charge the frame's data against the size limit.
         let length = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
         let length = length.map_or(0, |data| data.len() as u64);
         match body.room.checked_sub(length) {
@@ -427,6 +431,7 @@ impl Body for RequestBody {
         }
         progress.moved.set(Instant::now());
 
+        // Record why the body has failed.
         if let Some(Err(error)) = &frame {
             progress.failure.set(Some(match error {
                 BodyError::Idle | BodyError::Late => RequestFailure::SlowRequest,
@@ -435,6 +440,7 @@ impl Body for RequestBody {
             }));
         }
 
+        // Copy the frame for mirrors.
         let broken = matches!(frame, Some(Err(_)));
         if !copies.is_empty()
             && let Some(frame) = &frame
@@ -442,6 +448,7 @@ impl Body for RequestBody {
             *copies = copies.drain(..).filter_map(|copy| copy.add(frame.as_ref().ok()?)).collect();
         }
 
+        // Record the end of a complete body.
         if !broken && (ends(&frame) || received.is_end_stream()) && !progress.is_complete() {
             progress.whole.set(true);
             progress.ended.set(Some(progress.clock.now()));

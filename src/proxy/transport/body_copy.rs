@@ -50,12 +50,13 @@ impl BodyCopy {
             Some(data) => {
                 let bytes = data.len() + PIECE_OVERHEAD;
                 if !self.held.grow_for_long(bytes, self.is_one_of_many) {
-                    // The receiver may have stopped waiting.
+                    // Ignore a send error, which means that the mirror has stopped waiting.
                     drop(self.result.send(Err(MirrorResult::Busy)));
                     return None;
                 }
 
-                // A clone would keep the whole buffer of the connection in memory.
+                // Copy the bytes, because cloning the `Bytes` would keep the connection's whole
+                // buffer in memory.
                 Frame::data(Bytes::copy_from_slice(data))
             }
             None => Frame::trailers(frame.trailers_ref()?.clone()),

@@ -12,12 +12,13 @@ thread_local! {
     static METRICS: RefCell<Arc<RequestMetrics>> = RefCell::default();
 }
 
-/// Sets the metrics in which this thread counts its cuts.
+/// Sets the metrics in which this thread counts the connections and transfers that it cuts off.
 pub(crate) fn count_in(metrics: Arc<RequestMetrics>) {
     METRICS.set(metrics);
 }
 
-/// Counts and logs a cut without naming the client. For a request, the access log shows the client.
+/// Counts and logs that a connection or transfer was cut off, without naming the client. For a
+/// request, the access log shows the client.
 pub(crate) fn note(cut: Cut) {
     METRICS.with_borrow(|metrics| metrics.cuts.add(cut, 1, None));
 }

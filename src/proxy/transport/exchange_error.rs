@@ -10,7 +10,7 @@ pub(crate) enum ExchangeError {
     Request,
     /// The connection ended.
     Ended,
-    /// The stream was reset within a body, without an error.
+    /// The peer reset the stream in the middle of a body, without stating an error.
     Reset,
     /// The target's response is not valid HTTP/1.1.
     Malformed,
@@ -24,7 +24,8 @@ pub(crate) enum ExchangeError {
 }
 
 impl ExchangeError {
-    /// Whether the request's body failed. Over HTTP/2 the body records that itself.
+    /// Whether the request's body failed. Over HTTP/2, such a failure is recorded in `BodyProgress`
+    /// instead.
     pub(crate) fn is_request_error(&self) -> bool {
         matches!(self, ExchangeError::Request)
     }

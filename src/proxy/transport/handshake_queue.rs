@@ -3,9 +3,9 @@
 //! A signature takes up to several milliseconds. After a time slice of such work, the thread serves
 //! all other sockets, and further handshakes wait.
 //!
-//! As with CoDel, a burst may queue. A queue that keeps growing is shortened once waiting clients
-//! give up, because the thread would otherwise sign only for clients that are about to leave. While
-//! all clients keep waiting, shedding would only serve fewer of them.
+//! As with CoDel, a burst may queue. Handshakes are shed only if the queue keeps growing and
+//! waiting clients give up. The thread would otherwise sign only for clients that are about to
+//! leave. As long as all clients keep waiting, shedding would only serve fewer of them.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -23,8 +23,8 @@ const PRECEDENCE: u32 = 3;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The number of intervals of growth after which a queue is treated as overload and not as a burst.
 const BURST_INTERVALS: u32 = 5;
-/// Shedding may begin when fewer than this many clients are served for each client that gives up. A
-/// few clients always cancel.
+/// The ratio of served clients to clients that give up, below which handshakes may be shed. A
+/// single cancellation is no sign of overload, because a few clients always cancel.
 const SERVED_PER_LEAVER: usize = 10;
 /// The waiting time to which the queue is limited while it sheds handshakes.
 const TARGET_WAIT: Duration = Duration::from_millis(500);
@@ -83,7 +83,7 @@ impl HandshakeQueue {
 
         let was_queueing = self.is_queueing.replace(true);
         if !was_queueing {
-            // The statistics of a recent overload are kept, because even an overloaded queue is
+            // Reset the statistics, unless they show a recent overload. Even an overloaded queue is
             // briefly empty when its clients give up together.
             backlog.take_if(|it| {
                 it.growths < BURST_INTERVALS || it.since.elapsed() > INTERVAL * 3 / 2

@@ -33,7 +33,8 @@ pub(crate) const X_FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-for
 
 #[inline]
 pub(crate) fn is_hop_by_hop(name: &HeaderName) -> bool {
-    // The compiler compares lengths first, which is faster than comparing each name.
+    // Matching on the text lets the compiler compare lengths first, which is faster than comparing
+    // each `HeaderName`.
     matches!(
         name.as_str(),
         "connection"
@@ -124,7 +125,6 @@ pub(crate) fn lists(headers: &HeaderMap, name: &HeaderName, token: &str) -> bool
     })
 }
 
-/// Whether a header name is listed in Connection.
 fn is_listed_in_connection(headers: &HeaderMap, name: &HeaderName) -> bool {
     lists(headers, &CONNECTION, name.as_str())
 }
@@ -221,6 +221,7 @@ pub(crate) fn for_target(
         out.add(&HOST, host);
     }
 
+    // Copy the received fields, except those that are hop-by-hop or replaced.
     let names_fields = presence.connection && names_fields(received);
     for (name, value) in received {
         let passes = || {
@@ -237,6 +238,7 @@ pub(crate) fn for_target(
         }
     }
 
+    // Add the forwarding headers of this proxy.
     out.add(&VIA, hop.via);
     out.add(&CDN_LOOP, hop.own);
     out.add(&X_FORWARDED_FOR, hop.trusted.map_or(hop.client, |trusted| &trusted.forwarded_for));
@@ -266,7 +268,8 @@ pub(crate) fn join_cookies(headers: &mut HeaderMap) {
         return;
     }
     let Entry::Occupied(mut crumbs) = headers.entry(COOKIE) else { return };
-    // A malformed request is refused later.
+    // Leave malformed values unjoined, so that the later check still finds them and refuses the
+    // request.
     if crumbs.iter().any(has_surrounding_whitespace) {
         return;
     }
@@ -462,7 +465,8 @@ pub(crate) fn for_client(
     named: &[HeaderName],
     framing: Framing,
 ) {
-    // Connection cannot remove the length, which hyper needs for the framing.
+    // Remove the fields that `Connection` names, except `Content-Length`, which hyper needs for the
+    // framing.
     for name in named.iter().filter(|name| **name != CONTENT_LENGTH) {
         headers.remove(name);
     }
@@ -471,6 +475,7 @@ pub(crate) fn for_client(
         headers.remove(ALT_SVC);
     }
 
+    // Remove the hop-by-hop fields, but announce the trailers again.
     if presence.hop_by_hop {
         let trailers =
             if framing.has_length { None } else { announcement(&names_of_trailers(headers)) };
@@ -480,6 +485,7 @@ pub(crate) fn for_client(
         }
     }
 
+    // Keep `Content-Length` only if it applies, and only once.
     if !framing.has_length {
         if presence.content_length {
             headers.remove(CONTENT_LENGTH);
@@ -496,8 +502,9 @@ pub(crate) fn for_client(
 pub(crate) const REQUEST_HEAD_BYTES: u32 = 64 << 10;
 /// The largest response head.
 pub(crate) const RESPONSE_HEAD_BYTES: usize = 128 << 10;
-/// The maximum number of fields in a head. It stays below the 6,553 colliding names beyond which
-/// `HeaderMap` panics. A head of 64 KiB exceeds it only with fields shorter than 11 bytes.
+/// The maximum number of fields in a head. `HeaderMap` panics beyond 6,553 names with colliding
+/// hashes, so the limit is below that. A head of 64 KiB exceeds it only with fields shorter than 11
+/// bytes.
 pub(crate) const MAX_FIELDS: usize = 6_000;
 
 #[cfg(test)]

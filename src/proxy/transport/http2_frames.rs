@@ -46,11 +46,12 @@ impl FrameScanner {
         bytes: &[u8],
         at: &mut usize,
     ) -> io::Result<Option<FrameHead>> {
+        // Skip the rest of the previous payload.
         let skipped = (bytes.len() - *at).min(self.skip as usize);
         self.skip -= skipped as u32;
         *at += skipped;
 
-        // Nearly always the head is in one piece.
+        // Collect the head and its payload prefix. Nearly always the head arrives in one piece.
         if let (0, Some(head)) = (self.head_bytes, bytes[*at..].first_chunk::<FRAME_HEAD_BYTES>()) {
             self.head[..FRAME_HEAD_BYTES].copy_from_slice(head);
             self.head_bytes = FRAME_HEAD_BYTES;
@@ -66,6 +67,7 @@ impl FrameScanner {
             *at += read;
         }
 
+        // Parse the head, and refuse a stream that depends on itself.
         let [_, _, _, kind, flags, a, b, c, d, ..] = self.head;
         let stream = u32::from_be_bytes([a, b, c, d]) & !RESERVED;
         let prefix = self.head[FRAME_HEAD_BYTES..self.head_bytes]
@@ -124,9 +126,7 @@ impl FrameScanner {
     }
 }
 
-/// Bytes of the connection preface.
 pub(crate) const PREFACE_BYTES: u32 = 24;
-/// Bytes of a frame head.
 pub(crate) const FRAME_HEAD_BYTES: usize = 9;
 /// The longest payload prefix that is read: a pad length and a stream dependency.
 const PREFIX_MAX: usize = 5;

@@ -8,8 +8,8 @@ use http::header::{HeaderMap, VIA};
 
 use crate::transport::headers::{CDN_LOOP, members};
 
-/// How often a request may pass one node. If a looping target makes two requests for each request
-/// that it receives, the loop ends after 2^5 requests.
+/// How many times a request may pass one node. The limit is low because loops can multiply: if a
+/// target makes two requests for each that it receives, the loop ends after 2^5 requests.
 const MAX_PASSES: usize = 5;
 /// How many proxies a request may pass in all, which ends a loop through many nodes.
 const MAX_HOPS: usize = 16;

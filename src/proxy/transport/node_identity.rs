@@ -17,8 +17,8 @@ pub trait NodeIdentity: Send + Sync {
     /// has no certificate.
     fn server(&self) -> Option<Arc<ServerConfig>>;
 
-    /// Whether this node has a certificate, which a provisional node lacks. The check writes no
-    /// shared memory, so every request may call it.
+    /// Whether this node has a certificate, which a provisional node lacks. This is cheap enough
+    /// for every request, because it writes no shared memory.
     fn has_certificate(&self) -> bool;
 
     /// Identifies the node that presented `chain`. Returns `None` if the certificates are not
@@ -89,7 +89,7 @@ pub(crate) const RELAY_PADDED_PROBE_ALPN: &[u8] = b"tradewind-relay-padded-probe
 pub(crate) const PROBE_SERVING: u8 = b's';
 /// The answer to a probe from a relay that is taken out of service.
 pub(crate) const PROBE_DRAINING: u8 = b'd';
-/// The protocol of a detour.
+/// The ALPN name for a detour, which is a tunnel through one relay to a relay of a third region.
 ///
 /// The node sends `TUNNEL_FOR_PROBES` or `TUNNEL_FOR_REQUESTS`, a length byte and the name of a
 /// region. The relay connects to a relay of that region, answers `TUNNEL_OPEN`, and carries bytes

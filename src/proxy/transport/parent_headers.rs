@@ -3,8 +3,8 @@
 
 use http::header::{HeaderMap, HeaderName, HeaderValue};
 
-/// In a request, this field carries the data that the parent needs to use its cache. In a response,
-/// it carries a `ParentResult`.
+/// The header that coordinates caching with a parent. In a request, it carries the data that the
+/// parent needs to use its cache. In a response, it carries a `ParentResult`.
 pub(crate) const CACHE: HeaderName = HeaderName::from_static("tradewind-cache");
 /// The purges that the parent must have applied.
 pub(crate) const PURGED: HeaderName = HeaderName::from_static("tradewind-purged");

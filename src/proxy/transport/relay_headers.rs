@@ -25,15 +25,15 @@ pub(crate) const SETTINGS: HeaderName = HeaderName::from_static("tradewind-setti
 /// Has the value `1` if the relay may retry the request after a reused connection to the target has
 /// broken.
 pub(crate) const REPEATABLE: HeaderName = HeaderName::from_static("tradewind-repeatable");
-/// A replica's tag. A request names the replica from the sticky cookie, and a response names the
-/// replica that answered.
+/// The header that identifies one replica of a target by its tag. A request names the replica from
+/// the sticky cookie, and a response names the replica that answered.
 pub(crate) const REPLICA: HeaderName = HeaderName::from_static("tradewind-replica");
 /// The key by which the `hash` policy chooses among the replicas of the target.
 pub(crate) const KEY: HeaderName = HeaderName::from_static("tradewind-key");
 /// Marks a request for the relay's health report, and the response that carries the report.
 pub(crate) const HEALTH: HeaderName = HeaderName::from_static("tradewind-health");
-/// The time after which the relay must drop a write request (see `exchange::expiry`). In a
-/// response, the field confirms that the relay supports expiry.
+/// The time after which the relay must drop a request with an unsafe method (see
+/// `exchange::expiry`). In a response, the field confirms that the relay supports expiry.
 pub(crate) const EXPIRY: HeaderName = HeaderName::from_static("tradewind-expiry");
 /// Marks a request that only asks the relay to test the target. The value names the test.
 pub(crate) const TEST: HeaderName = HeaderName::from_static("tradewind-test");
@@ -49,7 +49,7 @@ pub(crate) const WAITED: HeaderName = HeaderName::from_static("tradewind-waited"
 pub(crate) enum RelayFailure {
     /// This relay does not forward the request, but another relay might.
     Relay,
-    /// The write request has arrived after its expiry.
+    /// A request with an unsafe method has arrived after its expiry.
     Expired,
     /// The target failed. `unsent` is true if it has not processed the request.
     Target { failure: RequestFailure, unsent: bool },
@@ -129,7 +129,7 @@ pub(crate) fn pass_on(
     }
 }
 
-/// The suffix of a cause if the target has not processed the request.
+/// The suffix that `tradewind-failure` has if the target has not processed the request.
 const UNSENT: &str = ";unsent";
 const EXPIRED: &str = "expired";
 

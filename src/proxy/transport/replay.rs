@@ -117,9 +117,11 @@ pub(crate) const BYTES_MAX: usize = 64 << 10;
 /// The memory that each kept piece takes in addition to its data.
 pub(crate) const PIECE_OVERHEAD: usize = 128;
 
-/// The base limit for the number of kept pieces, each of which has a memory overhead.
+/// How many pieces any replay may keep, before the allowance for its size (see `PIECE_MIN`). The
+/// number is limited because each piece has a memory overhead.
 const PIECES_MAX: usize = 1 << 10;
-/// A replay may keep one extra piece for every `PIECE_MIN` bytes of its size limit.
+/// The smallest average piece size that a large replay allows for, in bytes. A replay keeps at most
+/// `PIECES_MAX + most / PIECE_MIN` pieces, where `most` is its size limit.
 const PIECE_MIN: usize = 1 << 10;
 
 #[cfg(test)]

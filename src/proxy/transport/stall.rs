@@ -49,7 +49,8 @@ impl Stall {
             }
 
             ready!(Pin::new(&mut self.timer).poll(cx));
-            // A later response of the connection may allow a longer pause.
+            // Compute the deadline again, because a later response on the connection may allow a
+            // longer pause.
             let deadline = deadline(self.since, timeouts);
             if Instant::now() >= deadline {
                 break if timeouts.is_over() { Cut::TotalTimeout } else { Cut::ClientStalled };

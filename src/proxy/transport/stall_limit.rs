@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The percentage of the memory limit above which stalls are ended. The cache begins to shrink
-/// earlier.
+/// The percentage of the memory limit above which stalled responses are ended. The cache begins to
+/// shrink at a lower percentage.
 const BEGIN_PERCENT: u64 = 81;
 /// The percentage of the memory limit at which only the minimum number of stalls is allowed.
 /// Requests are refused above 90.
@@ -18,8 +18,8 @@ const FULL_PERCENT: u64 = 89;
 /// The growth, in percent of the memory limit, that is ignored as noise on a node whose memory
 /// stays above `BEGIN_PERCENT`.
 const NOISE_PERCENT: u64 = 2;
-/// The memory limit divided by this size is the number of stalls that are always allowed. Even
-/// ordinary downloads stall briefly.
+/// One stalled response is always allowed for this many bytes of the memory limit. A minimum is
+/// needed because even ordinary downloads stall briefly.
 const BYTES_PER_ALLOWED_STALL: u64 = 8 << 20;
 /// An upper bound for the average memory of a stalled response, including its window and TLS
 /// buffers.

@@ -18,8 +18,8 @@ use tokio::time::Instant;
 use super::stall_limit::StallLimit;
 use crate::sharded::Sharded;
 
-/// After a hand-over, the old process ends paused responses if it uses more than a quarter of the
-/// memory limit, which both processes share.
+/// Divides the memory limit to give the share that the old process may keep after a hand-over: a
+/// quarter. Above that it ends paused responses, because both processes share the limit.
 const HANDED_OVER_DIVISOR: u64 = 4;
 /// The stall duration from which a response is considered paused. A slow client that keeps reading
 /// causes shorter stalls.

@@ -32,7 +32,8 @@ impl WriteBatch {
 
         let turn = self.next_turn();
         let mut has_yielded = false;
-        // `tokio::task::yield_now` would also poll the sockets, which is a system call.
+        // Yield by hand, because `tokio::task::yield_now` would also poll the sockets, which is a
+        // system call.
         poll_fn(|cx| {
             if has_yielded {
                 return Poll::Ready(());

@@ -23,7 +23,8 @@ pub(crate) struct BoundConnections(RefCell<Vec<(Endpoint, Box<Http1Connection>)>
 impl BoundConnections {
     /// Whether there is a connection to this target.
     pub(crate) fn include(&self, target: &Endpoint) -> bool {
-        // An endpoint derived for a single request shares `learned` with its target's endpoint.
+        // Also match a variant of the endpoint that was made for a single request. It shares
+        // `learned` with the original.
         let is_it = |to: &Endpoint| to == target || Arc::ptr_eq(&to.learned, &target.learned);
         self.0.borrow().iter().any(|(to, _)| is_it(to))
     }

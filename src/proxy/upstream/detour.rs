@@ -30,8 +30,9 @@ impl Relaying {
         (transit, region): (&str, &str),
         purpose: u8,
     ) -> Result<(TlsStream<S>, NodePeer, Duration), RequestFailure> {
-        // A relay of an older release does not know the tunnel protocol. Without the probe
-        // protocol, it would mistake this node for a client and report a failed handshake.
+        // Also offer the probe protocol, for a relay of an older release that does not know
+        // tunnels. That relay would otherwise mistake this node for a client and report a failed
+        // handshake.
         let protocols = [RELAY_TUNNEL_ALPN, RELAY_PROBE_ALPN];
         let (mut stream, relay) = self.handshake(stream, Some(transit), &protocols).await?;
         if stream.get_ref().1.alpn_protocol() != Some(RELAY_TUNNEL_ALPN) {

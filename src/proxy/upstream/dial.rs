@@ -141,12 +141,13 @@ impl TargetDialer {
         let distance = self.distance_of(endpoint);
 
         loop {
-            // An error means that all remaining addresses have failed.
+            // Race the remaining addresses. An error means that all of them have failed.
             let connect = |address| self.connect(endpoint, address, distance, Visibility::Seen);
             let connected = happy_eyeballs::first(&mut addresses, &mut newer, connect).await;
             let connected =
                 connected.map_err(|failure| failure.unwrap_or(RequestFailure::NameUnknown))?;
 
+            // Drop a connection that exceeds the descriptor limit or has a forbidden address.
             let ip = connected.address.ip();
             if connected.stream.as_raw_fd() >= self.descriptors {
                 return Err(RequestFailure::Overloaded);
@@ -155,6 +156,7 @@ impl TargetDialer {
                 return Err(RequestFailure::AddressRefused);
             }
 
+            // Negotiate TLS and HTTP. If that fails, try the other addresses.
             match self.negotiate(endpoint, connected, for_tunnel).await {
                 Ok(opened) => return Ok(opened),
                 Err(failure) => {
@@ -165,7 +167,8 @@ impl TargetDialer {
                     if addresses.is_empty()
                         && let Some(newer) = newer.take()
                     {
-                        // The address may belong to another machine by now.
+                        // Resolve the name again, because the failed address may belong to another
+                        // machine by now.
                         addresses = newer.await;
                     }
                     if addresses.is_empty() {
@@ -231,8 +234,8 @@ impl TargetDialer {
         visibility: Visibility,
     ) -> Result<Connected, RequestFailure> {
         if !endpoint.is_relay && self.relaying.remote_region(&endpoint.address).is_some() {
-            // The target is in another region's network. Here its address may belong to a different
-            // machine.
+            // Refuse a target in another region's network, because here its address may belong to a
+            // different machine.
             return Err(RequestFailure::AddressRefused);
         }
         if endpoint.is_passed && self.resolver.is_traffic_port(address) {
@@ -243,7 +246,7 @@ impl TargetDialer {
         let begun = Instant::now();
         let mut attempt = ConnectAttempt { replica: endpoint.replica.as_deref(), ip, begun };
         if let Some(delay) = distance {
-            // The TCP handshake takes a round trip.
+            // Simulate the round trip of the TCP handshake.
             tokio::time::sleep(delay * 2).await;
         }
 
@@ -261,8 +264,9 @@ impl TargetDialer {
 
     /// Whether the peer is far enough away that large transfers deserve their own connections.
     ///
-    /// Connecting is also slow on a busy node, so the kernel's round-trip time must confirm the
-    /// distance. On a detour, the kernel measures only the first leg.
+    /// A slow connect is not proof, because a busy node also connects slowly. The kernel's
+    /// round-trip time must therefore confirm it, but only in part: on a detour, the kernel
+    /// measures just the first leg.
     fn is_distant(
         &self,
         endpoint: &Endpoint,
@@ -289,6 +293,7 @@ impl TargetDialer {
         connected: Connected,
         for_tunnel: bool,
     ) -> Result<(OpenedConnection, Duration), RequestFailure> {
+        // Describe the peer.
         let address = connected.address;
         let is_other = endpoint.ip().is_some_and(|own| own != address.ip());
         let stands_in = endpoint.replica.clone().zip(is_other.then_some(address.ip()));
@@ -305,6 +310,7 @@ impl TargetDialer {
             watch,
         };
 
+        // Add TLS if the scheme needs it, and learn the HTTP version.
         let (stream, rtt) = self.prepare_stream(endpoint, connected).await?;
         let (stream, http2) = match endpoint.address.scheme {
             Scheme::Http => (stream, false),
@@ -327,7 +333,8 @@ impl TargetDialer {
                 let handshake = self.tls.connect(stream, endpoint, alpn);
                 let (stream, http2) =
                     Box::pin(handshake).await.map_err(|failure| match failure {
-                        // The rule demands HTTP/1.1 of this target.
+                        // Report a TLS failure, because it is the rule that demands HTTP/1.1 here,
+                        // and not an upgrade.
                         RequestFailure::NoUpgrade if endpoint.http1_only => {
                             RequestFailure::TlsFailed
                         }

@@ -116,7 +116,7 @@ where
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        // Bytes in flight are sent even while nothing is written.
+        // Send delayed output that has become due, because the caller may not write again.
         let _ = this.send_due(cx)?;
         this.receive(cx)?;
 

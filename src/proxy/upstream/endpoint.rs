@@ -23,8 +23,8 @@ use crate::upstream::target_paths::TargetPaths;
 /// The destination of a connection. Connections to equal endpoints are interchangeable.
 #[derive(Clone, Debug)]
 pub struct Endpoint {
-    /// The endpoint's hash, cached because each request needs it twice. Clients cannot cause
-    /// collisions.
+    /// The endpoint's hash, cached because each request needs it twice. Input from clients is
+    /// hashed with a random key, so they cannot cause collisions.
     hash: u64,
     pub address: Arc<TargetAddress>,
     /// The replica to connect to, if the address has a host name.
@@ -54,8 +54,8 @@ pub struct Endpoint {
 
 /// The second path to a target that is usually reached directly.
 ///
-/// The struct lets `Endpoint` hold a thin pointer, because each request moves its endpoint several
-/// times.
+/// This is a struct so that `Endpoint` holds a thin pointer instead of an `Arc<str>`. Size matters
+/// because each request moves its endpoint several times.
 #[derive(Debug)]
 pub(crate) struct RelayFallback {
     /// The region of the relays.
@@ -199,8 +199,9 @@ impl Endpoint {
         Box::new(Endpoint { hash: !self.hash, address, is_passed: true, ..self.clone() })
     }
 
-    /// Returns the endpoint to try after a failed handshake, without a setting that `for_request`
-    /// added and that the target may have refused.
+    /// Returns the endpoint to try after a failed handshake, if any. It drops a setting that
+    /// `for_request` added and the target may have refused: the server name, or the demand for
+    /// HTTP/2.
     pub(super) fn after_refusal(&self, failure: RequestFailure) -> Option<Endpoint> {
         match failure {
             RequestFailure::TlsFailed | RequestFailure::TlsCertificate if self.is_named_by_host => {

@@ -65,6 +65,7 @@ where
 
     let outcome = poll_fn(|cx| {
         loop {
+            // Poll the running attempts. A failure makes the next attempt due at once.
             let mut index = 0;
             let mut is_next_due = running.is_empty();
             while let Some((_, attempt)) = running.get_mut(index) {
@@ -82,6 +83,7 @@ where
                 }
             }
 
+            // Fail if nothing is left to try, or wait until the next attempt is due.
             if waiting.len() == 0 && more.is_none() {
                 let over = running.is_empty();
                 return if over { Poll::Ready(Err(last_error.take())) } else { Poll::Pending };
@@ -90,6 +92,7 @@ where
                 return Poll::Pending;
             }
 
+            // Resolve more addresses once the known ones are used up.
             if waiting.len() == 0
                 && let Some(more_addresses) = more
             {
@@ -98,6 +101,7 @@ where
                 *more = None;
             }
 
+            // Start the next attempt.
             resolving = false;
             stagger.as_mut().reset(Instant::now() + STAGGER);
             running.extend(waiting.next().map(|address| (address, Box::pin(connect(address)))));

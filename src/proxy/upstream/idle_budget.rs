@@ -12,8 +12,9 @@ use std::time::Duration;
 
 use tradewind_platform::telemetry::request_metrics::ThreadMetrics;
 
-/// The maximum number of extra connections that an eviction closes, so that the next scan is not
-/// needed at once. Closing them delays the thread's requests by less than a millisecond.
+/// How far below the limit of idle connections an eviction may go, so that the next scan is not
+/// needed at once. Closing this many connections delays the thread's requests by less than a
+/// millisecond.
 const MAX_BATCH: usize = 32;
 
 /// The limit on one thread's idle connections.

@@ -107,7 +107,8 @@ const BUSY_IDLE_MS: u32 = 100;
 /// How long before a configured timeout a request must arrive, in milliseconds. The margin is
 /// capped at half of the timeout.
 const MARGIN_MS: u32 = 1_000;
-/// A response that takes longer than this shows a slow target, not a distant one.
+/// The longest response time that is attributed to distance behind a tunnel or TCP proxy. A longer
+/// one shows a slow target instead.
 const MAX_HIDDEN_ROUND_TRIP: Duration = Duration::from_millis(500);
 
 #[cfg(test)]

@@ -137,11 +137,12 @@ impl TargetName {
 
         let name = self.clone();
         Some(async move {
-            // A slow failure of the query in progress postpones the next one.
+            // Wait for the query in progress first, because a slow failure postpones the next one.
             let _ = name.state.subscribe().wait_for(|state| state.asked.is_none()).await;
             let due = name.next_query().unwrap_or(first);
 
-            // A name is watched for as long as it exists, so this wait must not keep it alive.
+            // Hold only a weak reference while sleeping. A name is refreshed for as long as it
+            // exists, so a strong one would keep an unused name alive.
             let weak = Arc::downgrade(&name);
             drop(name);
             tokio::time::sleep_until(due).await;
@@ -183,6 +184,8 @@ impl TargetName {
         let now = Instant::now();
         self.state.send_modify(|state| {
             let begun = state.asked.take().unwrap_or(now);
+
+            // After a failure, keep the old addresses and delay the next query.
             let found = match found {
                 Ok(found) => found,
                 Err(error) => {
@@ -205,6 +208,7 @@ impl TargetName {
             self.is_gone.store(false, Relaxed);
             state.failures = 0;
 
+            // Split the allowed addresses into replicas and fallbacks, preferring IPv4.
             let allowed: BTreeSet<_> = found.iter().copied().filter(|ip| is_allowed(*ip)).collect();
             let has_ipv4 = allowed.iter().any(IpAddr::is_ipv4);
             let replicas: Vec<_>;
@@ -215,6 +219,7 @@ impl TargetName {
             state.answered = Some(now);
             state.due = Some(begun + MIN_PAUSE);
 
+            // Announce a change of the replicas.
             if *state.replicas != replicas {
                 state.replicas = replicas.into();
                 self.changes.changed.locked().insert(self.key.clone());

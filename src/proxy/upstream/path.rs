@@ -27,7 +27,7 @@ pub(crate) struct PathState {
 #[derive(Clone, Default)]
 pub(crate) struct NetworkPath {
     learned: Arc<Learned>,
-    /// The path's loss count when the connection last received data.
+    /// The number of outages that the path had had when the connection last received data.
     survived: Cell<u32>,
 }
 
@@ -53,8 +53,8 @@ impl NetworkPath {
 
     /// Reports the path as lost, because the connection's packets are not acknowledged.
     pub(super) fn report_loss(&self) {
-        // Reporting a known loss again would also disqualify the connections opened since the
-        // recovery.
+        // Count each outage only once. Counting it again would also stop the reuse of connections
+        // that were opened since the recovery.
         if !self.is_lost() {
             self.learned.path.losses.fetch_add(1, Relaxed);
         }

@@ -117,6 +117,7 @@ impl ConnectionPool {
         repeatable: bool,
         now: Instant,
     ) -> Option<Lease> {
+        // Prefer an HTTP/2 connection with a free stream.
         if to.may_be_shared(for_tunnel)
             && let Some(connection) = self.with_capacity(to)
         {
@@ -127,15 +128,16 @@ impl ConnectionPool {
         let mut kept = self.idle.borrow_mut();
         let kept = kept.get_mut(to)?;
 
+        // Check whether the newest HTTP/1.1 connection is safely within the target's idle timeout.
         let mut is_known_safe = kept.last()?.is_safe(limit, repeatable, now);
         if !is_known_safe {
-            // The oldest connection that is still open may prove that the target keeps them longer.
+            // If an older connection is still open, `check` raises the estimate of that timeout.
             let oldest_open = kept.iter_mut().position(|idle| idle.check(limit, now));
             kept.drain(..oldest_open.unwrap_or(kept.len()));
         }
 
-        // If the newest connection is not safe, none is, because the others have been idle for
-        // longer.
+        // Take the newest open connection. Stop at one that has been idle too long to be safe,
+        // because the others have been idle for longer.
         while let Some(mut idle) = kept.pop_if(|idle| {
             std::mem::take(&mut is_known_safe) || idle.is_safe(limit, repeatable, now)
         }) {
@@ -320,7 +322,8 @@ impl ConnectionPool {
         known.http1 = false;
         known.connections.retain(|other| other.is_good());
 
-        // A spare has the lowest preference, because its congestion window is still small.
+        // Put a spare at the front, where it is chosen last, because its congestion window is still
+        // small.
         let position = if connection.is_spare { 0 } else { known.connections.len() };
         known.connections.insert(position, connection.clone());
         connection
@@ -338,7 +341,8 @@ impl ConnectionPool {
         if found.is_none()
             && let Some(newest) = self.without_settings(to)
         {
-            // Without settings the connection has no capacity for a second exchange.
+            // Ignore a timeout. Without SETTINGS the connection allows no second exchange, so it is
+            // not chosen below.
             let _ = timeout(SETTINGS_TIMEOUT, newest.settled()).await;
             return self.with_capacity(to);
         }

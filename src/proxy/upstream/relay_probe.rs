@@ -88,7 +88,8 @@ async fn probe_over(
     // new certificate.
     if let Some(kept) = kept.filter(|kept| (kept.relay.counts)()) {
         match (ProbeConnection { is_replacement: false, ..kept }).ask(size).await {
-            // The relay may have closed the connection, for example in a hand-over.
+            // Retry on a new connection, because the relay may have closed this one, for example in
+            // a hand-over.
             Err(RequestFailure::ConnectionEnded) => {}
             result => return result,
         }
@@ -178,8 +179,8 @@ async fn send(
     Ok(answer[0] == PROBE_DRAINING)
 }
 
-/// The padding of a large probe. It fills an Ethernet packet, and exceeds that size if both ends
-/// use jumbo frames.
+/// The padding of a large probe, in bytes. The probe then fills an ordinary Ethernet packet. If
+/// both ends use jumbo frames, it travels as one larger packet.
 const LARGE_PADDING: u16 = 1_500;
 /// The byte that the unpadded protocol sends as a probe. Relays answer any value.
 const PROBE: u8 = b'?';

@@ -83,7 +83,8 @@ pub struct Relay {
     pub through: Option<TransitRelay>,
     /// The relay's identity in plans and in the `PathHealth` of targets.
     pub path: ForwardingPath,
-    /// Whether the relay is known to obey the `Expiry` of writes. Relays up to 0.5.0 do not.
+    /// Whether the relay is known to drop requests with unsafe methods after their `Expiry`. Relays
+    /// up to 0.5.0 do not.
     pub(crate) drops_late_writes: AtomicBool,
     /// Whether this is a detour that requests try first.
     is_taken: AtomicBool,
@@ -333,7 +334,8 @@ impl Relay {
     }
 
     pub(crate) fn note_request(&self) {
-        // Reading first keeps the cache line shared between the threads.
+        // Write only if the flag changes, because a write takes the cache line away from other
+        // threads.
         if !self.requested.load(Relaxed) {
             self.requested.store(true, Relaxed);
         }

@@ -79,8 +79,8 @@ impl AddressPolicy {
 
 /// Whether a connection to `port` has reached one of this machine's `listeners`.
 ///
-/// For a wildcard listener, this shows only once the connection is open, because both ends then
-/// have the same address.
+/// For a wildcard listener, the address alone does not tell. An open connection does: if it stays
+/// on this machine, both its ends have the same address.
 fn leads_to(listeners: &[SocketAddr], stream: &TcpStream, port: u16) -> bool {
     listeners.iter().filter(|own| own.port() == port).any(|own| {
         let Ok(here) = stream.local_addr() else { return false };
@@ -137,8 +137,8 @@ impl Resolver {
 
     /// Whether `address` is a traffic port of this node.
     ///
-    /// A passthrough connection has no `Via` header to detect a loop, and a TCP port continues the
-    /// loop as soon as it accepts.
+    /// Passthrough checks this before connecting, to prevent a loop. It has no `Via` header to
+    /// detect one, and a TCP port would forward the connection again as soon as it accepts.
     pub(crate) fn is_traffic_port(&self, address: SocketAddr) -> bool {
         let ip = address.ip().to_canonical();
         self.traffic_ports.iter().filter(|own| own.port() == address.port()).any(|own| {
@@ -253,11 +253,11 @@ async fn system_query(name: String) -> io::Result<Vec<IpAddr>> {
     Ok(found.iter().map(|address| address.ip()).take(ADDRESSES_MAX).collect())
 }
 
-/// How long a response is used without a new query.
+/// How long a DNS response is used without a new query.
 const MAX_FRESH_AGE: Duration = Duration::from_secs(10);
-/// How long a response is used while new queries fail.
+/// How long a DNS response is used while new queries fail.
 const MAX_STALE_AGE: Duration = Duration::from_secs(600);
-/// How long a request waits for a new response if there is an old one.
+/// How long a request waits for a new DNS response if there is an old one.
 const STALE_WAIT: Duration = Duration::from_millis(250);
 /// The period over which the first queries of new names are spread. A starting node waits twice as
 /// long for the results.

@@ -1,4 +1,5 @@
-//! Stores the round-trip times from which the region of a target's parents is chosen.
+//! Stores the round-trip times to a target, which decide in which region its cache parents are
+//! chosen.
 
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;

@@ -11,7 +11,8 @@ use tradewind_model::lock::Locked;
 
 use crate::transport::node_identity::NodePeer;
 
-/// The maximum number of nodes per address. Behind a load balancer, the nodes change over time.
+/// The most nodes that are tracked for one parent's address. Behind a load balancer, new nodes keep
+/// appearing there.
 const MAX_NODES: usize = 256;
 
 /// The first certificate seen from each node. Revoking a node's later certificate also revokes the

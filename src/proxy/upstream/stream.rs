@@ -5,7 +5,6 @@ use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 use tradewind_platform::net::tcp;
 
-/// The byte stream of a connection to a target.
 pub(crate) trait TargetStream: AsyncRead + AsyncWrite + Unpin {
     /// Makes dropping the stream reset the connection instead of closing it (RFC 9293, section
     /// 3.5.2).

@@ -73,7 +73,8 @@ impl TargetPaths {
         })
     }
 
-    /// Records that a request is using `relay`, which may be that relay's trial.
+    /// Records that a request is using `relay`. If the relay has failed before, the request may
+    /// serve as the trial of its recovery.
     pub(crate) fn begin_request(&self, relay: ForwardingPath, now: Moment) {
         if self.has_failures() {
             self.update(|health| health.begin_request(relay, now));

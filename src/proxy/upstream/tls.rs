@@ -52,8 +52,8 @@ impl TargetTls {
         self.files.reload()
     }
 
-    /// Returns the TLS configuration for fetching the keys of token issuers. A node may use both
-    /// public and private issuers.
+    /// Returns the TLS configuration for fetching the keys of token issuers. It trusts both the
+    /// public roots and the configured CAs, because a node may use public and private issuers.
     pub fn issuer_config(&self) -> Arc<ClientConfig> {
         self.files.current().issuers.clone()
     }

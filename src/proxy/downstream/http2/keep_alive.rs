@@ -46,21 +46,25 @@ impl ClientKeepAlive {
     ) -> Poll<()> {
         let Some(ping) = &mut self.ping else { return Poll::Pending };
 
+        // Start a new interval once the client has answered.
         if self.pinged.is_some() && matches!(ping.poll_pong(cx), Poll::Ready(Ok(_))) {
             self.pinged = None;
             self.timer.as_mut().reset(Instant::now() + self.interval);
         }
 
         while self.timer.as_mut().poll(cx).is_ready() {
+            // Give up on an unanswered ping, unless the client may still be reading earlier
+            // responses.
             if self.pinged.is_some_and(|sent| !activity.may_lag_behind(sent)) {
                 return Poll::Ready(());
             }
 
+            // Ping a client that has sent no request frame since the timer last fired.
             let was_silent = std::mem::replace(&mut self.frames, frames) == frames;
             if was_silent && self.pinged.is_none() && ping.send_ping(Ping::opaque()).is_ok() {
                 self.pinged = Some(Instant::now());
-                // This registers the task for the answer. The ping is sent when the connection is
-                // polled next.
+                // Poll once, so that the answer wakes this task. The ping itself is sent when the
+                // connection is polled next.
                 let _ = ping.poll_pong(cx);
             }
 

@@ -63,6 +63,7 @@ pub(crate) async fn serve<T>(
     let stream = FrameGuard::new(stream, bounds.head_transfer);
     let transport = Corkable::new(FlowControlled::from_client(stream, flow_control.clone()));
 
+    // Complete the handshake, and remember a drain that begins meanwhile.
     let handshake =
         builder(&service.client, &flow_control, bounds.streams).handshake(transport.clone());
     let mut handshake = pin!(timeout(bounds.head, handshake));
@@ -78,6 +79,7 @@ pub(crate) async fn serve<T>(
         }
     };
 
+    // Record a handshake that was invalid or timed out.
     let is_violation = matches!(&connection, Ok(Err(error)) if !error.is_io());
     if is_violation || connection.is_err() {
         cuts::note_client(Cut::Handshake, service.client.address(), "no HTTP/2 preface");
@@ -99,6 +101,7 @@ pub(crate) async fn serve<T>(
         serving.go_away();
     }
 
+    // Serve streams until the connection ends, is aborted or stays idle.
     let mut idle = pin!(streams.idle_for(bounds.head));
     let end = loop {
         tokio::select! {
@@ -119,13 +122,13 @@ pub(crate) async fn serve<T>(
         }
     };
 
+    // Linger after a graceful end, so that the client can read the last responses.
     drop(serving.connection);
     if let (ConnectionEnd::Graceful, Some(stream)) = (end, serving.transport.into_inner()) {
         linger_http2(stream, bounds.lingering).await;
     }
 }
 
-/// How a connection has ended.
 enum ConnectionEnd {
     /// The connection ended without an error. The last responses may still be in the socket's send
     /// buffer.
@@ -185,7 +188,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> ServedHttp2Connection<T> {
         cuts::note(Cut::KeepAlive);
         self.go_away();
 
-        // A client that has read everything confirms the GOAWAY at once.
+        // Give the client time to confirm the GOAWAY. Extend the wait while it may still be reading
+        // earlier responses, because the GOAWAY is queued behind them.
         let activity = self.service.client.activity.clone();
         let sent = Instant::now();
         let streams = self.streams.clone();
@@ -200,7 +204,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> ServedHttp2Connection<T> {
         tokio::select! {
             end = poll_fn(|cx| self.poll(cx)) => end,
             () = streams.abort.notified() => ConnectionEnd::Abrupt,
-            // The client has no request under way.
+            // Close without the client's confirmation, because no request is in progress.
             () = not_closed => ConnectionEnd::Abrupt,
         }
     }
@@ -222,6 +226,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> ServedHttp2Connection<T> {
                 self.go_away();
             }
 
+            // Drop a client that no longer answers pings.
             let ConnectionService { client, pipeline } = &self.service;
             let frames = self.flow_control.message_frames();
             if self.keep_alive.poll(cx, frames, &client.activity).is_ready() {
@@ -229,6 +234,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> ServedHttp2Connection<T> {
                 return Poll::Ready(ConnectionEnd::Abrupt);
             }
 
+            // Accept the next stream.
             let (request, mut respond) = match ready!(self.connection.poll_accept(cx)) {
                 Some(Ok(accepted)) => accepted,
                 Some(Err(error)) => {
@@ -243,8 +249,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> ServedHttp2Connection<T> {
             };
 
             let open = OpenClientStream::new(&self.streams);
-            // h2 accepts streams until the client confirms the GOAWAY. Late streams are refused
-            // after a hand-over, because the rules of this process may be outdated.
+            // Refuse streams that arrive late after a hand-over, because the rules of this process
+            // may be outdated. h2 itself accepts streams until the client confirms the GOAWAY.
             let grace = pipeline.worker.bounds.hand_over_grace.saturating_sub(ACCEPT_GRACE);
             if pipeline.worker.is_handed_over.get()
                 && self.gone_away.is_some_and(|at| at.elapsed() > grace)
@@ -253,6 +259,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> ServedHttp2Connection<T> {
                 continue;
             }
 
+            // Serve the stream in its own task.
             let serving = stream::serve(&self.service, request, respond, &self.flow_control, open);
             if client.chain().is_some() {
                 tokio::task::spawn_local(
@@ -270,9 +277,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> ServedHttp2Connection<T> {
 const SHARED_PENDING_RESETS: usize = 65_536;
 /// Bytes of a response that may wait in memory, per stream.
 const SEND_BUFFER_BYTES: usize = 64 << 10;
-/// The bytes that h2 may spend on tracking a client's small DATA frames. The value is half the sum
-/// of the base windows of all streams. h2's default depends on the connection's window, which is
-/// far larger.
+/// The bytes that h2 may spend on tracking a client's small DATA frames: half of `BASE_WINDOW` for
+/// each stream. h2's default would be far larger, because it depends on the connection's window.
 const SMALL_FRAMES_BUDGET: usize = 16 << 20;
 /// How long a connection from another node may be idle. Reconnecting costs that node several round
 /// trips.

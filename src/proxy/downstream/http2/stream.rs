@@ -45,15 +45,15 @@ pub(super) fn serve(
     let interim = Rc::<Interim>::default();
     let mut upload = None;
 
-    // A stream that may become a tunnel has no request body.
+    // Turn the stream into the request body. For a CONNECT, keep it for a possible tunnel instead.
     let (body, from_client) = if parts.method == Method::CONNECT {
         (ClientBody::Empty, Some(StreamReceiver::new(stream, flow_control, length)))
     } else if stream.is_end_stream() {
         (ClientBody::EmptyStream(interim.clone()), None)
     } else {
         let stream = StreamReceiver::new(stream, flow_control, length);
-        // The unread upload of another node is not drained. A node copes with a stopped stream, and
-        // the bytes would cross regions in vain.
+        // Take the stream back later to discard an unread upload, unless another node sends it. A
+        // node copes with a stopped stream, and the bytes would cross regions in vain.
         let stream = if service.client.node().is_some() {
             Lent::for_good(stream)
         } else {
@@ -78,6 +78,7 @@ pub(super) fn serve(
             return;
         }
 
+        // Wait for the final response, and send interim responses meanwhile.
         let response = {
             let mut answer = pin!(answer);
             poll_fn(|cx| {
@@ -94,7 +95,7 @@ pub(super) fn serve(
                 if let Poll::Ready(response) = polled {
                     return Poll::Ready(response.ok());
                 }
-                // A reset means that the client no longer waits.
+                // Stop waiting if the client resets the stream.
                 respond.poll_reset(cx).map(|_| None)
             })
             .await
@@ -106,6 +107,7 @@ pub(super) fn serve(
         parts.headers.entry(DATE).or_insert_with(date::now);
         let head = Response::from_parts(parts, ());
 
+        // Reset the stream, run the tunnel or send the response.
         match (body, from_client) {
             (ProxyBody::Refused, _) => respond.send_reset(Reason::REFUSED_STREAM),
             (ProxyBody::Closed, _) => respond.send_reset(Reason::CANCEL),
@@ -119,7 +121,8 @@ pub(super) fn serve(
                 let sending = pin!(send(&mut respond, head, body, is_call, &open));
                 match upload.and_then(UnreadUpload::unless_read) {
                     None => _ = sending.await,
-                    // Boxed, as most bodies have been read by now.
+                    // Box this rare case to keep the future small. Most bodies have been read by
+                    // now.
                     Some(upload) => Box::pin(upload.respond(status, sending)).await,
                 }
             }
@@ -149,6 +152,7 @@ async fn send(
     is_call: bool,
     open: &OpenClientStream,
 ) -> bool {
+    // Send the head, with the length of the body if it is known.
     let ends = body.is_end_stream();
     if !ends && let Some(length) = body.size_hint().exact() {
         let length = || HeaderValue::from(length);
@@ -161,13 +165,15 @@ async fn send(
     }
 
     loop {
-        // A frame that is ready needs no check for a reset, because sending it fails then.
+        // Wait for the next frame. Check for a reset only while waiting, because sending to a reset
+        // stream fails anyway.
         let frame = poll_fn(|cx| match Pin::new(&mut body).poll_frame(cx) {
             Poll::Pending => to.poll_reset(cx).map(|_| Err(())),
             Poll::Ready(frame) => Poll::Ready(Ok(frame)),
         });
         let Ok(frame) = frame.await else { return false };
 
+        // Handle the end of the body, or its error.
         let frame = match frame {
             None => return to.send_data(Bytes::new(), true).is_ok(),
             Some(Err(error)) if is_call => Frame::trailers(grpc::trailers_of(&error)),
@@ -178,6 +184,7 @@ async fn send(
             Some(Ok(frame)) => frame,
         };
 
+        // Send the data or the trailers.
         match frame.into_data() {
             Ok(data) => {
                 let last = body.is_end_stream();
@@ -219,10 +226,12 @@ async fn wait_for_capacity(
                 Poll::Ready(_) => return Poll::Ready(false),
                 Poll::Pending => {
                     if ready!(stall::poll_stream(&mut stalled, timeouts, cx)) == Cut::Memory {
-                        // The buffers of an idle connection are worth freeing too.
+                        // Memory is short, so free the connection's buffers too if this is its only
+                        // stream.
                         open.abort_if_alone();
                     }
-                    // Dropping the stream would keep its queued data until the client reads.
+                    // Reset the stream, because merely dropping it would keep its queued data until
+                    // the client reads.
                     to.send_reset(Reason::CANCEL);
                     return Poll::Ready(false);
                 }

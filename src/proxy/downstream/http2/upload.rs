@@ -13,11 +13,12 @@ use crate::transport::headers;
 use crate::transport::lent::{Lent, Returned};
 
 /// How long the node keeps discarding an upload after the response, before it stops the stream.
-/// curl only needs time to read the status, and Chromium shows the response when the stream is
-/// stopped.
+///
+/// The delay gives curl time to read the status. It is short because Chromium shows the response
+/// only once the stream is stopped.
 const STOP_DELAY: Duration = Duration::from_secs(2);
 
-/// The stream of a request with a body.
+/// A request body that the client may still be sending when the response begins.
 pub(super) struct UnreadUpload {
     stream: Returned<StreamReceiver>,
     /// Whether the client is sending a body that may not fit into the stream's window.

@@ -39,6 +39,7 @@ pub(crate) async fn serve(
     let Some(client) = client(&connection, &certificates, &pipeline) else { return };
     let Some(control) = ControlStream::open(&connection).await else { return };
 
+    // Serve streams until the connection ends.
     let streams = Rc::new(ClientStreamTracker::new(&client, pipeline.worker.bounds.streams));
     let serving = ServedHttp3Connection {
         service: RefCell::new(Rc::new(ConnectionService { pipeline, client: Rc::new(client) })),
@@ -51,6 +52,7 @@ pub(crate) async fn serve(
     };
     let _ = serving.run(control, phase).await;
 
+    // Record a protocol error, or a timeout that interrupted requests.
     let client = serving.connection.remote_address().ip();
     match serving.connection.close_reason() {
         Some(why @ (ConnectionError::LocallyClosed | ConnectionError::TransportError(_))) => {
@@ -174,12 +176,13 @@ impl ServedHttp3Connection {
             tokio::select! {
                 accepted = self.connection.accept_bi() => {
                     let (mut to, mut from) = accepted.map_err(|_| Closed)?;
-                    // These calls fail if the client has already reset the stream.
+                    // Ignore errors, which mean that the client has already reset the stream.
                     let _ = to.reset(codes::REQUEST_REJECTED);
                     let _ = from.stop(codes::REQUEST_REJECTED);
                 }
                 () = self.streams.abort.notified() => return Err(self.close_for_flood()),
-                // In the drain of a region, an open stream may go on for hours.
+                // Keep sending keep-alives, because a stream may stay open for hours while a region
+                // drains.
                 () = silent.as_mut() => {
                     control.keep_alive().await;
                     silent.as_mut().reset(Instant::now() + KEEP_ALIVE_INTERVAL);

@@ -79,7 +79,8 @@ pub(crate) async fn read(mut stream: RecvStream, connection: Connection, known: 
             Ok(()) => read_control(&mut stream).await.unwrap_or_else(critical_stream_error),
             Err(violation) => violation,
         },
-        // Without a dynamic table, the QPACK streams carry nothing of use.
+        // Discard the QPACK streams. They only maintain the dynamic table, which the node does not
+        // use.
         Ok(kind @ (ENCODER | DECODER)) => match known.mark_opened(kind as usize - 1) {
             Ok(()) => {
                 skip(&mut stream, u64::MAX).await.map_or_else(critical_stream_error, |()| None)
@@ -133,7 +134,8 @@ async fn read_control(stream: &mut RecvStream) -> Result<Option<VarInt>, ReadExa
         }
 
         is_first = false;
-        // No control frame of the client, not even SETTINGS, affects what the node sends.
+        // Skip the payload. No control frame of the client, not even SETTINGS, affects what the
+        // node sends.
         skip(stream, length).await?;
     }
 }

@@ -74,7 +74,7 @@ impl PseudoFields {
             QpackName::Authority => {
                 once(&mut self.authority, Authority::from_maybe_shared(value).ok())
             }
-            // `PathAndQuery` would silently drop a fragment.
+            // Refuse a fragment, which `PathAndQuery` would silently drop.
             QpackName::Path if value.contains(&b'#') => None,
             QpackName::Path => once(&mut self.path, PathAndQuery::from_maybe_shared(value).ok()),
             QpackName::Protocol => {
@@ -101,14 +101,16 @@ impl PseudoFields {
             return Some(());
         }
 
+        // Allow `:protocol` only with CONNECT, and require `:authority` or `Host`.
         if protocol.is_some() && !is_connect || authority.is_none() && !has_host {
             return None;
         }
 
+        // Build the URI.
         let scheme = scheme?;
         let mut uri = http::uri::Parts::default();
-        // A `Uri` cannot have a scheme without an authority. In that case the `Host` header names
-        // the host.
+        // Leave out the scheme if only the `Host` header names the host, because a `Uri` cannot
+        // have a scheme without an authority.
         if authority.is_some() {
             uri.scheme = Some(scheme);
         }

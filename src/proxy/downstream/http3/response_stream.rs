@@ -80,7 +80,7 @@ impl ResponseStream {
     /// Ends the stream after a complete response.
     pub(crate) fn finish(&mut self) {
         self.ended = true;
-        // This fails if the client has stopped the stream.
+        // Ignore the error, which means that the client has stopped the stream.
         let _ = self.stream.finish();
     }
 
@@ -105,7 +105,8 @@ impl SendWindow {
 
     /// Raises the send window to follow the congestion window. Returns whether it has grown.
     fn grow(&self) -> bool {
-        // Data behind a lost packet stays buffered for a second round trip, in which slow start doubles.
+        // Allow three congestion windows. After a lost packet, one window stays buffered for a
+        // second round trip, in which slow start sends two more.
         let wanted = (self.connection.stats().path.cwnd * 3).min(WINDOW_MAX);
         let grows = wanted > self.bytes.get();
         if grows {

@@ -34,7 +34,7 @@ use crate::transport::http3::{codes, varint};
 use crate::transport::lent::{Lent, Returned};
 use crate::transport::received_stream::Interim;
 
-/// Multiplies the lingering time of HTTP/1.1 for discarding an unread HTTP/3 upload.
+/// How many times longer an unread upload is discarded over HTTP/3 than over HTTP/1.1.
 ///
 /// Chromium shows the response only after it has sent everything. Closing the connection does not
 /// help: Chromium would retry, and a target would receive the same POST three times.
@@ -47,6 +47,7 @@ pub(super) async fn serve(
     mut to: ResponseStream,
     mut open: OpenClientStream,
 ) {
+    // Read the head.
     let reading =
         timeout(service.pipeline.worker.bounds.head_transfer, read_head(&service, &mut from));
     let parts = match reading.await {
@@ -68,6 +69,7 @@ pub(super) async fn serve(
         Err(()) => return to.reset(codes::MESSAGE_ERROR),
     };
 
+    // Run the request until it has a response.
     let mut stopped = pin!(to.stopped());
     let is_call = grpc::is_call(&parts);
     let answer = service.answer(parts, body);
@@ -78,6 +80,7 @@ pub(super) async fn serve(
     let (mut head, body) = response.into_parts();
     head.headers.entry(DATE).or_insert_with(date::now);
 
+    // Reset the stream, run the tunnel or send the response.
     match (body, rest) {
         (ProxyBody::Refused, _) => return to.reset(codes::REQUEST_REJECTED),
         (ProxyBody::Closed, _) => return to.reset(codes::REQUEST_CANCELLED),
@@ -95,7 +98,7 @@ pub(super) async fn serve(
             let sending = pin!(send(response, &mut to, stopped.as_mut(), is_call));
             let is_complete = if let AfterHead::Upload(upload) = rest {
                 let timeout = service.pipeline.worker.bounds.lingering * LINGERING_FACTOR;
-                // Boxed, as most requests have no body.
+                // Box this rare case to keep the future small. Most requests have no body.
                 Box::pin(discard_while(sending, upload, timeout)).await
             } else {
                 sending.await
@@ -162,7 +165,8 @@ async fn take_body(
         return Ok((ClientBody::Empty, AfterHead::Tunnel(from)));
     }
 
-    // Most requests end with their head, in one datagram.
+    // Check without waiting whether the stream has ended. Most requests end with their head, in one
+    // datagram.
     let first = poll_fn(|cx| Poll::Ready(from.poll_next(cx))).await;
     let first = match first {
         Poll::Ready(Ok(first)) => first,
@@ -195,6 +199,7 @@ async fn wait_for_response(
     let mut answer = pin!(answer);
     let mut response = None;
     while response.is_none() {
+        // Wait for an interim or a final response, unless the client stops the stream.
         let has_output = poll_fn(|cx| {
             if let Poll::Ready(ready) = answer.as_mut().poll(cx) {
                 interim.cancel_continue();
@@ -209,6 +214,7 @@ async fn wait_for_response(
             return None;
         }
 
+        // Send the interim responses.
         while let Some(early) = interim.take() {
             let mut written = BytesMut::new();
             write_section(Some(early.status()), early.headers(), &mut written);
@@ -242,6 +248,7 @@ async fn send(
     write_section(Some(head.status), &head.headers, &mut written);
 
     while !body.is_end_stream() {
+        // Wait for the next frame, unless the client stops the stream.
         let mut next = |cx: &mut Context<'_>| match Pin::new(&mut body).poll_frame(cx) {
             Poll::Pending => stopped.as_mut().poll(cx).map(|()| Err(())),
             Poll::Ready(frame) => Poll::Ready(Ok(frame)),
@@ -249,7 +256,7 @@ async fn send(
         let frame = match poll_fn(|cx| Poll::Ready(next(cx))).await {
             Poll::Ready(frame) => frame,
             Poll::Pending => {
-                // The buffered head must not wait for a slow body.
+                // Write the buffered head now, so that it does not wait for a slow body.
                 if !written.is_empty() && !to.write(&mut [written.split().freeze()], timeouts).await
                 {
                     return false;
@@ -258,17 +265,19 @@ async fn send(
             }
         };
 
+        // Handle the end of the body, or its error.
         let frame = match frame {
             Ok(Some(Ok(frame))) => frame,
             Ok(None) => break,
             Ok(Some(Err(error))) if is_call => {
                 hyper::body::Frame::trailers(grpc::trailers_of(&error))
             }
-            // The stream is then reset, which marks the response as incomplete. Data that was
-            // already sent may still arrive.
+            // Leave the stream unfinished, so that dropping it sends a reset. The reset marks the
+            // response as incomplete. Data that was already sent may still arrive.
             Ok(Some(Err(_))) | Err(()) => return false,
         };
 
+        // Send the data, or buffer the trailers.
         match frame.into_data() {
             Ok(data) if data.is_empty() => {}
             Ok(data) => {

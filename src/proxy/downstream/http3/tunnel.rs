@@ -74,7 +74,8 @@ impl AsyncWrite for Http3TunnelIo {
         frame.extend_from_slice(&bytes[..length]);
         self.unwritten = frame.freeze();
 
-        // Any rest of the frame is flushed before the next write.
+        // Report the bytes as written even if the flush is pending. The next write flushes the rest
+        // first.
         match self.poll_flush(cx) {
             Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
             _ => Poll::Ready(Ok(length)),

@@ -97,8 +97,8 @@ impl Drop for ResponseAhead {
 }
 
 impl FrameQueue {
-    /// Waits until another frame may be received. An empty queue always accepts one frame, even if
-    /// memory `is_short`.
+    /// Waits until the queue has room for another frame. If memory is short (`is_short`), only an
+    /// empty queue has room.
     async fn wait_for_room(&self, most: usize, is_short: bool) {
         poll_fn(|cx| {
             let bytes = self.bytes.get();
@@ -145,6 +145,7 @@ async fn receive(
     loop {
         queue.wait_for_room(most, is_short).await;
 
+        // Read the next frame from the target.
         let next = poll_fn(|cx| {
             let polled = lease.poll_frame(cx);
             open.watch(&polled);
@@ -159,10 +160,12 @@ async fn receive(
             None => break,
         };
 
+        // Reserve memory for the frame. If there is none, the next read waits for an empty queue.
         let bytes = frame.data_ref().map_or(0, Bytes::len);
         let held = buffers.hold(bytes);
         is_short = held.is_none();
 
+        // Queue the frame for the client.
         let last = frame.is_trailers() || lease.is_end_stream();
         queue.left.set(lease.size_hint().exact());
         if last {
@@ -177,6 +180,7 @@ async fn receive(
     open.complete();
     queue.end();
 
+    // Release the connection, and finish an incomplete upload in the background.
     if let Some(rest) = lease.give_back() {
         rest.finish_in_background(timeouts, open);
     }

@@ -104,6 +104,8 @@ impl CompressedBody {
                 continue;
             }
 
+            // Read more input. Flush the encoder if the body pauses, and finish it if the body
+            // ends.
             match Pin::new(&mut *self.body).poll_frame(cx) {
                 Poll::Pending => {
                     let was_unflushed = std::mem::take(&mut self.is_unflushed);

@@ -112,9 +112,11 @@ impl Encoder {
         }
     }
 
-    /// How much input to write before other requests of the thread get their turn: about half a
-    /// millisecond of work. zstd collects a block of this size before it compresses anything. gzip
-    /// has one longer step, for the input that it has collected.
+    /// How much input to compress before yielding to other requests: about half a millisecond of
+    /// work.
+    ///
+    /// For zstd this is one block, because zstd compresses nothing until it has a whole block. gzip
+    /// exceeds the time once, when it compresses the input that it has collected.
     pub(super) fn step_bytes(&self) -> usize {
         if self.coding() == Coding::Zstd { 128 << 10 } else { 16 << 10 }
     }
@@ -253,7 +255,8 @@ impl GzipOutput {
             let status = tables.compress_vec(input, &mut self.bytes, flush)?;
             input = &input[(tables.total_in() - before) as usize..];
 
-            // The encoder stops early only if the output buffer is full.
+            // Room left in the output shows that the encoder is done, because only a full buffer
+            // stops it early.
             let has_room = self.bytes.len() < self.bytes.capacity();
             if status == Status::StreamEnd || input.is_empty() && has_room {
                 return Ok(());

@@ -58,8 +58,8 @@ impl OpenBody {
     ) -> Option<RequestOutcome> {
         let undecided = self.undecided.as_mut()?;
 
-        // If its target breaks off, a relay resets only the stream. A broken connection is
-        // therefore not the target's fault.
+        // Do not blame the target if the whole connection to the relay broke. Had the target
+        // failed, the relay would have reset only this stream.
         let has_lost_relay = undecided.is_over_relay
             && matches!(polled, Poll::Ready(Some(Err(error @ ExchangeError::Http2(_)))) if error.ends_connection());
         if undecided.observation.attempt.times_body() && !has_lost_relay {
@@ -153,8 +153,8 @@ impl Undecided {
 impl Drop for OpenBody {
     fn drop(&mut self) {
         if let Some(undecided) = &mut self.undecided {
-            // Clients and timeouts routinely end event streams and downloads, so this is not the
-            // target's fault.
+            // Count an unfinished body as a success. Clients and timeouts routinely end event
+            // streams and downloads, which is not the target's fault.
             undecided.time(false);
             undecided.observation.attempt.leave_body();
             self.decide(RequestOutcome::Good);

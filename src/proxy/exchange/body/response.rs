@@ -48,7 +48,8 @@ pub(crate) struct ResponseBody {
     /// an upload that outlasts the response.
     counted: Option<(Option<OpenBody>, Rc<RequestRecorder>)>,
     progress: Rc<BodyProgress>,
-    /// Whether a wrapper counts the sent bytes, because it changes them by compression.
+    /// Whether `CompressedBody` counts the sent bytes instead, because compression changes their
+    /// number.
     pub(crate) is_counted_elsewhere: bool,
     /// The splicing state. Set only if the frames go straight to hyper, because spliced frames are
     /// placeholders.
@@ -113,13 +114,15 @@ impl ResponseBody {
         progress: Rc<BodyProgress>,
         ahead: Option<Ahead>,
     ) -> ResponseBody {
-        // Some clients read the response only after they have sent the whole request.
+        // Keep uploading even while this body is not polled. Some clients read the response only
+        // after they have sent the whole request.
         lease.send_in_background();
 
         let watch = BodyWatch::new(timeouts, named);
         recorder.activity.set_response_deadline(watch.timeouts.until);
         recorder.activity.allow_pause(timeouts.idle);
 
+        // Buffer the body ahead of the client, if that is enabled.
         let (source, open) = match ahead {
             Some(Ahead { bytes, buffers }) if !lease.is_end_stream() => {
                 let ahead = ResponseAhead::begin(lease, bytes as usize, buffers, timeouts, open);
@@ -177,6 +180,7 @@ impl ResponseBody {
             return Poll::Ready(Some(Err(error)));
         }
 
+        // Get the next frame, by splicing if possible.
         let polled = if self.progress.poll_evicted(true, cx).is_ready() {
             Poll::Ready(Some(Err(ExchangeError::Request)))
         } else if let Some(splicing) = &self.splicing
@@ -188,6 +192,7 @@ impl ResponseBody {
             self.source.poll_frame(cx)
         };
 
+        // Record the attempt's outcome and the target's progress.
         if let Some((Some(open), recorder)) = &mut self.counted
             && let Some(outcome) = open.watch(&polled)
         {
@@ -197,6 +202,7 @@ impl ResponseBody {
             self.progress.answered.set(Instant::now());
         }
 
+        // Apply the timeouts, and keep an error for the next poll.
         match ready!(self.watch.check_frame(polled, &self.progress.moved, cx)) {
             Some(Err(error)) => {
                 self.record(|recorder| recorder.breaks_off(&error));

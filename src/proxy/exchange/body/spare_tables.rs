@@ -36,8 +36,8 @@ pub(super) fn gzip_complete(body: &[u8]) -> io::Result<Vec<u8>> {
     COMPLETE_GZIP.with_borrow_mut(|tables| {
         let mut output = vec![0; tables.gzip_compress_bound(body.len())];
         let length = tables.gzip_compress(body, &mut output).map_err(io::Error::other)?;
-        // The copy drops the unused capacity, because the result may have to wait for a slow
-        // client.
+        // Copy the output to free its unused capacity, because it may stay in memory until a slow
+        // client reads it.
         Ok(output[..length].to_vec())
     })
 }

@@ -46,8 +46,8 @@ pub(crate) struct Tunnel {
     /// The connection to the target, and the bytes that were already read after the response head.
     target: (Box<Watched>, Bytes),
     timeouts: BodyTimeouts,
-    /// The kind of a passthrough connection, whose resets are forwarded. `None` for an HTTP
-    /// upgrade.
+    /// The protocol of a passthrough connection, or `None` for an HTTP upgrade. A passthrough
+    /// connection forwards a reset from one side to the other.
     pub(crate) carried: Option<Carried>,
     pub(crate) target_watch: Option<TargetWatch>,
     open: OpenBody,
@@ -173,6 +173,7 @@ impl Tunnel {
             is_broken: Cell::new(false),
         };
 
+        // Copy bytes in both directions.
         let client = SharedEnd::new(client);
         let target = SharedEnd::new(&mut *self.target.0);
         let both = async {
@@ -182,6 +183,7 @@ impl Tunnel {
             )
         };
 
+        // Watch for a reset by the client, unless the download has already ended.
         let Running { up, down, stall, .. } = &running;
         let given_up = async {
             reset.await;
@@ -190,6 +192,7 @@ impl Tunnel {
             }
         };
 
+        // Watch for the loss of the target, and for silence.
         let target_watch = self.target_watch.take();
         let target_gone = async {
             match target_watch {
@@ -202,8 +205,8 @@ impl Tunnel {
         };
         let mut silence = SilenceWatch::new(&running, &client, &target, &self.timeouts);
 
-        // The later branches are polled after the first, so they see its changes without needing a
-        // waker.
+        // Run until the copying ends or a watch fires. The copying is polled first, so the other
+        // branches see its changes without needing a waker.
         let resets = tokio::select! {
             biased;
             both = both => if both.is_ok() && !running.is_broken.get() { Resets::NONE } else { Resets::BOTH },
@@ -250,6 +253,7 @@ impl Running<'_> {
         )
         .await;
 
+        // Pass a graceful end on to the target.
         if let Err(TunnelCopyError::Writing) = copied {
             // The tunnel stays open, because bytes that the target has already sent may still
             // arrive.
@@ -269,12 +273,14 @@ impl Running<'_> {
         target: &SharedEnd<'_>,
         client: &SharedEnd<'_>,
     ) -> Result<(), ()> {
+        // Judge the attempt. A relay first has to read the target's answer to the TLS hello.
         let mut first = Ok(behind_head);
         if self.expects_hello {
             first = target.read().await;
         }
         self.judge(first.as_ref().ok().and_then(|bytes| bytes.first().copied()));
 
+        // Copy the target's bytes to the client.
         let sent = |bytes| {
             self.recorder.sent(bytes);
             self.recorder.count_bytes(self.counted.as_deref());
@@ -293,12 +299,13 @@ impl Running<'_> {
             Err(error) => Err(TunnelCopyError::Reading(error)),
         };
 
+        // Pass the end on to the client, as a reset or as a graceful close.
         if self.carried.is_some_and(Carried::is_tcp) && !self.up.has_ended.get() {
             self.note_close_by_target();
         }
         if !is_orderly_end(copied, self.carried.is_none()) || self.is_broken.get() {
-            // Over HTTP/2, the connection's task must first send the written bytes, which a reset
-            // would discard.
+            // Yield, so that the task of an HTTP/2 connection can send the written bytes. The reset
+            // that follows would discard them.
             yield_now().await;
             return Err(());
         }
@@ -352,7 +359,8 @@ impl Running<'_> {
 /// Whether one direction of the tunnel has ended gracefully.
 fn is_orderly_end(copied: Result<(), TunnelCopyError>, may_omit_close_notify: bool) -> bool {
     match copied {
-        // Many programs close TLS without close_notify, but from a relay that signals a reset.
+        // Accept a missing TLS close_notify where allowed, because many programs omit it. A relay
+        // omits it only to signal a reset.
         Err(TunnelCopyError::Reading(error)) => {
             error.kind() == ErrorKind::UnexpectedEof && may_omit_close_notify
         }

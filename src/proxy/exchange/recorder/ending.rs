@@ -130,13 +130,15 @@ impl RequestRecorder {
         let Some(symptom) = self.symptom(record) else { return };
         let route = self.route.get();
 
-        // An auth service approves with an empty 200, and asks for a sign-in with a redirect.
+        // Ignore the normal answers of an auth service: an empty 200 approves, and a redirect asks
+        // for a sign-in.
         if self.role.get() == RecorderRole::Subrequest
             && matches!(symptom, Symptom::Empty | Symptom::Redirected)
         {
             return;
         }
 
+        // Blame a truncated response on its target, unless the target has left the rule.
         if record.outcome == RecordedOutcome::Truncated {
             if self.has_former_target(record) {
                 return;
@@ -146,11 +148,13 @@ impl RequestRecorder {
             }
         }
 
+        // Count the symptom for the rule.
         let rule = route.map(|route| &route.payload);
         let counters =
             rule.map_or(&self.worker.metrics.unrouted, |rule| &rule.stats.counters).symptoms();
         counters.count(symptom, record.status);
 
+        // Record which target rejected the request, if the rule has several.
         if record.attempts > 0
             && symptom == Symptom::Rejected
             && let Some(upstreams) = rule.map(|rule| &rule.upstreams)
@@ -182,6 +186,7 @@ impl RequestRecorder {
         let record = &*self.record.borrow();
         let Worker { tally, access_log, .. } = &*self.worker;
 
+        // Count the exchange with the target.
         if record.responded.is_some()
             && self.role.get() != RecorderRole::Client
             && let Some((counters, counted_at)) = self.counted()
@@ -198,6 +203,7 @@ impl RequestRecorder {
             return;
         }
 
+        // Count the request's duration and outcome.
         let relay = self.relay.take();
         let from = self.from.get();
         if from.is_none() {
@@ -208,6 +214,7 @@ impl RequestRecorder {
             tally.overhead.observe(overhead);
         }
 
+        // Write the access log line.
         let rule = self.route.get().map(|route| route.id.as_str());
         if let (Some(access_log), Some(mut texts)) = (access_log, self.texts.take()) {
             let target = target(self.route.get(), record.attempts, self.target.get());
@@ -259,7 +266,7 @@ impl Drop for RequestRecorder {
         self.activity.end_request(now);
 
         if std::thread::panicking() && self.record.get_mut().status == 0 {
-            // The connection sends this response in place of the phase that panicked.
+            // Record the 500 that the connection sends after a panic.
             self.respond(RequestFailure::Internal.status());
             self.fails(RequestFailure::Internal);
         }

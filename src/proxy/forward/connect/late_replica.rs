@@ -1,8 +1,8 @@
 //! Races a slow connection to a replica against other replicas of the same host name (RFC 8305).
 //!
-//! Only TCP is raced, with probes that applications do not see. TLS handshakes would add load to
-//! replicas that are already slow because of load. Losing the race is not a failure, but starts a
-//! comparison of the replica with the others.
+//! The race uses bare TCP connections, which applications do not see. TLS handshakes would add load
+//! to replicas that are already slow because of load. Losing the race is not a failure, but the
+//! loser is then tested against the other replicas.
 
 use std::future::Ready;
 use std::pin::Pin;
@@ -33,12 +33,16 @@ impl Sender<'_> {
             worker.pool.reach(&self.upstream(index).known.endpoint).await.map(|_| index)
         };
 
+        // Probe the chosen replica too. If it accepts TCP, only its TLS handshake is slow, and the
+        // race is called off.
         let own = self.attempt.target();
         let has_tls = own.endpoint.address.scheme == Scheme::Https && !self.passes_bytes();
         let only_handshake_is_late = async {
             sleep(head_start / 2).await;
             connect(self.attempt.index).await
         };
+
+        // Race the other replicas once the head start is over.
         let race = async {
             sleep(head_start).await;
             let mut no_more = None::<Pin<Box<Ready<_>>>>;
@@ -51,6 +55,7 @@ impl Sender<'_> {
             winner = race => winner.ok()?,
         };
 
+        // Test the slow replica against the others in the background.
         if own.cell.claim_comparison(worker.clock.now()) {
             let tester = Tester::new(self.exchange, self.attempt.route, TestQuestion::Connects);
             tester.compare_in_background(self.attempt.index);
@@ -60,8 +65,9 @@ impl Sender<'_> {
 
     /// Returns how long the chosen replica is tried alone, or `None` if there must be no race.
     ///
-    /// A request that is bound to its replica waits for a comparison instead, if possible.
-    /// Otherwise it waits long enough that one lost packet does not cost the client its session.
+    /// A request that a hash or cookie binds to its replica does not race if it can wait for a
+    /// comparison (see `outwait`). Otherwise its head start covers one lost SYN, so that a lost
+    /// packet does not cost the client its session.
     fn head_start(&self, limit: Instant) -> Option<Duration> {
         let exchange = self.exchange;
         let cell = &self.attempt.target().cell;

@@ -1,4 +1,5 @@
-//! Keeps waiting for a slow connection or TLS handshake until a comparison finds a better option.
+//! Keeps waiting for a slow connection or TLS handshake until a comparison finds a better option. A
+//! comparison tests the slow target, other paths to it, and other targets.
 //!
 //! The comparison starts before the timeout, so that a request can leave a dead target as soon as
 //! the timeout expires.
@@ -55,8 +56,8 @@ impl Sender<'_> {
             && deadline > limit + COMPARISON_MARGIN
     }
 
-    /// Runs comparisons until the request should give up the wait that started at `begun`. Never
-    /// completes before `limit`.
+    /// Tests the slow target against its alternatives until the request should stop waiting. The
+    /// wait started at `begun`. Never completes before `limit`.
     pub(crate) async fn outwait(
         &self,
         question: TestQuestion,
@@ -64,8 +65,10 @@ impl Sender<'_> {
         limit: Instant,
         plan: &Plan<'_>,
     ) -> WaitEnd {
+        // Start so that the first comparison ends at about `limit`.
         sleep_until(limit - COMPARISON_TIME).await;
 
+        // Repeat the comparison until it has a result or the request runs out of time.
         let tester = Tester::new(self.exchange, self.attempt.route, question);
         let comparing = async {
             loop {
@@ -85,14 +88,15 @@ impl Sender<'_> {
             }
         };
 
+        // Wait out the rest of the timeout.
         let due = limit.max(Instant::now());
         sleep_until(due).await;
         self.attempt.worker.lag.note(due, Instant::now());
         end
     }
 
-    /// Handles a connect timeout that a relay has reported like a local one, by waiting for a
-    /// comparison.
+    /// Handles a connect timeout that a relay has reported. As with a local timeout, the request
+    /// waits until tests show which path or target works.
     pub(crate) async fn outwait_report(
         &mut self,
         failure: SendFailure,
@@ -155,6 +159,8 @@ impl Sender<'_> {
         plan: &Plan<'_>,
     ) -> Option<WaitEnd> {
         let target = self.attempt.index;
+
+        // Choose the alternatives to test, unless further waiting is pointless.
         let alternatives = match self.patience(begun) {
             Patience::Undeserved => return Some(WaitEnd::Timeout),
             Patience::Exhausted => return Some(WaitEnd::NothingWorks),
@@ -164,6 +170,7 @@ impl Sender<'_> {
             Patience::Silent => tester.alternatives(target, |_| true),
         };
 
+        // Run the tests, and translate their result.
         let clock = self.attempt.worker.clock;
         let compared = clock.now();
         let via = self.attempt.path.node().cloned();

@@ -13,15 +13,16 @@ use quinn::congestion::{Controller, ControllerFactory, Cubic, CubicConfig};
 use quinn_proto::RttEstimator;
 
 const PACKET_BYTES: u64 = 1_200;
-/// Chromium and Envoy begin with 32 packets too.
+/// The initial congestion window: 32 packets, as in Chromium and Envoy.
 const INITIAL_WINDOW: u64 = 32 * PACKET_BYTES;
 /// Loss is considered light while there are at least this many acknowledged bytes per lost byte.
 const ACKNOWLEDGED_PER_LOST: u64 = 50;
-/// Bytes that may be lost before any were acknowledged.
+/// How many bytes a new connection may lose without shrinking its congestion window.
 const FIRST_ALLOWANCE: u64 = 5 * PACKET_BYTES;
 /// The largest single loss that is considered light. A full queue drops several packets in a row.
 const MAX_LOST_AT_ONCE: u64 = 3 * PACKET_BYTES;
-/// A path has a queue if its round trip has grown by an eighth, and at least by this time (RFC 9406).
+/// The least growth of the round trip that indicates a queue on the path. The round trip must also
+/// have grown by an eighth (RFC 9406).
 const MIN_QUEUE_DELAY: Duration = Duration::from_millis(4);
 
 pub(super) struct TolerantCubicFactory;
@@ -33,8 +34,9 @@ struct TolerantCubic {
     /// The bytes that may be lost without shrinking the window. The allowance grows with
     /// acknowledged bytes.
     allowance: u64,
-    /// Above this window, every loss is congestion. A queue may be too short to show in the round trip, and
-    /// light loss there would starve other flows.
+    /// The congestion window above which even light loss is treated as congestion. A bottleneck's
+    /// queue may be too short to show in the round trip, and ignoring its losses would starve other
+    /// flows.
     max_tolerant_window: u64,
 }
 
@@ -90,19 +92,22 @@ impl Controller for TolerantCubic {
     ) {
         self.record_ack(now, sent, bytes, rtt.min());
 
-        // Slow start grows the window by these bytes, and overshoots less if it slows down at a queue (RFC 9406).
+        // Report only a quarter of the bytes once a queue forms. Slow start then grows the window
+        // more slowly, and overshoots less (RFC 9406).
         let growth = if self.queue.has_queue { bytes / 4 } else { bytes };
         self.cubic.on_ack(now, sent, growth, app_limited, rtt);
     }
 
     fn on_congestion_event(&mut self, now: Instant, sent: Instant, is_persistent: bool, lost: u64) {
-        // An event without lost bytes is a router's mark (ECN).
+        // Never treat an event without lost bytes as light, because it is a router's congestion
+        // mark (ECN).
         let is_light = !is_persistent && (1..=self.allowance.min(MAX_LOST_AT_ONCE)).contains(&lost);
         let shows_bottleneck = !is_light || self.queue.has_queue;
         self.allowance = self.allowance.saturating_sub(lost);
 
         if !shows_bottleneck && self.window() <= self.max_tolerant_window {
-            // Loss far below the rate of the bottleneck has another cause, so the limit recovers.
+            // Ignore the loss, and let the limit recover. This far below the bottleneck's rate,
+            // congestion is not the cause.
             self.max_tolerant_window = self.max_tolerant_window.saturating_add(lost);
             return;
         }

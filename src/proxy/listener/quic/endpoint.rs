@@ -113,7 +113,8 @@ impl EndpointSettings {
 
         while let Some(Some(incoming)) = grace.next(endpoint.accept()).await {
             if handshakes.get() >= RETRY_THRESHOLD && !incoming.remote_address_validated() {
-                // A Retry validates the client's address, at the cost of a round trip.
+                // Under load, make the client prove its address with a QUIC Retry, which costs a
+                // round trip.
                 let _ = incoming.retry();
                 continue;
             }
@@ -132,6 +133,7 @@ impl EndpointSettings {
             );
         }
 
+        // Refuse connections for the rest of the drain.
         tokio::task::spawn_local(async move {
             while let Some(incoming) = endpoint.accept().await {
                 incoming.refuse();
@@ -147,7 +149,8 @@ impl EndpointSettings {
         pipeline: Rc<Pipeline>,
         phase: watch::Receiver<TrafficPhase>,
     ) {
-        // Dropping `incoming` refuses the connection.
+        // Wait for a turn in the handshake queue. Without one, `incoming` is dropped, which refuses
+        // the connection.
         let Some(turn) = pipeline.worker.handshakes.turn().await else {
             return note_refusal(&pipeline.worker, Cut::HandshakeQueue);
         };
@@ -207,8 +210,8 @@ impl ResolvesServerCert for CertificateResolver {
 
 fn transport(bounds: &Bounds) -> TransportConfig {
     let mut transport = TransportConfig::default();
-    // The node closes idle connections gracefully before this timeout. Most clients negotiate a
-    // shorter one.
+    // Make QUIC's idle timeout long enough that the node closes idle connections gracefully first.
+    // Most clients negotiate a shorter one.
     let silence = bounds.head.max(bounds.asked.0) + bounds.asked.1;
     transport
         .max_concurrent_bidi_streams(bounds.streams.into())
@@ -233,7 +236,7 @@ const MAX_UNI_STREAMS: u32 = 8;
 const STREAM_WINDOW: u32 = 4 << 20;
 /// The receive window for all request bodies of a connection, as in HTTP/2.
 const CONNECTION_WINDOW: u32 = 32 << 20;
-/// The number of concurrent handshakes at an endpoint from which new clients have to validate their
+/// Once an endpoint has this many handshakes in progress, new clients have to validate their
 /// address.
 const RETRY_THRESHOLD: usize = 256;
 /// The most connections that may wait for their handshake to begin.

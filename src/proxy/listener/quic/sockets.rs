@@ -43,22 +43,26 @@ impl Http3Sockets {
             // `[::]:443` overlap.
             let is_new = !addresses[..at].iter().any(|other| other.port() == address.port());
             let fail = |reason| ListenError { address: *address, reason };
+
+            // Reuse the inherited sockets of this address.
             let has_address = |socket: &UdpSocket| socket.local_addr().ok() == Some(*address);
             let (mut taken, left) = sockets.into_iter().partition::<Vec<_>, _>(has_address);
             sockets = left;
 
+            // Open the sockets that are still missing.
             let count = if os::BALANCES_SHARED_PORTS { rows.len() } else { 1 };
             while taken.len() < count {
                 match open(*address, taken.is_empty() && is_new) {
                     Ok(socket) => taken.push(socket),
-                    // A port cannot be shared with another user's sockets. Threads without a socket
-                    // get no endpoint.
+                    // Make do with the sockets so far, as when they belong to another user and
+                    // their port cannot be shared. Threads without a socket get no endpoint.
                     Err(_) if !taken.is_empty() => break,
                     Err(error) => return Err(fail(error)),
                 }
             }
 
-            // A thread gets several sockets if the previous process had more threads.
+            // Deal the sockets out to the threads. A thread gets several if the previous process
+            // had more threads.
             for (at, socket) in taken.into_iter().enumerate() {
                 socket.set_nonblocking(true).map_err(fail)?;
                 let threads = rows.len();
@@ -71,9 +75,9 @@ impl Http3Sockets {
         let steering = steering(rows.iter().map(Vec::len).sum(), bridge);
         let steering = steering.map_err(|reason| ListenError { address, reason })?;
 
+        // Number the endpoints across all threads.
         let mut numbers = 0_u16..;
-        // The sockets are the first iterator of `zip`, so that no number is skipped at the end of a
-        // row.
+        // `zip` must advance the sockets first, or it would use up a number at the end of each row.
         let number = |row: Vec<UdpSocket>| {
             let row = row.into_iter().zip(numbers.by_ref());
             row.map(|(socket, number)| (number, socket)).collect()

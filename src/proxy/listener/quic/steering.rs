@@ -272,7 +272,8 @@ impl SteeredSocket {
             let from = &mut from[0][..of.len];
             let stride = of.stride.max(1);
 
-            // The datagrams that stay are moved to the front of their buffer.
+            // Forward the datagrams of other endpoints, and move the rest to the front of the
+            // buffer.
             let mut length = 0;
             for begin in (0..of.len).step_by(stride) {
                 let end = of.len.min(begin + stride);
@@ -291,7 +292,8 @@ impl SteeredSocket {
                 continue;
             }
 
-            // This closes the gap that emptied buffers have left.
+            // Move the data to the first free buffer, to close the gap that emptied buffers have
+            // left.
             if kept != at {
                 before[kept][..length].copy_from_slice(&from[..length]);
             }
@@ -318,21 +320,25 @@ impl AsyncUdpSocket for SteeredSocket {
         buffers: &mut [IoSliceMut<'_>],
         about: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
+        // Deliver the datagrams that other endpoints have forwarded.
         let mailbox = &self.steering.mailboxes[usize::from(self.endpoint)];
         let count = mailbox.take(cx, buffers, about);
         if count > 0 {
             return Poll::Ready(Ok(count));
         }
+
+        // Leave the socket to the next process after a hand-over.
         if self.steering.has_left.load(Relaxed) {
             return Poll::Pending;
         }
 
+        // Read the socket until a datagram belongs to this endpoint.
         loop {
             let received = match ready!(self.inner.poll_recv(cx, buffers, about)) {
                 Ok(received) => received,
                 Err(error) => {
-                    // On an error quinn would end the endpoint, while the node still advertises
-                    // HTTP/3.
+                    // Hide the error from quinn, which would end the endpoint while the node still
+                    // advertises HTTP/3.
                     tracing::warn!(%error, "receiving datagrams failed; the node tries again");
                     cx.waker().wake_by_ref();
                     return Poll::Pending;

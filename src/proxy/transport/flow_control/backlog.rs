@@ -28,7 +28,8 @@ pub(super) struct StreamBacklog {
     error: Option<Box<h2::Error>>,
     /// Bytes that were taken from h2, and still count towards the window of the connection.
     unreleased: usize,
-    /// The task of the reader. h2 wakes only the task that has polled last.
+    /// The waker of the stream's reader. `compact` polls h2 with it, because h2 wakes only the task
+    /// that has polled last.
     reader: Waker,
     /// The result of `has_ended`, remembered because asking h2 takes a lock.
     has_ended: Cell<bool>,

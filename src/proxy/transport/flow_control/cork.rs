@@ -13,7 +13,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::transport::flow_control::io::FlowControlled;
 
-/// A connection that can be corked while h2 owns it. Its clones are the same connection.
+/// A connection whose flushes can be deferred (corked) while h2 owns it. All clones refer to the
+/// same connection.
 pub(crate) struct Corkable<T>(Rc<RefCell<FlowControlled<T>>>);
 
 impl<T: AsyncWrite + Unpin> Corkable<T> {

@@ -23,14 +23,16 @@ const IGNORED_KIND: u8 = 0xff;
 const KIND_BEFORE_END: usize = 6;
 /// The number of buffered bytes at which a write waits for the buffer to drain.
 const MAX_BUFFERED: usize = 16 << 10;
-/// The limit of buffered bytes while the connection is corked. Together with one more frame, they
-/// fit into the 64 KiB that rustls buffers.
+/// The limit of buffered bytes while flushes are deferred (corked). This much data and one more
+/// frame fit into the 64 KiB that rustls buffers.
 pub(crate) const MAX_CORKED: usize = 47 << 10;
 /// The smallest payload that is written without a copy.
 const MIN_UNCOPIED: usize = 4 << 10;
-/// The number of bytes after which a connection to a server stops reading and yields to the readers
-/// of its streams. Responses can neither forward data nor stall until they run, so the data of many
-/// streams would otherwise pile up.
+/// How many bytes a connection to a server reads before it yields to the tasks that read its
+/// streams.
+///
+/// Until those tasks run, no response can forward its data or be recognised as stalled. Without the
+/// limit, the data of many streams would pile up.
 const READ_PER_TURN: usize = 128 << 10;
 /// The size from which a read from a client triggers a memory check. Such a read belongs to an
 /// upload, which may have stalled.
@@ -153,6 +155,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for FlowControlled<T> {
         let this = self.get_mut();
         this.flow_control.compact();
 
+        // Yield if this turn of the task has read enough.
         let before = buffer.filled().len();
         let read_in_turn = this.read_in_turn.as_mut().map(std::mem::take);
         if read_in_turn >= Some(READ_PER_TURN) {
@@ -161,12 +164,14 @@ impl<T: AsyncRead + Unpin> AsyncRead for FlowControlled<T> {
             return Poll::Pending;
         }
 
+        // Read, and check the memory after a large read from a client.
         ready!(Pin::new(&mut this.inner).poll_read(cx, buffer))?;
         this.read_in_turn = read_in_turn.map(|read| read + buffer.filled().len() - before);
         if read_in_turn.is_none() && buffer.filled().len() - before >= LARGE_READ {
             stalls::check_memory();
         }
 
+        // Report each received frame to flow control.
         let mut at = 0;
         while let Some(frame) = this.received.next_frame(&buffer.filled()[before..], &mut at)? {
             let payload = this.received.payload();
@@ -241,7 +246,8 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for FlowControlled<T> {
         let this = self.get_mut();
         this.flow_control.set_writer(cx.waker());
 
-        // While the peer reads nothing, the increments are summed up instead of buffered as frames.
+        // Drain a full buffer before adding window updates. While the peer reads nothing, their
+        // increments are then summed up instead of piling up as frames.
         if this.is_full() {
             ready!(this.poll_write_output(cx))?;
         }

@@ -32,7 +32,8 @@ impl Output {
         Output { bytes: BytesMut::new(), complete: preface, in_field_block: false }
     }
 
-    /// Appends bytes of h2, which may end anywhere in a frame.
+    /// Appends bytes that h2 has written, and rewrites the frames that they complete. The bytes may
+    /// end anywhere in a frame.
     pub(super) fn push(&mut self, bytes: &[u8], flow_control: &FlowControl) {
         self.bytes.extend_from_slice(bytes);
 
@@ -43,11 +44,14 @@ impl Output {
             let length = FRAME_HEAD_BYTES
                 + usize::from(a) * 0x1_0000
                 + usize::from(u16::from_be_bytes([b, c]));
+
+            // Let DATA frames pass without waiting for their payload.
             if kind == DATA {
                 self.complete += length;
                 continue;
             }
 
+            // Rewrite SETTINGS, count resets, and drop h2's window updates for streams.
             let Some(payload) = rest.get_mut(FRAME_HEAD_BYTES..length) else { return };
             let stream = u32::from_be_bytes(stream);
             if kind == SETTINGS {

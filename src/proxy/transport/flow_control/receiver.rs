@@ -14,8 +14,8 @@ use super::streams::{FlowControl, StreamWindow};
 /// Receives the data and the trailers of one stream.
 pub(crate) struct StreamReceiver {
     stream: Rc<RefCell<StreamBacklog>>,
-    /// The stream's window. It is dropped once all data was read, so that a slow response does not
-    /// hold a part of the budget.
+    /// The stream's receive window. It is dropped once all data was read, so that its memory
+    /// reservation is not held during a slow response.
     window: Option<Box<StreamWindow>>,
 }
 

@@ -18,8 +18,9 @@ use super::wear::Wear;
 use super::window::{BASE_WINDOW, BUDGET, ClientShare, ReceiveWindow};
 use crate::transport::http2_frames::{ACK, DATA, END_STREAM, FrameHead, HEADERS, RESET, SETTINGS};
 
-/// The stream window with which h2 is configured, in bytes. It is never announced to the peer. It
-/// is far larger than the real windows, so it only limits a target or node that ignores them.
+/// The stream window with which h2 is configured, in bytes. The peer is told the real windows
+/// instead, which are far smaller. This one therefore only limits a target or node that ignores
+/// them.
 pub(crate) const H2_STREAM_WINDOW: u32 = 64 << 20;
 /// Bytes by which the window of a response may grow: 320 Mbit/s at 100 ms, which is what TCP allows
 /// by default.
@@ -30,16 +31,19 @@ const MAX_RELAYED_GROWTH: u32 = 8 << 20;
 const MAX_UPLOAD_GROWTH: u32 = 16 << 20;
 /// The most streams on which a client may be sending at once.
 ///
-/// h2 refuses excess streams only after they were counted here, so this limit exceeds the highest
-/// stream limit by the streams that fit into one read. After a GOAWAY, h2 refuses no streams.
+/// The count includes excess streams that h2 has yet to refuse. The limit is therefore the highest
+/// stream limit plus the streams that fit into one read. After a GOAWAY, h2 refuses no streams, and
+/// only this limit applies.
 const MAX_RECEIVING: usize = 4_096;
 /// The number of small frames on a connection after which its unread frames are joined.
 const MAX_SMALL_FRAMES: u32 = 128;
-/// The bytes that a reader consumes before its window is recalculated. A small body therefore costs
-/// only an addition.
+/// How many bytes a reader consumes before its window is recalculated. A smaller body never pays
+/// for that calculation.
 const WINDOW_STEP_BYTES: usize = 16 << 10;
-/// The round trip up to which a peer is considered near, so that its streams lose little time while
-/// their windows grow. Windows are sized for at least this time, which covers the scheduling delays
+/// The round trip up to which a peer is considered near. A near peer's windows are not opened in
+/// advance, because they grow quickly anyway.
+///
+/// This is also the shortest round trip for which windows are sized, to cover the scheduling delays
 /// of both ends.
 const NEAR_ROUND_TRIP: Duration = Duration::from_millis(2);
 /// The round trip that is assumed until it is measured.
@@ -61,8 +65,8 @@ pub(crate) struct FlowControl {
     opened: Instant,
     /// The time that the peer took to acknowledge the first SETTINGS frame.
     round_trip: Cell<Option<Duration>>,
-    /// The connection's share of the budget, if the peer is a client. Clients are not trusted to
-    /// respect their windows.
+    /// The connection's part of the thread's budget for windows, if the peer is a client. Only
+    /// clients are disconnected for exceeding their windows.
     client: Option<Rc<ClientShare>>,
     /// The streams on which the peer may still send.
     receiving: RefCell<Vec<Receiving>>,
@@ -139,7 +143,7 @@ impl FlowControl {
     pub(super) fn received(&self, frame: FrameHead, payload: u32, padding: u32) -> io::Result<()> {
         let mut is_within_limits = true;
         match frame.kind {
-            // Most requests have no body.
+            // Do not track a stream that ends with its head, as most requests do.
             HEADERS if frame.flags & END_STREAM != 0 => {
                 self.newest.set(self.newest.get().max(frame.stream));
             }
@@ -210,7 +214,7 @@ impl FlowControl {
     /// Charges a DATA frame to the credit of its stream. Returns whether the credit was sufficient.
     fn spend(&self, stream: u32, payload: u32, padding: u32) -> bool {
         let mut receiving = self.receiving.borrow_mut();
-        // h2 discards data for streams that are not open.
+        // Charge nothing for a stream that is not open, because h2 discards its data.
         let Some(open) = receiving.iter_mut().find(|open| open.stream == stream) else {
             return true;
         };
@@ -222,7 +226,8 @@ impl FlowControl {
 
         let is_enough = payload <= open.credit;
         open.credit = open.credit.saturating_sub(payload);
-        // Padding uses up the window, but never reaches the reader (RFC 9113, section 6.1).
+        // Give the padding back at once. It uses up the window, but no reader will ever consume it
+        // (RFC 9113, section 6.1).
         self.queue_update(stream, padding);
         is_enough
     }
@@ -241,7 +246,7 @@ impl FlowControl {
     }
 
     fn open(&self, stream: u32) {
-        // A HEADERS frame on an older stream holds a response or trailers.
+        // Only a new id opens a stream. On an older stream, HEADERS holds a response or trailers.
         if stream > self.newest.get() {
             self.newest.set(stream);
             self.wear.opened(stream);
@@ -285,7 +290,8 @@ impl StreamWindow {
 
         match length {
             Some(length) => window.open_for_length(length),
-            // A client's stream without a length may be a tunnel or a gRPC call that is silent for hours.
+            // Reserve nothing for a client's stream without a length. It may be a tunnel or a gRPC
+            // call that is silent for hours.
             None if is_of_client => {}
             None => window.open_on_guess(),
         }

@@ -19,8 +19,8 @@ const MAX_STREAM: u32 = (1 << 31) - 1;
 /// Counts how much of h2's lifetime limits a connection has used.
 #[derive(Default)]
 pub(crate) struct Wear {
-    /// The limit of stream errors with which h2 must be configured. h2 queues a reset for each
-    /// error, even if the peer reads nothing.
+    /// The limit of stream errors with which h2 must be configured. A limit is needed because h2
+    /// queues a reset for each error, even if the peer reads nothing.
     pub(crate) max_errors: usize,
     errors: Cell<usize>,
     empty_frames: Cell<usize>,

@@ -17,18 +17,23 @@ pub(crate) const BASE_WINDOW: u32 = 256 << 10;
 /// The bytes that all streams of a thread may reserve beyond their base windows. `limit_budget` can
 /// lower this budget.
 pub(super) const BUDGET: u32 = 128 << 20;
-/// Makes half of the budget available to every stream. A stream may use one more byte of the budget
-/// for each byte that it has forwarded.
+/// Divides the thread's window budget to give the part that any stream may draw on: one half.
+/// Beyond that half, a stream may use one byte for each byte that it has forwarded.
 ///
 /// A client that reads nothing looks fast until its socket buffers are full. Such clients can
 /// exhaust the common half, but the rest remains for transfers that make progress.
 pub(super) const COMMON_DIVISOR: u32 = 2;
-/// Limits the reservations that are made before a body's first byte. A quarter of the budget is for
-/// bodies with an announced length. Another quarter is for bodies of unknown length, such as long
-/// polls and quiet streams, which may never use their reservation.
+/// Divides the thread's window budget to give the part that may be reserved before a body's first
+/// byte.
+///
+/// One quarter is for bodies with an announced length. Another quarter is for bodies of unknown
+/// length, such as long polls and quiet streams, which may never use their reservation.
 pub(super) const ADVANCE_DIVISOR: u32 = 4;
-/// Limits the streams of one client connection to a quarter of the budget. Each stream may reserve
-/// half of what the other streams have left of that quarter, so that a stalled upload leaves room.
+/// Divides the thread's window budget to give the most that one client connection may reserve: a
+/// quarter.
+///
+/// Each stream may take half of what is left of that quarter, so that a stalled upload leaves room
+/// for others.
 pub(super) const CLIENT_DIVISOR: u32 = 4;
 /// The smallest increment that is worth a frame, in bytes.
 const MIN_INCREMENT: u32 = 64 << 10;
@@ -131,14 +136,15 @@ impl ReceiveWindow {
     /// Records that the reader has consumed bytes. Returns the increment for the peer, which may be
     /// zero.
     pub(super) fn consume(&mut self, bytes: u32, round_trip: Duration, now: Instant) -> u32 {
-        // A peer that exceeds its window gains nothing from that.
+        // Ignore bytes beyond the granted window, so that a peer gains nothing by exceeding it.
         let bytes = bytes.min(self.granted);
         self.granted -= bytes;
         self.unreturned += bytes;
         self.consumed = self.consumed.saturating_add(bytes);
 
         let wanted = self.rate.record(bytes, round_trip, now).saturating_mul(GROWTH_FACTOR);
-        // A window that shrinks still returns half of the bytes, so that the peer sees progress.
+        // Even while the window shrinks, grant half of the consumed bytes again, so that the peer
+        // sees progress.
         let smallest = self.granted + self.unreturned / 2;
         let whole = THREAD_BUDGET.get();
         let budget = (whole / COMMON_DIVISOR).saturating_add(self.consumed).min(whole);

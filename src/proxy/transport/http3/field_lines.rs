@@ -90,7 +90,8 @@ impl FieldLines {
             return Ok(value);
         }
 
-        // Four more bytes can express 256 MiB, which is far more than the size of any section.
+        // Read at most four more bytes. They can express 256 MiB, which is far more than the size
+        // of any section.
         for shift in [0, 7, 14, 21] {
             let byte = self.byte()?;
             value += usize::from(byte & 0x7f) << shift;
@@ -177,6 +178,7 @@ pub(crate) fn write_section(status: Option<StatusCode>, fields: &HeaderMap, out:
         }
     }
 
+    // Encode each field, with an index into the static table where possible.
     for (name, value) in fields {
         let value = value.as_bytes();
         match static_table::number(name, value) {
@@ -190,6 +192,7 @@ pub(crate) fn write_section(status: Option<StatusCode>, fields: &HeaderMap, out:
         text(0, 7, value, out);
     }
 
+    // Fill in the frame's length.
     let length = (out.len() - length_at - 4) as u32;
     out[length_at..length_at + 4].copy_from_slice(&varint::of_four_bytes(length));
 }

@@ -12,6 +12,7 @@ pub(super) fn decode(coded: &[u8]) -> Option<Vec<u8>> {
     let mut coded = coded.iter();
 
     loop {
+        // Refill the bit buffer.
         while count <= 56
             && let Some(byte) = coded.next()
         {
@@ -24,6 +25,7 @@ pub(super) fn decode(coded: &[u8]) -> Option<Vec<u8>> {
             return Some(text);
         }
 
+        // Decode one symbol.
         let (symbol, length) = match CODE.short[(bits >> 56) as usize] {
             (_, 0) => CODE.long(bits)?,
             short => short,
@@ -68,10 +70,13 @@ impl Code {
             let first = code;
             let begins = offset;
 
+            // Assign consecutive codes to the symbols of this length.
             let mut symbol = 0;
             while symbol < SYMBOLS {
                 if LENGTHS[symbol] as usize == length {
                     made.symbols[offset] = symbol as u16;
+
+                    // Map every byte that begins with a short code to its symbol.
                     if length <= 8 {
                         let mut byte = (code << (8 - length)) as usize;
                         while byte < ((code + 1) << (8 - length)) as usize {

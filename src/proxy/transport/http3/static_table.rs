@@ -67,7 +67,7 @@ pub(super) enum Number {
 /// The parsed names of `ENTRIES`.
 static NAMES: LazyLock<Vec<QpackName>> = LazyLock::new(|| {
     let names = ENTRIES.iter().map(|(name, _)| QpackName::parse(name.as_bytes()));
-    // A test checks that all names are valid.
+    // The fallback is never used, because a test checks that all names are valid.
     names.map(|name| name.unwrap_or(QpackName::Status)).collect()
 });
 

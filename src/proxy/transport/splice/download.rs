@@ -19,7 +19,8 @@ use tokio::net::TcpStream;
 
 use super::pipe::{PIPE_BYTES, Pipe, Pipes};
 
-/// The buffer into which all placeholders point. Its content is never read.
+/// The buffer into which all placeholders point. A placeholder is a frame that hyper gets instead
+/// of the bytes in a pipe, so its content is never read.
 static PLACEHOLDERS: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; PIPE_BYTES]);
 
 /// The splicing state for the responses on a client's connection.

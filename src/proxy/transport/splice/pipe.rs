@@ -116,7 +116,8 @@ impl Pipe {
         }
 
         let moved = match os::splice(from.as_fd(), self.ends().write.as_fd(), limit) {
-            // A sandbox may lack or forbid the system call.
+            // Fall back to an ordinary read if the call would block, or if a sandbox lacks or
+            // forbids it.
             Err(error)
                 if matches!(
                     error.kind(),

@@ -83,6 +83,7 @@ pub(crate) async fn copy(
 ) -> Result<(), TunnelCopyError> {
     let mut chunk = Chunk::Copied(early);
     loop {
+        // Write and flush the current chunk.
         let length = chunk.len();
         is_writing.set(true);
         while chunk.len() > 0 {
@@ -100,6 +101,7 @@ pub(crate) async fn copy(
         is_writing.set(false);
         moved.set(Instant::now());
 
+        // Read the next chunk, by splicing if the last one was large.
         let splices = length >= BULK_BYTES && to.0.borrow().plain_socket().is_some();
         let next = poll_fn(|cx| {
             if splices && let Some(pipe) = from.splice_from(pipes, cx)? {

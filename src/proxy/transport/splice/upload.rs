@@ -111,8 +111,9 @@ impl SharedUpload {
 
 impl SplicedUpload {
     /// Records that the sender is waiting for a frame, with `left` bytes of the body still to come.
-    /// hyper reads only after its last frame was taken, so those bytes are next in the socket when
-    /// it does.
+    ///
+    /// hyper reads the socket only after its last frame was taken. At its next read, exactly these
+    /// bytes are therefore next in the socket.
     pub(crate) fn wait_for(&self, left: u64) {
         if left >= MIN_SPLICED_BYTES && self.last_frame_bytes >= MIN_FRAME_BYTES {
             self.shared.borrow_mut().wanted = Some(left);
@@ -159,7 +160,8 @@ impl SplicedUpload {
             shared.pipe = None;
         }
 
-        // A pipe holds several frames, and a target that takes them slowly is not idle.
+        // Count each write as progress. A pipe holds several frames, so a target that reads slowly
+        // would otherwise look idle.
         self.progress.moved.set(Instant::now());
         Poll::Ready(Ok(()))
     }

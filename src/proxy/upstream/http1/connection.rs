@@ -128,8 +128,8 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Connection<B> {
 
         let mut buffer = ReadBuf::new(&mut space);
         let read = poll_fn(|cx| Pin::new(&mut self.stream).poll_read(cx, &mut buffer));
-        // An exhausted cooperative budget would also make the read pending, so the budget is
-        // disabled.
+        // Disable Tokio's cooperative budget. If it were exhausted, the read would be pending even
+        // on a closed connection.
         let read = pin!(unconstrained(read));
         read.poll(&mut Context::from_waker(Waker::noop())).is_pending()
     }
@@ -171,9 +171,11 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Connection<B> {
             self.remote.path.report_loss();
         }
 
-        // An orderly close lets a resumable upload keep the bytes sent before the client broke off.
+        // Close in order if sending only waits for the client, so that a resumable upload keeps the
+        // bytes sent before the client broke off.
         let waits_for_client = !self.outgoing.is_over() && !self.outgoing.is_partly_sent();
-        // The transit relay of a detour may hold bytes that it has acknowledged.
+        // Always reset a connection to a relay. On a detour, the transit relay may still hold bytes
+        // that it has acknowledged.
         if self.remote.is_relay || misses.is_some_and(|it| it > 0 || !waits_for_client) {
             self.stream.reset_on_drop();
         }
@@ -220,8 +222,9 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Connection<B> {
             return Poll::Ready(Err(ExchangeError::Request));
         }
 
-        // A target may respond and then close the connection, so the response takes precedence over
-        // a write error. A closed connection is always readable, if only for EOF.
+        // Prefer the response to a write error, because a target may respond and then close the
+        // connection. Waiting for it cannot hang: a closed connection is always readable, if only
+        // for EOF.
         match (self.poll_response(cx, on_hints), sent) {
             (Poll::Pending, Poll::Ready(Err(broken))) if !self.outgoing.is_partly_sent() => {
                 Poll::Ready(Err(broken))
@@ -293,6 +296,7 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Connection<B> {
         on_hints: &dyn Fn(HeaderMap),
     ) -> Result<Option<Response<HeaderPresence>>, ExchangeError> {
         while !self.unread.is_empty() {
+            // Do not parse a partial head again until its end has arrived.
             let scanned = self.scanned.saturating_sub(RESCANNED_BYTES);
             if self.scanned > 0 && !has_head_end(&self.unread[scanned..]) {
                 break;
@@ -332,6 +336,7 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Connection<B> {
             }
         }
 
+        // Remember how far the incomplete head was searched, and limit its size.
         self.scanned = self.unread.len();
         if self.scanned >= RESPONSE_HEAD_BYTES {
             Err(ExchangeError::HeadTooLarge)
@@ -354,6 +359,7 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Connection<B> {
                 return Poll::Ready(Some(Err(broken)));
             }
 
+            // Decode the bytes that were already read.
             match self.decoder.step(&mut self.unread) {
                 Ok(DecodeStep::Data(data)) => return Poll::Ready(Some(Ok(Frame::data(data)))),
                 Ok(DecodeStep::Trailers(fields)) => {
@@ -364,6 +370,7 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Connection<B> {
                 Err(_) => return Poll::Ready(Some(Err(ExchangeError::Malformed))),
             }
 
+            // Read more.
             match self.poll_read(cx) {
                 Poll::Ready(Ok(true)) => {}
                 Poll::Ready(Ok(false)) if self.decoder.close() => return Poll::Ready(None),
@@ -420,7 +427,8 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Connection<B> {
             self.read_size = (self.read_size / 2).max(READ_SIZE_MIN);
         }
 
-        // Bytes that wait for a slow client must not keep a mostly empty buffer allocated.
+        // Copy a short read, so that bytes which wait for a slow client do not keep a mostly empty
+        // buffer allocated.
         let sparse = length < bytes.capacity() / 2;
         self.unread = if sparse { Bytes::copy_from_slice(&bytes) } else { bytes.freeze() };
         Poll::Ready(Ok(length > 0))

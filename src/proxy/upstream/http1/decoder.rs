@@ -18,7 +18,6 @@ pub(super) enum Decoder {
     UntilClose,
 }
 
-/// The result of one decoding step.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum DecodeStep {
     Data(Bytes),
@@ -109,7 +108,8 @@ impl Decoder {
             Decoder::Chunked(chunked) => {
                 let step = chunked.step(bytes);
                 if bytes.is_empty() {
-                    // An empty slice would keep the read buffer for as long as the stream is quiet.
+                    // Free the read buffer, which an empty slice would keep for as long as the
+                    // stream is quiet.
                     *bytes = Bytes::new();
                 }
                 step

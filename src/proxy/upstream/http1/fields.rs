@@ -10,8 +10,8 @@ use crate::transport::headers::MAX_FIELDS;
 pub(super) fn parse_trailers(bytes: &Bytes) -> Option<HeaderMap> {
     let mut space = vec![httparse::EMPTY_HEADER; room_for_fields(bytes)];
     match httparse::parse_headers(bytes, &mut space) {
-        // httparse also stops at two bare LFs. That is rejected, because other parsers would read
-        // the remaining bytes as another response.
+        // Require that all bytes were parsed. httparse also stops at two bare LFs, and other
+        // parsers would read the remaining bytes as another response.
         Ok(Status::Complete((length, fields))) if length == bytes.len() => map(fields, bytes),
         _ => None,
     }

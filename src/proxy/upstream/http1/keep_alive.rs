@@ -90,9 +90,11 @@ impl ReuseLimits {
         self.read(now);
     }
 
-    /// Records a read of the response, and restarts the timeout if the socket had been drained.
-    /// Otherwise the bytes may have waited for a slow client while the target's timeout was
-    /// running.
+    /// Records a read of the response, and restarts the keep-alive timeout if the bytes are known
+    /// to have just arrived.
+    ///
+    /// That is known only if the socket had been drained. Otherwise the bytes may have waited for a
+    /// slow client while the target's timeout was running.
     pub(super) fn read(&mut self, now: impl FnOnce() -> Instant) {
         if let Some(usable) = self.usable
             && self.all_read

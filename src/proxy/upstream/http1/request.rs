@@ -190,13 +190,15 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
         T: TargetStream,
     {
         while !self.flushed {
-            // The first piece of the body is sent together with the head.
+            // Take the next piece of the body before writing, so that the first piece is sent
+            // together with the head.
             let more = if self.is_held() || self.has_no_data() {
                 self.next_piece(cx)?
             } else {
                 Poll::Ready(())
             };
 
+            // Write what is ready.
             if !self.is_held() && (self.written < self.text.len() || !self.has_no_data()) {
                 ready!(self.write(to, cx))?;
                 continue;
@@ -205,9 +207,9 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
                 continue;
             }
 
-            // Bytes buffered by TLS must be flushed even while the client pauses. A flush error is
-            // returned only at the end of the body, because the target may still send a response
-            // that explains it.
+            // Flush the bytes that TLS buffers, even while the client pauses. Return a flush error
+            // only at the end of the body, because the target may still send a response that
+            // explains it.
             let flushed = Pin::new(&mut *to).poll_flush(cx);
             ready!(more);
             ready!(flushed).map_err(|_| ExchangeError::Ended)?;
@@ -221,8 +223,8 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
     fn next_piece(&mut self, cx: &mut Context<'_>) -> Result<Poll<()>, ExchangeError> {
         let Some((body, framing)) = &mut self.body else { return Ok(Poll::Ready(())) };
         let Poll::Ready(next) = Pin::new(&mut *body).poll_frame(cx) else {
-            // Splicing must not start while `take_unsent` can return the body, because its next
-            // reader would receive placeholders.
+            // Allow splicing only once something has been sent. Until then `take_unsent` can hand
+            // the body to a retry, which would receive placeholders.
             if let (Some(spliced), BodyFraming::Length(left)) = (&self.spliced, framing)
                 && self.progress > 0
             {
@@ -231,7 +233,8 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
             return Ok(Poll::Pending);
         };
 
-        // Once polled, the body cannot be returned by `take_unsent`.
+        // Count the frame as progress, so that `take_unsent` no longer returns the partly consumed
+        // body.
         self.progress += 1;
         let frame = next.transpose().map_err(|_| ExchangeError::Request)?;
 
@@ -240,6 +243,7 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
             self.written = 0;
         }
 
+        // Add the framing for the data, the trailers or the end of the body.
         let ended = match frame.map(Frame::into_data) {
             None => {
                 write_body_end(framing, None, &mut self.text)?;
@@ -266,7 +270,8 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
                     Some(spliced) => spliced.receive(&data)?,
                     None => false,
                 };
-                // An empty frame may follow the last byte.
+                // Skip an empty frame, which may follow the last byte and would overwrite data that
+                // is held back.
                 if !data.is_empty() && !is_placeholder {
                     self.data = data;
                 }
@@ -284,6 +289,7 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
     where
         T: TargetStream,
     {
+        // Send spliced bytes from the pipe once the head is written.
         let text = &self.text[self.written..];
         if let Some(spliced) = &mut self.spliced
             && spliced.has_data()
@@ -295,6 +301,7 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
             return Poll::Ready(Ok(()));
         }
 
+        // Write the text, the data and the chunk's end in one call.
         let written = if self.has_no_data() {
             Pin::new(to).poll_write(cx, text)
         } else {
@@ -307,6 +314,7 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
         }
         self.progress += 1;
 
+        // Advance past the written bytes.
         let of_text = written.min(self.text.len() - self.written);
         self.written += of_text;
         written -= of_text;
@@ -328,7 +336,8 @@ fn write_body_end(
         BodyFraming::Length(_) => Err(ExchangeError::Request),
         BodyFraming::Chunks(names) => {
             out.extend_from_slice(b"0\r\n");
-            // Recipients may ignore trailers that were not announced (RFC 9110, section 6.5.1).
+            // Send only the announced trailers, because recipients may ignore others (RFC 9110,
+            // section 6.5.1).
             let trailers = trailers.iter().flatten();
             for (name, value) in trailers.filter(|(name, _)| names.contains(name)) {
                 out.add(name, value);

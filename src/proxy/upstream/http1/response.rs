@@ -44,6 +44,7 @@ pub(super) fn head(bytes: &mut Bytes, to_head: bool) -> Option<ParsedHead> {
     let mut parsed = httparse::Response::new(&mut []);
     let config = httparse::ParserConfig::default();
 
+    // Parse the head, and allocate only if it has unusually many fields.
     let mut read = config.parse_response_with_uninit_headers(&mut parsed, bytes, &mut usual);
     if read == Err(Error::TooManyHeaders) {
         all.resize(room_for_fields(bytes), MaybeUninit::uninit());
@@ -58,6 +59,7 @@ pub(super) fn head(bytes: &mut Bytes, to_head: bool) -> Option<ParsedHead> {
         Err(_) => return None,
     };
 
+    // Return early for an interim response.
     let status = StatusCode::from_u16(parsed.code?).ok()?;
     if status.is_informational() && status != StatusCode::SWITCHING_PROTOCOLS {
         let hints =
@@ -66,6 +68,7 @@ pub(super) fn head(bytes: &mut Bytes, to_head: bool) -> Option<ParsedHead> {
         return Some(ParsedHead::Interim(hints.map(Box::new)));
     }
 
+    // Build the response.
     let fields = map(parsed.headers, bytes)?;
     let presence = HeaderPresence::of(&fields);
     let keep_alive = presence.hop_by_hop.then(|| KeepAliveHeader::of(parsed.headers));
@@ -81,6 +84,7 @@ pub(super) fn head(bytes: &mut Bytes, to_head: bool) -> Option<ParsedHead> {
     }
     *response.headers_mut() = fields;
 
+    // Determine the body's framing, and whether the connection stays open.
     let body = body_decoder(&response, to_head)?;
     let keeps = keeps_connection_open(&response, &body);
     bytes.advance(length);
@@ -102,7 +106,8 @@ fn body_decoder(response: &Response<HeaderPresence>, to_head: bool) -> Option<De
     }
 
     if presence.transfer_encoding {
-        // HTTP/1.0 has no chunks, and other codings were not requested (section 6.1).
+        // Accept only `chunked` over HTTP/1.1. HTTP/1.0 has no chunks, and other codings were not
+        // requested (RFC 9112, section 6.1).
         let chunked = response.version() == Version::HTTP_11 && headers::is_only_chunked(headers);
         return chunked.then(Decoder::chunked);
     }
@@ -119,7 +124,8 @@ fn keeps_connection_open(response: &Response<HeaderPresence>, body: &Decoder) ->
         return false;
     }
 
-    // With two framings the position of the next response is uncertain (section 6.1).
+    // Do not reuse the connection if both framing headers are present, because it is uncertain
+    // where the next response begins (RFC 9112, section 6.1).
     if presence.transfer_encoding && presence.content_length {
         return false;
     }

@@ -64,6 +64,7 @@ impl Http1Upload {
             let mut progress = connection.borrow().progress();
             let mut timer = pin!(sleep_until(timeouts.deadline(Instant::now())));
 
+            // Send until the request is complete, the node needs its memory, or the timer fires.
             poll_fn(|cx| {
                 let mut connection = connection.borrow_mut();
                 if connection.poll_send(cx).is_ready() {
@@ -75,6 +76,7 @@ impl Http1Upload {
                     return Poll::Ready(());
                 }
 
+                // Restart the idle timeout after progress.
                 if progress != connection.progress() {
                     progress = connection.progress();
                     timer.as_mut().reset(timeouts.deadline(Instant::now()));

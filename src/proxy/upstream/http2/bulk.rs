@@ -18,10 +18,11 @@ use super::line_quality::LineQuality;
 const LARGE_BYTES: u64 = 64 << 10;
 /// A body with at least this Content-Length is large from the start.
 const LARGE_LENGTH: u64 = 256 << 10;
-/// The rate, in bytes per second, above which large bodies occupy their connection. TCP exceeds
-/// this rate even with a 300 ms round trip and 1 % loss.
+/// The rate, in bytes per second, above which large bodies occupy their connection, so that the
+/// pool avoids it. A running transfer exceeds this rate even with a 300 ms round trip and 1 % loss.
 const OCCUPYING_RATE: u64 = 32 << 10;
-/// The size of the leaky bucket. A connection stays occupied during a pause of up to three seconds.
+/// The capacity of the leaky bucket that measures large transfers, in bytes. A full bucket keeps
+/// the connection occupied during a pause of up to three seconds.
 const MAX_LEVEL: u64 = 4 * OCCUPYING_RATE;
 
 /// The large transfers of one connection.

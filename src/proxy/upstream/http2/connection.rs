@@ -35,7 +35,6 @@ use crate::upstream::remote::Remote;
 use crate::upstream::silence::Watched;
 use crate::upstream::stream::TargetStream;
 
-/// An HTTP/2 connection.
 pub(crate) struct Multiplexed {
     pub(super) sender: SendRequest<Bytes>,
     pub(super) driver: Rc<Http2Driver>,
@@ -69,6 +68,7 @@ impl Multiplexed {
         stream: Box<dyn TargetStream>,
         remote: Remote,
     ) -> Result<Multiplexed, RequestFailure> {
+        // Limit the socket's send queue, and note its addresses for measuring the line.
         let mut addresses = None;
         if let Some(socket) = stream.carrier() {
             tcp::limit_unsent(socket);
@@ -82,6 +82,7 @@ impl Multiplexed {
         let flow_control = FlowControl::new();
         let exchanges = Rc::<Cell<usize>>::default();
 
+        // Wrap the stream in its layers, and let h2 perform the handshake.
         let read_buffer = stream.socket().map(|_| ReadBuffer::default());
         let (stream, socket) =
             Resettable::new(Box::new(Watched::new(stream, remote.watch.clone())), read_buffer);
@@ -99,6 +100,7 @@ impl Multiplexed {
             .await
             .map_err(|_| RequestFailure::ConnectRefused)?;
 
+        // Start the tasks that drive and watch the connection.
         let pings =
             connection.ping_pong().expect("nothing else has taken it from a new connection");
         let driver = Http2Driver::new(Driven {
@@ -218,7 +220,8 @@ fn spawn_tasks(driver: Rc<Http2Driver>, liveness: Rc<ConnectionLiveness>) -> one
             _ = unused => {}
         }
 
-        // h2 closes the connection after its last frames, but a target may never read those.
+        // Wait only a limited time for h2 to send its last frames and close, because the target may
+        // never read them.
         let _ = timeout(CLOSE_WAIT, running).await;
         driver.end();
     });

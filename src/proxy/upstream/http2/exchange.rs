@@ -91,10 +91,11 @@ impl Http2Exchange {
         let has_body = !body.is_end_stream();
         let wants_events = head.headers.get(ACCEPT).is_some_and(|it| it == "text/event-stream");
 
+        // Hand the head to h2.
         let Multiplexed { sender, driver, flow_control, .. } = &*self.connection;
         driver.prepare_request(has_body);
-        // The sender is a temporary clone, because a retained sender prevents its last stream from
-        // being cancelled.
+        // Send through a temporary clone. A `SendRequest` that is kept would prevent its last
+        // stream from being cancelled.
         let Ok((response, stream)) =
             sender.clone().send_request(Request::from_parts(head, ()), !has_body)
         else {
@@ -102,12 +103,14 @@ impl Http2Exchange {
             return;
         };
 
+        // Open the response's window in advance, except for an event stream.
         let window =
             Box::new(StreamWindow::of_response(flow_control, response.stream_id().as_u32()));
         if !wants_events {
             window.open_on_guess();
         }
 
+        // Start the upload, or keep an empty body for a retry.
         let awaited =
             self.awaited.insert(PendingResponse { response, window, is_head, empty_body: None });
         if has_body {
@@ -154,8 +157,8 @@ impl Http2Exchange {
         self.connection.liveness.answered(self.abandoned_before);
         let (mut parts, stream) = response.into_parts();
 
-        // The sent body is kept after an error or a relay's failure report, because a retry may
-        // follow.
+        // Free the copy of the sent body, unless a retry may follow. That is possible after an
+        // error status or a response without a body, such as a relay's failure report.
         if let Some(upload) = &self.upload
             && parts.status.as_u16() < 400
             && !stream.is_end_stream()
@@ -170,6 +173,7 @@ impl Http2Exchange {
             return Err(ExchangeError::Message);
         }
 
+        // Size the window for the body, and begin to receive it.
         let length =
             if awaited.is_head { Some(0) } else { headers::content_length(&parts.headers) };
         if let Some(length) = length {
@@ -254,8 +258,8 @@ impl Http2Exchange {
                 Some(Err(broken)) if broken.is_malformed() || broken.is_reset() => {
                     return Poll::Ready(Err(broken));
                 }
-                // The connection has ended after the complete response, which h2 reports as an
-                // error.
+                // Ignore the end of the connection, which h2 reports as an error, because the
+                // response is complete.
                 Some(Err(_)) => self.body = None,
                 Some(Ok(frame)) => self.trailers = frame.into_trailers().ok(),
                 None => self.body = None,
@@ -330,7 +334,8 @@ impl Http2Exchange {
     /// Excludes the connection from new exchanges.
     pub(crate) fn spoil(&self) {
         self.connection.spoilt.set(true);
-        // Requests that are waiting for the stream limit must move to another connection.
+        // Wake the requests that wait to learn the stream limit, so that they move to another
+        // connection.
         self.connection.settings.close();
     }
 

@@ -10,8 +10,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tradewind_platform::net::tcp::{self, Counters};
 
-/// How many bytes must be delivered without loss for a line to be clear. A line with 0.2 % loss
-/// passes once in twenty times.
+/// How many bytes must be delivered without loss for a network path to count as free of loss. A
+/// path with 0.2 % loss reaches this only once in twenty times.
 const CLEAR_BYTES: u64 = 2 << 20;
 /// The number of unsent bytes at which an upload is considered to saturate the line.
 const QUEUED_BYTES: u32 = 16 << 10;

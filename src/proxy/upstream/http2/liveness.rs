@@ -106,8 +106,8 @@ impl ConnectionLiveness {
         self.abandoned.get()
     }
 
-    /// Records a response, which proves that the requests abandoned before its request have been
-    /// delivered.
+    /// Records a response. TCP delivers in order, so any request that was abandoned before this
+    /// response's request began has been delivered too.
     pub(super) fn answered(&self, abandoned_before: u64) {
         self.delivered.update(|delivered| delivered.max(abandoned_before));
     }
@@ -159,8 +159,8 @@ impl ConnectionLiveness {
         }
 
         let mut misses = self.socket.missed_acknowledgements();
-        // On other paths, missed PINGs are ignored: the relay's machine already has the request,
-        // and its process may only be busy.
+        // Count missed PINGs only on a detour or a lost path. Elsewhere, TCP acknowledgements show
+        // that the relay's machine has the request, and its process may only be busy.
         if self.path.is_detour() || self.path.is_lost() {
             misses = misses.max(self.missed_pings());
         }

@@ -28,7 +28,7 @@ struct TrackedStream {
 
 impl StreamTracker {
     pub(super) fn sent(&mut self, frame: FrameHead) {
-        // A HEADERS frame on an older stream holds trailers.
+        // Only a new id opens a stream. On an older stream, HEADERS holds trailers.
         if frame.kind == HEADERS && frame.stream > self.newest {
             self.newest = frame.stream;
             self.open.push(TrackedStream {
@@ -65,7 +65,8 @@ impl StreamTracker {
         self.going_away
     }
 
-    /// Returns when the oldest response ended whose request is still not fully sent.
+    /// Among the streams whose response has ended before the request was fully sent, returns the
+    /// earliest time at which a response ended.
     pub(super) fn unsent_since(&self) -> Option<Instant> {
         if self.unsent == 0 {
             return None;

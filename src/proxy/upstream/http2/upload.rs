@@ -132,12 +132,15 @@ impl Http2Upload {
         loop {
             let frame = self.next_frame(&mut to).await?;
             pieces += 1;
-            // Until its head is encoded, a stream has no window, and a reset would wait behind its data.
+
+            // Make h2 encode the head before a second piece is queued. Until then the stream has no
+            // window, and a reset would wait behind its data.
             if pieces == 2 {
                 driver.encode();
             }
             driver.queued(pieces);
 
+            // End the stream on trailers, an error or the end of the body.
             let data = match frame.map(|frame| frame.map(Frame::into_data)) {
                 Some(Ok(Ok(data))) => data,
                 Some(Ok(Err(frame))) => {
@@ -154,8 +157,8 @@ impl Http2Upload {
                 continue;
             }
 
-            // The first piece does not wait for the window, because it takes the same memory in h2
-            // as here.
+            // Wait for the send window, except for the first piece. That piece takes the same
+            // memory in h2 as here.
             if pieces > 1 && !data.is_empty() {
                 wait_for_room(&mut to).await?;
             }

@@ -34,7 +34,8 @@ impl ConnectionPool {
     pub(super) fn open_ahead(self: &Rc<Self>, to: &Endpoint) {
         let opening = self.shared.borrow_mut().entry(to.clone()).or_default().opening.clone();
         if let Ok(opening) = opening.try_lock_owned() {
-            // After a failure the next request opens a connection itself, and reports its error.
+            // Ignore the result. After a failure, the next request opens a connection itself and
+            // reports its error.
             drop(self.spawn_open(to, opening));
         }
     }

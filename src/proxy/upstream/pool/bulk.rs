@@ -15,14 +15,15 @@ use super::{ConnectionPool, Endpoint, SharedState};
 use crate::upstream::dial::OpenedConnection;
 use crate::upstream::http2::connection::Multiplexed;
 
-/// The number of connections to one peer at which a thread stops opening spares.
+/// The number of connections to one peer at which a thread stops opening spare connections beside
+/// large transfers.
 const MAX_CONNECTIONS: usize = 8;
 /// How many connections to keep free: one for the next transfer, and one for requests while the
 /// next spare is being opened.
 const FREE_CONNECTIONS: usize = 2;
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a spare may stay idle while no connection is occupied. This outlasts the pauses of a
-/// video player.
+/// How long a spare connection may stay idle while no large transfer occupies any connection to its
+/// peer. This outlasts the pauses of a video player.
 const SPARE_IDLE_AGE: Duration = Duration::from_secs(30);
 
 impl ConnectionPool {

@@ -113,7 +113,8 @@ impl ConnectionPool {
             candidates.extend(idle.map(|it| EvictionCandidate { rule, idle: it.idle() }));
         }
 
-        // The maps have not changed, so they are visited in the same order again.
+        // Apply the verdicts by position. The maps have not changed, so they are visited in the
+        // same order as above.
         let mut evicted = self.budget.choose_evicted(&candidates).into_iter();
         let mut keeps_next = || evicted.next() != Some(true);
         for kept in http1.values_mut() {

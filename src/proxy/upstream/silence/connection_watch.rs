@@ -19,7 +19,8 @@ pub(crate) trait OtherWays {
 
 pub(crate) type Comparing = Pin<Box<dyn Future<Output = ComparisonResult>>>;
 
-/// Connections with the same key share their comparisons.
+/// Identifies a connection's route, relay and target. Silent connections with the same key share
+/// one test of their alternatives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct WaysKey {
     /// The memory address of the route. `relay` identifies the relay, if any, in the same way.
@@ -42,7 +43,7 @@ pub(crate) struct ConnectionWatch {
     /// whichever is later.
     pub(in crate::upstream) pinged: Cell<Option<Instant>>,
     pub(super) silence: RefCell<Option<Box<ConnectionSilence>>>,
-    /// The alternatives of the last request that used the connection.
+    /// The alternative paths and targets of the last request that used the connection.
     pub(super) ways: RefCell<Option<Box<dyn OtherWays>>>,
     pub(super) ways_key: Cell<WaysKey>,
     is_ended: Cell<bool>,

@@ -79,8 +79,8 @@ impl TargetStream for Watched {
 
 impl Drop for Watched {
     fn drop(&mut self) {
-        // A client that leaves a silent tunnel resends its messages over a new one, so the reset
-        // prevents their duplicate delivery.
+        // Reset a silent connection to discard its unsent bytes. The client resends its messages
+        // over a new tunnel, so they would otherwise be delivered twice.
         let watch = &self.watch;
         if watch.is_ended() || self.missed_acknowledgements() >= Some(LOST_AFTER_MISSES) {
             self.reset_on_drop();

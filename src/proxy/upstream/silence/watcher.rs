@@ -109,6 +109,7 @@ impl Entry {
         is_its_turn: bool,
         comparisons: &mut HashMap<WaysKey, Rc<Comparisons>>,
     ) {
+        // Note the activity since the last round. Any read ends the silence.
         let earlier = watch.silence.take();
         if watch.has_written.take() && self.unanswered == Unacknowledged::KeepAlive(0) {
             self.unanswered = Unacknowledged::Bytes(0);
@@ -122,6 +123,7 @@ impl Entry {
             self.ask_kernel(watch);
         }
 
+        // Begin or extend the silence, if the signs show one.
         let signs = self.signs(watch);
         let silence = match earlier {
             Some(silence) => silence.after(ROUND_INTERVAL, signs),
@@ -133,6 +135,7 @@ impl Entry {
         };
         let Some(mut silence) = silence else { return };
 
+        // Test whether another path or target works.
         if silence.needs_comparison()
             && let Some(finding) =
                 comparisons.entry(watch.ways_key.get()).or_default().keep_comparing(watch)
@@ -141,8 +144,8 @@ impl Entry {
         }
         watch.silence.replace(Some(Box::new(silence)));
 
-        // The last kernel query may be out of date, so it is repeated before the connection is
-        // ended.
+        // End a hopeless connection, but ask the kernel again first, because its last answer may be
+        // out of date.
         if silence.is_fatal() {
             self.ask_kernel(watch);
             if silence.after(Duration::ZERO, self.signs(watch)).is_some() {
@@ -190,8 +193,8 @@ impl Entry {
         self.unasked_rounds = 0;
         self.unanswered = tcp::unanswered(local, peer);
 
-        // Reporting a known loss again would also disqualify the connections opened since the
-        // recovery.
+        // Report each outage only once. Reporting it again would also stop the reuse of connections
+        // that were opened since the recovery.
         if self.misses() > LOST_AFTER_MISSES && !was_lost && self.suspect_rounds == 0 {
             self.path.report_loss();
         }
@@ -213,7 +216,8 @@ impl Entry {
 
     fn age_when_noticed(&self) -> Duration {
         match self.unanswered {
-            // The silence has begun at some time before the first probe.
+            // The silence began at an unknown time before the first probe, so add half of that
+            // wait.
             Unacknowledged::KeepAlive(probes @ 2..) => {
                 probes * ROUND_INTERVAL + tcp::QUICK_PROBE_AFTER / 2
             }

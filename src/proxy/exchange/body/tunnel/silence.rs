@@ -74,17 +74,21 @@ impl<'w, 't, 'e> SilenceWatch<'w, 't, 'e> {
 
     /// Ready when the tunnel has to end. Call it whenever the two directions have been polled.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Silent> {
+        // Restart the silence after activity.
         if self.running.moved.get() > self.since {
             self.since = self.running.moved.get();
             self.undelivered = None;
             self.listed = None;
         }
+
+        // Check more often once one side has closed.
         if !self.was_half_closed && self.running.is_half_closed() {
             self.was_half_closed = true;
             self.timer.reset(self.next_check(self.since));
         }
 
         loop {
+            // End the tunnel if a new client needs its slot.
             if self.listed.as_ref().is_some_and(|listed| listed.poll_ended(cx).is_ready()) {
                 cuts::note(Cut::HalfClosed);
                 return Poll::Ready(Silent::Displaced);
@@ -109,6 +113,8 @@ impl<'w, 't, 'e> SilenceWatch<'w, 't, 'e> {
     #[cold]
     fn check(&mut self, now: Instant) -> Option<Silent> {
         let Running { up, down, recorder, .. } = self.running;
+
+        // Ask the kernel whether bytes have left the sockets since the last check.
         let undelivered = match self.undelivered {
             Some(0) => 0,
             _ => self.client.undelivered().saturating_add(self.target.undelivered()),
@@ -116,8 +122,8 @@ impl<'w, 't, 'e> SilenceWatch<'w, 't, 'e> {
         let has_delivered = self.undelivered.is_some_and(|before| before != undelivered);
         self.undelivered = Some(undelivered);
 
-        // A pending write to the client has its own timeout, in the guard of the client's
-        // connection.
+        // Apply the timeouts. A pending write to the client is treated as activity, because
+        // `StallGuard` limits it separately.
         if has_delivered || down.is_writing.get() {
             self.since = now;
         }
@@ -126,6 +132,7 @@ impl<'w, 't, 'e> SilenceWatch<'w, 't, 'e> {
             return Some(Silent::Expired);
         }
 
+        // Go on only for a half-closed tunnel that has delivered everything.
         let has_bytes = undelivered > 0 || up.is_writing.get() || down.is_writing.get();
         if has_bytes || !self.was_half_closed {
             return None;
@@ -136,6 +143,7 @@ impl<'w, 't, 'e> SilenceWatch<'w, 't, 'e> {
             return Some(Silent::PeerGone);
         }
 
+        // List the tunnel as one that a new client may displace.
         if self.listed.is_none() {
             let half_closed = &recorder.worker.shedding.half_closed;
             let kept_until = self.since + recorder.worker.bounds.half_closed;

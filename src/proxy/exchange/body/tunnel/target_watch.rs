@@ -27,8 +27,8 @@ pub(crate) struct TargetWatch(watch::Receiver<()>);
 struct Key {
     rule: RuleId,
     replica: u64,
-    /// The digest of the target's settings, for a relayed tunnel. The sending node may use another
-    /// version of the rule.
+    /// The digest of the target's settings, for a relayed tunnel. It is part of the key because the
+    /// sending node may use another version of the rule.
     relayed_settings: Option<u64>,
 }
 
