@@ -109,8 +109,8 @@ impl TrustedForwarding {
         let scheme = stated.or(first.and_then(|(_, scheme, _)| scheme)).unwrap_or(peer.scheme);
 
         // Build the headers for the target.
-        let own = (!peer.announced).then_some(peer_text);
-        let addresses: Vec<&str> = hops.iter().map(|hop| hop.text).chain(own).collect();
+        let direct_peer = (!peer.announced).then_some(peer_text);
+        let addresses: Vec<&str> = hops.iter().map(|hop| hop.text).chain(direct_peer).collect();
         let forwarded_for = HeaderValue::try_from(addresses.join(", ")).ok()?;
         let forwarded = join_elements(&elements, adds_peer.then_some(peer_text));
 

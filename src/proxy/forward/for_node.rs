@@ -61,10 +61,11 @@ pub(crate) async fn send(
     body_deadline: Option<Instant>,
 ) -> Result<(Response<ProxyBody>, Duration), RelayFailure> {
     let worker = &exchange.worker;
-    let own = |failure| RelayFailure::Target { failure, unsent: false };
+    let own_failure = |failure| RelayFailure::Target { failure, unsent: false };
     let progress = BodyProgress::new(worker.clock, exchange.begun());
     let until = body_deadline.or(exchange.deadline);
-    let mut body = attempts::request_body(route, exchange, body, until, &progress).map_err(own)?;
+    let mut body =
+        attempts::request_body(route, exchange, body, until, &progress).map_err(own_failure)?;
 
     let may_wait = waits_here(route, &body);
     let mut wait = TargetWait::default();
@@ -88,7 +89,8 @@ pub(crate) async fn send(
             let first = plan.first(&sender);
             match plan_loop::follow(&mut plan, &mut sender, first).await {
                 Ok(answered) => {
-                    let response = respond(&mut sender.attempt, answered, exchange).map_err(own)?;
+                    let response =
+                        respond(&mut sender.attempt, answered, exchange).map_err(own_failure)?;
                     return Ok((response, sender.waited));
                 }
                 Err(given_up) => reported = report(given_up),

@@ -113,14 +113,15 @@ pub(super) fn pick_target(
                 has_load_bound: rule.policy.has_bounded_load,
                 ..upstreams.candidate(index, &cells)
             };
-            let all = (upstreams.len(), candidate);
+            let candidates = (upstreams.len(), candidate);
 
-            let picked = state.shortlist.pick((criteria, steering), all, selector, now, rng, tried);
+            let picked =
+                state.shortlist.pick((criteria, steering), candidates, selector, now, rng, tried);
 
             // Measure the round trips that balancing by latency still lacks.
             if let Balance::Latency = criteria.balance
                 && let Picked::Target(chosen) = picked
-                && all.0 >= 2
+                && candidates.0 >= 2
             {
                 // A standby is not measured, so that it can sleep until it is needed.
                 let if_needed = |index: usize| {
@@ -133,9 +134,13 @@ pub(super) fn pick_target(
                     }
                 };
 
-                for index in
-                    pick::unmeasured((all.0, if_needed), chosen, of_rule.is_some(), selector, now)
-                {
+                for index in pick::unmeasured(
+                    (candidates.0, if_needed),
+                    chosen,
+                    of_rule.is_some(),
+                    selector,
+                    now,
+                ) {
                     measure_distance(&exchange.worker, &upstreams[index]);
                 }
             }

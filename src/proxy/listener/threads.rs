@@ -330,10 +330,10 @@ fn run(
         }
 
         // Wait for the last connection to close, which frees all permits.
-        let all = u32::try_from(bounds.connections).unwrap_or(u32::MAX);
+        let all_permits = u32::try_from(bounds.connections).unwrap_or(u32::MAX);
         let mut ended = phase.clone();
         tokio::select! {
-            _ = connections.acquire_many(all) => {}
+            _ = connections.acquire_many(all_permits) => {}
             _ = ended.wait_for(|phase| *phase == TrafficPhase::Ended) => {}
         }
 

@@ -132,7 +132,7 @@ impl ResponseBody {
         };
 
         let counted = Some((open, recorder));
-        let mut whole = ResponseBody {
+        let mut body = ResponseBody {
             watch,
             broken: None,
             source,
@@ -142,10 +142,10 @@ impl ResponseBody {
             splicing: None,
         };
 
-        if whole.source.is_end_stream() {
-            whole.ended();
+        if body.source.is_end_stream() {
+            body.ended();
         }
-        whole
+        body
     }
 
     pub(crate) fn of_cache(
@@ -157,7 +157,7 @@ impl ResponseBody {
         recorder.activity.set_response_deadline(timeouts.until);
         recorder.activity.allow_pause(timeouts.idle);
 
-        let mut whole = ResponseBody {
+        let mut body = ResponseBody {
             watch: BodyWatch::new(timeouts, Vec::new()),
             broken: None,
             source: BodySource::Cache(source),
@@ -167,10 +167,10 @@ impl ResponseBody {
             splicing: None,
         };
 
-        if whole.source.is_end_stream() {
-            whole.ended();
+        if body.source.is_end_stream() {
+            body.ended();
         }
-        whole
+        body
     }
 
     /// Polls the next frame. An error is returned one poll late, because hyper drops its unwritten

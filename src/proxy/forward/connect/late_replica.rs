@@ -35,8 +35,8 @@ impl Sender<'_> {
 
         // Probe the chosen replica too. If it accepts TCP, only its TLS handshake is slow, and the
         // race is called off.
-        let own = self.attempt.target();
-        let has_tls = own.endpoint.address.scheme == Scheme::Https && !self.passes_bytes();
+        let chosen = self.attempt.target();
+        let has_tls = chosen.endpoint.address.scheme == Scheme::Https && !self.passes_bytes();
         let only_handshake_is_late = async {
             sleep(head_start / 2).await;
             connect(self.attempt.index).await
@@ -56,7 +56,7 @@ impl Sender<'_> {
         };
 
         // Test the slow replica against the others in the background.
-        if own.cell.claim_comparison(worker.clock.now()) {
+        if chosen.cell.claim_comparison(worker.clock.now()) {
             let tester = Tester::new(self.exchange, self.attempt.route, TestQuestion::Connects);
             tester.compare_in_background(self.attempt.index);
         }
