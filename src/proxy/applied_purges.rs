@@ -22,8 +22,10 @@ impl PurgeProgress {
         Arc::clone(&self.applied.borrow())
     }
 
-    /// Returns the positions that the cache has applied or is applying. If a fetch takes its purge
-    /// stamp first, the result includes every batch that the stamp includes.
+    /// Returns the positions that the cache has applied or is applying.
+    ///
+    /// Positions are announced before their purges are applied. A fetch that has already begun
+    /// therefore finds every purge here that the cache applied before the fetch began.
     pub(crate) fn announced(&self) -> Arc<AppliedPurges> {
         self.announced.load_full()
     }

@@ -13,14 +13,15 @@ use tradewind_model::protocol::purge::Purge;
 
 use crate::transport::failure::{Quota, RequestFailure};
 
-/// The rate limit for the purges of one rule at one node. MediaWiki never retries a purge, but
-/// stays below this limit: each of its eight connections waits for a batch, and there are 20
-/// batches a second.
+/// The rate limit for the purges of one rule at one node.
+///
+/// It is high enough for MediaWiki, which never retries a refused purge. Each of MediaWiki's eight
+/// connections waits until its purge is issued in a batch, and there are 20 batches a second.
 const QUOTA: Quota = Quota { count: 1_000, window: 5, wait: 5 };
 /// The most `PURGE` requests that may wait in the queue.
 const MAX_QUEUED: usize = 4_096;
-/// How long a client waits for its purge. The node needs this time to give up on its orchestrator
-/// and issue the purge itself.
+/// How long a client waits for its purge to be issued. It is long enough for the node to give up on
+/// its orchestrator and issue the purge itself.
 const ISSUE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The purges of one request, whose client waits until they are issued.

@@ -101,6 +101,7 @@ struct Onward {
 
 impl Bench {
     fn new() -> Bench {
+        // Publish the fixed rules.
         let metrics = Arc::new(RequestMetrics::default());
         let mut state = RoutesState::new(metrics.clone());
         let rules = rules_from_yaml_or_json(RULES).unwrap_or_else(|problems| panic!("{problems}"));
@@ -114,6 +115,7 @@ impl Bench {
         assert!(state.apply(rules.into_iter().map(change).collect()).is_empty());
         state.publish();
 
+        // Configure a proxy without sockets.
         let tls = TargetTls::new(&[], None).expect("the roots of the web are there");
         let config = ProxyConfig {
             #[cfg(test)]
@@ -189,6 +191,7 @@ impl Bench {
         let mut exchange = Exchange::begin(worker.clone(), client, parts, ClientBody::Http1(body));
         observe::begin(&mut exchange);
 
+        // Run the phases before forwarding, which may answer the request themselves.
         match self.pipeline.before_target(&mut exchange).await {
             Ok(()) => {}
             Err(LocalReply::Failure(_)) => return Ok(Response::new(ProxyBody::empty())),
@@ -198,6 +201,7 @@ impl Bench {
             }
         }
 
+        // Apply the rule's timeouts and size limit to the body.
         let route = exchange.route.clone().expect("a request that goes on has a rule");
         let body = exchange.body.take().expect("only forwarding takes the body");
         let progress = BodyProgress::new(worker.clock, exchange.begun());
@@ -208,10 +212,12 @@ impl Bench {
             return Ok(Response::new(ProxyBody::empty()));
         };
 
+        // Record what the target should receive, and check that it matches the same rule.
         let seen = ExpectedRequest::new(&exchange.parts, &route, exchange.upgrade.is_tunnel());
         let trying = TargetAttempt::begin(worker, &route, 0, &progress, worker.clock.now());
         self.assert_same_rule(&seen, &exchange, trying.fields(&exchange), &route).await;
 
+        // Build the request for the target, which never answers.
         onward.went.set(true);
         if route.rule.targets()[0].address.scheme == Scheme::H2c {
             judge_http2(&seen, &trying.http2_request(&exchange, body));

@@ -61,15 +61,15 @@ impl Pipeline {
     ) -> Response<ProxyBody> {
         let exchange = &mut Exchange::begin(self.worker.clone(), client, parts, body);
         if exchange.client.node().is_some() {
-            // The sending node has already run the phases.
+            // Skip the phases for a request from another node, which has already run them.
             return Box::pin(relayed::serve(&self.cache, exchange)).await;
         }
         observe::begin(exchange);
 
         let admitted = self.before_target(exchange).await;
-        // Only HTTP/1 writes are batched, because another task writes for HTTP/2 and HTTP/3. A
-        // local reply is written at once: hyper would drop it if a health checker half-closed its
-        // connection meanwhile.
+        // Decide whether the response is written in a batch with others. That applies only to
+        // HTTP/1, because another task writes for HTTP/2 and HTTP/3. A local reply does not wait:
+        // hyper would drop it if a health checker half-closed its connection meanwhile.
         let joins_batch = admitted.is_ok() && exchange.parts.version < Version::HTTP_2;
 
         let result = match admitted {
@@ -84,6 +84,7 @@ impl Pipeline {
         let failure = result.as_ref().err().copied();
         let mut response = self.after_target(exchange, result);
 
+        // Decide whether the connection stays open, and how the body is sent.
         let is_local = failure.is_some() || exchange.body.is_some();
         keep_alive::discard_body(exchange, failure).await;
         keep_alive::decide(exchange, &mut response, failure, is_local);
@@ -109,7 +110,7 @@ impl Pipeline {
         let result = match self.before_target(exchange).await {
             Ok(()) => {
                 let settings = exchange.route.as_ref()?.payload.policy.passthrough.as_ref();
-                // The rules may have changed since the connection began.
+                // Give up if the rule has meanwhile changed to another kind of connection.
                 let settings = settings.filter(|it| it.carried == carried)?;
                 exchange.upgrade = UpgradeRequest::Bytes(hello(settings));
                 attempts::forward(exchange).await
@@ -187,7 +188,8 @@ impl Pipeline {
         }
         reply::omit_body_for_head(&exchange.parts.method, &mut response);
 
-        // Metrics and the access log show the HTTP status of an error, also for gRPC.
+        // Record the HTTP status before an error is converted for gRPC, so that metrics and the
+        // access log show it.
         exchange.recorder.respond(response.status());
         let is_call = grpc::is_call(&exchange.parts);
         if is_call {

@@ -15,8 +15,10 @@ use crate::exchange::body::response::{CacheSource, ProxyBody, ResponseBody};
 use crate::transport::body::{BodyError, BodyProgress, BodyTimeouts};
 use crate::transport::exchange_error::ExchangeError;
 
-/// The most bytes that are handed to a connection at once. A longer body is sent in pieces, so that
-/// the request lasts until the client has read the body, and no connection copies the whole body.
+/// The most bytes that are handed to a connection at once.
+///
+/// A longer body is sent in pieces, so that no connection copies all of it. The request then also
+/// stays active until the client has read the body.
 const PIECE_BYTES: usize = 128 << 10;
 
 /// A stored body that is sent in pieces. Holds the bytes that have not been sent yet.
@@ -46,7 +48,6 @@ pub(super) fn unshared(exchange: &Exchange, body: ProxyBody) -> ProxyBody {
     streamed(exchange, source(body))
 }
 
-/// Returns a source that yields stored bytes in pieces.
 pub(super) fn pieces(bytes: Bytes) -> CacheSource {
     Box::pin(Pieces(bytes))
 }
@@ -66,7 +67,7 @@ pub(super) fn streamed(exchange: &Exchange, source: CacheSource) -> ProxyBody {
     let timeouts = BodyTimeouts { idle, until: exchange.deadline };
 
     let progress = BodyProgress::new(exchange.worker.clock, exchange.begun());
-    // The request has no body.
+    // The request has no body, so there is no upload to track.
     progress.set_discarded();
 
     let body = ResponseBody::of_cache(timeouts, source, exchange.recorder.clone(), progress);

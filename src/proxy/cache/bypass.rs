@@ -32,11 +32,13 @@ pub(crate) enum Bypass {
     ConnectionAuth,
     SessionCookie,
     Disabled,
-    /// The node is provisional, so purges neither reach it nor wait for its confirmation.
+    /// The node has no certificate yet, so purges neither reach it nor wait for its confirmation.
     Provisional,
-    /// Another process has taken over, and confirms purges that this process does not receive.
+    /// A new process has taken over from this one. Only the new process receives and confirms
+    /// purges, so this cache could serve purged responses.
     HandedOver,
-    /// This node is a parent, and lacks a purge that the child node has applied.
+    /// This node is the parent cache of another node, and has not yet applied a purge that the
+    /// other node has applied.
     PurgesBehind,
 }
 

@@ -11,8 +11,8 @@ use super::store::CacheEntry;
 use crate::exchange::Exchange;
 use crate::exchange::body::encoder::Encoder;
 
-/// Predicts the coding that the rule will apply to this entry. `phases::compress` makes the final
-/// decision, after the filters have edited the response head.
+/// Predicts the content coding, such as gzip, that the rule will apply to this entry.
+/// `phases::compress` makes the final decision, after the filters have edited the response head.
 pub(super) fn expected_coding(exchange: &Exchange, entry: &CacheEntry) -> Option<Coding> {
     let filter = exchange.filters()?.compression.applying(&exchange.input).next()?;
     let coding = AcceptEncoding::of(&exchange.parts.headers).best(filter.codings())?;

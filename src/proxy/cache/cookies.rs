@@ -14,7 +14,6 @@ use crate::transport::headers;
 pub(super) struct RemovedCookies(HeaderValue);
 
 impl RemovedCookies {
-    /// Removes the cookies of a request, if it has any.
     pub(super) fn take(request: &mut HeaderMap) -> Option<RemovedCookies> {
         headers::join_cookies(request);
         request.remove(COOKIE).map(RemovedCookies)

@@ -27,7 +27,6 @@ pub(super) enum ResponseContent {
     Unshared(ProxyBody),
 }
 
-/// A response for one client.
 pub(super) struct ClientResponse {
     pub(super) response: Response<ProxyBody>,
     /// The stored entry, if the response carries its whole body.
@@ -35,11 +34,10 @@ pub(super) struct ClientResponse {
     pub(super) sliced: Option<Sliced>,
 }
 
-/// The head entry of a sliced response, and the byte range to send. `sliced_body` builds the body
-/// from them.
+/// A large response that is stored in slices: the entry that holds its head, and the byte range to
+/// send. `sliced_body` builds the body from them.
 pub(super) type Sliced = Box<(Arc<CacheEntry>, Range<usize>)>;
 
-/// Builds a client's response from a stored entry.
 pub(super) fn from_entry(
     exchange: &Exchange,
     entry: Arc<CacheEntry>,
@@ -49,7 +47,6 @@ pub(super) fn from_entry(
     respond(exchange, entry.status, headers, ResponseContent::Stored(entry))
 }
 
-/// Copies shared headers and sets `Age`.
 pub(super) fn with_age(shared: &HeaderMap, age: Duration) -> HeaderMap {
     let mut headers = shared.clone();
     headers.insert(AGE, HeaderValue::from(age.as_secs()));
@@ -75,7 +72,8 @@ pub(super) fn respond(
             }
 
             let mut head = conditions::not_modified_head(&headers);
-            // Only an unstored response can have `Set-Cookie`.
+            // Keep `Set-Cookie` in the 304. Only a response that is not stored can have this
+            // header.
             for cookie in headers.get_all(SET_COOKIE) {
                 head.append(SET_COOKIE, cookie.clone());
             }
@@ -106,6 +104,7 @@ fn from_stored(
         return without_body(exchange, status, headers);
     }
 
+    // Send the requested range or the whole body. A body in slices is attached later.
     let (status, part) = apply_range(exchange, status, &mut headers, length);
     match part {
         part if sliced_length.is_some() && part != Some(0..0) => {

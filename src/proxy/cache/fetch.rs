@@ -41,7 +41,7 @@ pub(super) struct Fetch {
     cache: Arc<Cache>,
     exchange: Exchange,
     request: KeyedRequest,
-    /// The fields that `Vary` compares.
+    /// The request headers that the target receives. `Vary` is evaluated against them.
     fields: HeaderMap,
     ticket: Arc<FetchTicket>,
     /// Notifies the requests that wait for this fetch. `None` if no request may join it.
@@ -70,7 +70,7 @@ pub(super) struct FetchResponse {
     /// Whether the response is stored, or why not. `None` if storing was not attempted, as for a
     /// response to HEAD or to the client's own conditional or range request.
     pub(super) stored: Option<Result<(), Unstored>>,
-    /// The entry of a response whose body is stored in slices.
+    /// The entry that holds the response head, if the body is stored in slices.
     pub(super) head_entry: Option<Arc<CacheEntry>>,
     /// The body of a response that is being stored in one piece.
     pub(super) arriving: Option<Arc<SharedBody>>,
@@ -192,8 +192,8 @@ impl Fetch {
         self
     }
 
-    /// Spawns a fetch that no client waits for. Its status is counted for rollouts, like that of a
-    /// client's request.
+    /// Spawns a fetch that no client waits for. Rollouts count its response status as they count
+    /// that of a client's request.
     pub(super) fn spawn_in_background(self) {
         let is_from_child = self.exchange.client.node().is_some();
         let route = if is_from_child { None } else { self.exchange.route.clone() };
@@ -270,12 +270,13 @@ impl Fetch {
             self.note_failure();
         }
 
+        // After a 304, renew the stale entry.
         if let Some(entry) = self.confirmed_by(status) {
             return self.refresh(entry, &headers, origin);
         }
 
-        // The response is not stored if it fits only this request, or if it is an error that the
-        // stale entry may replace.
+        // Pass the response on without storing it if it fits only this request, or if it is an
+        // error that the stale entry may replace.
         let length = body.size_hint().exact();
         let is_about_request = match &self.request.slice {
             Some(slice) => !slice.matches_response(status, &headers, length),
@@ -322,6 +323,7 @@ impl Fetch {
         let is_sliceable =
             length.is_some_and(|it| slice::is_sliceable(&self.cache.store, status, &headers, it));
 
+        // Store the response in one piece if it fits. If it is too large, store only its head now.
         let head_entry = match self
             .shared_head(status, &headers, &origin)
             .map(|head| (self.reserve(&shared, &body), head))
@@ -332,8 +334,8 @@ impl Fetch {
             Ok((Err(Unstored::TooLarge), head)) if is_sliceable && self.is_shared => {
                 self.store_head(head)
             }
-            // Slicing this response has failed recently. The unstorable mark is not renewed, so
-            // that it expires.
+            // Slicing has failed recently, so the key is marked as unstorable. Return without
+            // renewing the mark, so that it can expire.
             Ok((Err(reason @ Unstored::TooLarge), _)) if is_sliceable => {
                 return FetchResponse::whole(headers, self.unstored(body), origin, Err(reason));
             }
@@ -345,6 +347,7 @@ impl Fetch {
             self.refuse(reason, &origin);
         }
 
+        // Stream the body to the client. If the head was stored, store the slices on the way.
         let content = match &head_entry {
             Ok(head) => {
                 let source = bodies::source(body);
@@ -392,6 +395,7 @@ impl Fetch {
             unstored: None,
         };
 
+        // Poll the receiver once, and spawn it only if the body is still arriving.
         let mut receiving = Box::pin(receiver.run());
         let unstored = match poll_fn(|cx| Poll::Ready(receiving.as_mut().poll(cx))).await {
             Poll::Ready(unstored) => unstored,
@@ -401,6 +405,7 @@ impl Fetch {
             }
         };
 
+        // Serve the client from the new entry, or else from the arriving body.
         let content = body
             .entry()
             .map_or_else(|| ResponseContent::Arriving(Box::pin(reader)), ResponseContent::Stored);
@@ -501,22 +506,23 @@ impl Fetch {
     /// requests.
     fn refuse(&self, reason: Unstored, origin: &ResponseOrigin) {
         let KeyedRequest { key, credentials, .. } = self.request;
-        // If the response comes from a parent's cache, it is storable, and only this copy is too
-        // old.
+        // An expired response from a parent's cache must not mark the key as unstorable. The parent
+        // has stored it, so only this copy is too old.
         let is_only_too_old = reason == Unstored::Expired
             && origin.parent.as_ref().is_some_and(|it| it.is_hit || it.is_stale);
 
         let store = &self.cache.store;
         let now = origin.timing.received;
         if origin.status.is_server_error() || origin.status == StatusCode::TOO_MANY_REQUESTS {
-            // An overloaded target needs shared fetches most, and its next response may be storable.
+            // Leave the key unmarked, so that requests still share fetches. An overloaded target
+            // needs that most, and its next response may be storable.
             store.note_unstored(key, credentials, reason, now);
         } else if !is_only_too_old {
             store.mark_unstorable(key, credentials, reason, now);
         }
 
-        // A personal response, or an error that one request has caused, does not invalidate the
-        // stale entry.
+        // Remove the stale entry if this response supersedes it. A personal response does not, nor
+        // does an error that one request has caused.
         let is_replacement = origin.status.as_u16() < 400
             || matches!(origin.status, StatusCode::NOT_FOUND | StatusCode::GONE);
         let is_for_everybody = !credentials.is_some() && reason != Unstored::RequestNoStore;

@@ -35,8 +35,8 @@ pub(super) struct FetchKey {
     pub(super) variant: [u8; 32],
 }
 
-/// A fetch in the table. The table holds no receiver of `announcement`, so each receiver is a
-/// waiting request.
+/// A fetch in the table. It holds only the sender of `announcement`, so the number of receivers is
+/// the number of waiting requests.
 struct ListedFetch {
     ticket: Arc<FetchTicket>,
     begun: Instant,
@@ -57,7 +57,8 @@ pub(super) struct JoinedFetch {
 pub(super) enum Announcement {
     /// A response that may be stored.
     Response(Arc<SharedHead>, Arc<SharedBody>),
-    /// A response with this status, which only the request that began the fetch may get.
+    /// The status of a response that cannot be shared. Only the request that began the fetch gets
+    /// the response.
     Unstorable(StatusCode),
     Failed(RequestFailure),
 }
@@ -69,7 +70,7 @@ pub(super) struct SharedHead {
     pub(super) terms: Terms,
     pub(super) target: SourceTarget,
     pub(super) parent: Option<NodeId>,
-    /// Whether a parent has sent this stale response in place of a failure.
+    /// Whether this is a stale response that a parent cache has sent because its own fetch failed.
     pub(super) hides_failure: bool,
 }
 
@@ -108,6 +109,7 @@ impl FetchTable {
             });
         }
 
+        // Begin a new fetch, and list it so that later requests can join it.
         let sender = watch::Sender::new(None);
         let ticket = Arc::new(begin());
         let listed = ListedFetch {
@@ -130,8 +132,8 @@ impl FetchTable {
     /// Lets a waiter repeat the request of a stalled fetch, and returns the announcer for the
     /// repetition. All waiters use the response that arrives first.
     ///
-    /// Returns `None` if the fetch has left the table, or if the last request was too recent. The
-    /// pauses grow, because the target may only be slow.
+    /// Returns `None` if the fetch has left the table, or if its request was last sent too
+    /// recently. The pause grows with each repetition, because the target may only be slow.
     pub(super) fn repeat(
         self: &Arc<Self>,
         key: FetchKey,

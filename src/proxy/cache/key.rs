@@ -41,7 +41,8 @@ pub(crate) struct CacheKeyInputs<'r> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum KeyPart<'p> {
     Rule,
-    /// The named port, whose sites may differ from those of the rule's other ports.
+    /// The name of the port that received the request. It is part of the key because different
+    /// sites may apply on each of the rule's ports.
     Port,
     Scheme,
     Authority,
@@ -100,7 +101,7 @@ impl<'r> CacheKeyInputs<'r> {
         })
     }
 
-    /// Visits all parts with their values.
+    /// Calls `visit` with the kind and the value of each part of the key.
     pub(crate) fn visit(&self, visit: &mut impl FnMut(KeyPart<'_>, &[u8])) {
         let filters = &self.route.payload.policy.filters;
         let input = self.received.input;
@@ -110,6 +111,7 @@ impl<'r> CacheKeyInputs<'r> {
             visit(KeyPart::Port, port.as_bytes());
         }
 
+        // Visit the URL that the target receives, and the client's URL where it may differ.
         visit(KeyPart::Scheme, self.received.scheme.as_bytes());
         visit(KeyPart::Authority, self.authority);
         match &self.outgoing.host {
@@ -130,6 +132,7 @@ impl<'r> CacheKeyInputs<'r> {
             }
         }
 
+        // Visit what has been removed from the URL.
         for name in &self.settings.ignore_query {
             visit(KeyPart::Ignored, name.as_bytes());
         }
@@ -137,18 +140,21 @@ impl<'r> CacheKeyInputs<'r> {
             visit(KeyPart::Prefix, prefix.as_bytes());
         }
 
+        // Visit the header that selects the target.
         if let Balance::Hash(HashKey::Header(name)) = &self.route.payload.policy.balance {
             for value in self.received.parts.headers.get_all(name) {
                 visit(KeyPart::HashedField(name), value.as_bytes());
             }
         }
 
+        // Visit the headers that authentication and filters set.
         let mut field = |name: &HeaderName, value: &[u8]| visit(KeyPart::Field(name), value);
         for (name, value) in self.identity {
             field(name, value.as_bytes());
         }
         filters.request.keyed_fields(&self.received, &mut field);
 
+        // Visit the received headers on which the response may depend.
         if self.is_from_trusted_proxy {
             self.visit_forwarding(&mut field);
         }
@@ -228,7 +234,7 @@ pub(crate) fn remove_ignored_query(settings: &CacheSettings, outgoing: &mut Outg
         None => uri.path().to_owned(),
     };
 
-    // Parts of a valid URL make a valid URL.
+    // This cannot fail, because the path and the query come from a valid URL.
     if let Ok(shortened) = PathAndQuery::try_from(shortened) {
         outgoing.uri = shortened.into();
     }

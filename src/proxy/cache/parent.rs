@@ -1,7 +1,8 @@
 //! Serves the cache misses of child nodes. The child's side is in `forward/by_parent.rs`.
 //!
-//! Invariant: requests from child nodes have separate keys. They therefore never wait for a fetch
-//! that goes to another parent, and a child cannot store a response for this node's own clients.
+//! Invariant: requests from child nodes never have the same cache key as requests from this node's
+//! own clients. They therefore never wait for a fetch that goes to another parent, and a child
+//! cannot store a response for this node's own clients.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +39,8 @@ use crate::transport::relay_headers::RelayFailure;
 /// within this time.
 const PURGE_WAIT: Duration = Duration::from_millis(100);
 
-/// Fields from which targets build the URLs in their responses.
+/// The request headers that a parent adds to its cache key, because targets build the URLs in their
+/// responses from them.
 const KEYED_FIELDS: [&str; 3] = ["x-forwarded-host", "x-forwarded-proto", "x-forwarded-prefix"];
 
 /// A child node's cache miss that this node may serve as its parent.
@@ -62,7 +64,8 @@ impl ChildRequest {
         let query = ParentQuery::parse(query, &rule.id)?;
 
         let routes = exchange.worker.routes.load();
-        // Any port of the rule will do, because the child's key already includes the client's port.
+        // Find a port on which the rule has a cache. Any such port will do, because the child's key
+        // already includes the client's port.
         let route = RulePorts::of(&rule.rule).names().find_map(|port| {
             let matched = Some(Matched { route: &rule, alternative: 0, prefix: None });
             let mut held = None;
@@ -93,6 +96,7 @@ impl ChildRequest {
         cache: &Arc<Cache>,
         exchange: &Exchange,
     ) -> Result<Response<ProxyBody>, RelayFailure> {
+        // Describe the request with the cache settings that the child has sent.
         let ChildRequest { route, target, query, .. } = self;
         let ParentQuery { ttl, stale_if_error, .. } = query;
         let request = KeyedRequest {
@@ -104,7 +108,8 @@ impl ChildRequest {
             set: route.payload.upstreams[target].set,
             named_target: Some(target),
             revalidates: query.revalidates,
-            // The child would not know that a soft purge has made the response stale.
+            // Send no stale response while revalidating. If a soft purge has made it stale, the
+            // child could not tell.
             allows_stale_while_revalidate: false,
             resource: query.resource,
             slice: None,
@@ -115,6 +120,7 @@ impl ChildRequest {
         exchange.recorder.cache(status.result, status.unstored.map(Unstored::name));
         let mut response = result.map_err(to_relay_failure)?;
 
+        // Report to the child how the response was obtained, and from which target.
         let result = match status.result {
             CacheResult::Stale => ParentResult::Stale,
             CacheResult::Hit | CacheResult::Collapsed => ParentResult::Hit,
@@ -157,8 +163,8 @@ fn key_at_parent(query: &ParentQuery, exchange: &Exchange) -> CacheKey {
     CacheKey(*hasher.finalize().as_bytes())
 }
 
-/// Converts the failure of a fetch for the child. If the request was `unsent`, the child then tries
-/// the target directly.
+/// Converts the failure of a fetch into the failure that is reported to the child node. `unsent`
+/// means that the request never reached the target, so the child then tries the target directly.
 fn to_relay_failure(failure: RequestFailure) -> RelayFailure {
     let unsent = matches!(
         failure,

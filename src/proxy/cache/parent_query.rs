@@ -28,7 +28,8 @@ pub(super) struct ParentQuery {
     pub(super) is_authenticated: bool,
     pub(super) ttl: Option<Duration>,
     pub(super) stale_if_error: Option<Duration>,
-    /// Whether an unsafe request has changed the resource, so that even a fresh entry is revalidated.
+    /// Whether even a fresh entry must be revalidated, because an unsafe request such as a POST has
+    /// changed the resource.
     pub(super) revalidates: bool,
 }
 

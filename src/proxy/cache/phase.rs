@@ -60,6 +60,7 @@ pub(crate) async fn serve(
         return Box::pin(forward(cache, exchange)).await;
     };
 
+    // Forward the request directly if it must bypass the cache.
     let bypass = Bypass::of(exchange)
         .or_else(|| Bypass::of_cookies(settings, &exchange.parts.headers))
         .or_else(|| Bypass::of_node(&cache.store, exchange.worker.relaying.is_provisional()))
@@ -75,6 +76,7 @@ pub(crate) async fn serve(
         return result;
     }
 
+    // Drop the empty body, and the cookies that the target must not see.
     exchange.body = None;
     let mut removed_cookies = None;
     if settings.session_cookies.is_some() {
@@ -83,6 +85,7 @@ pub(crate) async fn serve(
         exchange.parts.headers.remove(COOKIE);
     }
 
+    // Serve a fresh entry, or else take the slow path.
     let CacheResponse { mut result, target, former_target, status, mut entry, .. } = {
         let set = selection::choose_set(exchange);
         let keyed = Keyed::of(exchange, &route, settings, set);
@@ -92,8 +95,8 @@ pub(crate) async fn serve(
         }
     };
 
-    // The entry's compressed bodies can be used only if adapting the response leaves its body
-    // unchanged.
+    // Adapt the response to the client. If that changes the body, forget the entry, because its
+    // compressed copies no longer match.
     let may_have_tags = entry.as_ref().is_none_or(|entry| !entry.terms.tags.is_empty());
     let upstream = target.and_then(|target| route.payload.upstreams.get(target));
     let address = upstream.map(|it| &*it.known.endpoint.address).or(former_target.as_deref());
@@ -103,6 +106,7 @@ pub(crate) async fn serve(
         entry = None;
     }
 
+    // Use the entry's compressed body, creating it on first use.
     if let Some(entry) = entry
         && let Some(coding) = compression::expected_coding(exchange, &entry)
     {
@@ -170,7 +174,7 @@ impl<'r> Keyed<'r> {
         Keyed { route, settings, key, credentials, set, edited_fields }
     }
 
-    /// Serves a fresh entry on the fast path. After `None`, a fresh entry may still exist:
+    /// Serves a fresh entry on the fast path. `None` does not prove that there is no such entry, so
     /// `serve::by_key` looks again with the exact headers that the target receives.
     fn hit(&self, cache: &Cache, exchange: &Exchange) -> Option<CacheResponse> {
         let now = exchange.worker.clock.now();
@@ -198,7 +202,8 @@ impl<'r> Keyed<'r> {
         ))
     }
 
-    /// Serves a request for which `hit` has no response. Only such a request can get a `Set-Cookie`.
+    /// Serves a request that the fast path, `hit`, could not answer. `Set-Cookie` is filtered only
+    /// here, because stored responses never have it.
     async fn miss(
         self,
         cache: &Arc<Cache>,

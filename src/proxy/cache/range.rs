@@ -24,7 +24,6 @@ pub(super) fn requested(request: &HeaderMap, length: usize) -> Requested {
     }
 }
 
-/// Whether `Range` names several ranges.
 pub(super) fn has_several(request: &HeaderMap) -> bool {
     request.get(RANGE).is_some_and(|line| line.as_bytes().contains(&b','))
 }

@@ -29,10 +29,10 @@ use crate::routes::active::ActiveRoute;
 /// The buffer capacity that an unstored body may use without being charged to the cache's memory.
 /// The buffers of connections are not charged either.
 const MIN_WINDOW_BYTES: usize = 4 * PART_BYTES;
-/// The largest distance between the fastest and the slowest reader, as a multiple of the largest
-/// entry's size.
+/// The largest buffer for a body that is not stored, as a multiple of the largest storable body. It
+/// limits how far the fastest reader can be ahead of the slowest.
 const MAX_WINDOW_FACTOR: usize = 2;
-/// How long the slowest reader may block a full window before its unread bytes are dropped.
+/// How long the slowest reader may keep the buffer full before its unread bytes are dropped.
 const MAX_STALL: Duration = Duration::from_secs(5);
 /// After this time, a body that nobody reads is abandoned: it may be a stream without an end.
 const MAX_TIME_WITHOUT_READERS: Duration = Duration::from_secs(60);
@@ -44,14 +44,16 @@ pub(super) struct BodyReceiver {
     pub(super) route: Option<Arc<ActiveRoute>>,
     pub(super) request: KeyedRequest,
     pub(super) ticket: Arc<FetchTicket>,
-    /// Keeps the fetch in the table. `None` if no further request may join.
+    /// Keeps the fetch listed as running, so that other requests can join it. `None` once no
+    /// further request may join.
     pub(super) announcer: Option<Announcer>,
     pub(super) head: Arc<SharedHead>,
     pub(super) source: ProxyBody,
     pub(super) body: Arc<SharedBody>,
     /// Why the body is not stored, once that is known.
     pub(super) unstored: Option<Unstored>,
-    /// Keeps a draining thread running, since the readers may be on other threads.
+    /// Keeps this thread from exiting while it drains, because clients on other threads may still
+    /// read the body.
     pub(super) _permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -63,6 +65,7 @@ impl BodyReceiver {
         let begun = Instant::now();
 
         while !self.source.is_end_stream() {
+            // Read the next data frame. Trailers end the body.
             let frame = match poll_fn(|cx| Pin::new(&mut self.source).poll_frame(cx)).await {
                 Some(Ok(frame)) => frame,
                 Some(Err(_)) => {
@@ -80,12 +83,14 @@ impl BodyReceiver {
                 }
             };
 
-            // The last bytes are held back until the entry is stored.
+            // Hold the last bytes back until the entry is stored, so that the client's next request
+            // finds the entry.
             if self.source.is_end_stream() && self.reserve_for_storing(data.len()) {
                 last = Some(data);
                 break;
             }
 
+            // Abandon a long download that nobody reads.
             if begun.elapsed() > MAX_TIME_WITHOUT_READERS
                 && self.body.lock().least_unread().is_none()
             {
@@ -93,6 +98,7 @@ impl BodyReceiver {
                 return self.unstored;
             }
 
+            // Pass the data to the readers. A body that is not stored has to wait for them.
             for part in data.chunks(PART_BYTES) {
                 if !self.reserve_for_storing(part.len()) && !self.make_room(part.len()).await {
                     return self.unstored;
@@ -132,6 +138,7 @@ impl BodyReceiver {
         let store = &*self.store;
         let body = &*self.body;
 
+        // Wait until the fastest reader has nearly caught up.
         let demand = poll_fn(|cx| {
             let mut buffer = body.lock();
             match buffer.least_unread() {
@@ -146,6 +153,7 @@ impl BodyReceiver {
             return false;
         }
 
+        // Wait for the slowest reader to free space. If it takes too long, drop its unread bytes.
         let room = poll_fn(|cx| {
             let mut buffer = body.lock();
             if fit_window(store, &mut buffer, more) {
@@ -176,7 +184,7 @@ impl BodyReceiver {
         }
 
         let bytes = Vec::from(std::mem::take(&mut buffer.bytes));
-        // Only an empty body has no charge.
+        // Move the memory charge to the finished body. If there is no charge, the body is empty.
         let whole = buffer.charge.take().map_or_else(Bytes::new, |charge| charge.into_body(bytes));
 
         match insert(
@@ -212,7 +220,6 @@ impl Drop for BodyReceiver {
     }
 }
 
-/// Inserts a complete response into the store.
 pub(super) fn insert(
     store: &CacheStore,
     ticket: &FetchTicket,
@@ -262,8 +269,8 @@ pub(super) fn grow(store: &CacheStore, buffer: &mut Buffer, needed: usize, limit
     is_charged
 }
 
-/// Resizes the window of an unstored body, and returns whether `more` bytes fit. The window shrinks
-/// when the readers are close together, and grows when they drift apart.
+/// Resizes the buffer of a body that is not stored, and returns whether `more` bytes fit. The
+/// buffer shrinks when the readers are close together, and grows when they drift apart.
 fn fit_window(store: &CacheStore, buffer: &mut Buffer, more: usize) -> bool {
     buffer.drop_read();
     let needed = buffer.bytes.len() + more;

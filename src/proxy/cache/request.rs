@@ -47,8 +47,8 @@ impl KeyedRequest {
         }
     }
 
-    /// Whether the request may use entries from `target`. A parent accepts the priority of the
-    /// target that the child has chosen, and better priorities.
+    /// Whether the request may use entries from `target`. At a parent cache, `target` must have at
+    /// least as good a priority as the target that the child node has chosen.
     pub(super) fn uses(&self, route: &ActiveRoute, target: &SourceTarget, now: Moment) -> bool {
         let Some(named) = self.named_target else {
             return member_in_use(route, self.set, target, now).is_some();
@@ -94,8 +94,8 @@ pub(crate) fn member(
 
 /// Describes the target at `index` as the source of a response.
 ///
-/// If the response head contains the target's own host, successors in the pool do not inherit the
-/// entry, because such URLs are rewritten for each client.
+/// Later members of the target's pool normally inherit the entry. They do not if the response head
+/// contains the target's own host, because such URLs are rewritten for each client.
 pub(super) fn source(route: &ActiveRoute, index: usize, head: &HeaderMap) -> Option<SourceTarget> {
     let address = (*route.payload.upstreams.get(index)?.known.endpoint.address).clone();
     let names_itself =
@@ -122,8 +122,9 @@ pub(crate) fn member_in_use(
 }
 
 /// Whether entries from an otherwise unused target may be served in place of a failure. This
-/// applies to a standby, and to a former pool member while the rule's pools have no target for this
-/// node.
+/// applies to:
+/// - a standby
+/// - a former pool member, while the rule's pools have no target for this node
 pub(crate) fn is_last_resort(
     route: &ActiveRoute,
     set: Option<SetNumber>,

@@ -31,8 +31,8 @@ use crate::exchange::Exchange;
 use crate::routes::active::ActiveRoute;
 use crate::transport::failure::RequestFailure;
 
-/// How many fetches of other requests a request waits for. The first may turn out to be for another
-/// variant, and the second may be purged.
+/// How many times a request may wait for another request's fetch. Once is not enough: the first
+/// fetch may turn out to be for another variant, and the second may be purged.
 const MAX_WAITS: usize = 3;
 /// The time without progress after which a fetch is considered stalled. Its waiters then receive a
 /// stale entry if possible, and otherwise one of them repeats the request. The time is capped at a
@@ -45,11 +45,11 @@ struct CacheTransaction<'r> {
     exchange: &'r Exchange,
     route: &'r ActiveRoute,
     request: &'r KeyedRequest,
-    /// The fields that `Vary` compares.
+    /// The request headers that the target receives. `Vary` is evaluated against them.
     fields: HeaderMap,
     /// Names the fields by which the responses of the key are known to vary.
     vary: Variant,
-    /// The result of the last lookup.
+    /// The entry that the last lookup has found, if any.
     stale: Option<FoundEntry>,
     forward: Forward,
 }
@@ -128,7 +128,7 @@ impl<'r> CacheTransaction<'r> {
             let running = match self.join_or_begin(key) {
                 FetchRole::Wait(running) => running,
                 FetchRole::Fetch(announcer) => {
-                    // Another fetch may have ended since the lookup.
+                    // Look again, because another fetch may have stored the response meanwhile.
                     if let Some(served) = self.look_up() {
                         return served;
                     }
@@ -162,7 +162,7 @@ impl<'r> CacheTransaction<'r> {
             return Some(stale);
         } else if self.request.allows_stale_while_revalidate
             && found.freshness.may_serve_while_revalidating(now)
-            // An unstorable mark shows that a fetch for this request could not renew the entry.
+            // If the key is marked as unstorable, a background fetch could not renew the entry.
             && !self.is_unstorable()
         {
             self.fetch_in_background();
@@ -217,8 +217,8 @@ impl<'r> CacheTransaction<'r> {
         let is_never_fresh =
             self.stale.as_ref().is_some_and(|stale| stale.entry.terms.freshness.is_never_fresh());
 
-        // A draining thread exits once its own connections close, even if other threads wait for
-        // its fetches.
+        // A draining thread shares no fetches. It exits once its own connections close, even if
+        // requests on other threads still wait for its fetch.
         self.wants_storable()
             && !is_never_fresh
             && !self.request.revalidates
@@ -265,6 +265,7 @@ impl<'r> CacheTransaction<'r> {
             self.stale_on_stall()
         };
 
+        // Wait for the response head, but serve the stale entry if the fetch stalls.
         let result = tokio::select! {
             biased;
             result = fetching => result,
@@ -274,14 +275,15 @@ impl<'r> CacheTransaction<'r> {
             return CacheResponse::failed(RequestFailure::Internal, self.forward);
         };
 
+        // Also serve the stale entry if the body stalls or breaks off.
         if let Ok(FetchResponse { arriving: Some(body), .. }) = &result.response
             && let Some(stale) = self.stale_unless_complete(body, begun).await
         {
             return stale;
         }
 
-        // The fetch was sent without `Range`. Reading up to a range far into the body only pays off
-        // if the body is stored.
+        // Fetch again, this time with `Range`, if the client's range begins far into a body that is
+        // not stored. Reading up to the range would be wasted.
         if result.response.as_ref().is_ok_and(|fetched| {
             fetched.status == StatusCode::OK
                 && fetched.stored != Some(Ok(()))
@@ -309,8 +311,8 @@ impl<'r> CacheTransaction<'r> {
         let CacheTransaction { cache, exchange, request, fields, .. } = &self;
         let fetch = Fetch::for_one(cache, exchange, request, fields, self.wants_storable());
 
-        // The lookup comes after the fetch has taken its purge stamp, so that a 304 cannot revive a
-        // purged entry.
+        // Look the stale entry up only after the fetch has begun. Otherwise both could miss a purge
+        // between the two steps, and a 304 would revive the purged entry.
         let stale = self.find(self.now());
         let result = Box::pin(fetch.revalidating(stale).run()).await;
         self.of_own_fetch(result)
@@ -318,7 +320,8 @@ impl<'r> CacheTransaction<'r> {
 
     async fn wait(&mut self, key: FetchKey, mut running: JoinedFetch) -> Waited {
         let store = &self.cache.store;
-        // Only purges that were applied before this request joined can affect it.
+        // Check whether a purge has arrived since the fetch began. A purge that arrives after this
+        // request has joined does not affect the request.
         let may_be_purged = store.stamp() != running.ticket.stamp();
         let joined = Instant::now();
         let patience = self.stall_timeout();
@@ -339,12 +342,14 @@ impl<'r> CacheTransaction<'r> {
             }
 
             if let Some(announcer) = self.cache.fetches.repeat(key, &running.ticket, patience) {
-                // The spawned fetch keeps running for as long as any request waits.
+                // Dropping the future does not cancel the fetch, which runs while any request
+                // waits.
                 drop(self.shared_fetch(announcer).spawn_for_client());
             }
             until = Instant::now() + patience;
         };
 
+        // Share the response if possible. Otherwise serve the stale entry, fail, or try again.
         let served = match announcement {
             None => return Waited::Again,
             Some(Announcement::Response(head, body)) => {
@@ -368,19 +373,19 @@ impl<'r> CacheTransaction<'r> {
             Some(Announcement::Unstorable(_)) => None,
             Some(Announcement::Failed(failure)) => match (self.stale_on_error(None), failure) {
                 (Some(stale), _) => Some(stale),
-                // The timeout may have been specific to the other user.
+                // Fetch alone, because the timeout may have been specific to the other user.
                 (None, RequestFailure::ResponseTimeout) if may_be_personal => None,
-                // This request has waited for less than half of the timeout.
+                // Try again if this request has waited for less than half of the timeout.
                 (None, RequestFailure::ResponseTimeout)
                     if joined.elapsed() < joined - running.begun =>
                 {
                     return Waited::Again;
                 }
-                // A second timeout would double the time that the rule allows.
+                // Fail too, because a second timeout would double the time that the rule allows.
                 (None, RequestFailure::ResponseTimeout | RequestFailure::ConnectTimeout) => {
                     Some(CacheResponse::failed(failure, self.forward))
                 }
-                // The other request may have caused the failure.
+                // Fetch alone, because the other request may have caused the failure.
                 (None, _) => None,
             },
         };
@@ -435,6 +440,7 @@ impl<'r> CacheTransaction<'r> {
         let now = self.now();
         let freshness = head.terms.freshness;
 
+        // If the response does not suit this request, try again only if it reveals a new `Vary`.
         if !head.terms.suits(&self.request.terms(&self.fields)) {
             if head.terms.variant.names() == self.vary.names() {
                 return Waited::Alone;
@@ -443,6 +449,7 @@ impl<'r> CacheTransaction<'r> {
             return Waited::Again;
         }
 
+        // Check that the response is fresh enough, and comes from one of this request's targets.
         let target = request::member(self.route, self.request.set, &head.target);
         let is_usable = freshness.is_fresh(now)
             || head.hides_failure
@@ -453,6 +460,7 @@ impl<'r> CacheTransaction<'r> {
             return Waited::Alone;
         }
 
+        // Read from the stored entry, or else from the arriving body.
         let content = if let Some(entry) = body.entry() {
             ResponseContent::Stored(entry)
         } else if let Some(reader) = body.reader() {
@@ -487,8 +495,8 @@ impl<'r> CacheTransaction<'r> {
     fn stale_on_error(&self, forward_status: Option<StatusCode>) -> Option<CacheResponse> {
         let now = self.now();
         let stale = self.stale.clone().or_else(|| self.last_resort(now))?;
-        // A stored error is no better than the failure, and may be the very response that has just
-        // arrived.
+        // Do not serve an entry that is itself an error. It is no better than the failure, and may
+        // be the very response that has just arrived.
         if freshness::is_error(stale.entry.status)
             || !stale.freshness.may_serve_on_error(now, self.request.settings.stale_if_error)
         {

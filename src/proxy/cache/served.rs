@@ -49,6 +49,7 @@ impl CacheResponse {
             Err(failure) => return CacheResponse::failed(failure, forward),
         };
 
+        // Classify how the response was obtained.
         let origin = &fetched.origin;
         let result = match &origin.parent {
             Some(parent) if parent.is_stale => CacheResult::Stale,
@@ -67,6 +68,7 @@ impl CacheResponse {
         };
         let delivery = deliver::respond(exchange, fetched.status, fetched.headers, content);
 
+        // Describe the fetch for `Cache-Status`.
         let shows_status = origin.status != delivery.response.status();
         let status = CacheStatus {
             forward_status: shows_status.then_some(origin.status),

@@ -1,8 +1,8 @@
 //! The body of a fetch while it arrives: one task writes it, and clients on any thread read it.
 //!
-//! Readers copy the bytes that they read, so the buffer never outlives its memory charge. Once the
-//! body is stored, they read from the entry. The module `receiver` decides which bytes stay in the
-//! buffer.
+//! Readers get copies of the bytes, so they cannot keep the buffer alive after its memory has been
+//! returned to the cache's budget. Once the body is stored, they read from the entry. The module
+//! `receiver` decides which bytes stay in the buffer.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -34,13 +34,14 @@ pub(super) struct SharedBody {
 #[derive(Default)]
 pub(super) struct Buffer {
     pub(super) bytes: VecDeque<u8>,
-    /// The memory charge for the capacity of `bytes`. The small window of an unstored body has
-    /// none.
+    /// The cache memory that is reserved for the capacity of `bytes`. `None` while the buffer is
+    /// small and the body is not being stored.
     pub(super) charge: Option<MemoryCharge>,
     /// The offset of `bytes[0]` in the body.
     start: u64,
     end: Option<SharedBodyEnd>,
-    /// The position of each reader, indexed by `SharedBodyReader::number`. `None` for a reader that has left.
+    /// The position of each reader, indexed by `SharedBodyReader::number`. `None` for a reader that
+    /// has left.
     readers: Vec<Option<ReaderPosition>>,
     /// The writer, while it waits for readers.
     writer: Option<Waker>,
@@ -77,7 +78,6 @@ impl SharedBody {
         Arc::new(SharedBody { length, buffer: Mutex::new(buffer) })
     }
 
-    /// Wraps the body of an entry that is already stored.
     pub(super) fn of_entry(entry: Arc<CacheEntry>) -> Arc<SharedBody> {
         let body = SharedBody::new(Some(entry.body().len() as u64));
         body.lock().finish(SharedBodyEnd::Stored(entry));
@@ -228,6 +228,7 @@ impl Body for SharedBodyReader {
             return Poll::Ready(None);
         }
 
+        // Return the next bytes. Fail if the buffer has already dropped them.
         let mut buffer = reader.body.lock();
         let Some(part) = buffer.part_at(reader.offset) else {
             return Poll::Ready(Some(Err(ExchangeError::Ended)));
@@ -260,7 +261,7 @@ impl Body for SharedBodyReader {
     }
 
     fn is_end_stream(&self) -> bool {
-        // Over HTTP/2, trailers may follow a body of the announced length.
+        // Reaching the announced length is not enough, because trailers may follow over HTTP/2.
         let has_no_trailers = || {
             matches!(
                 self.body.lock().end,

@@ -27,7 +27,8 @@ pub(super) fn covers_changed_part(parts: &request::Parts) -> bool {
     })
 }
 
-/// The value of `SignedHeaders`, which has a prefix such as `X-Amz-` in a query.
+/// Returns the value of `SignedHeaders` in an `Authorization` header or a query. In a query, the
+/// name has a prefix such as `X-Amz-`.
 fn signed_fields(text: &str) -> Option<&str> {
     const KEY: &str = "SignedHeaders=";
     // Most queries have no signature, and `contains` is much faster than a search for the position.

@@ -30,8 +30,8 @@ pub(crate) struct Slice {
     pub(super) bytes: Range<usize>,
     pub(super) length: usize,
     validator: HeaderValue,
-    /// The `ETag`. A weak tag cannot be the validator, but it distinguishes two files with the same
-    /// date.
+    /// The response's `ETag`, even if it is weak. A weak tag cannot be the `validator`, but it
+    /// still distinguishes two files with the same modification date.
     tag: Option<HeaderValue>,
     coding: Option<HeaderValue>,
 }
@@ -47,7 +47,7 @@ pub(super) fn is_sliceable(
         && store.max_body() >= SLICE_BYTES
         && length <= store.max_sliced()
         && head.contains_key(CONTENT_LENGTH)
-        // A server need not announce ranges (RFC 9110, section 14.3).
+        // A server may support ranges without sending `Accept-Ranges` (RFC 9110, section 14.3).
         && head.get(ACCEPT_RANGES).is_none_or(|unit| unit == "bytes")
         && strong_validator(head).is_some()
 }

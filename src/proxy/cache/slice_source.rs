@@ -27,8 +27,9 @@ use crate::exchange::body::response::CacheSource;
 const PREFETCH_SLICES: usize = 4;
 /// The pause before each attempt to fetch the rest of the body in one request, in milliseconds.
 const RETRY_PAUSES_MS: [u64; 5] = [0, 200, 500, 1_000, 2_000];
-/// Extra attempts, without pauses, for when servers behind one address have different versions of
-/// the file. With three servers, one download in 3,000 then fails to find its version.
+/// How many extra attempts, without pauses, a download makes to find the version of the file that
+/// it began with. Servers behind one address may have different versions. With three such servers,
+/// one download in 3,000 still fails.
 const TRIES_FOR_VERSION: usize = 15;
 
 pub(super) struct SliceSource {
@@ -49,7 +50,8 @@ pub(super) struct SliceSource {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Missed {
     Failed,
-    /// The file has changed, or its servers differ or cannot send ranges.
+    /// The response is not the expected part of this version of the file. The file has changed, its
+    /// servers have different versions, or they cannot send ranges.
     Different,
 }
 
@@ -82,7 +84,7 @@ impl SliceSource {
     pub(super) async fn prepare(&self, wanted: &Range<usize>) -> Result<(), Missed> {
         let Some(missing) = self.hold(wanted) else { return Ok(()) };
         match self.slice(missing..wanted.end).await {
-            // A media player may never read as far as the missing slice.
+            // Ignore the failure of a later slice, because a media player may never read that far.
             Err(Missed::Failed) if missing > wanted.start => Ok(()),
             result => result.map(drop),
         }
@@ -110,6 +112,7 @@ impl SliceSource {
     /// Opens a source for the start of `wanted`. The source ends with the current slice, or covers
     /// all of `wanted` if slices cannot be used.
     pub(super) async fn open(self: Rc<Self>, wanted: Range<usize>) -> Option<CacheSource> {
+        // Use a slice that is already held, or else get it through the cache.
         let start = wanted.start - wanted.start % SLICE_BYTES;
         if let Some(held) = self.held.borrow_mut().remove(&start) {
             return Some(bodies::pieces(
@@ -128,6 +131,7 @@ impl SliceSource {
         let mut rest = Slice::at(wanted.start, self.request.key, &self.head)?;
         rest.bytes = wanted;
 
+        // Retry after a failure, or after receiving another version of the file.
         let mut is_different = false;
         for attempt in 0..RETRY_PAUSES_MS.len() + TRIES_FOR_VERSION {
             if !is_different && let Some(pause) = RETRY_PAUSES_MS.get(attempt) {
@@ -137,8 +141,8 @@ impl SliceSource {
             let served =
                 serve::unshared(&self.cache, &self.exchange_for(&rest), &self.request).await;
             if is_whole_file(&served, &rest) {
-                // The target ignores ranges. A parent that serves slices may have hidden this so
-                // far.
+                // The target ignores ranges, so stop slicing and cut the range out of the whole
+                // file. Earlier slices may have worked only because a parent cache served them.
                 self.give_up(true);
                 return Some(bodies::part(
                     bodies::source(served.result.ok()?.into_body()),
@@ -189,8 +193,10 @@ impl SliceSource {
         KeyedRequest { key, slice, revalidates: false, ..self.request.clone() }
     }
 
-    /// Removes the head entry from the store. If the head `was_new`, slicing does not work for this
-    /// file, so the key is marked as unstorable for a while.
+    /// Removes the entry with the response head from the store.
+    ///
+    /// `was_new` means that slicing has failed even with an up-to-date head. It then cannot work
+    /// for this file, so the key is marked as unstorable for a while.
     pub(super) fn give_up(&self, was_new: bool) {
         let store = &self.cache.store;
         let now = self.exchange.worker.clock.now();

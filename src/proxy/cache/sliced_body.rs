@@ -74,6 +74,8 @@ impl Body for SlicedBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, ExchangeError>>> {
         let body = self.get_mut();
+
+        // Open and read one slice after another, until the whole range has been sent.
         while !body.left.is_empty() {
             body.part = match &mut body.part {
                 SliceState::Failed => return Poll::Ready(Some(Err(ExchangeError::Ended))),

@@ -10,7 +10,6 @@ use super::store::CacheStore;
 /// How many stored bodies are compressed at once. Each takes a thread and up to 2 MiB.
 const MAX_ENCODERS: usize = 4;
 
-/// The cache of a node.
 pub(crate) struct Cache {
     pub(crate) store: Arc<CacheStore>,
     pub(super) fetches: Arc<FetchTable>,

@@ -60,9 +60,10 @@ impl CacheStatus {
         }
     }
 
-    /// Appends this node's member to `Cache-Status`, after the members of caches nearer to the
+    /// Appends this node's value to `Cache-Status`, after the values of caches nearer to the
     /// target.
     pub(crate) fn append_to(&self, node: &str, headers: &mut HeaderMap) {
+        // Begin with the quoted node name, and whether the request was a hit or was forwarded.
         let mut text = Vec::with_capacity(node.len() + USUAL_BYTES);
         text.push(b'"');
         text.extend_from_slice(node.as_bytes());
@@ -77,12 +78,12 @@ impl CacheStatus {
             Some(Forward::Stale) => b"; fwd=stale",
         });
 
-        // Writing to a vector cannot fail.
+        // Add the optional parameters. Writing to a vector cannot fail.
         if let Some(status) = self.forward_status {
             let _ = write!(text, "; fwd-status={}", status.as_str());
         }
         if let Some(ttl) = self.ttl {
-            // Every hit has a `ttl`, and `write!` would cost several times as much.
+            // Avoid `write!`, which costs several times as much, because every hit gets here.
             text.extend_from_slice(if ttl < 0 { b"; ttl=-" } else { b"; ttl=" });
             json_text::number(ttl.unsigned_abs(), &mut text);
         }

@@ -38,8 +38,10 @@ pub(super) struct FromParent {
     pub(super) is_stale: bool,
 }
 
-/// Sends a fetch. It may go through a parent only if it `is_shared`, which is false for HEAD, for
-/// several ranges, and for keys that are marked as unstorable.
+/// Sends a fetch to a parent cache or to a target.
+///
+/// A parent may be used only if `is_shared` is true. It is false for HEAD, for several ranges, and
+/// for keys that are marked as unstorable.
 pub(super) async fn send(
     fetch: &mut Exchange,
     request: &KeyedRequest,
@@ -82,6 +84,7 @@ fn parent_request(
         return None;
     }
 
+    // Describe the request for the parent. A slice uses the key of the whole response.
     let key = request.slice.as_ref().map_or(request.key, |slice| slice.whole);
     let query = ParentQuery {
         key,
@@ -92,8 +95,8 @@ fn parent_request(
         revalidates: ticket.follows_write(),
     };
 
-    // The fetch has already taken its stamp, so these positions include every purge that the stamp
-    // includes.
+    // Require the parent to have applied this node's purges. They are read after the fetch has
+    // begun, so no purge from before the fetch is missing.
     let purged = RequiredPurges::of(&relaying.purges.announced());
     Some(ParentRequest {
         choice: settings.parent.clone(),

@@ -11,17 +11,20 @@ use super::tester::{TestedPaths, Tester, Via};
 use crate::routes::active::{ActiveRoute, RouteTargets};
 use crate::upstream::shared_tests::{Test, TestResult};
 
-/// The most alternatives with the same level and region. Such targets often fail together.
+/// The most targets with the same failover level and region that are tested as alternatives.
+/// Testing more gains little, because such targets often fail together.
 const MAX_ALIKE: usize = 2;
 const MAX_ALTERNATIVES: usize = 8;
 
 impl Tester {
-    /// A few of the `wanted` targets other than the suspect, the most promising first.
+    /// Chooses a few targets to compare with the silent target `suspect`, the most promising first.
+    /// Only targets that `wanted` accepts are considered.
     pub(crate) fn alternatives(
         &self,
         suspect: usize,
         wanted: impl Fn(usize) -> bool,
     ) -> Vec<usize> {
+        // Collect the other usable targets.
         let upstreams = &self.route.payload.upstreams;
         let among = match self.paths {
             TestedPaths::Direct => upstreams.replicas_of(suspect),
@@ -35,6 +38,7 @@ impl Tester {
             .filter(|index| *index != suspect && is_usable(*index) && wanted(*index))
             .collect();
 
+        // Sort them by preference, and break ties at random.
         let cells = self.route.payload.cells();
         let now = self.worker.clock.now();
         others.shuffle(&mut *self.worker.rng.borrow_mut());
@@ -44,6 +48,7 @@ impl Tester {
             (upstreams.level(*index), other.is_out_of_service(), other.cell.hangs(now), is_sibling)
         });
 
+        // Take the best, but only a few from each level and region.
         let kind = |index: usize| (upstreams.level(index), &self.route.target(index).region);
         let mut chosen: Vec<usize> = Vec::new();
         for other in others {
@@ -90,8 +95,8 @@ impl Tester {
             let Some(check) = &self.upstream(target).check else { continue };
             check.hurry.notify_one();
 
-            // A test makes the relay repeat its own health check early, and passes only once that
-            // check passes.
+            // Also test the target through a relay. The test makes the relay repeat its own health
+            // check early, and passes only once that check passes.
             let Some(relay) = self.paths_to(target).into_iter().flatten().next() else { continue };
             let test = self.start(target, &Some(relay.clone()), Duration::ZERO);
             let check = check.clone();

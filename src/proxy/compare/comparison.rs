@@ -1,9 +1,9 @@
-//! Runs a comparison. A suspect target loses if it fails a test, an alternative passes, and the
-//! suspect fails again.
+//! Compares a silent target, the suspect, with its alternatives. The suspect loses if it fails a
+//! test, an alternative passes, and the suspect fails again.
 //!
-//! Alternatives are tested only after the suspect has failed, so that a standby can stay asleep.
-//! The second test is needed because a network outage or a lock may have affected both targets, and
-//! may have ended between their tests.
+//! Alternatives are tested only after the suspect has failed, so that a standby is not woken
+//! needlessly. The second test rules out a fault that affected both targets, such as a network
+//! outage or a lock, and that ended just before the alternative's test.
 
 use std::future::Ready;
 use std::pin::Pin;
@@ -31,8 +31,9 @@ impl Tester {
     /// Compares the path `via` with the target's other paths, and with the targets in
     /// `alternatives`.
     ///
-    /// `of_path` is the cost of changing the path. The cost is low for an unsent request, which
-    /// therefore does not wait for the second test.
+    /// `of_path` says how costly it is to change the path. For an unsent request it is cheap, so
+    /// the comparison ends as soon as another path works, without waiting for the second test of
+    /// `via`.
     pub(crate) async fn compare(
         &self,
         target: usize,
@@ -102,8 +103,11 @@ impl Tester {
         let net_ms = self.upstream(target).known.cell.net_ms();
         let round_trips =
             Duration::from_secs_f64(ROUND_TRIPS * net_ms / 1e3).min(SECOND_TEST_TIMEOUT);
+
+        // Give the suspect's first test a head start.
         let _ = timeout(self.head_start(target), first.result()).await;
 
+        // Look for another path or another target that works.
         let mut other_paths = self.paths_to(target);
         other_paths
             .retain(|other| Relay::path_of(other.as_deref()) != Relay::path_of(via.as_deref()));
@@ -115,6 +119,7 @@ impl Tester {
             else => return of_suspect(first.result().await),
         };
 
+        // Test the suspect again, in case the fault has ended meanwhile.
         let second = self.start(target, via, Duration::ZERO);
         if matches!(working, ComparisonResult::OtherTarget(_)) {
             of_paths.extend(self.start_all(target, &other_paths, Duration::ZERO));
@@ -126,6 +131,7 @@ impl Tester {
             () = sleep_until(second.begins + SECOND_TEST_TIMEOUT + round_trips) => {}
         }
 
+        // Prefer another path to the same target over another target.
         let best_path = of_paths.iter().find(|test| test.has_answer());
         best_path.map_or(working, |test| ComparisonResult::OtherPath(test.path))
     }
@@ -135,7 +141,7 @@ impl Tester {
     }
 }
 
-/// Derives the finding from the suspect's own test alone.
+/// Derives the result of a comparison from the suspect target's own test alone.
 fn of_suspect(result: TestResult) -> ComparisonResult {
     match result {
         TestResult::Passed => ComparisonResult::SuspectPasses,

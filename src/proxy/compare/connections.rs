@@ -59,7 +59,8 @@ impl WaysOfRule {
     /// target.
     fn find_target(&self) -> Option<(Tester, usize)> {
         let worker = self.worker.upgrade()?;
-        // A relay also serves rules that are not in its own route table.
+        // Fall back to the remembered rule, because a relay also serves rules that are not in its
+        // own route table.
         let route =
             worker.routes.load().route(&self.rule).cloned().or_else(|| self.route.upgrade())?;
         let target = route

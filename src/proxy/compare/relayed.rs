@@ -1,7 +1,8 @@
 //! Tests a target through a relay. Contains both the requesting node's side and the relay's side.
 //!
-//! The request is a relayed `OPTIONS /` with the question in a header. A relay runs the test itself, for the
-//! replicas of the target. Relays up to 0.5.0 pass the request on instead, which is nearly as good.
+//! The request is a relayed `OPTIONS /`, with the kind of test in a header. The relay runs that
+//! test itself against the replicas of the target. Relays up to 0.5.0 pass the request on instead,
+//! which is nearly as good.
 
 use std::sync::Arc;
 
@@ -67,7 +68,8 @@ impl Tester {
     }
 }
 
-/// Runs the test that another node asks for. Returns `None` if the question is unknown or unfit for the rule.
+/// Runs the test that another node asks for. Returns `None` if the kind of test is unknown, or does
+/// not suit the rule.
 pub(crate) async fn answer(
     exchange: &mut Exchange,
     route: &Arc<ActiveRoute>,

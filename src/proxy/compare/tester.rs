@@ -22,16 +22,17 @@ use crate::upstream::endpoint::Endpoint;
 use crate::upstream::relays::Relay;
 use crate::upstream::shared_tests::{Test, TestKey, TestResult};
 
-/// How long a test may take beyond its `head_start`.
+/// How long a test may continue after its head start, which is the time until alternatives are
+/// tested too.
 const TEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// The `head_start` of a test with `OPTIONS /`, which is used if the rule has no suitable health
-/// check.
+/// How long a test with `OPTIONS /` may remain unanswered before alternatives are tested. Such a
+/// test is used if the rule has no suitable health check.
 const ANSWER_TIME: Duration = Duration::from_secs(2);
-/// The `head_start` of a connection test. It is short because a request's own connection is already
-/// overdue.
+/// How long a connection test may remain unanswered before alternatives are tested. It is short
+/// because a request's own connection is already overdue.
 const CONNECT_TIME: Duration = Duration::from_millis(250);
 
-/// The relay or detour of a path. `None` is the direct path.
+/// The node through which a target is reached. `None` is the direct path.
 pub(crate) type Via = Option<Arc<Relay>>;
 
 /// Runs one kind of test, its `TestQuestion`, against the targets of one rule.
@@ -60,7 +61,8 @@ pub(crate) enum TestQuestion {
 pub(super) enum TestedPaths {
     /// The paths that requests from this node's clients can take.
     OfClients,
-    /// Only the direct path, because a relay forwards requests only to targets.
+    /// Only the direct path. It is used for relayed requests, which a relay never passes to another
+    /// relay.
     Direct,
     /// The paths of nodes that use this node as a relay. They include the other relays of its
     /// region.
@@ -85,8 +87,8 @@ impl Tester {
         route: &Arc<ActiveRoute>,
         question: TestQuestion,
     ) -> Tester {
-        // With `sends_target_host`, the `Host` of a relayed request names one particular target,
-        // and is wrong for the others.
+        // Do not reuse the `Host` of a relayed request if the rule has `sends_target_host`. It then
+        // names one particular target, and is wrong for the others.
         let is_relayed = exchange.client.node().is_some();
         let names_target = is_relayed && route.payload.policy.forwarding.sends_target_host;
 
@@ -185,7 +187,8 @@ impl Tester {
                 matches!(probe::probe(check, pool, *clock).await, Some(Ok(())))
             }
             (TestQuestion::Answers, None) if speaks_http => self.answers_options(target).await,
-            // The target may refuse a handshake without the server name of a request.
+            // A TLS error also passes. The test lacks a request's server name, so even a working
+            // target may refuse the handshake.
             _ if speaks_http && endpoint.address.scheme == Scheme::Https => matches!(
                 pool.open_apart(endpoint).await,
                 Ok(_) | Err(RequestFailure::TlsFailed | RequestFailure::TlsCertificate)
@@ -199,8 +202,8 @@ impl Tester {
         let special = usual.for_request(self.host().map(|host| url::split_port(host).0), false);
         let endpoint = special.as_deref().unwrap_or(usual);
 
-        // A proxy in front of the application may close the connection for a method that it does
-        // not allow.
+        // Try HEAD if OPTIONS ends the connection. A proxy in front of the application may close it
+        // for a method that it does not allow.
         for method in [Method::OPTIONS, Method::HEAD] {
             let request = self.root_request(target, method).body(self.body());
             match probe::send(endpoint, request, &self.worker.pool).await {

@@ -1,8 +1,8 @@
 //! The fuzz target `client_certificate`, which verifies client certificate chains, especially with
 //! X.509 version 1.
 //!
-//! A fuzzer cannot find a valid signature, so the input is the content of a `tbsCertificate`, which the
-//! target signs. The CA may certify only hosts below `partner.example`.
+//! A fuzzer cannot find a valid signature, so the input is the content of a `tbsCertificate`, which
+//! this module signs. The CA may certify only hosts below `partner.example`.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -24,7 +24,8 @@ const ED25519: &[u8] = b"\x30\x05\x06\x03\x2b\x65\x70";
 const KEY_START: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
 const VERSION_3: &[u8] = b"\xa0\x03\x02\x01\x02";
 const CA_SEED: u8 = 7;
-/// The seed of the client key that the fuzzer's seed files use.
+/// The byte from which the client's key is derived. The files in the fuzzer's seed corpus use this
+/// key.
 const CLIENT_SEED: u8 = 8;
 
 static CA: LazyLock<CertifiedIssuer<'static, KeyPair>> = LazyLock::new(|| {
@@ -48,12 +49,12 @@ static ISSUED_BY_CLIENT: LazyLock<Vec<u8>> = LazyLock::new(|| {
 /// has signed is accepted.
 ///
 /// # Panics
-/// If a certificate is accepted without the CA's signature, outside its validity period or in
-/// another encoding. Also if a version 1 certificate acts as a CA, or is accepted while its version
-/// 3 form is not.
+/// - If a certificate is accepted without the CA's signature, outside its validity period or in
+///   another encoding.
+/// - If a version 1 certificate acts as a CA, or is accepted while its version 3 form is not.
 pub fn check(bytes: &[u8]) -> bool {
-    // The fuzzer may reproduce the CA's own certificate by tracing comparisons. That certificate is
-    // accepted, because it is listed as trusted.
+    // The raw input must be refused, unless it is the CA's own certificate, which is trusted. The
+    // fuzzer can reproduce that certificate by tracing comparisons.
     assert_eq!(is_accepted(&[bytes]), *bytes == **CA.der());
     assert!(!is_accepted(&[&signed(bytes, &key(CLIENT_SEED))]));
 

@@ -30,8 +30,8 @@ thread_local! {
     static ENDPOINTS: QuicEndpoints = QuicEndpoints::new().expect("the loopback has two free UDP ports");
 }
 
-/// Sends `bytes` as a stream and ends the stream. Returns whether the bytes were valid, ignoring
-/// the error for ending a critical stream.
+/// Sends `bytes` as a stream and ends the stream. Returns whether the bytes were valid. Ending a
+/// control or QPACK stream is itself an error, which is ignored here.
 ///
 /// # Panics
 /// If the proxy's close code differs from the model's.
@@ -109,8 +109,9 @@ impl QuicEndpoints {
         Ok(QuicEndpoints { client, server, runtime })
     }
 
-    /// The code that the client receives; `NO_ERROR` if the proxy leaves the connection open.
-    /// Returns `None` if the client receives a stateless reset.
+    /// Sends `bytes` on a new connection, and returns the close code that the client receives. The
+    /// code is `NO_ERROR` if the proxy leaves the connection open. Returns `None` if the client
+    /// receives a stateless reset.
     async fn close_code(&self, bytes: &[u8]) -> Result<Option<VarInt>, Box<dyn Error>> {
         let connecting = self.client.connect(self.server.local_addr()?, "localhost")?;
         let server = self.server.accept().await.ok_or("the endpoint is closed")?.await?;

@@ -63,7 +63,8 @@ fn message(bytes: &[u8], piece: usize) -> DecodedStream {
 fn written_and_read(fields: &HeaderMap) -> HeaderMap {
     let mut written = BytesMut::new();
     write_section(None, fields, &mut written);
-    // Without Huffman coding, the re-encoded section can be larger than the original.
+    // Skip the frame header, and decode the section without a size limit. It is not Huffman-coded,
+    // so it can be larger than the original.
     let section = written.split_off(5).freeze();
 
     let mut lines = FieldLines::new(section).expect("a valid prefix");

@@ -53,6 +53,7 @@ impl ExpectedRequest {
         };
         let absolute = parts.uri.authority().map(|authority| authority.as_str().to_owned());
 
+        // Collect the rule's changes to the headers and the URL.
         let mut added = Vec::new();
         let mut rewrite = Rewrite::default();
         for filter in &route.rule.filters {
@@ -137,17 +138,19 @@ impl ExpectedRequest {
 /// and only if the client's body is complete.
 pub(super) fn judge(seen: &ExpectedRequest, sent: &[u8], body: &Recorded) {
     let Some(end) = sent.windows(4).position(|four| four == b"\r\n\r\n") else {
-        // A body that breaks off at once leaves nothing to send.
+        // The head may be missing only if the body broke off at once, so that nothing was sent.
         assert!(sent.is_empty(), "half a head: {:?}", String::from_utf8_lossy(sent));
         assert!(!body.whole.get(), "a whole request is sent");
         return;
     };
 
+    // Check the request line and the host.
     let head = ForwardedHead::read(&sent[..end]);
     assert_eq!(head.method, seen.method);
     seen.judge_target(head.target);
     seen.judge_host(&head.one("host").unwrap_or_else(|| panic!("no Host")));
 
+    // Check that an upgrade names only protocols that the client has offered, and never HTTP.
     if seen.tunnel {
         let protocols = head.one("upgrade").unwrap_or_default().to_lowercase();
         for protocol in protocols.split(", ") {
@@ -159,6 +162,7 @@ pub(super) fn judge(seen: &ExpectedRequest, sent: &[u8], body: &Recorded) {
         assert_eq!(head.one("connection").as_deref(), Some("upgrade"));
     }
 
+    // Check the headers that concern trailers.
     let names = head.fields.iter().map(|(name, _)| name.as_str());
     let framing = |name: &&str| ["transfer-encoding", "trailer"].contains(name);
     if let Some(trailers) = head.one("trailer") {
@@ -171,7 +175,8 @@ pub(super) fn judge(seen: &ExpectedRequest, sent: &[u8], body: &Recorded) {
         assert_eq!((takes.as_str(), head.one("connection").as_deref()), ("trailers", Some("te")));
     }
 
-    // The proxy writes these hop-by-hop headers itself, for its connection to the target.
+    // Check the other headers. Skip the hop-by-hop headers that the proxy writes itself, for its
+    // connection to the target.
     let anew = |name: &&str| match *name {
         "connection" => seen.tunnel || takes.is_some(),
         "upgrade" => seen.tunnel,
@@ -180,6 +185,7 @@ pub(super) fn judge(seen: &ExpectedRequest, sent: &[u8], body: &Recorded) {
     };
     seen.judge_fields(names.filter(|name| !framing(name) && !anew(name)));
 
+    // Decode the forwarded body.
     let given = body.bytes.borrow();
     let rest = &sent[end + 4..];
     let (carried, whole) = match (head.one("transfer-encoding"), head.one("content-length")) {
@@ -195,6 +201,7 @@ pub(super) fn judge(seen: &ExpectedRequest, sent: &[u8], body: &Recorded) {
         }
     };
 
+    // Compare it with the client's body.
     assert!(given.starts_with(&carried), "the body is another");
     if body.whole.get() {
         assert!(whole && carried.len() == given.len(), "a whole body does not arrive");

@@ -1,6 +1,6 @@
 //! The fuzz target `jwt`: tokens of clients and key sets (JWKS) of issuers.
 //!
-//! A fuzzer cannot find a valid signature, so the target signs a part of its input. The first line
+//! A fuzzer cannot find a valid signature, so this module signs a part of the input. The first line
 //! is the header of a token, the second line its claims, and the rest a key set.
 
 use std::collections::BTreeMap;
@@ -26,17 +26,20 @@ pub fn check(bytes: &[u8]) -> bool {
     let mut parts = bytes.splitn(3, |byte| *byte == b'\n');
     let [header, claims, key_set] = std::array::from_fn(|_| parts.next().unwrap_or_default());
 
+    // Sign the header and the claims.
     let key = Ed25519KeyPair::from_seed_unchecked(&[7; 32]).expect("any 32 bytes are a seed");
     let message = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims));
     let signature = BASE64.encode(key.sign(message.as_bytes()));
     let token = format!("{message}.{signature}");
     let rule = rule();
 
-    // Arbitrary keys may be weak enough to verify anything, so only a panic is a failure here.
+    // Try the key set from the input. Its keys may be weak enough to verify anything, so only a
+    // panic is a failure here.
     if let Ok(keys) = KeySet::read(key_set) {
         let _ = keys.claims(&token, &rule, NOW_SECONDS);
     }
 
+    // Check that the real key refuses forged tokens.
     let public = BASE64.encode(key.public_key());
     let keys = json!({ "keys": [{ "kty": "OKP", "crv": "Ed25519", "kid": "a", "x": public }] });
     let keys = KeySet::read(keys.to_string().as_bytes()).expect("the key set is valid");
@@ -50,6 +53,7 @@ pub fn check(bytes: &[u8]) -> bool {
         assert!(keys.claims(&forged, &rule, NOW_SECONDS).is_err());
     }
 
+    // Check that the signed token is accepted only if it meets the rule.
     let Ok(accepted) = keys.claims(&token, &rule, NOW_SECONDS) else { return false };
     let parse = |part| serde_json::from_slice::<Value>(part).expect("an accepted token is JSON");
     assert_eq!(accepted, parse(claims));

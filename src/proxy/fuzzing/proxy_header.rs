@@ -1,6 +1,7 @@
 //! The fuzz target `proxy_header`: the first bytes of a connection from a load balancer.
 //!
-//! The reader peeks at a socket. A pair of Unix sockets stands in for TCP, so no port is used.
+//! The PROXY protocol parser needs a real socket, because it peeks. A pair of Unix sockets stands
+//! in for TCP, so no port is used.
 
 use std::io::Write;
 use std::os::fd::OwnedFd;

@@ -57,12 +57,14 @@ struct Response {
 /// Parses a response in reads of `read_size` bytes. Returns `None` if the head is malformed or
 /// incomplete.
 fn read(bytes: &Bytes, read_size: usize, is_head: bool) -> Option<Response> {
+    // Send a request on a connection that answers with `bytes`.
     let position = Rc::new(Cell::new(0));
     let reader = SplitReader { bytes: bytes.clone(), read_size, position: position.clone() };
     let mut connection = Http1Connection::new(Box::new(tokio::io::join(reader, tokio::io::sink())));
     let request = |out: &mut Vec<u8>| out.extend_from_slice(b"GET / HTTP/1.1\r\n");
     connection.begin(request, is_head, BodyFraming::Nothing, Empty::<Bytes>::new());
 
+    // Read the head, and then the body and the trailers.
     let mut context = Context::from_waker(Waker::noop());
     let (head, _) = expect_ready(connection.poll_head(&mut context, &drop)).ok()?.into_parts();
     let mut response =
@@ -83,6 +85,7 @@ fn read(bytes: &Bytes, read_size: usize, is_head: bool) -> Option<Response> {
         }
     };
 
+    // Check the body against its announced length.
     if let Some(length) = announced_length {
         assert!(response.body.len() as u64 <= length);
         assert_eq!(response.body.len() as u64 == length, response.is_complete);

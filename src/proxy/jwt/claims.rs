@@ -11,6 +11,7 @@ const SCOPE_CLAIMS: [&str; 2] = ["scope", "scp"];
 
 /// Checks the times, the issuer, the audience and the other claims. `now` is in seconds since 1970.
 pub(super) fn check(claims: &Value, rule: &TokenAuth, now: u64) -> Result<(), AuthFailure> {
+    // Check the period of validity.
     #[allow(clippy::cast_precision_loss, reason = "seconds far below 2^52")]
     let now = now as f64;
     let expires = claims["exp"].as_f64().ok_or(AuthFailure::NoExpiry)?;
@@ -25,6 +26,7 @@ pub(super) fn check(claims: &Value, rule: &TokenAuth, now: u64) -> Result<(), Au
         return Err(AuthFailure::TokenNotYetValid);
     }
 
+    // Check the issuer and the audience.
     if !rule.issuers.is_empty() && !rule.issuers.iter().any(|issuer| claims["iss"] == *issuer) {
         return Err(AuthFailure::WrongIssuer);
     }
@@ -33,6 +35,7 @@ pub(super) fn check(claims: &Value, rule: &TokenAuth, now: u64) -> Result<(), Au
         return Err(AuthFailure::WrongAudience);
     }
 
+    // Check the required claims. Report a missing scope only if no other claim is wrong.
     let mut result = Ok(());
     for (name, required) in &rule.claims {
         let claim = find(claims, name).unwrap_or(&Value::Null);

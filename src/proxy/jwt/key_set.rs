@@ -18,7 +18,8 @@ pub struct KeySet(Vec<IssuerKey>);
 pub enum KeySetError {
     #[error("it is not JSON with a list `keys`")]
     Malformed,
-    /// The document is a key set, so its issuer has withdrawn all keys that are not in it.
+    /// The document is a valid key set without a usable key. Unlike a malformed document, it shows
+    /// that the issuer has withdrawn its earlier keys.
     #[error("it has no key for signatures with RSA (2048 bits or more), P-256, P-384 or Ed25519")]
     NoUsableKey,
 }
@@ -35,7 +36,7 @@ struct UnverifiedToken<'t> {
 impl KeySet {
     /// Parses a JWKS document. Keys that cannot verify a supported kind of signature are ignored.
     pub fn read(text: &[u8]) -> Result<KeySet, KeySetError> {
-        // Some editors and servers on Windows begin with a byte order mark.
+        // Skip the byte order mark that some editors and servers on Windows add.
         let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
         let document: Value = serde_json::from_slice(text).map_err(|_| KeySetError::Malformed)?;
         let listed = document["keys"].as_array().ok_or(KeySetError::Malformed)?;
@@ -93,8 +94,8 @@ impl UnverifiedToken<'_> {
     fn split(text: &str) -> Option<UnverifiedToken<'_>> {
         let (message, signature) = text.rsplit_once('.')?;
         let (header, encoded_claims) = message.split_once('.')?;
-        // `crit` lists extensions that the recipient must understand, and we support none (RFC
-        // 7515, section 4.1.11).
+        // Refuse a token with `crit`. It lists extensions that the recipient must understand, and
+        // we support none (RFC 7515, section 4.1.11).
         let header = decode(header).filter(|header| header["crit"].is_null())?;
         BASE64.decode(signature).ok()?;
 

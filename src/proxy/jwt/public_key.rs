@@ -11,7 +11,8 @@ use jsonwebtoken::Algorithm::{
 use jsonwebtoken::{DecodingKey, crypto};
 use serde_json::Value;
 
-/// RFC 7518, section 3.3, forbids RSA keys below 2048 bits, and `aws-lc-rs` verifies nothing with them.
+/// The size of the smallest accepted RSA key, 2048 bits. RFC 7518, section 3.3, forbids smaller
+/// keys, and `aws-lc-rs` verifies nothing with them.
 const MIN_MODULUS_BYTES: usize = 256;
 
 #[derive(Debug)]
@@ -66,7 +67,8 @@ impl IssuerKey {
     }
 }
 
-/// Decodes a field. Some issuers add padding or use the standard alphabet instead of base64url.
+/// Decodes a base64url field. Padding and the standard alphabet are accepted too, because some
+/// issuers use them.
 fn bytes(field: &Value) -> Option<Vec<u8>> {
     let text = field.as_str()?.trim_end_matches('=').replace('+', "-").replace('/', "_");
     URL_SAFE_NO_PAD.decode(text).ok()
@@ -78,8 +80,10 @@ fn integer(field: &Value) -> Option<Vec<u8>> {
     Some(bytes(field)?.into_iter().skip_while(|byte| *byte == 0).collect())
 }
 
-/// Builds an uncompressed point (SEC 1, section 2.3.3) whose coordinates have `size` bytes each.
-/// Issuers that treat coordinates as numbers may send one byte too many or too few.
+/// Builds the uncompressed curve point of an EC key (SEC 1, section 2.3.3).
+///
+/// Each coordinate is brought to `size` bytes, because issuers that treat coordinates as numbers
+/// may send one byte too many or too few.
 fn point(jwk: &Value, size: usize) -> Option<Vec<u8>> {
     const UNCOMPRESSED: u8 = 4;
 

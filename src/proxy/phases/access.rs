@@ -38,8 +38,8 @@ pub(super) fn reply_of(
         FilterAnswer::Close => Some(RequestFailure::Closed.into()),
         FilterAnswer::Redirect(rule) => match filler.redirect(rule) {
             Ok(mut rule) => {
-                // The redirect stays on the named port: that port also accepts TLS, and port 443
-                // has other rules.
+                // Keep the port if the request came to a named port. That port also accepts TLS,
+                // and port 443 has different rules.
                 if filler.asked.port.is_some() && rule.host.is_none() && rule.port.is_none() {
                     rule.to_mut().port = filler.url.authority.port();
                 }

@@ -16,13 +16,15 @@ use crate::transport::{headers, loops};
 pub(crate) fn admit(exchange: &mut Exchange) -> Result<(), RequestFailure> {
     let Exchange { worker, client, parts, .. } = &*exchange;
     let presence = exchange.presence;
-    // An overloaded node stays ready: otherwise its load would overload the next region.
+    // Shed load, but still answer readiness checks. Otherwise this node's traffic would move to the
+    // next region and overload it too.
     if worker.shedding.refuses(&worker.metrics.in_flight) && !ready::is_check(exchange) {
         worker.metrics.shed.fetch_add(1, Relaxed);
         cuts::note(Cut::Overloaded);
         return Err(RequestFailure::Overloaded);
     }
 
+    // Refuse forbidden methods and malformed heads.
     if is_refused_method(&parts.method) {
         return Err(RequestFailure::MethodRefused);
     }
@@ -35,13 +37,16 @@ pub(crate) fn admit(exchange: &mut Exchange) -> Result<(), RequestFailure> {
         return Err(bad(BadRequest::BadTransferCoding));
     }
 
+    // Check that this connection may be used for the host and the scheme.
     let authority = url::authority(&parts.uri, &parts.headers, parts.version).map_err(bad)?;
-    // A trusted proxy sends requests for the hosts of all its clients over one connection.
+    // A trusted proxy may use any host, because it sends all its clients' requests over one
+    // connection.
     let may_use = client.may_use_host(&authority.host) || client.gateway().is_trusted;
     if (!may_use || !client.may_use_scheme(&parts.uri)) && !ready::is_check(exchange) {
         return Err(RequestFailure::Misdirected);
     }
 
+    // Parse the path, and refuse a request that is caught in a forwarding loop.
     let path = url::path(&parts.uri, &parts.method).map_err(bad)?;
     let been_passed_on = presence.via || presence.cdn_loop;
     if been_passed_on && loops::is_loop(&parts.headers, worker.own.as_bytes()) {

@@ -31,7 +31,8 @@ impl AltSvc {
             return;
         }
 
-        // A QUIC handshake never asks for a client certificate, and is never passed through.
+        // Withdraw HTTP/3 if the client needs a client certificate or TLS passthrough. The node
+        // supports neither over QUIC.
         if exchange.client.chain().is_some()
             || failure.is_some_and(RequestFailure::needs_own_handshake)
         {

@@ -1,8 +1,8 @@
 //! Decides whether a response is compressed, and with which encoder.
 //!
 //! The encoder of a streamed response takes its memory from the node's buffers. If those are
-//! exhausted, the response falls back to a gzip encoder that reserves no memory. Many open streams
-//! therefore cannot turn compression off.
+//! exhausted, the response falls back to a gzip encoder that reserves no memory. Compression
+//! therefore continues however many streams are open.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -21,7 +21,8 @@ use crate::exchange::body::encoder::Encoder;
 use crate::exchange::body::response::ProxyBody;
 use crate::transport::headers;
 
-/// A response up to this length fits into the buffers of its sockets, so it ends soon.
+/// The longest response whose encoder is expected to need its memory only briefly. Such a response
+/// fits into the buffers of its sockets, so it ends soon.
 const SHORT_RESPONSE_BYTES: u64 = 1 << 20;
 
 /// Compresses a response if its rule says so and the client accepts it.
@@ -30,6 +31,7 @@ pub(crate) fn apply(exchange: &Exchange, response: &mut Response<ProxyBody>) {
     let request = &exchange.parts;
     let filter = filters.compression.applying(&exchange.input).next();
 
+    // A 304 has no body, but its headers must fit the client's cached copy.
     if response.status() == StatusCode::NOT_MODIFIED {
         let restored = &exchange.restored_tags;
         return compressed_head::confirm(
@@ -40,8 +42,9 @@ pub(crate) fn apply(exchange: &Exchange, response: &mut Response<ProxyBody>) {
         );
     }
 
+    // Check that the response is worth compressing.
     let Some(filter) = filter else { return };
-    // A response to HEAD must have the same headers as the response to GET.
+    // Without a body, use `Content-Length`, so that HEAD gets the same headers as GET.
     let has_body = request.method != Method::HEAD && !response.body().is_end_stream();
     let length = match response.body() {
         ProxyBody::Full(_) | ProxyBody::Streamed(_) if !has_body => {
@@ -56,6 +59,7 @@ pub(crate) fn apply(exchange: &Exchange, response: &mut Response<ProxyBody>) {
         return;
     }
 
+    // Choose a coding that the client accepts.
     vary_by(response.headers_mut(), &ACCEPT_ENCODING);
     let Some(coding) = AcceptEncoding::of(&request.headers).best(filter.codings()) else { return };
 
@@ -63,6 +67,7 @@ pub(crate) fn apply(exchange: &Exchange, response: &mut Response<ProxyBody>) {
         return compressed_head::set_coding(response.headers_mut(), coding);
     }
 
+    // Use the compressed body from the cache, or else compress the body now.
     if let Some((_, bytes)) = exchange.precompressed.as_deref().filter(|it| it.0 == coding) {
         compressed_head::set_coding(response.headers_mut(), coding);
         *response.body_mut() = bodies::stored(exchange, bytes.clone());

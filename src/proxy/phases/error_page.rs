@@ -41,7 +41,8 @@ pub(crate) fn convert_for_streams(
     }
 
     if failure == RequestFailure::Refused {
-        // A client whose stream is refused may send the request again, whatever its method.
+        // Refuse the stream instead of responding. The client may then send the request again,
+        // whatever its method.
         *response.body_mut() = ProxyBody::Refused;
     } else if let Some(call) = exchange.call {
         let overdue = call.timeout.is_some_and(|timeout| exchange.begun().elapsed() >= timeout);

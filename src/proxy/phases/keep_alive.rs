@@ -40,7 +40,8 @@ pub(crate) async fn discard_body(exchange: &mut Exchange, failure: Option<Reques
 }
 
 /// Marks the connection to close after this response if necessary, and announces that in the head.
-/// `is_local` means that this node responded, so nothing reads the rest of the request.
+/// `is_local` means that this node has responded itself, so nothing reads the rest of the request
+/// body.
 pub(crate) fn decide(
     exchange: &Exchange,
     response: &mut Response<ProxyBody>,
@@ -54,16 +55,18 @@ pub(crate) fn decide(
     }
 
     let crowded = is_crowded(&exchange.worker);
-    // A `clientCertificate` or `passthrough` filter that is newer than the connection takes effect
-    // only with a new handshake.
+    // Make the client reconnect if its host has gained a `clientCertificate` or `passthrough`
+    // filter, which takes effect only with a new handshake.
     let is_outdated = failure.is_some_and(RequestFailure::needs_own_handshake)
         && exchange.client.server_name() == Some(&exchange.url().authority.host);
-    // A port without rules may be reassigned to a service that its former clients must not reach.
+    // Also make it reconnect if its port has no rules left. The port may be reassigned to a service
+    // that its former clients must not reach.
     let is_vacant = failure == Some(RequestFailure::NoRoute)
         && exchange.client.port.is_some()
         && !exchange.worker.routes.load().takes_requests(exchange.client.port);
     let reconnects = is_outdated || is_vacant || ends_for_drain(exchange, response.status());
 
+    // For HTTP/2 and HTTP/3, only mark the connection.
     if version >= Version::HTTP_2 {
         if reconnects {
             activity.set_goes_away();
@@ -74,6 +77,7 @@ pub(crate) fn decide(
         return;
     }
 
+    // For HTTP/1, also announce the close in the response head.
     let ends =
         is_local && activity.is_unread() || must_close(&exchange.worker, failure) || reconnects;
     if ends && !crowded {
@@ -88,7 +92,7 @@ pub(crate) fn decide(
     if ends || crowded {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         if version == Version::HTTP_10 {
-            // Otherwise hyper adds `keep-alive` for a client that asks for it.
+            // Respond with HTTP/1.0, or hyper would add `keep-alive` for a client that asks for it.
             *response.version_mut() = Version::HTTP_10;
         }
     }
@@ -104,17 +108,17 @@ fn must_close(worker: &Worker, failure: Option<RequestFailure>) -> bool {
     always || worker.draining.get()
 }
 
-/// Whether this response ends its connection because a `ready` rule reports a drain. A client that keeps
-/// its connection would never ask DNS again.
+/// Whether this response ends its connection because a `ready` rule reports a drain. Otherwise the
+/// client would never ask DNS again, and so would stay at this node.
 #[inline]
 fn ends_for_drain(exchange: &Exchange, status: StatusCode) -> bool {
     let Exchange { worker, client, .. } = exchange;
     let Some(since) = worker.readiness.draining_since() else { return false };
 
-    // The handshake of connection-bound authentication (NTLM, Negotiate) needs its connection.
+    // Keep the connection during an NTLM or Negotiate handshake, which is bound to it.
     let is_in_handshake =
         status == StatusCode::UNAUTHORIZED && client.known_bound_connections().is_some();
-    // Other nodes find a relay without DNS.
+    // Keep the connections of other nodes too, because they do not find a relay through DNS.
     if client.node().is_some() || is_in_handshake {
         return false;
     }
@@ -127,7 +131,7 @@ fn ends_for_drain(exchange: &Exchange, status: StatusCode) -> bool {
 
 /// Whether the thread is close to its connection limit. If so, no connection is kept alive.
 fn is_crowded(worker: &Worker) -> bool {
-    // A draining thread acquires all permits itself, so their number means nothing then.
+    // Ignore the count while draining, because the thread then acquires all permits itself.
     !worker.draining.get()
         && worker.connections.available_permits() < worker.bounds.connections / CROWDED_DIVISOR
 }

@@ -81,7 +81,8 @@ pub(crate) fn deliver(
         LocalReply::Failure(failure) => return Err(failure),
     };
 
-    // Any success would open the tunnel that the client asked for (RFC 8441, section 5).
+    // Do not answer an extended CONNECT with 2xx. The client would take that to mean that its
+    // tunnel is open (RFC 8441, section 5).
     if exchange.upgrade.is_stream() && response.status().is_success() {
         return Err(RequestFailure::MethodRefused);
     }

@@ -27,13 +27,13 @@ use crate::transport::body_copy::{BodyCopy, CopiedBody};
 /// The maximum number of concurrent copies that a rule receives from one node, unless the rule has
 /// `limits.maxInFlight`.
 const COPIES_PER_RULE: u32 = 256;
-/// A rule with at most this many running copies may use the last of the buffer memory for their
-/// bodies.
+/// The most running copies that a rule may have and still use the node's last free buffer memory
+/// for their bodies.
 const FEW_COPIES: usize = 8;
 /// The maximum number of concurrent copies at a node. Each copy occupies a connection.
 const COPIES_PER_NODE: usize = 2_048;
-/// The time limit of a copy. A copy has no client that could disconnect and so end an endless
-/// response.
+/// The time limit of a mirrored request. It has no client that could disconnect, so nothing else
+/// would stop an endless response.
 const COPY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A copy that has not been sent yet.
@@ -57,7 +57,7 @@ pub(crate) fn send_copies(exchange: &mut Exchange) {
 fn start(route: &ActiveRoute, exchange: &mut Exchange) {
     let input = exchange.input.clone();
     for mirror in route.payload.policy.filters.mirrors.applying(&input) {
-        // A site's mirror also applies to the receiving rule, which must not mirror to itself.
+        // Skip a mirror that points at this rule. A rule can inherit such a mirror from its site.
         if mirror.rule == route.id {
             continue;
         }
@@ -89,6 +89,7 @@ impl RequestCopy {
         mirror: &Mirror,
         running: &RunningCopy,
     ) -> Result<RequestCopy, MirrorResult> {
+        // Find the receiving rule, and check that it has room for another copy.
         let route = receiver(&original.worker.routes.load(), mirror).cloned();
         let route = route.ok_or(MirrorResult::NoRule)?;
         let limit = route.payload.policy.limits.max_in_flight.unwrap_or(COPIES_PER_RULE);
@@ -99,6 +100,7 @@ impl RequestCopy {
         let mut parts = original.parts.clone();
         parts.headers.remove(EXPECT);
 
+        // Copy the body if the mirror takes bodies. Otherwise send the request without it.
         let mut body = None;
         match (original.body.as_ref().filter(|it| !it.is_end_stream()), mirror.max_body) {
             (None, _) => {}
@@ -129,6 +131,7 @@ impl RequestCopy {
     async fn send(self, result: &mut MirrorResult) -> Option<()> {
         let RequestCopy { mut exchange, fields, body: awaited } = self;
 
+        // Wait until the original request's body has been copied.
         let mut body = None;
         if let Some(awaited) = awaited {
             match awaited.await.ok()? {
@@ -147,6 +150,7 @@ impl RequestCopy {
         *result = MirrorResult::Unanswered;
         exchange.mirrored = Some(Rc::new(Mirrored { fields, body }));
 
+        // Apply the receiving rule's rewrite and hash key.
         if exchange.filters()?.rewrite.applying(&exchange.input).next().is_some() {
             rewrite::apply(&mut exchange).ok()?;
         } else if exchange.route.as_ref()?.payload.policy.forwarding.sends_target_host {
@@ -154,10 +158,12 @@ impl RequestCopy {
         }
         affinity::set_hash_key(&mut exchange);
 
+        // Send the copy, and classify the response by its head.
         let (head, mut body) = attempts::forward(&mut exchange).await.ok()?.into_parts();
         exchange.recorder.respond(head.status);
         *result = result_of(outcome::of_head(head.status, &head.headers, exchange.call.is_some()));
 
+        // Drain the body. For gRPC, the trailers hold the final result.
         while let Some(frame) = body.frame().await {
             let Ok(frame) = frame else {
                 *result = MirrorResult::Failed;

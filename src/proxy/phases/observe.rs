@@ -16,7 +16,8 @@ pub(crate) fn begin(exchange: &mut Exchange) {
         let id: [u32; 4] = exchange.worker.rng.borrow_mut().random();
         exchange.generated_id = HeaderValue::from_bytes(id.map(hexadecimal).as_flattened()).ok();
         if let Some(id) = &mut exchange.generated_id {
-            // No id occurs twice, so HPACK need not store it and compare it with later ones.
+            // Keep the id out of HPACK's table by marking it as sensitive. No id occurs twice, so
+            // storing it would be wasted.
             id.set_sensitive(true);
         }
     }

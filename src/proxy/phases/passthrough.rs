@@ -61,7 +61,8 @@ pub(crate) fn check(exchange: &Exchange) -> Result<(), RequestFailure> {
     let policy = &route.payload.policy;
     match (policy.passthrough.is_some(), exchange.upgrade.is_bytes()) {
         (true, false) => Err(RequestFailure::PassedThrough),
-        // The rules have changed since the TLS `ClientHello`.
+        // The host's rule passed connections through when the TLS `ClientHello` arrived, but the
+        // rules have changed since.
         (false, true) if route.forwards() => Err(RequestFailure::Misdirected),
         (false, _) => Ok(()),
         (true, true) => {

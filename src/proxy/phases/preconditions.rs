@@ -25,8 +25,9 @@ pub(crate) fn restore_tags(exchange: &mut Exchange) {
     restore(headers, IF_MATCH, &|_| true);
     restore(headers, IF, &|_| true);
 
-    // A shared cache lists the tags of all its stored codings. A 304 must not select a coding that
-    // the cache's client cannot read.
+    // In a revalidation, restore only the tags of codings that the request accepts. A shared cache
+    // lists the tags of all its stored codings, and a 304 must not select one that its client
+    // cannot read.
     let is_revalidation = matches!(exchange.parts.method, Method::GET | Method::HEAD);
     let accepted = AcceptEncoding::of(headers);
     let usable = Coding::ALL.map(|it| (!is_revalidation || accepted.accepts(it)).then_some(it));

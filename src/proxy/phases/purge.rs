@@ -62,7 +62,7 @@ pub(super) fn allows(route: &ActiveRoute, client: IpAddr) -> bool {
 }
 
 /// The networks in the route's `purgeFrom` lists. A filter's `when` is ignored, because it
-/// describes the requests of visitors.
+/// describes the requests to cache, not `PURGE` requests.
 fn networks(route: &ActiveRoute) -> impl Iterator<Item = &Network> {
     route.payload.policy.filters.cache.all().flat_map(|settings| &settings.purge_from)
 }

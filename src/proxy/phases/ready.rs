@@ -33,7 +33,7 @@ pub(crate) fn is_check(exchange: &Exchange) -> bool {
     matched.is_some_and(|matched| matched.route.is_ready_rule())
 }
 
-/// Ends the request with `reply`, unless it is a readiness check.
+/// Ends the request with `reply`, unless the request is a readiness check.
 pub(crate) fn exempt(exchange: &Exchange, reply: LocalReply) -> Result<(), LocalReply> {
     if is_check(exchange) { Ok(()) } else { Err(reply) }
 }

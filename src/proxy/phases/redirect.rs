@@ -51,7 +51,8 @@ struct RedirectUrl<'r> {
     query: Option<&'r str>,
 }
 
-/// Whether a matching rule may serve the request. Only a redirect to the requested URL may not.
+/// Whether a matching rule may serve the request. This is false only if the rule would redirect the
+/// request to its own URL.
 pub(crate) fn may_match(
     matched: &Matched<'_, ActiveRule>,
     url: &RequestUrl<'_>,
@@ -93,8 +94,9 @@ pub(crate) fn respond_elsewhere(
 }
 
 /// Redirects a plain HTTP request to the same URL with HTTPS at `port`, if a port is given.
+///
 /// Requests at a named port and HTTP/1.0 requests without a host are exempt, because they have no
-/// such URL.
+/// equivalent URL at `port`.
 pub(crate) fn require_https(port: Option<u16>, exchange: &Exchange) -> Result<(), LocalReply> {
     let Some(port) = port else { return Ok(()) };
     if exchange.client.port.is_some() {
@@ -169,7 +171,8 @@ impl<'r> RedirectUrl<'r> {
             None => (&*url.authority.host, None),
         };
 
-        // By default, the request's port is kept only if the scheme and the host stay the same.
+        // Choose the port. By default, the request's port is kept only if the scheme and the host
+        // stay the same.
         let received = || {
             let is_same_origin = rule.host.is_none() && scheme == url.scheme;
             if is_same_origin { url.authority.port() } else { None }
@@ -179,7 +182,8 @@ impl<'r> RedirectUrl<'r> {
             given => given.or(named).or_else(received),
         };
 
-        // `*` is not a path: it addresses the server as a whole (RFC 9112, section 3.2.4).
+        // Choose the path and the query. `*` becomes `/`, because it is not a path: it addresses
+        // the server as a whole (RFC 9112, section 3.2.4).
         let sent = if url.uri.path() == "*" { "/" } else { url.uri.path() };
         let received = url.uri.query();
         let (path, query) = match &rule.path {
@@ -217,12 +221,13 @@ impl<'r> RedirectUrl<'r> {
                 let _ = write!(text, ":{port}");
             }
         } else if path.starts_with("//") {
-            // In a relative reference, two leading slashes would begin a host (RFC 3986, section
-            // 4.2).
+            // Put `/.` first, because the client would read `//x` as the host `x` (RFC 3986,
+            // section 4.2).
             text.push_str("/.");
         }
 
-        // The parser accepts characters that a URI must not contain.
+        // Encode the path and the query, because the request parser accepts characters that a URI
+        // must not contain.
         text.extend(utf8_percent_encode(path, NOT_IN_URIS));
         if let Some(query) = query {
             text.push('?');
@@ -232,7 +237,6 @@ impl<'r> RedirectUrl<'r> {
     }
 }
 
-/// Returns the port unless it is the scheme's default.
 fn unless_default(port: Option<u16>, scheme: &str) -> Option<u16> {
     let default = if scheme == "https" { 443 } else { 80 };
     port.filter(|port| *port != default)

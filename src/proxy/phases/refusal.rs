@@ -70,7 +70,8 @@ pub(super) fn record_authentication(exchange: &Exchange, method: &AuthMethod, re
         return;
     }
 
-    // An auth service does not say why it refuses, but these responses ask for a sign-in.
+    // An auth service does not say why it refuses. Take a redirect, or a 401 for a request without
+    // `Authorization`, to mean that credentials are missing.
     let asks_for_sign_in = status.is_redirection()
         || status == StatusCode::UNAUTHORIZED
             && !exchange.parts.headers.contains_key(AUTHORIZATION);
@@ -138,8 +139,10 @@ pub(super) fn record(exchange: &Exchange, refusal: LoggedRefusal, by: Option<&Ru
     exchange.recorder.refused(refusal, by.cloned());
 }
 
-/// Finds the rule or site whose filters satisfy `has_it`. Rules with equal settings share their
-/// filters; in that case the most specific level has made the decision.
+/// Finds the rule or site whose filters satisfy `has_it`.
+///
+/// Several may do so, because equal settings share their filters. The most specific one has then
+/// made the decision, and is returned.
 fn owner(exchange: &Exchange, has_it: impl Fn(&ActiveFilters) -> bool) -> Option<&RuleId> {
     first_level(exchange, |policy| has_it(&policy.filters))
 }

@@ -43,6 +43,7 @@ use crate::transport::{parent_headers, relay_headers};
 /// Responds to a request from another node. An error response states whether the relay or the
 /// target has failed.
 pub(crate) async fn serve(cache: &Arc<Cache>, exchange: &mut Exchange) -> Response<ProxyBody> {
+    // Answer the other node's own queries about health, distance and tests.
     if let Some(report) = health_report(exchange) {
         return report;
     }
@@ -54,6 +55,7 @@ pub(crate) async fn serve(cache: &Arc<Cache>, exchange: &mut Exchange) -> Respon
         return result.unwrap_or_else(|| failure_response(RelayFailure::Relay));
     }
 
+    // Serve the relayed request, and turn a failure into an error response.
     let recorder = exchange.recorder.clone();
     recorder.describe(&exchange.parts, exchange.client_text(), None);
     recorder.relayed_from(exchange.client.node().map_or("", |node| &node.name));
@@ -69,6 +71,7 @@ pub(crate) async fn serve(cache: &Arc<Cache>, exchange: &mut Exchange) -> Respon
         response.headers_mut().insert(relay_headers::EXPIRY, HeaderValue::from_static("1"));
     }
 
+    // Record the result.
     recorder.respond(response.status());
     if grpc::is_call(&exchange.parts) {
         recorder.answers_call(response.headers());
@@ -93,6 +96,7 @@ async fn respond(
         return Err(RelayFailure::Relay);
     }
 
+    // Relay a request that is not meant for this node's cache.
     let Some(request) = ChildRequest::of(exchange) else {
         let (route, target) = relayed_target(exchange).ok_or(RelayFailure::Relay)?;
         let is_connection = exchange.parts.headers.get(UPGRADE).is_some_and(|it| it == BYTES);
@@ -106,6 +110,7 @@ async fn respond(
         return pass_on(exchange, &route, target).await;
     };
 
+    // Use the cache only if it has applied all of the child's purges.
     prepare(exchange, &request.route);
     if request.has_purges(exchange).await {
         exchange.body = None;
@@ -225,8 +230,10 @@ async fn pass_on(
     Ok(response)
 }
 
-/// Refuses a write request that has arrived after its expiry. Otherwise returns the deadline for
-/// its body, if any, and how long to hold the request in case it is cancelled.
+/// Refuses a write request that has arrived after the expiry that the sending node has set.
+///
+/// Otherwise returns the deadline for its body, if any, and how long to delay the request so that a
+/// cancellation can still arrive.
 fn check_expiry(exchange: &Exchange) -> Result<(Option<Instant>, Duration), RelayFailure> {
     let expiry = exchange.parts.headers.get(relay_headers::EXPIRY).and_then(Expiry::parse);
     let Some((expiry, clock)) = expiry.zip(exchange.client.sender_clock()) else {

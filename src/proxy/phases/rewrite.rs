@@ -35,6 +35,7 @@ pub(crate) fn apply(exchange: &mut Exchange) -> Result<(), RequestFailure> {
 
     check_published(&route.rule, exchange.stored_url.path(&exchange.parts.uri), exchange.prefix)?;
 
+    // Apply the first rewrite whose conditions hold, or else keep the URL.
     let filters = &route.payload.policy.filters;
     let rewrite = filters.rewrite.applying(&exchange.input).next();
     exchange.outgoing = match rewrite {
@@ -63,6 +64,7 @@ pub(crate) fn apply(exchange: &mut Exchange) -> Result<(), RequestFailure> {
         },
     };
 
+    // Let each target receive its own name as `Host`, unless the rewrite sets one.
     if route.payload.policy.forwarding.sends_target_host && !rewrite.is_some_and(changes_host) {
         exchange.outgoing.host = None;
     }
@@ -70,7 +72,7 @@ pub(crate) fn apply(exchange: &mut Exchange) -> Result<(), RequestFailure> {
 }
 
 /// Refuses a path such as `/public/..;/admin`, which a target could resolve to a path that the rule
-/// does not publish. `prefix` is how many bytes the rule's prefix matched.
+/// does not match. `prefix` is how many bytes the rule's prefix matched.
 pub(super) fn check_published(
     rule: &Rule,
     path: &str,
@@ -116,7 +118,8 @@ fn rewritten(request: &Rewriting<'_>, rewrite: &Rewrite) -> Result<OutgoingUrl, 
         None => unchanged_path(request.parts)?,
     };
 
-    // `/public/..;/admin` must not leave the part of the target that the rule maps requests to.
+    // Refuse `..` if the prefix is replaced. A path such as `/public/..;/admin` could otherwise
+    // leave the new prefix at the target.
     if removes_prefix(&rewrite) && readings::climbs(&url.path) {
         return Err(RequestFailure::BadRequest(BadRequest::BadPath.as_str()));
     }
@@ -159,8 +162,8 @@ fn forwarded_prefix(request: &Rewriting<'_>, removed: &str) -> Option<Box<Header
     value.ok().map(Box::new)
 }
 
-/// Whether the request is OPTIONS in absolute form without a path, which the last proxy sends as
-/// `*` (RFC 9112, section 3.2.4).
+/// Whether the request is an OPTIONS for a URL without a path, such as `OPTIONS
+/// http://example.com`. The last proxy forwards that as `OPTIONS *` (RFC 9112, section 3.2.4).
 ///
 /// `Uri` returns a static `/` for a missing path. A `/` that the client has sent can be recognised
 /// because it follows the authority in memory.

@@ -16,7 +16,8 @@ use crate::phases::route;
 use crate::phases::url_template::Filler;
 use crate::routes::sites::Routes;
 
-/// A value that no condition is likely to name.
+/// The placeholder for values that the client controls in a path template. No condition of a rule
+/// is likely to match it.
 const NEUTRAL_VALUE: &str = "tw0";
 
 /// A protection that applies to a request. A filter is identified by its memory address, which
@@ -76,7 +77,7 @@ fn obstacles(
     method: &Method,
     uri: &Uri,
 ) -> Vec<AppliedProtection> {
-    // `Filler` makes only valid paths.
+    // Normalising cannot fail, because `Filler` makes only valid paths.
     let path = url::normal_path(uri.path()).unwrap_or(uri.path().into());
     let authority = request.url.authority.clone();
     let url = RequestUrl { scheme: request.url.scheme, authority, path, uri };

@@ -14,9 +14,11 @@ use crate::routes::active::{ActiveRoute, ActiveRule};
 use crate::routes::sites::Routes;
 use crate::transport::failure::RequestFailure;
 
-/// Finds the rule, and which of its conditional filters apply. A request that only a site matches
-/// goes on until `require_rule`, so that the site's filters can answer or count it. Fails for a
-/// request that a rejected rule or site would protect.
+/// Finds the rule, and which of its conditional filters apply.
+///
+/// A request that only a site matches goes on until `require_rule`, so that the site's filters can
+/// answer or count it. A request fails if this node has rejected a rule or site that would protect
+/// it.
 pub(crate) fn find(exchange: &mut Exchange) -> Result<(), RequestFailure> {
     let routes = exchange.worker.routes.load();
     let url = exchange.url();
@@ -116,12 +118,14 @@ fn rule_for_preflight<'t>(
     if let Some(matched) = allowing(&preflight) {
         return Some(matched);
     }
+
+    // No rule allows the request, so let the rule that matches it answer.
     if let Some(matched) = first_match(routes, url, &preflight.method, &preflight.next_request()) {
         return Some(matched).filter(responds);
     }
 
-    // No rule matches the announced request, but it may also carry a header that browsers do not
-    // announce.
+    // No rule matches the announced request. Search again, assuming that it may also carry headers
+    // that browsers do not announce.
     let preflight = preflight.with_unannounced_headers();
     allowing(&preflight).or_else(|| preflight.find(routes, &responds))
 }

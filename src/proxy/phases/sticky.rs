@@ -26,8 +26,9 @@ pub(crate) fn set_cookie(exchange: &Exchange, response: &mut Response<ProxyBody>
     let Some(route) = &exchange.route else { return };
     let Some(sticky) = route.payload.upstreams.sticky() else { return };
     let Some(target) = exchange.recorder.responding_target() else { return };
-    // A cache fetch that has waited may have used another route with different targets. The next
-    // response will bind the visitor.
+    // Set no cookie if the response came through another route, in which the index `target` may
+    // mean a different target. That can happen to a cache fetch that has waited. The next response
+    // will bind the visitor.
     if exchange.recorder.route().is_some_and(|used| !Arc::ptr_eq(used, route)) {
         return;
     }
@@ -39,16 +40,17 @@ pub(crate) fn set_cookie(exchange: &Exchange, response: &mut Response<ProxyBody>
     let named_tag = exchange.replica_tag;
     let bound = visit.target.and_then(|named| rule.bound_target(named, visit, named_tag));
 
-    // A visitor does not move to a target that was only chosen for a comparison, or that has
+    // Keep the visitor at their usual target if this one was only tried for a comparison, or has
     // returned a server error.
     let is_no_better = exchange.recorder.is_comparison.get() || response.status().is_server_error();
     if is_no_better && bound.is_some_and(|own| own != target && rule.keeps_client(own, clock.now()))
     {
-        // The other target would replace the visitor's session with a new one.
+        // Drop this target's cookies, which would replace the visitor's session.
         response.headers_mut().remove(SET_COOKIE);
         return exchange.recorder.sticky(StickyResult::Kept);
     }
 
+    // Identify the responding replica, and record whether the visitor has moved.
     let is_same_name =
         visit.target.is_some_and(|at| rule.upstreams.replicas_of(at).contains(&target));
     let tag = match response.extensions().get().copied().unwrap_or_else(|| values.tag(target)) {
@@ -65,6 +67,7 @@ pub(crate) fn set_cookie(exchange: &Exchange, response: &mut Response<ProxyBody>
     };
     exchange.recorder.sticky(result);
 
+    // Set the cookie, unless the visitor's cookie is still correct and needs no renewal.
     let is_old = |max_age| visit.needs_renewal(max_age, clock.wall());
     if is_same_name && named_tag == tag && !sticky.settings.max_age.is_some_and(is_old) {
         return;
@@ -73,10 +76,10 @@ pub(crate) fn set_cookie(exchange: &Exchange, response: &mut Response<ProxyBody>
     let is_https = exchange.scheme() == "https";
     let cookie =
         values.set_cookie_with_tag(&sticky.settings, (target, tag), is_https, clock.wall());
-    // The name and the path were validated with the rule.
+    // This cannot fail, because the cookie's name and path were validated with the rule.
     let Ok(cookie) = HeaderValue::try_from(cookie.into_bytes()) else { return };
     response.headers_mut().append(SET_COOKIE, cookie);
 
-    // A cache in front of this node would otherwise bind all visitors to one target.
+    // Keep the cookie out of shared caches, which would bind all visitors to one target.
     make_private(response.headers_mut());
 }

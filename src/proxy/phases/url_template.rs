@@ -151,8 +151,11 @@ impl Filler<'_> {
     }
 }
 
-/// Appends the value of a header or of a query parameter. Encoding is not enough in a path: some targets
-/// decode `%2F`, `%5C` and `%3B` before they split it, and most drop empty segments and `.`.
+/// Appends the value of a header or of a query parameter. In a path, fails unless the value is
+/// exactly one segment.
+///
+/// Encoding is not enough there: some targets decode `%2F`, `%5C` and `%3B` before they split the
+/// path, and most drop empty segments and `.`.
 fn push_named_value(url: &mut String, value: &[u8], in_query: bool) -> Result<(), RequestFailure> {
     let is_separator = |byte: &u8| b"/\\;".contains(byte) || byte.is_ascii_control();
     let is_segment = !value.iter().all(|byte| *byte == b'.') && !value.iter().any(is_separator);
@@ -173,8 +176,8 @@ const INVALID: RequestFailure =
 /// The characters to percent-encode in a plain text value from the request.
 const IN_VALUES: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
-/// The characters to percent-encode when a capture is inserted into a path. A capture is already
-/// encoded as a path requires.
+/// The characters to percent-encode when a capture is inserted into a path. They exclude `%` and
+/// the delimiters that a path allows, because a capture is already encoded for a path.
 const IN_PATHS: &AsciiSet = &IN_VALUES
     .remove(b'%')
     .remove(b'!')

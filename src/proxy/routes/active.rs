@@ -76,15 +76,15 @@ pub struct ListState {
 /// A resolved list of targets, which several rules can share.
 pub struct TargetList {
     pub(super) upstreams: Box<[Upstream]>,
-    /// The levels and the sticky cookie, if the rules have any.
+    /// The failover levels and the sticky cookie, if the rules have any.
     pub(super) steering: Option<Box<RuleSteering>>,
-    /// One of the rules that use the list, joined with its pools.
+    /// One of the rules that use the list, with the targets of its pools added.
     pub(super) joined: Option<Box<Rule>>,
-    /// For each upstream, the index of its target in the joined rule. Empty if no name has several
-    /// replicas.
+    /// For each entry of `upstreams`, the index of its target among the rule's targets, including
+    /// those from pools. Empty if no DNS name has several replicas.
     pub(super) target_indexes: Box<[usize]>,
-    /// For each target of the joined rule, a hash of its pool's name. Empty unless the rule has
-    /// pools and several sets.
+    /// For each of the rule's targets, including those from pools, a hash of its pool's name. Empty
+    /// unless the rule has pools and several sets.
     pub(super) pool_identities: Box<[Option<u64>]>,
     /// The host names of the targets, with the replicas that they had when the list was made.
     pub(super) names: Box<[ResolvedName]>,
@@ -117,7 +117,8 @@ pub struct Upstream {
 pub(super) enum Unchecked {
     /// The target is used only if no other target in this scope is available.
     LastResort(LastResortScope),
-    /// The target is not used, because that would end a failover.
+    /// The target is not used, because traffic would otherwise return from a failover to a target
+    /// that may not work.
     Unused,
 }
 
@@ -135,8 +136,8 @@ pub struct KnownTarget {
     /// The digests of the TLS settings, computed at the first relayed request.
     pub(super) tls_digests: OnceLock<TlsDigests>,
     pub cell: TargetCell,
-    /// Why the last failed attempt received no complete response. `None` if that attempt did
-    /// receive one.
+    /// The error of the last failed attempt. `None` if that attempt failed despite a complete
+    /// response.
     pub(crate) last_error: std::sync::Mutex<Option<TargetError>>,
 }
 
@@ -152,7 +153,8 @@ pub struct RuleStats {
     pub(crate) budget: Budget,
     /// Requests in progress, if the rule limits them.
     pub(crate) in_flight: AtomicU32,
-    /// Whether any target may have errors that are not yet held against it.
+    /// Whether any target may have errors that are not yet counted as its failures, because a
+    /// single client may have caused them.
     pub(crate) doubts: AtomicBool,
     /// Requests that wait for a target.
     pub(crate) waiting: AtomicU16,
@@ -230,7 +232,8 @@ impl Upstreams {
         std::iter::successors(from(0), move |last| from(last.end))
     }
 
-    /// Maps the index of an upstream to the index of its target in the joined rule.
+    /// Maps the index of an upstream, which is one replica, to the index of its target among the
+    /// rule's targets, including those from pools.
     pub fn target_index(&self, index: usize) -> usize {
         self.list().map_or(index, |list| list.target_index(index))
     }
@@ -248,13 +251,14 @@ impl Upstreams {
         upstreams.iter().filter_map(|it| Some(&it.known.endpoint.replica.as_ref()?.name))
     }
 
-    /// The rule's steering. `None` if the rule has no levels, no left-out targets and no sticky
-    /// cookie.
+    /// The rule's failover levels, the targets that `balance.regions` leaves out, and its sticky
+    /// cookie. `None` if it has none of these.
     pub(crate) fn steering(&self) -> Option<&RuleSteering> {
         self.list()?.steering.as_deref()
     }
 
-    /// The priority and the regional step of a target.
+    /// The failover level of a target: its priority, and the rank of its region in
+    /// `balance.regions`.
     pub(crate) fn level(&self, index: usize) -> Level {
         self.steering().and_then(|steering| steering.placed[index].ok()).unwrap_or_default()
     }
@@ -287,8 +291,9 @@ pub trait RouteTraffic {
 /// Access to all targets of an [`ActiveRoute`]. The route's `rule` field lacks the targets of
 /// pools, because several rules share them.
 pub trait RouteTargets {
-    /// A rule with all of this route's targets and their origins. Its other settings may belong to
-    /// another rule that shares the target list.
+    /// A rule that lists all of this route's targets, including those from pools. Use only its
+    /// targets and their origins: the other settings may belong to another rule that shares the
+    /// target list.
     fn joined(&self) -> &Rule;
 
     /// The target of the upstream with this index.
@@ -484,7 +489,8 @@ impl Upstream {
 
         if self.check.as_ref().is_some_and(|check| check.is_unchecked()) {
             match self.unchecked {
-                // The target may be a read-only replica, which must not receive writes.
+                // Wait until the check shows the target's role. It may be a read-only replica,
+                // which must not receive writes.
                 _ if self.awaits_role() => candidate.down = true,
                 Unchecked::LastResort(scope) => candidate.last_resort = Some(scope),
                 Unchecked::Unused => candidate.down = true,
@@ -515,7 +521,8 @@ impl Upstream {
             || self.check.as_ref().is_some_and(|it| it.is_down_here())
     }
 
-    /// The target's current error. If `fails` is false, the last recorded error is cleared.
+    /// The target's current error. `fails` is whether the target is still failing. If it is not,
+    /// the last recorded error is cleared.
     pub fn error(&self, fails: bool) -> Option<TargetError> {
         let mut last = self.known.last_error.locked();
         if !fails {
@@ -539,12 +546,14 @@ impl Upstream {
         self.check.as_ref().is_some_and(|check| check.is_down())
     }
 
-    /// Whether the target fails its health check only because it has another role.
+    /// Whether the target fails its health check only because it has the wrong role, such as a
+    /// read-only replica instead of the primary.
     pub fn has_other_role(&self) -> bool {
         self.check.as_ref().is_some_and(|check| check.has_other_role())
     }
 
-    /// Whether the target's health check selects a role, and has no result yet.
+    /// Whether the target's health check selects a role, such as a database's primary, and has no
+    /// result yet.
     pub(crate) fn awaits_role(&self) -> bool {
         self.check.as_ref().is_some_and(|check| check.options.selects_role && check.is_unchecked())
     }

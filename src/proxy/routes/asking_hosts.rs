@@ -24,7 +24,7 @@ const ANY_NAME: &str = "*";
 /// An index of the hosts that request client certificates. Cloning it is cheap.
 #[derive(Clone, Default)]
 pub(crate) struct AskingHosts {
-    /// The reference counts of the CA names for each host key.
+    /// For each host key, the names of the trusted CAs, each with the number of its uses in rules.
     ///
     /// A key is a host name, or `.example.com` for `*.example.com`. It is empty for an IP address,
     /// whose clients send no server name (RFC 6066, section 3).

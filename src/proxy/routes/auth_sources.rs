@@ -22,15 +22,15 @@ use super::source::{AuthSource, Fault, Publisher};
 use crate::jwt::key_set::KeySet;
 use crate::routes::active::ActiveRule;
 
-/// The sources of all rules of a node.
+/// The password files, key sets and auth services that all rules of a node depend on.
 #[derive(Debug, Default)]
 pub struct AuthSources(Mutex<Registry>);
 
-/// The sources of one rule and of its sites.
+/// The password files, key sets and auth services that one rule and its sites depend on.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RuleSources(Vec<Arc<Dependency>>);
 
-/// A source that no earlier rule has used, and that has to be loaded.
+/// A password file or key set that no earlier rule has used, and that has to be loaded.
 pub enum NewSource {
     Users(String, Publisher<Vec<User>>),
     Keys(KeySource, Publisher<KeySet>),
@@ -90,8 +90,10 @@ impl AuthSources {
         }
     }
 
-    /// Whether the sources of a node's first rules are loaded. Once true it stays true, because the
-    /// slow issuer of a later rule must not take all nodes out of service.
+    /// Whether the password files and key sets of the node's first rules are loaded.
+    ///
+    /// Once true, it stays true. Otherwise a new rule with a slow token issuer would take all nodes
+    /// out of service.
     pub fn has_started(&self) -> bool {
         if self.lock().has_started {
             return true;
@@ -110,6 +112,7 @@ impl AuthSources {
     /// Lists the problems of the sources, the worst first. `routes` is searched only if a source
     /// has a fault.
     pub fn problems(&self, routes: &Routes, now: Moment) -> Vec<AuthProblem> {
+        // Find the sources that have a fault.
         let in_use = self.in_use();
         let faults = in_use.iter().filter_map(|it| Some((Arc::as_ptr(it), it.fault(routes, now)?)));
         let faults: BTreeMap<*const Dependency, Fault> = faults.collect();
@@ -117,9 +120,10 @@ impl AuthSources {
             return Vec::new();
         }
 
+        // Make one problem for each, with the rules whose requests fail.
         let mut problems: BTreeMap<*const Dependency, AuthProblem> = BTreeMap::new();
-        // A rule's dependency on the sources of a site appears only in the copy that combines the
-        // two.
+        // Also search the rules as combined with their sites, because only these copies show that a
+        // rule depends on a site's sources.
         let copies = routes.copies_within_sites();
         for route in routes.routes().chain(copies.values()) {
             for dependency in &route.payload.policy.auth_sources.0 {
@@ -313,7 +317,7 @@ fn add_failing_rule(rules: &mut Vec<RuleId>, rule: &RuleId) {
 }
 
 /// The number of consecutive failures after which an auth service's target is considered failing.
-/// Fewer can be chance, even if the target is the only one.
+/// Fewer failures may be chance, so this applies even to a service with only one target.
 const OUTAGE_FAILURES: u32 = 3;
 /// The maximum size of one problem's rule ids in a traffic summary, including three bytes of
 /// overhead for each id.

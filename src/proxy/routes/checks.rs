@@ -48,7 +48,8 @@ pub(crate) struct TargetCheck {
     /// The hosts to which the check's result applies. The key `None` means the target's own
     /// authority.
     hosts: Mutex<BTreeMap<Option<String>, Weak<HostCheck>>>,
-    /// The target's load balancing state. Its ejection ends when the check recovers.
+    /// The target's load balancing state, which is needed to end an ejection when the check
+    /// recovers.
     cell: ArcSwapOption<TargetCell>,
     results: ProbeResults,
     downtime: Mutex<Option<CheckDowntime>>,
@@ -83,7 +84,8 @@ impl TargetCheck {
         self.results.down.load(Relaxed)
     }
 
-    /// Whether the probes of this node get no response, while the target works through its fallback.
+    /// Whether a target with `via: fallback` does not respond to this node's probes, but passes the
+    /// check at a relay.
     fn passes_at_fallback(&self) -> bool {
         self.results.passes_at_relay.load(Relaxed)
             && matches!(
@@ -188,7 +190,8 @@ impl ProbeResults {
         let decided = before == 0 || now.abs() >= THRESHOLD;
         let changed = decided && self.down.swap(!healthy, Relaxed) == healthy;
         self.unchecked.store(false, Relaxed);
-        // `streak` is stored last, because a task that sees the first result reads `down` next.
+        // Store `streak` last, so that a task that sees the first result in it also sees the new
+        // `down`.
         self.streak.store(now, Release);
         changed
     }

@@ -82,6 +82,7 @@ impl FormerRulesState {
             return;
         }
 
+        // Forget the expired versions.
         let table = &mut self.rules.0;
         while let Some(oldest) = self.keys.front() {
             if table.route(oldest).is_some_and(|route| route.payload.is_recent()) {
@@ -93,13 +94,14 @@ impl FormerRulesState {
 
         let is_full = self.keys.len() >= VERSIONS_MAX;
         if is_full && !had_requests {
-            // When very many rules are deleted at once, those that had requests are remembered.
+            // Only a rule that had requests may displace another version from a full table.
             return;
         }
 
+        // Add the version under a new serial number.
         self.serial += 1;
         let key = RuleId::parse(&self.serial.to_string()).expect("digits are a valid id");
-        // The table prefers the older of two equal rules, and here the newer version is wanted.
+        // Make newer versions look older, because the table prefers the older of two equal rules.
         let created = WallTime(u64::MAX - self.serial);
         let version = FormerVersion { rule: former.id.clone(), replaced: Instant::now() };
         let route = Route::compile(key.clone(), former.rule.clone(), created, |_| version);

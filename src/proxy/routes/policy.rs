@@ -43,8 +43,8 @@ pub struct RulePolicy {
     pub(crate) buffering: Buffering,
     pub(crate) filters: ActiveFilters,
     pub(crate) passthrough: Option<Passthrough>,
-    /// A site's protecting filters as checks of whole connections. They are compiled when the first
-    /// passed-through connection needs them.
+    /// The checks that decide whether a site's protecting filters close a passed-through
+    /// connection. They are compiled when the first such connection needs them.
     connection_checks: OnceLock<Vec<ConnectionCheck>>,
     /// The password files and keys of the filters.
     pub(crate) auth_sources: RuleSources,
@@ -77,7 +77,7 @@ pub(crate) struct PolicyLevel {
 }
 
 /// The most recent policies, for sharing with further rules. The references are weak, because a
-/// live policy keeps its authentication sources loading.
+/// policy would otherwise keep its password files and key sets reloading after its rules are gone.
 #[derive(Debug, Default)]
 pub(crate) struct RecentPolicies(VecDeque<Weak<RulePolicy>>);
 
@@ -130,9 +130,9 @@ impl RulePolicy {
 
     /// Combines the policy of a rule, if there is one, with those of its sites.
     ///
-    /// `sites` lists the most specific site first. The more specific level takes precedence, except
-    /// that each level keeps its own concurrency limit. The routes in `protecting` add only their
-    /// protecting filters.
+    /// `sites` lists the most specific site first. The rule takes precedence over its sites, and a
+    /// more specific site over the others, but each keeps its own concurrency limit. The routes in
+    /// `protecting` add only their protecting filters.
     pub(crate) fn within(
         sites: &[&Arc<ActiveRoute>],
         protecting: &[&Arc<ActiveRoute>],
@@ -144,12 +144,13 @@ impl RulePolicy {
         let levels: Vec<&RulePolicy> = own.into_iter().chain(of_sites).collect();
         let first = levels[0];
 
-        // A site's timeouts and retries are meant for requests, so passed-through connections do
-        // not inherit them.
+        // Merge the timeouts and retries. Those of a site are meant for requests, so passed-through
+        // connections do not inherit them.
         let settings = if first.passthrough.is_some() { &levels[..1] } else { &levels[..] };
         let given = settings.iter().filter_map(|level| level.given.as_deref());
         let given = given.fold(Given::default(), |given, more| given.or(more));
 
+        // Collect the filters, and the authentication sources that they need.
         let filters: Vec<&ActiveFilters> = levels.iter().map(|level| &level.filters).collect();
         let (of_rule, of_sites) = filters.split_at(usize::from(own.is_some()));
         let protecting = protecting.iter().map(|route| &*route.payload.policy);
@@ -157,6 +158,7 @@ impl RulePolicy {
         let auth_sources = RuleSources::combined(all.map(|policy| &policy.auth_sources));
         let protecting: Vec<&ActiveFilters> = protecting.map(|policy| &policy.filters).collect();
 
+        // Combine the filters, and keep only those that suit this kind of rule.
         let is_maintenance = rule.is_some_and(ActiveRoute::is_maintenance);
         let mut filters = ActiveFilters::combined(
             of_rule.first().copied(),
@@ -170,8 +172,8 @@ impl RulePolicy {
             filters = filters.for_connections();
         }
 
-        // Passed-through connections are exempt from site limits. They last for hours, and would
-        // use up the limit for the requests of the site's other hosts.
+        // Collect the sites' concurrency limits. Passed-through connections are exempt: they last
+        // for hours, and would use up the limit for the requests of the site's other hosts.
         let limiting = if first.passthrough.is_none() { sites } else { &[] };
         let site_limits = limiting.iter().filter_map(|site| {
             let most = site.payload.policy.limits.max_in_flight?;
@@ -285,7 +287,8 @@ impl RecentPolicies {
     }
 }
 
-/// How many recent policies are kept for sharing. The rules of one operator follow few patterns.
+/// How many recent policies are kept for sharing. A few are enough, because the rules of one
+/// operator tend to repeat the same settings.
 const RECENT_MAX: usize = 16;
 
 #[cfg(test)]

@@ -78,6 +78,7 @@ async fn probe_host(
     pool: &Rc<ConnectionPool>,
     clock: Clock,
 ) -> Result<(), ProbeFailure> {
+    // Use the endpoint that a real request for this host would use.
     let host = check.host.as_deref();
     let name = host.map(|host| host.split_once(':').map_or(host, |(name, _)| name));
     let special = endpoint.for_request(name, matches!(check.health.probe, Probe::Grpc(_)));
@@ -129,7 +130,7 @@ fn with_headers(
     check: &TargetCheck,
 ) -> http::request::Builder {
     for (name, value) in &check.options.headers {
-        // The name and the value were validated with the rule.
+        // Parsing cannot fail, because the name and the value were validated with the rule.
         if let (Some(headers), Ok(name), Ok(value)) =
             (request.headers_mut(), name.parse::<HeaderName>(), value.parse())
         {
@@ -151,8 +152,10 @@ pub(crate) fn request(
     Request::builder().method(method).uri(path).header(HOST, authority).header(USER_AGENT, agent)
 }
 
-/// Sends a request; returns the response's head, and its body with the lease. An invalid request
-/// is an internal error, since rules are validated.
+/// Sends a request on a new connection. Returns the response head, and the connection from which to
+/// read the body.
+///
+/// An invalid `request` is an internal error, because it is built from a validated rule.
 pub(crate) async fn send(
     endpoint: &Endpoint,
     request: http::Result<Request<RequestBody>>,

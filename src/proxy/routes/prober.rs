@@ -55,6 +55,7 @@ impl Prober {
     }
 
     async fn run(self, mut last_served: watch::Receiver<()>) {
+        // Start the background tasks, and create the connection pool for probes.
         let resolver = Resolver::new(self.policy.clone());
         tokio::task::spawn_local(follow_names(self.routes.clone(), resolver));
 
@@ -78,6 +79,7 @@ impl Prober {
             tokio::task::spawn_local(sweep_relay_routes(relay_routes));
         }
 
+        // Start each new check: probe its target, follow the reports of its relays, or both.
         let mut poller = ReportPoller::new(pool.clone(), self.relaying.clone(), self.clock);
         loop {
             let new = routes().new_checks();
@@ -106,8 +108,8 @@ impl Prober {
     }
 }
 
-/// Waits briefly for the watched names to resolve, and then up to `limit` for the first result of
-/// each check.
+/// Waits briefly for the targets' DNS names that are resolved in advance. Then waits up to `limit`
+/// for the first result of each check.
 pub async fn first_results(routes: &Mutex<RoutesState>, limit: Duration) {
     let names = routes.locked().watched_names();
     let resolved = async {
@@ -164,9 +166,9 @@ async fn measure_unvisited(
 
 /// Measures the round trip to targets without recent traffic.
 ///
-/// The network part of a latency estimate does not decay, so a target that has become nearer would
-/// otherwise never be used again. An empty connection measures the distance without risking a
-/// request.
+/// Otherwise a target that has become nearer would never be used again, because the network part of
+/// its latency estimate does not decay. The measurement only opens a connection, so it puts no
+/// request at risk.
 pub(crate) async fn visit(routes: &Mutex<RoutesState>, pool: &Rc<ConnectionPool>, now: Moment) {
     let unvisited = routes.locked().unvisited(MEASURED_MAX, now);
     let mut visiting = JoinSet::new();
@@ -196,7 +198,7 @@ async fn run_check(
         }
     };
 
-    // An edited check may be down before its first probe.
+    // Report the initial state, because an edited check may have inherited a failure.
     if let Some(check) = check.upgrade() {
         report(&check);
     }
@@ -206,8 +208,8 @@ async fn run_check(
         let Some(check) = check.upgrade() else { return };
         let round = ProbeRound { check, number, clock };
 
-        // The separate probes run concurrently, so that the timeouts of hanging hosts do not add
-        // up.
+        // Run one round. Hosts that fail alone are probed concurrently, so that their timeouts do
+        // not add up.
         let mut separate = JoinSet::new();
         for host in round.separate_hosts() {
             let round = round.clone();
@@ -220,7 +222,7 @@ async fn run_check(
         separate.join_all().await;
         report(&round.check);
 
-        // Jitter spreads the probes of checks that began together.
+        // Wait for the next round. Jitter spreads the probes of checks that began together.
         let next = round.check.health.interval.mul_f64(rand::rng().random_range(0.9..1.1));
         let hurry = round.check.hurry.clone();
         drop(round);
@@ -239,7 +241,7 @@ const START_GAP: Duration = Duration::from_millis(1);
 const MAX_START_DELAY: Duration = Duration::from_secs(1);
 /// The pause before the next probe after `TargetCheck::hurry` is notified.
 const HURRIED_INTERVAL: Duration = Duration::from_millis(250);
-/// How long a starting node waits for the watched names.
+/// How long a starting node waits for the DNS names of its targets to resolve.
 const FIRST_NAMES_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time window in which changes of DNS names are batched.
 const NAMES_PAUSE: Duration = Duration::from_millis(20);

@@ -41,8 +41,9 @@ pub(crate) struct ActiveProtection {
     /// Rules whose newest version is rejected, and matches different requests than the active
     /// version.
     outdated: OrdSet<RuleId>,
-    /// Rules whose active version must serve no requests, because it would be exposed (see
-    /// `RejectedVersion::is_exposed`) or the newest version has left its port.
+    /// The rules whose active version must serve no requests. Either their hosts have lost
+    /// protection (see `RejectedVersion::is_exposed`), or their rejected newest version has left
+    /// the active version's port.
     withdrawn: OrdSet<RuleId>,
     expression_sizes: RegexSizes,
     pub(super) asking: AskingHosts,
@@ -94,7 +95,8 @@ impl ActiveProtection {
     pub(super) fn set_active(&mut self, id: &RuleId, route: Option<&Arc<ActiveRoute>>) {
         self.asking.set(id, route.map(|route| &*route.rule));
 
-        // A rule with `passthrough` needs no guard, because no other rule can receive its traffic.
+        // Leave out a rule with `passthrough`. Its protection cannot be bypassed, because no other
+        // rule can receive its traffic.
         match route.filter(|it| it.rule.protects() && it.payload.policy.passthrough.is_none()) {
             None => self.active.remove(id),
             Some(route) => {
@@ -126,6 +128,7 @@ impl ActiveProtection {
         self.clear_rejected(id);
         let RejectedVersion { readable, created, is_exposed } = newest;
 
+        // Decide whether the active version may keep serving requests.
         if let Some(active) = active {
             if !readable.as_ref().is_some_and(|readable| readable.matches_as(active)) {
                 self.outdated.insert(id.clone());
@@ -140,6 +143,7 @@ impl ActiveProtection {
             }
         }
 
+        // Find the requests that the rejected version would protect.
         let Some(mut readable) = readable else { return };
         if is_exposed {
             readable.refusable = vec![Alternative::default()];
@@ -147,6 +151,7 @@ impl ActiveProtection {
             return;
         }
 
+        // Compile its regular expressions only if they fit into the memory limit.
         let conditions = readable.rule.alternatives.iter().chain(&readable.refusable);
         let bytes = conditions.map(regex_sizes::of_alternative).sum::<Result<usize, _>>();
         let expressions = match bytes {
@@ -157,6 +162,7 @@ impl ActiveProtection {
             _ => RegexMode::Omitted,
         };
 
+        // Add it to the index, noting whether the active version protects in the same way.
         let has_the_same_filters = |active: &Rule| {
             let filters = active.filters.iter().filter(|filter| filter.parts().0.protects());
             readable.filters.as_deref().is_some_and(|newest: &[Filter]| filters.eq(newest))
@@ -171,7 +177,8 @@ impl ActiveProtection {
         self.rejected.insert(Guard::new(id.clone(), rule, created, expressions, rejected));
     }
 
-    /// Finds the further protection of a request that has matched the rule `taken` and these sites.
+    /// Finds the protection that applies to a request besides that of its matched rule, `taken`,
+    /// and of `sites`.
     #[inline]
     pub(super) fn of_request<'p>(
         &'p self,
@@ -193,6 +200,7 @@ impl ActiveProtection {
         routed: &MatchedRequest<'_, ActiveRule>,
         sites: &[&Arc<ActiveRoute>],
     ) -> FurtherProtection<'p> {
+        // Find the other active rules and sites whose protection the request could bypass.
         let taken = routed.taken.map(|taken| taken.route);
         let is_level = |id: &RuleId| sites.iter().copied().chain(taken).any(|it| it.id == *id);
         let is_wanted = |guard: &Guard<Arc<ActiveRoute>>| {
@@ -201,17 +209,20 @@ impl ActiveProtection {
         let routes: Vec<&Arc<ActiveRoute>> =
             self.active.find(routed, &is_wanted).into_iter().map(|guard| &guard.payload).collect();
 
+        // Refuse the request if its own rule must no longer serve.
         if let Some(taken) = taken.filter(|taken| self.withdrawn.contains(&taken.id)) {
             return FurtherProtection { routes, rejected: Some(taken.id.clone()) };
         }
 
-        // Maintenance and `ready` rules are exempt, because they give no access to a target. A
-        // rejected site must not take all nodes out of DNS.
+        // Never refuse requests for maintenance and `ready` rules, which give no access to a
+        // target. Otherwise a rejected site could fail the readiness checks, and take all nodes out
+        // of DNS.
         let is_exempt = |route: &Arc<ActiveRoute>| route.is_maintenance() || route.is_ready_rule();
         if self.rejected.is_empty() || taken.is_some_and(is_exempt) {
             return FurtherProtection { routes, rejected: None };
         }
 
+        // Look for a rejected rule or site whose protection the request would miss.
         let is_missing = |guard: &Guard<RejectedProtection>| {
             let applies = is_level(&guard.id) || routes.iter().any(|route| route.id == guard.id);
             !(applies && guard.payload.is_as_active)
@@ -237,7 +248,8 @@ impl ActiveProtection {
         };
 
         match protecting.rule.action {
-            // A redirect leaves the requests for its own destination to the next rule on purpose.
+            // A redirect lets the next rule serve its destination on purpose. That is a bypass only
+            // if the next rule's active version is outdated.
             Action::Redirect(_) => self.outdated.contains(&taken.id),
             _ => true,
         }

@@ -2,8 +2,9 @@
 //! connections.
 //!
 //! The node's state and its region's drain are read for each check, so that they apply at once. The
-//! health of the rules that a `ready` rule names needs a clock. The control side therefore calls
-//! `ReadinessWatch::update` a few times a second, at a cost of O(targets of those rules).
+//! health of the rules that a `ready` rule names has to be tracked over time. The control side
+//! therefore calls `ReadinessWatch::update` a few times a second, at a cost of O(targets of those
+//! rules).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -44,8 +45,8 @@ impl Readiness {
             if !is_starting {
                 return failed.contains(id);
             }
-            // The exact time does not matter before the first update, because no relay report can
-            // have expired yet.
+            // Before the first update, read the health checks directly. `Moment::START` will do as
+            // the time, because no relay report can have expired yet.
             let best = table.route(id).and_then(|route| self.best_target(route, Moment::START));
             best.is_some_and(|best| best != Usability::Usable)
         };
@@ -113,6 +114,7 @@ impl ReadinessWatch {
         let is_starting = readiness.is_starting.load(Acquire);
         let unobserved = if is_starting { Hysteresis::starting() } else { Hysteresis::default() };
 
+        // Update the health of each rule that a `ready` rule names.
         let mut failed = BTreeSet::new();
         for id in named {
             // A rule that is not active here, or has no health checks, does not affect readiness.
@@ -131,8 +133,9 @@ impl ReadinessWatch {
             readiness.failed_rules.store(Arc::new(failed));
         }
 
-        // The start-up phase ends with the first `ready` rule. Otherwise a rule that is named later
-        // would take all nodes out of DNS until its first check result.
+        // End the start-up phase once a `ready` rule exists. In that phase an unchecked rule is
+        // considered failed, so a rule that is named later would take all nodes out of DNS until
+        // its first check result.
         if is_starting && table.readiness_rules().any(|route| route.is_ready_rule()) {
             readiness.is_starting.store(false, Release);
         }

@@ -24,7 +24,8 @@ pub struct Readiness {
     pub(super) node_check: OnceLock<NodeCheck>,
     /// The rules that a `ready` rule names and that are currently considered failed.
     pub(super) failed_rules: ArcSwap<BTreeSet<RuleId>>,
-    /// Whether the node has just started, and `failed_rules` does not cover a `ready` rule yet.
+    /// Whether the node is starting. This ends once `failed_rules` has been computed for a `ready`
+    /// rule.
     pub(super) is_starting: AtomicBool,
     /// The `Moment`, in nanoseconds, at which a `ready` rule began to answer 503 because of a
     /// drain.

@@ -155,8 +155,8 @@ impl RelayRoutes {
         all.filter(|(_, it)| it.known.endpoint.relay_region() == Some(&self.region))
     }
 
-    /// The identity and the settings digest of each served target. These keys are compared between
-    /// versions.
+    /// The identity and the settings digest of each target that this relay serves for `route`. They
+    /// show whether a newer version has all the targets of an older one.
     fn keys(&self, route: &ActiveRoute) -> impl Iterator<Item = (u64, u64)> {
         let served = self.served(route);
         served.map(|(index, upstream)| (upstream.known.identity, settings_digest(route, index)))
@@ -215,6 +215,7 @@ pub(crate) fn settings_digest(route: &ActiveRoute, index: usize) -> u64 {
     let flags = u64::from(policy.passthrough.is_some())
         | u64::from(!policy.forwarding.reuses_connections) << 1
         | u64::from(policy.forwarding.closes_with_target) << 2;
-    // Without `targetTls` and these flags, the digest is that of earlier releases.
+    // Combine the newer settings by XOR. They are 0 by default, so the digest then equals that of
+    // earlier releases.
     hash::identity(settings.map(u64::to_be_bytes).as_flattened()) ^ tls.trust ^ flags
 }

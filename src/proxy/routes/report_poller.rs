@@ -108,7 +108,7 @@ impl PolledRegion {
             // Jitter keeps nodes that received a rule together from polling together.
             let next = begun + interval.mul_f64(rand::rng().random_range(0.8..1.0));
             sleep(MIN_POLL_INTERVAL).await;
-            // A new check does not wait a whole interval for its first result.
+            // Wake early for a new check, so that it gets its first result soon.
             let _ = timeout_at(next, self.added.notified()).await;
         }
     }
@@ -118,6 +118,7 @@ impl PolledRegion {
         let now = self.clock.now();
         self.unsupported.borrow_mut().retain(|_, until| now < *until);
 
+        // Poll all relays concurrently, except those that are unused or support no reports.
         let mut polls = JoinSet::new();
         for relay in self.relaying.relays.load().of_region(&self.name) {
             let endpoint = relay.endpoint.clone();
@@ -129,8 +130,8 @@ impl PolledRegion {
                 polls.spawn_local(async move {
                     let polled = poll_relay(&endpoint, &pool, clock).await;
                     if polled.is_none() {
-                        // This lets the relay's probes notice the failure soon, and look for a
-                        // detour.
+                        // Mark the relay as in use, so that its probes notice the failure soon and
+                        // look for a detour.
                         relay.note_request();
                     }
                     Some((relay, polled?))
@@ -138,6 +139,7 @@ impl PolledRegion {
             }
         }
 
+        // Collect the reports, and pause polling for relays that do not support them.
         let mut reports = Vec::new();
         for (relay, polled) in polls.join_all().await.into_iter().flatten() {
             match polled {

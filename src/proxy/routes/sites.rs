@@ -130,6 +130,7 @@ impl Routes {
         protecting: &[&Arc<ActiveRoute>],
         rule: Option<&Arc<ActiveRoute>>,
     ) -> Arc<ActiveRoute> {
+        // Build the cache key, on the stack if it is short.
         let address = |route: &&Arc<ActiveRoute>| Arc::as_ptr(route) as usize;
         let addresses = sites.iter().chain(protecting).chain(rule.as_ref()).map(address);
         let numbers = std::iter::once(sites.len()).chain(addresses);
@@ -149,6 +150,7 @@ impl Routes {
             }
         };
 
+        // Return the cached combination, or create and cache it.
         if let Some(known) = self.within_sites.load().get(key) {
             return known.clone();
         }

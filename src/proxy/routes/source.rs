@@ -1,8 +1,8 @@
 //! One source of authentication data, such as a password file or the keys of an issuer.
 //!
-//! Requests read a `AuthSource`, and a task of the control side writes to its `Publisher`. A request
-//! waits only for a load that is in progress, and for `LOAD_WAIT` at most. No traffic thread reads
-//! a file or fetches a URL.
+//! Requests read an `AuthSource`, and a task of the control side writes to its `Publisher`. A
+//! request waits only for a load that is in progress, and for `LOAD_WAIT` at most. No traffic
+//! thread reads a file or fetches a URL.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -14,8 +14,8 @@ use tradewind_model::login::AuthFault;
 
 /// How long requests and a starting node wait for a load, measured from the start of that load.
 pub(crate) const LOAD_WAIT: Duration = Duration::from_secs(3);
-/// The minimum time between two reloads that requests trigger. Any client can trigger one with an
-/// invented key id.
+/// The minimum time between two reloads that requests trigger. It is needed because any client can
+/// trigger one, with a token that names an unknown key.
 pub(crate) const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The reading side of a password file or key set that is loaded in the background.

@@ -1,5 +1,5 @@
-//! The levels and the sticky cookie of a rule, compiled for this node. They steer requests in
-//! addition to the balancing policy, and exist only for rules with such settings.
+//! The failover levels and the sticky cookie of a rule, compiled for this node. They steer requests
+//! in addition to the balancing policy, and exist only for rules with such settings.
 
 use std::sync::Arc;
 
@@ -11,17 +11,16 @@ use tradewind_routing::balance::sticky::{CookieKey, CookieValues};
 
 use crate::upstream::endpoint::Endpoint;
 
-/// The levels and the sticky cookie of a rule.
+/// The failover levels and the sticky cookie of a rule.
 #[derive(Debug)]
 pub(crate) struct RuleSteering {
-    /// The level of each target, or why it is left out.
+    /// The failover level of each target, or why `balance.regions` leaves it out at this node.
     pub(crate) placed: Box<[Result<Level, LeftOut>]>,
     /// The compiled levels. `None` if all targets in use have the same level.
     pub(crate) levels: Option<Levels>,
     pub(crate) sticky: Option<StickyCookie>,
 }
 
-/// The sticky cookie of a rule.
 #[derive(Debug)]
 pub(crate) struct StickyCookie {
     pub(crate) settings: Sticky,
@@ -57,7 +56,7 @@ impl RuleSteering {
         }
     }
 
-    /// Whether any target is left out at this node.
+    /// Whether `balance.regions` leaves any target out at this node.
     pub(crate) fn has_left_out(&self) -> bool {
         self.placed.iter().any(Result::is_err)
     }

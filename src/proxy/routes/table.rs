@@ -2,8 +2,8 @@
 //! control side builds the next one.
 //!
 //! A change costs O(changed rules). The state of a target is keyed by its address, replica and TLS
-//! server name, because results for one name do not apply to another. That state survives changes
-//! of rules, and is dropped with the last rule that has the target.
+//! server name, because results for one server name do not apply to another. That state survives
+//! changes of rules, and is dropped with the last rule that has the target.
 
 mod names;
 mod pools;
@@ -56,7 +56,7 @@ pub struct RouteChange {
     pub created: WallTime,
 }
 
-/// The control side's state of the routing table.
+/// The mutable state of the routing table, from which snapshots for the traffic threads are built.
 pub struct RoutesState {
     table: Table<ActiveRule>,
     protection: ActiveProtection,
@@ -179,6 +179,7 @@ impl RoutesState {
         self.is_changing.store(true, Relaxed);
         self.pools.take_pools(&mut changes);
 
+        // Remove or compile each rule. A panic while compiling rejects only that rule.
         let mut rejected = Vec::new();
         for change in changes {
             match change.rule {
@@ -208,6 +209,7 @@ impl RoutesState {
 
         self.join_changed_pools();
 
+        // Forget unused targets whenever the number of targets has doubled.
         if self.targets.len() >= self.sweep_at {
             self.targets.retain(|_, known| known.strong_count() > 0);
             self.new_targets.retain(|known| known.strong_count() > 0);
@@ -239,7 +241,8 @@ impl RoutesState {
         version: Option<Version>,
         rule: &Rule,
     ) -> Option<Arc<ActiveRoute>> {
-        // The sender has matched and filtered the request: a relay needs no expressions or keys.
+        // Drop the match conditions and the request filters, which the sending node has already
+        // applied. The relay then compiles no expressions and loads no keys.
         let alternatives = vec![Alternative::default()];
         let for_targets = rule.filters.iter().filter(|filter| {
             filter.settings::<Passthrough>().is_some()

@@ -12,11 +12,11 @@ use crate::transport::failure::RequestFailure;
 
 /// How much of an answer is searched for the expected text.
 const MAX_ANSWER_BYTES: usize = 64 << 10;
-/// The silence that ends the answer to a role check. Twice the time to the first byte is added to
-/// it.
+/// How long a check that selects a role waits for more bytes before it considers the answer
+/// complete. Twice the time to the first byte is added to it.
 ///
-/// A replica keeps its connection open after it has answered, and a change of roles must not wait
-/// for the probe's timeout.
+/// A database replica answers without the expected text, and keeps its connection open. Without
+/// this limit, each such probe would last until its timeout, and delay a change of roles.
 const ROLE_SILENCE: Duration = Duration::from_millis(200);
 
 /// Sends `check.send`, and reads until `check.expect` arrives. The caller must limit the wait for
@@ -34,11 +34,13 @@ pub(super) async fn run(
         return Ok(());
     }
 
+    // Wait for the first bytes of the answer.
     let mut answer = Vec::with_capacity(4 << 10);
     if !matches!(stream.read_buf(&mut answer).await, Ok(1..)) {
         return Err(ended);
     }
 
+    // Read on until the expected text arrives.
     let silence = ROLE_SILENCE + 2 * begun.elapsed();
     while memmem::find(&answer, check.expect.as_bytes()).is_none() {
         let until =

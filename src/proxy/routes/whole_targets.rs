@@ -1,4 +1,5 @@
-//! Joins findings about replicas into findings about their names.
+//! Combines findings about single replicas, such as ejections, into findings about the whole
+//! target.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -34,8 +34,8 @@ use super::urls::Urls;
 const MAX_BODY: usize = 8 << 20;
 /// A body may take at most the memory limit divided by this number.
 const MAX_BODY_DIVISOR: u64 = 8;
-/// The memory limit divided by this number is set aside for the marks and the ids of evicted
-/// entries.
+/// The memory limit divided by this number is set aside for bookkeeping: the marks of unstorable
+/// keys, and the ids of evicted entries.
 const BOOKKEEPING_DIVISOR: u64 = 64;
 /// How many different parents may deliver or revalidate one entry before it is fetched anew.
 const MAX_PARENTS: usize = 16;
@@ -63,12 +63,12 @@ pub(crate) enum CacheLookup {
     VaryMiss,
 }
 
-/// An entry that no hard purge has covered.
+/// An entry that a lookup has found. It may be stale, but no hard purge has matched it.
 #[derive(Clone)]
 pub(crate) struct FoundEntry {
     pub(crate) entry: Arc<CacheEntry>,
-    /// The entry's freshness, adjusted for soft purges, the node's isolation and the rule's current
-    /// `ttl`.
+    /// The entry's current freshness. It takes into account soft purges, the rule's current `ttl`,
+    /// and whether the node is cut off from purges.
     pub(crate) freshness: Freshness,
 }
 
@@ -147,7 +147,8 @@ impl CacheStore {
         })
     }
 
-    /// Issues the ticket for a fetch or a revalidation. Must be called before the request is sent.
+    /// Registers a fetch or a revalidation, and returns the ticket that detects later purges of it.
+    /// Must be called before the request is sent.
     pub(crate) fn begin_fetch(&self, resource: Resource) -> FetchTicket {
         let url = Urls::key(&resource.host, &resource.path, resource.query.as_deref());
         FetchTicket {
@@ -205,7 +206,6 @@ impl CacheStore {
         Ok(entry)
     }
 
-    /// Removes an entry, if it is still stored.
     pub(crate) fn remove(&self, entry: &Arc<CacheEntry>) {
         self.contents.remove(entry);
     }
@@ -249,7 +249,8 @@ impl CacheStore {
         is_member: impl Fn(&SourceTarget) -> bool,
     ) -> Result<(&'m IndexedEntry, Freshness), CacheLookup> {
         let mut miss = CacheLookup::UriMiss;
-        // The digest is reused, because the variants of a key nearly always have the same `Vary`.
+        // Keep the last hash of the request's headers for reuse, because the variants of a key
+        // nearly always have the same `Vary`.
         let mut hashed: Option<(&Variant, [u8; 32])> = None;
 
         for member in members {
@@ -418,12 +419,13 @@ impl CacheStore {
         self.purging.revoke(parent);
     }
 
-    /// Sets whether the node is cut off from purges, so that it revalidates older entries.
+    /// Sets whether the node is cut off from purges. While it is, older entries are revalidated.
     pub fn set_alone(&self, is_alone: bool) {
         self.is_alone.store(is_alone, Relaxed);
     }
 
-    /// The purge stamp that a fetch would receive if it began now.
+    /// The store's current position in its sequence of purges. A fetch that began now would get
+    /// this stamp.
     pub(crate) fn stamp(&self) -> Stamp {
         self.purging.current()
     }
@@ -464,7 +466,8 @@ impl CacheStore {
 }
 
 impl Drop for CacheStore {
-    /// Breaks a reference cycle: the charges of entries refer to the contents.
+    /// Removes all entries to break a reference cycle: `contents` owns the entries, and their
+    /// memory charges point back to `contents`.
     fn drop(&mut self) {
         self.contents.clear();
     }

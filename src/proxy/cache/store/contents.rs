@@ -21,8 +21,8 @@ pub(super) const MAX_VARIANTS: usize = 32;
 /// The memory limit divided by this number is kept free, so that a fetch rarely has to evict before
 /// it can begin.
 const HEADROOM_DIVISOR: u64 = 64;
-/// Stored entries keep at least the memory limit divided by this number, however much running
-/// fetches need.
+/// The memory limit divided by this number always remains available to stored entries, however much
+/// memory running fetches need.
 const MIN_ROOM_DIVISOR: u64 = 4;
 
 pub(super) struct CacheContents {
@@ -35,7 +35,6 @@ pub(super) struct CacheContents {
     evictions: AtomicU64,
 }
 
-/// An entry in the index.
 pub(super) struct IndexedEntry {
     pub(super) entry: Arc<CacheEntry>,
     /// The entry's id in the eviction policy. A replacement inherits the id, and with it the
@@ -46,7 +45,7 @@ pub(super) struct IndexedEntry {
 
 #[derive(Default)]
 struct StoreSizes {
-    /// The sum of the sizes of all members.
+    /// The total size of all entries in the index, in bytes.
     stored: u64,
     /// The limit for `stored` that the eviction policy currently enforces.
     room: u64,
@@ -104,23 +103,27 @@ impl CacheContents {
         change.sizes.stored += size;
         change.regain_room();
 
+        // Take out the entries that the new one replaces.
         let mut index = self.index.write(&key);
         let members = index.entry(key).or_default();
         let mut leaving: Vec<IndexedEntry> =
             members.extract_if(.., |it| replaces(&it.entry)).collect();
         let replaced_id = leaving.first().map(|member| member.id);
 
+        // If the key has too many variants, evict the oldest unused one, or else the oldest.
         if members.len() >= MAX_VARIANTS {
             let unused = members.iter().rposition(|member| !member.entry.is_used());
             leaving.push(members.remove(unused.unwrap_or(members.len() - 1)));
             self.evictions.fetch_add(1, Relaxed);
         }
 
+        // Add the new entry at the front.
         let id = replaced_id.unwrap_or_else(|| change.new_id(entry, members));
         members.reserve_exact(1);
         members.insert(0, IndexedEntry { entry: entry.clone(), id, size });
         drop(index);
 
+        // Update the counts and the eviction policy.
         self.entries.fetch_add(1, Relaxed);
         for member in leaving {
             if member.id != id {
@@ -221,15 +224,16 @@ impl ContentsGuard<'_> {
     /// Creates the eviction id for an entry that is not a replacement.
     ///
     /// The policy favours an entry whose id it has recently evicted. It remembers a fixed number of
-    /// ids, which reaches too far into the past if entries are large. Ids therefore change each
-    /// time a full cache's worth of bytes has been added.
+    /// ids, so with large entries it would also favour those that were evicted long ago. To prevent
+    /// that, ids change each time a full cache's worth of bytes has been added.
     fn new_id(&mut self, entry: &CacheEntry, others: &[IndexedEntry]) -> CacheKey {
         self.sizes.added = self.sizes.added.wrapping_add(entry.size());
         let period = self.sizes.added / self.contents.memory.limit().max(1);
         let variant = entry.terms.variant.digest();
         let mut id = CacheKey::of(&[&entry.key.0, variant, &period.to_le_bytes()]);
 
-        // Entries of different sets of targets have the same key and variant.
+        // Make the id unique. Entries from different sets of targets can have the same key and
+        // variant.
         while others.iter().any(|other| other.id == id) {
             id = CacheKey::of(&[&id.0]);
         }
@@ -261,7 +265,8 @@ impl ContentsGuard<'_> {
         }
     }
 
-    /// Takes a member out of the index, and returns its id.
+    /// Removes the entry of `key` that `is_meant` accepts from the index, and returns its eviction
+    /// id.
     fn take(
         &mut self,
         key: &CacheKey,

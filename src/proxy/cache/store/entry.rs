@@ -59,7 +59,8 @@ pub(crate) struct CacheEntry {
     pub(crate) status: StatusCode,
     /// The stored headers. They include the purge tags, which a parent passes on to its children.
     pub(crate) headers: HeaderMap,
-    /// The caching terms at the time of storing. A lookup returns the freshness that applies now.
+    /// The entry's freshness, variant and other caching terms when it was stored. For the current
+    /// freshness, use the result of a lookup.
     pub(crate) terms: Terms,
     pub(crate) target: SourceTarget,
     /// The parent that last delivered or revalidated the entry.
@@ -70,8 +71,8 @@ pub(crate) struct CacheEntry {
     pub(super) parents: Box<[NodeId]>,
     pub(super) version: UrlVersion,
     resource: Arc<Resource>,
-    /// The stamp up to which the entry has been checked against purges without matching a hard
-    /// purge.
+    /// The position in the sequence of purges up to which the entry has been checked. No hard purge
+    /// up to there matches it.
     compared: AtomicU64,
     /// When the first soft purge covered the entry, in nanoseconds, or `NEVER`.
     stale_since: AtomicU64,
@@ -200,8 +201,10 @@ impl CacheEntry {
         }
     }
 
-    /// Records the result of a check against purges. A purged entry keeps its old stamp, so that
-    /// each later check finds the purge again, or finds the stamp too old.
+    /// Records the result of a check against the purges up to `stamp`.
+    ///
+    /// Nothing is recorded for a purged entry. Each later check then finds the same purge again, or
+    /// rejects the entry because its stamp is older than the remembered purges.
     pub(super) fn note_compared(&self, stamp: Stamp, verdict: Verdict) {
         match verdict {
             Verdict::Gone => return,
@@ -217,7 +220,7 @@ impl CacheEntry {
     }
 
     pub(super) fn note_use(&self) {
-        // Only the first hit writes, so that threads share the cache line.
+        // Write only on the first hit, so that threads do not contend for the CPU cache line.
         if !self.is_used() {
             self.is_used.store(true, Relaxed);
         }

@@ -4,10 +4,10 @@
 //! again soon, so a flood of URLs or variants that are requested once displaces nothing that is in
 //! use.
 //!
-//! The room for entries changes with running fetches, slow readers and memory pressure. Each shard
-//! has one pinned item that fills the unavailable capacity. `Cache::set_capacity` cannot be used
-//! for this: each call rounds down the number of evicted ids that are remembered, until none is
-//! left.
+//! The room for entries changes with running fetches, slow readers and memory pressure. To shrink
+//! the room, each shard has a pinned placeholder item that takes up the unavailable capacity.
+//! `Cache::set_capacity` cannot be used for this: each call rounds down the number of evicted ids
+//! that are remembered, until none is left.
 
 use std::hash::RandomState;
 
@@ -22,14 +22,15 @@ const MAX_SHARDS: u64 = 64;
 /// The size of a typical entry, used to estimate the number of entries. `quick_cache` remembers
 /// half that number of evicted ids.
 const USUAL_ENTRY_BYTES: u64 = 16 << 10;
-/// With fewer estimated items per shard, `quick_cache` would reduce the number of shards.
+/// The lowest estimate of items per shard that is passed to `quick_cache`. With a lower one, it
+/// would reduce the number of shards.
 const MIN_ITEMS_PER_SHARD: u64 = 32;
 
 /// The order in which entries are evicted.
 pub(super) struct EvictionPolicy {
     items: Cache<CacheKey, Item, EvictionHooks, RandomState, EvictionHooks>,
     capacity: u64,
-    /// The id of the pinned item of each shard.
+    /// For each shard, the id of the pinned placeholder that takes up its unavailable capacity.
     reserved_ids: Vec<CacheKey>,
 }
 
@@ -41,7 +42,8 @@ pub(super) struct Evicted {
 
 #[derive(Clone, Copy)]
 struct Item {
-    /// The key of the entry; none for the pinned item.
+    /// The key of the entry. `None` for the placeholder that takes up a shard's unavailable
+    /// capacity.
     key: Option<CacheKey>,
     size: u64,
 }
@@ -69,8 +71,8 @@ impl EvictionPolicy {
         };
         let reserved_ids: Vec<CacheKey> = (0..items.num_shards()).filter_map(id_in_shard).collect();
 
-        // In an empty shard the pinned item becomes hot, so it does not reduce the share for new
-        // entries.
+        // Insert the placeholders while the shards are empty. `quick_cache` then treats them as hot
+        // items, so they do not use up the share that it keeps for new entries.
         for id in &reserved_ids {
             items.insert(*id, Item { key: None, size: 1 });
         }
@@ -91,7 +93,7 @@ impl EvictionPolicy {
             self.items.insert_with_lifecycle(id, item, &mut reported);
         }
 
-        // `quick_cache` also reports a replaced item as evicted.
+        // Keep only real evictions, because `quick_cache` also reports a replaced item as evicted.
         reported.retain(|evicted| !self.items.contains_key(&evicted.id));
         reported
     }

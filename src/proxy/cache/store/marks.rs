@@ -1,8 +1,8 @@
 //! Remembers facts that need no stored entry: why a response was not stored, which keys had the
 //! same response for all users, and which URLs received an unsafe request.
 //!
-//! The tables have a fixed size and evict their least used rows. A lost row costs only a wait or a
-//! hint.
+//! The tables have a fixed size and evict their least used rows. Losing a row is harmless: a
+//! request may wait needlessly for a shared fetch, or a hint may be missing.
 
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ const MARK_LIFETIME: Duration = Duration::from_secs(120);
 /// The least time between two records of the same reason, so that most requests for a busy key do
 /// not write to the table.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
-/// The bytes of cache memory for which each table has one row. Together the tables take less than 1
-/// % of that memory.
+/// Each table gets one row for this many bytes of cache memory. Together the tables take less than
+/// 1 % of that memory.
 const BYTES_PER_ROW: u64 = 64 << 10;
 const MIN_ROWS: u64 = 1_024;
 const MAX_ROWS: u64 = 256 << 10;
@@ -28,7 +28,8 @@ pub(super) struct Marks {
     /// Two marks per key: the first for requests without credentials, the second for requests with
     /// credentials.
     unstored: Cache<CacheKey, [Mark; 2]>,
-    /// The URLs that have not been stored since an unsafe request.
+    /// The URLs that have received an unsafe request, such as a POST, and have not been stored
+    /// since.
     written: Cache<CacheKey, ()>,
     shared: Cache<CacheKey, ()>,
 }
@@ -36,7 +37,8 @@ pub(super) struct Marks {
 #[derive(Clone, Copy, Default)]
 struct Mark {
     last: Option<(Unstored, Moment)>,
-    /// The last reason that will probably apply to the next response too.
+    /// The last reason for not storing that will probably apply to the next response too, and when
+    /// it was recorded.
     lasting: Option<(Unstored, Moment)>,
 }
 

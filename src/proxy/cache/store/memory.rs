@@ -1,7 +1,7 @@
 //! Counts the memory of the cache, from the moment it is allocated until it is freed.
 //!
-//! A body owns its charge. Its memory is therefore counted during the fetch, in the store, and
-//! after eviction for as long as a client still reads the body.
+//! A body owns its memory reservation, a `MemoryCharge`. Its memory is therefore counted during the
+//! fetch, in the store, and after eviction for as long as a client still reads the body.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -16,7 +16,8 @@ const BODY_OVERHEAD: u64 = 64;
 #[derive(Debug)]
 pub(super) struct Memory {
     used: AtomicU64,
-    /// The part of `used` that unstored bodies of unknown length have added with `MemoryCharge::grow`.
+    /// The part of `used` that bodies of unknown length have reserved with `MemoryCharge::grow`. A
+    /// body is no longer included once it is stored.
     grown: AtomicU64,
     limit: AtomicU64,
 }
@@ -157,8 +158,8 @@ impl AsRef<[u8]> for ChargedBody {
     }
 }
 
-/// The memory that a body of this length takes. jemalloc has four size classes for each power of
-/// two.
+/// The memory that a body of this length takes. The length is rounded up to a size class of
+/// jemalloc, which has four classes for each power of two.
 pub(super) fn body_size(length: usize) -> u64 {
     if length == 0 {
         return 0;

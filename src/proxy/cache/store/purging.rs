@@ -1,7 +1,7 @@
 //! Shares the table of purges between threads, and limits its memory.
 //!
-//! A hit compares the entry's stamp with the current stamp, and reads the table only if they
-//! differ.
+//! A stamp is a position in the sequence of purges. A hit compares the entry's stamp with the
+//! current stamp, and reads the table only if they differ.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
@@ -15,19 +15,21 @@ use tradewind_routing::cache::stamps::{Stamp, Stamps, Subject, Verdict};
 use super::entry::CacheEntry;
 use super::tickets::{RunningFetch, RunningFetches};
 
-/// The largest size of the purge table: about 100,000 purges, or five seconds of one issuer at its
-/// highest rate. If purges outpace sweeps and fill the table, their hosts are purged entirely.
+/// The largest size of the purge table. It holds about 100,000 purges, which one issuer can send in
+/// five seconds.
+///
+/// If the table fills up before a sweep frees it, the hosts of its purges are purged entirely.
 pub(super) const MAX_TABLE_BYTES: usize = 32 << 20;
 /// The size to which a full table shrinks, so that it is not full again at once.
 const SHRUNK_TABLE_BYTES: usize = MAX_TABLE_BYTES / 2;
-/// The table size above which a sweep forgets purges although older fetches are still running. The
-/// responses of those fetches are then not stored.
+/// The largest table in which a sweep keeps purges for the sake of fetches that are still running.
+/// Above this size it forgets them, and the responses of those fetches are not stored.
 pub(super) const MAX_RETAINED_BYTES: usize = MAX_TABLE_BYTES / 4;
 
 #[derive(Default)]
 pub(super) struct Purging {
     stamps: RwLock<Stamps>,
-    /// The current stamp of `stamps`, which is read without the lock.
+    /// A copy of `stamps.current()` that can be read without the lock.
     current: AtomicU64,
     /// The stamp up to which all purges have been swept.
     swept: AtomicU64,

@@ -10,7 +10,8 @@ use tradewind_routing::cache::stamps::Stamp;
 use super::urls::UrlVersion;
 use crate::sharded::Sharded;
 
-/// A running fetch or revalidation.
+/// The state of purges and writes at the start of a fetch or revalidation. It shows later whether
+/// the response has been invalidated meanwhile.
 pub(crate) struct FetchTicket {
     pub(super) resource: Arc<Resource>,
     pub(super) version: UrlVersion,
@@ -18,7 +19,7 @@ pub(crate) struct FetchTicket {
     pub(super) running: RunningFetch,
 }
 
-/// How many fetches with each stamp are running.
+/// The number of running fetches, by the position in the sequence of purges at which they began.
 #[derive(Default)]
 pub(super) struct RunningFetches(Sharded<BTreeMap<Stamp, usize>>);
 
@@ -35,8 +36,8 @@ impl FetchTicket {
         self.running.stamp
     }
 
-    /// Whether an unsafe request has invalidated the URL at this node, so that a parent has to
-    /// revalidate.
+    /// Whether an unsafe request, such as a POST, had invalidated the URL at this node before the
+    /// fetch. A parent cache then has to revalidate its own entry.
     pub(crate) fn follows_write(&self) -> bool {
         self.follows_write
     }

@@ -1,8 +1,8 @@
 //! Counts the writes (unsafe requests) to each URL that is stored or being fetched (RFC 9111,
 //! section 4.4).
 //!
-//! One URL can have many keys. Its entries and fetches share one counter, which is dropped with the
-//! last of them. A write to any other URL therefore adds no row, and clients cannot fill this
+//! One URL can have many cache keys. Its entries and fetches share one counter, which is dropped
+//! with the last of them. A write to a URL without a counter adds none, so clients cannot fill this
 //! table.
 
 use std::sync::atomic::AtomicU64;
@@ -73,7 +73,8 @@ impl UrlVersion {
 impl Drop for Counter {
     fn drop(&mut self) {
         let mut counters = self.urls.0.write(&self.url);
-        // Another thread may already have inserted a new counter for the URL.
+        // Remove only a dead counter. Another thread may already have inserted a new one for the
+        // URL.
         if counters.get(&self.url).is_some_and(|counter| counter.strong_count() == 0) {
             counters.remove(&self.url);
         }

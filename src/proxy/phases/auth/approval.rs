@@ -1,9 +1,11 @@
 //! Decides which requests reuse an approval of an auth service (`remember` and `rememberBy`).
 //!
 //! An approval is stored under a digest of the data that it may depend on. By default that is
-//! everything that the service receives. With `rememberBy`, the credentials replace the path, the
-//! query and the other headers, but only if the service has recognised them. The reason is that
-//! services approve public pages for everybody, even for a client with a made-up cookie.
+//! everything that the service receives. With `rememberBy`, the digest covers the credentials
+//! instead of the path, the query and the other headers.
+//!
+//! That applies only if the service has recognised the credentials. Services approve public pages
+//! even for a client with a made-up cookie, and such an approval must not open other pages.
 
 use http::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use tradewind_model::ids::Version;
@@ -39,6 +41,7 @@ impl ApprovalKeys {
             return None;
         }
 
+        // Hash what both keys depend on.
         let mut common = state.digest();
         common.add(settings);
         common.add(&service.payload.version.map(Version::get));
@@ -48,12 +51,14 @@ impl ApprovalKeys {
         common.add(request.method.as_bytes());
         add_headers(&mut common, request.identity.iter().map(|(name, value)| (name, value)));
 
+        // Complete one key with the credentials.
         let received = &request.parts.headers;
         let same_credentials = settings
             .remembered_by
             .as_ref()
             .and_then(|named| credentials_key(common.clone(), named, received));
 
+        // Complete the other key with the rest of the request.
         let mut whole = common;
         whole.add("request");
         whole.add(request.uri.as_bytes());
@@ -62,7 +67,8 @@ impl ApprovalKeys {
         Some(ApprovalKeys { same_request: whole.finish(), same_credentials })
     }
 
-    /// The headers for the target, if an approval is remembered under one of the keys.
+    /// Looks up a remembered approval under either key, and returns the identity headers that it
+    /// adds for the target.
     pub(super) fn find(&self, state: &AuthState, now: Moment) -> Option<Identity> {
         let mut keys = self.same_credentials.iter().chain([&self.same_request]);
         keys.find_map(|key| state.approvals.get(key, now))
@@ -96,12 +102,13 @@ fn credentials_key(
         received.iter().any(|(name, value)| is_named(name) && !value.is_empty());
 
     digest.add("credentials");
-    // A service may prefer `Authorization` to the credentials that the rule names.
+    // Always include `Authorization`, because a service may prefer it to the credentials that the
+    // rule names.
     let credentials = received.iter().filter(|(name, _)| is_named(name) || **name == AUTHORIZATION);
     add_headers(&mut digest, credentials);
 
     for name in &named.cookies {
-        // Servers differ in which of several cookies of one name they use.
+        // Include every cookie of this name, because servers differ in which one they use.
         let values: Vec<&[u8]> = cookies(received, name).collect();
         has_credentials |= values.iter().any(|value| !value.is_empty());
         digest.add(&values);

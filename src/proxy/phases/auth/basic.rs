@@ -64,7 +64,7 @@ pub(super) fn credentials(
     let (name, password) =
         passwords::credentials(sent.as_bytes()).ok_or(AuthFailure::MalformedCredentials)?;
 
-    // Some clients send empty credentials before they prompt their user.
+    // Treat empty credentials as missing. Some clients send them before they prompt their user.
     if name.is_empty() && password.is_empty() {
         return Err(AuthFailure::NoCredentials);
     }

@@ -17,7 +17,8 @@ use crate::exchange::Exchange;
 use crate::exchange::client_chain::Decision;
 use crate::transport::failure::RequestFailure;
 
-/// For how many seconds a refusal is remembered. A certificate may become valid later.
+/// For how many seconds a refusal is remembered. It is short because the certificate may become
+/// valid later.
 const REFUSAL_SECONDS: u64 = 1;
 /// The characters to percent-encode: all but the unreserved ones of RFC 3986.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -32,6 +33,7 @@ pub(super) fn check(
     let client = &exchange.client;
     let now = UnixTime::now();
 
+    // Decide on the certificate, unless the client needs a new handshake to present the right one.
     let decision = match client.chain() {
         Some(chain) => {
             let decision = chain.decision(settings, now.as_secs(), |it| decide(settings, it, now));
@@ -43,13 +45,15 @@ pub(super) fn check(
                 decision
             }
         }
-        // A new connection would not help a client that sends no server name (SNI).
+        // Decide without a certificate if a new connection would not ask for one either, as for a
+        // client that sends no server name (SNI).
         None if !client.is_secured() || settings.is_optional && client.server_name().is_none() => {
             decide(settings, &[], now).0
         }
         None => Err(AuthFailure::CertificateNotRequested),
     };
 
+    // Record the reason for a refusal.
     decision.map_err(|reason| {
         exchange.recorder.auth_failed(reason);
         match reason {
@@ -59,7 +63,8 @@ pub(super) fn check(
     })
 }
 
-/// Whether the client reuses a connection whose handshake has named the CAs of another host.
+/// Whether the connection was opened for another host that trusts different CAs. The handshake has
+/// then asked the client for a certificate from the wrong CAs.
 fn was_asked_for_other_authorities(exchange: &Exchange) -> bool {
     let host = exchange.url().authority.host;
     let names = |host| {

@@ -1,4 +1,4 @@
-//! Ends the open requests and tunnels of a client whose certificate the changed rules refuse.
+//! Ends a client's open requests and tunnels if a rule change makes its certificate unacceptable.
 //!
 //! A task serves one request at a time: it runs an HTTP/1.1 connection or an HTTP/2 stream. The
 //! watch ends only that task, so other streams of the connection continue. A watch exists only for
@@ -30,7 +30,8 @@ use crate::transport::cuts::{self, Cut};
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 tokio::task_local! {
-    /// The request that a guarded task serves. Its recorder keeps it alive.
+    /// The request that the current task serves within `CertificateWatch::guard`. The request's
+    /// recorder holds the strong reference.
     static REQUEST: RefCell<Weak<OpenRequest>>;
 }
 
@@ -67,7 +68,8 @@ impl CertificateWatch {
             tokio::select! {
                 biased;
                 () = self.refused() => {
-                    // A tunnel that has not begun yet would keep the client alive.
+                    // Drop a tunnel that has not begun yet, because it would keep the `Client`
+                    // alive.
                     drop(self.client.take_tunnel());
                     cuts::note_client(Cut::Revoked, self.client.address(), "clientCertificate");
                 }
@@ -84,8 +86,8 @@ impl CertificateWatch {
                 return;
             }
 
-            // Each poll locks the token. A child token avoids contention, because no other thread
-            // shares it.
+            // Wait for the next rule change. Each poll locks the token, so use a child token that
+            // no other thread shares.
             routes.replaced.child_token().cancelled().await;
         }
     }
@@ -99,8 +101,9 @@ impl CertificateWatch {
         filters.iter().filter(|it| !checked.contains(it)).any(|settings| {
             let refuses_at =
                 |time| certificate::decide(settings, &chain.certificates, time).0.is_err();
-            // A stream may outlive its certificate. Expiry alone must not end the stream when the
-            // filter is edited for another client.
+            // Refuse only if the certificate would also have been refused when the request began.
+            // Otherwise any edit of the filter would end the streams whose certificates have
+            // expired meanwhile.
             refuses_at(UnixTime::now()) && refuses_at(request.begun)
         })
     }

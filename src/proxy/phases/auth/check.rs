@@ -27,23 +27,26 @@ pub(crate) async fn authenticate(
     if exchange.filters().is_none_or(|filters| filters.auth.is_empty()) {
         return Ok(());
     }
-    // Boxed, because most rules have no authentication.
+    // Box the future, so that it does not enlarge the futures of the many requests without
+    // authentication.
     Box::pin(run_methods(state, exchange)).await
 }
 
 async fn run_methods(state: &AuthState, exchange: &mut Exchange) -> Result<(), LocalReply> {
-    // The methods change the exchange, so they cannot be borrowed from it.
+    // Clone the rule and the input, because the checks below borrow the exchange mutably.
     let Some(route) = exchange.route.clone() else { return Ok(()) };
     let input = exchange.input.clone();
     let stage = &route.payload.policy.filters.auth;
     let sources = &route.payload.policy.auth_sources;
 
+    // Remove the identity headers that the client has sent, even if no method applies.
     identity::remove_from_client(stage, &mut exchange.parts.headers);
     let methods: Vec<&AuthMethod> = stage.applying(&input).collect();
     if methods.is_empty() {
         return Ok(());
     }
 
+    // Run each method, and collect the identity headers for the target.
     keep_first_authorization(&mut exchange.parts.headers);
     for method in &methods {
         let found = match method {
@@ -67,7 +70,8 @@ async fn run_methods(state: &AuthState, exchange: &mut Exchange) -> Result<(), L
         identity::merge(&mut exchange.added_headers, found);
     }
 
-    // The headers change only now, because every method reads them.
+    // Remove the credentials that the target must not receive. This comes last, because any method
+    // may need to read them.
     for method in &methods {
         if let AuthMethod::Token(settings) = method {
             token_source::remove_unverified(&settings.source, &mut exchange.parts.headers);
@@ -88,8 +92,8 @@ fn keep_first_authorization(headers: &mut HeaderMap) {
     }
 }
 
-/// Whether the client's `Authorization` is withheld from the target, because a method replaces it
-/// or because it holds a password that no `basicAuth` forwards.
+/// Whether the client's `Authorization` is withheld from the target. It is withheld if an
+/// authentication method replaces it, or if it holds a password that no `basicAuth` forwards.
 fn withholds_authorization(methods: &[&AuthMethod]) -> bool {
     let mut is_password = false;
     let mut is_forwarded = false;
@@ -106,8 +110,8 @@ fn withholds_authorization(methods: &[&AuthMethod]) -> bool {
     is_password && !is_forwarded
 }
 
-/// Adds the challenge of a refusal and the cookies of auth services, and marks a user-specific
-/// response as private. This runs after the filters, so that no filter can undo it.
+/// Adds `WWW-Authenticate` after a refusal, adds the cookies of auth services, and marks a
+/// user-specific response as private. This runs after the filters, so that no filter can undo it.
 pub(crate) fn add_response_headers(exchange: &Exchange, response: &mut Response<ProxyBody>) {
     if let Some(challenge) = &exchange.challenge {
         response.headers_mut().insert(WWW_AUTHENTICATE, challenge.clone());

@@ -35,6 +35,7 @@ pub(super) async fn check(
     let service = service(&exchange.worker.routes.load(), settings).cloned();
     let service = service.ok_or_else(|| unavailable(exchange))?;
 
+    // Reuse a remembered approval, or else ask the service.
     let request = ServiceRequest::about(exchange)?;
     let asked_at = exchange.worker.clock.now();
     let keys = ApprovalKeys::of(state, settings, &service, &request, exchange);
@@ -47,6 +48,7 @@ pub(super) async fn check(
         return Err(refusal(settings, response, exchange).await);
     }
 
+    // Remember the approval, with the headers that it adds for the target.
     let (head, body) = response.into_parts();
     let identity = copied_headers(settings, &head.headers);
     if let Some(keys) = keys {
@@ -55,6 +57,7 @@ pub(super) async fn check(
         state.approvals.insert(key, identity.clone(), now, settings.remembered);
     }
 
+    // Keep the service's cookies for the response to this client.
     exchange.auth_cookies.extend(service_cookies::selected(settings, &head.headers));
     discard(body).await;
     Ok(identity)
@@ -66,7 +69,8 @@ pub(super) fn service<'r>(
     settings: &ForwardAuth,
 ) -> Option<&'r Arc<ActiveRoute>> {
     let route = routes.route(&settings.rule).filter(|route| !route.payload.upstreams.is_empty());
-    // A TCP target, such as a database, would interpret the lines of the request as commands.
+    // Exclude TCP rules. A target such as a database would interpret the lines of the request as
+    // commands.
     route.filter(|route| !route.payload.policy.is_tcp())
 }
 
@@ -97,8 +101,10 @@ async fn ask_service(
     response.map_err(|_| unavailable(exchange))
 }
 
-/// The `rewrite.host` of the service's rule. A `hostTemplate` is not used: it would let the client
-/// choose the virtual host that decides, and a default page with the status 200 lets everybody in.
+/// Returns the `rewrite.host` of the auth service's rule.
+///
+/// A `hostTemplate` is ignored, because it would let the client choose the virtual host that
+/// decides. A default page with the status 200 would then let everybody in.
 fn rewritten_host(subrequest: &Exchange) -> Result<Option<HeaderValue>, RequestFailure> {
     let rewrite = subrequest.filters().and_then(|it| it.rewrite.applying(&subrequest.input).next());
     let host = rewrite.and_then(|rewrite| rewrite.host.as_deref());
@@ -127,6 +133,7 @@ async fn refusal(
     };
     exchange.recorder.auth_failed(reason);
 
+    // Give a gRPC caller a gRPC error, unless the service has sent one itself.
     let (head, body) = response.into_parts();
     if exchange.call.is_some() && !head.headers.contains_key("grpc-status") {
         discard(body).await;
@@ -134,6 +141,7 @@ async fn refusal(
         return grpc_failure(head.status).into();
     }
 
+    // Redirect an unauthenticated visitor to the sign-in page.
     if let Some(page) = &settings.sign_in
         && head.status == StatusCode::UNAUTHORIZED
         && exchange.call.is_none()
@@ -142,6 +150,7 @@ async fn refusal(
         return sign_in(page, &head.headers, exchange);
     }
 
+    // Otherwise pass the service's response on.
     if exchange.parts.method == Method::HEAD {
         discard(body).await;
         return Response::from_parts(head, ProxyBody::empty()).into();
@@ -149,8 +158,8 @@ async fn refusal(
     Response::from_parts(head, body).into()
 }
 
-/// Builds the redirect to the sign-in page. It keeps the cookies of the refusal, which may end a
-/// session.
+/// Builds the redirect to the sign-in page. It keeps the cookies that the auth service has set in
+/// its refusal, because they may end a session.
 fn sign_in(page: &SignInUrl, refusal: &HeaderMap, exchange: &Exchange) -> LocalReply {
     let url = exchange.url();
     let uri = url.uri.path_and_query().map_or("/", PathAndQuery::as_str);

@@ -13,8 +13,10 @@ use crate::transport::headers;
 /// The headers that one authentication method adds to the target's request.
 pub(super) type Identity = Vec<(HeaderName, HeaderValue)>;
 
-/// Removes the client's own values of the headers that these methods can set. Trailers arrive
-/// later, so only their announcement is removed here (see `attempts::request_body`).
+/// Removes the client's own values of the headers that these authentication methods can set.
+///
+/// Trailers arrive later, so only their names are removed here, from the `Trailer` header. See
+/// `attempts::request_body` for the trailers themselves.
 pub(super) fn remove_from_client(methods: &FilterStage<AuthMethod>, received: &mut HeaderMap) {
     remove_all(received, |name| methods.reserves(name));
 
@@ -26,7 +28,8 @@ pub(super) fn remove_from_client(methods: &FilterStage<AuthMethod>, received: &m
     }
 }
 
-/// Adds the headers of a method, except those that an earlier method has already set.
+/// Adds the identity headers of one authentication method to `known`, except those that an earlier
+/// method has already set.
 pub(super) fn merge(known: &mut Identity, mut more: Identity) {
     more.retain(|(name, _)| {
         !known.iter().any(|(earlier, _)| is_read_as(name.as_str(), earlier.as_str()))
@@ -34,7 +37,8 @@ pub(super) fn merge(known: &mut Identity, mut more: Identity) {
     known.append(&mut more);
 }
 
-/// Removes the matching headers in one pass, because a client can send thousands of spellings.
+/// Removes the matching headers. It scans the headers only once, because a client can send
+/// thousands of spellings of one name.
 pub(super) fn remove_all(headers: &mut HeaderMap, matches: impl Fn(&HeaderName) -> bool) {
     let names: Vec<HeaderName> = headers.keys().filter(|name| matches(name)).cloned().collect();
     for name in names {

@@ -47,7 +47,8 @@ impl<T: Clone> AuthCache<T> {
         let mut results = self.0.lock(key.0[0]);
         if results.len() >= SHARD_RESULTS {
             results.retain(|_, (until, _)| *until > now);
-            // If the shard stayed nearly full, the next insertions would soon scan it again.
+            // Clear a shard that is still nearly full, or the next insertions would soon scan it
+            // again.
             if results.len() > SHARD_RESULTS / 4 * 3 {
                 results.clear();
             }

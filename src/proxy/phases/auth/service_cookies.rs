@@ -46,7 +46,7 @@ pub(super) fn renew(cookies: &[HeaderValue], request: &mut HeaderMap) {
     for cookie in cookies {
         let pair = cookie.as_bytes().split(|byte| *byte == b';').next().unwrap_or_default();
         pairs.retain(|earlier| name(earlier) != name(pair));
-        // Services delete a cookie by sending it without a value.
+        // Leave out a cookie without a value, which is how services delete it.
         if pair.trim_ascii().len() > name(pair).len() + 1 {
             pairs.push(pair.trim_ascii());
         }

@@ -41,7 +41,8 @@ impl ServiceRequest {
         parts.method = Method::GET;
         parts.version = Version::HTTP_11;
 
-        // The service must not rely on a hop-by-hop header, which the target will not receive.
+        // Remove the headers that the service must not see. These include hop-by-hop headers,
+        // because it must not rely on a header that the target will not receive.
         let hop_by_hop = headers::named_by_connection(&original.headers, exchange.presence);
         for name in hop_by_hop.into_iter().chain(OMITTED_HEADERS) {
             parts.headers.remove(name);
@@ -49,10 +50,12 @@ impl ServiceRequest {
         remove_all(&mut parts.headers, describes_request);
         service_cookies::renew(&exchange.auth_cookies, &mut parts.headers);
 
-        // Every service checks the client's own `Authorization`, not one that is for the target.
+        // Pass on the identity headers from earlier methods. Leave out an `Authorization` that is
+        // meant for the target, because every service checks the client's own.
         let mut identity = exchange.added_headers.clone();
         identity.retain(|(name, _)| *name != AUTHORIZATION && !describes_request(name));
 
+        // State the client's original URL and method.
         let uri = match original.uri.query() {
             Some(query) => {
                 HeaderValue::try_from(format!("{}?{query}", original.uri.path()).into_bytes())
@@ -81,7 +84,8 @@ impl ServiceRequest {
         subrequest.added_headers.push((FORWARDED_METHOD, self.method));
 
         if let Some(trusted) = &mut subrequest.trusted {
-            // These two headers could name a different host than the one that selected the rule.
+            // Drop the trusted proxy's `X-Forwarded-Host` and `Forwarded`. They could name a
+            // different host than the one that selected the rule.
             trusted.host = None;
             trusted.forwarded = None;
         }

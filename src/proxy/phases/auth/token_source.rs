@@ -20,7 +20,7 @@ pub(super) fn find<'h>(source: &TokenLocation, headers: &'h HeaderMap) -> Option
 
 /// Removes the tokens other than the one that `find` returns, because a target may trust them.
 pub(super) fn remove_unverified(source: &TokenLocation, headers: &mut HeaderMap) {
-    // `check` has dropped further values of `Authorization` already.
+    // The default location is `Authorization`, whose further values `check` has already dropped.
     if source.is_default() {
         return;
     }

@@ -36,6 +36,7 @@ pub(super) fn look_up(
     rewritten: Option<OutgoingUrl>,
     trace: &mut Trace,
 ) -> Flow {
+    // Find the filter that applies.
     let filters = request.filters();
     let mut caches = filters.cache.sourced(&request.input);
     let Some(filter) = caches.find(|it| request.applies(it, trace)) else { return Ok(()) };
@@ -46,6 +47,7 @@ pub(super) fn look_up(
         return Ok(());
     }
 
+    // Stop if the request bypasses the cache.
     let of_node = request.node.and_then(|node| Bypass::of_node(node.cache, node.is_provisional));
     let of_cookies = Bypass::of_cookies(settings, &request.parts.headers);
     if let Some(reason) = Bypass::of_head(request.parts).or(of_cookies).or(of_node) {
@@ -54,6 +56,7 @@ pub(super) fn look_up(
         return Ok(());
     }
 
+    // Work out the URL for the target, and the inputs for header templates.
     let mut outgoing = rewritten.unwrap_or_else(|| unchanged_url(request));
     key::remove_ignored_query(settings, &mut outgoing);
 
@@ -67,7 +70,7 @@ pub(super) fn look_up(
         template_headers: &template_headers,
     };
 
-    // The key depends on the headers as the target would receive them.
+    // Work out the headers that the target would receive, because the key depends on them.
     let mut fields: HeaderMap = request.parts.headers.clone();
     if settings.session_cookies.is_some() && fields.remove(COOKIE).is_some() {
         let text = "the cookies are removed, because `sessionCookies` names none of them";
@@ -80,6 +83,7 @@ pub(super) fn look_up(
         filter.edit(&mut fields, &received);
     }
 
+    // Describe the key.
     let methods: Vec<&AuthMethod> = filters.auth.applying(&request.input).collect();
     let added = methods.iter().flat_map(|method| method.headers());
     let identity: Vec<_> = added.map(|name| (name.clone(), HeaderValue::from_static(""))).collect();
@@ -92,12 +96,13 @@ pub(super) fn look_up(
         outgoing: &outgoing,
         fields: &fields,
         identity: &identity,
-        // Forwarding headers affect the key only in a request from a trusted proxy.
+        // Assume a trusted proxy, because only then do forwarding headers affect the key.
         is_from_trusted_proxy: true,
     };
     let credentials = Credentials::of(&fields, methods.iter().any(|it| it.is_credential()));
     trace.steps.push(request.step(source, describe_key(&key_source, credentials)));
 
+    // Go on only at a node, and only if the key does not depend on the user.
     let Some(node) = request.node else { return Ok(()) };
     if !identity.is_empty() {
         let text = "the entries depend on the user, which only a real request has";
@@ -105,6 +110,7 @@ pub(super) fn look_up(
         return Ok(());
     }
 
+    // Describe the parent caches and the stored entries.
     let asked = CacheRequest { headers: &fields, credentials, ttl: settings.ttl };
     let key = key_source.key();
     for text in parents::describe(request.route, &settings.parent, key, node) {
@@ -168,6 +174,7 @@ fn explain_entries(
     let now = node.clock.now();
     let entries = node.cache.entries_of(&key);
 
+    // Describe what the node knows about the key.
     if let Some((reason, at)) = node.cache.last_unstored(&key) {
         let text = format!(
             "a response was not stored {} ago ({}): {}",
@@ -181,6 +188,7 @@ fn explain_entries(
         trace.steps.push(request.step(source, describe_variants(&entries)));
     }
 
+    // Find the entry that this request would use.
     let is_member =
         |target: &SourceTarget| member_in_use(request.route, None, target, now).is_some();
     let CacheLookup::Found(FoundEntry { entry, freshness }) =
@@ -195,6 +203,7 @@ fn explain_entries(
         return Ok(());
     };
 
+    // A fresh entry answers the request, unless that depends on which set of targets is chosen.
     let settings = request.filters().cache_for(&request.input);
     let stale_if_error = settings.and_then(|settings| settings.stale_if_error);
     let step = request.step(source, describe_entry(&entry, freshness, now, stale_if_error));

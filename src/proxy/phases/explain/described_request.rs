@@ -12,9 +12,10 @@ use crate::phases::explain::request::{ClientAddress, PeerAddress, PortName};
 /// `?method=GET&url=http://shop.example/api&header=x-beta:%201&client=203.0.113.9`.
 pub fn described_request(query: &str) -> Result<Request<()>, String> {
     let mut request = Request::new(());
-    // Only HTTP/1.0 allows requests without a `Host`.
+    // Use HTTP/1.0, because only that version allows a request without a `Host`.
     *request.version_mut() = Version::HTTP_10;
 
+    // Apply each query parameter to the request.
     let mut url = None;
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -46,7 +47,7 @@ pub fn described_request(query: &str) -> Result<Request<()>, String> {
         }
     }
 
-    // A TCP connection has no URL, so the port's name is enough.
+    // Require a URL unless a port is named, because a plain TCP connection has no URL.
     let url = url.or_else(|| request.extensions().get::<PortName>().map(|_| Uri::default()));
     let url = url.ok_or("the parameter url is missing")?;
 

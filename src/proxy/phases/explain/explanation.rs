@@ -18,7 +18,8 @@ pub struct Explanation {
     pub(crate) alternative: usize,
     /// The sites of the host, the most specific one first.
     pub sites: Vec<RuleId>,
-    /// Further sites and rules, of which only the protecting filters apply.
+    /// Further sites and rules that contribute only their protecting filters, such as access rules
+    /// and authentication.
     pub protecting: Vec<RuleId>,
     /// The other rules of the host, each with the reason why it does not take the request.
     pub(crate) other_rules: Vec<(RuleId, String)>,
@@ -88,10 +89,11 @@ pub struct RequestVerdict {
     pub(crate) next: Option<String>,
 }
 
-/// The result of explaining one phase. `Err` ends the walk, just as a `LocalReply` ends a real request.
+/// The result of explaining one phase. `Err` skips the remaining phases, just as a `LocalReply`
+/// ends a real request.
 pub(super) type Flow = Result<(), Box<RequestVerdict>>;
 
-/// The action of a request that passes all phases before the choice of a target.
+/// The verdict's `action` for a request that gets as far as target selection.
 pub(super) const TARGETS: &str = "targets";
 
 impl Explanation {
@@ -131,7 +133,7 @@ impl Explanation {
 }
 
 impl RequestVerdict {
-    /// Whether the request passes all phases before the choice of a target.
+    /// Whether the request gets as far as target selection.
     pub(crate) fn is_forwarded(&self) -> bool {
         self.action == TARGETS
     }

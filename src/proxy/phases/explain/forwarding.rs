@@ -62,6 +62,7 @@ fn rewrite_by_filter(
         return Ok(None);
     }
 
+    // Refuse a path that could escape from the paths that the rule matches.
     check_published(&request.route.rule, &request.url.path, request.prefix).map_err(|failure| {
         let text =
             "a target may read a `..` in this path, and leave the paths that the rule matches";
@@ -72,6 +73,7 @@ fn rewrite_by_filter(
     let mut rewrites = filters.rewrite.sourced(&request.input);
     let Some(filter) = rewrites.find(|it| request.applies(it, trace)) else { return Ok(None) };
 
+    // Apply the rewrite, and refuse the request if that fails or bypasses a protection.
     let headers = request.authenticated_headers();
     let filler = request.filler(&headers);
     let RoutedRequest { routes, parts, prefix, .. } = *request;
@@ -90,6 +92,7 @@ fn rewrite_by_filter(
         request.step(filter.source, text).refuses("rewrite", failure)
     })?;
 
+    // Describe the new URL.
     let mut text = format!("the target receives {}", outgoing.uri);
     if let Some(host) = outgoing.host.as_ref().filter(|host| *host != request.url.authority.whole) {
         text.push_str(&format!(" with the host {}", String::from_utf8_lossy(host.as_bytes())));
@@ -98,7 +101,8 @@ fn rewrite_by_filter(
     Ok(Some(outgoing))
 }
 
-/// Ends the walk if the rule redirects, has a fixed response or reports readiness.
+/// Ends the explanation with a verdict if the rule redirects, has a fixed response or reports
+/// readiness.
 pub(super) fn answer_without_targets(request: &RoutedRequest<'_>, trace: &mut Trace) -> Flow {
     let step = |phase, text: &str| ExplainedStep::new(phase, Some(request.route), text);
     let fixed = |action, respond: &Respond, text| {
@@ -129,8 +133,8 @@ pub(super) fn answer_without_targets(request: &RoutedRequest<'_>, trace: &mut Tr
     })
 }
 
-/// Explains the first `abort` that applies. The filter ends the walk only if it fails every
-/// request.
+/// Explains the first `abort` that applies. The explanation ends there only if the filter fails
+/// every request.
 pub(super) fn abort(request: &RoutedRequest<'_>, trace: &mut Trace) -> Flow {
     let mut filters = request.filters().abort.sourced(&request.input);
     let Some(filter) = filters.find(|it| request.applies(it, trace)) else { return Ok(()) };
@@ -143,8 +147,8 @@ pub(super) fn abort(request: &RoutedRequest<'_>, trace: &mut Trace) -> Flow {
     Ok(())
 }
 
-/// Explains the `mirror` filters. A missing receiver is reported only at a node, because elsewhere
-/// the route table may be incomplete.
+/// Explains the `mirror` filters. Only a node reports that the receiving rule is missing, because
+/// elsewhere the route table may be incomplete.
 pub(super) fn mirrors(request: &RoutedRequest<'_>, trace: &mut Trace) {
     for filter in request.filters().mirrors.sourced(&request.input) {
         if !request.applies(&filter, trace) {
@@ -162,8 +166,8 @@ pub(super) fn mirrors(request: &RoutedRequest<'_>, trace: &mut Trace) {
     }
 }
 
-/// Explains the answer of a `ready` rule. Only a node knows its readiness, so an orchestrator
-/// assumes it.
+/// Explains the answer of a `ready` rule. An orchestrator cannot know whether a node is ready, so
+/// it assumes that it is.
 fn report_readiness(request: &RoutedRequest<'_>, trace: &mut Trace) -> Box<RequestVerdict> {
     let RoutedRequest { routes, route, .. } = *request;
     let step = |text: String| ExplainedStep::new("ready", Some(route), text);
@@ -185,7 +189,8 @@ fn report_readiness(request: &RoutedRequest<'_>, trace: &mut Trace) -> Box<Reque
 
 /// Explains `limits.maxRequestBody`, `limits.maxInFlight`, and the edits of the request's headers.
 pub(super) fn prepare_attempts(request: &RoutedRequest<'_>, trace: &mut Trace) -> Flow {
-    // Only the rule and its sites set limits. The later levels contribute only protecting filters.
+    // Take limits only from the rule and its sites. The other routes in `levels` contribute only
+    // protecting filters.
     let sites = request.routes.sites_at(request.asked.port, request.asked.host).len();
     let levels = || request.levels.iter().take(1 + sites);
 
@@ -215,7 +220,8 @@ pub(super) fn prepare_attempts(request: &RoutedRequest<'_>, trace: &mut Trace) -
     Ok(())
 }
 
-/// The verdict for a request that has passed all phases. `known` is empty except at a node.
+/// Explains target selection for a request that has passed all other phases. `known` is the current
+/// state of the targets. It is empty except at a node.
 pub(super) fn choose_target(
     request: &RoutedRequest<'_>,
     known: &[ExplainedTarget],
@@ -223,6 +229,7 @@ pub(super) fn choose_target(
     let step = |text: String| ExplainedStep::new(TARGETS, Some(request.route), text);
     let rule = request.route.rule_with_targets();
 
+    // Refuse the request if the rule's pools are empty.
     if rule.targets().is_empty() {
         let pools: Vec<&str> = rule.pool_names().map(PoolName::as_str).collect();
         let pools = pools.join(" or ");
@@ -236,6 +243,7 @@ pub(super) fn choose_target(
         return step(text).refuses(TARGETS, RequestFailure::NoTarget).with_next("tradewind check");
     }
 
+    // Refuse it if no target is available, and say why.
     let is_available = match request.node {
         Some(_) => targets::is_any_available(known),
         None => rule.targets().iter().any(|target| target.weight > 0),
@@ -257,6 +265,7 @@ pub(super) fn choose_target(
         return step(text.to_owned()).refuses(TARGETS, RequestFailure::NoTarget);
     }
 
+    // Describe how a target is chosen.
     let policy = match rule.balance {
         Balance::Latency => "by latency",
         Balance::LeastRequests => "by the fewest requests in progress",

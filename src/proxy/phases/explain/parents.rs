@@ -26,7 +26,7 @@ pub(super) fn describe(
     }
 
     let usable = route.payload.upstreams.iter().enumerate().filter(|(_, it)| it.weight > 0);
-    // Each distinct path is listed with the first target that uses it.
+    // Describe each target's path, and keep each distinct path with the first target that uses it.
     let mut paths: Vec<(String, &str)> = Vec::new();
     for (index, upstream) in usable {
         let of_target = TargetParents::new(node.parents, node.region, route, index, choice);
@@ -43,6 +43,7 @@ pub(super) fn describe(
         }
     }
 
+    // Name the targets only if their paths differ.
     match &paths[..] {
         [(path, _)] => vec![format!("a miss {path}")],
         paths => paths.iter().map(|(path, target)| format!("a miss for {target} {path}")).collect(),

@@ -1,4 +1,5 @@
-//! The places that a rule compares by latency: the share of each, and the numbers behind it.
+//! Explains the places that a rule compares by latency: the share of each, and the numbers behind
+//! it. A place consists of the targets of one set and region that are about equally far away.
 
 use std::collections::BTreeMap;
 

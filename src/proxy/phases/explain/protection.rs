@@ -113,6 +113,7 @@ pub(super) fn check_limits(request: &RoutedRequest<'_>, trace: &mut Trace) -> Fl
             continue;
         }
 
+        // Look up whether the client would have to wait, which only a node knows.
         let limit = filter.does;
         let rate = request.described(filter.source).text;
         let client = limit.client(&received);
@@ -123,6 +124,7 @@ pub(super) fn check_limits(request: &RoutedRequest<'_>, trace: &mut Trace) -> Fl
             continue;
         };
 
+        // The limit is reached, so refuse the request unless this is a dry run.
         let quota = rate_limit::quota(limit.limit, wait);
         let text = format!("the client has used up its {rate}, and has to wait {} s", quota.wait);
         let step = request.step(filter.source, text);
@@ -143,6 +145,7 @@ pub(super) fn authenticate(request: &RoutedRequest<'_>, trace: &mut Trace) -> Fl
             continue;
         }
 
+        // Run the method up to the point at which it would verify credentials.
         let method = filter.does;
         let sources = &request.route.payload.policy.auth_sources;
         let lacks_source = request.node.is_some() && sources.lacks_source_of(method);
@@ -150,6 +153,7 @@ pub(super) fn authenticate(request: &RoutedRequest<'_>, trace: &mut Trace) -> Fl
         let pending =
             preview(method, methods, &request.parts.headers, request.routes, lacks_source);
 
+        // Describe the remaining verification, and the assumption that it succeeds.
         let (text, assumption) = match pending.map_err(|why| refusal(method, why, step))? {
             PendingVerification::Certificate if matches!(method, AuthMethod::Certificate(it) if it.is_optional) => {
                 (

@@ -12,19 +12,20 @@ use crate::exchange::url;
 use crate::exchange::url::{BadRequest, RequestUrl};
 use crate::transport::headers::REQUEST_ID;
 
-/// The address of the client, as an extension of a described request.
+/// The client's address, stored in the extensions of the request to explain.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClientAddress(pub(crate) IpAddr);
 
-/// The address of the proxy in front of the node, as an extension of a described request.
+/// The address of the proxy in front of the node, stored in the extensions of the request to
+/// explain.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PeerAddress(pub(super) IpAddr);
 
-/// The named port at which a described request arrives, as an extension of that request.
+/// The name of the receiving port, stored in the extensions of the request to explain.
 #[derive(Clone, Debug)]
 pub(super) struct PortName(pub(super) String);
 
-/// The headers that templates read from a described request. If only a real request would have a
+/// The headers that templates read from the request to explain. If only a real request would have a
 /// value, the header's name in upper case serves as a placeholder.
 pub(super) struct DescribedHeaders<'r> {
     received: &'r HeaderMap,
@@ -33,18 +34,18 @@ pub(super) struct DescribedHeaders<'r> {
     generated_id: Option<HeaderValue>,
 }
 
-/// The host of a described request as rules see it; `None` if the request is malformed.
+/// The host of the request to explain, as rules see it. `None` if the request is malformed.
 pub fn host_of(request: &Request<()>) -> Option<String> {
     let authority = url::authority(request.uri(), request.headers(), request.version());
     authority.ok().map(|authority| authority.host.into_owned())
 }
 
-/// The named port of a described request.
+/// The name of the port at which the request to explain arrives, if one is given.
 pub fn port_of(extensions: &http::Extensions) -> Option<&str> {
     extensions.get().map(|PortName(name)| name.as_str())
 }
 
-/// The URL as admission parses it.
+/// Parses the URL as the admission phase does for a real request.
 pub(super) fn url_of(parts: &request::Parts) -> Result<RequestUrl<'_>, BadRequest> {
     let authority = url::authority(&parts.uri, &parts.headers, parts.version)?;
     let path = url::path(&parts.uri, &parts.method)?;
@@ -68,8 +69,8 @@ pub(super) fn match_input<'r>(
 }
 
 impl<'r> DescribedHeaders<'r> {
-    /// Builds the headers as they are after the methods in `succeeded`, a subset of `auth`, have
-    /// run.
+    /// Builds the headers as they are after the authentication methods in `succeeded` have run.
+    /// `auth` has all of the rule's methods.
     pub(super) fn new<'m>(
         received: &'r HeaderMap,
         auth: &'r FilterStage<AuthMethod>,

@@ -47,9 +47,12 @@ pub(super) fn edit_headers(
     trace: &mut Trace,
 ) {
     let steps: Vec<_> = stage.sourced(&request.input).collect();
-    // Filters with templates have a further step, which only adds `Vary`.
+    // Group the steps by filter, because a filter with templates has a second step that adds
+    // `Vary`.
     for same in steps.chunk_by(|one, next| one.source == next.source) {
         let source = same[0].source;
+
+        // Describe a filter that applies only to one group of targets.
         if same[0].does.for_group().is_some() && request.applies(&same[0], trace) {
             trace.steps.push(request.described(source));
         }
@@ -63,6 +66,7 @@ pub(super) fn edit_headers(
             continue;
         }
 
+        // Describe the filter, and name its headers that a more specific rule or site overrides.
         let edited: Vec<_> = same.iter().flat_map(|step| step.does.names()).collect();
         let written = edits.set.iter().chain(&edits.add).map(|(name, _)| name).chain(&edits.remove);
         let overridden: Vec<&str> =

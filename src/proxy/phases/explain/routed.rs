@@ -1,4 +1,4 @@
-//! A described request with its rule and its sites. It is the counterpart of `Exchange` in an
+//! The request to explain, with its rule and its sites. It is the counterpart of `Exchange` in an
 //! explanation.
 
 use std::sync::Arc;
@@ -48,7 +48,8 @@ pub(super) struct RoutedRequest<'r> {
     pub(super) parts: &'r request::Parts,
     pub(super) url: &'r RequestUrl<'r>,
     pub(super) asked: &'r MatchInput<'r>,
-    /// The rule combined with its sites and with the further protection.
+    /// The rule combined with its sites, and with the protecting filters of other rules and sites
+    /// that cover the request.
     pub(super) route: &'r ActiveRoute,
     /// The rule, its sites and the further protecting routes, indexed by `FilterSource::level`.
     pub(super) levels: Vec<&'r Arc<ActiveRoute>>,
@@ -88,7 +89,7 @@ impl<'r> RoutedRequest<'r> {
     }
 
     /// Builds the step of a filter with this text. Appends a remark if the filter applies only
-    /// because of another reading of the path.
+    /// because a target might interpret the path differently.
     pub(super) fn step(&self, source: FilterSource, text: impl Into<String>) -> ExplainedStep {
         let mut text = text.into();
         let (filter, when) = self.filter(source).parts();

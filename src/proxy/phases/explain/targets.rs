@@ -26,8 +26,8 @@ pub struct ExplainedTarget {
     pub region: String,
     /// The target's pool and the rule that added it, if it comes from a pool.
     pub added_by: Option<(PoolName, RuleId)>,
-    /// The target's level, or why it is left out. `None` if the rule treats all of its targets
-    /// alike.
+    /// The target's priority and regional step, or why `balance.regions` leaves it out. `None` if
+    /// the rule treats all of its targets alike.
     pub level: Option<Result<Level, LeftOut>>,
     pub now: Explained,
     /// Why traffic goes to a more distant target instead of this one.
@@ -58,6 +58,7 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
         running.upstreams.steering().filter(|it| it.levels.is_some() || it.has_left_out());
     let level = |index: usize| steering.map(|steering| steering.placed[index]);
 
+    // Work out why each target gets less traffic than those that it competes with.
     let explained = explanation(running, now).targets;
     let is_rival = |own: usize, other: usize| {
         let is_same_level = level(own) == level(other);
@@ -75,6 +76,7 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
         upstream.set.is_some() && upstream.weight > 0 && policy.balance != Balance::First
     };
 
+    // Merge the replicas of each DNS name into one target.
     let of_name = |replicas: Range<usize>| {
         let is_in_service =
             |at: usize| matches!(explained[at].standing, Standing::Ready | Standing::Unknown);

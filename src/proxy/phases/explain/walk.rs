@@ -1,4 +1,4 @@
-//! Takes a described request through the phases, in the order of `Pipeline::before_target`.
+//! Takes the request to explain through the phases, in the order of `Pipeline::before_target`.
 //!
 //! Each phase is marked by a `Phase:` comment. A test compares these comments with the pipeline, so
 //! that a new phase cannot be forgotten here.
@@ -45,7 +45,7 @@ pub fn explain(
     let mut url = match url_of(&parts) {
         Ok(url) => url,
         Err(why) => {
-            // Admission looks at the method first.
+            // A refused method takes precedence over a malformed URL, as for a real request.
             let step = ExplainedStep::new("admission", None, why.as_str());
             let malformed = step.refuses("invalid", RequestFailure::BadRequest(why.as_str()));
             return ending_with(*check_method(&parts).err().unwrap_or(malformed), Trace::default());
@@ -53,7 +53,8 @@ pub fn explain(
     };
 
     if let Some(whole_port) = routes.passthrough(port_of(&parts.extensions), None) {
-        // The URL must match the one that `listener/passthrough.rs` builds for such a connection.
+        // One rule takes every connection of this port. Build the same URL as
+        // `listener/passthrough.rs` does for such a connection.
         url.scheme = "https";
         if whole_port.carried == Carried::Tcp {
             url.authority.host = "".into();
@@ -65,6 +66,7 @@ pub fn explain(
     let taken = route::rule_for(routes, &url, &parts.method, &asked).map(|it| it.route);
     let is_readiness_check = taken.is_some_and(|route| route.is_ready_rule());
 
+    // Explain the TLS handshake, if the node terminates it.
     if let Some(certificates) = node.and_then(|node| node.certificates)
         && url.scheme == "https"
         && !routes.passes(asked.port, asked.host)
@@ -72,10 +74,12 @@ pub fn explain(
         handshake(certificates, &url.authority.host, &mut trace);
     }
 
+    // Explain the phases before and after routing. An early verdict takes precedence.
     let early = before_routing(routes, &parts, &url, node, is_readiness_check, &mut trace);
     let mut explanation = explain_routed(routes, &parts, (&url, &asked), node, trace);
     if let Err(verdict) = early {
-        // The rule and its targets stay in the result, because a request over HTTPS would use them.
+        // Keep the rule and its targets in the result. After a redirect to HTTPS, the next request
+        // would use them.
         explanation.trace = Trace { steps: vec![verdict.step.clone()], ..Trace::default() };
         explanation.verdict = *verdict;
     }
@@ -84,6 +88,7 @@ pub fn explain(
         explanation.trace.notes.push(FORWARDED_CLIENT.to_owned());
     }
 
+    // List the other rules of the host, with the reasons why they do not take the request.
     let header = |name: &str| parts.headers.get(name).and_then(|value| value.to_str().ok());
     let taken = taken.map(|route| &route.id);
     let others = rejected(routes.routes(), &asked, &header, taken, MAX_OTHER_RULES);
@@ -207,6 +212,7 @@ fn explain_routed<'r>(
     let rule = matched.as_ref().map(|matched| matched.route);
     trace.steps.extend(matched.as_ref().map(|it| match_step(it.route, it.alternative)));
 
+    // Combine the rule with its sites and with the other routes that protect the request.
     let mut held = None;
     let Some(matched) = routes.with_sites(&sites, &further.routes, matched, &mut held) else {
         if asked.client.is_none() && routes.routes().any(|it| is_for_some_clients(it, asked)) {
@@ -229,6 +235,7 @@ fn explain_routed<'r>(
         input: route.payload.policy.filters.input(asked, route.capture(matched.alternative, asked)),
     };
 
+    // Explain the remaining phases.
     let targets = node.map_or_else(Vec::new, |node| targets::targets(route, node.clock.now()));
     let verdict = decide(&request, &targets, &mut trace);
     if depends_on_unknown_client(&request) {

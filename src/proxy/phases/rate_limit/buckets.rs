@@ -83,7 +83,7 @@ impl Buckets {
         usage
     }
 
-    /// The levels of the buckets that `keep` selects.
+    /// Lists the fill level of each bucket that `keep` selects.
     pub(super) fn levels(&self, now: Moment, keep: fn(&BucketLevel) -> bool) -> Vec<BucketLevel> {
         let mut levels = Vec::new();
         for shard in &self.0 {

@@ -1,4 +1,5 @@
-//! Decides whether a request is within all of its rate limits, and exchanges usage with the control side.
+//! Decides whether a request is within all of its rate limits. Also reports this node's usage of
+//! shared limits, and applies that of other nodes.
 //!
 //! Invariant: a request uses either all of its limits or none of them.
 
@@ -35,16 +36,16 @@ struct LimitCharge<'l> {
     limit: &'l ActiveLimit,
     client: LimitClient,
     buckets: ClientBuckets,
-    /// The usage that is carried over from an earlier version of the limit, with the time of the
-    /// edit.
+    /// The usage that is carried over from before an edit of the limit: when the edit happened, and
+    /// how long that usage takes to refill.
     inherited: Option<(Moment, Duration)>,
     /// How long the client has to wait, if the limit refuses the request.
     wait: Option<Duration>,
 }
 
 impl RateLimiter {
-    /// Admits or refuses a request. `limits` pairs each of its limits with the client as that limit
-    /// identifies it.
+    /// Admits or refuses a request. `limits` lists the request's limits, each with the client's
+    /// identity under that limit, such as an address or a key.
     ///
     /// # Errors
     /// Fails if a limit is reached and is not a dry run. The error has the limit with the longest
@@ -91,12 +92,13 @@ impl RateLimiter {
         mut charges: Vec<LimitCharge<'l>>,
         now: Moment,
     ) -> Result<(), (&'l ActiveLimit, Duration)> {
+        // Check all limits before charging any.
         let mut locked = self.buckets.lock(charges.iter().flat_map(|it| all_ids(it.buckets)));
         for charge in &mut charges {
             let id = deciding_id(charge.buckets, &mut locked);
             if id != charge.buckets.own {
-                // The client's own bucket must exist, so that `deciding_id` notices if another
-                // client has the same name.
+                // Create the client's own bucket too. Its existence shows `deciding_id` that this
+                // client is active, in case another client has the same name.
                 self.bucket(charge, charge.buckets.own, locked.shard(charge.buckets.own), now);
             }
 
@@ -104,6 +106,7 @@ impl RateLimiter {
             charge.wait = bucket.check(&charge.limit.limit, now).err();
         }
 
+        // Charge the request unless an enforced limit refuses it.
         let enforced = charges.iter().filter(|charge| !charge.limit.is_dry_run);
         let refusing = enforced.filter_map(|charge| Some((charge.limit, charge.wait?)));
         let refusal = refusing.max_by_key(|(_, wait)| *wait);
@@ -114,7 +117,7 @@ impl RateLimiter {
         }
         drop(locked);
 
-        // A request that two limits of one rule refuse is counted once.
+        // Count the refusals, but only once if two limits of one rule refuse.
         let mut refused: Vec<_> = charges.iter().filter(|charge| charge.wait.is_some()).collect();
         refused.dedup_by_key(|charge| (&charge.limit.rule, charge.limit.is_dry_run));
         for charge in refused {
@@ -276,8 +279,9 @@ fn all_ids(buckets: ClientBuckets) -> impl Iterator<Item = BucketId> {
 
 /// Selects the bucket against which a client's request is checked.
 ///
-/// The common bucket is preferred, because it also counts the requests at nodes of release 870e675.
-/// The client's own bucket is used if a key and an address with the same text are both in use.
+/// A key and an address can have the same text. Nodes of release 870e675 count both in one common
+/// bucket, which is preferred here so that their requests are included. If both clients are active,
+/// each uses its own bucket.
 fn deciding_id(buckets: ClientBuckets, locked: &mut LockedBuckets<'_>) -> BucketId {
     match buckets.ambiguous {
         Some(it) if locked.shard(it.namesake).get(it.namesake).is_none() => it.common,
@@ -285,8 +289,8 @@ fn deciding_id(buckets: ClientBuckets, locked: &mut LockedBuckets<'_>) -> Bucket
     }
 }
 
-/// The minimum refill time of a bucket that is saved across a restart. Other buckets are full again
-/// by the time the restart ends.
+/// A bucket is saved across a restart only if it needs at least this long to refill. Other buckets
+/// are full again by the time the restart ends.
 const KEPT_REMAINING_MIN: Duration = Duration::from_secs(2);
 
 #[cfg(test)]

@@ -43,8 +43,8 @@ impl LimitRefusals {
         if self.clients.len() < CLIENTS_MAX {
             self.clients.push(new);
         } else if let Some(least) = self.clients.iter_mut().min_by_key(|one| one.requests) {
-            // The new client inherits the evicted count. A frequently refused client thus stays
-            // listed, however many others appear in between.
+            // Replace the client with the lowest count, and inherit that count. If it started at 1,
+            // even a frequently refused client would be the next to be replaced.
             *least = RefusedClient { requests: least.requests + 1, ..new };
         }
     }

@@ -72,12 +72,14 @@ impl TargetCheck {
         too_old: &[Arc<Relay>],
         now: Moment,
     ) {
+        // Find out whether the relays have disagreed for unusually long.
         let passes_by_report = reports.iter().any(|(_, fails)| !fails);
         let is_disputed = passes_by_report && reports.iter().any(|(_, fails)| *fails);
         // Relays probe at different times, so they disagree for a while whenever the target changes.
         let usual_dispute = 2 * (self.health.interval + self.health.timeout);
         let is_lasting = is_disputed && now.since(self.at_relays.locked().agreed) > usual_dispute;
 
+        // Record the verdict for the path through each relay.
         for (relay, fails) in reports {
             let path = self.path_over(relay);
             if !fails {
@@ -94,6 +96,7 @@ impl TargetCheck {
             }
         }
 
+        // Update the target's state. It is down only if no report says that it passes.
         let passes = passes_by_report || too_old.iter().any(|relay| !self.fails_at(relay, now));
         self.follow_relays(now, |consensus| {
             consensus.passes_until = if passes { now + VERDICT_TTL } else { now };
@@ -106,8 +109,8 @@ impl TargetCheck {
         });
     }
 
-    /// Updates the consensus of the relays and applies it at once, because the relays have already
-    /// waited for `THRESHOLD` results.
+    /// Updates the combined verdict of the relays, and applies it to the check at once. No
+    /// confirmation is needed, because each relay has already waited for `THRESHOLD` equal results.
     fn follow_relays(&self, now: Moment, update: impl FnOnce(&mut RelayConsensus)) {
         let mut consensus = self.at_relays.locked();
         update(&mut consensus);

@@ -62,8 +62,8 @@ impl HostCheck {
 
     /// Whether the target answers, but has a different role than the check selects.
     ///
-    /// This is assumed for a check that fails at relays: they send no reason, and report a dead
-    /// target themselves.
+    /// Also true if a check that selects a role fails at relays, because their reports give no
+    /// reason. If the target is in fact dead, the relays report that themselves.
     pub(crate) fn has_other_role(&self) -> bool {
         self.options.selects_role
             && self.is_down()
@@ -91,8 +91,8 @@ impl HostCheck {
         self.own_results.down.load(Relaxed) || self.own_results.streak.load(Relaxed) < 0
     }
 
-    /// Whether the host's last result agrees with its state. If so, one more result cannot change
-    /// the state.
+    /// Whether the host's last result agrees with its state. If so, the next result cannot change
+    /// the state, because a change needs two equal results in a row.
     pub(super) fn is_steady(&self) -> bool {
         self.own_results.down.load(Relaxed) == (self.own_results.streak.load(Relaxed) < 0)
     }

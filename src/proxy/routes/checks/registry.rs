@@ -97,8 +97,8 @@ impl Checks {
         let question = (endpoint.key(), probe, settings.options.clone());
         let mut key =
             CheckKey { question, timeout, interval, hosts: CheckedHosts::Only(host.clone()) };
-        // Only hosts that this node probes share a check. Relays may judge each host separately,
-        // and their reports cost no probes here.
+        // Let further hosts share one check, to save probes. This does not apply if relays probe
+        // the target: they may judge each host separately, and their reports cost no probes here.
         if is_here
             && !settings.is_host_given
             && self.get(&key).is_none()
@@ -107,6 +107,7 @@ impl Checks {
             key.hosts = CheckedHosts::Further;
         }
 
+        // Find or start the check, and then the host's entry in it.
         let own_results = self.initial_host_results(&key, &host);
         let check = self.get(&key).unwrap_or_else(|| self.start(key, endpoint, settings));
 
@@ -195,10 +196,12 @@ impl Checks {
             hurry: Arc::default(),
         });
 
+        // Register the check, and wake the prober.
         self.all.insert(key, Arc::downgrade(&check));
         self.new.push(Arc::downgrade(&check));
         self.added.notify_one();
 
+        // Remove ended checks whenever the registry has doubled in size.
         if self.all.len() >= self.sweep_at {
             self.all.retain(|_, check| check.strong_count() > 0);
             self.new.retain(|check| check.strong_count() > 0);
@@ -210,9 +213,11 @@ impl Checks {
 
     /// The initial results of a new check, copied from the most similar check for the same host.
     ///
-    /// If the timeouts differ, the results may differ too, so the first new result takes effect at
-    /// once. A check for another host can only show that the target has started, because that host
-    /// may fail for its own reasons.
+    /// If that check has another timeout, its results may not hold, so the first new result takes
+    /// effect at once.
+    ///
+    /// A failure is never copied from a check for another host, which may fail for its own reasons.
+    /// If such a check passes, it does show that the target has started.
     fn initial_results(&self, key: &CheckKey) -> ProbeResults {
         let same_host = self.similar(key).filter(|(other, _)| other.hosts == key.hosts);
         let difference =
@@ -232,8 +237,8 @@ impl Checks {
         ProbeResults { down, unchecked, streak: streak.into(), ..ProbeResults::default() }
     }
 
-    /// The initial results of a host. If the host alone is down in a similar shared check, it stays
-    /// down until its first result.
+    /// The initial results of one host in a shared check. If a similar check has found the target
+    /// down for just this host, it stays down until the host's first result.
     fn initial_host_results(&self, key: &CheckKey, host: &Option<String>) -> ProbeResults {
         let is_down = key.hosts == CheckedHosts::Further
             && self.similar(key).any(|(_, check)| {
@@ -298,6 +303,7 @@ fn check_id(endpoint: &Endpoint, CheckSettings { health, options, .. }: &CheckSe
         if endpoint.http1_only { "http1" } else { "" },
     ];
 
+    // Append only the options that are set, so that new options do not change existing ids.
     let mut text = parts.join("\n") + endpoint.trust.as_ref().map_or("", TargetTrust::as_str);
     text.extend(options.port.map(|port| format!("\nport {port}")));
     text.extend(options.scheme.map(|scheme| format!("\nscheme {}", scheme.as_str())));

@@ -53,8 +53,8 @@ impl ProbeRound {
         }
     }
 
-    /// The hosts that are due for a separate probe. Hosts whose state the next result may change
-    /// come first.
+    /// The hosts that have failed while others passed, and are due for their own probe. Hosts whose
+    /// state the next result may change come first.
     pub(crate) fn separate_hosts(&self) -> Vec<Arc<HostCheck>> {
         let mut hosts = self.check.hosts();
         hosts.retain(|host| host.is_separate());
@@ -123,8 +123,8 @@ impl ProbeRound {
             self.log_change(None, healthy, self.check.failure());
         }
 
-        // The next probe is sent early, because writes fail until it has confirmed a change of
-        // roles.
+        // If the target seems to have changed its role, send the confirming probe early. Writes
+        // fail until the change is confirmed.
         let has_answered =
             healthy || self.check.downtime.locked().is_some_and(|it| it.last.is_answer());
         if self.check.options.selects_role && has_answered && healthy == self.check.is_down() {

@@ -119,12 +119,14 @@ impl RoutesState {
         let names = &mut self.names;
         names.departed.retain(|_, (_, since)| now.duration_since(*since) < DEPARTED_RETENTION);
 
+        // Find the rules that use a changed name.
         let changed = names.changes.take();
         let active: BTreeSet<_> =
             changed.iter().flat_map(|it| names.active.of(it)).cloned().collect();
         let relayed: BTreeSet<_> =
             changed.iter().flat_map(|it| names.relayed.of(it)).cloned().collect();
 
+        // Rebuild their targets, and keep the state of replicas that have disappeared.
         for id in &active {
             let Some(route) = self.table.route(id).cloned() else { continue };
             for known in route.payload.upstreams.iter().map(|upstream| &upstream.known) {
@@ -141,7 +143,8 @@ impl RoutesState {
             }
         }
 
-        // If a change of rules is under way, it will publish these routes when it is complete.
+        // Publish the routes, unless a change of rules is under way. That change will publish them
+        // when it is complete.
         if !active.is_empty() && !self.is_changing.load(Relaxed) {
             let mut routes = self.snapshot();
             routes.published = self.published.load().published;

@@ -28,23 +28,27 @@ pub(super) struct PoolState {
     pub(super) lists: SharedLists,
     /// The versions that a relay serves only to other nodes.
     relayed: PoolUsers<(Option<Version>, Vec<Rule>)>,
-    /// The rules of `active` whose pools have changed since they were joined.
+    /// The active rules whose pools have changed since their targets were compiled.
     outdated_active: BTreeSet<RuleId>,
-    /// The rules of `relayed` whose pools have changed since they were joined.
+    /// The rules served only to other nodes whose pools have changed since their targets were
+    /// compiled.
     outdated_relayed: BTreeSet<RuleId>,
 }
 
 impl PoolState {
-    /// Applies the pool rules in `changes`, and turns each into the removal of any route with its
-    /// id. Call this before applying the other changes, so that each rule is joined with its pools
-    /// only once.
+    /// Applies the pool rules in `changes`. Each such change is then turned into a removal, in case
+    /// its id belonged to an ordinary rule before.
+    ///
+    /// Call this before applying the other changes, so that each rule is joined with its pools only
+    /// once.
     pub(super) fn take_pools(&mut self, changes: &mut [RouteChange]) {
         for change in changes {
             match change.rule.as_deref() {
                 Some(rule @ Rule { action: Action::Pool(pool), .. }) => {
                     let fallbacks = &RuleExtensions::of(rule).fallbacks;
                     if self.fallbacks.get(&change.id).unwrap_or(&BTreeSet::new()) != fallbacks {
-                        // The users of the pool need new targets even if nothing else has changed.
+                        // Remove the pool first, so that its users get new targets even if only the
+                        // fallbacks have changed.
                         self.set_pool(&change.id, None);
                         self.fallbacks.insert(change.id.clone(), fallbacks.clone());
                     }
@@ -63,7 +67,7 @@ impl PoolState {
     pub(super) fn set_active(&mut self, id: &RuleId, rule: &Rule) {
         self.outdated_active.remove(id);
         self.active.set(id, rule.pool_names().cloned().collect(), || ());
-        // An earlier version may have been a pool.
+        // Remove any pool with this id, because an earlier version of the rule may have been one.
         self.set_pool(id, None);
     }
 

@@ -9,7 +9,8 @@ use tradewind_routing::balance::pick::LastResortScope;
 
 use crate::routes::active::{ActiveRoute, RouteTargets, Unchecked};
 
-/// The names, the pools and the first level that were in service in a rule's previous route.
+/// What was in service before a rule's targets changed: the target addresses, the pools and the
+/// best failover level.
 #[derive(Default)]
 pub(super) struct PreviousTargets<'r> {
     names: BTreeSet<&'r TargetAddress>,
@@ -46,8 +47,8 @@ impl<'r> PreviousTargets<'r> {
 
     /// Decides how a new target is used until its first health check.
     ///
-    /// A name or pool that was in service keeps its requests. If requests had failed over to a
-    /// later level, they stay there.
+    /// A DNS name or pool that was in service keeps its requests. If requests had failed over, an
+    /// unchecked target does not bring them back to a better level.
     pub(super) fn unchecked(&self, target: &Target, level: Level) -> Unchecked {
         if self.names.contains(&target.address) {
             Unchecked::LastResort(LastResortScope::Name)

@@ -74,8 +74,11 @@ impl RoutesState {
         self.find_in_cells(|target| is_out(target).then_some(())).into_keys().collect()
     }
 
-    /// Applies `find` to the shared state of each target, and then to the view of each rule that
-    /// has ejected a target. An address is returned only if all its replicas have a finding.
+    /// Collects what `find` returns for each target. An address is included only if all its
+    /// replicas have a finding.
+    ///
+    /// `find` first sees the state that all rules share, and then the own view of each rule that
+    /// has ejected a target.
     fn find_in_cells<T>(
         &self,
         find: impl Fn(Candidate<'_>) -> Option<T>,

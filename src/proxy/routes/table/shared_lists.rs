@@ -13,8 +13,8 @@ use tradewind_model::rule::{Rule, Target, TargetAddress};
 use crate::routes::active::TargetList;
 use crate::routes::checks;
 
-/// The maximum number of shareable lists for one pool or name. The rules of one operator follow few
-/// patterns.
+/// The maximum number of shareable lists for one pool or name. A few are enough, because the rules
+/// of one operator tend to repeat the same settings.
 const MAX_LISTS: usize = 32;
 
 /// The most recent target lists, which further rules can share.
@@ -83,7 +83,9 @@ impl ListKey {
             fallbacks: RuleExtensions::of(rule).fallbacks.clone(),
             entries: rule.pools.as_ref().map(|pools| pools.entries.clone()).unwrap_or_default(),
             balance: rule.balance_options.clone(),
-            // The Host of a probe may depend on the rule's hosts, and on the target's server name.
+            // Include the check settings for each kind of target: with or without a server name,
+            // and standby or not. The `Host` of a probe may depend on the rule's hosts and on that
+            // name.
             checks: [None, Some("")].map(|server_name| {
                 [0, 1].map(|priority| checks::settings(rule, priority, server_name))
             }),

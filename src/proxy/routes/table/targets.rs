@@ -22,6 +22,7 @@ use crate::upstream::names::Replica;
 impl RoutesState {
     /// Compiles the target list of a rule, which must already be joined with its pools.
     pub(super) fn compile_targets(&mut self, id: &RuleId, rule: &Rule) -> TargetList {
+        // Look up the replicas, the failover levels and the sets of the targets.
         let resolve = |target: &Target| self.names.resolved(&target.address, &self.region);
         let names: Vec<_> = rule.targets().iter().map(resolve).collect();
 
@@ -36,6 +37,7 @@ impl RoutesState {
         let replaced = rule.health.active.as_ref().and_then(|_| self.table.route(id)).cloned();
         let predecessors = replaced.as_deref().map(PreviousTargets::of).unwrap_or_default();
 
+        // Create an upstream for each replica, with its shared state and its health check.
         let mut upstreams = Vec::with_capacity(sets.len());
         let mut target_indexes = Vec::with_capacity(sets.len());
         for (index, target) in rule.targets().iter().enumerate() {
@@ -76,6 +78,7 @@ impl RoutesState {
             }
         }
 
+        // Extend the levels and the sticky cookie to the replicas.
         let steering = steering.map(|steering| steering.of_replicas(&target_indexes));
         if upstreams.len() == sets.len() {
             target_indexes.clear();
@@ -127,6 +130,7 @@ impl RoutesState {
             ip,
         );
 
+        // Find the state under this key, or create it.
         let known = self.targets.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
             let mut endpoint = endpoint(target, replica.clone(), trust);
             endpoint.fallback = fallback.map(|region| Arc::new(RelayFallback { region }));
@@ -137,6 +141,7 @@ impl RoutesState {
             known
         });
 
+        // Apply this rule's settings for the target.
         known.endpoint.learned.idle_limit.set_configured(target.idle_timeout);
         if !target.region.is_empty() {
             known.cell.set_region(hash::quick(target.region.to_lowercase().as_bytes()));

@@ -13,8 +13,9 @@ use super::pool::{HashPool, PasswordCheck, Requester};
 use crate::exchange::Exchange;
 use crate::phases::auth::results::{AuthCache, AuthCacheKey, KeyDigest};
 
-/// How long a correct password is remembered after its last use. Active users therefore never wait
-/// in the queue again. A changed hash takes effect at once, because it is part of the key.
+/// How long a correct password is remembered after its last use, so that active users never wait
+/// for hashing again. A changed password takes effect at once, because its hash is part of the
+/// cache key.
 const RIGHT_LIFETIME: Duration = Duration::from_secs(60);
 /// How long a wrong password is refused without a new check.
 const WRONG_LIFETIME: Duration = Duration::from_secs(5);
@@ -22,8 +23,8 @@ const WRONG_LIFETIME: Duration = Duration::from_secs(5);
 /// Checks passwords for all traffic threads of a node.
 #[derive(Debug)]
 pub(crate) struct PasswordChecker {
-    /// The random key of the digests. Without it, no password can be recovered from the remembered
-    /// results.
+    /// The random key with which credentials are hashed into cache keys. It keeps passwords from
+    /// being recovered from the remembered results.
     secret: [u8; 32],
     right: Arc<AuthCache<()>>,
     /// The wrong passwords. They are stored separately, so that guesses cannot evict the correct
@@ -63,6 +64,7 @@ impl PasswordChecker {
             return Err(AuthFailure::PasswordTooLong);
         }
 
+        // Accept a password that was correct recently.
         let clock = exchange.worker.clock;
         let hash = users.hash_of(name);
         let failure = hash.map_or(AuthFailure::UnknownUser, |_| AuthFailure::WrongPassword);
@@ -71,13 +73,14 @@ impl PasswordChecker {
             return Ok(());
         }
 
-        // Each user list has its own refusals. If they were shared, a quick refusal would reveal
-        // that a name is unknown in both lists.
+        // Refuse a password that was wrong recently for this user list. If lists shared their
+        // refusals, a quick refusal would reveal that a name is unknown in both lists.
         let key = self.key(&(credentials, Arc::as_ptr(&users.in_rule).addr()));
         if self.wrong.get(&key, clock.now()).is_some() {
             return Err(failure);
         }
 
+        // Otherwise hash the password on a thread of the pool, and remember the result.
         let hash = hash.map(str::to_owned);
         let right = self.right.clone();
         let wrong = self.wrong.clone();
@@ -122,8 +125,8 @@ impl UserList {
         self.in_rule.iter().chain(self.in_file.iter().flat_map(|users| users.iter()))
     }
 
-    /// The hash in the first line with this name. All lines are compared, so that the search takes
-    /// as long for a known name as for an unknown one.
+    /// Returns the password hash of the first user with this name. All users are compared, so that
+    /// the search takes as long for a known name as for an unknown one.
     fn hash_of(&self, name: &str) -> Option<&str> {
         let lines = self.all().filter(|user| user.name == name);
         lines.reduce(|first, _| first).map(|user| user.hash.as_str())

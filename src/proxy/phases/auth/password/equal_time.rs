@@ -28,8 +28,8 @@ pub(super) fn verify<'h>(
     false
 }
 
-/// The decoy hashes that a refusal has to compute. `spent` is the cost of the hash that it has
-/// already computed.
+/// Lists the decoy hashes that make a refusal take as long as any other refusal. `spent` is the
+/// cost of the hash that has already been computed.
 fn padding(spent: Option<HashCost>, list: impl Iterator<Item = HashCost>) -> Vec<HashCost> {
     let mut highest: BTreeMap<HashKind, u32> = BTreeMap::new();
     for cost in list.filter(|cost| cost.is_allowed()) {
@@ -48,10 +48,12 @@ fn padding(spent: Option<HashCost>, list: impl Iterator<Item = HashCost>) -> Vec
         };
 
         match kind {
-            // Each cost doubles the work: 2^done + (2^done + … + 2^(most - 1)) = 2^most.
+            // Add one hash for each missing cost step. Each step doubles the work, so the total is
+            // 2^done + (2^done + … + 2^(most - 1)) = 2^most.
             HashKind::Bcrypt => padding.extend((done..most).map(|work| HashCost { kind, work })),
             HashKind::Apr1 { .. } => {}
-            // The difference alone may be too few rounds, so every refusal adds the minimum.
+            // Add the missing rounds. They may be fewer than a hash must have, so every refusal
+            // also adds that minimum.
             HashKind::Sha256 { .. } | HashKind::Sha512 { .. } => {
                 padding.push(HashCost { kind, work: most.saturating_sub(done) + MIN_SHA_ROUNDS });
             }

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 pub(super) struct FairQueue<K, T> {
     /// The subgroups, in the order of their next turns.
     groups: VecDeque<(K, FairQueue<K, T>)>,
-    /// The items of a group at the end of a path, the oldest first.
+    /// The items, the oldest first. Only a group without subgroups has any.
     items: VecDeque<T>,
     /// The number of items here and in all subgroups.
     len: usize,

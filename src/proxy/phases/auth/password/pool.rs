@@ -25,7 +25,6 @@ const MAX_WAITING: usize = 512;
 #[derive(Clone)]
 pub(super) struct HashPool(Arc<Mutex<State>>);
 
-/// A password check for the pool to run.
 pub(super) struct PasswordCheck {
     /// Identifies the check. Checks with the same key have the same result, and run only once.
     pub(super) key: AuthCacheKey,
@@ -37,12 +36,12 @@ pub(super) struct PasswordCheck {
 /// The groups of the fair queue that a check belongs to, from the widest to the narrowest.
 #[derive(Clone, Copy)]
 pub(super) struct Requester {
-    /// The rule is the widest group, because a client can invent any number of hosts for a
-    /// wildcard.
+    /// The request's rule. It is the widest group, because a client could gain extra turns by
+    /// inventing hosts that match a wildcard.
     pub(super) rule: AuthCacheKey,
     pub(super) host: AuthCacheKey,
     pub(super) client: AuthCacheKey,
-    /// The user name separates users who share one address behind a NAT.
+    /// The user name. It gives separate turns to users who share one address behind a NAT.
     pub(super) user: AuthCacheKey,
 }
 
