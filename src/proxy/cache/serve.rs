@@ -324,11 +324,11 @@ impl<'r> CacheTransaction<'r> {
         // request has joined does not affect the request.
         let may_be_purged = store.stamp() != running.ticket.stamp();
         let joined = Instant::now();
-        let patience = self.stall_timeout();
+        let stall_timeout = self.stall_timeout();
         let may_be_personal = self.may_be_personal();
 
         // Wait for the response head. Each timeout means that the fetch is stalled.
-        let mut until = running.begun + patience;
+        let mut until = running.begun + stall_timeout;
         let announcement = loop {
             if let Ok(announcement) = timeout_at(until, running.announcement()).await {
                 break announcement;
@@ -341,12 +341,13 @@ impl<'r> CacheTransaction<'r> {
                 return Waited::Alone;
             }
 
-            if let Some(announcer) = self.cache.fetches.repeat(key, &running.ticket, patience) {
+            if let Some(announcer) = self.cache.fetches.repeat(key, &running.ticket, stall_timeout)
+            {
                 // Dropping the future does not cancel the fetch, which runs while any request
                 // waits.
                 drop(self.shared_fetch(announcer).spawn_for_client());
             }
-            until = Instant::now() + patience;
+            until = Instant::now() + stall_timeout;
         };
 
         // Share the response if possible. Otherwise serve the stale entry, fail, or try again.
@@ -354,7 +355,7 @@ impl<'r> CacheTransaction<'r> {
             None => return Waited::Again,
             Some(Announcement::Response(head, body)) => {
                 let parent = head.parent.as_ref();
-                if body.is_stalled(patience)
+                if body.is_stalled(stall_timeout)
                     || may_be_purged && store.is_purged(&running.ticket, &head.terms.tags, parent)
                 {
                     self.cache.fetches.close(&key, &running.ticket);

@@ -62,7 +62,7 @@ impl ExpectedRequest {
                     let edits = edits.set.iter().chain(&edits.add);
                     added.extend(edits.map(|(name, _)| name.clone()));
                 }
-                Filter::Rewrite(own) => rewrite = own.clone(),
+                Filter::Rewrite(settings) => rewrite = settings.clone(),
                 Filter::ResponseHeaders(_) | Filter::Other(_) | Filter::Conditional(_) => {}
             }
         }
@@ -170,20 +170,20 @@ pub(super) fn judge(seen: &ExpectedRequest, sent: &[u8], body: &Recorded) {
         judge_announced(&trailers);
     }
 
-    let takes = head.one("te");
-    if let Some(takes) = &takes {
-        assert_eq!((takes.as_str(), head.one("connection").as_deref()), ("trailers", Some("te")));
+    let te = head.one("te");
+    if let Some(te) = &te {
+        assert_eq!((te.as_str(), head.one("connection").as_deref()), ("trailers", Some("te")));
     }
 
     // Check the other headers. Skip the hop-by-hop headers that the proxy writes itself, for its
     // connection to the target.
-    let anew = |name: &&str| match *name {
-        "connection" => seen.tunnel || takes.is_some(),
+    let is_from_proxy = |name: &&str| match *name {
+        "connection" => seen.tunnel || te.is_some(),
         "upgrade" => seen.tunnel,
         "te" => true,
         _ => false,
     };
-    seen.judge_fields(names.filter(|name| !framing(name) && !anew(name)));
+    seen.judge_fields(names.filter(|name| !framing(name) && !is_from_proxy(name)));
 
     // Decode the forwarded body.
     let given = body.bytes.borrow();

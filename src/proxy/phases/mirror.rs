@@ -108,9 +108,9 @@ impl RequestCopy {
                 parts.headers.remove(CONTENT_LENGTH);
                 parts.headers.remove(TRANSFER_ENCODING);
             }
-            (Some(own), Some(limit)) => {
+            (Some(original_body), Some(limit)) => {
                 let (copy, copied) = BodyCopy::of(
-                    own,
+                    original_body,
                     limit,
                     running.at_rule() > FEW_COPIES,
                     &original.worker.shedding.buffers,

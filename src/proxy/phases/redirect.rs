@@ -173,28 +173,28 @@ impl<'r> RedirectUrl<'r> {
 
         // Choose the port. By default, the request's port is kept only if the scheme and the host
         // stay the same.
-        let received = || {
+        let kept_port = || {
             let is_same_origin = rule.host.is_none() && scheme == url.scheme;
             if is_same_origin { url.authority.port() } else { None }
         };
         let port = match rule.port {
             Some(REQUESTED_PORT) => url.authority.port(),
-            given => given.or(named).or_else(received),
+            given => given.or(named).or_else(kept_port),
         };
 
         // Choose the path and the query. `*` becomes `/`, because it is not a path: it addresses
         // the server as a whole (RFC 9112, section 3.2.4).
         let sent = if url.uri.path() == "*" { "/" } else { url.uri.path() };
-        let received = url.uri.query();
+        let sent_query = url.uri.query();
         let (path, query) = match &rule.path {
-            None => (Cow::Borrowed(sent), received),
+            None => (Cow::Borrowed(sent), sent_query),
             Some(PathRewrite::Whole(path)) => match path.split_once('?') {
-                Some((path, own)) => (Cow::Borrowed(path), Some(own)),
-                None => (Cow::Borrowed(&**path), received),
+                Some((path, new_query)) => (Cow::Borrowed(path), Some(new_query)),
+                None => (Cow::Borrowed(&**path), sent_query),
             },
             Some(PathRewrite::Prefix(new)) => {
                 let taken = &url.path[..prefix.unwrap_or(0)];
-                (Cow::Owned(path_prefix::replace(sent, taken, new)), received)
+                (Cow::Owned(path_prefix::replace(sent, taken, new)), sent_query)
             }
         };
         let query = query.filter(|query| !query.is_empty());

@@ -127,10 +127,11 @@ impl Filler<'_> {
             }
         }
 
-        let (alone, _) = path.split_once('?').unwrap_or((&path, ""));
+        let (without_query, _) = path.split_once('?').unwrap_or((&path, ""));
         // Two adjacent parts may combine into `..`, so the whole path is checked.
-        let is_valid = url::normal_path(alone).is_ok_and(|normal| !readings::climbs(&normal));
-        if !is_valid || alone.starts_with("//") {
+        let is_valid =
+            url::normal_path(without_query).is_ok_and(|normal| !readings::climbs(&normal));
+        if !is_valid || without_query.starts_with("//") {
             return Err(INVALID);
         }
         Ok(path)

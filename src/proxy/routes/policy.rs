@@ -154,8 +154,8 @@ impl RulePolicy {
         let filters: Vec<&ActiveFilters> = levels.iter().map(|level| &level.filters).collect();
         let (of_rule, of_sites) = filters.split_at(usize::from(own.is_some()));
         let protecting = protecting.iter().map(|route| &*route.payload.policy);
-        let all = levels.iter().copied().chain(protecting.clone());
-        let auth_sources = RuleSources::combined(all.map(|policy| &policy.auth_sources));
+        let policies = levels.iter().copied().chain(protecting.clone());
+        let auth_sources = RuleSources::combined(policies.map(|policy| &policy.auth_sources));
         let protecting: Vec<&ActiveFilters> = protecting.map(|policy| &policy.filters).collect();
 
         // Combine the filters, and keep only those that suit this kind of rule.

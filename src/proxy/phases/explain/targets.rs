@@ -87,7 +87,7 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
 
         let upstream = &running.upstreams[index];
         let target = route.target(index);
-        let all = &explained[replicas.clone()];
+        let of_replicas = &explained[replicas.clone()];
         let learned = &upstream.known.endpoint.learned;
 
         Some(ExplainedTarget {
@@ -98,8 +98,8 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
             added_by: route.added_by(index).cloned(),
             level: level(index),
             now: Explained {
-                share: all.iter().map(|one| one.share).sum(),
-                in_flight: all.iter().map(|one| one.in_flight).sum(),
+                share: of_replicas.iter().map(|replica| replica.share).sum(),
+                in_flight: of_replicas.iter().map(|replica| replica.in_flight).sum(),
                 ..explained[index]
             },
             handicap: handicaps[index],
