@@ -275,7 +275,7 @@ impl<'r> Mapping<'r> {
             } else if !parts.is_empty() && name.eq_ignore_ascii_case("path") && self.relative {
                 let mapped = self.path(value);
                 let mapped = if mapped.len() > 1 { mapped.trim_end_matches('/') } else { &mapped };
-                let mapped = if value.len() > 1 && value.ends_with('/') {
+                let mapped = if value.len() > 1 && value.ends_with('/') && mapped != "/" {
                     format!(" {name}={mapped}/")
                 } else {
                     format!(" {name}={mapped}")
@@ -407,5 +407,7 @@ mod tests {
         assert_eq!(paths.cookie(cookie).as_deref(), Some("s=1; Path=/docs; Secure"));
         assert_eq!(paths.cookie("s=1; path=/a/").as_deref(), Some("s=1; path=/docs/a/"));
         assert_eq!(paths.url("/guide").as_deref(), Some("/docs/guide"));
+        let at_root = Mapping { prefix: Some(("/app", "")), ..paths };
+        assert_eq!(at_root.cookie("s=1; Path=/app/").as_deref(), Some("s=1; Path=/"));
     }
 }
