@@ -19,6 +19,7 @@ pub(super) async fn wait(
     format: Format,
 ) -> (Value, Result<(), CommandFailure>) {
     let begun = Instant::now();
+    let mut retries = Retries::new(begun, time);
     let mut printed_state = String::new();
     let mut has_explained = false;
     let next = format!("tradewind rollout status {id}");
@@ -29,7 +30,7 @@ pub(super) async fn wait(
             Ok(rollouts) => rollouts.into_iter().next(),
             // Give up on errors only after a while, because the orchestrator may be restarting, and
             // then continues the rollout.
-            Err(failure) if begun.elapsed() >= time.unwrap_or(RETRY_PERIOD) => {
+            Err(failure) if retries.have_ended(Instant::now()) => {
                 return (Value::Null, Err(failure));
             }
             Err(_) => {
@@ -37,6 +38,8 @@ pub(super) async fn wait(
                 continue;
             }
         };
+        retries.answered(Instant::now());
+
         let Some(rollout) = found else {
             let cause = format!("another write has replaced the rollout {id}");
             return (
@@ -83,7 +86,47 @@ pub(super) async fn wait(
     }
 }
 
+/// Limits how long failed polls are retried.
+struct Retries {
+    since: Instant,
+    timeout: Option<Duration>,
+}
+
+impl Retries {
+    fn new(begun: Instant, timeout: Option<Duration>) -> Retries {
+        Retries { since: begun, timeout }
+    }
+
+    fn answered(&mut self, now: Instant) {
+        // `--timeout` limits the whole wait.
+        if self.timeout.is_none() {
+            self.since = now;
+        }
+    }
+
+    fn have_ended(&self, now: Instant) -> bool {
+        now - self.since >= self.timeout.unwrap_or(RETRY_PERIOD)
+    }
+}
+
 /// How often the state of the rollout is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// How long failed polls are retried without `--timeout`, measured from the start of the wait.
+/// How long failed polls are retried without `--timeout`, measured from the last answer.
 const RETRY_PERIOD: Duration = Duration::from_secs(60);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_renews_the_retry_period_but_not_the_timeout() {
+        let begun = Instant::now();
+        let after = |seconds| begun + Duration::from_secs(seconds);
+        for (timeout, end) in [(None, 360), (Some(Duration::from_secs(310)), 310)] {
+            let mut retries = Retries::new(begun, timeout);
+            retries.answered(after(300));
+            assert!(!retries.have_ended(after(end - 1)), "{timeout:?}");
+            assert!(retries.have_ended(after(end)), "{timeout:?}");
+        }
+    }
+}
