@@ -393,3 +393,13 @@ fn a_later_check_only_warns_about_a_rule_that_equals_the_stored_one() {
     assert!(output.status.success() && said.contains("warning: api: it is unchanged"), "{said}");
     assert_eq!(apply(&api.replace("one", "two")).status.code(), Some(78));
 }
+
+#[test]
+fn pruning_at_a_node_warns_that_it_deletes_nothing() {
+    let fleet = Fleet::start(1);
+    let file = fleet.rules_file("one.yaml", &rule("one"));
+    let node = format!("http://{}", fleet.nodes[0].peer);
+    let output = run(&["apply", "-f", &file, "--prune", "--node", &node]);
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && said.contains("--prune deletes nothing"), "{said}");
+}

@@ -55,6 +55,9 @@ pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), CommandFailu
             return Err(CommandFailure::usage(cause).next("leave out --node or --rollout"));
         }
         arguments.wait.refuse_at_node()?;
+        if arguments.prune.prune {
+            eprintln!("warning: --prune deletes nothing with --node: it needs an orchestrator");
+        }
 
         if !empty_lists.is_empty() {
             empty_lists::check(&empty_lists, &rules, &HeldRules::of_node(&node).await?, &[])?;
