@@ -37,9 +37,30 @@ impl ServiceUrl {
             );
         }
 
-        let basic =
-            |user| format!("Basic {}", STANDARD.encode(Vec::from_iter(percent_decode_str(user))));
         let origin = format!("{scheme}://{}", host.unwrap_or(authority));
-        Ok(ServiceUrl { origin, path: path.clone(), authorization: user.map(basic) })
+        Ok(ServiceUrl { origin, path: path.clone(), authorization: user.map(basic_credentials) })
+    }
+}
+
+/// Converts the `USER[:PASSWORD]` of a URL to the value of an `Authorization` header.
+fn basic_credentials(user_info: &str) -> String {
+    let mut credentials: Vec<u8> = percent_decode_str(user_info).collect();
+    // The colon is required even without a password (RFC 7617, section 2).
+    if !credentials.contains(&b':') {
+        credentials.push(b':');
+    }
+    format!("Basic {}", STANDARD.encode(credentials))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_without_a_password_gets_an_empty_one() {
+        for (user, sent) in [("key", "key:"), ("key:", "key:"), ("anna:a%40b", "anna:a@b")] {
+            let url = ServiceUrl::parse(&format!("https://{user}@chat.example/a"), "").unwrap();
+            assert_eq!(url.authorization, Some(format!("Basic {}", STANDARD.encode(sent))));
+        }
     }
 }
