@@ -62,8 +62,9 @@ pub(super) fn check_ready(
 
 /// Refuses every other field beside `drain`.
 pub(super) fn check_drain(data: &Section<'_>, findings: &mut Findings) {
-    let keys = "match filters balance timeouts retry health limits buffering nodes home".split(' ');
-    for key in keys.filter(|key| data.has(key)) {
+    let keys = "match filters balance timeouts retry health limits buffering nodes home \
+                hostHeader waitForTarget connections notify";
+    for key in keys.split(' ').filter(|key| data.has(key)) {
         findings.note(
             &data.pointer_to(key),
             ProblemCode::Conflict,
@@ -143,6 +144,10 @@ mod tests {
             ("shop-drain", "drain: { region: sin }", "only in the rule with the id"),
             (id, "drain: { region: fra }", "tradewind.drain.fra"),
             (id, "drain: {}", "is required"),
+            (id, "drain: { region: sin }, hostHeader: target", "has no effect"),
+            (id, "drain: { region: sin }, waitForTarget: 30s", "has no effect"),
+            (id, "drain: { region: sin }, connections: { reuse: false }", "has no effect"),
+            (id, "drain: { region: sin }, notify: false", "has no effect"),
             (id, "drain: { region: sin }, nodes: { regions: [sin] }", "has no effect"),
         ] {
             let found = problems(id, invalid);
