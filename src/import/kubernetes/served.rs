@@ -20,6 +20,7 @@ use super::ingress::spec::entries;
 use super::listener_sets::{GatewayListener, Listeners};
 use crate::choices::Choices;
 use crate::condition::RouteCondition;
+use crate::syntax::fields::boolean;
 
 /// The namespace and name of a Secret.
 pub type SecretName = (String, String);
@@ -265,7 +266,7 @@ fn with_aliases(ingress: &Object, hosts: &BTreeSet<String>) -> Vec<String> {
     let mut all: Vec<String> = hosts.iter().cloned().collect();
     let aliases = annotation("server-alias");
     all.extend(aliases.split([',', ' ']).filter(|alias| !alias.is_empty()).map(str::to_owned));
-    if annotation("from-to-www-redirect") == "true" {
+    if boolean(&annotation("from-to-www-redirect")) == Some(true) {
         all.extend(hosts.iter().map(|host| {
             host.strip_prefix("www.").map_or_else(|| format!("www.{host}"), str::to_owned)
         }));

@@ -117,6 +117,7 @@ fn annotations_that_add_rules_for_a_host_allow_its_certificate() {
         ("server-alias", "x.example, www.example.com", 1),
         ("server-alias", "x.example", 0),
         ("from-to-www-redirect", "true", 1),
+        ("from-to-www-redirect", "1", 1),
         ("from-to-www-redirect", "false", 0),
     ] {
         let mut object = ingress("1", &["example.com"], &["www.example.com"]);
