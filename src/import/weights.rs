@@ -81,13 +81,16 @@ pub(super) fn targets(sets: &[TargetSet], keeps_leaving: bool) -> Vec<Value> {
     let mut targets: Vec<Value> = Vec::new();
     for level in sets.chunk_by(|one, next| one.priority == next.priority) {
         // Divide each set's weight among its targets. A common multiple keeps the results whole.
-        let size = |set: &TargetSet| set.active().len() as u64;
-        let multiple = level.iter().fold(1, |so_far, set| common_multiple(so_far, size(set)));
-        let weight = |set: &TargetSet| set.weight.saturating_mul(multiple / size(set));
-        let highest = level.iter().map(|set| weight(set)).max().unwrap_or_default();
+        let multiple =
+            level.iter().fold(1, |so_far, set| common_multiple(so_far, total_weight(set)));
+        let factor_of =
+            |set: &TargetSet| set.weight.saturating_mul((multiple / total_weight(set)).max(1));
+        let highest = level.iter().map(|set| factor_of(set).saturating_mul(highest_weight(set)));
+        let highest = highest.max().unwrap_or_default();
 
         // List each URL once, with the weight, group and priority of its set.
         for set in level {
+            let factor = factor_of(set);
             let mut members = set.active().to_vec();
             if keeps_leaving && !set.targets.is_empty() {
                 members.extend(set.marked_leaving());
@@ -99,7 +102,8 @@ pub(super) fn targets(sets: &[TargetSet], keeps_leaving: bool) -> Vec<Value> {
                 }
 
                 if level.len() > 1 || set.request_headers.is_some() {
-                    target["weight"] = json!(scaled(weight(set), highest));
+                    let weight = factor.saturating_mul(own_weight(&target));
+                    target["weight"] = json!(scaled(weight, highest));
                     target["group"] = json!(set.name);
                 }
                 if set.priority > 0 {
@@ -111,6 +115,20 @@ pub(super) fn targets(sets: &[TargetSet], keeps_leaving: bool) -> Vec<Value> {
     }
 
     targets
+}
+
+/// The weight of a target within its set.
+fn own_weight(target: &Value) -> u64 {
+    target["weight"].as_u64().unwrap_or(1)
+}
+
+/// The sum of the weights within a set, and at least 1.
+fn total_weight(set: &TargetSet) -> u64 {
+    set.active().iter().map(own_weight).fold(0, u64::saturating_add).max(1)
+}
+
+fn highest_weight(set: &TargetSet) -> u64 {
+    set.active().iter().map(own_weight).max().unwrap_or_default()
 }
 
 /// Scales a weight into the range that rules allow. `highest` is the highest weight in the rule.
@@ -163,5 +181,15 @@ mod tests {
         assert_eq!(shares(vec![set("a", 7, 1)]), [(String::new(), 1)]);
         let most = shares(vec![set("a", 1_000_000, 3), set("b", 1, 1)]);
         assert!(most.iter().all(|(_, weight)| (1..=1_000_000).contains(weight)), "{most:?}");
+    }
+
+    #[test]
+    fn the_weights_of_targets_divide_the_share_of_their_set() {
+        let mut uneven = set("a", 1, 3);
+        uneven.targets[0]["weight"] = json!(3);
+        uneven.targets[1]["weight"] = json!(0);
+        let all = targets(&[uneven, set("b", 1, 1)], false);
+        let weights: Vec<u64> = all.iter().map(own_weight).collect();
+        assert_eq!(weights, [3, 0, 1, 4]);
     }
 }
