@@ -1,5 +1,7 @@
 //! Converts the weights of a route's services into weights of their targets.
 
+use std::ops::Range;
+
 use serde_json::{Value, json};
 use tradewind_model::limits::TARGET_WEIGHT;
 
@@ -115,6 +117,24 @@ pub(super) fn targets(sets: &[TargetSet], keeps_leaving: bool) -> Vec<Value> {
     }
 
     targets
+}
+
+/// Gives each child of a weighted service its share, whatever the weights within the child add up
+/// to. A child is a range of `sets` with its share, and `priority` is the level of its main sets.
+pub(super) fn apply_shares(sets: &mut [TargetSet], children: &[(Range<usize>, u64)], priority: u8) {
+    let mut totals = Vec::new();
+    for (range, _) in children {
+        let main = sets[range.clone()].iter().filter(|set| set.priority == priority);
+        totals.push(main.map(|set| set.weight).fold(0, u64::saturating_add).max(1));
+    }
+    let product = totals.iter().copied().fold(1, common_multiple);
+
+    for ((range, share), total) in children.iter().zip(totals) {
+        let factor = share.saturating_mul((product / total).max(1));
+        for set in &mut sets[range.clone()] {
+            set.weight = set.weight.saturating_mul(factor);
+        }
+    }
 }
 
 /// The weight of a target within its set.

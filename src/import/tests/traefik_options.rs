@@ -1,4 +1,4 @@
-//! Traefik's health checks, access logs and sign-in pages.
+//! Traefik's health checks, weights, access logs and sign-in pages.
 
 use serde_json::{Value, json};
 
@@ -164,4 +164,22 @@ fn a_router_to_a_database_answers_postgres_clients() {
         ]);
         assert_eq!(rules[0]["filters"][0]["passthrough"]["startTls"] == "postgres", is_postgres);
     }
+}
+
+#[test]
+fn a_nested_weighted_service_divides_only_its_own_share() {
+    let outer = json!([{ "name": "inner" }, { "name": "c" }]);
+    let inner = json!([{ "name": "a", "weight": 90 }, { "name": "b", "weight": 10 }]);
+    let mut file = file(&json!({ "weighted": { "services": outer } }));
+    let services = &mut file["http"]["services"];
+    services["inner"] = json!({ "weighted": { "services": inner } });
+    for name in ["a", "b", "c"] {
+        let url = format!("http://{name}");
+        services[name] = json!({ "loadBalancer": { "servers": [{ "url": url }] } });
+    }
+
+    let (rules, notes) = import(&[file]);
+    let targets = rules[0]["targets"].as_array().unwrap();
+    let weights: Vec<u64> = targets.iter().filter_map(|it| it["weight"].as_u64()).collect();
+    assert_eq!(weights, [90, 10, 100], "{notes}");
 }

@@ -17,7 +17,7 @@ use crate::mirrors;
 use crate::missing::Note;
 use crate::pools::segment;
 use crate::sticky::{Cookie, cookie_name};
-use crate::weights::TargetSet;
+use crate::weights::{TargetSet, apply_shares};
 
 /// The TLS settings of a `serversTransport` that are not translated.
 const TRANSPORT_TLS: [&str; 7] = [
@@ -40,7 +40,6 @@ struct TraefikServiceReference<'a> {
     name: &'a str,
     /// The provider of the referring router or service.
     provider: &'a str,
-    weight: u64,
     /// The priority level of the targets. It is above 0 within the `fallback` of a failover
     /// service.
     priority: u8,
@@ -56,7 +55,7 @@ pub(super) fn answer(
     route: &mut RouteBuilder,
 ) {
     let mut sets = Vec::new();
-    let reference = TraefikServiceReference { name, provider, weight: 1, priority: 0, depth: 0 };
+    let reference = TraefikServiceReference { name, provider, priority: 0, depth: 0 };
     collect(reference, configuration, route, &mut sets);
     health_checks::apply(name, &sets, route);
     if route.always_redirects() {
@@ -117,7 +116,7 @@ fn collect(
     route: &mut RouteBuilder,
     sets: &mut Vec<TargetSet>,
 ) {
-    let TraefikServiceReference { name, provider, weight, priority, depth } = reference;
+    let TraefikServiceReference { name, provider, priority, depth } = reference;
     if !route.may_follow(depth) {
         return;
     }
@@ -156,7 +155,7 @@ fn collect(
         sets.push(TargetSet {
             name,
             service: identity,
-            weight,
+            weight: 1,
             priority,
             targets,
             ..TargetSet::default()
@@ -189,6 +188,7 @@ fn collect_children(
     let location = format!("service {}", parent.name);
     let children = children(kind, settings, &format!("{location}, {kind}"), route);
     let first = sets.len();
+    let mut shares = Vec::new();
     for (name, share) in &children {
         // A fallback comes after all priority levels of the main service.
         let lowest = sets[first..].iter().map(|set| set.priority).max();
@@ -197,10 +197,14 @@ fn collect_children(
             _ => parent.priority,
         };
 
-        let weight = parent.weight.saturating_mul(*share);
+        let start = sets.len();
         let depth = parent.depth + 1;
-        let child = TraefikServiceReference { name, weight, priority, depth, ..parent };
+        let child = TraefikServiceReference { name, priority, depth, ..parent };
         collect(child, configuration, route, sets);
+        shares.push((start..sets.len(), *share));
+    }
+    if kind != "failover" {
+        apply_shares(sets, &shares, parent.priority);
     }
 
     // Warn about a failover inside a weighted service, because priorities apply to the whole rule.
