@@ -243,7 +243,8 @@ impl PortAuthenticator {
             return Err("this token can only purge; the dashboard needs at least that of a reader");
         }
 
-        let holder = grant.identity.uri();
+        // The session names the key of its token, so that it ends when that key is retired.
+        let holder = format!("{} {}", grant.key, grant.identity.uri());
         let expires = grant.expires.0 / 1_000;
         Ok(sessions.cookie(&holder, now().as_secs(), expires, is_secure))
     }
@@ -259,7 +260,12 @@ impl PortAuthenticator {
         if holder.is_empty() {
             return Some(Caller::Trusted);
         }
-        let identity = Identity::parse(&holder).filter(|identity| !self.is_revoked(identity))?;
+
+        let (key, uri) = holder.split_once(' ')?;
+        if !self.cluster.as_ref()?.keys().iter().any(|trusted| trusted.to_string() == key) {
+            return None;
+        }
+        let identity = Identity::parse(uri).filter(|identity| !self.is_revoked(identity))?;
         Some(Caller::Known(identity))
     }
 
@@ -387,5 +393,40 @@ mod tests {
         assert!(is_node(caller(&old, 0, None)), "it could not be renewed");
         let late = caller(&old, u64::MAX, None).unwrap();
         assert!(late.has(Right::Renew) && !late.has(Right::Node) && !late.has(Right::Read));
+    }
+
+    #[test]
+    fn a_session_ends_when_the_key_of_its_token_is_no_longer_trusted() {
+        let key = samples::key(7);
+        let identity = Identity {
+            cluster: key.public().cluster(),
+            role: Role::Operator,
+            name: "anna".to_owned(),
+            region: String::new(),
+            writes: Vec::new(),
+            hosts: Vec::new(),
+            issued: WallTime(5),
+            issuers: Vec::new(),
+        };
+        let grant = Grant {
+            serial: 1,
+            identity,
+            expires: WallTime((now().as_secs() + 3_600) * 1_000),
+            valid: Duration::ZERO,
+            address: "127.0.0.1:7400".to_owned(),
+            other_addresses: Vec::new(),
+            key: key.public(),
+            signing: None,
+        };
+        let trusting = |key| State(key, WallTime(0), None);
+
+        let port = PortAuthenticator::new(None).with_cluster(trusting(key.public()));
+        let cookie = port.log_in(&grant.sign(&key), true).unwrap();
+        let mut headers = HeaderMap::new();
+        headers.insert("cookie", cookie.split(';').next().unwrap().parse().unwrap());
+        assert!(port.logged_in(&headers).is_some());
+
+        let port = port.with_cluster(trusting(samples::key(8).public()));
+        assert!(port.logged_in(&headers).is_none());
     }
 }
