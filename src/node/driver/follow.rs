@@ -183,12 +183,17 @@ impl Follow {
         self.failed(&stream.url, failure, now);
     }
 
-    /// Sends a message over the stream. The message is dropped if the stream is closed or full,
-    /// because the engine repeats whatever is still relevant.
+    /// Sends a message over the stream. The message is dropped if the stream is unanswered, closed
+    /// or full, because the engine repeats whatever is still relevant.
     pub(crate) fn send(&mut self, message: FromNode) {
-        if let Some(stream) = &self.stream
-            && stream.outgoing.try_send(message).is_err()
-        {
+        let Some(stream) = &self.stream else { return };
+
+        // `subscriber::run` treats any message after the `Hello` as the engine's acceptance.
+        if stream.phase == StreamPhase::Opening {
+            tracing::debug!("the orchestrator has not answered yet: dropped a message");
+            return;
+        }
+        if stream.outgoing.try_send(message).is_err() {
             tracing::debug!("the follow stream is full or closed: dropped a message");
         }
     }
@@ -250,5 +255,32 @@ async fn forward_to_driver(
                 return;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn nothing_follows_the_hello_until_the_orchestrator_has_answered() {
+        let (outgoing, mut sent) = mpsc::channel(1);
+        let stream = RunningStream {
+            ticket: Ticket(1),
+            url: Arc::from("http://a:1"),
+            phase: StreamPhase::Opening,
+            outgoing,
+            task: tokio::spawn(async {}),
+            takes_goodbye: false,
+            since: Moment::START,
+        };
+        let mut follow = Follow { stream: Some(stream), ..Follow::default() };
+
+        follow.send(FromNode::Usage(Vec::new()));
+        assert!(sent.try_recv().is_err());
+
+        follow.answered(Ticket(1), false);
+        follow.send(FromNode::Usage(Vec::new()));
+        assert!(sent.try_recv().is_ok());
     }
 }
