@@ -5,6 +5,8 @@ from pathlib import Path
 
 Settings = dict[str, object]
 
+FIELDS = {"x-forwarded-host": "%REQ(:authority)%", "via": "1.1 bench", "cdn-loop": "bench"}
+
 
 def command(folder: Path, listener: Settings, clusters: list[Settings]) -> list[str]:
     """Writes the configuration, and returns the command that runs it with one worker."""
@@ -55,9 +57,12 @@ def connection_manager(codec: str, routes: dict[str, str]) -> Settings:
         "filters.network.http_connection_manager.v3.HttpConnectionManager",
         stat_prefix="in",
         codec_type=codec,
-        generate_request_id=False,
+        always_set_request_id_in_response=True,
         use_remote_address=True,
-        route_config={"virtual_hosts": [{"name": "all", "domains": ["*"], "routes": matches}]},
+        route_config={
+            "virtual_hosts": [{"name": "all", "domains": ["*"], "routes": matches}],
+            "request_headers_to_add": [{"header": {"key": key, "value": value}} for key, value in FIELDS.items()],
+        },
         http_filters=[{"name": "envoy.filters.http.router", "typed_config": router}],
     )
     return {"name": "envoy.filters.network.http_connection_manager", "typed_config": manager}

@@ -21,6 +21,7 @@ import time
 
 import cpu_time
 import envoy_config
+import forwarding_fields
 
 ROUNDS, REQUESTS, CLIENTS, STREAMS = 15, 10_000, 8, 16
 QUIET = {"stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
@@ -69,6 +70,7 @@ frontend in
   bind 127.0.0.1:{port} proto h2
   use_backend calls if {{ path_beg /Call }}
   default_backend origin
+{forwarding_fields.of("haproxy")}
 backend origin
   server origin 127.0.0.1:{origin}
 backend calls
@@ -110,8 +112,10 @@ http {{
   # A response is read in large parts and never goes to a file.
   proxy_buffers 8 32k; proxy_buffer_size 8k; proxy_max_temp_file_size 0; grpc_buffer_size 8k;
   server {{ listen 127.0.0.1:{listen["nginx"]} http2; location / {{
+    {forwarding_fields.of("nginx")}
     proxy_pass http://origin; proxy_http_version 1.1; proxy_set_header Connection ""; }} }}
   server {{ listen 127.0.0.1:{listen["nginx calls"]} http2; location / {{
+    {forwarding_fields.of_nginx_for_grpc()}
     grpc_pass grpc://calls; }} }}
 }}
 """)

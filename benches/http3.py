@@ -45,7 +45,11 @@ def caddy_beside(folder, chain, key, origin):
 https://localhost:{port} {{
     bind 127.0.0.1
     tls {chain} {key}
+    header X-Request-Id {{http.request.uuid}}
     reverse_proxy 127.0.0.1:{origin} {{
+        header_up X-Request-Id {{http.request.uuid}}
+        header_up Via "1.1 bench"
+        header_up CDN-Loop bench
         transport http {{
             # The default of 32 is less than the number of streams, so connections would be reopened.
             keepalive_idle_conns_per_host 1024

@@ -3,6 +3,7 @@
 
     benches/instructions.py BINARY [ANOTHER…]     compare binaries of the same build profile
     benches/instructions.py --nginx BINARY        nginx first, set up as for `tradewind bench`
+    benches/instructions.py --peers BINARY        nginx and HAProxy; also with --connect or --http2
     benches/instructions.py --connect BINARY      with a new connection for each request
     benches/instructions.py --handshake BINARY    a full TLS handshake, without a request
     benches/instructions.py --http2 BINARY        a browser's request over TLS, with the access log
@@ -171,24 +172,42 @@ def node(binary, more="", tls=False, redirects=(), log="off"):
     return prepare
 
 
-def nginx(folder, port, origin, redirects=()):
+def nginx(folder, port, origin, redirects=(), logs=False):
     """Like the result of `node`, for the nginx of `tradewind bench` as a single process."""
+    moved = "".join(f"location ~ ^{it}$ {{ return 302 /new; }}\n" for it in redirects)
+    edits = {"location / {": moved + "location / {"}
+    if logs:
+        edits["{site.location}"] = "access_log /dev/null combined buffer=64k flush=400ms;"
+    command, ready = built_in_peer("nginx", folder, port, origin, edits)
+    return [*command, "-g", "master_process off; pcre_jit on;"], ready
+
+
+def haproxy(folder, port, origin, logs=False):
+    # Under valgrind, a process cannot raise its limit of open files.
+    edits = {"maxconn 8192": "maxconn 200", "maxpipes 256": "maxpipes 64"}
+    if logs:
+        edits["{site.frontend}"] = "  log stdout format raw local0\n  option httplog"
+    return built_in_peer("haproxy", folder, port, origin, edits)
+
+
+def built_in_peer(name, folder, port, origin, edits):
     write_certificate(folder)
-    values = {"dir": folder, "origin": origin, "key": folder / "site.key",
-              "certificate": folder / "site.pem", "listen": f"127.0.0.1:{port}"}
+    key, certificate, both = folder / "site.key", folder / "site.pem", folder / "both.pem"
+    both.write_text(certificate.read_text() + key.read_text())
+    values = {"dir": folder, "origin": origin.removeprefix("http://"), "key": key, "certificate": certificate,
+              "both": both, "listen": f"127.0.0.1:{port}", "tls_listen": f"127.0.0.1:{TLS_PORT}"}
 
     def fill(text):
-        # The settings of the site are left out, and the other ports get no requests.
+        for old, new in edits.items():
+            text = text.replace(old, new)
+        # The other settings of the site are left out.
         text = re.sub(r"\{site\.\w+\}", "", text)
-        text = re.sub(r"\{\w+_listen\}", lambda _: f"127.0.0.1:{free_port()}", text)
         return re.sub(r"\{(\w+)\}", lambda found: str(values[found[1]]), text)
 
-    peer = tomllib.loads((REPOSITORY / "src/program/lab/bench/peers/nginx.toml").read_text())
-    moved = "".join(f"location ~ ^{it}$ {{ return 302 /new; }}\n" for it in redirects)
-    for name, text in peer["files"].items():
-        (folder / name).write_text(fill(text).replace("location / {", moved + "location / {"))
-    command = [*map(fill, peer["command"]), "-g", "master_process off; pcre_jit on;"]
-    return command, lambda: socket.create_connection(("127.0.0.1", port)).close()
+    peer = tomllib.loads((REPOSITORY / f"src/program/lab/bench/peers/{name}.toml").read_text())
+    for file, text in peer["files"].items():
+        (folder / file).write_text(fill(text))
+    return [*map(fill, peer["command"])], lambda: socket.create_connection(("127.0.0.1", port)).close()
 
 
 def wait_until(ready, proxy):
@@ -309,7 +328,7 @@ def main():
     for name in ("http2", "grpc", *bursts.KINDS):
         clients.add_argument(f"--{name}", action="store_const", const=name, dest="streams")
     mode = parser.add_mutually_exclusive_group()
-    for flag in ("--nginx", "--filters", "--check", "--handshake", "--redirects"):
+    for flag in ("--nginx", "--peers", "--filters", "--check", "--handshake", "--redirects"):
         mode.add_argument(flag, action="store_true")
     arguments = parser.parse_args()
     if (arguments.filters or arguments.check) and len(arguments.binaries) != 1:
@@ -318,10 +337,17 @@ def main():
         parser.error("--filters and --check use kept connections; leave out --connect")
     if arguments.streams and (arguments.nginx or arguments.filters or arguments.handshake or arguments.redirects):
         parser.error("--http2, --grpc, --messages and --events take only binaries, --keep and --check")
+    if arguments.peers and arguments.streams not in (None, "http2"):
+        parser.error("--peers compares only HTTP/1.1 and --http2")
     if arguments.filters:
         filters(arguments.binaries[0], arguments.only, arguments.keep)
     elif arguments.check:
         check(arguments.binaries[0], arguments.keep, arguments.streams)
+    elif arguments.peers:
+        peers = [(name, functools.partial(prepare, logs=bool(arguments.streams)))
+                 for name, prepare in (("nginx", nginx), ("HAProxy", haproxy))]
+        nodes = [(binary, node_for(binary, arguments.streams)) for binary in arguments.binaries]
+        compare(peers + nodes, arguments.keep, arguments.connect, streams=arguments.streams)
     elif arguments.binaries and arguments.streams:
         nodes = [(binary, node_for(binary, arguments.streams)) for binary in arguments.binaries]
         compare(nodes, arguments.keep, streams=arguments.streams)
