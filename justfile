@@ -161,6 +161,12 @@ deb:
 sync-docker: release
     tests/docker/sync.sh {{ binary }}
 
+# The tables and charts of the benchmark page (needs root, and an idle machine)
+[group('benchmarks')]
+bench-page: pgo
+    cargo build --locked -p tradewind --release --example http3_load
+    benches/page.py target/pgo/tradewind
+
 # `tradewind bench`; `just bench --help` lists its benchmarks
 [group('benchmarks')]
 bench *arguments: dist
