@@ -1,5 +1,5 @@
 //! The shares of requests that a new version must not raise, and their tolerances.
-//! docs/guides/rollouts.md has the same table.
+//! docs/internals/detection.md has the same table.
 
 use tradewind_model::reports::outcome_counts::{ObservedTraffic, Symptom};
 
