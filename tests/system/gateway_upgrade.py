@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The Services of Gateways with a real control plane: an upgrade from 0.5.0, edits, and the uninstallation.
+"""The Services of Gateways with a real control plane: an upgrade from 0.5.0, edits, going back, and uninstalling.
 
     tests/system/gateway_upgrade.py OLD NEW
 
@@ -20,6 +20,7 @@ from helm_cluster import (
     require,
     run,
     wait_for,
+    wait_for_rollout,
 )
 from kubelet import (
     WEB,
@@ -30,6 +31,7 @@ from kubelet import (
     kubectl,
     no_get_fails,
     upgrade,
+    wait_until_well,
 )
 
 OLD_COMMIT = "3c704b9"
@@ -93,6 +95,24 @@ def check_edits():
     wait_for("an edit is undone, and the annotation of another controller stays", is_restored)
 
 
+def go_back():
+    """Follows docs/operate/upgrading.md: first `sync`, and then the rest."""
+    container = get("deployment", "tradewind/tradewind-sync")["spec"]["template"]["spec"]["containers"][0]
+    earlier = {
+        "name": container["name"],
+        "image": container["image"].replace(":new", ":old"),
+        "args": [flag for flag in container["args"] if not flag.startswith("--gateway-class")],
+    }
+    patch = json.dumps({"spec": {"template": {"spec": {"containers": [earlier]}}}})
+    kubectl("patch deployment tradewind-sync --patch-file=/dev/stdin", patch)
+    wait_for_rollout("sync")
+
+    run("helm", "rollback", "tradewind", "1", "-n", "tradewind", "--wait")
+    wait_for_rollout("nodes")
+    wait_for_rollout("sync")
+    wait_until_well()
+
+
 def main():
     require(len(sys.argv) == 3, __doc__)
     with isolated(old=sys.argv[1], new=sys.argv[2]), Cluster() as cluster:
@@ -110,6 +130,8 @@ def main():
             upgrade("image.tag=new")
             wait_for("the new Service of the nodes owns them too", have_both_owners)
             check_edits()
+        with no_get_fails("the chart goes back", address):
+            go_back()
         require(identities() == before, f"the Services have changed from {before} to {identities()}")
         print("ok: each Service has its uid, its address and its ports")
 

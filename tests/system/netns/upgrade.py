@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""A fleet of an earlier release becomes one of this release under load, by docs/operate/upgrading.md.
+"""A fleet of an earlier release becomes one of this release under load and goes back, by docs/operate/upgrading.md.
 
 Usage: tests/system/netns/upgrade.py OLD_BINARY NEW_BINARY [--seed N] [--logs DIRECTORY]
 
-OLD_BINARY is a build of commit feb2570. Its fleet has three orchestrators on etcd, six nodes with certificates in
+OLD_BINARY is a build of commit 3c704b9. Its fleet has three orchestrators on etcd, six nodes with certificates in
 three regions, relays, HTTPS with ACME, pools, a cached site with authentication, a shared rate limit and a paused
 rollout. No request may fail, and no stranger may get in. The machines and clients are those of `whole_fleet.py`.
 
@@ -69,10 +69,20 @@ def assert_first_stage(traffic):
     assert releases == {node: "2" if node in NODES["iad"] else "1" for node in ALL_NODES}, releases
 
 
-def install(machine, binary):
-    link = Path(machine.home, "bin/tradewind")
-    link.unlink(missing_ok=True)
-    link.symlink_to(binary.resolve())
+def install(fleet, binary):
+    for address in [*ORCHESTRATORS.values(), *ALL_NODES]:
+        link = Path(fleet.at[address].home, "bin/tradewind")
+        link.unlink(missing_ok=True)
+        link.symlink_to(binary.resolve())
+
+
+def restart_orchestrators(fleet, traffic):
+    for name in ORCHESTRATORS:
+        traffic.step(f"restart the orchestrator {name}")
+        fleet.stop_orchestrator(name)
+        fleet.start_orchestrator(name)
+        fleet.wait_for_nodes(len(ALL_NODES))
+        traffic.wait_for_all_kinds()
 
 
 def version_at(machine):
@@ -97,16 +107,10 @@ def wait_for_versions(fleet, expected):
 
 def upgrade(fleet, traffic, binary):
     old = version_at(fleet.operator)
-    for address in [*ORCHESTRATORS.values(), *ALL_NODES]:
-        install(fleet.at[address], binary)
+    install(fleet, binary)
     new = version_at(fleet.operator)
     assert old != new, f"both binaries are {old}"
-    for name in ORCHESTRATORS:
-        traffic.step(f"restart the orchestrator {name}")
-        fleet.stop_orchestrator(name)
-        fleet.start_orchestrator(name)
-        fleet.wait_for_nodes(len(ALL_NODES))
-        traffic.wait_for_all_kinds()
+    restart_orchestrators(fleet, traffic)
     for done, address in enumerate(UPGRADE_ORDER):
         wait_for_versions(fleet, [new] * done + [old] * (len(ALL_NODES) - done))
         until(lambda: has_mixed_versions(fleet), "check has the notice mixed_versions", TIMEOUT)
@@ -122,16 +126,15 @@ def upgrade(fleet, traffic, binary):
     until(lambda: not has_mixed_versions(fleet), "the notice mixed_versions ends", TIMEOUT)
 
 
-def newer_site(users):
-    rule = site(users)
-    rule["data"]["filters"].append({"redirect": {"path": "/", "keepPort": True}, "when": [{"path": {"exact": "/old"}}]})
-    return rule
+def extra_rule(**fields):
+    match = {"hosts": [NAME], "any": [{"path": {"exact": "/extra"}}]}
+    return {"id": "extra", "data": {**routes()[0]["data"], "match": match, **fields}}
 
 
 def refuses_what_old_nodes_lack(fleet):
-    """Old nodes would reject a site with `redirect.keepPort`."""
-    file = write(fleet.operator, "early.json", json.dumps(newer_site(fleet.users())))
-    assert fleet.operator.tries(f"tradewind apply {file.name}") is None, "a site with `redirect.keepPort` was accepted"
+    """Old nodes would reject a rule with `waitForTarget`."""
+    file = write(fleet.operator, "early.json", json.dumps(extra_rule(waitForTarget="5s")))
+    assert fleet.operator.tries(f"tradewind apply {file.name}") is None, "a rule with `waitForTarget` was accepted"
     assert "fra1" in fleet.operator.said, fleet.operator.said
 
 
@@ -142,13 +145,30 @@ def finish_the_rollout(fleet, traffic):
     until(lambda: set(releases_served(traffic).values()) == {"2"}, "the new version at all nodes", TIMEOUT)
 
 
-def use_new_features(fleet, traffic, users):
-    """`redirect.keepPort` is accepted, and purges and renewals still work."""
-    fleet.apply([newer_site(users)])
+def use_new_features(fleet, traffic):
+    """`waitForTarget` is accepted, and purges and renewals still work."""
+    fleet.apply([extra_rule(waitForTarget="5s")])
     traffic.purge(["product"], PURGE_URLS)
     former = fleet.served_certificate(ALL_NODES[0])
     fleet.operator.does(f"tradewind certificate renew {NAME}")
     fleet.wait_for_certificate(former)
+
+
+def go_back(fleet, traffic, binary):
+    traffic.step("remove the newer field")
+    fleet.apply([extra_rule()])
+
+    install(fleet, binary)
+    for address in reversed(UPGRADE_ORDER):
+        traffic.step(f"hand {address} back")
+        fleet.hand_over(address)
+        traffic.wait_for_all_kinds()
+    restart_orchestrators(fleet, traffic)
+
+    wait_for_versions(fleet, [version_at(fleet.operator)] * len(ALL_NODES))
+    fleet.operator.does("tradewind rule delete extra --wait")
+    traffic.purge(["product"], PURGE_URLS)
+    fleet.wait_until_all_is_well()
 
 
 def assert_debtor_got_its_rate(traffic):
@@ -178,14 +198,15 @@ def main():
         traffic.step("finish the rollout")
         finish_the_rollout(fleet, traffic)
         traffic.step("use features of the new release")
-        use_new_features(fleet, traffic, users)
+        use_new_features(fleet, traffic)
         traffic.wait_for_all_kinds()
         fleet.wait_until_all_is_well()
+        go_back(fleet, traffic, arguments.old_binary)
         until(lambda: len(traffic.since(0, kind="greedy")) >= GREEDY_REQUESTS, "enough greedy requests", TIMEOUT)
         traffic.end()
         traffic.judge()
         assert_debtor_got_its_rate(traffic)
-    say("the fleet was upgraded without a failed request")
+    say("the fleet was upgraded and went back without a failed request")
 
 
 if __name__ == "__main__":
