@@ -24,7 +24,6 @@ use tradewind_model::ids::PeerAddr;
 use tradewind_model::ledger::record::Record;
 use tradewind_model::release;
 use tradewind_model::release::VERSION;
-use tradewind_proto::v1::NodeStatus;
 use tradewind_rules::wire::document::rule_data_to_json;
 use tradewind_rules::wire::rollout_proto::{rollout_json, rollout_of};
 use tradewind_rules::wire::secrets::hide_json;
@@ -249,7 +248,35 @@ async fn nodes(State(site): State<RouterState>) -> Response {
 
     let position = site.shared.records.view().ledger.position();
     let has_tls = site.shared.cluster.authority.is_some();
-    let rows: Vec<Value> = table.nodes.iter().map(|node| node_json(node, has_tls)).collect();
+
+    let mut rows = Vec::new();
+    for node in &table.nodes {
+        let report = node.report.as_ref();
+        let active = report.and_then(|report| report.active.as_ref());
+        rows.push(both_cases(json!({
+            "node": node.node,
+            "region": node.region,
+            "labels": node.labels,
+            "traffic_addresses": node.traffic_addresses,
+            "peer_address": node.peer_address,
+            "url": PeerAddr::parse(&node.peer_address).map(|peer| peer.url(has_tls)),
+            "program_version": node.program_version,
+            "connected": node.connected,
+            "last_seen_ms_ago": node.last_seen_ms_ago,
+            "behind_ms": node.behind_ms,
+            "active_revision": active.map(|active| active.revision),
+            "active_epoch": active.map(|active| active.epoch),
+            "feed": report.map(|report| report.feed.clone()),
+            "path": report.map(|report| report.path.clone()),
+            "overrides": report.map(|report| report.overrides),
+            "rejected": report.map(|report| report.rejected.len()),
+            "alarm": report.map(|report| report.alarm.clone()),
+            "draining": report.map(|report| report.draining),
+            "state": node.state,
+            "detail": node.detail,
+            "next": node.next,
+        })));
+    }
 
     axum::Json(json!({
         "epoch": position.epoch.0,
@@ -258,35 +285,6 @@ async fn nodes(State(site): State<RouterState>) -> Response {
         "nodes": rows,
     }))
     .into_response()
-}
-
-fn node_json(node: &NodeStatus, has_tls: bool) -> Value {
-    let report = node.report.as_ref();
-    let active = report.and_then(|report| report.active.as_ref());
-
-    both_cases(json!({
-        "node": node.node,
-        "region": node.region,
-        "labels": node.labels,
-        "traffic_addresses": node.traffic_addresses,
-        "peer_address": node.peer_address,
-        "url": PeerAddr::parse(&node.peer_address).map(|peer| peer.url(has_tls)),
-        "program_version": node.program_version,
-        "connected": node.connected,
-        "last_seen_ms_ago": node.last_seen_ms_ago,
-        "behind_ms": node.behind_ms,
-        "active_revision": active.map(|active| active.revision),
-        "active_epoch": active.map(|active| active.epoch),
-        "feed": report.map(|report| report.feed.clone()),
-        "path": report.map(|report| report.path.clone()),
-        "overrides": report.map(|report| report.overrides),
-        "rejected": report.map(|report| report.rejected.len()),
-        "alarm": report.map(|report| report.alarm.clone()),
-        "draining": report.map(|report| report.draining),
-        "state": node.state,
-        "detail": node.detail,
-        "next": node.next,
-    }))
 }
 
 #[derive(Default, Deserialize)]
