@@ -53,6 +53,14 @@ fn every_field_of_a_rule_is_read_and_kept() {
     let path = serde_json::json!({ "any": [{ "path": { "exact": "/ready" } }] });
     let ready = read(&serde_json::json!({ "match": path, "ready": { "rules": ["shop"] } }));
     given_fields(rule_data(), &stored_tree(&ready.data).unwrap(), &mut found);
+    // The same holds for a TCP rule that terminates TLS.
+    let tcp = serde_json::json!({
+        "match": { "ports": ["db"], "hosts": ["db.example"] },
+        "filters": [{ "tcp": { "terminateTls": true, "alpn": ["postgresql"], "startTls": "postgres" } }],
+        "targets": [{ "url": "tcp://10.0.0.1:5432" }],
+    });
+    given_fields(rule_data(), &stored_tree(&read(&tcp).data).unwrap(), &mut found);
+    assert_eq!(fields_that_nobody_reads(&tcp), [""; 0]);
     let (any_rule, mut runner) = (any_rule(), TestRunner::deterministic());
     for _ in 0..10_000 {
         if found.len() == all.len() {
