@@ -30,7 +30,7 @@ KEYS = {
 # The options of an OpenSSL peer, and the group on which it must agree with the node.
 PEERS = [
     ([], HYBRID),
-    (["-groups", "X25519:P-256"], "X25519"),
+    (["-groups", "X25519:P-256:P-384"], "X25519"),
     (["-tls1_2"], "X25519"),
 ]
 

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use quinn::crypto::rustls::QuicClientConfig;
 use rustls::HandshakeKind::{Full, FullWithHelloRetryRequest};
-use rustls::NamedGroup::{X25519, X25519MLKEM768, secp256r1};
+use rustls::NamedGroup::{X25519, X25519MLKEM768, secp256r1, secp384r1};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -33,12 +33,15 @@ use crate::tests::relays::requests::node;
 use crate::transport::node_identity::{RELAY_ALPN, client_config, server_config};
 
 const NAME: &str = "shop.example";
-const CURRENT: &[NamedGroup] = &[X25519MLKEM768, X25519, secp256r1];
-const CLASSIC: &[NamedGroup] = &[X25519, secp256r1];
+/// The groups of a current browser, in its order.
+const CURRENT: &[NamedGroup] = &[X25519MLKEM768, X25519, secp256r1, secp384r1];
+/// The groups of a browser without post-quantum keys, in its order.
+const CLASSIC: &[NamedGroup] = &[X25519, secp256r1, secp384r1];
 
 fn provider(groups: &[NamedGroup]) -> Arc<CryptoProvider> {
     let mut provider = aws_lc_rs::default_provider();
     provider.kx_groups.retain(|group| groups.contains(&group.name()));
+    provider.kx_groups.sort_by_key(|group| groups.iter().position(|name| *name == group.name()));
     Arc::new(provider)
 }
 
@@ -115,7 +118,8 @@ fn a_client_gets_the_best_key_exchange_that_it_has_without_a_further_round_trip(
     for (version, groups, expected) in [
         (&TLS13, CURRENT, X25519MLKEM768),
         (&TLS13, CLASSIC, X25519),
-        (&TLS13, &[secp256r1], secp256r1),
+        (&TLS13, &[secp256r1, secp384r1], secp256r1),
+        (&TLS13, &[secp384r1], secp384r1),
         (&TLS12, CURRENT, X25519),
     ] {
         let config = Arc::new(client(&file, version, groups));
