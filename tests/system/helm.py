@@ -191,16 +191,17 @@ def set_address(kind, name, address):
 
 
 def served(node, host):
-    """The certificate that a node presents for a host, if any."""
+    """The certificate that a node presents for a host, if it has any but the self-signed fallback."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
     with socket.create_connection((node, 8443), timeout=5) as plain:
         try:
             with context.wrap_socket(plain, server_hostname=host) as connection:
-                return connection.getpeercert(binary_form=True)
+                certificate = connection.getpeercert(binary_form=True)
         except ssl.SSLError:
             return None
+    return None if b"fallback.tradewind.invalid" in certificate else certificate
 
 
 def status(node, host, path="/"):

@@ -203,6 +203,8 @@ def check_descriptors(fleet, echo):
         kind = ("close", "reset", "half-close", "part of a hello")[number % 4]
         stream.sendall(first[:40] if kind == "part of a hello" else first)
         if kind == "half-close":
+            # A client that closes before the target has answered counts as gone.
+            assert stream.recv(1, socket.MSG_PEEK), number
             stream.shutdown(socket.SHUT_WR)
             assert stream.makefile("rb").read() == first, number
         elif kind == "reset":

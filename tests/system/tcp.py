@@ -166,7 +166,8 @@ def check_descriptors(fleet):
         def left():
             return [max(now - then, 0) for now, then in zip(fleet.descriptors(), before, strict=True)]
 
-        eventually(f"descriptors left after {CONNECTIONS:,} connections", left, [0, 0], seconds=90)
+        # Keep-alive probes find a closed peer after about 75 s, first at the relay and then at the node before it.
+        eventually(f"descriptors left after {CONNECTIONS:,} connections", left, [0, 0], seconds=180)
 
 
 def check_hand_over(fleet):

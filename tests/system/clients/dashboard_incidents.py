@@ -118,7 +118,7 @@ def silence_and_end(fleet, blog):
     tab.click("dialog .main")
     tab.finds(r"silenced\s+crm", r"silenced until .*<img src=x> is on it")
     check("rule_fails:crm" in fleet.run(f"tradewind silence list {fleet.server}"), "the silence is not recorded")
-    tab.visit("", r"wiki refuses all visitors")
+    tab.visit("", r"files rejects all visitors")
     blog.is_broken = False
     until(lambda: not tab.has("[data-key='problem rule_fails:blog']"), "end of the problem")
     tab.visit("problems", r"(?s)Ended problems.*error\s+blog fails for.*commit\s+Created blog")

@@ -93,7 +93,7 @@ def slow_region(demo, tab):
 
 def bad_commit(demo, tab):
     demo.commit_a_wrong_port()
-    tab.finds(r"demo: .*fail.* since revision", r"by anna: .move to the new port")
+    tab.finds(r"demo: .*fail.*\s+Cause\s+since revision", r"by anna: .move to the new port")
     check(tab.run("document.title").startswith("⚠ demo fails for "), "the title shows no incident")
     check(tab.has("#icon[href$='incident.svg']"), "the icon shows no incident")
     # The first click shows the commit, the second one the preview, and the third one confirms.
