@@ -133,6 +133,17 @@ impl Draft {
         self.data.contains_key("targets")
     }
 
+    /// Whether the rule refuses some clients.
+    pub(super) fn is_protected(&self) -> bool {
+        self.notes.iter().any(|note| note.closes) || self.filters.has_protection()
+    }
+
+    /// Whether the rule keeps some of its requests from the application, by refusing or redirecting
+    /// them.
+    pub(super) fn withholds_requests(&self) -> bool {
+        self.is_protected() || self.data.contains_key("redirect") || self.filters.has("redirect")
+    }
+
     pub(super) fn is_site(&self) -> bool {
         self.data.contains_key("site")
     }

@@ -72,6 +72,14 @@ impl Filters {
         }
     }
 
+    pub(super) fn has(&self, key: &str) -> bool {
+        self.0.iter().any(|filter| filter.contains_key(key))
+    }
+
+    pub(super) fn has_protection(&self) -> bool {
+        self.0.iter().any(is_protection)
+    }
+
     /// Whether any filter has a condition on the client's address.
     pub(super) fn reads_client_address(&self) -> bool {
         json!(self.0).to_string().contains(r#""clientAddress":"#)
@@ -81,6 +89,13 @@ impl Filters {
     pub(super) fn close(&mut self) {
         self.add("access", deny_all());
     }
+}
+
+/// Whether a filter refuses some clients.
+pub(super) fn is_protection(filter: &Map<String, Value>) -> bool {
+    ["access", "basicAuth", "forwardAuth", "clientCertificate"]
+        .iter()
+        .any(|key| filter.contains_key(*key))
 }
 
 /// The settings of an `access` filter that refuses every request, and so closes a rule.

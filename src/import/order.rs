@@ -4,6 +4,9 @@
 //! by the length of their expression. If a later route would take requests from an earlier route,
 //! its rule gets the earlier route's conditions in `not`. An index by host and path keeps the cost
 //! near linear.
+//!
+//! `not` cannot be nested, so a rule loses the requests that an earlier route excludes. If the rule
+//! would have refused or redirected them, no later rule may serve them either.
 
 use std::cell::OnceCell;
 use std::cmp::{Ordering, Reverse};
@@ -37,11 +40,18 @@ struct EarlierAlternative {
     hosts: Vec<String>,
     alternative: Alternative,
     host_regex: OnceCell<Option<Regex>>,
+    /// Whether its rule has lost requests that no later rule may serve. Even rules of a lower rank
+    /// then have to exclude this alternative.
+    is_reserved: bool,
 }
 
-/// Earlier alternatives by host pattern, and by the start of their path in lower case.
 #[derive(Default)]
-struct Index(BTreeMap<String, BTreeMap<String, Vec<Rc<EarlierAlternative>>>>);
+struct Index {
+    /// Earlier alternatives by host pattern, and by the start of their path in lower case.
+    by_host: BTreeMap<String, BTreeMap<String, Vec<Rc<EarlierAlternative>>>>,
+    /// Each host pattern of a reserved alternative, listed under every wider pattern.
+    reserved_below: BTreeMap<String, Vec<(String, Rc<EarlierAlternative>)>>,
+}
 
 /// Excludes the requests of earlier routes from each draft. Removes and returns the drafts that are
 /// completely shadowed.
@@ -60,10 +70,11 @@ pub(super) fn apply(drafts: &mut Vec<Draft>) -> Vec<Draft> {
         let mut index = Index::default();
         for equals in of_proxy.chunk_by(|one, next| one.1 == next.1) {
             // Routes of equal priority do not exclude each other, so they are indexed afterwards.
-            let originals: Vec<_> =
-                equals.iter().flat_map(|it| EarlierAlternative::all(&drafts[it.2])).collect();
+            let mut originals = Vec::new();
             for &(_, _, position) in equals {
-                is_shadowed[position] = !exclude_earlier_routes(&mut drafts[position], &index);
+                let draft = &mut drafts[position];
+                originals.extend(exclude_earlier_routes(draft, &index));
+                is_shadowed[position] = draft.alternatives.is_empty();
             }
             for earlier in originals {
                 index.insert(earlier);
@@ -75,10 +86,14 @@ pub(super) fn apply(drafts: &mut Vec<Draft>) -> Vec<Draft> {
     drafts.extract_if(.., |_| is_shadowed.next() == Some(true)).collect()
 }
 
-/// Excludes the requests of earlier routes from a draft; returns whether any request is left.
-fn exclude_earlier_routes(draft: &mut Draft, index: &Index) -> bool {
+/// Excludes the requests of earlier routes from a draft, and drops the alternatives that have none
+/// left. Returns the draft's original alternatives, for the routes that follow it.
+fn exclude_earlier_routes(draft: &mut Draft, index: &Index) -> Vec<EarlierAlternative> {
+    let mut originals = EarlierAlternative::all(draft);
     let mut kept = Vec::new();
-    for mut alternative in draft.all_alternatives() {
+    for original in &mut originals {
+        let mut alternative = original.alternative.clone();
+
         // Collect a `not` entry for each earlier alternative that this one would take requests
         // from.
         let mut excluded: Vec<Alternative> = negations(&alternative).cloned().collect();
@@ -93,6 +108,7 @@ fn exclude_earlier_routes(draft: &mut Draft, index: &Index) -> bool {
                     format!("priority: this rule does not get the requests that {} excludes", earlier.source),
                     "add an alternative for them to this rule; tradewind explain URL names the rule",
                 ));
+                original.is_reserved = draft.withholds_requests();
             }
 
             is_shadowed |= condition.is_empty();
@@ -113,6 +129,9 @@ fn exclude_earlier_routes(draft: &mut Draft, index: &Index) -> bool {
         if excluded.len() > CONDITIONS {
             excluded = join_paths(excluded);
         }
+        if excluded.len() > CONDITIONS {
+            excluded = join_hosts(excluded);
+        }
         if !excluded.is_empty() {
             alternative.insert("not".to_owned(), json!(excluded));
         }
@@ -120,11 +139,11 @@ fn exclude_earlier_routes(draft: &mut Draft, index: &Index) -> bool {
     }
 
     draft.alternatives = kept;
-    !draft.alternatives.is_empty()
+    originals
 }
 
 /// Finds the earlier alternatives from which `alternative` would take requests. Each is returned
-/// with the affected host pattern of `draft`.
+/// with the affected host pattern.
 fn overtaken<'a>(
     draft: &'a Draft,
     alternative: &Alternative,
@@ -147,6 +166,7 @@ fn overtaken<'a>(
                 // A `level` above 0 means that this draft has the more specific host, which takes
                 // precedence over everything else.
                 let list = match (level, path.rank(), conditions).cmp(&earlier_rank) {
+                    _ if earlier.is_reserved => &mut overtaken,
                     Ordering::Less => continue,
                     Ordering::Equal if further < earlier_further => &mut close,
                     Ordering::Equal | Ordering::Greater => &mut overtaken,
@@ -156,6 +176,14 @@ fn overtaken<'a>(
                     list.push((host, earlier));
                 }
             }
+        }
+    }
+
+    // A reserved alternative also counts if it has the more specific host.
+    let below = host_patterns::of(draft).filter_map(|host| index.reserved_below.get(host));
+    for (host, earlier) in below.flatten() {
+        if earlier.may_match(host) && overlap(alternative, &earlier.alternative) {
+            overtaken.push((host, earlier));
         }
     }
 
@@ -198,6 +226,32 @@ fn join_paths(conditions: Vec<Alternative>) -> Vec<Alternative> {
     joined
 }
 
+/// Joins conditions that differ only in their `hostRegex`, because the length of `not` is limited.
+fn join_hosts(conditions: Vec<Alternative>) -> Vec<Alternative> {
+    let mut joined = Vec::new();
+    let mut groups: Vec<(Alternative, String)> = Vec::new();
+    for mut condition in conditions {
+        let Some(Value::String(host)) = condition.remove("hostRegex") else {
+            joined.push(condition);
+            continue;
+        };
+
+        let host = format!("(?:{})", without_group_names(&host));
+        match groups.iter_mut().rfind(|(rest, _)| *rest == condition) {
+            Some((_, hosts)) if hosts.len() + host.len() < JOINED_BYTES_MAX => {
+                hosts.extend(["|", &host]);
+            }
+            _ => groups.push((condition, host)),
+        }
+    }
+
+    for (mut condition, hosts) in groups {
+        condition.insert("hostRegex".to_owned(), json!(hosts));
+        joined.push(condition);
+    }
+    joined
+}
+
 /// Makes named groups non-capturing, because a joined expression must not repeat a group name.
 fn without_group_names(regex: &str) -> String {
     let regex = regex.replace("(?P<", "(?<");
@@ -215,6 +269,7 @@ impl EarlierAlternative {
             hosts: hosts.clone(),
             alternative,
             host_regex: OnceCell::new(),
+            is_reserved: false,
         };
         draft.all_alternatives().into_iter().map(earlier).collect()
     }
@@ -258,15 +313,22 @@ impl Index {
         let start = PathCondition::of(&earlier.alternative).start().to_lowercase();
         let earlier = Rc::new(earlier);
         for host in &earlier.hosts {
-            let by_start = self.0.entry(host.clone()).or_default();
+            let by_start = self.by_host.entry(host.clone()).or_default();
             by_start.entry(start.clone()).or_default().push(earlier.clone());
+
+            if earlier.is_reserved {
+                for wider in host_patterns::covering(host).into_iter().skip(1) {
+                    let below = self.reserved_below.entry(wider).or_default();
+                    below.push((host.clone(), earlier.clone()));
+                }
+            }
         }
     }
 
     /// Returns the alternatives with this host pattern whose path start is a prefix of `start`, or
     /// begins with `start`.
     fn near(&self, pattern: &str, start: &str) -> Vec<&EarlierAlternative> {
-        let Some(by_start) = self.0.get(pattern) else { return Vec::new() };
+        let Some(by_start) = self.by_host.get(pattern) else { return Vec::new() };
         let shorter = start.char_indices().filter_map(|(end, _)| by_start.get(&start[..end]));
         let longer =
             by_start.range(start.to_owned()..).take_while(|(key, _)| key.starts_with(start));
@@ -274,5 +336,5 @@ impl Index {
     }
 }
 
-/// The maximum length of an expression that joins several paths.
+/// The maximum length of an expression that joins several paths or hosts.
 const JOINED_BYTES_MAX: usize = 900;

@@ -137,6 +137,48 @@ fn an_order_that_needs_a_nested_negation_has_a_note() {
     assert_eq!(taken_by(&table(import), "GET http://a.test/private").as_deref(), Some("first"));
 }
 
+/// A route that takes all but `/old`, before routes for `count` hosts, before a route for `hosts`.
+fn behind_a_negation(count: usize, is_protected: bool, hosts: &[&str]) -> Table<()> {
+    let not_old = json!({ "methods": ["GET"], "not": [{ "path": { "prefix": "/old" } }] });
+    let mut drafts = vec![draft("first", 2, &[], &[not_old])];
+    for number in 0..count {
+        let host = format!("h{number}.test");
+        let paths = [json!({ "path": { "regex": ".*/admin" } })];
+        let mut admin = draft(&format!("admin{number}"), 1, &[&host], &paths);
+        if is_protected {
+            admin.filters.add("access", json!({ "allow": [{ "clientAddress": ["10.0.0.1"] }] }));
+        }
+        drafts.push(admin);
+    }
+    drafts.push(draft("rest", 0, hosts, &[]));
+
+    let import = finish(&drafts);
+    assert_eq!(import.summary.closed, 0);
+    table(import)
+}
+
+#[test]
+fn no_later_rule_serves_the_requests_that_a_protected_route_has_lost() {
+    for (count, hosts) in [(1, &[][..]), (1, &["*.test"]), (1, &["h0.test"]), (300, &[])] {
+        let table = behind_a_negation(count, true, hosts);
+        assert_eq!(taken_by(&table, "GET http://h0.test/old/admin"), None, "{hosts:?}");
+        assert_eq!(taken_by(&table, "POST http://h0.test/old/admin").as_deref(), Some("admin0"));
+        assert_eq!(taken_by(&table, "POST http://h0.test/shop").as_deref(), Some("rest"));
+        assert_eq!(taken_by(&table, "GET http://h0.test/shop").as_deref(), Some("first"));
+    }
+}
+
+#[test]
+fn a_later_rule_keeps_the_requests_that_no_protected_route_has_lost() {
+    let open = behind_a_negation(1, false, &[]);
+    assert_eq!(taken_by(&open, "GET http://h0.test/old/admin").as_deref(), Some("rest"));
+
+    let protected = behind_a_negation(300, true, &[]);
+    for request in ["GET http://other.test/old/admin", "GET http://h0.test/old/shop"] {
+        assert_eq!(taken_by(&protected, request).as_deref(), Some("rest"), "{request}");
+    }
+}
+
 #[test]
 fn a_catch_all_expression_gives_way_to_hundreds_of_longer_ones() {
     let regex = |text: String| [json!({ "path": { "regex": text } })];

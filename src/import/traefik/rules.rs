@@ -80,11 +80,6 @@ impl RouteBuilder {
     pub(super) fn always_redirects(&self) -> bool {
         self.draft.data.contains_key("redirect")
     }
-
-    fn is_protected(&self) -> bool {
-        let has = |key: &str| self.draft.filters.0.iter().any(|filter| filter.contains_key(key));
-        ["access", "basicAuth", "forwardAuth", "clientCertificate"].into_iter().any(has)
-    }
 }
 
 pub(super) fn order(priority: Vec<i64>) -> Order {
@@ -126,7 +121,7 @@ pub(super) fn drafts(
 
     // Traefik leaves the order of equal priorities to chance. Here, the protected router wins.
     let priority = match priority {
-        Some(priority) => vec![priority, i64::from(route.is_protected())],
+        Some(priority) => vec![priority, i64::from(route.draft.filters.has_protection())],
         None => vec![i64::MIN],
     };
 

@@ -3,10 +3,10 @@
 
 use serde_json::{Value, json};
 
-use super::paths::is_protection;
 use super::routes::{Ingress, backends};
 use super::spec::PathEntry;
 use crate::draft::Draft;
+use crate::filters::is_protection;
 use crate::kubernetes::cluster::Cluster;
 use crate::kubernetes::nginx::Canary;
 use crate::missing::Note;

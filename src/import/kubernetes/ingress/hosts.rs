@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
 
-use super::paths::{is_protected, uses_expressions};
+use super::paths::uses_expressions;
 use super::routes::Ingress;
 use super::spec::PathEntry;
 use crate::client_check::ClientCheck;
@@ -165,7 +165,7 @@ impl IngressHost<'_> {
 
         let (other, _) = self.paths.iter().find(|(other, _)| {
             let Annotations { template, external_auth, .. } = &other.annotations;
-            !std::ptr::eq(*other, ingress) && (is_protected(template) || external_auth.is_some())
+            !std::ptr::eq(*other, ingress) && (template.is_protected() || external_auth.is_some())
         })?;
 
         let what =
@@ -181,7 +181,7 @@ impl IngressHost<'_> {
             ingress.annotations.own_filters.may_rewrite_to(&protected.path)
                 && other.object.namespace() == ingress.object.namespace()
                 && other.object.name() != ingress.object.name()
-                && (is_protected(&other.annotations.template)
+                && (other.annotations.template.is_protected()
                     || other.annotations.external_auth.is_some())
         })?;
 

@@ -65,18 +65,6 @@ fn limit_cookie(path: &str, draft: &mut Draft) {
     }
 }
 
-/// Whether a draft refuses some clients.
-pub(super) fn is_protected(draft: &Draft) -> bool {
-    draft.notes.iter().any(|note| note.closes) || draft.filters.0.iter().any(is_protection)
-}
-
-/// Whether a filter refuses some clients.
-pub(super) fn is_protection(filter: &Map<String, Value>) -> bool {
-    ["access", "basicAuth", "forwardAuth", "clientCertificate"]
-        .iter()
-        .any(|key| filter.contains_key(*key))
-}
-
 /// Returns the `rewrite-target`, unless it equals the path: ingress-nginx does not rewrite in that
 /// case.
 fn rewrite_target<'a>(entry: &PathEntry, annotations: &'a Annotations) -> Option<&'a str> {
@@ -120,7 +108,7 @@ fn plain_conditions(
     let key = if entry.kind == PathKind::Exact { "exact" } else { "prefix" };
     let mut conditions = vec![json!({ key: path })];
 
-    let is_protected = is_protected(draft);
+    let is_protected = draft.is_protected();
     if path != "/" && is_protected && host_has_expressions {
         conditions.push(json!({ "regex": format!("(?i){}.*", literal(path)) }));
     } else if is_specific && !path.ends_with('/') && (is_protected || annotations.is_for_nginx) {

@@ -223,7 +223,7 @@ impl<'a> Ingress<'a> {
         priority.extend([
             i64::from(is_exact),
             -self.created,
-            i64::from(paths::is_protected(draft)),
+            i64::from(draft.is_protected()),
             -number(self.position),
         ]);
 
