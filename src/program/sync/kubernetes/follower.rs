@@ -199,8 +199,10 @@ impl ClusterFollower {
         }
 
         // Choose the Gateways and classes to serve, which depends on what is already published.
+        // Without the labels of namespaces, so does every route at a listener with a selector.
         let health = prefix.shared().health.clone();
-        if !self.knows_published || self.entrances.is_undecided() {
+        let lacks_labels = self.objects.cluster.unreadable.contains("Namespace");
+        if !self.knows_published || self.entrances.is_undecided() || lacks_labels {
             self.objects.set_published(prefix.published().await.map_err(NotWritten::Failed)?);
             self.knows_published = true;
         }
