@@ -9,7 +9,8 @@ year. The token of the other group lasts 30 days.
 
 1. The orchestrator ends. On days 3, 8 and 100, all nodes restart one after another. Then a rule and a
    purge that are written at one node must reach all the others.
-2. The orchestrator returns. `check` must name the expired token, and no other error.
+2. The orchestrator returns. `check` must name the expired token, and no other error than the
+   certificates that this group cannot renew.
 3. That group gets a new token. `check` must become clean without a restart.
 
 All the time, a client sends HTTPS requests to every node but the restarting one, and none may fail.
@@ -215,7 +216,8 @@ def names_only_the_token(code, problems):
 
     def is_allowed(problem):
         is_fed = (problem["severity"], problem["kind"]) == ("warning", "node_fed_by_neighbour")
-        return problem["severity"] == "notice" or (is_fed and EXPIRING_GROUP in problem["text"])
+        is_not_renewed = problem["id"] == "certificate_expires:the own certificate"
+        return problem["severity"] == "notice" or ((is_fed or is_not_renewed) and EXPIRING_GROUP in problem["text"])
 
     others = [problem for problem in problems if not is_allowed(problem)]
     return code == 3 and others and all(map(is_token, others))

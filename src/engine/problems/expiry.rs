@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::WallTime;
-use tradewind_model::reports::expiry::Expiry;
+use tradewind_model::reports::expiry::{Expiry, OWN_CERTIFICATE};
 
 use crate::fleet::node_state::{Severity, span};
 use crate::fleet::problem::{Finding, NextStep, named};
@@ -27,7 +27,12 @@ pub fn certificate_problems<'a>(
     }
 
     let problem = |(what, (at, nodes)): (&str, (WallTime, Vec<&str>))| {
-        let next = "renew the file: nodes take it by themselves, or their logs say what is wrong";
+        let next = if what == OWN_CERTIFICATE {
+            "nodes renew it at an orchestrator, with a valid token if they are in a group; their logs \
+             say what is wrong"
+        } else {
+            "renew the file: nodes take it by themselves, or their logs say what is wrong"
+        };
         let text = format!("{what} {} at {}", expires(at, now), named(&nodes, "nodes"));
         expiry_problem(ProblemKind::CertificateExpires, text, next.to_owned(), at <= now)
             .about(what)
@@ -82,5 +87,14 @@ mod tests {
         let tokens = token_problems(&[of("writer anna", 102)], now);
         assert_eq!(tokens[0].text(), "the token of anna expires in 2 days");
         assert_eq!(tokens[0].next, "tradewind token anna --role writer");
+    }
+
+    #[test]
+    fn only_a_certificate_from_a_file_is_renewed_by_replacing_a_file() {
+        let node = NodeId::parse("a").unwrap();
+        let held = ["shop.pem", OWN_CERTIFICATE].map(|what| (what.to_owned(), WallTime(0)));
+        let problems = certificate_problems([(&node, &held[..])].into_iter(), WallTime(DAY));
+        assert!(problems[0].next.starts_with("renew the file"));
+        assert!(problems[1].next.starts_with("nodes renew it at an orchestrator"));
     }
 }

@@ -5,6 +5,9 @@ use crate::moment::WallTime;
 /// The display name of a certificate or token, and its expiry time.
 pub type Expiry = (String, WallTime);
 
+/// The display name of the certificate that identifies a node in its fleet. Alerts match this text.
+pub const OWN_CERTIFICATE: &str = "the own certificate";
+
 /// The host names that the certificate files of a node cover.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FileCertificates {

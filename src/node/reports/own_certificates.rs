@@ -8,7 +8,9 @@ use std::time::Duration;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::{Moment, WallTime};
 use tradewind_model::reports::connections::{Connections, TlsHost};
-use tradewind_model::reports::expiry::{Expiry, FileCertificate, FileCertificates, is_ending};
+use tradewind_model::reports::expiry::{
+    Expiry, FileCertificate, FileCertificates, OWN_CERTIFICATE, is_ending,
+};
 use tradewind_model::rule::HostPattern;
 use tradewind_model::rule::passthrough::Carried;
 use tradewind_model::rule::ports::{DEFAULT_PORT, NamedPort, PortProtocol, RulePorts};
@@ -153,7 +155,7 @@ impl OwnCertificates {
         let for_clients = for_clients
             .map(|(path, from, to)| (format!("the certificate {}", path.display()), from, to));
         let own = self.own.iter().filter_map(|tls| tls.validity());
-        let own = own.map(|(from, to)| ("the own certificate".to_owned(), from, to));
+        let own = own.map(|(from, to)| (OWN_CERTIFICATE.to_owned(), from, to));
 
         let all = for_clients.chain(own).map(|(what, from, to)| (what, at(from), at(to)));
         let ending = all.filter(|(_, from, to)| is_ending(*from, *to, now));
