@@ -10,17 +10,16 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use axum::Router;
-use axum::body::Body;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, watch};
-use tower::ServiceExt;
 use tradewind_model::lock::Locked;
 use tradewind_platform::identity::stream::{self, ControlPortTls};
 use tradewind_platform::net::stall::WriteTimeout;
 
 use super::tls_files::watch_certificates;
+use super::unread_body;
 
 /// Limits on the connections of a port.
 #[derive(Clone, Copy, Debug)]
@@ -175,7 +174,7 @@ async fn connection(stream: TcpStream, router: Router, bounds: PortBounds, tls: 
         if let Some(peer) = peer.clone() {
             request.extensions_mut().insert(peer);
         }
-        router.clone().oneshot(request.map(Body::new))
+        unread_body::respond(router.clone(), request)
     });
 
     // Set the limits and timeouts of both protocols.

@@ -3,7 +3,7 @@
 //!
 //! - `connections` accepts and limits connections, and `tls_files` reloads certificates.
 //! - `access` checks a request's head before the body is read.
-//! - `bodies` limits the memory of request bodies.
+//! - `bodies` limits the memory of request bodies, and `unread_body` discards a refused one.
 //! - `token` verifies tokens, and `tokens_in_use` tracks the tokens that should be replaced.
 //! - `signature` lets a node prove that it has the cluster token.
 //! - `session` holds a person's login.
@@ -34,3 +34,4 @@ pub mod signature;
 pub mod tls_files;
 pub mod token;
 mod tokens_in_use;
+mod unread_body;
