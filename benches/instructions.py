@@ -17,7 +17,7 @@
 64 kept connections, responses of 1 KiB, one target, one traffic thread. Only that thread is
 counted, after a warm-up, because the work of the others depends on time and not on requests. The
 proxy is stopped while the 64 requests or responses of a round are sent to it. It therefore always
-finds a full batch, whatever else the machine does.
+finds a full batch. Count on an idle machine even so: a busy one has added up to 9 %.
 """
 
 import argparse
@@ -185,6 +185,9 @@ def nginx(folder, port, origin, redirects=(), logs=False):
 def haproxy(folder, port, origin, logs=False):
     # Under valgrind, a process cannot raise its limit of open files.
     edits = {"maxconn 8192": "maxconn 200", "maxpipes 256": "maxpipes 64"}
+    # With so few files, or while it is stopped, HAProxy would close idle connections to the target.
+    edits["nbthread 1"] = "nbthread 1\n  tune.pool-low-fd-ratio 90\n  tune.pool-high-fd-ratio 90"
+    edits["server origin {origin}"] = "server origin {origin} pool-purge-delay 1h"
     if logs:
         edits["{site.frontend}"] = "  log stdout format raw local0\n  option httplog"
     return built_in_peer("haproxy", folder, port, origin, edits)
