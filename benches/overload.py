@@ -21,6 +21,8 @@ import time
 from collections.abc import Iterator
 
 FACTOR, SECONDS, PATIENCE = 2, 20, 3
+# In a shorter time, one slow moment of a virtual machine can halve the measured capacity.
+CAPACITY_SECONDS = 12
 TLS = ssl._create_unverified_context()
 NGINX = """daemon off; master_process off; pid %s.pid; error_log /dev/null; events { worker_connections 8000; }
 http { access_log off; keepalive_requests 1000000; %s }"""
@@ -96,7 +98,7 @@ async def bystander(connection: Connection) -> list[float]:
 
 async def measure() -> str:
     await seconds_until_served()
-    capacity = sum(await asyncio.gather(*(visits_a_second(3) for _ in range(8))))
+    capacity = sum(await asyncio.gather(*(visits_a_second(CAPACITY_SECONDS) for _ in range(8))))
     times = asyncio.create_task(bystander(await connect()))
     rate, begun, visits = FACTOR * capacity, time.monotonic(), []
     for number in range(int(SECONDS * rate)):
