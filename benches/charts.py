@@ -25,13 +25,12 @@ HEADINGS = {
 PROXIES = {
     "tradewind": "Tradewind",
     "tradewind-hedged": "Tradewind, hedged",
-    "tradewind-plain": "Tradewind, plain",
     "tradewind, HTTP/2": "Tradewind, HTTP/2",
     "haproxy": "HAProxy",
     "envoy": "Envoy",
     "caddy": "Caddy",
 }
-SCENARIOS = {
+POD_SCENARIOS = {
     "pauses": "Pods pause for 1.2 s every 20 s",
     "stragglers": "2 % of the attempts take 2 s more",
     "reports": "Pages share pods with slow reports",
@@ -39,6 +38,8 @@ SCENARIOS = {
     "saturated": "Pods at 90 % load",
     "errors": "One pod answers 404 at once",
     "streams": "Streamed responses",
+}
+DISTANCE_SCENARIOS = {
     "steady": "Four distances, no fault",
     "slowed": "Four distances, one target is ten times slower",
     "failing": "Four distances, one target answers 503",
@@ -48,6 +49,7 @@ SCENARIOS = {
     "stalling": "Four distances, a quarter of the near requests stall",
     "overloaded": "Four distances, the near targets are at 130 % load",
 }
+SCENARIOS = POD_SCENARIOS | DISTANCE_SCENARIOS
 WORKS = {
     "keepalive": "{size}",
     "large": "{size}",

@@ -4,9 +4,11 @@
     cargo build --release --example http3_load
     sudo benches/page.py "$(packaging/pgo.sh)"
 
-It takes about an hour on an otherwise idle machine, in a network namespace of its own. The results of each step are
-kept for this binary and machine, so the same command resumes an interrupted run. The page is only written when all
-steps have a result. Afterwards, check that its sentences and those of the README still agree with the figures.
+It takes about an hour on an otherwise idle machine. Each step has a network namespace of its own, because even an
+empty packet filter costs time. The results of each step are kept for this binary and machine, so the same command
+resumes an interrupted run. The page is only written when all steps have a result.
+
+Afterwards, check that its sentences and those of the README still agree with the figures.
 """
 
 import argparse
@@ -27,7 +29,8 @@ import tables
 REPOSITORY = Path(__file__).resolve().parent.parent
 PROXY = "{binary} bench proxy --peer nginx,haproxy,envoy"
 CPU = PROXY + " --rounds 15 --json {json}"
-# The charts show their steps in this order.
+LATENCY = "{binary} bench latency --runs 3 --seconds 20 --json {json} --scenario "
+# The charts show their steps in this order. The scenarios with pods are one step, because they run at the same time.
 STEPS = {
     "cpu-small": CPU + " --requests 8000 --starts 2 --work keepalive,large,connect,tls",
     "cpu-large": CPU + " --requests 4000 --work tls --size 102400",
@@ -36,10 +39,8 @@ STEPS = {
     "cpu-upload": CPU + " --requests 12000 --work upload",
     "cpu-http2": "benches/http2.py {binary} --json {json}",
     "cpu-http3": "benches/http3.py {binary} --json {json} --client {client}",
-    **{
-        f"p99-{name}": "{binary} bench latency --runs 3 --seconds 20 --json {json} --scenario " + name
-        for name in charts.SCENARIOS
-    },
+    "p99-pods": LATENCY + ",".join(charts.POD_SCENARIOS),
+    **{f"p99-{name}": LATENCY + name for name in charts.DISTANCE_SCENARIOS},
     "instructions-small": "benches/instructions.py --peers {binary}",
     "instructions-connect": "benches/instructions.py --peers --connect {binary}",
     "instructions-http2": "benches/instructions.py --peers --http2 {binary}",
@@ -61,6 +62,7 @@ PEER_VERSIONS = {
     "Varnish": "varnishd -V",
 }
 TOOLS = ["curl", "gtlsclient", "h2load", "ip", "nghttpd", "openssl", "valgrind", "wrk"]
+NGINX_STREAM_MODULE = Path("/usr/lib/nginx/modules/ngx_stream_module.so")
 MAX_BUSY_CORES = 0.15
 IDLE_WAIT_SECONDS = 60
 
@@ -74,6 +76,8 @@ def check_tools(binary: Path, client: Path) -> None:
     peers = [command.split()[0] for command in PEER_VERSIONS.values()]
     if missing := [tool for tool in TOOLS + peers if not shutil.which(tool)]:
         sys.exit(f"the page needs these programs, so install them first: {', '.join(missing)}")
+    if not NGINX_STREAM_MODULE.exists():
+        sys.exit(f"{NGINX_STREAM_MODULE} is missing; install libnginx-mod-stream")
     if os.geteuid() != 0:
         sys.exit("network namespaces need root; run this with sudo")
 

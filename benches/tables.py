@@ -17,7 +17,6 @@ INSTRUCTION_ROWS = {
 DISTANCE_ROWS = {
     "single": {
         "An upload of 32 MiB over HTTP/1.1": r", HTTP/1.1: upload (\S+ MiB/s|fails)",
-        "An upload of 32 MiB over HTTP/2": r", HTTP/2: upload (\S+ MiB/s|fails)",
         "A download of 32 MiB over HTTP/2": r", HTTP/2: .* download (\S+ MiB/s|fails)",
     },
     "downloads": {
