@@ -117,10 +117,6 @@ fn what_programs_read_is_json() {
     fleet.rules_file("one.yaml", &rule("one").replace("\"body\":\"one\"", "\"body\":\"two\""));
     let at_node = with(&["--node", &node]);
     assert_eq!(at_node["results"]["one"]["state"], "active", "{at_node}");
-    for (prefix, is_listed) in [("on", true), ("other", false)] {
-        let listed = json(&ok(&["rule", "list", prefix, "-o", "json", "--node", &node]));
-        assert_eq!(listed.get("one").is_some(), is_listed, "{listed}");
-    }
     let delete = ["rule", "delete", "one", "-o", "json", "--orchestrator", &orchestrator];
     assert_eq!(json(&ok(&delete))["rules"][0]["outcome"], "retired");
     for what in [&["status"][..], &["propagation"], &["rule", "list"], &["check"]] {

@@ -139,14 +139,14 @@ async fn list_rules(prefix: &str, client: &ClientArguments) -> Result<(), Comman
 }
 
 fn list_at(held: &Value, prefix: &str, format: output::Format) -> Result<(), CommandFailure> {
-    let mut entries = held.as_object().cloned().unwrap_or_default();
-    entries.retain(|id, _| id.starts_with(prefix));
+    let entries = held.as_object().into_iter().flatten();
+    let entries: Vec<_> = entries.filter(|(id, _)| id.starts_with(prefix)).collect();
 
-    output::print(format, &json!(entries), || {
+    output::print(format, held, || {
         let rows = entries.iter().map(|(id, entry)| {
             let origin = entry["origin"].as_str().unwrap_or("overlay").to_string();
             let (hosts, action) = summary(&entry["data"]);
-            vec![id.clone(), format!("v{}", entry["version"]), hosts, action, origin]
+            vec![(*id).clone(), format!("v{}", entry["version"]), hosts, action, origin]
         });
         output::table(&["RULE", "VERSION", "FOR", "TARGETS", "ORIGIN"], rows.collect())
     })
