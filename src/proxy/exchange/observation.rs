@@ -41,7 +41,9 @@ impl AttemptObservation {
         let index = self.index;
         let (cell, attempt) = self.at_cell(rule);
         let stake = || stake_of_ejection(rule, index);
-        let step = cell.ask_for(attempt, path, &rule.stats.selector, &rule.policy.outlier, stake);
+        let selector = &rule.stats.selector;
+        let timeout = rule.policy.timeouts.request;
+        let step = cell.ask_for(attempt, path, selector, &rule.policy.outlier, timeout, stake);
 
         if let Some(HangStep::Ejected(ejected)) = step {
             log_ejection(

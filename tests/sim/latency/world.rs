@@ -10,7 +10,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
-use tradewind_model::rule::Outlier;
+use tradewind_model::rule::{Outlier, Timeouts};
 use tradewind_routing::balance::pick::unmeasured;
 use tradewind_routing::balance::prior::{PeerReport, triangulate};
 use tradewind_routing::balance::{Attempt, HangStep, Stake, TargetCell, Witness};
@@ -315,8 +315,10 @@ impl World {
         let selector = &selectors[request.rule];
         let cell = selector.cells().of(&cells[target]).share();
         let mut attempt = cell.begin(selector, None, now);
+        let outlier = Outlier::default();
+        let timeout = Timeouts::default().request;
         let is_compared = attempt.is_watched()
-            && cell.ask_for(&mut attempt, "/", selector, &Outlier::default(), || Stake::Moving)
+            && cell.ask_for(&mut attempt, "/", selector, &outlier, timeout, || Stake::Moving)
                 == Some(HangStep::Compare);
         attempt.sent(now + connecting);
         let may_retry = self.traffic.retries && tried.is_empty();

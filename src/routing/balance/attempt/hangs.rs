@@ -4,8 +4,8 @@
 //! their target by a hash, a cookie, `first`, a weight or a priority move only after an ejection.
 //!
 //! An ejection needs more evidence: the hang must have lasted, and either the target's clients give
-//! up or it has lost a comparison. It loses a comparison if it fails a test that another target
-//! passes.
+//! up, it has lost a comparison, or the hang has outlasted the rule's timeout. A target loses a
+//! comparison if it fails a test that another target passes.
 
 use std::time::Duration;
 
@@ -25,6 +25,9 @@ use crate::balance::state::witnesses::Stake;
 /// How long a hang must last before it can eject a target. A shorter hang may be a pause of the
 /// garbage collector.
 const LASTING_HANG: Duration = Duration::from_secs(5);
+/// The shortest hang that needs no comparison, even if the rule has a shorter timeout. A shorter
+/// hang may be a gap in the network.
+const ENDLESS_HANG: Duration = Duration::from_secs(60);
 /// The wait after which an abandoned request no longer confirms a hang, because it may have been a
 /// long poll.
 const LONG_POLL_MS: f64 = 20_000.0;
@@ -48,13 +51,14 @@ impl TargetCell {
     /// Records the request path of an attempt that has just begun.
     ///
     /// If the target is certain to hang, a failure is recorded at once. Waiting for the request to
-    /// fail could take a minute if its client is patient.
+    /// fail could take a minute if its client is patient. `timeout` is the rule's `timeouts.request`.
     pub fn ask_for(
         &self,
         attempt: &mut Attempt,
         path: &str,
         selector: &Selector,
         outlier: &Outlier,
+        timeout: Duration,
         stake: impl FnOnce() -> Stake,
     ) -> Option<HangStep> {
         let now = attempt.begun;
@@ -91,7 +95,8 @@ impl TargetCell {
 
         // Before an ejection moves bound requests, test the target against the others, because slow
         // requests can look like a hang. Further requests confirm the hang in the meantime.
-        if !self.has_lost_comparison(now) && stake() == Stake::Moving {
+        let has_evidence = self.has_lost_comparison(now) || self.has_outlasted(timeout, since, now);
+        if !has_evidence && stake() == Stake::Moving {
             return self.claim_comparison(now).then_some(HangStep::Compare);
         }
         if !self.silences(place).any(|silence| silence.is_confirmed(now)) {
@@ -144,6 +149,16 @@ impl TargetCell {
             let lost = &health.lost_comparison;
             lost.age_ms(now) < COMPARISON_TTL_MS && lost.load() > health.answered.load()
         })
+    }
+
+    /// Whether the hang that began at `since` has lasted for the rule's timeout, and requests are
+    /// still stuck in it.
+    ///
+    /// The timeout itself may never expire. Clients can leave before it, and gRPC calls have none by
+    /// default.
+    fn has_outlasted(&self, timeout: Duration, since: Moment, now: Moment) -> bool {
+        let is_stuck = |(age_ms, _)| age_ms / 1e3 >= LASTING_HANG.as_secs_f64();
+        now.since(since) >= timeout.max(ENDLESS_HANG) && self.address.ages.held(now).any(is_stuck)
     }
 
     /// When the target or its whole place began to hang, if either does.

@@ -15,6 +15,8 @@ struct Clients {
     /// How the requests end that have waited for that time.
     ending: RequestOutcome,
     waiting: VecDeque<(Moment, TargetCell, Attempt)>,
+    /// The rule's `timeouts.request`.
+    timeout: Duration,
     stake: Stake,
     loses_comparisons: bool,
     comparisons: VecDeque<(Moment, TargetCell)>,
@@ -28,6 +30,7 @@ impl Clients {
             patience: Duration::from_secs(patience),
             ending: ABANDONED,
             waiting: VecDeque::new(),
+            timeout: Duration::from_secs(60),
             stake: Stake::Moving,
             loses_comparisons: true,
             comparisons: VecDeque::new(),
@@ -47,7 +50,8 @@ impl Clients {
             let id = now.as_nanos().to_string();
             let slug: String = id.bytes().map(|digit| char::from(digit - b'0' + b'a')).collect();
             let path = format!("{}/{id}", path.replace('*', &slug));
-            let step = cell.ask_for(&mut attempt, &path, selector, outlier, || self.stake);
+            let step =
+                cell.ask_for(&mut attempt, &path, selector, outlier, self.timeout, || self.stake);
             if step == Some(HangStep::Compare) && self.loses_comparisons {
                 self.comparisons.push_back((*now, cell.share()));
             }
@@ -137,7 +141,7 @@ fn a_hang_is_noticed_at_paths_that_never_repeat_and_keeps_sticky_visitors_away()
 }
 
 #[test]
-fn a_target_that_passes_its_tests_is_left_only_if_clients_give_up_or_little_is_at_stake() {
+fn a_target_that_passes_its_tests_is_left_early_only_if_clients_give_up_or_little_is_at_stake() {
     for balance in &POLICIES {
         for (patience, stake, is_left) in
             [(50, Stake::Moving, false), (10, Stake::Moving, true), (50, Stake::Steering, true)]
@@ -149,6 +153,58 @@ fn a_target_that_passes_its_tests_is_left_only_if_clients_give_up_or_little_is_a
             assert_eq!(chosen.contains(&1), is_left, "{balance:?} {patience} {stake:?}");
         }
     }
+}
+
+/// Clients leave after 30 s, or never, as with gRPC calls without a deadline.
+#[test]
+fn a_stuck_target_that_passes_its_tests_is_left_after_the_timeout_even_if_no_request_reaches_it() {
+    for balance in &POLICIES {
+        for (patience, timeout, wait) in
+            [(30, 60, 60), (3_600, 60, 60), (30, 120, 120), (25, 30, 60)]
+        {
+            let case = format!("{balance:?} {patience} {timeout}");
+            let mut clients = Clients::new(Service::new(balance, &[1, 1], &[0, 1]), patience);
+            clients.loses_comparisons = false;
+            clients.timeout = Duration::from_secs(timeout);
+
+            assert!(!clients.send(wait - 1, "/orders", |at| at == 0).contains(&1), "{case}");
+            assert!(clients.send(10, "/orders", |at| at == 0).contains(&1), "{case}");
+            let chosen = clients.send(180, "/orders", |at| at == 0);
+            let at_stuck = chosen.iter().filter(|at| **at == 0).count();
+            assert!(at_stuck <= 30, "{case}: {at_stuck} of 3,600");
+
+            // The target recovers, and answers the requests that still wait.
+            clients.ending = SUCCESS;
+            clients.waiting.iter_mut().for_each(|(until, ..)| *until = clients.service.now);
+            clients.send(180, "/orders", |_| false);
+            assert!(!clients.send(10, "/orders", |_| false).contains(&1), "{case}: back");
+        }
+    }
+}
+
+#[test]
+fn long_polls_that_outlast_the_timeout_wake_no_standby() {
+    for balance in &POLICIES {
+        let mut clients = Clients::new(Service::new(balance, &[1, 1], &[0, 1]), 30);
+        clients.loses_comparisons = false;
+        assert!(!clients.send(180, "/events", |_| true).contains(&1), "{balance:?}");
+    }
+}
+
+#[test]
+fn a_hang_that_all_clients_have_left_does_not_count_against_later_ones() {
+    let mut clients = Clients::new(Service::new(&Balance::First, &[1, 1], &[]), 25);
+    clients.loses_comparisons = false;
+    clients.send(20, "/orders", |_| true);
+
+    let Service { selector, outlier, now, .. } = &mut clients.service;
+    for (until, cell, attempt) in clients.waiting.drain(..) {
+        cell.end(attempt, until, ABANDONED, selector, outlier, 0.5);
+    }
+    *now = *now + Duration::from_secs(3_600);
+
+    assert!(!clients.send(2, "/orders", |_| true).contains(&1));
+    assert!(!clients.send(10, "/orders", |_| false).contains(&1));
 }
 
 #[test]
