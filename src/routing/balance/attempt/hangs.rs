@@ -16,6 +16,7 @@ use tradewind_model::rule::Outlier;
 use super::{Attempt, AttemptStage, Ending};
 use crate::balance::estimate::path_times::PathKeys;
 use crate::balance::estimate::place::Place;
+use crate::balance::estimate::shared::millis;
 use crate::balance::estimate::silence::RequestSilence;
 use crate::balance::state::cell::{Standing, TargetCell};
 use crate::balance::state::ejection::Ejected;
@@ -157,7 +158,7 @@ impl TargetCell {
     /// The timeout itself may never expire. Clients can leave before it, and gRPC calls have none by
     /// default.
     fn has_outlasted(&self, timeout: Duration, since: Moment, now: Moment) -> bool {
-        let is_stuck = |(age_ms, _)| age_ms / 1e3 >= LASTING_HANG.as_secs_f64();
+        let is_stuck = |(age_ms, _)| age_ms >= millis(LASTING_HANG);
         now.since(since) >= timeout.max(ENDLESS_HANG) && self.address.ages.held(now).any(is_stuck)
     }
 
