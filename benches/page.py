@@ -25,6 +25,7 @@ from pathlib import Path
 
 import charts
 import tables
+from passthrough import NGINX_STREAM_MODULE
 
 REPOSITORY = Path(__file__).resolve().parent.parent
 PROXY = "{binary} bench proxy --peer nginx,haproxy,envoy"
@@ -62,7 +63,6 @@ PEER_VERSIONS = {
     "Varnish": "varnishd -V",
 }
 TOOLS = ["curl", "gtlsclient", "h2load", "ip", "nghttpd", "openssl", "valgrind", "wrk"]
-NGINX_STREAM_MODULE = Path("/usr/lib/nginx/modules/ngx_stream_module.so")
 MAX_BUSY_CORES = 0.15
 IDLE_WAIT_SECONDS = 60
 

@@ -19,6 +19,7 @@ import sys
 import tempfile
 import time
 
+NGINX_STREAM_MODULE = pathlib.Path("/usr/lib/nginx/modules/ngx_stream_module.so")
 HOST = "db.example"
 ROUNDS = 7
 BLOCK, BLOCKS = bytes(1 << 20), 1024
@@ -43,7 +44,7 @@ def node(port: int, target: int) -> list[str]:
 
 
 def nginx(port: int, target: int) -> list[str]:
-    pathlib.Path("nginx.conf").write_text(f"""load_module /usr/lib/nginx/modules/ngx_stream_module.so;
+    pathlib.Path("nginx.conf").write_text(f"""load_module {NGINX_STREAM_MODULE};
 daemon off; master_process off; pid nginx.pid; events {{}}
 stream {{
     map $ssl_preread_server_name $target {{ {HOST} 127.0.0.1:{target}; }}
