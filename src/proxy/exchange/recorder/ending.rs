@@ -111,7 +111,7 @@ impl RequestRecorder {
         let upstream =
             if record.attempts > 0 { route.payload.upstreams.get(self.target.get()) } else { None };
         route.payload.stats.counters.symptoms().add_sample(RequestSample {
-            target: upstream.map(|it| it.known.endpoint.address.to_string()),
+            target: upstream.map(|it| String::from(&*it.known.text)),
             replica: upstream.and_then(Upstream::replica),
             filter: record.refusal.and_then(|refusal| refusal.filter),
             status: record.status,
