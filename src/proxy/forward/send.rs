@@ -84,26 +84,27 @@ impl Sender<'_> {
             let queued = std::mem::replace(&mut begun, Instant::now());
             worker.lag.note(queued, begun);
         }
-        self.attempt.sent(worker.clock.at(begun.into_std()));
+        let sent = worker.clock.at(begun.into_std());
+        self.attempt.sent(sent);
 
         // Wait for the response head.
         let idle = self.attempt.route.payload.policy.timeouts.idle;
         let per_try = self.attempt.per_try();
         let deadlines = Deadlines { per_try, idle, exchange, begun, progress };
         let result = self.attempt.wait_for_head(&mut lease, &deadlines).await;
-        let ended = Instant::now();
-        self.waited += ended - begun;
+        let waited = begun.elapsed();
+        self.waited += waited;
 
         match result {
             Some(Ok(head)) if exchange.upgrade.is_bytes() && head.status().is_informational() => {
                 Box::pin(self.pass_hello(lease, Some(head), plan)).await
             }
             Some(Ok(head)) => {
-                lease.responded(ended - begun);
+                lease.responded(waited);
                 if head.body().www_authenticate && connection_auth::is_offered(head.headers()) {
                     self.keep_for_client(&mut lease);
                 }
-                Ok(TargetResponse { head, lease, at: worker.clock.at(ended.into_std()) })
+                Ok(TargetResponse { head, lease, at: sent + waited })
             }
             Some(Err(broken)) => Err(self.broken_exchange(&broken, &mut lease, connection, plan)),
             None => Err(self.time_out(&mut lease, per_try, plan)),

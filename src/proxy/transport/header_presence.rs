@@ -34,6 +34,9 @@ pub(crate) struct HeaderPresence {
     pub(crate) www_authenticate: bool,
     /// Any hop-by-hop field.
     pub(crate) hop_by_hop: bool,
+    /// Whether a parser has found Content-Length to be one number, which is stated only once. `of`
+    /// never sets this.
+    pub(crate) plain_length: bool,
 }
 
 impl HeaderPresence {

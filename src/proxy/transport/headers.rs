@@ -386,7 +386,7 @@ pub(crate) fn framing(
     // A transfer coding overrides the length (RFC 9112, section 6.3), and a 204 has no length (RFC
     // 9110, section 8.6).
     let has_length = sized && !coded && status != StatusCode::NO_CONTENT;
-    let repeats_length = has_length && length(headers)?.1;
+    let repeats_length = has_length && !presence.plain_length && length(headers)?.1;
     Some(Framing { has_length, repeats_length })
 }
 
@@ -400,10 +400,16 @@ pub(crate) fn is_only_chunked(headers: &HeaderMap) -> bool {
 /// Parses Content-Length, which may repeat the same number. Returns `None` if the field is missing
 /// or is not a single number.
 pub(crate) fn content_length(headers: &HeaderMap) -> Option<u64> {
-    let (digits, _) = length(headers)?;
-    digits.iter().try_fold(0_u64, |number, digit| {
+    stated_length(headers).map(|(bytes, _)| bytes)
+}
+
+/// Like `content_length`, but also returns whether the number is repeated.
+pub(crate) fn stated_length(headers: &HeaderMap) -> Option<(u64, bool)> {
+    let (digits, is_repeated) = length(headers)?;
+    let bytes = digits.iter().try_fold(0_u64, |number, digit| {
         number.checked_mul(10)?.checked_add(u64::from(digit - b'0'))
-    })
+    })?;
+    Some((bytes, is_repeated))
 }
 
 /// Returns the digits of Content-Length, and whether they are repeated. Returns `None` if the field

@@ -24,17 +24,21 @@ impl IdleConnection {
         now.saturating_duration_since(self.since)
     }
 
-    /// Whether a request sent now should arrive before the target closes the connection.
-    /// `repeatable` is whether the request may be retried otherwise.
-    pub(super) fn is_safe(&self, limit: &IdleLimit, repeatable: bool, now: Instant) -> bool {
+    /// Whether a request that is sent after this `idle` time should arrive before the target closes
+    /// the connection. `repeatable` is whether the request may be retried otherwise.
+    pub(super) fn is_safe(&self, limit: &IdleLimit, repeatable: bool, idle: Duration) -> bool {
         self.connection.has_announced_limit()
-            || limit.allows(self.idle_time(now), self.connection.round_trip, repeatable)
+            || limit.allows(idle, self.connection.round_trip, repeatable)
     }
 
     /// Returns whether the connection is still usable, and records in `limit` whether the target
     /// has closed it.
     pub(super) fn check(&mut self, limit: &IdleLimit, now: Instant) -> bool {
-        let idle = self.idle_time(now);
+        self.check_after(self.idle_time(now), limit, now)
+    }
+
+    /// Like `check`, for a caller that has already computed the `idle` time.
+    pub(super) fn check_after(&mut self, idle: Duration, limit: &IdleLimit, now: Instant) -> bool {
         if idle >= IDLE_AGE || !self.connection.may_be_reused(now) {
             return false;
         }

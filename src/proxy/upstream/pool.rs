@@ -128,27 +128,30 @@ impl ConnectionPool {
         let mut kept = self.idle.borrow_mut();
         let kept = kept.get_mut(to)?;
 
-        // Check whether the newest HTTP/1.1 connection is safely within the target's idle timeout.
-        let mut is_known_safe = kept.last()?.is_safe(limit, repeatable, now);
-        if !is_known_safe {
-            // If an older connection is still open, `check` raises the estimate of that timeout.
-            let oldest_open = kept.iter_mut().position(|idle| idle.check(limit, now));
-            kept.drain(..oldest_open.unwrap_or(kept.len()));
-        }
+        // Take the newest HTTP/1.1 connection that is open, and safely within the target's idle
+        // timeout.
+        let mut has_checked_oldest = false;
+        loop {
+            let newest = kept.last()?;
+            let idle = newest.idle_time(now);
 
-        // Take the newest open connection. Stop at one that has been idle too long to be safe,
-        // because the others have been idle for longer.
-        while let Some(mut idle) = kept.pop_if(|idle| {
-            std::mem::take(&mut is_known_safe) || idle.is_safe(limit, repeatable, now)
-        }) {
-            if idle.check(limit, now) {
-                let idle_time = idle.idle_time(now);
-                let mut lease = self.lease(Carrier::Http1(idle.connection), true, to);
-                lease.idle = idle_time;
-                return Some(lease);
+            if newest.is_safe(limit, repeatable, idle) {
+                let mut newest = kept.pop()?;
+                if newest.check_after(idle, limit, now) {
+                    let mut lease = self.lease(Carrier::Http1(newest.connection), true, to);
+                    lease.idle = idle;
+                    return Some(lease);
+                }
+            } else if has_checked_oldest {
+                // The others are not safe either, because they have been idle for longer.
+                return None;
+            } else {
+                // If an older connection is still open, `check` raises the estimate of the timeout.
+                let oldest_open = kept.iter_mut().position(|older| older.check(limit, now));
+                kept.drain(..oldest_open.unwrap_or(kept.len()));
+                has_checked_oldest = true;
             }
         }
-        None
     }
 
     /// Whether a pooled HTTP/2 connection can take a request right now.

@@ -85,15 +85,15 @@ pub(super) fn head(bytes: &mut Bytes, to_head: bool) -> Option<ParsedHead> {
     *response.headers_mut() = fields;
 
     // Determine the body's framing, and whether the connection stays open.
-    let body = body_decoder(&response, to_head)?;
+    let body = body_decoder(&mut response, to_head)?;
     let keeps = keeps_connection_open(&response, &body);
     bytes.advance(length);
     Some(ParsedHead::Head(Box::new(ResponseHead { response, body, keeps, keep_alive })))
 }
 
 /// Chooses the decoder for the body (RFC 9112, section 6.3). Returns `None` if the framing is
-/// ambiguous.
-fn body_decoder(response: &Response<HeaderPresence>, to_head: bool) -> Option<Decoder> {
+/// ambiguous. Records a plain Content-Length, so that it is not checked again for the client.
+fn body_decoder(response: &mut Response<HeaderPresence>, to_head: bool) -> Option<Decoder> {
     let status = response.status();
     let headers = response.headers();
     let presence = response.body();
@@ -112,7 +112,9 @@ fn body_decoder(response: &Response<HeaderPresence>, to_head: bool) -> Option<De
         return chunked.then(Decoder::chunked);
     }
     if presence.content_length {
-        return headers::content_length(headers).map(Decoder::Length);
+        let (bytes, is_repeated) = headers::stated_length(headers)?;
+        response.body_mut().plain_length = !is_repeated;
+        return Some(Decoder::Length(bytes));
     }
     Some(Decoder::UntilClose)
 }
@@ -183,6 +185,21 @@ mod tests {
         let (head, left) =
             understood(&format!("{one}content-length: 5\r\n\r\nrest"), true).unwrap();
         assert_eq!((head.body.left(), head.keeps, left), (Some(0), true, 4), "an answer to HEAD");
+    }
+
+    #[test]
+    fn a_length_is_plain_only_if_it_was_parsed_and_is_stated_once() {
+        for (fields, to_head, is_plain) in [
+            ("content-length: 5\r\n", false, true),
+            ("content-length: 5\r\nx: 1\r\nx: 2\r\n", false, true),
+            ("content-length: 5, 5\r\n", false, false),
+            ("content-length: 5\r\ncontent-length: 5\r\n", false, false),
+            ("content-length: five\r\n", true, false),
+        ] {
+            let (head, _) =
+                understood(&format!("HTTP/1.1 200 OK\r\n{fields}\r\n"), to_head).unwrap();
+            assert_eq!(head.response.body().plain_length, is_plain, "{fields}");
+        }
     }
 
     #[test]
