@@ -31,7 +31,9 @@ def blame(record):
         target = problem["target"]
         if target and not any(f"//{name}:" in target for name in faulty):
             wrong[target] = problem["text"]
-        if problem["kind"].startswith("node_") and problem["node"] != plan.fault.node:
+        # `node_fails` only says where requests fail, which is true of the node at which a faulty link begins.
+        names_link = problem["kind"] == "node_fails" and problem["node"] in culprits(plan)
+        if problem["kind"].startswith("node_") and problem["node"] != plan.fault.node and not names_link:
             wrong[problem["node"]] = problem["text"]
     for subject, text in wrong.items():
         yield f"an error blames the healthy {subject}: {text}"
