@@ -610,6 +610,11 @@ impl Incident {
         self.is_certain && self.last >= self.since + MIN_SILENCE
     }
 
+    /// Whether the bad requests have been absent for longer than their rate explains.
+    pub(crate) fn has_paused(&self, second: u64) -> bool {
+        second.saturating_sub(self.last + 2 * MIN_SILENCE) as f64 > RECENT_BAD / self.rate
+    }
+
     /// Whether the incident has lasted longer than a typical scan.
     pub(crate) fn outlasts_scanners(&self) -> bool {
         self.is_resumed || self.last > self.since + MAX_SCAN_SECONDS

@@ -215,7 +215,7 @@ impl<'a> RuleFacts<'a> {
         let broken_path = watch.locator.broken_path(symptom, second(self.now));
         let is_broken_path = broken_path.is_some();
         let is_outage = self.now.since(incident.began()) < BLAME_PERIOD
-            && (is_total_loss(watch, &incident, &location, is_broken_path)
+            && (is_total_loss(watch, &incident, &location, is_broken_path, self.now)
                 || symptom == Symptom::Rejected
                     && broken_path
                         .is_some_and(|path| is_rejected_write(path, watch.rejected_with)));
@@ -386,6 +386,7 @@ fn is_total_loss(
     incident: &Incident,
     location: &SymptomLocation<'_>,
     is_broken_path: bool,
+    now: Moment,
 ) -> bool {
     let was_serving =
         watch.last_served.is_some_and(|last| last.abs_diff(incident.since) <= MIN_SILENCE);
@@ -401,7 +402,14 @@ fn is_total_loss(
             && watch.last_served.is_none_or(|last| last + 2 * MIN_SILENCE <= incident.last)
     };
 
-    is_sudden && is_total && matches!(location.senders(), None | Some(Senders::Many))
+    // The senders are unknown if the requests are too few to tell. But nodes also forget a scanner
+    // soon after it has left, and that must not turn its incident into an outage.
+    let may_hit_many = match location.senders() {
+        Some(senders) => senders == Senders::Many,
+        None => !incident.has_paused(second(now)),
+    };
+
+    is_sudden && is_total && may_hit_many
 }
 
 /// Whether a broken path receives `POST` requests, like a payment webhook, and its status does not

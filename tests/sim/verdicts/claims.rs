@@ -3,11 +3,13 @@
 use rand::RngExt;
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::Finding;
+use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_model::ids::{NodeId, Revision};
+use tradewind_model::reports::outcome_counts::Symptom;
 use tradewind_model::samples::id;
 use tradewind_test_support::sized;
 
-use super::{BLOG, Event, Fault, PROMO, Place, RULES, SHOP, World};
+use super::{BLOG, Event, Fault, PROMO, Place, RULES, SHOP, Scanner, World};
 
 /// A fault, where it is, and the kind of its problem.
 pub(super) fn draw_fault(seed: u64, patience: u64) -> (Fault, Place, &'static str) {
@@ -159,6 +161,36 @@ fn a_fault_is_the_first_problem_within_60_s_and_gone_within_90_s() {
 #[test]
 fn an_hour_without_a_fault_raises_no_error() {
     assert_eq!(false_alarms(sized(1, 2)), 0);
+}
+
+#[test]
+fn a_scanner_that_has_left_after_the_visitors_raises_no_error() {
+    let mut world = World::new(1);
+    world.events = vec![(202, Event::Stop)];
+    let client = world.client();
+    world.run(200, SHOP..BLOG);
+
+    // The pause between the scans keeps the incident open after the nodes have forgotten the client.
+    let mut is_noticed = false;
+    for pause in [30, 80] {
+        let until = world.second + 30;
+        world.scanners.push(Scanner {
+            rule: SHOP,
+            symptom: Symptom::Rejected,
+            client,
+            rate: 20.0,
+            until,
+        });
+
+        for _ in 0..(30 + pause) / 5 {
+            world.run(5, SHOP..BLOG);
+            for problem in world.problems() {
+                assert_ne!(problem.severity, Severity::Error, "{}", problem.text());
+                is_noticed |= problem.kind == ProblemKind::RejectionsRose;
+            }
+        }
+    }
+    assert!(is_noticed);
 }
 
 #[test]
