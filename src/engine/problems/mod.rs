@@ -23,6 +23,7 @@ pub mod relay_regions;
 pub mod relay_states;
 pub mod relay_warnings;
 pub mod releases;
+mod rule_findings;
 pub mod rule_problems;
 mod starved_nodes;
 pub mod sync_sources;

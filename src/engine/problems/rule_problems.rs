@@ -4,7 +4,7 @@
 //! need for authentication. Rules with the same cause form one problem.
 
 use std::cell::LazyCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
@@ -17,11 +17,12 @@ use tradewind_model::text::plural::plural;
 
 use super::refusal_problems::ERROR_PERIOD;
 use super::relay_problems::reported_for_rule;
+use super::rule_findings::finding;
 use super::target_problems::TargetFaults;
 use super::{auth_problems, moved_traffic, starved_nodes};
 use crate::detector::{Incident, MIN_SILENCE, NEARLY_ALL, second};
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{ClauseRole, Finding, NextStep, named, problem_id};
+use crate::fleet::problem::{Finding, NextStep, problem_id};
 use crate::fleet::problem_kind::ProblemKind;
 use crate::places::locator::SymptomLocation;
 use crate::refusals::changes::{BLAME_PERIOD, SuspectChange, Versions, blamed, edits};
@@ -39,33 +40,33 @@ pub(super) struct RuleFacts<'a> {
 }
 
 /// The worst incident of one rule.
-struct Trouble<'a> {
-    id: &'a RuleId,
-    symptom: Symptom,
-    watch: &'a RuleWatch,
-    incident: Incident,
-    severity: Severity,
-    change: Option<SuspectChange<'a>>,
+pub(super) struct Trouble<'a> {
+    pub(super) id: &'a RuleId,
+    pub(super) symptom: Symptom,
+    pub(super) watch: &'a RuleWatch,
+    pub(super) incident: Incident,
+    pub(super) severity: Severity,
+    pub(super) change: Option<SuspectChange<'a>>,
     /// The rule that served these requests before the change.
-    taken_from: Option<&'a RuleId>,
-    causes: Causes<'a>,
-    location: SymptomLocation<'a>,
+    pub(super) taken_from: Option<&'a RuleId>,
+    pub(super) causes: Causes<'a>,
+    pub(super) location: SymptomLocation<'a>,
     /// Whether the rule passes connections through, so that there is no HTTP status.
-    is_passed: bool,
+    pub(super) is_passed: bool,
 }
 
 /// The known faults of a rule's dependencies, such as targets and relays.
 #[derive(Default)]
-struct Causes<'a> {
-    targets: Vec<&'a TargetAddress>,
+pub(super) struct Causes<'a> {
+    pub(super) targets: Vec<&'a TargetAddress>,
     /// Targets that fail only at some nodes or replicas.
-    partial: Vec<&'a TargetAddress>,
+    pub(super) partial: Vec<&'a TargetAddress>,
     /// The description of the first target in `partial`.
-    partial_text: Option<String>,
+    pub(super) partial_text: Option<String>,
     /// A region that nodes cannot reach over relays.
-    cut_off: Option<String>,
-    clauses: Vec<String>,
-    next: Option<NextStep>,
+    pub(super) cut_off: Option<String>,
+    pub(super) clauses: Vec<String>,
+    pub(super) next: Option<NextStep>,
 }
 
 /// Returns the rules whose edits can affect the requests of the rule `id`: the rule itself and its
@@ -418,98 +419,8 @@ fn is_rejected_write(path: &str, status: u16) -> bool {
     path.starts_with("POST ") && !matches!(status, 404 | 410 | 429)
 }
 
-/// Builds one problem for rules with the same cause.
-fn finding(group: &[Trouble<'_>]) -> Finding {
-    let first = &group[0];
-    let incidents: Vec<Incident> = group.iter().map(|it| it.incident).collect();
-    let (affected, part) = Incident::together(&incidents);
-    let has_one_origin = group.iter().all(|it| it.location.origin() == first.location.origin());
-
-    let text = group_text(group, &part);
-    let place = common_place(group, has_one_origin);
-    let next = group_next_step(group);
-
-    // Take the commit and the causes from the first rule, which is the worst.
-    let mut found = Finding::new(first.severity, first.kind(), text, next)
-        .with(
-            ClauseRole::Commit,
-            first.change.map(|it| format!("{}, the likely cause", it.since_text())),
-        )
-        .with(
-            ClauseRole::Evidence,
-            first.taken_from.map(|from| format!("{from} served them before")),
-        )
-        .with(ClauseRole::Place, place)
-        .with(ClauseRole::Cause, first.causes.clauses.iter().chain(&first.causes.partial_text));
-
-    found.affected = affected;
-    found.harm = Some(first.incident.harm);
-    found.rule = Some(first.id.clone());
-    found.target = first.causes.targets.first().map(ToString::to_string);
-    found.revision = first.change.map(|change| change.after.revision);
-    found.since = group.iter().map(|it| it.incident.began()).min();
-    found.cut_off.clone_from(&first.causes.cut_off);
-    found.share = Some(Incident::common_share(&incidents));
-
-    // Name a node, region, path or host only if all rules share it.
-    if has_one_origin {
-        found = found.located(&first.location);
-    }
-    found
-        .path
-        .take_if(|path| group.iter().any(|it| it.location.value(Dimension::Path) != Some(path)));
-    found
-        .host
-        .take_if(|host| group.iter().any(|it| it.location.value(Dimension::Host) != Some(host)));
-
-    found.with_rules(group.iter().map(|it| it.id))
-}
-
-/// Names the rules and their symptoms. `part` is a phrase such as `40 % of the`.
-fn group_text(group: &[Trouble<'_>], part: &str) -> String {
-    let mut ids: Vec<&str> = group.iter().map(|trouble| trouble.id.as_str()).collect();
-    ids.sort_unstable();
-
-    let whats: BTreeSet<String> = group.iter().map(Trouble::what).collect();
-    let what = Vec::from_iter(whats).join(" or ");
-    let noun = if group.iter().all(|it| it.is_passed) { "connections" } else { "requests" };
-    format!("{}: {part} {noun} {what}", named(&ids, "rules"))
-}
-
-/// Describes where the bad requests occur, as far as that is the same for all rules.
-fn common_place(group: &[Trouble<'_>], has_one_origin: bool) -> Vec<String> {
-    let first = &group[0];
-    let place_of = |Trouble { location, causes, .. }: &Trouble<'_>| {
-        location.clauses(if causes.clauses.is_empty() { &[] } else { &causes.targets })
-    };
-
-    let mut place = place_of(first);
-    if group.iter().any(|trouble| place_of(trouble) != place) {
-        place.clear();
-        if has_one_origin {
-            place.extend(first.location.origin().map(|it| format!("only at {it}")));
-        }
-    }
-    place
-}
-
-/// Returns the first rule's next step, or advises undoing the whole commit if several of its
-/// changes are suspected.
-fn group_next_step(group: &[Trouble<'_>]) -> NextStep {
-    let first = &group[0];
-    match first.change.filter(|it| it.after.sync_source.is_none() && !it.after.is_staged) {
-        Some(change) if group.iter().flat_map(|it| it.change).any(|it| it.id != change.id) => {
-            NextStep::advise(
-                "if that is not intended, undo this commit",
-                format!("tradewind rollback {} --yes", change.after.revision.0),
-            )
-        }
-        _ => first.next(),
-    }
-}
-
 /// Returns the latest and the usual median latency from the rule's slowest region, in milliseconds.
-fn slowest(watch: &RuleWatch) -> (f64, f64) {
+pub(super) fn slowest(watch: &RuleWatch) -> (f64, f64) {
     let medians = watch.medians.iter().map(|(_, it)| (it.last_ms, it.usual_ms));
     medians.max_by(|one, other| one.0.total_cmp(&other.0)).unwrap_or_default()
 }
@@ -521,7 +432,7 @@ impl Trouble<'_> {
         rank(self).cmp(&rank(other)).then(other.incident.rate.total_cmp(&self.incident.rate))
     }
 
-    fn kind(&self) -> ProblemKind {
+    pub(super) fn kind(&self) -> ProblemKind {
         match self.symptom {
             Symptom::Failed => ProblemKind::RuleFails,
             Symptom::Rejected | Symptom::Refused => ProblemKind::RejectionsRose,
@@ -529,81 +440,6 @@ impl Trouble<'_> {
             Symptom::Slow => ProblemKind::RuleSlow,
             _ => ProblemKind::RuleHangs,
         }
-    }
-
-    fn what(&self) -> String {
-        // Use the commonest status if it is known. Older nodes, and those with few requests, report
-        // only the last status.
-        let commonest = self.location.value(Dimension::Status).and_then(|it| it.parse().ok());
-        let failed_with = commonest.unwrap_or(self.watch.failed_with);
-        let rejected_with = commonest.unwrap_or(self.watch.rejected_with);
-
-        match self.symptom {
-            Symptom::Failed if self.is_passed => "fail".into(),
-            Symptom::Failed if failed_with == 0 => {
-                "fail with a response that breaks off, or a gRPC error".into()
-            }
-            Symptom::Failed => format!("fail with {failed_with}"),
-            Symptom::Rejected if rejected_with == 0 => "are rejected with a gRPC error".into(),
-            Symptom::Rejected => format!("get {rejected_with} from a target"),
-            Symptom::Refused => "are refused".into(),
-            Symptom::Unfinished => "get a response that hangs until their clients give up".into(),
-            Symptom::Redirected => "get a redirect from a target instead of a page".into(),
-            Symptom::Empty => "get an empty page from a target".into(),
-            Symptom::Slow => match slowest(self.watch) {
-                (last, usual) if last > usual * 2.0 => {
-                    format!("are slow ({last:.0} ms, usually {usual:.0} ms)")
-                }
-                (_, usual) => format!("are much slower than the usual {usual:.0} ms"),
-            },
-            _ => "get no response before their clients give up".into(),
-        }
-    }
-
-    fn next(&self) -> NextStep {
-        let history = format!("tradewind rule history {}", self.id);
-        match (self.change, self.causes.targets.first(), &self.causes.next) {
-            (_, None, Some(next)) => next.clone(),
-            // Deleting a new rule without protection is safe: its requests just return to the
-            // former rule.
-            (Some(change), ..) if self.taken_from.is_some() && change.creates_open_rule() => {
-                let command = format!("tradewind rule delete {}", change.id);
-                NextStep::advise("if that is not intended, delete the new rule", command)
-            }
-            (Some(change), ..) => change.undo_step(),
-            (None, Some(address), _) => {
-                NextStep::advise(&format!("check the service at {address}, or"), history)
-            }
-            (None, None, None) => self.next_at_place(),
-        }
-    }
-
-    fn next_at_place(&self) -> NextStep {
-        let mut tap = format!("tradewind tap --rule {}", self.id);
-        tap.extend((self.symptom == Symptom::Failed).then_some(" --status 5xx"));
-        tap.extend(self.location.value(Dimension::Node).map(|node| format!(" --node {node}")));
-
-        let is_answered =
-            matches!(self.symptom, Symptom::Rejected | Symptom::Redirected | Symptom::Empty);
-        let advice =
-            match (self.location.path_or_host(), self.location.origin(), self.location.server()) {
-                (Some(path), ..) => format!("check how the application handles {path}"),
-                (_, Some(origin), _) if is_answered => {
-                    format!("check whether the targets block or limit {origin}")
-                }
-                (_, Some(origin), _) => {
-                    format!(
-                        "check the network, the firewalls and DNS between {origin} and its targets"
-                    )
-                }
-                (_, _, Some(server)) => format!("check the {server}"),
-                _ if !self.causes.partial.is_empty() => {
-                    format!("check the servers of {}", self.causes.partial[0])
-                }
-                _ => "to see their targets and paths".to_owned(),
-            };
-
-        NextStep::advise(&advice, tap)
     }
 }
 

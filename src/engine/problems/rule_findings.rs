@@ -1,0 +1,177 @@
+//! Turns the troubles of rules into findings, with their text and next step.
+
+use std::collections::BTreeSet;
+
+use tradewind_model::reports::outcome_counts::Symptom;
+use tradewind_model::reports::places::Dimension;
+
+use super::rule_problems::{Trouble, slowest};
+use crate::detector::Incident;
+use crate::fleet::problem::{ClauseRole, Finding, NextStep, named};
+
+/// Builds one problem for rules with the same cause.
+pub(super) fn finding(group: &[Trouble<'_>]) -> Finding {
+    let first = &group[0];
+    let incidents: Vec<Incident> = group.iter().map(|it| it.incident).collect();
+    let (affected, part) = Incident::together(&incidents);
+    let has_one_origin = group.iter().all(|it| it.location.origin() == first.location.origin());
+
+    let text = group_text(group, &part);
+    let place = common_place(group, has_one_origin);
+    let next = group_next_step(group);
+
+    // Take the commit and the causes from the first rule, which is the worst.
+    let mut found = Finding::new(first.severity, first.kind(), text, next)
+        .with(
+            ClauseRole::Commit,
+            first.change.map(|it| format!("{}, the likely cause", it.since_text())),
+        )
+        .with(
+            ClauseRole::Evidence,
+            first.taken_from.map(|from| format!("{from} served them before")),
+        )
+        .with(ClauseRole::Place, place)
+        .with(ClauseRole::Cause, first.causes.clauses.iter().chain(&first.causes.partial_text));
+
+    found.affected = affected;
+    found.harm = Some(first.incident.harm);
+    found.rule = Some(first.id.clone());
+    found.target = first.causes.targets.first().map(ToString::to_string);
+    found.revision = first.change.map(|change| change.after.revision);
+    found.since = group.iter().map(|it| it.incident.began()).min();
+    found.cut_off.clone_from(&first.causes.cut_off);
+    found.share = Some(Incident::common_share(&incidents));
+
+    // Name a node, region, path or host only if all rules share it.
+    if has_one_origin {
+        found = found.located(&first.location);
+    }
+    found
+        .path
+        .take_if(|path| group.iter().any(|it| it.location.value(Dimension::Path) != Some(path)));
+    found
+        .host
+        .take_if(|host| group.iter().any(|it| it.location.value(Dimension::Host) != Some(host)));
+
+    found.with_rules(group.iter().map(|it| it.id))
+}
+
+/// Names the rules and their symptoms. `part` is a phrase such as `40 % of the`.
+fn group_text(group: &[Trouble<'_>], part: &str) -> String {
+    let mut ids: Vec<&str> = group.iter().map(|trouble| trouble.id.as_str()).collect();
+    ids.sort_unstable();
+
+    let whats: BTreeSet<String> = group.iter().map(Trouble::what).collect();
+    let what = Vec::from_iter(whats).join(" or ");
+    let noun = if group.iter().all(|it| it.is_passed) { "connections" } else { "requests" };
+    format!("{}: {part} {noun} {what}", named(&ids, "rules"))
+}
+
+/// Describes where the bad requests occur, as far as that is the same for all rules.
+fn common_place(group: &[Trouble<'_>], has_one_origin: bool) -> Vec<String> {
+    let first = &group[0];
+    let place_of = |Trouble { location, causes, .. }: &Trouble<'_>| {
+        location.clauses(if causes.clauses.is_empty() { &[] } else { &causes.targets })
+    };
+
+    let mut place = place_of(first);
+    if group.iter().any(|trouble| place_of(trouble) != place) {
+        place.clear();
+        if has_one_origin {
+            place.extend(first.location.origin().map(|it| format!("only at {it}")));
+        }
+    }
+    place
+}
+
+/// Returns the first rule's next step, or advises undoing the whole commit if several of its
+/// changes are suspected.
+fn group_next_step(group: &[Trouble<'_>]) -> NextStep {
+    let first = &group[0];
+    match first.change.filter(|it| it.after.sync_source.is_none() && !it.after.is_staged) {
+        Some(change) if group.iter().flat_map(|it| it.change).any(|it| it.id != change.id) => {
+            NextStep::advise(
+                "if that is not intended, undo this commit",
+                format!("tradewind rollback {} --yes", change.after.revision.0),
+            )
+        }
+        _ => first.next(),
+    }
+}
+
+impl Trouble<'_> {
+    fn what(&self) -> String {
+        // Use the commonest status if it is known. Older nodes, and those with few requests, report
+        // only the last status.
+        let commonest = self.location.value(Dimension::Status).and_then(|it| it.parse().ok());
+        let failed_with = commonest.unwrap_or(self.watch.failed_with);
+        let rejected_with = commonest.unwrap_or(self.watch.rejected_with);
+
+        match self.symptom {
+            Symptom::Failed if self.is_passed => "fail".into(),
+            Symptom::Failed if failed_with == 0 => {
+                "fail with a response that breaks off, or a gRPC error".into()
+            }
+            Symptom::Failed => format!("fail with {failed_with}"),
+            Symptom::Rejected if rejected_with == 0 => "are rejected with a gRPC error".into(),
+            Symptom::Rejected => format!("get {rejected_with} from a target"),
+            Symptom::Refused => "are refused".into(),
+            Symptom::Unfinished => "get a response that hangs until their clients give up".into(),
+            Symptom::Redirected => "get a redirect from a target instead of a page".into(),
+            Symptom::Empty => "get an empty page from a target".into(),
+            Symptom::Slow => match slowest(self.watch) {
+                (last, usual) if last > usual * 2.0 => {
+                    format!("are slow ({last:.0} ms, usually {usual:.0} ms)")
+                }
+                (_, usual) => format!("are much slower than the usual {usual:.0} ms"),
+            },
+            _ => "get no response before their clients give up".into(),
+        }
+    }
+
+    fn next(&self) -> NextStep {
+        let history = format!("tradewind rule history {}", self.id);
+        match (self.change, self.causes.targets.first(), &self.causes.next) {
+            (_, None, Some(next)) => next.clone(),
+            // Deleting a new rule without protection is safe: its requests just return to the
+            // former rule.
+            (Some(change), ..) if self.taken_from.is_some() && change.creates_open_rule() => {
+                let command = format!("tradewind rule delete {}", change.id);
+                NextStep::advise("if that is not intended, delete the new rule", command)
+            }
+            (Some(change), ..) => change.undo_step(),
+            (None, Some(address), _) => {
+                NextStep::advise(&format!("check the service at {address}, or"), history)
+            }
+            (None, None, None) => self.next_at_place(),
+        }
+    }
+
+    fn next_at_place(&self) -> NextStep {
+        let mut tap = format!("tradewind tap --rule {}", self.id);
+        tap.extend((self.symptom == Symptom::Failed).then_some(" --status 5xx"));
+        tap.extend(self.location.value(Dimension::Node).map(|node| format!(" --node {node}")));
+
+        let is_answered =
+            matches!(self.symptom, Symptom::Rejected | Symptom::Redirected | Symptom::Empty);
+        let advice =
+            match (self.location.path_or_host(), self.location.origin(), self.location.server()) {
+                (Some(path), ..) => format!("check how the application handles {path}"),
+                (_, Some(origin), _) if is_answered => {
+                    format!("check whether the targets block or limit {origin}")
+                }
+                (_, Some(origin), _) => {
+                    format!(
+                        "check the network, the firewalls and DNS between {origin} and its targets"
+                    )
+                }
+                (_, _, Some(server)) => format!("check the {server}"),
+                _ if !self.causes.partial.is_empty() => {
+                    format!("check the servers of {}", self.causes.partial[0])
+                }
+                _ => "to see their targets and paths".to_owned(),
+            };
+
+        NextStep::advise(&advice, tap)
+    }
+}
