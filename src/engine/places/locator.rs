@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tradewind_model::ids::NodeId;
+use tradewind_model::network::{Network, is_private};
 use tradewind_model::reports::outcome_counts::Symptom;
 use tradewind_model::reports::places::{Dimension, Senders, SymptomPlace};
 use tradewind_model::rule::target::TargetAddress;
@@ -247,6 +248,13 @@ impl<'a> SymptomLocation<'a> {
 
     pub(crate) fn senders(&self) -> Option<Senders> {
         Senders::parse(self.value(Dimension::Client)?)
+    }
+
+    /// Whether most of the bad requests come from one public network. A private network says
+    /// nothing about the clients, because it may be that of a load balancer.
+    pub(crate) fn is_of_one_public_network(&self) -> bool {
+        let network = self.value(Dimension::Network).and_then(Network::parse);
+        network.is_some_and(|network| !is_private(network.bounds()[0]))
     }
 
     /// Describes the location for the text of a problem. Omits a target that is already in `named`.

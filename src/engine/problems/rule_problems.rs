@@ -403,11 +403,11 @@ fn is_total_loss(
             && watch.last_served.is_none_or(|last| last + 2 * MIN_SILENCE <= incident.last)
     };
 
-    // The senders are unknown if the requests are too few to tell. But nodes also forget a scanner
-    // soon after it has left, and that must not turn its incident into an outage.
+    // The senders are unknown if the requests are too few to tell. They are also unknown if a
+    // scanner has left, or if others get the same status beside it. Neither is an outage.
     let may_hit_many = match location.senders() {
         Some(senders) => senders == Senders::Many,
-        None => !incident.has_paused(second(now)),
+        None => !incident.has_paused(second(now)) && !location.is_of_one_public_network(),
     };
 
     is_sudden && is_total && may_hit_many

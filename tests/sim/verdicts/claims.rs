@@ -1,5 +1,7 @@
 //! Draws a fault with its place, and compares the first problem with them.
 
+use std::net::Ipv4Addr;
+
 use rand::RngExt;
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::Finding;
@@ -191,6 +193,39 @@ fn a_scanner_that_has_left_after_the_visitors_raises_no_error() {
         }
     }
     assert!(is_noticed);
+}
+
+/// The worst severity while the visitors are gone, and two clients get 404s.
+fn severity_of_rejected(clients: [Ipv4Addr; 2]) -> Option<Severity> {
+    let mut world = World::new(1);
+    world.events = vec![(202, Event::Stop)];
+    world.run(200, SHOP..BLOG);
+
+    let until = world.second + 60;
+    for (client, rate) in clients.map(u32::from).into_iter().zip([20.0, 1.0]) {
+        world.scanners.push(Scanner {
+            rule: SHOP,
+            symptom: Symptom::Rejected,
+            client,
+            rate,
+            until,
+        });
+    }
+
+    let problems = (0..12).flat_map(|_| {
+        world.run(5, SHOP..BLOG);
+        world.problems()
+    });
+    problems.filter(|it| it.kind == ProblemKind::RejectionsRose).map(|it| it.severity).min()
+}
+
+#[test]
+fn rejections_of_one_network_are_an_error_only_if_it_may_be_a_load_balancer() {
+    let scanners = [Ipv4Addr::new(192, 0, 2, 1), Ipv4Addr::new(198, 51, 100, 1)];
+    assert_eq!(severity_of_rejected(scanners), Some(Severity::Warning));
+
+    let load_balancers = [Ipv4Addr::new(10, 0, 0, 1), Ipv4Addr::new(10, 0, 0, 2)];
+    assert_eq!(severity_of_rejected(load_balancers), Some(Severity::Error));
 }
 
 #[test]
