@@ -173,9 +173,10 @@ fn a_node_with_an_old_ledger_gets_its_sites_before_later_overrides() {
     assert_eq!(world.checks.observed, [""; 0]);
 }
 
+/// A single schedule may deliver every site in time by chance.
 #[test]
 fn without_prerequisites_the_same_writes_open_hosts() {
-    assert!(!run(seed(0), false).is_empty());
+    assert!(seeds(3, 12).any(|seed| !run(seed, false).is_empty()));
 }
 
 const NODES: usize = 6;
