@@ -6,8 +6,9 @@ pub(super) mod patience;
 use std::time::Duration;
 
 use http::Version;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 use tradewind_model::rule::Scheme;
+use tradewind_routing::path_health::ForwardingPath;
 use tradewind_routing::plan::{ConnectionReuse, Plan, RequestDelivery, SendFailure};
 
 use self::patience::WaitEnd;
@@ -19,6 +20,10 @@ use crate::forward::waiting::unless_evicted;
 use crate::transport::failure::RequestFailure;
 use crate::upstream::connection_auth;
 use crate::upstream::pool::{Endpoint, Lease};
+use crate::upstream::relays::Relay;
+
+/// How often a request that waits for a connection to a relay looks at the result of its probes.
+const PROBE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Sender<'_> {
     /// Returns a pooled connection, if one is available and the send may reuse it.
@@ -174,6 +179,12 @@ impl Sender<'_> {
             WaitEnd::Timeout
         };
 
+        if let TargetPath::Relay(relay) = &self.attempt.path {
+            return tokio::select! {
+                end = waiting => end,
+                path = self.until_relay_is_replaced(relay, plan) => WaitEnd::OtherPath(path),
+            };
+        }
         if !self.attempt.upstream().has_siblings || !self.is_last_hop() || self.authenticates() {
             return waiting.await;
         }
@@ -181,6 +192,18 @@ impl Sender<'_> {
         tokio::select! {
             end = waiting => end,
             Some(winner) = Box::pin(self.faster_replica(plan.tried(), limit)) => WaitEnd::FasterTarget(winner),
+        }
+    }
+
+    /// Returns another path once `relay` has failed its probe. The last path is never left.
+    async fn until_relay_is_replaced(&self, relay: &Relay, plan: &Plan<'_>) -> ForwardingPath {
+        loop {
+            if relay.has_failed_probe()
+                && let Some(path) = plan.spare_relay(self)
+            {
+                return path;
+            }
+            sleep(PROBE_POLL_INTERVAL).await;
         }
     }
 

@@ -124,6 +124,18 @@ impl AttemptPaths {
         }
     }
 
+    /// The best reachable relay or detour that the attempt may try after its current path.
+    pub(super) fn spare_relay(&self, env: &impl Environment) -> Option<ForwardingPath> {
+        let mut others = env.relays(self.target);
+        others.retain(|it| it.is_reachable && Some(it.path) != self.path);
+
+        let best = match &self.failed {
+            Some(failed) => failed.relays.best(&others),
+            None => RelayChoice::default().best(&others),
+        };
+        best.map(|relay| relay.path)
+    }
+
     #[inline]
     fn path_without_parents(&self, env: &impl Environment) -> Option<ForwardingPath> {
         let reach = env.reach(self.target);

@@ -130,6 +130,11 @@ impl<'r> Plan<'r> {
         &self.targets.tried
     }
 
+    /// A reachable relay or detour that could take the place of the last send's path.
+    pub fn spare_relay(&self, env: &impl Environment) -> Option<ForwardingPath> {
+        self.attempt.spare_relay(env)
+    }
+
     fn continue_attempt(
         &mut self,
         step: PathStep,

@@ -6,6 +6,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use tradewind_model::protocol::relay::ProbeSize::Large;
@@ -175,5 +176,40 @@ fn a_request_that_waits_for_a_broken_link_takes_a_detour_that_is_found_meanwhile
         relays.store(found);
         drop(broken);
     });
+    assert_eq!(status(&post(&fra, "whole")), 200);
+}
+
+#[test]
+fn a_pending_connection_leaves_a_relay_that_fails_its_probe() {
+    let origin = Origin::start(echo);
+    let mut rule = only_from_sin(&[origin.address]);
+    rule.timeouts.connect = Duration::from_secs(3_600);
+    rule.timeouts.request = Duration::from_secs(3_600);
+    let sin = relay(rule.clone(), &Arc::default());
+    let iad = transit(&[address(&sin)], &Arc::default(), |_| ());
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let relays = paths(silent.local_addr().unwrap(), address(&iad), RelayState::Serving, false);
+    let relaying = Relaying { relays: relays.clone(), ..node("fra", &Arc::default()) };
+    let fra = Bed::set_up(rule, Setup { relaying, ..Setup::default() });
+
+    let prober = std::thread::spawn(move || {
+        let pending = silent.accept().unwrap();
+        relays.load().of_region("sin")[0].replace_state(RelayState::Unreachable);
+        pending
+    });
+
+    assert_eq!(status(&post(&fra, "whole")), 200);
+    prober.join().unwrap();
+}
+
+#[test]
+fn the_last_path_is_used_although_it_fails_its_probe() {
+    let origin = Origin::start(echo);
+    let sin = relay(only_from_sin(&[origin.address]), &Arc::default());
+    let relays = paths(address(&sin), closed_port(), RelayState::Unreachable, false);
+    relays.load().of_region("sin")[0].replace_state(RelayState::Unreachable);
+
+    let fra = in_fra(&origin, relays, &Arc::default());
+
     assert_eq!(status(&post(&fra, "whole")), 200);
 }
