@@ -9,7 +9,7 @@ use tradewind_model::rule::HostPattern;
 use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::outline::Outline;
 
-use super::rule_problems::RuleFacts;
+use super::RuleFacts;
 use crate::detector::{Incident, MIN_SILENCE, NEARLY_ALL, second};
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, NextStep, named};

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use tradewind_model::reports::outcome_counts::Symptom;
 use tradewind_model::reports::places::Dimension;
 
-use super::rule_problems::{Trouble, slowest};
+use super::{Trouble, slowest};
 use crate::detector::Incident;
 use crate::fleet::problem::{ClauseRole, Finding, NextStep, named};
 

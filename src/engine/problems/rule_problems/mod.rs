@@ -3,6 +3,9 @@
 //! The cause may be a commit, a target, the relays on the way to a target, or something that nodes
 //! need for authentication. Rules with the same cause form one problem.
 
+mod findings;
+mod moved_traffic;
+
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
@@ -15,11 +18,11 @@ use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::{Rule, TargetAddress};
 use tradewind_model::text::plural::plural;
 
+use self::findings::finding;
 use super::refusal_problems::ERROR_PERIOD;
 use super::relay_problems::reported_for_rule;
-use super::rule_findings::finding;
 use super::target_problems::TargetFaults;
-use super::{auth_problems, moved_traffic, starved_nodes};
+use super::{auth_problems, starved_nodes};
 use crate::detector::{Incident, MIN_SILENCE, NEARLY_ALL, second};
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, NextStep, problem_id};
@@ -40,33 +43,33 @@ pub(super) struct RuleFacts<'a> {
 }
 
 /// The worst incident of one rule.
-pub(super) struct Trouble<'a> {
-    pub(super) id: &'a RuleId,
-    pub(super) symptom: Symptom,
-    pub(super) watch: &'a RuleWatch,
-    pub(super) incident: Incident,
-    pub(super) severity: Severity,
-    pub(super) change: Option<SuspectChange<'a>>,
+struct Trouble<'a> {
+    id: &'a RuleId,
+    symptom: Symptom,
+    watch: &'a RuleWatch,
+    incident: Incident,
+    severity: Severity,
+    change: Option<SuspectChange<'a>>,
     /// The rule that served these requests before the change.
-    pub(super) taken_from: Option<&'a RuleId>,
-    pub(super) causes: Causes<'a>,
-    pub(super) location: SymptomLocation<'a>,
+    taken_from: Option<&'a RuleId>,
+    causes: Causes<'a>,
+    location: SymptomLocation<'a>,
     /// Whether the rule passes connections through, so that there is no HTTP status.
-    pub(super) is_passed: bool,
+    is_passed: bool,
 }
 
 /// The known faults of a rule's dependencies, such as targets and relays.
 #[derive(Default)]
-pub(super) struct Causes<'a> {
-    pub(super) targets: Vec<&'a TargetAddress>,
+struct Causes<'a> {
+    targets: Vec<&'a TargetAddress>,
     /// Targets that fail only at some nodes or replicas.
-    pub(super) partial: Vec<&'a TargetAddress>,
+    partial: Vec<&'a TargetAddress>,
     /// The description of the first target in `partial`.
-    pub(super) partial_text: Option<String>,
+    partial_text: Option<String>,
     /// A region that nodes cannot reach over relays.
-    pub(super) cut_off: Option<String>,
-    pub(super) clauses: Vec<String>,
-    pub(super) next: Option<NextStep>,
+    cut_off: Option<String>,
+    clauses: Vec<String>,
+    next: Option<NextStep>,
 }
 
 /// Returns the rules whose edits can affect the requests of the rule `id`: the rule itself and its
@@ -420,7 +423,7 @@ fn is_rejected_write(path: &str, status: u16) -> bool {
 }
 
 /// Returns the latest and the usual median latency from the rule's slowest region, in milliseconds.
-pub(super) fn slowest(watch: &RuleWatch) -> (f64, f64) {
+fn slowest(watch: &RuleWatch) -> (f64, f64) {
     let medians = watch.medians.iter().map(|(_, it)| (it.last_ms, it.usual_ms));
     medians.max_by(|one, other| one.0.total_cmp(&other.0)).unwrap_or_default()
 }
@@ -432,7 +435,7 @@ impl Trouble<'_> {
         rank(self).cmp(&rank(other)).then(other.incident.rate.total_cmp(&self.incident.rate))
     }
 
-    pub(super) fn kind(&self) -> ProblemKind {
+    fn kind(&self) -> ProblemKind {
         match self.symptom {
             Symptom::Failed => ProblemKind::RuleFails,
             Symptom::Rejected | Symptom::Refused => ProblemKind::RejectionsRose,
