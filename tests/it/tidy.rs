@@ -129,6 +129,21 @@ fn no_log_field_has_the_name_of_a_key_that_each_json_line_has() {
 }
 
 #[test]
+fn header_values_are_built_from_bytes() {
+    // Given a string, these conversions fail on any character outside ASCII. Clippy cannot ban a
+    // single implementation of a trait.
+    let banned = ["HeaderValue::try_from", "HeaderValue>::try_from", "HeaderValue>()"];
+
+    let wrong: Vec<&str> = MODULES
+        .iter()
+        .filter(|(_, module)| banned.iter().any(|call| module.text.contains(call)))
+        .map(|(_, module)| module.file.as_str())
+        .collect();
+
+    assert!(wrong.is_empty(), "use `HeaderValue::from_bytes` in {}", wrong.join(", "));
+}
+
+#[test]
 fn files_open_with_their_purpose() {
     let silent = MODULES.iter().filter(|(_, module)| !module.text.starts_with("//!"));
     let silent: Vec<&str> = silent.map(|(_, module)| module.file.as_str()).collect();

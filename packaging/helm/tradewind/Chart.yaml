@@ -2,6 +2,6 @@ apiVersion: v2
 name: tradewind
 description: Nodes, sync and orchestrator of Tradewind, a distributed HTTP proxy
 type: application
-version: 0.6.0
-appVersion: "0.6.0"
+version: 0.6.1
+appVersion: "0.6.1"
 kubeVersion: ">=1.27.0-0"

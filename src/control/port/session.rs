@@ -44,8 +44,10 @@ impl Sessions {
 
     /// Returns the holder of the request's session cookie, if the cookie is valid at `now`.
     pub(super) fn holder(&self, headers: &HeaderMap, now: u64) -> Option<String> {
-        let lines = headers.get_all(COOKIE).iter().filter_map(|line| line.to_str().ok());
-        lines.flat_map(|line| line.split(';')).find_map(|cookie| {
+        // Other applications on the same host may have set cookies that are not ASCII.
+        let lines = headers.get_all(COOKIE).iter().map(|line| line.as_bytes());
+        lines.flat_map(|line| line.split(|byte| *byte == b';')).find_map(|cookie| {
+            let cookie = str::from_utf8(cookie).ok()?;
             let value = cookie.trim().strip_prefix(&self.name)?.strip_prefix('=')?;
             self.check(value, now)
         })
@@ -79,6 +81,18 @@ mod tests {
 
     fn headers(cookie: &str) -> HeaderMap {
         HeaderMap::from_iter([(COOKIE, cookie.parse().unwrap())])
+    }
+
+    #[test]
+    fn session_is_found_beside_non_ascii_cookie() {
+        let sessions = Sessions::new(b"secret");
+        let set = sessions.cookie("anna", NOW, u64::MAX, false);
+        let line = [b"town=k\xf6ln; ", set.split(';').next().unwrap().as_bytes()].concat();
+        let line = http::HeaderValue::from_bytes(&line).unwrap();
+
+        let holder = sessions.holder(&HeaderMap::from_iter([(COOKIE, line)]), NOW);
+
+        assert_eq!(holder.as_deref(), Some("anna"));
     }
 
     #[test]

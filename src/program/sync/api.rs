@@ -198,7 +198,8 @@ async fn exchange(
     path: &str,
 ) -> Result<Incoming, ApiRequestError> {
     if let Some(token) = token {
-        let value = HeaderValue::try_from(format!("Bearer {token}")).map_err(lost(path))?;
+        let value =
+            HeaderValue::from_bytes(format!("Bearer {token}").as_bytes()).map_err(lost(path))?;
         request.headers_mut().insert(AUTHORIZATION, value);
     }
 

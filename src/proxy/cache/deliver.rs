@@ -161,7 +161,7 @@ fn apply_range(
             (StatusCode::PARTIAL_CONTENT, Some(part))
         }
         Requested::Unsatisfiable => {
-            let text = HeaderValue::try_from(format!("bytes */{length}"));
+            let text = HeaderValue::from_bytes(format!("bytes */{length}").as_bytes());
             *headers = text.map(|text| (CONTENT_RANGE, text)).into_iter().collect();
             (StatusCode::RANGE_NOT_SATISFIABLE, Some(0..0))
         }

@@ -30,12 +30,13 @@ pub(super) fn has_several(request: &HeaderMap) -> bool {
 
 /// Builds the `Range` value that requests `part`.
 pub(super) fn request_for(part: &Range<usize>) -> HeaderValue {
-    HeaderValue::try_from(format!("bytes={}-{}", part.start, part.end - 1)).expect("it is ASCII")
+    HeaderValue::from_bytes(format!("bytes={}-{}", part.start, part.end - 1).as_bytes())
+        .expect("it is ASCII")
 }
 
 /// Builds the `Content-Range` value for `part` of a body of `length` bytes.
 pub(super) fn content_range(part: &Range<usize>, length: usize) -> HeaderValue {
-    HeaderValue::try_from(format!("bytes {}-{}/{length}", part.start, part.end - 1))
+    HeaderValue::from_bytes(format!("bytes {}-{}/{length}", part.start, part.end - 1).as_bytes())
         .expect("it is ASCII")
 }
 

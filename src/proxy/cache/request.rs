@@ -15,6 +15,7 @@ use super::store::{CacheKey, SourceTarget};
 use crate::exchange::Exchange;
 use crate::forward::{outgoing_head, selection};
 use crate::routes::active::{ActiveRoute, RouteTargets, Upstream};
+use crate::transport::headers;
 
 /// What the cache needs to know of a request besides its `Exchange`.
 #[derive(Clone)]
@@ -98,8 +99,7 @@ pub(crate) fn member(
 /// contains the target's own host, because such URLs are rewritten for each client.
 pub(super) fn source(route: &ActiveRoute, index: usize, head: &HeaderMap) -> Option<SourceTarget> {
     let address = (*route.payload.upstreams.get(index)?.known.endpoint.address).clone();
-    let names_itself =
-        || head.values().any(|it| it.to_str().is_ok_and(|it| it.contains(address.host())));
+    let names_itself = || head.values().any(|value| headers::contains(value, address.host()));
     let pool = match route.added_by(index) {
         Some(pool) if !names_itself() => Some(pool.clone()),
         _ => None,

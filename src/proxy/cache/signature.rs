@@ -15,7 +15,9 @@ const CHANGED_FIELDS: [&str; 6] =
 /// the query of a presigned URL. They always cover the method, which the cache changes to GET.
 /// Azure's Shared Key covers the range and all conditional headers, even their absence.
 pub(super) fn covers_changed_part(parts: &request::Parts) -> bool {
-    let authorization = parts.headers.get(AUTHORIZATION).and_then(|it| it.to_str().ok());
+    let authorization =
+        parts.headers.get(AUTHORIZATION).map(|it| String::from_utf8_lossy(it.as_bytes()));
+    let authorization = authorization.as_deref();
     if authorization.is_some_and(|it| it.starts_with("SharedKey ")) {
         return true;
     }

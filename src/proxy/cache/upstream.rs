@@ -101,8 +101,8 @@ fn parent_request(
     Some(ParentRequest {
         choice: settings.parent.clone(),
         key: hash::identity(&key.0),
-        cache: HeaderValue::try_from(query.to_string().into_bytes()).ok()?,
-        purged: HeaderValue::try_from(purged.to_string()).ok()?,
+        cache: HeaderValue::from_bytes(query.to_string().as_bytes()).ok()?,
+        purged: HeaderValue::from_bytes(purged.to_string().as_bytes()).ok()?,
     })
 }
 

@@ -11,7 +11,7 @@ pub(crate) fn now() -> HeaderValue {
     LAST.with_borrow_mut(|(at, value)| {
         if *at != since {
             let text = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(since));
-            if let Ok(date) = HeaderValue::try_from(text) {
+            if let Ok(date) = HeaderValue::from_bytes(text.as_bytes()) {
                 *at = since;
                 *value = date;
             }

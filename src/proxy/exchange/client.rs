@@ -226,7 +226,7 @@ fn address_text(address: IpAddr) -> HeaderValue {
 
             HeaderValue::from_bytes(&text[..length - 1])
         }
-        IpAddr::V6(address) => HeaderValue::try_from(address.to_string()),
+        IpAddr::V6(address) => HeaderValue::from_bytes(address.to_string().as_bytes()),
     };
 
     // The fallback is never used, because an address is always visible ASCII.

@@ -11,7 +11,7 @@ use tradewind_rules::filters::{ErrorResponse, vary_by};
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::{Exchange, grpc, reply};
 use crate::transport::failure::RequestFailure;
-use crate::transport::headers::lists;
+use crate::transport::headers::{self, lists};
 
 /// Returns the rule's error page for a failure at this node, and adapts `headers` to the page.
 pub(crate) fn replace_own(
@@ -41,9 +41,8 @@ pub(crate) fn replace_targets(
         return None;
     }
 
-    let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
-    if kind.is_some_and(|kind| kind.contains("json")) && reply::wants_json(&exchange.parts.headers)
-    {
+    let is_json = headers.get(CONTENT_TYPE).is_some_and(|kind| headers::contains(kind, "json"));
+    if is_json && reply::wants_json(&exchange.parts.headers) {
         return None;
     }
 

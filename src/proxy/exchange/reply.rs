@@ -16,7 +16,7 @@ use tradewind_model::rule::Respond;
 
 use crate::exchange::body::response::ProxyBody;
 use crate::transport::failure::{Quota, RequestFailure};
-use crate::transport::headers::{FieldSink, PROXY_STATUS};
+use crate::transport::headers::{self, FieldSink, PROXY_STATUS};
 
 /// How a phase ends a request that no target will receive.
 pub(crate) enum LocalReply {
@@ -108,7 +108,7 @@ pub(crate) fn closing_response(failure: RequestFailure, node: &str) -> Vec<u8> {
     let ProxyBody::Full(Some(body)) = body else { return Vec::new() };
 
     let date = httpdate::fmt_http_date(SystemTime::now());
-    if let Ok(date) = HeaderValue::try_from(date) {
+    if let Ok(date) = HeaderValue::from_bytes(date.as_bytes()) {
         head.headers.insert(DATE, date);
     }
     head.headers.insert(CONNECTION, HeaderValue::from_static("close"));
@@ -126,8 +126,7 @@ pub(crate) fn closing_response(failure: RequestFailure, node: &str) -> Vec<u8> {
 
 /// Whether the client asks for errors in JSON.
 pub(crate) fn wants_json(headers: &HeaderMap) -> bool {
-    let accept = headers.get(ACCEPT);
-    accept.and_then(|accept| accept.to_str().ok()).is_some_and(|accept| accept.contains("json"))
+    headers.get(ACCEPT).is_some_and(|accept| headers::contains(accept, "json"))
 }
 
 /// The fixed response of a rule.
@@ -161,7 +160,7 @@ fn announce_quota(quota: Quota, headers: &mut HeaderMap) {
         (RATE_LIMIT_POLICY, format!("\"limit\";q={count};w={window}")),
         (RATE_LIMIT, format!("\"limit\";r=0;t={wait}")),
     ] {
-        if let Ok(value) = HeaderValue::try_from(value) {
+        if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
             headers.insert(name, value);
         }
     }

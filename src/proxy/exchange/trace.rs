@@ -79,7 +79,7 @@ impl RequestTrace {
     pub(crate) fn traceparent(&self) -> Option<HeaderValue> {
         let attempt = self.attempts.borrow().len();
         let parent = if self.context.is_sampled { self.attempt_id(attempt) } else { self.id };
-        HeaderValue::try_from(TraceContext { parent, ..self.context }.to_string()).ok()
+        HeaderValue::from_bytes(TraceContext { parent, ..self.context }.to_string().as_bytes()).ok()
     }
 
     fn attempt_id(&self, number: usize) -> u64 {

@@ -50,7 +50,7 @@ impl UpgradeRequest {
             if websocket {
                 parts.method = Method::GET;
                 let key = BASE64.encode(rand::random::<[u8; 16]>());
-                if let Ok(key) = HeaderValue::try_from(key) {
+                if let Ok(key) = HeaderValue::from_bytes(key.as_bytes()) {
                     parts.headers.insert(SEC_WEBSOCKET_KEY, key);
                 }
                 return UpgradeRequest::Stream;

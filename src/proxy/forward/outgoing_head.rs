@@ -48,8 +48,8 @@ impl TargetAttempt<'_> {
         let endpoint = &self.target().endpoint;
         let is_by_rule =
             self.route.payload.policy.forwarding.sends_target_host || exchange.mirrored.is_some();
-        HeaderValue::try_from(if is_by_rule { endpoint.own_host() } else { endpoint.authority() })
-            .ok()
+        let host = if is_by_rule { endpoint.own_host() } else { endpoint.authority() };
+        HeaderValue::from_bytes(host.as_bytes()).ok()
     }
 
     fn write_unedited_fields(&self, exchange: &Exchange, out: &mut impl FieldSink) {
@@ -142,8 +142,8 @@ impl TargetAttempt<'_> {
         let fields = [
             (relay_headers::TARGET, HeaderValue::from_bytes(self.target().text.as_bytes()).ok()?),
             (relay_headers::RULE, HeaderValue::from_bytes(self.route.id.as_str().as_bytes()).ok()?),
-            (relay_headers::SETTINGS, HeaderValue::try_from(settings).ok()?),
-            (relay_headers::DEADLINE, HeaderValue::try_from(deadline).ok()?),
+            (relay_headers::SETTINGS, HeaderValue::from_bytes(settings.as_bytes()).ok()?),
+            (relay_headers::DEADLINE, HeaderValue::from_bytes(deadline.as_bytes()).ok()?),
             (relay_headers::REPEATABLE, HeaderValue::from_static(repeatable)),
         ];
         Some(fields.into_iter().chain(affinity.into_iter().flatten()))

@@ -108,7 +108,7 @@ fn edit(headers: &mut HeaderMap, name: &HeaderName, map: impl Fn(&str) -> Option
     let http::header::Entry::Occupied(mut values) = headers.entry(name) else { return };
     for value in values.iter_mut() {
         let mapped = value.to_str().ok().and_then(&map);
-        if let Some(Ok(mapped)) = mapped.map(HeaderValue::try_from) {
+        if let Some(Ok(mapped)) = mapped.map(|text| HeaderValue::from_bytes(text.as_bytes())) {
             *value = mapped;
         }
     }

@@ -56,7 +56,8 @@ impl AltSvc {
             return Some(value.clone());
         }
 
-        let value = HeaderValue::try_from(format!("h3=\":{port}\"; ma={MAX_AGE_SECONDS}")).ok()?;
+        let value = format!("h3=\":{port}\"; ma={MAX_AGE_SECONDS}");
+        let value = HeaderValue::from_bytes(value.as_bytes()).ok()?;
         Some(last.insert((port, value)).1.clone())
     }
 }

@@ -156,7 +156,7 @@ pub(crate) fn respond(
     let mut response = Response::new(ProxyBody::empty());
     *response.status_mut() = StatusCode::from_u16(rule.status).unwrap_or(StatusCode::FOUND);
     if let Ok(location) =
-        HeaderValue::try_from(RedirectUrl::of(rule, prefix, url).text().into_bytes())
+        HeaderValue::from_bytes(RedirectUrl::of(rule, prefix, url).text().as_bytes())
     {
         response.headers_mut().insert(LOCATION, location);
     }

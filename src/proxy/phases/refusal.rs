@@ -19,7 +19,7 @@ use crate::exchange::Exchange;
 use crate::exchange::reply::LocalReply;
 use crate::routes::policy::RulePolicy;
 use crate::transport::failure::RequestFailure;
-use crate::transport::headers::X_FORWARDED_FOR;
+use crate::transport::headers::{self, X_FORWARDED_FOR};
 
 /// Records a failure if it is a refusal, unless its phase has recorded it already.
 #[cold]
@@ -100,9 +100,8 @@ pub(super) fn counted_address(exchange: &Exchange) -> IpAddr {
         return address;
     }
 
-    let forwarded = exchange.parts.headers.get_all(X_FORWARDED_FOR).iter().next_back();
-    let last = forwarded.and_then(|value| value.to_str().ok()?.rsplit(',').next());
-    last.and_then(|text| text.trim().parse().ok()).unwrap_or(address)
+    let last = headers::members(&exchange.parts.headers, &X_FORWARDED_FOR).last();
+    last.and_then(|member| str::from_utf8(member).ok()?.parse().ok()).unwrap_or(address)
 }
 
 /// Records the denial of an `access` filter, or of a rewrite that would have bypassed protection.

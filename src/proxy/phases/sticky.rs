@@ -77,7 +77,7 @@ pub(crate) fn set_cookie(exchange: &Exchange, response: &mut Response<ProxyBody>
     let cookie =
         values.set_cookie_with_tag(&sticky.settings, (target, tag), is_https, clock.wall());
     // This cannot fail, because the cookie's name and path were validated with the rule.
-    let Ok(cookie) = HeaderValue::try_from(cookie.into_bytes()) else { return };
+    let Ok(cookie) = HeaderValue::from_bytes(cookie.as_bytes()) else { return };
     response.headers_mut().append(SET_COOKIE, cookie);
 
     // Keep the cookie out of shared caches, which would bind all visitors to one target.

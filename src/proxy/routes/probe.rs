@@ -131,9 +131,11 @@ fn with_headers(
 ) -> http::request::Builder {
     for (name, value) in &check.options.headers {
         // Parsing cannot fail, because the name and the value were validated with the rule.
-        if let (Some(headers), Ok(name), Ok(value)) =
-            (request.headers_mut(), name.parse::<HeaderName>(), value.parse())
-        {
+        if let (Some(headers), Ok(name), Ok(value)) = (
+            request.headers_mut(),
+            name.parse::<HeaderName>(),
+            http::HeaderValue::from_bytes(value.as_bytes()),
+        ) {
             headers.insert(name, value);
         }
     }

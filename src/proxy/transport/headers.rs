@@ -7,6 +7,7 @@
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
+use bytes::Bytes;
 use http::StatusCode;
 use http::header::{
     ALT_SVC, CONNECTION, CONTENT_LENGTH, COOKIE, DATE, Entry, FORWARDED, HOST, HeaderMap,
@@ -123,6 +124,11 @@ pub(crate) fn lists(headers: &HeaderMap, name: &HeaderName, token: &str) -> bool
             .split(|b| *b == b',')
             .any(|it| it.trim_ascii().eq_ignore_ascii_case(token.as_bytes()))
     })
+}
+
+/// Whether `text` occurs in a value, whose other bytes need not be ASCII.
+pub(crate) fn contains(value: &HeaderValue, text: &str) -> bool {
+    memchr::memmem::find(value.as_bytes(), text.as_bytes()).is_some()
 }
 
 fn is_listed_in_connection(headers: &HeaderMap, name: &HeaderName) -> bool {
@@ -284,7 +290,7 @@ pub(crate) fn join_cookies(headers: &mut HeaderMap) {
     }
 
     // Joining valid values always gives a valid value.
-    if let Ok(whole) = HeaderValue::try_from(whole) {
+    if let Ok(whole) = HeaderValue::from_maybe_shared(Bytes::from(whole)) {
         crumbs.insert(whole);
     }
 }

@@ -34,7 +34,7 @@ impl ParentResult {
 
     /// Formats the `tradewind-cache` field for a response from `target`.
     pub(crate) fn value(self, target: &str) -> Option<HeaderValue> {
-        HeaderValue::try_from(format!("{} {target}", self.as_str()).into_bytes()).ok()
+        HeaderValue::from_bytes(format!("{} {target}", self.as_str()).as_bytes()).ok()
     }
 
     fn as_str(self) -> &'static str {

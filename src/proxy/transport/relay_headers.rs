@@ -82,7 +82,7 @@ impl RelayFailure {
         };
 
         let text = format!("{}{}", failure.cause(), if unsent { UNSENT } else { "" });
-        HeaderValue::try_from(text).unwrap_or(HeaderValue::from_static("relay"))
+        HeaderValue::from_bytes(text.as_bytes()).unwrap_or(HeaderValue::from_static("relay"))
     }
 }
 

@@ -35,7 +35,7 @@ pub fn copy(response: &HeaderMap, wall: WallTime) -> HeaderMap {
 
     if !stored.contains_key(DATE) {
         let now = UNIX_EPOCH + Duration::from_millis(wall.0).min(LAST_DATE);
-        if let Ok(date) = HeaderValue::try_from(httpdate::fmt_http_date(now)) {
+        if let Ok(date) = HeaderValue::from_bytes(httpdate::fmt_http_date(now).as_bytes()) {
             stored.insert(DATE, date);
         }
     }

@@ -54,8 +54,9 @@ impl<'r> Preflight<'r> {
         let method = Method::from_bytes(method.as_bytes()).ok()?;
 
         let lists = headers.get_all(ACCESS_CONTROL_REQUEST_HEADERS).iter();
-        let names = lists.filter_map(|list| list.to_str().ok()).flat_map(|list| list.split(','));
-        let names = names.map(str::trim).filter(|name| !name.is_empty());
+        let names = lists.flat_map(|list| list.as_bytes().split(|byte| *byte == b','));
+        let names = names.filter_map(|name| str::from_utf8(name.trim_ascii()).ok());
+        let names = names.filter(|name| !name.is_empty());
         let announced = names.map(str::to_ascii_lowercase).collect();
 
         Some(Preflight { method, announced, headers, input: *request, unannounced: &[] })

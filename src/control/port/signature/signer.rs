@@ -117,7 +117,7 @@ impl Signer {
         ];
         for (name, value) in values {
             // The conversion cannot fail, because this module writes only ASCII.
-            if let Ok(value) = HeaderValue::try_from(value) {
+            if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
                 headers.insert(name, value);
             }
         }

@@ -61,7 +61,7 @@ impl SignatureVerifier {
         }
 
         let value = format!("{LABEL}{}", parameters(&challenges[0].word, None));
-        HeaderValue::try_from(value).ok()
+        HeaderValue::from_bytes(value.as_bytes()).ok()
     }
 
     /// Returns the value of `Accept-Signature` if the request was signed for an older challenge.

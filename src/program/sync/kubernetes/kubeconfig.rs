@@ -300,7 +300,10 @@ impl KubeconfigSection<User> {
 
         all.retain(|(_, value)| !value.is_empty());
         let header = |(name, value): (String, &String)| {
-            Some((HeaderName::try_from(name).ok()?, HeaderValue::try_from(value.as_bytes()).ok()?))
+            Some((
+                HeaderName::try_from(name).ok()?,
+                HeaderValue::from_bytes(value.as_bytes()).ok()?,
+            ))
         };
         all.into_iter().map(header).collect()
     }

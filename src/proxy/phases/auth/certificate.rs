@@ -137,7 +137,7 @@ fn headers(
     settings: &CertificateAuth,
     value_of: impl Fn(CertificateField) -> Option<String>,
 ) -> Identity {
-    let value = |field| HeaderValue::try_from(value_of(field)?.into_bytes()).ok();
+    let value = |field| HeaderValue::from_bytes(value_of(field)?.as_bytes()).ok();
     settings.copied.iter().filter_map(|(it, header)| Some((header.clone(), value(*it)?))).collect()
 }
 

@@ -164,7 +164,7 @@ fn sign_in(page: &SignInUrl, refusal: &HeaderMap, exchange: &Exchange) -> LocalR
     let url = exchange.url();
     let uri = url.uri.path_and_query().map_or("/", PathAndQuery::as_str);
     let location = page.fill(exchange.parts.method.as_str(), url.scheme, url.authority.whole, uri);
-    let Ok(location) = HeaderValue::try_from(location.into_bytes()) else {
+    let Ok(location) = HeaderValue::from_bytes(location.as_bytes()) else {
         return RequestFailure::Internal.into();
     };
 

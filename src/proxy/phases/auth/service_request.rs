@@ -58,7 +58,7 @@ impl ServiceRequest {
         // State the client's original URL and method.
         let uri = match original.uri.query() {
             Some(query) => {
-                HeaderValue::try_from(format!("{}?{query}", original.uri.path()).into_bytes())
+                HeaderValue::from_bytes(format!("{}?{query}", original.uri.path()).as_bytes())
             }
             None => HeaderValue::from_bytes(original.uri.path().as_bytes()),
         };

@@ -79,7 +79,10 @@ mod tests {
     fn headers(lines: &str) -> HeaderMap {
         let field = |line: &str| {
             let (name, value) = line.split_once(": ").unwrap();
-            (name.parse::<HeaderName>().unwrap(), value.parse::<HeaderValue>().unwrap())
+            (
+                name.parse::<HeaderName>().unwrap(),
+                HeaderValue::from_bytes(value.as_bytes()).unwrap(),
+            )
         };
         lines.lines().map(field).collect()
     }

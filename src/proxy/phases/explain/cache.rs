@@ -61,7 +61,8 @@ pub(super) fn look_up(
     key::remove_ignored_query(settings, &mut outgoing);
 
     let template_headers = request.authenticated_headers();
-    let client = request.asked.client.and_then(|it| HeaderValue::try_from(it.to_string()).ok());
+    let client =
+        request.asked.client.and_then(|it| HeaderValue::from_bytes(it.to_string().as_bytes()).ok());
     let received = ReceivedRequest {
         parts: request.parts,
         client: &client.unwrap_or(HeaderValue::from_static("unknown")),

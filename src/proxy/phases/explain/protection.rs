@@ -99,7 +99,7 @@ fn verdict_of(
 /// limit.
 pub(super) fn check_limits(request: &RoutedRequest<'_>, trace: &mut Trace) -> Flow {
     let address = request.asked.client.map(|address| address.to_canonical().to_string());
-    let client = HeaderValue::try_from(address.unwrap_or_default());
+    let client = HeaderValue::from_bytes(address.unwrap_or_default().as_bytes());
     let received = ReceivedRequest {
         parts: request.parts,
         client: &client.unwrap_or(HeaderValue::from_static("")),

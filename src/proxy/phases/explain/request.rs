@@ -76,8 +76,9 @@ impl<'r> DescribedHeaders<'r> {
         auth: &'r FilterStage<AuthMethod>,
         succeeded: impl Iterator<Item = &'m AuthMethod>,
     ) -> DescribedHeaders<'r> {
-        let placeholder =
-            |name: &HeaderName| HeaderValue::try_from(name.as_str().to_uppercase()).ok();
+        let placeholder = |name: &HeaderName| {
+            HeaderValue::from_bytes(name.as_str().to_uppercase().as_bytes()).ok()
+        };
         let names = succeeded.flat_map(AuthMethod::headers);
         let identity = names.filter_map(|name| Some((name.clone(), placeholder(name)?))).collect();
 

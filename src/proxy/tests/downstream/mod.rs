@@ -3,6 +3,7 @@
 mod bounds;
 mod buffering;
 pub(super) mod draining;
+mod forged_forwarding;
 pub(super) mod http2;
 mod http2_limits;
 mod http2_lingering;

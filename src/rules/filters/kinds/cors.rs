@@ -128,7 +128,7 @@ impl ActiveCors {
             if names.is_empty() {
                 return None;
             }
-            HeaderValue::try_from(names.join(", ")).ok()
+            HeaderValue::from_bytes(names.join(", ").as_bytes()).ok()
         };
 
         ActiveCors {

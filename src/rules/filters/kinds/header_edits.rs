@@ -291,7 +291,7 @@ impl ActiveText {
         match self {
             ActiveText::Fixed(value) => Some(value.clone()),
             ActiveText::Template(parts) => {
-                HeaderValue::try_from(template::filled(parts, request)).ok()
+                HeaderValue::from_bytes(&template::filled(parts, request)).ok()
             }
         }
     }
