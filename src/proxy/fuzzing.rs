@@ -220,7 +220,7 @@ impl Bench {
         // Build the request for the target, which never answers.
         onward.went.set(true);
         if route.rule.targets()[0].address.scheme == Scheme::H2c {
-            judge_http2(&seen, &trying.http2_request(&exchange, body));
+            judge_http2(&seen, &trying.http2_request(&exchange, body).0);
         } else {
             onward.seen.replace(Some(seen));
             onward.send(&trying, &exchange, body).await;

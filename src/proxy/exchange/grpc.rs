@@ -137,7 +137,9 @@ pub(crate) fn status(failure: RequestFailure, overdue: bool) -> u16 {
             PERMISSION_DENIED
         }
         // Do not use UNAVAILABLE, which invites a retry that would fail in the same way.
-        RequestFailure::TooLarge | RequestFailure::TargetTooLong => RESOURCE_EXHAUSTED,
+        RequestFailure::TooLarge | RequestFailure::TargetTooLong | RequestFailure::HeadRejected => {
+            RESOURCE_EXHAUSTED
+        }
         _ => UNAVAILABLE,
     }
 }

@@ -26,6 +26,7 @@ pub(crate) fn of_failure(failure: RequestFailure, is_cut_short: bool) -> Request
         RequestFailure::BadRequest(_)
         | RequestFailure::SlowRequest
         | RequestFailure::TooLarge
+        | RequestFailure::HeadRejected
         | RequestFailure::Refused
         | RequestFailure::Overloaded
         | RequestFailure::NoUpgrade => return RequestOutcome::Abandoned,

@@ -255,6 +255,11 @@ impl<'r> TargetAttempt<'r> {
         }
     }
 
+    /// Ends the attempt with a failure that says nothing about the target's health.
+    pub(super) fn excuse(&mut self) {
+        self.end(AttemptEnd::Failure, RequestOutcome::Abandoned, self.worker.clock.now());
+    }
+
     /// Ends the attempt with a response that cannot be passed on.
     pub(super) fn reject_response(&mut self) {
         let outcome = RequestOutcome::Failed(AttemptFault::NoResponse);

@@ -108,7 +108,7 @@ impl Sender<'_> {
             self.body.take_back_if_call(lease, plan.retries());
             RequestDelivery::PossiblyDelivered
         } else {
-            self.body.take_back(lease);
+            self.body.take_back(lease, false);
             RequestDelivery::Unsent
         };
 

@@ -1,5 +1,6 @@
 //! Finds or opens the connection to the next hop: the target, a relay or a parent.
 
+pub(super) mod large_head;
 mod late_replica;
 pub(super) mod patience;
 
@@ -21,6 +22,7 @@ use crate::transport::failure::RequestFailure;
 use crate::upstream::connection_auth;
 use crate::upstream::pool::{Endpoint, Lease};
 use crate::upstream::relays::Relay;
+use crate::upstream::sharing::Usage;
 
 /// How often a request that waits for a connection to a relay looks at the result of its probes.
 const PROBE_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -31,6 +33,7 @@ impl Sender<'_> {
     pub(super) fn kept_connection(
         &self,
         connection: ConnectionReuse,
+        usage: Usage,
         plan: &Plan<'_>,
         now: Instant,
     ) -> Option<Lease> {
@@ -51,6 +54,10 @@ impl Sender<'_> {
 
         let authenticates = self.authenticates();
         let is_unshared = authenticates || self.attempt.carries_tunnel(self.exchange);
+        if usage != Usage::Shared && !is_unshared {
+            return pool.kept_exclusive(to, usage, self.is_repeatable(plan), now.into_std());
+        }
+
         let mut kept = pool.kept(to, is_unshared, self.is_repeatable(plan), now.into_std());
         if authenticates && let Some(lease) = &mut kept {
             self.keep_for_client(lease);
@@ -60,7 +67,11 @@ impl Sender<'_> {
 
     /// Opens a connection to the next hop. If the rule has the default `timeouts.connect`, the wait
     /// may exceed it, until tests find a connection, path or target that works.
-    pub(super) async fn open_connection(&mut self, plan: &Plan<'_>) -> Result<Lease, SendFailure> {
+    pub(super) async fn open_connection(
+        &mut self,
+        usage: Usage,
+        plan: &Plan<'_>,
+    ) -> Result<Lease, SendFailure> {
         let worker = self.attempt.worker;
         let limit = self.attempt.route.payload.policy.timeouts.connect.min(self.attempt.longest);
         let begun = Instant::now();
@@ -69,7 +80,7 @@ impl Sender<'_> {
         // Connect, until the wait is no longer worthwhile.
         let opened = tokio::select! {
             biased;
-            opened = self.dial() => Ok(opened),
+            opened = self.dial(usage) => Ok(opened),
             end = self.until_given_up(begun, until, plan) => Err(end),
         };
         let ended = Instant::now();
@@ -149,7 +160,7 @@ impl Sender<'_> {
     }
 
     /// Opens a new connection, and returns it with its round-trip time.
-    async fn dial(&self) -> Result<(Lease, Option<Duration>), RequestFailure> {
+    async fn dial(&self, usage: Usage) -> Result<(Lease, Option<Duration>), RequestFailure> {
         let pool = &self.attempt.worker.pool;
         let special = self.special_endpoint(self.next_hop());
         let to = special.as_deref().unwrap_or(self.next_hop());
@@ -164,6 +175,10 @@ impl Sender<'_> {
                 pool.open_for_one_exchange(to, is_tunnel),
             ))
             .await;
+        }
+        if usage != Usage::Shared && !is_tunnel {
+            let opening = pool.open_exclusive(to, usage);
+            return Box::pin(unless_evicted(self.attempt.progress, opening)).await;
         }
         Box::pin(unless_evicted(self.attempt.progress, pool.open(to, is_tunnel))).await
     }
@@ -213,7 +228,7 @@ impl Sender<'_> {
     }
 
     #[inline]
-    fn next_hop(&self) -> &Endpoint {
+    pub(super) fn next_hop(&self) -> &Endpoint {
         match &self.attempt.path {
             TargetPath::Relay(node) | TargetPath::Parent(node) => &node.endpoint,
             TargetPath::Direct | TargetPath::Relayed => &self.attempt.target().endpoint,

@@ -96,7 +96,7 @@ impl Sender<'_> {
             self.body.put_back(unsent);
             RequestDelivery::Unsent
         } else if is_refused {
-            self.body.take_back(lease);
+            self.body.take_back(lease, broken.is_above_goaway());
             RequestDelivery::Unsent
         } else {
             self.body.take_back_if_call(lease, plan.retries());
@@ -107,6 +107,10 @@ impl Sender<'_> {
         if is_refused {
             let error = if self.body.is_kept() { error } else { RequestFailure::Refused };
             return self.failure(FailureCause::RefusedStream, delivery, error);
+        }
+
+        if matches!(broken, ExchangeError::Overused) && delivery != RequestDelivery::Unsent {
+            self.attempt.excuse();
         }
 
         // Blame a relay that fails its probes, because retrying it on another connection would only
@@ -185,6 +189,7 @@ pub(super) fn cause_at_target(error: RequestFailure) -> FailureCause {
         RequestFailure::BadRequest(_) | RequestFailure::SlowRequest | RequestFailure::TooLarge => {
             FailureCause::BadUpload
         }
+        RequestFailure::HeadRejected => FailureCause::HeadRejected,
         RequestFailure::Overloaded | RequestFailure::Internal => FailureCause::Overloaded,
         RequestFailure::ConnectRefused => FailureCause::ConnectRefused,
         RequestFailure::ConnectTimeout => FailureCause::ConnectTimeout,

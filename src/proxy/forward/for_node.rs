@@ -16,8 +16,8 @@ use tradewind_routing::balance::Standing;
 use tradewind_routing::balance::sticky::Visit;
 use tradewind_routing::plan::{Blame, Plan, PlanScope};
 
-use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
+use crate::exchange::{Exchange, reply};
 use crate::forward::attempt::{TargetAttempt, TargetResponse};
 use crate::forward::selection::pick_replica;
 use crate::forward::sender::{GivenUp, Sender};
@@ -92,6 +92,12 @@ pub(crate) async fn send(
                     let response =
                         respond(&mut sender.attempt, answered, exchange).map_err(own_failure)?;
                     return Ok((response, sender.waited));
+                }
+                // Respond as the target would over HTTP/1.1, so that the sending node blames neither
+                // the target nor this relay.
+                Err(GivenUp { error: error @ RequestFailure::HeadRejected, .. }) => {
+                    let accepts_json = reply::wants_json(&exchange.parts.headers);
+                    return Ok((reply::failed(error, &worker.node, accepts_json), sender.waited));
                 }
                 Err(given_up) => reported = report(given_up),
             }

@@ -17,6 +17,7 @@ use crate::transport::{headers, parent_headers, relay_headers};
 use crate::upstream::http1::request;
 use crate::upstream::http1::request::BodyFraming;
 use crate::upstream::http2;
+use crate::upstream::http2::head_size::HeadSize;
 
 impl TargetAttempt<'_> {
     /// Writes the head for an HTTP/1.1 target, without the fields that frame the body.
@@ -149,12 +150,13 @@ impl TargetAttempt<'_> {
         Some(fields.into_iter().chain(affinity.into_iter().flatten()))
     }
 
-    /// Builds the request for an HTTP/2 target.
+    /// Builds the request for an HTTP/2 target. Also returns the size of its head, if that is
+    /// unusually large.
     pub(crate) fn http2_request(
         &self,
         exchange: &Exchange,
         body: RequestBody,
-    ) -> Request<RequestBody> {
+    ) -> (Request<RequestBody>, Option<HeadSize>) {
         let received = &exchange.parts.headers;
         let mut out = self.fields(exchange);
         grpc_retry::edit_request(exchange, &mut out);
@@ -176,8 +178,9 @@ impl TargetAttempt<'_> {
         *request.method_mut() = exchange.parts.method.clone();
         *request.uri_mut() = exchange.outgoing.uri.clone();
         *request.headers_mut() = out;
-        http2::rewrite(&mut request, received, self.target().endpoint.address.scheme);
-        request
+        let scheme = self.target().endpoint.address.scheme;
+        let large_head = http2::rewrite(&mut request, received, scheme);
+        (request, large_head)
     }
 }
 

@@ -13,7 +13,6 @@ use crate::exchange::grpc;
 use crate::routes::active::ActiveRule;
 use crate::transport::body::{BodyProgress, RequestBody};
 use crate::transport::replay::Replay;
-use crate::upstream::http2::exchange::Http2Exchange as Stream;
 use crate::upstream::pool::Lease;
 
 /// The body of a request between its sends.
@@ -100,15 +99,15 @@ impl RetryBody {
     }
 
     /// Recovers the body from a failed HTTP/2 exchange, unless too much was sent to replay it.
-    pub(super) fn take_back(&mut self, lease: &mut Lease) {
-        self.unsent = lease.http2().and_then(Stream::take_body);
+    pub(super) fn take_back(&mut self, lease: &mut Lease, is_above_goaway: bool) {
+        self.unsent = lease.http2().and_then(|stream| stream.take_body(is_above_goaway));
     }
 
     /// Recovers the body of a possibly processed request, but only for a gRPC call with retries
     /// left.
     pub(super) fn take_back_if_call(&mut self, lease: &mut Lease, retries: &Retries<'_>) {
         if self.is_call && retries.has_any() {
-            self.take_back(lease);
+            self.take_back(lease, false);
         }
     }
 

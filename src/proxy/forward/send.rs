@@ -11,7 +11,8 @@ use tradewind_routing::plan::{ConnectionReuse, FailureCause, Plan, RequestDelive
 use crate::compare::connections;
 use crate::exchange::expiry::{Expiry, MAX_EXPIRING_BODY};
 use crate::exchange::{grpc, spliced};
-use crate::forward::attempt::TargetResponse;
+use crate::forward::attempt::{TargetAttempt, TargetResponse};
+use crate::forward::connect::large_head::LargeHead;
 use crate::forward::failed_send::error_of_exchange;
 use crate::forward::sender::{SendResult, Sender};
 use crate::forward::target_path::TargetPath;
@@ -22,13 +23,27 @@ use crate::transport::failure::RequestFailure;
 use crate::transport::{read_ahead, relay_headers};
 use crate::upstream::connection_auth;
 use crate::upstream::http1::request::BodyFraming;
+use crate::upstream::http2::head_size::HeadSize;
 use crate::upstream::pool::Lease;
+use crate::upstream::sharing::{Reservation, Usage};
 
 impl Sender<'_> {
     /// Sends the request to the next hop of the attempt's path, and waits for the head of the response.
-    /// Futures that few requests need are boxed, because a large future is costly to move.
-    pub(super) async fn transmit(
+    #[inline]
+    pub(super) fn transmit(
         &mut self,
+        connection: ConnectionReuse,
+        plan: &Plan<'_>,
+    ) -> impl Future<Output = SendResult> {
+        let reservation = self.next_hop().learned.reserve_if_suspended();
+        self.transmit_with(reservation, connection, plan)
+    }
+
+    /// Like `transmit`, but on an exclusive connection if there is a `reservation` for one. Futures
+    /// that few requests need are boxed, because a large future is costly to move.
+    pub(super) async fn transmit_with(
+        &mut self,
+        reservation: Option<Reservation>,
         connection: ConnectionReuse,
         plan: &Plan<'_>,
     ) -> SendResult {
@@ -38,26 +53,17 @@ impl Sender<'_> {
 
         // Get a pooled or a new connection.
         self.attempt.discount_connecting(exchange);
+        let usage = reservation.as_ref().map_or(Usage::Shared, |it| it.usage);
         let mut begun = Instant::now();
-        let mut lease = match self.kept_connection(connection, plan, begun) {
+        let mut lease = match self.kept_connection(connection, usage, plan, begun) {
             Some(kept) => kept,
             None => {
-                let opened = Box::pin(self.open_connection(plan)).await?;
+                let opened = Box::pin(self.open_connection(usage, plan)).await?;
                 begun = Instant::now();
                 opened
             }
         };
-
-        if let Some(watch) = lease.watch() {
-            let attempt = &self.attempt;
-            connections::record_use(
-                watch,
-                exchange,
-                attempt.route,
-                attempt.index,
-                attempt.path.node(),
-            );
-        }
+        self.begin_using(&mut lease, reservation);
 
         if self.passes_bytes() {
             return Box::pin(self.pass_hello(lease, None, plan)).await;
@@ -76,8 +82,14 @@ impl Sender<'_> {
             return Err(self.connection_failure(error, RequestDelivery::Unsent));
         };
 
-        // Write the request.
-        self.begin_exchange(&mut lease, body, plan);
+        // Write the request, unless its head is too large for a shared connection.
+        let large_head = match self.begin_exchange(&mut lease, body, plan) {
+            Ok(large_head) => large_head,
+            Err(size) => {
+                drop(lease);
+                return Box::pin(self.transmit_on_trial(*size, connection, plan)).await;
+            }
+        };
         // Restart the clock after waiting for the write batch, because that wait is not the
         // target's latency.
         if !lease.is_http2() && worker.write_batch.join().await {
@@ -94,6 +106,12 @@ impl Sender<'_> {
         let result = self.attempt.wait_for_head(&mut lease, &deadlines).await;
         let waited = begun.elapsed();
         self.waited += waited;
+
+        if let Some(head) = large_head
+            && let Some(result) = &result
+        {
+            self.review_large_head(*head, result, &mut lease, plan)?;
+        }
 
         match result {
             Some(Ok(head)) if exchange.upgrade.is_bytes() && head.status().is_informational() => {
@@ -133,25 +151,60 @@ impl Sender<'_> {
         is_own_delay
     }
 
-    fn begin_exchange(&self, lease: &mut Lease, body: RequestBody, plan: &Plan<'_>) {
-        let exchange = self.exchange;
-
-        // Over HTTP/2, send the request on its stream.
-        if let Some(stream) = lease.http2() {
-            let mut request = self.attempt.http2_request(exchange, body);
-            if matches!(self.attempt.path, TargetPath::Relay(_)) && !request.method().is_safe() {
-                let expiry = self.expiry(stream.connection.age(), request.body());
-                request.headers_mut().extend(expiry.value().map(|it| (relay_headers::EXPIRY, it)));
-            }
-
-            stream.set_repeatable(
-                plan.retries().may_repeat() && (self.body.has_copy() || self.body.is_call),
-            );
-            stream.send(request);
-            return;
+    /// Records which request uses the connection, and reserves it if it must not be shared.
+    #[inline]
+    fn begin_using(&self, lease: &mut Lease, reservation: Option<Reservation>) {
+        if let Some(watch) = lease.watch() {
+            let TargetAttempt { route, index, path, .. } = &self.attempt;
+            connections::record_use(watch, self.exchange, route, *index, path.node());
         }
 
-        // Over HTTP/1.1, choose the body's framing and write the head.
+        if let Some(reservation) = reservation
+            && let Some(stream) = lease.http2()
+        {
+            stream.reserve(reservation);
+        }
+    }
+
+    /// Starts to send the request. Fails with the size of its head, and sends nothing, if that head
+    /// needs an exclusive connection. The results are boxed because large heads are rare.
+    fn begin_exchange(
+        &mut self,
+        lease: &mut Lease,
+        body: RequestBody,
+        plan: &Plan<'_>,
+    ) -> Result<Option<Box<LargeHead>>, Box<HeadSize>> {
+        let Some(stream) = lease.http2() else {
+            self.begin_http1(lease, body);
+            return Ok(None);
+        };
+
+        let (mut request, size) = self.attempt.http2_request(self.exchange, body);
+        let mut large_head = None;
+        if let Some(size) = size {
+            large_head = self.admit_large_head(size, stream).map(Box::new);
+            if large_head.is_none() {
+                self.body.put_back(request.into_body());
+                return Err(Box::new(size));
+            }
+        }
+
+        if matches!(self.attempt.path, TargetPath::Relay(_)) && !request.method().is_safe() {
+            let expiry = self.expiry(stream.connection.age(), request.body());
+            request.headers_mut().extend(expiry.value().map(|it| (relay_headers::EXPIRY, it)));
+        }
+
+        stream.set_repeatable(
+            plan.retries().may_repeat() && (self.body.has_copy() || self.body.is_call),
+        );
+        stream.send(request, Some(&self.attempt.worker.shedding.buffers));
+        Ok(large_head)
+    }
+
+    fn begin_http1(&self, lease: &mut Lease, body: RequestBody) {
+        let exchange = self.exchange;
+
+        // Choose the body's framing and write the head.
         let mut framing = BodyFraming::of(&body, &exchange.parts.headers, exchange.presence);
         let method = &exchange.parts.method;
         let has_content = matches!(*method, Method::POST | Method::PUT | Method::PATCH);

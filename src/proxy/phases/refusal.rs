@@ -42,6 +42,7 @@ pub(crate) fn record_failure(exchange: &Exchange, failure: RequestFailure) {
         RequestFailure::Overloaded => (RefusalCause::Overload, None),
         RequestFailure::BadRequest(_)
         | RequestFailure::TargetTooLong
+        | RequestFailure::HeadRejected
         | RequestFailure::Misdirected
         | RequestFailure::PassedThrough
         | RequestFailure::MethodRefused

@@ -19,6 +19,9 @@ pub(crate) enum ExchangeError {
     /// A message over HTTP/2 is malformed (RFC 9113, section 8.1.1); the connection can still be
     /// used.
     Message,
+    /// The target has closed its HTTP/2 connection with ENHANCE_YOUR_CALM, for example because
+    /// clients cancelled too many requests. That does not make the target unhealthy.
+    Overused,
     /// An error of an HTTP/2 connection to a target, or of one of its streams.
     Http2(Box<h2::Error>),
 }
@@ -60,6 +63,24 @@ impl ExchangeError {
     pub(crate) fn is_refusal(&self) -> bool {
         let ExchangeError::Http2(error) = self else { return false };
         error.is_remote() && (error.reason() == Some(Reason::REFUSED_STREAM) || error.is_go_away())
+    }
+
+    /// Whether the stream is above the last stream id of the target's GOAWAY.
+    pub(crate) fn is_above_goaway(&self) -> bool {
+        matches!(self, ExchangeError::Http2(error) if error.is_remote() && error.is_go_away())
+    }
+
+    /// Whether an HTTP/2 target may have reacted to something in the request. That excludes a
+    /// graceful shutdown, a refused or cancelled stream, and errors that this node has found.
+    pub(crate) fn may_be_rejection(&self) -> bool {
+        let harmless = [Reason::NO_ERROR, Reason::REFUSED_STREAM, Reason::CANCEL];
+        match self {
+            ExchangeError::Http2(error) => match error.reason() {
+                Some(reason) => error.is_remote() && !harmless.contains(&reason),
+                None => error.is_io() && !is_violation(error),
+            },
+            _ => matches!(self, ExchangeError::Overused),
+        }
     }
 
     /// Whether the connection cannot, or must not, be used any more.

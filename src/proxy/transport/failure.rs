@@ -10,6 +10,8 @@ pub enum RequestFailure {
     BadRequest(&'static str),
     /// The request target alone exceeds the size limit for heads.
     TargetTooLong,
+    /// An HTTP/2 target has closed its connection or stream in response to a large request head.
+    HeadRejected,
     /// The connection's certificate does not cover the request's host.
     Misdirected,
     /// TLS for the request's host is passed through, so it needs a connection of its own.
@@ -100,6 +102,7 @@ impl RequestFailure {
         match self {
             RequestFailure::BadRequest(_) => StatusCode::BAD_REQUEST,
             RequestFailure::TargetTooLong => StatusCode::URI_TOO_LONG,
+            RequestFailure::HeadRejected => StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
             RequestFailure::Misdirected
             | RequestFailure::PassedThrough
             | RequestFailure::CertificateNotRequested => StatusCode::MISDIRECTED_REQUEST,
@@ -165,6 +168,7 @@ impl RequestFailure {
         match self {
             RequestFailure::BadRequest(_)
             | RequestFailure::TargetTooLong
+            | RequestFailure::HeadRejected
             | RequestFailure::Misdirected
             | RequestFailure::PassedThrough
             | RequestFailure::CertificateNotRequested
@@ -207,6 +211,7 @@ impl RequestFailure {
         match self {
             RequestFailure::BadRequest(why) => why,
             RequestFailure::TargetTooLong => "the request target is too long",
+            RequestFailure::HeadRejected => "the URL or the headers are too large for the target",
             RequestFailure::Misdirected => {
                 "the certificate of this connection does not cover the host"
             }

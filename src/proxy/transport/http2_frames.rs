@@ -19,8 +19,8 @@ pub(crate) struct FrameHead {
     pub(crate) kind: u8,
     pub(crate) flags: u8,
     pub(crate) stream: u32,
-    /// The error code, if this is a RST_STREAM frame. The scan has then stopped right after the
-    /// code's last byte.
+    /// The error code, if this is a RST_STREAM or GOAWAY frame. The scan has then stopped right
+    /// after the code's last byte.
     pub(crate) error: Option<u32>,
 }
 
@@ -80,7 +80,7 @@ impl FrameScanner {
 
         self.skip = self.payload() - (self.head_bytes - FRAME_HEAD_BYTES) as u32;
         self.head_bytes = 0;
-        let error = if kind == RESET { prefix } else { None };
+        let error = if matches!(kind, RESET | GOAWAY) { prefix } else { None };
         Ok(Some(FrameHead { kind, flags, stream, error }))
     }
 
@@ -107,8 +107,8 @@ impl FrameScanner {
     /// of the payload.
     ///
     /// The prefix ends with the stream dependency of HEADERS (RFC 9113, section 6.2), the error
-    /// code of RST_STREAM, or the pad length of DATA. h2 refuses a payload that is shorter than its
-    /// prefix.
+    /// code of RST_STREAM or GOAWAY, or the pad length of DATA. h2 refuses a payload that is
+    /// shorter than its prefix.
     fn head_length(&self) -> usize {
         if self.head_bytes < FRAME_HEAD_BYTES {
             return FRAME_HEAD_BYTES;
@@ -116,9 +116,10 @@ impl FrameScanner {
 
         let [_, _, _, kind, flags, ..] = self.head;
         let prefix = match kind {
-            HEADERS if flags & (PRIORITY | PADDED) == PRIORITY | PADDED => PREFIX_MAX,
+            HEADERS if flags & (PRIORITY | PADDED) == PRIORITY | PADDED => 5,
             HEADERS if flags & PRIORITY != 0 => 4,
             RESET => 4,
+            GOAWAY => PREFIX_MAX,
             DATA if flags & PADDED != 0 => 1,
             _ => 0,
         };
@@ -128,8 +129,8 @@ impl FrameScanner {
 
 pub(crate) const PREFACE_BYTES: u32 = 24;
 pub(crate) const FRAME_HEAD_BYTES: usize = 9;
-/// The longest payload prefix that is read: a pad length and a stream dependency.
-const PREFIX_MAX: usize = 5;
+/// The longest payload prefix that is read: the last stream id and the error code of GOAWAY.
+const PREFIX_MAX: usize = 8;
 /// The highest bit of a stream id field, which is not part of the id.
 const RESERVED: u32 = 1 << 31;
 pub(crate) const DATA: u8 = 0;
@@ -180,6 +181,7 @@ mod tests {
             frame(HEADERS, PRIORITY, 5, &[0, 0]),
             frame(HEADERS, PRIORITY, 5, &[]),
             frame(RESET, 0, 5, &[0, 0, 0, 8]),
+            frame(GOAWAY, 0, 0, b"\0\0\0\x05\0\0\0\x0btoo much"),
             frame(DATA, END_STREAM, 1, &[b'#'; 300]),
         ];
         let expected = [
@@ -189,6 +191,7 @@ mod tests {
             (HEADERS, PRIORITY, 5, None),
             (HEADERS, PRIORITY, 5, None),
             (RESET, 0, 5, Some(8)),
+            (GOAWAY, 0, 0, Some(11)),
             (DATA, END_STREAM, 1, None),
         ]
         .map(|(kind, flags, stream, error)| FrameHead { kind, flags, stream, error });

@@ -92,6 +92,11 @@ impl Replay {
         }
     }
 
+    /// The number of kept bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.pieces.is_empty() && self.trailers.is_none()
     }

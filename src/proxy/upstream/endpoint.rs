@@ -18,6 +18,7 @@ use crate::upstream::path::PathState;
 use crate::upstream::round_trips::RoundTrips;
 use crate::upstream::seen_certificates::SeenCertificates;
 use crate::upstream::shared_tests::SharedTests;
+use crate::upstream::sharing::{Reservation, Sharing};
 use crate::upstream::target_paths::TargetPaths;
 
 /// The destination of a connection. Connections to equal endpoints are interchangeable.
@@ -79,12 +80,25 @@ pub struct Learned {
     pub(super) transit_region: Option<Arc<str>>,
     /// Round-trip measurements, allocated lazily because few targets need them.
     round_trips: OnceLock<Box<RoundTrips>>,
+    /// The limits to sharing HTTP/2 connections, also allocated lazily.
+    sharing: OnceLock<Box<Sharing>>,
 }
 
 impl Learned {
     /// Returns the round trips from which the region of this target's parents is chosen.
     pub(crate) fn round_trips(&self) -> &RoundTrips {
         self.round_trips.get_or_init(Box::default)
+    }
+
+    pub(crate) fn sharing(&self) -> &Sharing {
+        self.sharing.get_or_init(Box::default)
+    }
+
+    /// Returns the right to an exclusive connection, if the target's connections are not shared at
+    /// the moment.
+    #[inline]
+    pub(crate) fn reserve_if_suspended(&self) -> Option<Reservation> {
+        self.sharing.get()?.reserve_if_suspended()
     }
 }
 

@@ -25,6 +25,7 @@ pub mod resolve;
 pub(crate) mod round_trips;
 pub(crate) mod seen_certificates;
 pub(crate) mod shared_tests;
+pub(crate) mod sharing;
 pub(crate) mod silence;
 pub(crate) mod stream;
 pub(crate) mod target_paths;

@@ -1,8 +1,8 @@
 //! The connection pool of a traffic thread: last in, first out.
 //!
 //! Threads share no connections. Connections bound to an authenticated client are kept in
-//! `connection_auth`. `background` opens connections to relays, and `bulk` keeps requests away from
-//! large transfers.
+//! `connection_auth`. `background` opens connections to relays, `bulk` keeps requests away from
+//! large transfers, and `exclusive` serves requests that must not share a connection.
 //!
 //! Invariants:
 //! - An HTTP/1.1 connection with unread or unsent bytes is never reused.
@@ -13,6 +13,7 @@
 
 mod background;
 mod bulk;
+mod exclusive;
 mod silence;
 mod splicing;
 mod upkeep;
@@ -47,6 +48,7 @@ use crate::upstream::http2::connection::Multiplexed;
 use crate::upstream::http2::exchange::Http2Exchange;
 use crate::upstream::idle_budget::IdleBudget;
 use crate::upstream::idle_connection::IdleConnection;
+use crate::upstream::sharing::Usage;
 use crate::upstream::silence::{SilenceWatcher, Watched};
 
 /// The connections of a traffic thread to its targets.
@@ -207,7 +209,7 @@ impl ConnectionPool {
 
         match opening {
             Some(opening) if to.is_relay => self.open_in_background(to, opening).await,
-            _ => self.open_new(to, for_tunnel).await,
+            _ => self.open_new(to, for_tunnel, Usage::Shared).await,
         }
     }
 
@@ -216,6 +218,7 @@ impl ConnectionPool {
         self: &Rc<Self>,
         to: &Endpoint,
         for_tunnel: bool,
+        usage: Usage,
     ) -> Result<(Lease, Option<Duration>), RequestFailure> {
         let (opened, rtt) = self.dial(to, for_tunnel).await?;
         if to.is_named_by_host {
@@ -229,7 +232,10 @@ impl ConnectionPool {
                 }
                 Carrier::Http1(connection)
             }
-            OpenedConnection::Http2(connection) => Carrier::http2(self.share(to, *connection)),
+            OpenedConnection::Http2(connection) => {
+                connection.usage.set(usage);
+                Carrier::http2(self.share(to, *connection))
+            }
         };
 
         let mut lease = self.lease(carrier, false, to);
@@ -316,6 +322,7 @@ impl ConnectionPool {
         // takes several round trips between regions.
         if !to.is_relay {
             connection.count_in(self.budget.clone());
+            exclusive::suspend_sharing_on_overuse(&connection, to);
         }
         self.open_spares_when_occupied(&connection, to);
 
@@ -325,9 +332,10 @@ impl ConnectionPool {
         known.http1 = false;
         known.connections.retain(|other| other.is_good());
 
-        // Put a spare at the front, where it is chosen last, because its congestion window is still
-        // small.
-        let position = if connection.is_spare { 0 } else { known.connections.len() };
+        // Put a spare or exclusive connection at the front, where it is chosen last, because its
+        // congestion window is still small.
+        let is_extra = connection.is_spare || !connection.is_shared();
+        let position = if is_extra { 0 } else { known.connections.len() };
         known.connections.insert(position, connection.clone());
         connection
     }
@@ -356,7 +364,7 @@ impl ConnectionPool {
     /// connection allows only one stream, or its SETTINGS are overdue.
     fn without_settings(&self, to: &Endpoint) -> Option<Rc<Multiplexed>> {
         let shared = self.shared.borrow();
-        let good = shared.get(to)?.connections.iter().filter(|it| it.is_good());
+        let good = shared.get(to)?.connections.iter().filter(|it| it.is_shared() && it.is_good());
 
         let mut newest = None;
         for connection in good {
@@ -447,7 +455,7 @@ impl Lease {
 
     pub(crate) fn begin_http2(&mut self, request: Request<RequestBody>) {
         if let Carrier::Http2(exchange) = &mut self.carrier {
-            exchange.send(request);
+            exchange.send(request, None);
         }
     }
 

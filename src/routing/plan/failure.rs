@@ -72,6 +72,8 @@ pub enum BodyState {
 pub enum FailureCause {
     /// The request body broke off, or was too slow or too large.
     BadUpload,
+    /// The target has ended the connection or the stream because the request head is too large.
+    HeadRejected,
     /// This node lacks memory or file descriptors.
     Overloaded,
 
@@ -181,7 +183,7 @@ impl SendFailure {
 impl FailureCause {
     fn first_blame(self) -> Blame {
         match self {
-            FailureCause::BadUpload => Blame::Client,
+            FailureCause::BadUpload | FailureCause::HeadRejected => Blame::Client,
             FailureCause::Overloaded => Blame::Node,
             FailureCause::StaleConnection | FailureCause::RefusedStream => Blame::Connection,
             FailureCause::RelayBroken

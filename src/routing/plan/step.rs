@@ -61,7 +61,7 @@ words! {
     /// Why a request gets no further attempt. The access log shows the reason in the field
     /// `no_retry`.
     pub enum StopReason {
-        /// The client's upload has failed.
+        /// The client's upload has failed, or its request head is too large for the target.
         ClientError = "client_error",
         /// The target may have processed the request, and its method allows no repetition.
         NotIdempotent = "not_idempotent",

@@ -75,7 +75,8 @@ impl OpenBody {
             Poll::Ready(None) | Poll::Pending => return None,
         };
 
-        self.decide(if has_lost_relay { RequestOutcome::Good } else { outcome });
+        let is_overused = matches!(polled, Poll::Ready(Some(Err(ExchangeError::Overused))));
+        self.decide(if has_lost_relay || is_overused { RequestOutcome::Good } else { outcome });
         Some(outcome)
     }
 

@@ -4,6 +4,7 @@ mod connections;
 pub(crate) mod dialling;
 mod health_checks;
 mod http2_closed_connections;
+mod http2_isolation;
 mod http2_request_order;
 mod http2_stalled_uploads;
 pub(super) mod idle_budget;

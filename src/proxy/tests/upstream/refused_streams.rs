@@ -3,6 +3,7 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 
 use bytes::Bytes;
@@ -11,8 +12,12 @@ use http::Request;
 use tradewind_model::rule::{Balance, Rule, Scheme};
 
 use super::targets::call;
-use crate::tests::bed::{Bed, PATIENCE, field, forward_by, read_all, status, with_runtime as run};
+use crate::exchange::shedding::Shedding;
+use crate::tests::bed::{
+    Bed, PATIENCE, Setup, eventually, field, forward_by, read_all, status, with_runtime as run,
+};
 use crate::tests::downstream::http2::connect;
+use crate::transport::buffers::Buffers;
 
 /// What a target does with a request.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -23,6 +28,8 @@ enum Reaction {
     Leave,
     /// Resets the stream with REFUSED_STREAM.
     Refuse,
+    /// Closes the connection with a GOAWAY whose last stream is this request's.
+    Abandon,
 }
 
 /// A target that speaks HTTP/2 frame by frame, and tells what it got: the number of the connection,
@@ -94,10 +101,18 @@ fn serve(
                     let left = [last, [0; 4]].concat();
                     stream.write_all(&frame(GOAWAY, 0, 0, &left)).ok()?;
                 }
+                Some(Reaction::Abandon) => {
+                    stream
+                        .write_all(&frame(GOAWAY, 0, 0, &[id.to_be_bytes(), [0; 4]].concat()))
+                        .ok()?;
+                }
                 _ => {}
             }
             if reaction != Some(Reaction::Answer) {
                 tell(reaction?, body.clone());
+            }
+            if reaction == Some(Reaction::Abandon) {
+                return None;
             }
         }
         if ends && reaction == Some(Reaction::Answer) {
@@ -162,7 +177,7 @@ fn post(bed: &Bed, body: &str) -> String {
 }
 
 /// Nothing that happened is held against a target.
-fn assert_blameless(bed: &Bed) {
+pub(super) fn assert_blameless(bed: &Bed) {
     let shown = bed.shown();
     let blames = |line: &str| line.contains("outcome=\"failure\"") || line.contains("_error\"");
     assert!(shown.lines().all(|line| !blames(line) || line.ends_with(" 0")), "{shown}");
@@ -224,7 +239,8 @@ fn a_body_is_sent_again_from_its_beginning_while_the_client_still_sends() {
 #[test]
 fn what_cannot_be_sent_again_is_the_clients_to_repeat_and_nobodys_fault() {
     let target = Target::start(true, |_, _| Reaction::Leave);
-    let bed = Bed::start(target.rule());
+    let shedding = Shedding::beyond(10, Buffers::of(0)).into();
+    let bed = Bed::set_up(target.rule(), Setup { shedding, ..Setup::default() });
     let kept = 64 << 10;
     let answer = post(&bed, &"x".repeat(kept + 1));
     assert_eq!(status(&answer), 503, "{answer}");
@@ -244,6 +260,45 @@ fn what_cannot_be_sent_again_is_the_clients_to_repeat_and_nobodys_fault() {
     assert_blameless(&bed);
     assert_eq!(status(&post(&bed, &"x".repeat(kept))), 502, "refused four times");
     assert_eq!(target.got.try_iter().count(), 4);
+}
+
+/// A body of 900 kB in which a lost or repeated piece shows.
+fn large_upload() -> String {
+    (0..100_000).map(|number| format!("{number:08},")).collect()
+}
+
+#[test]
+fn large_upload_above_goaway_is_resent_within_budget() {
+    const BUDGET: usize = 8 << 20;
+    let target =
+        Target::start(
+            true,
+            |connection, _| if connection < 2 { Reaction::Leave } else { Reaction::Answer },
+        );
+    let shedding = Arc::new(Shedding::beyond(10, Buffers::of(BUDGET)));
+    let bed = Bed::set_up(target.rule(), Setup { shedding: shedding.clone(), ..Setup::default() });
+
+    let response = post(&bed, &large_upload());
+
+    assert_eq!(status(&response), 200, "{response}");
+    assert_eq!(target.next().1, Reaction::Leave);
+    assert_eq!(target.next().1, Reaction::Leave);
+    assert!(target.next().2 == large_upload().as_bytes());
+    assert_blameless(&bed);
+    eventually("the budget is returned", || shedding.buffers.hold(BUDGET).is_some());
+}
+
+#[test]
+fn large_upload_is_resent_only_above_goaway() {
+    let abandoning = Target::start(true, |_, _| Reaction::Abandon);
+    let refusing = Target::start(true, |_, _| Reaction::Refuse);
+
+    for (target, expected) in [(abandoning, 502), (refusing, 503)] {
+        let response = post(&Bed::start(target.rule()), &large_upload());
+
+        assert_eq!(status(&response), expected, "{response}");
+        assert_eq!(target.got.try_iter().count(), 1);
+    }
 }
 
 #[test]

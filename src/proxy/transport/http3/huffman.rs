@@ -3,6 +3,12 @@
 //! The code is canonical: codes of one length are consecutive, in the order of their symbols. The
 //! lengths therefore define the code, and the decoding tables are built from them at compile time.
 
+/// Returns the number of bytes that `text` takes when it is Huffman-coded.
+pub(crate) fn coded_length(text: &[u8]) -> usize {
+    let bits: usize = text.iter().map(|byte| usize::from(LENGTHS[usize::from(*byte)])).sum();
+    bits.div_ceil(8)
+}
+
 /// Decodes a Huffman-coded string. Returns `None` if the coding is invalid.
 pub(super) fn decode(coded: &[u8]) -> Option<Vec<u8>> {
     let mut text = Vec::with_capacity(coded.len() * 8 / 5 + 1);
@@ -111,7 +117,7 @@ impl Code {
 }
 
 const SYMBOLS: usize = 257;
-const MAX_CODE_BITS: usize = 30;
+pub(crate) const MAX_CODE_BITS: usize = 30;
 /// The length of each symbol's code, in bits. The last symbol is end-of-string (EOS).
 #[rustfmt::skip]
 const LENGTHS: [u8; SYMBOLS] = [

@@ -4,7 +4,7 @@
 pub(crate) mod codes;
 pub(crate) mod field_lines;
 pub(crate) mod frames;
-mod huffman;
+pub(crate) mod huffman;
 pub(crate) mod request_stream;
 mod static_table;
 pub(crate) mod upload;

@@ -32,6 +32,7 @@ use crate::transport::flow_control::wear::REMEMBERED_RESETS;
 use crate::transport::headers::RESPONSE_HEAD_BYTES;
 use crate::upstream::idle_budget::{IdleBudget, IdleGuard};
 use crate::upstream::remote::Remote;
+use crate::upstream::sharing::Usage;
 use crate::upstream::silence::Watched;
 use crate::upstream::stream::TargetStream;
 
@@ -56,6 +57,7 @@ pub(crate) struct Multiplexed {
     pub(super) counted: RefCell<Option<IdleGuard>>,
     /// Whether the connection must not be reused.
     pub(super) spoilt: Cell<bool>,
+    pub(in crate::upstream) usage: Rc<Cell<Usage>>,
     pub(crate) remote: Remote,
     pub(in crate::upstream) bulk: Rc<BulkLoad>,
     /// Whether the connection was opened only because large transfers occupied the others.
@@ -130,6 +132,7 @@ impl Multiplexed {
             budget: None,
             counted: RefCell::default(),
             spoilt: Cell::new(false),
+            usage: Rc::new(Cell::new(Usage::Shared)),
             remote,
         })
     }
@@ -151,7 +154,26 @@ impl Multiplexed {
     /// Only one exchange is allowed until the target's stream limit is known. h2 would queue
     /// further requests, and send them even after a GOAWAY.
     pub(crate) fn has_capacity(&self) -> bool {
-        self.is_good() && self.exchanges.get() < self.max_streams().unwrap_or(1)
+        self.is_shared() && self.is_good() && self.exchanges.get() < self.max_streams().unwrap_or(1)
+    }
+
+    pub(in crate::upstream) fn is_shared(&self) -> bool {
+        self.usage.get() == Usage::Shared
+    }
+
+    pub(in crate::upstream) fn has_exchanges(&self) -> bool {
+        self.exchanges.get() > 0
+    }
+
+    /// Sets the function that is called if the target closes the connection with ENHANCE_YOUR_CALM.
+    /// It is not called during a head trial, because nginx rejects a large head with the same code.
+    pub(in crate::upstream) fn on_overuse(&self, notify: impl FnOnce() + 'static) {
+        let usage = self.usage.clone();
+        self.streams.borrow_mut().on_overuse = Some(Box::new(move || {
+            if usage.get() != Usage::HeadTrial {
+                notify();
+            }
+        }));
     }
 
     /// The target's limit of concurrent streams; `None` before its settings have arrived.

@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
@@ -18,12 +19,14 @@ use super::connection::Multiplexed;
 use super::received::ReceivedBody;
 use super::upload::Http2Upload;
 use crate::transport::body::{BodyTimeouts, RequestBody};
+use crate::transport::buffers::Buffers;
 use crate::transport::exchange_error::ExchangeError;
 use crate::transport::flow_control::receiver::StreamReceiver;
 use crate::transport::flow_control::streams::StreamWindow;
 use crate::transport::header_presence::HeaderPresence;
 use crate::transport::headers;
 use crate::upstream::idle_budget::IdleBudget;
+use crate::upstream::sharing::{Reservation, Usage};
 
 /// A request and its response on one stream. Dropping the exchange cancels the rest of the request.
 pub(crate) struct Http2Exchange {
@@ -45,6 +48,8 @@ pub(crate) struct Http2Exchange {
     abandoned_before: u64,
     is_repeatable: bool,
     is_given_up: bool,
+    /// The right to the connection, if no other exchange may use it.
+    reservation: Option<Reservation>,
 }
 
 /// A request that h2 has accepted and that is waiting for its response head.
@@ -75,11 +80,34 @@ impl Http2Exchange {
             trailers: None,
             upload: None,
             reads_before,
+            reservation: None,
         }
     }
 
-    /// Sends the request. Must be called only once per exchange.
-    pub(crate) fn send(&mut self, request: Request<RequestBody>) {
+    /// Keeps other exchanges off the connection. It must not have any.
+    pub(crate) fn reserve(&mut self, reservation: Reservation) {
+        self.connection.usage.set(reservation.usage);
+        self.reservation = Some(reservation);
+    }
+
+    /// Marks the request's head as one that the target may reject by closing the connection.
+    /// Returns false if other exchanges can use the connection.
+    pub(crate) fn begin_head_trial(&mut self) -> bool {
+        if self.reservation.is_some() {
+            self.connection.usage.set(Usage::HeadTrial);
+        }
+        self.reservation.is_some()
+    }
+
+    /// Shares the connection again, unless it was reserved for another reason than the head.
+    pub(crate) fn end_head_trial(&mut self) {
+        self.reservation.take_if(|reservation| reservation.usage == Usage::HeadTrial);
+        self.connection.usage.set(self.reservation.as_ref().map_or(Usage::Shared, |it| it.usage));
+    }
+
+    /// Sends the request. Must be called only once per exchange. With `buffers`, a large body can be
+    /// sent again if it crosses a GOAWAY.
+    pub(crate) fn send(&mut self, request: Request<RequestBody>, buffers: Option<&Arc<Buffers>>) {
         let (mut head, body) = request.into_parts();
         if let Some(length) = body.size_hint().exact()
             && (length > 0 || expects_content(&head.method))
@@ -114,7 +142,7 @@ impl Http2Exchange {
         let awaited =
             self.awaited.insert(PendingResponse { response, window, is_head, empty_body: None });
         if has_body {
-            self.upload = Some(Http2Upload::begin(body, stream, &self.connection));
+            self.upload = Some(Http2Upload::begin(body, stream, &self.connection, buffers));
         } else {
             awaited.empty_body = Some(body);
         }
@@ -134,7 +162,7 @@ impl Http2Exchange {
                 Ok(response) => self.begin_response(response, awaited)?,
                 Err(error) => {
                     self.keep_if_unsent(awaited);
-                    return Poll::Ready(Err(error.into()));
+                    return Poll::Ready(Err(self.explain(error.into())));
                 }
             };
 
@@ -191,7 +219,18 @@ impl Http2Exchange {
         if self.connection.driver.has_ended()
             && !self.connection.streams.borrow().was_opened(stream)
         {
-            self.unsent = awaited.empty_body.or_else(|| self.take_body());
+            self.unsent = awaited.empty_body.or_else(|| self.take_body(true));
+        }
+    }
+
+    /// Names the cause of a lost connection. h2 reports a GOAWAY only to the streams above it.
+    #[cold]
+    fn explain(&self, error: ExchangeError) -> ExchangeError {
+        let is_lost = error.ends_connection() && !error.is_refusal();
+        if is_lost && self.connection.streams.borrow().is_overused() {
+            ExchangeError::Overused
+        } else {
+            error
         }
     }
 
@@ -208,9 +247,9 @@ impl Http2Exchange {
     }
 
     /// Recovers the complete body of a failed request. Returns `None` if there was no body, or if
-    /// the sent part was too large to keep.
-    pub(crate) fn take_body(&mut self) -> Option<RequestBody> {
-        self.upload.take()?.take_back()
+    /// the sent part was too large to keep. More is kept for a stream that `is_above_goaway`.
+    pub(crate) fn take_body(&mut self, is_above_goaway: bool) -> Option<RequestBody> {
+        self.upload.take()?.take_back(is_above_goaway)
     }
 
     pub(crate) fn poll_frame(
@@ -225,7 +264,8 @@ impl Http2Exchange {
             let Some(body) = &mut self.body else { return Poll::Ready(None) };
             let frame = match ready!(body.poll_frame(cx)) {
                 Some(Ok(frame)) => frame,
-                end => return Poll::Ready(end),
+                Some(Err(error)) => return Poll::Ready(Some(Err(self.explain(error)))),
+                None => return Poll::Ready(None),
             };
             match frame.into_data() {
                 Ok(data) => self.last = Some(data),
@@ -285,6 +325,11 @@ impl Http2Exchange {
     /// Whether nothing was received over the connection since this exchange began.
     pub(crate) fn is_silent(&self) -> bool {
         self.connection.settings.reads() == self.reads_before
+    }
+
+    /// Whether the request was written to a target that has shown that it speaks HTTP/2.
+    pub(crate) fn has_reached_server(&self) -> bool {
+        self.unsent.is_none() && self.connection.settings.reads() > 0
     }
 
     /// Whether the answer to a PING on this connection is overdue.
@@ -357,6 +402,16 @@ impl Http2Exchange {
 
 impl Drop for Http2Exchange {
     fn drop(&mut self) {
+        // Retire an exclusive connection after a failed or cancelled stream. The target may still
+        // close it because of that stream, or count the stream towards a limit.
+        if self.reservation.is_some() {
+            if self.body.is_some() && self.is_end_stream() && self.is_sent() {
+                self.connection.usage.set(Usage::Shared);
+            } else {
+                self.spoil();
+            }
+        }
+
         if let Some(upload) = &self.upload {
             upload.cancel();
         }

@@ -1,7 +1,9 @@
 //! The client side of HTTP/2.
 //!
 //! - `connection` is what the pool keeps, and `driver` performs its I/O.
-//! - `exchange` sends one request. `upload` sends its body, and `received` reads the response body.
+//! - `exchange` sends one request. `upload` sends its body, `sent_copy` keeps that for a retry, and
+//!   `received` reads the response body.
+//! - `head_size` finds requests that may break a connection, and `cookies` makes some of them smaller.
 //! - `observed`, `settings` and `streams` track state that h2 does not report.
 //! - `pings` probes a silent target.
 //! - `bulk` detects large transfers that occupy a connection.
@@ -9,8 +11,10 @@
 
 mod bulk;
 pub(crate) mod connection;
+mod cookies;
 mod driver;
 pub(crate) mod exchange;
+pub(crate) mod head_size;
 mod line_quality;
 mod liveness;
 mod observed;
@@ -18,6 +22,7 @@ mod pings;
 mod read_buffer;
 mod received;
 mod resettable;
+mod sent_copy;
 mod settings;
 mod streams;
 mod upload;
@@ -27,13 +32,18 @@ use http::uri::{self, Authority};
 use http::{Request, Uri, Version};
 use tradewind_model::rule::Scheme;
 
+use self::head_size::HeadSize;
 use crate::transport::headers;
 
 /// Converts a request from HTTP/1.1 to HTTP/2 (RFC 9113, section 8.3.1).
 ///
 /// Host becomes the authority, and connection-specific fields are removed. `TE: trailers` is sent
-/// if the client accepts trailers.
-pub(crate) fn rewrite<B>(request: &mut Request<B>, received: &HeaderMap, target: Scheme) {
+/// if the client accepts trailers. Returns the size of the head if it is unusually large.
+pub(crate) fn rewrite<B>(
+    request: &mut Request<B>,
+    received: &HeaderMap,
+    target: Scheme,
+) -> Option<HeadSize> {
     let host = request.headers_mut().remove(HOST);
     let authority = host.and_then(|host| Authority::try_from(host.as_bytes()).ok());
 
@@ -52,6 +62,11 @@ pub(crate) fn rewrite<B>(request: &mut Request<B>, received: &HeaderMap, target:
     if headers::lists(received, &TE, "trailers") {
         out.insert(TE, HeaderValue::from_static("trailers"));
     }
+
+    // Only a large head can have a cookie that needs splitting.
+    HeadSize::if_large(request)?;
+    cookies::split_large(request.headers_mut());
+    HeadSize::if_large(request)
 }
 
 /// Whether h2 would refuse a request for this field (RFC 9113, section 8.2.2).

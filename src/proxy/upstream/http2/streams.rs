@@ -1,20 +1,27 @@
 //! Tracks the open streams of a target connection by observing the frames of both sides.
 //!
-//! This reveals two states that h2 does not report: a complete response whose request h2 has not
-//! finished sending, and a GOAWAY that arrives while streams are open.
+//! This reveals states that h2 does not report: a complete response whose request h2 has not
+//! finished sending, a stream whose window the target has opened, and a GOAWAY that arrives while
+//! streams are open.
 
+use h2::Reason;
 use tokio::time::Instant;
 
-use crate::transport::http2_frames::{DATA, END_STREAM, FrameHead, GOAWAY, HEADERS, RESET};
+use crate::transport::http2_frames::{
+    DATA, END_STREAM, FrameHead, GOAWAY, HEADERS, RESET, WINDOW_UPDATE,
+};
 
 /// The streams that are open in at least one direction.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct StreamTracker {
     open: Vec<TrackedStream>,
     newest: u32,
     /// The number of streams that are open only because the end of the request has not been sent.
     unsent: usize,
-    going_away: bool,
+    /// The error code of the target's latest GOAWAY.
+    goaway: Option<Reason>,
+    /// Called when the target closes the connection with ENHANCE_YOUR_CALM.
+    pub(super) on_overuse: Option<Box<dyn FnOnce()>>,
 }
 
 #[derive(Debug)]
@@ -24,6 +31,8 @@ struct TrackedStream {
     request_ended: bool,
     /// When the response's last frame was received.
     response_ended: Option<Instant>,
+    /// Whether the target has sent a WINDOW_UPDATE for the stream.
+    is_being_read: bool,
 }
 
 impl StreamTracker {
@@ -35,6 +44,7 @@ impl StreamTracker {
                 id: frame.stream,
                 request_ended: false,
                 response_ended: None,
+                is_being_read: false,
             });
         }
 
@@ -50,9 +60,22 @@ impl StreamTracker {
             self.update(frame.stream, |stream| stream.response_ended = Some(Instant::now()));
         } else if frame.kind == RESET {
             self.close(frame.stream);
+        } else if frame.kind == WINDOW_UPDATE && frame.stream != 0 {
+            self.update(frame.stream, |stream| stream.is_being_read = true);
         } else if frame.kind == GOAWAY {
-            self.going_away = true;
+            self.goaway = Some(frame.error.map_or(Reason::PROTOCOL_ERROR, Reason::from));
+            if self.is_overused()
+                && let Some(notify) = self.on_overuse.take()
+            {
+                notify();
+            }
         }
+    }
+
+    /// Whether the target has begun to read this stream's request body. A GOAWAY will then not
+    /// report the stream as unprocessed.
+    pub(super) fn is_being_read(&self, id: u32) -> bool {
+        self.open.iter().any(|stream| stream.id == id && stream.is_being_read)
     }
 
     /// Whether h2 has written the head of this stream's request.
@@ -62,7 +85,12 @@ impl StreamTracker {
 
     /// Whether the target has sent GOAWAY, and so accepts no new streams (RFC 9113, section 6.8).
     pub(super) fn is_going_away(&self) -> bool {
-        self.going_away
+        self.goaway.is_some()
+    }
+
+    /// Whether the target has closed the connection with ENHANCE_YOUR_CALM (RFC 9113, section 7).
+    pub(super) fn is_overused(&self) -> bool {
+        self.goaway == Some(Reason::ENHANCE_YOUR_CALM)
     }
 
     /// Among the streams whose response has ended before the request was fully sent, returns the
@@ -145,7 +173,7 @@ mod tests {
         assert_eq!(streams.unsent_since(), None, "the requests were complete");
         streams.received(frame(RESET, 0, 3));
         streams.sent(frame(HEADERS, END_STREAM, 3));
-        assert!(streams.open.is_empty(), "{streams:?}");
+        assert!(streams.open.is_empty(), "{:?}", streams.open);
         assert!(!streams.is_going_away());
         streams.received(frame(GOAWAY, 0, 0));
         assert!(streams.is_going_away());

@@ -7,6 +7,7 @@ use std::cell::RefCell;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
 use bytes::Bytes;
@@ -18,8 +19,10 @@ use tokio::time::Instant;
 use super::bulk::Transfer;
 use super::connection::Multiplexed;
 use super::driver::Http2Driver;
+use super::sent_copy::SentCopy;
+use super::streams::StreamTracker;
 use crate::transport::body::{BodyError, BodyProgress, BodyTimeouts, RequestBody};
-use crate::transport::replay::Replay;
+use crate::transport::buffers::Buffers;
 use crate::transport::reused_timer::Timer;
 
 /// The largest frame payload that every target must accept (RFC 9113, section 4.2).
@@ -35,7 +38,9 @@ pub(super) struct Http2Upload {
     body: RefCell<Option<RequestBody>>,
     /// A copy of the sent part. `None` once the target has responded, or if the part is too large
     /// to keep.
-    sent: RefCell<Option<Replay>>,
+    sent: RefCell<Option<SentCopy>>,
+    stream: u32,
+    streams: Rc<RefCell<StreamTracker>>,
     /// The task that sends the body. `None` if the whole body could be sent at once.
     task: RefCell<Option<JoinHandle<()>>>,
 }
@@ -46,11 +51,14 @@ impl Http2Upload {
         body: RequestBody,
         to: SendStream<Bytes>,
         connection: &Multiplexed,
+        buffers: Option<&Arc<Buffers>>,
     ) -> Rc<Http2Upload> {
         let transfer = Transfer::begin(&connection.bulk, body.size_hint().exact());
         let upload = Rc::new(Http2Upload {
             progress: body.progress().clone(),
-            sent: RefCell::new(Some(Replay::of(&body))),
+            sent: RefCell::new(Some(SentCopy::of(&body, buffers))),
+            stream: to.stream_id().as_u32(),
+            streams: connection.streams.clone(),
             body: RefCell::new(Some(body)),
             task: RefCell::default(),
         });
@@ -85,11 +93,11 @@ impl Http2Upload {
 
     /// Cancels the upload and returns the complete body for a retry. Returns `None` if the sent
     /// part was too large to keep.
-    pub(super) fn take_back(&self) -> Option<RequestBody> {
+    pub(super) fn take_back(&self, is_above_goaway: bool) -> Option<RequestBody> {
         let sent = self.sent.take();
         let body = self.body.take();
         self.cancel();
-        Some(body?.repeated(sent?))
+        Some(body?.repeated(sent?.into_replay(is_above_goaway)?))
     }
 
     /// Waits until the body is sent, times out or is evicted.
@@ -191,7 +199,8 @@ impl Http2Upload {
         let frame = ready!(Pin::new(body).poll_frame(cx));
 
         let mut sent = self.sent.borrow_mut();
-        if sent.as_mut().is_some_and(|sent| !sent.keep(&frame)) {
+        let is_being_read = || self.streams.borrow().is_being_read(self.stream);
+        if sent.as_mut().is_some_and(|sent| !sent.keep(&frame, is_being_read)) {
             *sent = None;
         }
         Poll::Ready(frame)

@@ -12,6 +12,7 @@ use tokio::task::spawn_local;
 
 use super::{ConnectionPool, Endpoint, Lease};
 use crate::transport::failure::RequestFailure;
+use crate::upstream::sharing::Usage;
 
 /// How long a handshake continues while no request waits for its result.
 const ABANDONED_TIMEOUT: Duration = Duration::from_secs(3);
@@ -55,7 +56,7 @@ impl ConnectionPool {
                 tokio::time::sleep(ABANDONED_TIMEOUT).await;
             };
             let opened = tokio::select! {
-                opened = pool.open_new(&to, false) => opened,
+                opened = pool.open_new(&to, false, Usage::Shared) => opened,
                 () = abandoned => return,
             };
 

@@ -25,7 +25,7 @@ fn post(connection: &Rc<Multiplexed>, body: Vec<u8>) -> Http2Exchange {
         RequestBody::own(body.into(), &progress)
     };
     let mut exchange = Http2Exchange::begin(connection.clone());
-    exchange.send(Request::post("http://a/").body(body).unwrap());
+    exchange.send(Request::post("http://a/").body(body).unwrap(), None);
     exchange
 }
 
@@ -110,7 +110,7 @@ async fn after_a_goaway_only_existing_exchanges_continue() {
         let progress = BodyProgress::new(Clock::new(), tokio::time::Instant::now());
         let mut request = Request::get("http://a/").body(RequestBody::empty(&progress)).unwrap();
         *request.version_mut() = http::Version::HTTP_2;
-        exchange.send(request);
+        exchange.send(request, None);
         let brief = Duration::from_secs(1);
         assert!(tokio::time::timeout(brief, poll_fn(|cx| exchange.poll_head(cx))).await.is_err());
         // Settings, and :status 200 without an end (RFC 7541, appendix A).
@@ -142,7 +142,7 @@ async fn a_silent_call_continues_and_pings_are_rare_enough_for_grpc_servers() {
         let progress = BodyProgress::new(Clock::new(), tokio::time::Instant::now());
         let mut request = Request::get("http://a/").body(RequestBody::empty(&progress)).unwrap();
         *request.version_mut() = http::Version::HTTP_2;
-        exchange.send(request);
+        exchange.send(request, None);
         let pings = Rc::new(RefCell::new(vec![tokio::time::Instant::now()]));
         let presence = pings.clone();
         let target = spawn_local(async move {
@@ -219,7 +219,7 @@ async fn lasts(told: impl Future<Output = ()> + 'static) -> bool {
     let body = RequestBody::own(Bytes::from_static(&[b'x'; 20]), &progress);
     let mut request = Request::post("http://a/").body(body).unwrap();
     *request.version_mut() = http::Version::HTTP_2;
-    exchange.send(request);
+    exchange.send(request, None);
     let answer = poll_fn(|cx| exchange.poll_head(cx)).await.unwrap();
     assert_eq!(answer.status(), 200);
     assert!(exchange.is_sent() && exchange.is_end_stream(), "h2 has the rest of the request");
@@ -266,7 +266,8 @@ async fn a_response_gets_the_window_of_its_stream_after_cancelled_and_rejected_r
         let progress = BodyProgress::new(Clock::new(), tokio::time::Instant::now());
         let ask = |uri: &str, body: RequestBody| {
             let mut exchange = Http2Exchange::begin(connection.clone());
-            exchange.send(Request::post(uri).version(http::Version::HTTP_2).body(body).unwrap());
+            exchange
+                .send(Request::post(uri).version(http::Version::HTTP_2).body(body).unwrap(), None);
             exchange
         };
         drop(ask("http://a/cancelled", RequestBody::empty(&progress)));

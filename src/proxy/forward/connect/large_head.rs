@@ -1,0 +1,136 @@
+//! Sends a request with an unusually large head over HTTP/2, without endangering other requests.
+//!
+//! A head that is larger than any that the next hop has accepted is sent on an exclusive connection,
+//! as a *trial*. If the next hop then ends the connection or the stream, the request is at fault.
+
+use http::{Response, StatusCode};
+use tokio::time::{Instant, timeout_at};
+use tracing::debug;
+use tradewind_routing::plan::{
+    Blame, ConnectionReuse, FailureCause, Plan, RequestDelivery, SendFailure,
+};
+
+use crate::forward::sender::{SendResult, Sender};
+use crate::forward::waiting::unless_evicted;
+use crate::transport::exchange_error::ExchangeError;
+use crate::transport::failure::RequestFailure;
+use crate::transport::header_presence::HeaderPresence;
+use crate::upstream::http2::exchange::Http2Exchange;
+use crate::upstream::http2::head_size::HeadSize;
+use crate::upstream::pool::Lease;
+
+/// The statuses with which servers reject a large head.
+const REJECTIONS: [StatusCode; 3] = [
+    StatusCode::BAD_REQUEST,
+    StatusCode::URI_TOO_LONG,
+    StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
+];
+
+/// What is known about the size of a request's head at its next hop.
+#[derive(Clone, Copy)]
+pub(in crate::forward) enum LargeHead {
+    /// The next hop has accepted a head of this size before.
+    Accepted,
+    /// The head is on trial, on an exclusive connection.
+    OnTrial(HeadSize),
+}
+
+impl Sender<'_> {
+    /// Prepares `stream` for a large head. Returns `None` if the head needs another connection.
+    pub(in crate::forward) fn admit_large_head(
+        &self,
+        size: HeadSize,
+        stream: &mut Http2Exchange,
+    ) -> Option<LargeHead> {
+        if self.next_hop().learned.sharing().accepts(size) {
+            return Some(LargeHead::Accepted);
+        }
+
+        let is_alone =
+            stream.begin_head_trial() || self.needs_own_connection() || self.authenticates();
+        is_alone.then_some(LargeHead::OnTrial(size))
+    }
+
+    /// Sends the request on an exclusive connection, as soon as the next hop has room for another.
+    pub(in crate::forward) async fn transmit_on_trial(
+        &mut self,
+        size: HeadSize,
+        connection: ConnectionReuse,
+        plan: &Plan<'_>,
+    ) -> SendResult {
+        debug!(bytes = size.bytes(), "a large request head needs an exclusive connection");
+        self.attempt.wait_for_node();
+
+        let progress = self.attempt.progress;
+        let begun = Instant::now();
+        let reserving = async { Ok(self.next_hop().learned.sharing().reserve_trial(size).await) };
+        let deadline = self.exchange.head_deadline(progress.moved());
+        let reserved = timeout_at(deadline, unless_evicted(progress, reserving)).await;
+        self.waited += begun.elapsed();
+
+        let Ok(Ok(reservation)) = reserved else {
+            let error = RequestFailure::Refused;
+            let failure = self.failure(FailureCause::Overloaded, RequestDelivery::Unsent, error);
+            return Err(SendFailure { blame: Blame::Network, ..failure });
+        };
+        self.transmit_with(reservation, connection, plan).await
+    }
+
+    /// Learns from the next hop's reaction to a large head. Fails if the next hop has rejected the
+    /// head without a response.
+    #[cold]
+    pub(in crate::forward) fn review_large_head(
+        &mut self,
+        head: LargeHead,
+        result: &Result<Response<HeaderPresence>, ExchangeError>,
+        lease: &mut Lease,
+        plan: &Plan<'_>,
+    ) -> Result<(), SendFailure> {
+        match result {
+            Ok(response) => {
+                self.large_head_answered(head, response.status(), lease);
+                Ok(())
+            }
+            Err(broken) => self.large_head_failure(head, broken, lease, plan).map_or(Ok(()), Err),
+        }
+    }
+
+    fn large_head_answered(&self, head: LargeHead, status: StatusCode, lease: &mut Lease) {
+        if let LargeHead::OnTrial(size) = head
+            && !REJECTIONS.contains(&status)
+            && let Some(stream) = lease.http2()
+        {
+            self.next_hop().learned.sharing().record_accepted(size);
+            stream.end_head_trial();
+        }
+    }
+
+    /// Returns the failure of a request whose large head explains its broken exchange.
+    fn large_head_failure(
+        &mut self,
+        head: LargeHead,
+        broken: &ExchangeError,
+        lease: &mut Lease,
+        plan: &Plan<'_>,
+    ) -> Option<SendFailure> {
+        if !broken.may_be_rejection() || self.attempt.progress.failure().is_some() {
+            return None;
+        }
+
+        let LargeHead::OnTrial(size) = head else {
+            self.next_hop().learned.sharing().forget_accepted();
+            return None;
+        };
+
+        // A server that never spoke is broken, and a silent pooled connection may have been stale.
+        let may_be_stale = lease.reused && self.is_repeatable(plan);
+        let stream = lease.http2()?;
+        if !stream.has_reached_server() || may_be_stale && stream.is_silent() {
+            return None;
+        }
+
+        debug!(bytes = size.bytes(), error = ?broken, "the target rejected a large request head");
+        let delivery = RequestDelivery::PossiblyDelivered;
+        Some(self.failure(FailureCause::HeadRejected, delivery, RequestFailure::HeadRejected))
+    }
+}

@@ -1,0 +1,109 @@
+//! The copy of a request body's sent part, from which a failed request is sent again.
+//!
+//! The beginning of every body is kept. More is kept only while a GOAWAY may still report the
+//! stream as unprocessed, and it is charged to the node's budget for buffered bodies.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http_body::{Body, Frame};
+
+use crate::transport::body::{BodyError, RequestBody};
+use crate::transport::buffers::{BufferReservation, Buffers};
+use crate::transport::replay::{self, PIECE_OVERHEAD, Replay};
+
+/// The most that is kept of one body, in bytes. A GOAWAY crosses a stream within one round trip,
+/// and TCP's default buffers allow less than this per round trip.
+const MAX_BYTES: usize = 16 << 20;
+
+/// The sent part of a body.
+pub(super) struct SentCopy {
+    replay: Replay,
+    /// The budget for the part that exceeds the limits of `replay`.
+    buffers: Option<Arc<Buffers>>,
+    /// The reservation for that part, once there is one.
+    excess: Option<BufferReservation>,
+}
+
+impl SentCopy {
+    pub(super) fn of(body: &RequestBody, buffers: Option<&Arc<Buffers>>) -> SentCopy {
+        let is_short = body.size_hint().upper().is_some_and(|it| it <= replay::BYTES_MAX as u64);
+        let buffers = if is_short { None } else { buffers.cloned() };
+        SentCopy { replay: Replay::of(body), buffers, excess: None }
+    }
+
+    /// Adds the next frame. Returns false if the copy has to be dropped. `is_being_read` tells
+    /// whether the target has begun to read the body.
+    pub(super) fn keep(
+        &mut self,
+        frame: &Option<Result<Frame<Bytes>, BodyError>>,
+        is_being_read: impl FnOnce() -> bool,
+    ) -> bool {
+        if self.replay.keep(frame) {
+            return true;
+        }
+
+        let length = match frame {
+            Some(Err(_)) => return false,
+            Some(Ok(frame)) => frame.data_ref().map_or(0, Bytes::len),
+            None => 0,
+        };
+        if self.replay.bytes() > MAX_BYTES || is_being_read() {
+            return false;
+        }
+
+        if self.excess.is_none() {
+            self.excess = self.buffers.as_ref().and_then(|buffers| buffers.hold(0));
+        }
+        self.excess.as_mut().is_some_and(|it| it.grow_for_long(length + PIECE_OVERHEAD, false))
+    }
+
+    /// Returns the sent part. A large one is returned only if its stream `is_above_goaway`.
+    pub(super) fn into_replay(self, is_above_goaway: bool) -> Option<Replay> {
+        match self.excess {
+            None => Some(self.replay),
+            Some(excess) if is_above_goaway => Some(self.replay.holding(excess)),
+            Some(_) => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::Instant;
+    use tradewind_platform::telemetry::clock::Clock;
+
+    use super::*;
+    use crate::transport::body::BodyProgress;
+
+    const PIECE_BYTES: usize = 16 << 10;
+
+    /// Returns how many bytes of a long body are kept before the copy is dropped.
+    fn kept_bytes(budget: usize, is_being_read: bool) -> usize {
+        let progress = BodyProgress::new(Clock::new(), Instant::now());
+        let body = RequestBody::own(Bytes::from(vec![0; 2 * MAX_BYTES]), &progress);
+        let mut copy = SentCopy::of(&body, Some(&Arc::new(Buffers::of(budget))));
+
+        let piece = Some(Ok(Frame::data(Bytes::from(vec![0; PIECE_BYTES]))));
+        (0..).take_while(|_| copy.keep(&piece, || is_being_read)).count() * PIECE_BYTES
+    }
+
+    #[test]
+    fn copy_of_unread_body_is_limited() {
+        assert_eq!(kept_bytes(100 * MAX_BYTES, false), MAX_BYTES);
+    }
+
+    #[test]
+    fn copy_leaves_half_of_budget_to_others() {
+        let budget = 1 << 20;
+
+        let charged = kept_bytes(budget, false) - replay::BYTES_MAX;
+
+        assert!((budget / 2 - PIECE_BYTES..=budget / 2).contains(&charged), "{charged}");
+    }
+
+    #[test]
+    fn body_that_target_reads_needs_no_budget() {
+        assert_eq!(kept_bytes(100 * MAX_BYTES, true), replay::BYTES_MAX);
+    }
+}
