@@ -29,6 +29,7 @@ words! {
         Overloaded = "overloaded",
         Memory = "memory",
         HalfClosed = "half_closed",
+        Displaced = "displaced",
         Buffering = "buffering",
         DrainTimeout = "drain_timeout",
     }
@@ -67,6 +68,9 @@ impl Cut {
                 "ended a connection whose target has failed its check or left its rule"
             }
             Cut::HalfClosed => "ended a silent, half-closed connection to make room for a new one",
+            Cut::Displaced => {
+                "ended a request that was waiting for an unreachable target, because the node is full"
+            }
             Cut::Buffering => "stopped buffering a request body at an eighth of --max-memory",
             Cut::DrainTimeout => "ended a connection that was still in use at --drain-timeout",
         }

@@ -41,8 +41,8 @@ use crate::exchange::worker::Worker;
 use crate::routes::active::{ActiveRoute, RouteTraffic};
 use crate::transport::activity::ConnectionActivity;
 use crate::transport::body::{BodyError, BodyProgress};
+use crate::transport::displaceable::Limit;
 use crate::transport::failure::RequestFailure;
-use crate::transport::half_closed::Limit;
 use crate::transport::headers::REQUEST_ID;
 use crate::upstream::relays::Relay;
 
@@ -348,7 +348,8 @@ impl RequestRecorder {
                 continue;
             }
 
-            let has_made_room = self.worker.shedding.half_closed.end_one(Limit::of_rule(in_flight));
+            let has_made_room =
+                self.worker.shedding.displaceable.end_one(Limit::of_rule(in_flight));
             if !has_made_room {
                 // Give back the slots at once, because a refused request may live on while its body
                 // is read.
@@ -365,7 +366,7 @@ impl RequestRecorder {
 
     /// The in-flight limits in which this request holds a slot.
     pub(crate) fn limits(&self) -> Vec<Limit> {
-        let mut limits = vec![Limit::Node];
+        let mut limits = self.worker.limits();
         if self.limited.get()
             && let Some(route) = self.route.get()
         {

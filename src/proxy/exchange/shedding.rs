@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use tradewind_platform::telemetry::gauge::Gauge;
 
 use crate::transport::buffers::Buffers;
-use crate::transport::half_closed::{HalfClosed, Limit};
+use crate::transport::displaceable::{Displaceable, Limit};
 use crate::transport::stalls::Stalls;
 
 /// The load shedding state that all traffic threads share.
@@ -26,8 +26,8 @@ pub struct Shedding {
     pub(crate) buffers: Arc<Buffers>,
     /// The stalled responses, which are ended first when memory is short.
     pub stalls: Arc<Stalls>,
-    /// The half-closed tunnels, which are ended first when the node is full.
-    pub(crate) half_closed: Arc<HalfClosed>,
+    /// The requests and tunnels that are ended first when the node is full.
+    pub(crate) displaceable: Arc<Displaceable>,
     /// Whether a new process has taken over the ports, and needs most of the memory.
     pub is_handed_over: AtomicBool,
 }
@@ -41,7 +41,7 @@ impl Shedding {
             memory_is_short: AtomicBool::new(false),
             room: Arc::default(),
             stalls: Arc::default(),
-            half_closed: Arc::default(),
+            displaceable: Arc::default(),
             is_handed_over: AtomicBool::new(false),
             buffers: Arc::new(buffers),
         }
@@ -53,16 +53,16 @@ impl Shedding {
     }
 
     /// Whether a new request must be refused. `under_way` already includes the request. At the
-    /// limit, a half-closed tunnel is ended to make room if possible.
+    /// limit, a displaceable request or tunnel is ended to make room if possible.
     pub(crate) fn refuses(&self, under_way: &Gauge) -> bool {
         let memory_is_short = self.memory_is_short.load(Relaxed);
         if !memory_is_short && !under_way.exceeds(self.most_requests) {
             return false;
         }
 
-        // End a half-closed tunnel to make room. If memory is short, refuse anyway, because a
-        // request may need much more than the tunnel frees.
-        let has_made_room = self.half_closed.end_one(Limit::Node);
+        // If memory is short, refuse even after making room, because a request may need much more
+        // than was freed.
+        let has_made_room = self.displaceable.end_one(Limit::Node);
         memory_is_short || !has_made_room
     }
 }

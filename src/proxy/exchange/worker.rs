@@ -1,6 +1,7 @@
 //! The state of one traffic thread, shared by its connections and requests.
 
 use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -9,6 +10,7 @@ use http::Version;
 use http::header::HeaderValue;
 use rand::rngs::SmallRng;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 use tradewind_model::network::Network;
 use tradewind_platform::telemetry::access_log::LogSender;
 use tradewind_platform::telemetry::clock::Clock;
@@ -20,6 +22,8 @@ use crate::exchange::lag::Lag;
 use crate::exchange::shedding::Shedding;
 use crate::routes::readiness_state::Readiness;
 use crate::routes::sites::Routes;
+use crate::transport::cuts::{self, Cut};
+use crate::transport::displaceable::Limit;
 use crate::transport::handshake_queue::HandshakeQueue;
 use crate::transport::splice::pipe::Pipes;
 use crate::transport::write_batch::WriteBatch;
@@ -70,6 +74,19 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
+    /// The limits of the node and of this thread, against which each of its requests is counted.
+    pub(crate) fn limits(&self) -> Vec<Limit> {
+        vec![Limit::Node, Limit::of_thread(&self.connections)]
+    }
+
+    /// Completes if the node is full after `kept_until`, and a request that only waits for its target
+    /// has to give way.
+    pub(crate) async fn until_displaced(&self, kept_until: Instant) {
+        let entry = self.shedding.displaceable.list(kept_until, self.limits());
+        poll_fn(|cx| entry.poll_ended(cx)).await;
+        cuts::note(Cut::Displaced);
+    }
+
     /// The entry for Via of a request that was received in this version (RFC 9110, section 7.6.3).
     pub(crate) fn via(&self, received: Version) -> &HeaderValue {
         &self.via[match received {

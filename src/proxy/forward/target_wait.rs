@@ -85,7 +85,7 @@ impl TargetWait {
 
         let turn = async { join_queue(exchange, &route).await.or(Err(RequestFailure::NoTarget)) };
         exchange.client.activity.has_awaited_target.set(true);
-        let Ok(Ok(delay)) = timeout_at(deadline, unless_evicted(progress, turn)).await else {
+        let Some(delay) = wait_until(deadline, exchange, progress, turn).await else {
             return false;
         };
         sleep(delay.min((head_deadline - Instant::now()) / 2)).await;
@@ -120,7 +120,7 @@ impl TargetWait {
                 }
             }
         };
-        matches!(timeout_at(deadline, unless_evicted(progress, available)).await, Ok(Ok(())))
+        wait_until(deadline, exchange, progress, available).await.is_some()
     }
 
     /// Registers another wait and returns its deadline, or `None` if the request may not wait.
@@ -154,6 +154,20 @@ impl<'r> WaitingGuard<'r> {
 impl Drop for WaitingGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Relaxed);
+    }
+}
+
+/// Awaits `available`. Returns `None` if it fails, the deadline passes, or the node needs the room.
+async fn wait_until<T>(
+    deadline: Instant,
+    exchange: &Exchange,
+    progress: &BodyProgress,
+    available: impl Future<Output = Result<T, RequestFailure>>,
+) -> Option<T> {
+    tokio::select! {
+        biased;
+        result = timeout_at(deadline, unless_evicted(progress, available)) => result.ok()?.ok(),
+        () = exchange.worker.until_displaced(Instant::now()) => None,
     }
 }
 

@@ -133,7 +133,8 @@ fn ends_for_drain(exchange: &Exchange, status: StatusCode) -> bool {
 fn is_crowded(worker: &Worker) -> bool {
     // Ignore the count while draining, because the thread then acquires all permits itself.
     !worker.draining.get()
-        && worker.connections.available_permits() < worker.bounds.connections / CROWDED_DIVISOR
+        && worker.connections.available_permits()
+            < worker.bounds.connections.div_ceil(CROWDED_DIVISOR)
 }
 
 /// Keep-alive stops when less than `1 / CROWDED_DIVISOR` of the connection limit is free.

@@ -41,6 +41,8 @@ pub(crate) enum WaitEnd {
     /// The target fails on all paths, while another one works.
     LostComparison,
     NothingWorks,
+    /// The node is full, and needs the room for a new connection or request.
+    Displaced,
 }
 
 impl Sender<'_> {
@@ -80,8 +82,11 @@ impl Sender<'_> {
             }
         };
 
+        // Give way to other requests only after the first comparison, which may find a standby.
+        let displaced = self.attempt.worker.until_displaced(limit + COMPARISON_MARGIN);
         let deadline = self.exchange.head_deadline(self.attempt.progress.moved());
         let end = tokio::select! {
+            () = displaced => WaitEnd::Displaced,
             end = timeout_at(deadline, Box::pin(comparing)) => end.unwrap_or(WaitEnd::NothingWorks),
             () = self.until_sender_decides(begun, limit), if self.scope == PlanScope::Target => {
                 WaitEnd::NothingWorks
@@ -137,6 +142,15 @@ impl Sender<'_> {
             WaitEnd::NothingWorks => {
                 self.attempt.wait_for_node();
                 Blame::Network
+            }
+            // The client still gets the timeout. This cause only rules out any further wait.
+            WaitEnd::Displaced => {
+                self.attempt.wait_for_node();
+                return SendFailure {
+                    cause: FailureCause::Overloaded,
+                    blame: Blame::Network,
+                    ..timeout
+                };
             }
         };
         SendFailure { blame, ..timeout }

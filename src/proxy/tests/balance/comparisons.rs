@@ -8,9 +8,14 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tradewind_rules::wire::document::rule_data_from_json;
 
-use crate::tests::bed::{Bed, Origin, PATIENCE, eventually, field, read_until, status};
+use crate::exchange::bounds::Bounds;
+use crate::exchange::shedding::Shedding;
+use crate::tests::bed::{
+    Bed, Origin, PATIENCE, Setup, closed_port, eventually, field, forward, read_until, status,
+};
 use crate::tests::link::{drop_packets, pass_packets};
 use crate::tests::relays::requests::{address, first, post, relay};
+use crate::transport::buffers::Buffers;
 
 /// A server whose network can go away. It keeps no connection.
 struct Server {
@@ -133,4 +138,65 @@ fn a_sticky_visitor_returns_from_the_standby_although_no_new_one_comes() {
             format!("GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncookie: {cookie}\r\n\r\n");
         eventually("the visitor is back", || site.primary.has_sent(&site.node.raw(&request)));
     }
+}
+
+/// Fills a node with two kept-alive requests of the rule `shop`, and returns their clients. The node
+/// also has a healthy rule for the host `blog`.
+fn fill_node(node: &mut Bed) -> Vec<TcpStream> {
+    let blog = json!({ "match": { "hosts": ["blog"] }, "respond": {} });
+    node.put("blog", rule_data_from_json("blog", &blog).unwrap().rule);
+    eventually("earlier clients have left", || node.metrics.connections.get() == 0);
+
+    let mut clients = Vec::new();
+    for count in 1..=2 {
+        let mut client = node.client();
+        client.write_all(b"GET / HTTP/1.1\r\nhost: shop\r\n\r\n").unwrap();
+        eventually("the request waits", || node.metrics.in_flight.get() == count);
+        clients.push(client);
+    }
+    clients
+}
+
+fn is_blog_served(node: &Bed) -> bool {
+    let mut client = node.client();
+    let _ = client.write_all(b"GET / HTTP/1.0\r\nhost: blog\r\n\r\n");
+    read_until(&mut client, "\r\n\r\n").is_some_and(|head| status(&head) == 200)
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn request_waiting_out_gap_gives_way_at_full_node() {
+    let two_connections = Bounds { connections: 2, ..Bounds::default() };
+    let two_requests = Shedding::beyond(2, Buffers::default()).into();
+    for setup in [
+        Setup { bounds: two_connections, ..Setup::default() },
+        Setup { shedding: two_requests, ..Setup::default() },
+    ] {
+        let shop = Server::start();
+        let mut node = Bed::set_up(forward(&[shop.origin.address]), setup);
+        assert!(shop.has_sent(&node.get()));
+        shop.vanish();
+        let mut clients = fill_node(&mut node);
+        assert!(!is_blog_served(&node), "the requests are within their connect timeout");
+
+        eventually("the blog is served", || is_blog_served(&node));
+
+        assert_eq!(status(&read_until(&mut clients[0], "\r\n\r\n").unwrap()), 504);
+        assert!(node.shown().contains("\"displaced\"} 1"), "{}", node.shown());
+        shop.come_back();
+        assert!(shop.has_sent(&read_until(&mut clients[1], "\r\n\r\n").unwrap()));
+    }
+}
+
+#[test]
+fn request_waiting_for_target_gives_way_at_full_node() {
+    let targets = [json!({ "url": format!("http://{}", closed_port()) })];
+    let shop = rule_data_from_json("one", &json!({ "targets": targets, "waitForTarget": "50s" }));
+    let shedding = Shedding::beyond(2, Buffers::default()).into();
+    let mut node = Bed::set_up(shop.unwrap().rule, Setup { shedding, ..Setup::default() });
+    let _clients = fill_node(&mut node);
+
+    eventually("the blog is served", || is_blog_served(&node));
+
+    eventually("one request has given way", || node.shown().contains("\"displaced\"} 1"));
 }

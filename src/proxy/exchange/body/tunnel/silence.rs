@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::Running;
 use crate::transport::body::BodyTimeouts;
 use crate::transport::cuts::{self, Cut};
-use crate::transport::half_closed::HalfClosedEntry;
+use crate::transport::displaceable::DisplaceableEntry;
 use crate::transport::reused_timer::Timer;
 use crate::transport::splice::tunnel::SharedEnd;
 
@@ -46,7 +46,7 @@ pub(super) struct SilenceWatch<'w, 't, 'e> {
     since: Instant,
     /// The undelivered bytes of both sockets at the last check.
     undelivered: Option<u32>,
-    listed: Option<Box<HalfClosedEntry>>,
+    listed: Option<Box<DisplaceableEntry>>,
 }
 
 impl<'w, 't, 'e> SilenceWatch<'w, 't, 'e> {
@@ -145,9 +145,9 @@ impl<'w, 't, 'e> SilenceWatch<'w, 't, 'e> {
 
         // List the tunnel as one that a new client may displace.
         if self.listed.is_none() {
-            let half_closed = &recorder.worker.shedding.half_closed;
+            let displaceable = &recorder.worker.shedding.displaceable;
             let kept_until = self.since + recorder.worker.bounds.half_closed;
-            self.listed = Some(Box::new(half_closed.list(kept_until, recorder.limits())));
+            self.listed = Some(Box::new(displaceable.list(kept_until, recorder.limits())));
         }
         None
     }
