@@ -3,7 +3,7 @@
 //! The head is validated and loses its hop-by-hop fields. The body is streamed, or becomes a tunnel
 //! if both sides have agreed on an upgrade.
 
-use http::header::{CONTENT_LOCATION, HeaderName, LOCATION, SEC_WEBSOCKET_ACCEPT, SET_COOKIE};
+use http::header::{HeaderName, SEC_WEBSOCKET_ACCEPT};
 use http::{Response, StatusCode, Version, response};
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome::RequestOutcome;
@@ -68,7 +68,7 @@ pub(crate) fn for_client(
     // has sent, and calls `adapt` for each client.
     if !exchange.is_fetch {
         let target = &attempt.target().endpoint.address;
-        returned_urls::map(&mut parts.headers, presence, target, exchange);
+        returned_urls::map(parts.status, &mut parts.headers, presence, target, exchange);
 
         // An unfinished upload still needs the response's connection, so the response is replaced
         // only after a complete upload.
@@ -100,12 +100,8 @@ pub(crate) fn adapt(
 ) -> bool {
     let status = response.status();
     let headers = response.headers_mut();
-    let presence = HeaderPresence {
-        location: headers.contains_key(LOCATION) || headers.contains_key(CONTENT_LOCATION),
-        set_cookie: headers.contains_key(SET_COOKIE),
-        ..HeaderPresence::default()
-    };
-    returned_urls::map(headers, presence, target, exchange);
+    let presence = HeaderPresence::of(headers);
+    returned_urls::map(status, headers, presence, target, exchange);
 
     let Some(page) = error_page::replace_targets(exchange, status, headers) else { return false };
     exchange.recorder.ends(request_record::RecordedOutcome::Forwarded);

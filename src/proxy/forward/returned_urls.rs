@@ -2,10 +2,17 @@
 //!
 //! An application that builds URLs from its own address, or from the Host and the path that a rule
 //! rewrites, would send its clients to a place that they cannot reach.
+//!
+//! Header values need not be UTF-8. Each byte is therefore mapped as the character with the same
+//! number, and turned back into that byte afterwards.
 
 use std::borrow::Cow;
 
-use http::header::{CONTENT_LOCATION, HeaderMap, HeaderName, HeaderValue, LOCATION, SET_COOKIE};
+use http::header::{
+    CONTENT_LOCATION, HeaderMap, HeaderName, HeaderValue, LOCATION, REFRESH, SET_COOKIE,
+};
+use http::{Method, StatusCode, request};
+use percent_encoding::{CONTROLS, percent_encode};
 use tradewind_model::rule::{PathRewrite, Rewrite, Scheme, TargetAddress};
 use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_rules::filters::kinds::rewrite::changes_host;
@@ -34,8 +41,9 @@ struct Mapping<'r> {
     is_of_other_rule: &'r dyn Fn(&str, &str) -> bool,
 }
 
-/// Rewrites Location, Content-Location and Set-Cookie in a response from `target`.
+/// Rewrites Location, Content-Location, Refresh and Set-Cookie in a response from `target`.
 pub(crate) fn map(
+    status: StatusCode,
     headers: &mut HeaderMap,
     presence: HeaderPresence,
     target: &TargetAddress,
@@ -56,12 +64,25 @@ pub(crate) fn map(
     mapping.is_own_host = own_host.is_some();
 
     if presence.location {
-        edit(headers, &LOCATION, |url| mapping.url(url));
+        let repeated = repeated_url(status, &exchange.parts);
+        edit(headers, &LOCATION, |url| mapping.location(url, repeated));
         edit(headers, &CONTENT_LOCATION, |url| mapping.url(url));
+        edit(headers, &REFRESH, |refresh| mapping.refresh(refresh));
     }
     if presence.set_cookie && (mapping.rewritten.is_some() || mapping.relative) {
         edit(headers, &SET_COOKIE, |cookie| mapping.cookie(cookie));
     }
+}
+
+/// Returns the request's path and query if a redirect to them would make the client repeat the
+/// request. After a POST, most redirects lead to a GET instead.
+fn repeated_url(status: StatusCode, request: &request::Parts) -> Option<&str> {
+    let keeps_method = matches!(request.method, Method::GET | Method::HEAD)
+        || matches!(status, StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT);
+    if !status.is_redirection() || !keeps_method {
+        return None;
+    }
+    request.uri.path_and_query().map(|url| url.as_str())
 }
 
 /// Returns the `Host` that this target received if the rule has `hostHeader: target`, and otherwise
@@ -79,10 +100,10 @@ fn own_host(target: &TargetAddress, exchange: &Exchange) -> Option<String> {
 /// Whether a URL on the requested host would match another rule because of its path. Catch-all
 /// rules are ignored. `rest` is the part of the URL after the authority.
 fn is_of_other_rule(exchange: &Exchange, scheme: &str, rest: &str) -> bool {
-    let rest = rest.split_once('#').map_or(rest, |(rest, _)| rest);
+    let rest = as_requested(rest);
     let (path, query) =
-        rest.split_once('?').map_or((rest, None), |(path, query)| (path, Some(query)));
-    let Ok(path) = url::normal_path(if path.is_empty() { "/" } else { path }) else { return false };
+        rest.split_once('?').map_or((&*rest, None), |(path, query)| (path, Some(query)));
+    let Ok(path) = url::normal_path(path) else { return false };
 
     let routes = exchange.worker.routes.load();
     let requested = exchange.url();
@@ -103,12 +124,31 @@ fn is_of_other_rule(exchange: &Exchange, scheme: &str, rest: &str) -> bool {
     as_catch_all.is_none() && exchange.route.as_ref().is_some_and(|own| own.id != taker.route.id)
 }
 
+/// Converts the part of a URL after its authority to the path and query that a browser requests.
+fn as_requested(rest: &str) -> String {
+    let rest = rest.split_once('#').map_or(rest, |(rest, _)| rest);
+    let slash = if rest.starts_with('/') { "" } else { "/" };
+    format!("{slash}{}", percent_encode(&to_bytes(rest), CONTROLS))
+}
+
+fn from_bytes(value: &[u8]) -> Cow<'_, str> {
+    match str::from_utf8(value) {
+        Ok(text) if text.is_ascii() => Cow::Borrowed(text),
+        _ => value.iter().copied().map(char::from).collect(),
+    }
+}
+
+/// Reverses `from_bytes`. Text that a mapping has added is ASCII.
+fn to_bytes(text: &str) -> Vec<u8> {
+    text.chars().map(|character| character as u8).collect()
+}
+
 /// Replaces each value of the header `name` for which `map` returns a new value.
 fn edit(headers: &mut HeaderMap, name: &HeaderName, map: impl Fn(&str) -> Option<String>) {
     let http::header::Entry::Occupied(mut values) = headers.entry(name) else { return };
     for value in values.iter_mut() {
-        let mapped = value.to_str().ok().and_then(&map);
-        if let Some(Ok(mapped)) = mapped.map(|text| HeaderValue::from_bytes(text.as_bytes())) {
+        let mapped = map(&from_bytes(value.as_bytes()));
+        if let Some(Ok(mapped)) = mapped.map(|text| HeaderValue::from_bytes(&to_bytes(&text))) {
             *value = mapped;
         }
     }
@@ -144,6 +184,45 @@ impl<'r> Mapping<'r> {
             relative: rewrite.is_some_and(|rewrite| rewrite.map_paths),
             is_of_other_rule,
         })
+    }
+
+    /// Maps the URL of a `Location`. `repeated` is the result of `repeated_url`.
+    ///
+    /// An HTTPS URL of the target usually becomes an HTTP URL for an HTTP client. If the client would
+    /// then repeat its request, the target meant to send it to HTTPS.
+    fn location(&self, url: &str, repeated: Option<&str>) -> Option<String> {
+        let mapped = self.url(url)?;
+
+        let is_https = url.get(..6).is_some_and(|scheme| scheme.eq_ignore_ascii_case("https:"));
+        let rest = mapped.strip_prefix("http://").and_then(|it| it.strip_prefix(self.requested));
+        if is_https
+            && let Some((rest, repeated)) = rest.zip(repeated)
+            && as_requested(rest) == as_requested(&from_bytes(repeated.as_bytes()))
+        {
+            return Some(format!("https://{}{rest}", url::split_port(self.requested).0));
+        }
+        Some(mapped)
+    }
+
+    /// Maps the URL in a value such as `5; url=/next`, in which `url=` and quotes around the URL are
+    /// optional (HTML, "shared declarative refresh steps").
+    fn refresh(&self, value: &str) -> Option<String> {
+        let rest = value.trim_start_matches(|it: char| it.is_ascii_digit() || it == '.');
+        let rest = rest.trim_ascii_start();
+        let mut rest = rest.strip_prefix([';', ',']).unwrap_or(rest).trim_ascii_start();
+        if let Some((name, url)) = rest.split_once('=')
+            && name.trim_ascii_end().eq_ignore_ascii_case("url")
+        {
+            rest = url.trim_ascii_start();
+        }
+
+        let (rest, end) = match rest.chars().next()? {
+            quote @ ('\'' | '"') => (&rest[1..], rest[1..].find(quote)),
+            _ => (rest, None),
+        };
+        let before = &value[..value.len() - rest.len()];
+        let (url, after) = rest.split_at(end.unwrap_or(rest.len()));
+        Some(format!("{before}{}{after}", self.url(url)?))
     }
 
     /// Returns the URL as the client must see it, or `None` if the URL needs no mapping.
@@ -259,8 +338,8 @@ impl<'r> Mapping<'r> {
         let mut parts = Vec::new();
         for part in cookie.split(';') {
             let (name, value) = part.split_once('=').unwrap_or((part, ""));
-            let name = name.trim();
-            let value = value.trim();
+            let name = name.trim_ascii();
+            let value = value.trim_ascii();
 
             // Map the `Domain` and `Path` attributes. Skip the first part, which is the cookie's
             // own name and value.
@@ -298,116 +377,4 @@ impl<'r> Mapping<'r> {
 }
 
 #[cfg(test)]
-mod tests {
-
-    use super::*;
-
-    fn target() -> TargetAddress {
-        TargetAddress { scheme: Scheme::Http, host: "10.0.0.1".to_string(), port: 9000, via: None }
-    }
-
-    fn mapping<'r>(target: &'r TargetAddress, prefix: Option<(&'r str, &'r str)>) -> Mapping<'r> {
-        Mapping {
-            target,
-            rewritten: Some("shop.internal"),
-            is_own_host: false,
-            scheme: "https",
-            requested: "shop.example:8443",
-            prefix,
-            relative: false,
-            is_of_other_rule: &|_, _| false,
-        }
-    }
-
-    #[test]
-    fn a_target_with_its_own_host_can_send_a_visitor_to_https() {
-        for (scheme, expected) in [
-            (Scheme::Http, "https://shop.example/a"),
-            (Scheme::Https, "http://shop.example:8443/a"),
-        ] {
-            let target = TargetAddress { scheme, ..target() };
-            let mapping = Mapping { scheme: "http", is_own_host: true, ..mapping(&target, None) };
-            assert_eq!(mapping.url("https://shop.internal/a").unwrap(), expected);
-            assert_eq!(mapping.url("//shop.internal/a").unwrap(), "http://shop.example:8443/a");
-        }
-    }
-
-    #[test]
-    fn urls_that_name_the_target_are_mapped_and_no_others() {
-        let target = target();
-        let mapping = mapping(&target, None);
-        let cases = [
-            ("http://10.0.0.1:9000/a?b#c", Some("https://shop.example:8443/a?b#c")),
-            ("http://10.0.0.1:9000", Some("https://shop.example:8443")),
-            ("https://Shop.Internal/a", Some("https://shop.example:8443/a")),
-            ("http://shop.internal:9000?x", Some("https://shop.example:8443?x")),
-            ("http://shop.example:9000/a", Some("https://shop.example:8443/a")),
-            ("http://10.0.0.1/a", None),
-            ("http://10.0.0.2:9000/a", None),
-            ("http://shop.example/a", None),
-            ("https://login.example/?to=http://10.0.0.1:9000/a", None),
-            ("/a", None),
-            ("a", None),
-            ("//10.0.0.1:9000/a", None),
-            ("ftp://10.0.0.1:9000/a", None),
-        ];
-        for (url, expected) in cases {
-            assert_eq!(mapping.url(url).as_deref(), expected, "{url}");
-        }
-    }
-
-    #[test]
-    fn map_paths_also_maps_urls_of_the_requested_host() {
-        let target = target();
-        let mapping = Mapping { relative: true, ..mapping(&target, Some(("", "/docs"))) };
-        for (url, expected) in [
-            ("http://shop.example:8443/a/", Some("https://shop.example:8443/docs/a/")),
-            ("http://Shop.Example/a?b", Some("https://shop.example:8443/docs/a?b")),
-            ("https://shop.example:8443/docs/a", Some("https://shop.example:8443/docs/a")),
-            ("//shop.example:8443/a", Some("https://shop.example:8443/docs/a")),
-            ("http://shop.example?a", Some("https://shop.example:8443/docs/?a")),
-            ("https://shop.example:7443/a", None),
-            ("https://login.example/a", None),
-        ] {
-            assert_eq!(mapping.url(url).as_deref(), expected, "{url}");
-        }
-        let plain = Mapping { scheme: "http", requested: "shop.example:8080", ..mapping };
-        let upgrade = plain.url("https://shop.example/a");
-        assert_eq!(upgrade.as_deref(), Some("https://shop.example/docs/a"), "no redirect loop");
-    }
-
-    #[test]
-    fn a_replaced_prefix_comes_back_once() {
-        let target = target();
-        for (own, clients, path, expected) in [
-            ("", "/docs", "/guide/", "/docs/guide/"),
-            ("", "/docs", "/docs/guide/", "/docs/guide/"),
-            ("", "/docs", "/docsets", "/docs/docsets"),
-            ("", "/docs", "/", "/docs/"),
-            ("/v2", "/v1", "/v2/a?b", "/v1/a?b"),
-            ("/v2", "/v1", "/v2", "/v1"),
-            ("/v2", "/v1", "/other", "/other"),
-            ("/v2", "", "/v2", "/"),
-            ("/v2", "", "/v2/a", "/a"),
-        ] {
-            let mapping = mapping(&target, Some((own, clients)));
-            assert_eq!(mapping.path(path), expected, "{own} {clients} {path}");
-        }
-    }
-
-    #[test]
-    fn cookies_get_the_requested_domain_and_on_request_its_paths() {
-        let target = target();
-        let domain = mapping(&target, Some(("", "/docs")));
-        let cookie = "s=1; Domain=.shop.internal; Path=/; Secure";
-        let mapped = domain.cookie(cookie);
-        assert_eq!(mapped.as_deref(), Some("s=1; Domain=shop.example; Path=/; Secure"));
-        assert_eq!(domain.cookie("domain=shop.internal; Path=/a"), None, "that is its name");
-        let paths = Mapping { requested: "127.0.0.1:80", relative: true, ..domain };
-        assert_eq!(paths.cookie(cookie).as_deref(), Some("s=1; Path=/docs; Secure"));
-        assert_eq!(paths.cookie("s=1; path=/a/").as_deref(), Some("s=1; path=/docs/a/"));
-        assert_eq!(paths.url("/guide").as_deref(), Some("/docs/guide"));
-        let at_root = Mapping { prefix: Some(("/app", "")), ..paths };
-        assert_eq!(at_root.cookie("s=1; Path=/app/").as_deref(), Some("s=1; Path=/"));
-    }
-}
+mod tests;

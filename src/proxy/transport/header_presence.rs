@@ -3,8 +3,8 @@
 
 use http::header::{
     ACCEPT, ALT_SVC, AUTHORIZATION, CONNECTION, CONTENT_LENGTH, CONTENT_LOCATION, COOKIE,
-    HeaderMap, IF_MATCH, IF_NONE_MATCH, LOCATION, SET_COOKIE, TE, TRANSFER_ENCODING, UPGRADE, VIA,
-    WWW_AUTHENTICATE,
+    HeaderMap, IF_MATCH, IF_NONE_MATCH, LOCATION, REFRESH, SET_COOKIE, TE, TRANSFER_ENCODING,
+    UPGRADE, VIA, WWW_AUTHENTICATE,
 };
 use http::{Version, request};
 
@@ -22,7 +22,7 @@ pub(crate) struct HeaderPresence {
     pub(crate) cookie: bool,
     /// If-Match, If-None-Match, or the If of WebDAV.
     pub(crate) entity_tags: bool,
-    /// Location or Content-Location.
+    /// Location, Content-Location or Refresh.
     pub(crate) location: bool,
     pub(crate) request_id: bool,
     pub(crate) set_cookie: bool,
@@ -60,7 +60,7 @@ impl HeaderPresence {
                 CONTENT_LENGTH => presence.content_length = true,
                 COOKIE => presence.cookie = true,
                 IF_MATCH | IF_NONE_MATCH => presence.entity_tags = true,
-                LOCATION | CONTENT_LOCATION => presence.location = true,
+                LOCATION | CONTENT_LOCATION | REFRESH => presence.location = true,
                 SET_COOKIE => presence.set_cookie = true,
                 VIA => presence.via = true,
                 WWW_AUTHENTICATE => presence.www_authenticate = true,

@@ -1,6 +1,6 @@
 //! `hostHeader: target`, and `connections.reuse: false`.
 
-use std::io::Write;
+use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
 
@@ -50,6 +50,34 @@ fn each_attempt_has_the_name_of_its_target_which_is_mapped_back() {
             assert_eq!(field(&head, "host"), Some(&*origin.address.to_string()));
             assert_eq!(field(&head, "x-forwarded-host"), Some("shop.example"));
         }
+    }
+}
+
+#[test]
+fn values_outside_ascii_are_mapped_byte_for_byte() {
+    /// The fields of a response for `host`, with bytes in UTF-8 and in Latin-1.
+    fn fields(host: &str, domain: &str) -> [Vec<u8>; 3] {
+        [
+            [b"location: http://", host.as_bytes(), "/köln".as_bytes()].concat(),
+            [b"refresh: 0; url=http://", host.as_bytes(), b"/k\xf6ln\xa0"].concat(),
+            [b"set-cookie: town=k\xf6ln\x85; Domain=", domain.as_bytes()].concat(),
+        ]
+    }
+    let origin = Origin::start(|head, stream| {
+        let fields = fields(field(head, "host").unwrap(), "127.0.0.1").join(&b"\r\n"[..]);
+        let response = [&b"HTTP/1.1 302 X\r\ncontent-length: 0\r\n"[..], &fields, b"\r\n\r\n"];
+        stream.write_all(&response.concat()).is_ok()
+    });
+    let (bed, _) = nodes(json!({ "hostHeader": "target" }), &[&origin], false);
+
+    let mut client = bed.client();
+    client.write_all(GET.as_bytes()).unwrap();
+    let mut response = Vec::new();
+    client.read_to_end(&mut response).unwrap();
+
+    let lines = Vec::from_iter(response.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii));
+    for expected in fields("shop.example", "shop.example") {
+        assert!(lines.contains(&&expected[..]), "{}", response.escape_ascii());
     }
 }
 
