@@ -14,11 +14,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::output::Output;
 use super::streams::FlowControl;
-use crate::transport::http2_frames::{DATA, FrameScanner, PREFACE_BYTES};
+use crate::transport::http2_frames::{DATA, END_STREAM, FrameScanner, PREFACE_BYTES};
 use crate::transport::stalls;
 
 /// An undefined frame type, which h2 ignores (RFC 9113, section 5.5).
-const IGNORED_KIND: u8 = 0xff;
+pub(super) const IGNORED_KIND: u8 = 0xff;
 /// The offset of the type field, counted back from the end of a frame head.
 const KIND_BEFORE_END: usize = 6;
 /// The number of buffered bytes at which a write waits for the buffer to drain.
@@ -178,14 +178,12 @@ impl<T: AsyncRead + Unpin> AsyncRead for FlowControlled<T> {
             let padding = this.received.padding();
             this.flow_control.received(frame, payload, padding)?;
 
-            if frame.kind == DATA
-                && payload == padding
-                && this.flow_control.is_receiving(frame.stream)
-            {
+            if frame.kind == DATA && payload == padding && frame.flags & END_STREAM == 0 {
                 // Empty frames are hidden from h2 by changing their type. A single long stream
                 // could otherwise reach h2's limit of empty frames.
                 if payload == 0
                     && frame.flags == 0
+                    && this.flow_control.is_receiving(frame.stream)
                     && let Some(kind_at) = at.checked_sub(KIND_BEFORE_END)
                 {
                     buffer.filled_mut()[before + kind_at] = IGNORED_KIND;
@@ -272,6 +270,7 @@ mod tests {
     use tokio::io::{AsyncWriteExt, sink};
 
     use super::*;
+    use crate::transport::flow_control::wear::{MAX_EMPTY_FRAMES, MAX_LATE_FRAMES};
 
     #[test]
     fn a_connection_to_a_server_yields_after_each_turns_bytes() {
@@ -282,6 +281,20 @@ mod tests {
         let read =
             |_| Pin::new(&mut stream).poll_read(cx, &mut ReadBuf::new(&mut space)).is_ready();
         assert_eq!([(); 6].map(read), [true, true, false, true, true, false]);
+    }
+
+    #[tokio::test]
+    async fn frames_of_cancelled_streams_wear_connection() {
+        let empty = [0, 0, 0, DATA, 0, 0, 0, 0, 1].repeat(MAX_EMPTY_FRAMES / 2 + 1);
+        let small = [0, 0, 1, DATA, 0, 0, 0, 0, 1, b'x'].repeat(MAX_LATE_FRAMES / 2 + 1);
+
+        for frames in [empty, small] {
+            let flow_control = FlowControl::new();
+            let mut stream = FlowControlled::to_server(&frames[..], flow_control.clone());
+            tokio::io::copy(&mut stream, &mut sink()).await.unwrap();
+
+            assert!(flow_control.wear.is_worn());
+        }
     }
 
     #[tokio::test]

@@ -13,6 +13,7 @@
 //! - `cork` joins frames into one write.
 //! - `receiver` reads the body of a stream, and `backlog` joins its small frames.
 //! - `wear` decides when a connection has to be replaced.
+//! - `h2_contract` tests what this module assumes about h2.
 
 mod backlog;
 pub(crate) mod cork;
@@ -23,5 +24,7 @@ pub(crate) mod streams;
 pub(crate) mod wear;
 pub(crate) mod window;
 
+#[cfg(test)]
+mod h2_contract;
 #[cfg(test)]
 mod tests;

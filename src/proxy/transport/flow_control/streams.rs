@@ -216,6 +216,7 @@ impl FlowControl {
         let mut receiving = self.receiving.borrow_mut();
         // Charge nothing for a stream that is not open, because h2 discards its data.
         let Some(open) = receiving.iter_mut().find(|open| open.stream == stream) else {
+            self.wear.received_late_frame();
             return true;
         };
 

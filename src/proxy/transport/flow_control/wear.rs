@@ -12,7 +12,10 @@ use h2::Reason;
 pub(crate) const REMEMBERED_RESETS: (usize, Duration) = (512, Duration::from_secs(5));
 
 /// h2's limit of DATA frames that are empty and not the last of their stream.
-const MAX_EMPTY_FRAMES: usize = 100;
+pub(super) const MAX_EMPTY_FRAMES: usize = 100;
+/// How many small DATA frames of cancelled streams fit into the smallest budget that h2 has for small
+/// frames, which is 16 MiB. h2 discards such frames, but does not return their share.
+pub(super) const MAX_LATE_FRAMES: usize = 65_536;
 /// The highest stream id (RFC 9113, section 5.1.1).
 const MAX_STREAM: u32 = (1 << 31) - 1;
 
@@ -24,6 +27,7 @@ pub(crate) struct Wear {
     pub(crate) max_errors: usize,
     errors: Cell<usize>,
     empty_frames: Cell<usize>,
+    late_frames: Cell<usize>,
     is_worn: Cell<bool>,
 }
 
@@ -45,6 +49,10 @@ impl Wear {
 
     pub(super) fn received_empty_frame(&self) {
         self.count(&self.empty_frames, MAX_EMPTY_FRAMES);
+    }
+
+    pub(super) fn received_late_frame(&self) {
+        self.count(&self.late_frames, MAX_LATE_FRAMES);
     }
 
     pub(super) fn opened(&self, stream: u32) {
